@@ -139,7 +139,7 @@ pub(crate) struct Connection {
     /// The next check for unread responses.
     stall_check: Pin<Box<Sleep>>,
     stall_timeout: Duration,
-    /// Until its handshake has begun.
+    /// Until its first read or write, and no longer: a client that stays silent must keep no other waiting.
     starting: Option<OwnedSemaphorePermit>,
     _permit: ConnectionPermit,
 }
@@ -208,6 +208,7 @@ impl Connection {
     /// handshake that never ends no write ever completes: so reads and writes both check.
     fn check_preface(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         let Some(timeout) = &mut self.preface_timeout else { return Ok(()) };
+        self.starting = None;
         if self.closed.as_mut().poll(cx).is_ready() {
             return Err(io::ErrorKind::ConnectionAborted.into());
         }
@@ -220,9 +221,7 @@ impl Connection {
     fn poll_read_preface(&mut self, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         self.check_preface(cx)?;
         let filled_before = buf.filled().len();
-        let read = Pin::new(&mut self.io).poll_read(cx, buf);
-        self.starting = None;
-        let read = ready!(read);
+        let read = ready!(Pin::new(&mut self.io).poll_read(cx, buf));
         self.read_bytes += buf.filled().len() - filled_before;
         if self.read_bytes >= PREFACE_BYTES {
             self.preface_timeout = None;

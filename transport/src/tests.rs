@@ -289,6 +289,16 @@ async fn a_server_at_its_connection_limit_refuses_the_next_one() {
     connected(&served).await;
 }
 
+/// As in a TLS handshake that never ends: the server's first write doesn't complete.
+#[tokio::test(start_paused = true)]
+async fn silent_connections_keep_no_other_waiting() {
+    let served = served(Http2Settings::default(), Duration::ZERO);
+    let (_silent, ends): (Vec<_>, Vec<_>) = (0..100).map(|_| tokio::io::duplex(1)).unzip();
+    ends.into_iter().for_each(|end| served.connections.send(Box::new(end)).unwrap());
+    sleep(Duration::from_millis(10)).await;
+    timeout(Duration::from_millis(100), connected(&served)).await.expect("it is served at once");
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_client_that_sends_no_preface_is_disconnected() {
     let settings = Http2Settings { connections_max: 1, ..Http2Settings::default() };
