@@ -64,6 +64,8 @@ impl Usage {
 /// Reserved capacity; dropped when the request is answered.
 pub struct Permit {
     pub priority: Priority,
+    /// Whether another node has admitted the requests.
+    pub is_forwarded: bool,
     admission: Arc<Admission>,
     requests: usize,
     bytes: usize,
@@ -134,14 +136,16 @@ impl Admission {
             return Err(shutting_down());
         }
         // They have waited already, so they go first.
-        Ok(self.grant(&mut usage, Priority::Finish, requests.len(), bytes))
+        let mut permit = self.grant(&mut usage, Priority::Finish, requests.len(), bytes);
+        permit.is_forwarded = true;
+        Ok(permit)
     }
 
     fn grant(self: &Arc<Self>, usage: &mut Usage, priority: Priority, requests: usize, bytes: usize) -> Permit {
         usage.requests += requests;
         usage.bytes += bytes;
         self.metrics.queue(usage.requests, usage.bytes);
-        Permit { priority, admission: self.clone(), requests, bytes }
+        Permit { priority, is_forwarded: false, admission: self.clone(), requests, bytes }
     }
 
     /// The refusal of a request because of `what`, after the queue's oldest has `waited` for so long.

@@ -4,6 +4,7 @@
 
 pub mod authentication;
 pub mod backup;
+pub mod early_refusal;
 pub mod http;
 pub mod ledger;
 pub mod operator;
@@ -22,14 +23,9 @@ use crate::config::Limits;
 /// then never learns whether anything was done.
 const ANSWER_MARGIN_MAX: Duration = Duration::from_millis(20);
 
-/// When a call must be answered that has just arrived.
+/// When a call must be answered that has just arrived: the caller's deadline or the default, up to the maximum.
 pub fn deadline(metadata: &MetadataMap, limits: &Limits) -> Instant {
-    deadline_since(Instant::now(), metadata, limits)
-}
-
-/// When a call must be answered that arrived at `arrived`: the caller's deadline or the default, up to the maximum.
-pub fn deadline_since(arrived: Instant, metadata: &MetadataMap, limits: &Limits) -> Instant {
-    deadline_within(arrived, time_left(metadata), limits)
+    deadline_within(Instant::now(), time_left(metadata), limits)
 }
 
 /// The same by the time that the caller waits; `None`: it doesn't say.

@@ -131,6 +131,11 @@ impl Authorization {
         }
     }
 
+    /// The ledger that the caller's reads count against under overload: the first that it was granted; 0 if it may see all.
+    pub fn own_ledger(&self) -> u32 {
+        self.ledgers().and_then(<[u32]>::first).copied().unwrap_or(0)
+    }
+
     pub fn includes(&self, ledger: u32) -> bool {
         self.grant.as_ref().is_none_or(|grant| grant.ledgers.include(ledger))
     }

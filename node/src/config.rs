@@ -208,6 +208,9 @@ pub struct Timings {
     pub snapshot_progress_timeout: Duration,
     /// How often, at least, a replica asks for the leader's commit index, so that it knows its own staleness.
     pub freshness_interval: Duration,
+    /// How long answers may take on average before calls are refused for overload. Well above the two round trips and the sync
+    /// that a lone call takes; the slowest answers take twice the average and more.
+    pub latency_target: Duration,
 }
 
 impl Timings {
@@ -238,17 +241,20 @@ impl Network {
                 progress_timeout: ms(1_000),
                 snapshot_progress_timeout: ms(10_000),
                 freshness_interval: ms(100),
+                latency_target: ms(200),
             },
+            // After 0.85 to 1.1 s: eight heartbeats, and more than TCP takes to repeat a lost packet twice.
             Self::Metro => Timings {
                 heartbeat: ms(100),
-                election_min: ms(400),
-                election_max: ms(800),
+                election_min: ms(300),
+                election_max: ms(550),
                 connect_timeout: ms(500),
                 keepalive_interval: ms(1_000),
                 keepalive_timeout: ms(2_000),
                 progress_timeout: ms(2_000),
                 snapshot_progress_timeout: ms(20_000),
                 freshness_interval: ms(250),
+                latency_target: ms(200),
             },
             Self::Continent => Timings {
                 heartbeat: ms(250),
@@ -260,6 +266,7 @@ impl Network {
                 progress_timeout: ms(6_000),
                 snapshot_progress_timeout: ms(60_000),
                 freshness_interval: ms(500),
+                latency_target: ms(500),
             },
         }
     }
@@ -554,6 +561,7 @@ impl NodeConfig {
         Http2Settings {
             keepalive_interval: timings.keepalive_interval,
             keepalive_timeout: timings.keepalive_timeout,
+            keepalive_while_idle: true,
             connect_timeout: timings.connect_timeout,
             reset_stream_duration: self.http2.reset_stream_duration,
             fixed_date: self.http2.fixed_date,
@@ -564,6 +572,13 @@ impl NodeConfig {
             stall_timeout: Duration::from_millis(self.limits.unread_ms_max),
             ..Http2Settings::default()
         }
+    }
+
+    /// The same for the ports of clients. A ping costs as much as a lookup, there may be thousands of clients, and one that has
+    /// gone only takes memory.
+    pub fn http2_of_clients(&self) -> Http2Settings {
+        let (keepalive_interval, keepalive_timeout) = (Duration::from_secs(20), Duration::from_secs(10));
+        Http2Settings { keepalive_interval, keepalive_timeout, ..self.http2() }
     }
 
     pub fn log(&self) -> LogConfig {

@@ -22,12 +22,8 @@ use tonic_health::{
 
 use crate::{
     api::{
-        authentication::{ClientPortAuthorizer, PeerAuthorizer},
-        backup::BackupApi,
-        http::HttpApi,
-        ledger::LedgerApi,
-        operator::OperatorApi,
-        peer::PeerApi,
+        authentication::PeerAuthorizer, backup::BackupApi, early_refusal::LedgerRefusal, http::HttpApi,
+        ledger::LedgerApi, operator::OperatorApi, peer::PeerApi,
     },
     authorization::ClientAuthorizer,
     config::NodeConfig,
@@ -94,9 +90,7 @@ impl Listeners {
         });
         // One for both ports of clients: a caller's rate is that of all its calls.
         let authorizer = Arc::new(client_authorizer(process, group));
-        let on_client_port =
-            Arc::new(ClientPortAuthorizer { clients: authorizer.clone(), concurrency: process.concurrency.clone() });
-        let client = client_server(process, group, on_client_port, health.clone(), operator.clone()).await?;
+        let client = client_server(process, group, authorizer.clone(), health.clone(), operator.clone()).await?;
         let peer = peer_server(process, group, operator);
         let connection_ended = process.peers.common.connection_ended.clone();
         let (background, clients) = (&process.background, &process.clients);
@@ -110,14 +104,15 @@ impl Listeners {
             Duration::ZERO,
         ));
         let (stop, grace) = (clients.stop.clone(), process.config.limits.drain_max());
-        let listener = self.client.with_early_refusal(process.concurrency.clone());
+        let listener = self.client.with_early_refusal(LedgerRefusal::new(process.concurrency.clone()));
         clients.spawn_to_end(keep_serving(process.clone(), client, listener, Arc::default(), stop, grace));
         if let Some(listener) = self.api {
             let (process, service) = (process.clone(), LedgerService::new(process, group));
             let api = Arc::new(HttpApi { process: process.clone(), service, authorizer });
             clients.spawn_to_end(async move {
                 let (stop, limits) = (process.clients.stop.clone(), &process.config.limits);
-                serve_http(api, listener, &process.config.http2(), stop.cancelled(), limits.drain_max()).await;
+                serve_http(api, listener, &process.config.http2_of_clients(), stop.cancelled(), limits.drain_max())
+                    .await;
             });
         }
         if let Some(listener) = self.http {
@@ -148,7 +143,7 @@ fn client_authorizer(process: &Process, group: &Group) -> ClientAuthorizer {
 async fn client_server(
     process: &Arc<Process>,
     group: &Arc<Group>,
-    authorizer: Arc<ClientPortAuthorizer>,
+    authorizer: Arc<ClientAuthorizer>,
     health: Arc<Health>,
     operator: OperatorServer<OperatorApi>,
 ) -> Result<Server, NodeError> {
@@ -164,7 +159,7 @@ async fn client_server(
     let limits = &process.config.limits;
     let service = LedgerService::new(process, group);
     let ledger = LedgerServer::new(LedgerApi { process: process.clone(), service });
-    Ok(server_with_auth(&process.config.http2(), authorizer)
+    Ok(server_with_auth(&process.config.http2_of_clients(), authorizer)
         .add_service(ledger.max_decoding_message_size(limits.message_bytes_max))
         .add_service(operator)
         .add_service(health_service)

@@ -55,11 +55,12 @@ impl Process {
         let (limits, clock) = (&config.limits, environment.clock.clone());
         let to_nodes = tls.map(|tls| tls.peer_transport(environment.transport.clone()));
         let timings = config.network.timings();
+        let latency_target = limits.overload_control.then_some(timings.latency_target);
         let peers = Peers::new(identity.clone(), timings, config.http2(), &environment, to_nodes, notices);
         Self {
             peers: Arc::new(peers),
             admission: Arc::new(Admission::new(limits, environment.entropy.clone(), metrics.clone())),
-            concurrency: ConcurrencyLimit::new(limits.overload_control, environment.entropy.clone(), metrics.clone()),
+            concurrency: ConcurrencyLimit::new(latency_target, environment.entropy.clone(), metrics.clone()),
             clock_skew: Arc::new(ClockSkew::new(clock, metrics.clone(), limits.clock_skew_max())),
             draining: watch::Sender::new(false),
             end,

@@ -30,7 +30,7 @@ pub use repeated_chain::EventOutcome;
 use crate::{
     admission::Admission,
     authorization::Authorization,
-    concurrency_limit::{ArrivedCall, Class},
+    concurrency_limit::{ConcurrencyLimit, Demand},
     error::CallError,
     group::{
         Group,
@@ -42,11 +42,12 @@ use crate::{
 };
 
 /// What a page of a query counts as, in records looked up: some ten rows, each read from the journal.
-const QUERY_ITEMS: usize = 16;
+pub const QUERY_ITEMS: usize = 16;
 
 #[derive(Clone)]
 pub struct LedgerService {
     admission: Arc<Admission>,
+    concurrency: Arc<ConcurrencyLimit>,
     batcher: Batcher,
     reader: Arc<Reader>,
     state: StateReader,
@@ -65,13 +66,13 @@ pub struct CallContext {
     pub caller: Authorization,
     pub deadline: Instant,
     pub trace: TraceContext,
-    pub arrived: Arc<ArrivedCall>,
 }
 
 impl LedgerService {
     pub fn new(process: &Process, group: &Group) -> Self {
         Self {
             admission: process.admission.clone(),
+            concurrency: process.concurrency.clone(),
             batcher: group.batcher.clone(),
             reader: group.reader.clone(),
             state: group.state.clone(),
@@ -86,7 +87,7 @@ impl LedgerService {
     /// Creates accounts or transfers. Blocks on a quorum.
     pub async fn create(&self, call: &CallContext, request: PackedRequest) -> Result<Created, CallError> {
         call.caller.check_request(&request.ledgers)?;
-        let _started = call.arrived.start(request.priority.into(), request.events_count as usize)?;
+        let _started = self.concurrency.start(Demand::write(&request))?;
         let permit = self.admission.admit_requests(slice::from_ref(&request))?;
         let records = request.records.clone();
         let applied = self.batcher.submit(vec![request], permit, call.deadline, call.trace.clone()).await;
@@ -248,7 +249,10 @@ impl LedgerService {
         items_count: usize,
         query: impl Future<Output = Result<Read<T>, StoreError>>,
     ) -> Result<(ReadAt, T), CallError> {
-        let _started = call.arrived.start(Class::Read, items_count)?;
+        let started = self.concurrency.start(Demand::read(consistency, call.caller.own_ledger(), items_count))?;
+        if consistency != Consistency::Linearizable {
+            started.take_turn().await;
+        }
         let permit = self.reader.prepare(consistency, call.deadline).await?;
         let Read { at, value } = timeout_at(call.deadline, query).await.map_err(|_| slow())??;
         Ok((self.reader.read_at(&permit, &at)?, value))

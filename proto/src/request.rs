@@ -69,6 +69,11 @@ pub struct RequestLedgers {
 }
 
 impl RequestLedgers {
+    /// The ledger of the first event.
+    pub fn first(&self) -> u32 {
+        self.first
+    }
+
     /// The first event, by index, whose ledger isn't `allowed`; and that ledger. Ledger 0 is of a post or void that leaves its
     /// ledger to the pending transfer.
     pub fn first_outside(&self, allowed: impl Fn(u32) -> bool) -> Option<(u32, u32)> {

@@ -113,7 +113,7 @@ fn endpoint(address: &str, settings: &Http2Settings) -> Result<Endpoint, Malform
     let mut endpoint = Endpoint::from(uri)
         .http2_keep_alive_interval(settings.keepalive_interval)
         .keep_alive_timeout(settings.keepalive_timeout)
-        .keep_alive_while_idle(true)
+        .keep_alive_while_idle(settings.keepalive_while_idle)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .max_frame_size(FRAME_BYTES_MAX)

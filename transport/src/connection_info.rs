@@ -4,7 +4,10 @@
 
 use std::{
     net::IpAddr,
-    sync::{Arc, OnceLock},
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicU32, Ordering},
+    },
 };
 
 use jangbu_proto::{Malformed, identity::Identity};
@@ -33,6 +36,7 @@ struct Inner {
     address: Option<IpAddr>,
     unread_responses: Arc<UnreadResponses>,
     request_memory: RequestMemory,
+    tenant: AtomicU32,
     /// Set when the TLS handshake is over, before any byte of a request is read. Never set: the connection is in plain text.
     certificate: OnceLock<Option<CertificateInfo>>,
 }
@@ -60,6 +64,16 @@ impl ConnectionInfo {
     /// `None`: the client sent no certificate.
     pub fn certificate(&self) -> Option<&CertificateInfo> {
         self.0.certificate.get()?.as_ref()
+    }
+
+    /// Whose share of the server the latest authorised call has used; 0 before the first. For decisions that are made before a
+    /// call's credentials are read.
+    pub fn tenant(&self) -> u32 {
+        self.0.tenant.load(Ordering::Relaxed)
+    }
+
+    pub fn set_tenant(&self, tenant: u32) {
+        self.0.tenant.store(tenant, Ordering::Relaxed);
     }
 
     /// Whether the client leaves so many responses unread that it must get no further ones.

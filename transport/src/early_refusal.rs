@@ -10,6 +10,9 @@
 //! client ◄─ outbox ◄────┘                   written between two frames of hyper's
 //! ```
 //!
+//! System calls cost more than refusals. So after a refusal a connection rests, and then all that it has sent is read and
+//! answered at once.
+//!
 //! The client and hyper compress headers with a shared table, which a dropped frame must not change (`hpack`). So while calls are
 //! refused, the client is asked to do without it (SETTINGS_HEADER_TABLE_SIZE). Until it does, hyper answers.
 //!
@@ -19,7 +22,7 @@
 //! * The client gets back the flow-control window that dropped data has used.
 //! * What is stored for a client has a limit. Beyond it, hyper gets the calls.
 //!
-//! Not here: which calls are refused (`node/src/admission.rs`), malformed frames (hyper answers them).
+//! Not here: which calls are refused (`node/src/api/early_refusal.rs`), malformed frames (hyper answers them).
 
 mod frame;
 mod hpack;
@@ -27,16 +30,18 @@ mod hpack;
 use std::{
     collections::VecDeque,
     io::{self, IoSlice},
+    mem,
     pin::Pin,
     sync::Arc,
     task::{Context, Poll, ready},
     time::Duration,
 };
 
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures_util::StreamExt;
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
+    task::yield_now,
     time::{Sleep, sleep},
 };
 use tokio_util::io::poll_read_buf;
@@ -46,13 +51,20 @@ use self::frame::{
     ACK, CONTINUATION, DATA, END_HEADERS, END_STREAM, HEAD_BYTES, HEADERS, Head, PRIORITY, PRIORITY_BYTES, Position,
     RST_STREAM, SETTINGS, WINDOW_UPDATE,
 };
-use crate::{Incoming, Io, Listener, server::PREFACE_BYTES};
+use crate::{ConnectionInfo, Incoming, Io, Listener, server::PREFACE_BYTES};
 
 /// Bytes read at once. The headers of a call that are longer are left to hyper.
 const INBOX_BYTES: usize = 16 * 1024;
 
+/// Bytes read before any of them are decided: a client may send the headers of all its calls (`streams_max`) before the first
+/// message.
+const BACKLOG_BYTES: usize = 6 * INBOX_BYTES;
+
+/// After a longer pause, the calls that have arrived meanwhile are late.
+const LATE: Duration = Duration::from_millis(200);
+
 /// As long as a client leaves more than this unread, its calls are left to hyper, which limits unread responses.
-const OUTBOX_BYTES_MAX: usize = 64 * 1024;
+const OUTBOX_BYTES_MAX: usize = 256 * 1024;
 
 /// Refused calls of a connection whose requests haven't ended: more than a client may have open (`streams_max`).
 const UNFINISHED_MAX: usize = 1024;
@@ -77,16 +89,33 @@ pub trait EarlyRefusal: Send + Sync + 'static {
     /// every busy connection a SETTINGS frame and what it has in its table for headers.
     fn is_active(&self) -> bool;
 
-    /// While calls are refused, a busy connection is read at most once in this time: reading and answering many calls at once costs
-    /// less than doing it one by one. `None`: always at once.
-    fn read_interval(&self) -> Option<Duration> {
-        None
-    }
+    /// For how long a connection isn't read after calls of it were refused. Its pings wait, too.
+    fn pause(&self) -> Duration;
 
-    /// The response to a call of `paths()[path]`, if it is refused. `message`: unless it is long or compressed. Not every call is
-    /// asked about: the service must be able to refuse by itself.
-    fn refuse(&self, path: usize, message: Option<&[u8]>) -> Option<Arc<RefusalFrame>>;
+    /// Not every call is asked about: the service must be able to refuse by itself.
+    fn decide(&self, call: &EarlyCall<'_>) -> Verdict;
 }
+
+/// What the frames of a call show.
+pub struct EarlyCall<'a> {
+    pub client: &'a ConnectionInfo,
+    /// Its index in [`EarlyRefusal::paths`].
+    pub path: usize,
+    /// Unless it is long or compressed.
+    pub message: Option<&'a [u8]>,
+    /// It may have waited through a long pause. If it is refused, no further pause follows, so the next calls are fresh.
+    pub is_late: bool,
+}
+
+pub enum Verdict {
+    /// The service decides.
+    Pass,
+    /// The same, with a reservation that is dropped once the service has had its turn.
+    Admit(Reservation),
+    Refuse(Arc<RefusalFrame>),
+}
+
+type Reservation = Box<dyn Send>;
 
 /// A response without a message, ready to be sent many times.
 #[derive(Debug)]
@@ -113,7 +142,7 @@ impl Listener {
     pub fn with_early_refusal(self, refusal: Arc<dyn EarlyRefusal>) -> Self {
         let calls = Arc::new(hpack::Calls::new(refusal.paths()));
         let incoming = self.incoming.map(move |Incoming { io, info }| {
-            let io = RefusingIo::new(io, refusal.clone(), calls.clone());
+            let io = RefusingIo::new(io, info.clone(), refusal.clone(), calls.clone());
             Incoming { io: Box::new(io), info }
         });
         Self { address: self.address, incoming: incoming.boxed() }
@@ -135,7 +164,8 @@ impl<'a> Message<'a> {
     /// before their messages.
     fn find(call: Head, inbox: &'a [u8]) -> Self {
         let mut rest = &inbox[HEAD_BYTES + call.length..];
-        while let Some(head) = Head::parse(rest) {
+        for _ in 0..UNFINISHED_MAX {
+            let Some(head) = Head::parse(rest) else { break };
             if head.kind == DATA && head.stream == call.stream {
                 let is_plain = head.flags & !END_STREAM == 0 && head.length <= INBOX_BYTES;
                 return match rest.get(HEAD_BYTES..HEAD_BYTES + head.length) {
@@ -164,14 +194,15 @@ impl<'a> Message<'a> {
 /// A connection on which calls are refused.
 struct RefusingIo {
     io: Io,
+    client: ConnectionInfo,
     refusal: Arc<dyn EarlyRefusal>,
     calls: Arc<hpack::Calls>,
     inbound: Position,
     outbound: Position,
     session: Session,
     filter: Filter,
-    /// Before the next read, if calls are refused.
-    pause: Option<Pin<Box<Sleep>>>,
+    /// Of the calls that hyper gets with this read.
+    reservations: Vec<Reservation>,
 }
 
 /// What hyper and the client have sent each other.
@@ -215,6 +246,12 @@ struct Filter {
     inbox: BytesMut,
     /// While the first call in the inbox waits for its message: the length of the inbox since then.
     undecided_bytes: Option<usize>,
+    /// Before the next read.
+    pause: Option<Pin<Box<Sleep>>>,
+    /// Whether a call was refused since the last pause.
+    is_pause_due: bool,
+    /// From the start of a long pause until its calls are decided.
+    is_late: bool,
     /// Whether the current frame is dropped.
     is_dropping: bool,
     /// Frames for the client.
@@ -290,10 +327,10 @@ fn return_window(outbox: &mut BytesMut, stream: u32, dropped_bytes: &mut u32, pa
 }
 
 impl RefusingIo {
-    fn new(io: Io, refusal: Arc<dyn EarlyRefusal>, calls: Arc<hpack::Calls>) -> Self {
+    fn new(io: Io, client: ConnectionInfo, refusal: Arc<dyn EarlyRefusal>, calls: Arc<hpack::Calls>) -> Self {
         let (inbound, outbound) = (Position::new(PREFACE_BYTES), Position::new(0));
         let (session, filter) = Default::default();
-        Self { io, refusal, calls, inbound, outbound, session, filter, pause: None }
+        Self { io, client, refusal, calls, inbound, outbound, session, filter, reservations: Vec::new() }
     }
 
     fn poll_read_directly(&mut self, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
@@ -308,40 +345,68 @@ impl RefusingIo {
         loop {
             self.empty_inbox(buf);
             if buf.filled().len() > filled_before {
+                self.hold_reservations();
                 return Poll::Ready(Ok(()));
             }
             let is_active = self.refusal.is_active();
             self.filter.withhold_table(is_active, &self.session);
             let part_bytes = if is_active { WINDOW_PART_BYTES } else { 1 };
             return_window(&mut self.filter.outbox, 0, &mut self.filter.dropped_bytes, part_bytes);
-            // Under overload, many responses are written at once.
-            if !is_active || self.filter.outbox.len() >= INBOX_BYTES {
-                self.try_empty_outbox(cx)?;
-            }
+            self.try_empty_outbox(cx)?;
             if !is_active && self.filter.is_over(self.inbound.left, &self.session) {
                 self.filter = Filter::default();
                 return self.poll_read_directly(cx, buf);
             }
-            if let Some(pause) = self.pause.as_mut().filter(|_| is_active) {
-                ready!(pause.as_mut().poll(cx));
-                self.pause = None;
-            }
-            self.filter.inbox.reserve(INBOX_BYTES);
-            match poll_read_buf(Pin::new(&mut self.io), cx, &mut self.filter.inbox)? {
-                Poll::Ready(0) => return Poll::Ready(Ok(())),
-                Poll::Ready(_) => {}
-                Poll::Pending => {
-                    self.try_empty_outbox(cx)?;
-                    let Filter { inbox, outbox, .. } = &mut self.filter;
-                    self.pause = self.refusal.read_interval().map(|interval| Box::pin(sleep(interval)));
-                    // There may be thousands of connections, and most of them idle.
-                    for idle in [inbox, outbox].into_iter().filter(|buffer| buffer.is_empty()) {
-                        *idle = BytesMut::new();
-                    }
-                    return Poll::Pending;
+            let Poll::Ready(read_bytes) = self.poll_fill_inbox(cx)? else {
+                // There may be thousands of connections, and most of them idle.
+                let Filter { inbox, outbox, .. } = &mut self.filter;
+                for idle in [inbox, outbox].into_iter().filter(|buffer| buffer.is_empty()) {
+                    *idle = BytesMut::new();
                 }
+                return Poll::Pending;
+            };
+            if read_bytes == 0 {
+                return Poll::Ready(Ok(()));
             }
         }
+    }
+
+    /// hyper is about to spawn a task for each call that it gets. This one runs after them.
+    fn hold_reservations(&mut self) {
+        let reservations = mem::take(&mut self.reservations);
+        if !reservations.is_empty() {
+            tokio::spawn(async move {
+                yield_now().await;
+                drop(reservations);
+            });
+        }
+    }
+
+    /// Reads what has arrived, after the pause that is due. Returns the number of bytes; 0: the client has closed the connection.
+    fn poll_fill_inbox(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
+        let filter = &mut self.filter;
+        // A call that has begun to arrive doesn't wait.
+        if filter.pause.is_none() && filter.inbox.is_empty() {
+            let pause = if mem::take(&mut filter.is_pause_due) { self.refusal.pause() } else { Duration::ZERO };
+            filter.pause = (!pause.is_zero()).then(|| Box::pin(sleep(pause)));
+            filter.is_late = pause > LATE;
+        }
+        if let Some(pause) = &mut filter.pause {
+            ready!(pause.as_mut().poll(cx));
+            filter.pause = None;
+        }
+        let mut read_bytes = 0;
+        while read_bytes == 0 || filter.inbox.len() < BACKLOG_BYTES {
+            if filter.inbox.len() == filter.inbox.capacity() {
+                filter.inbox.reserve(INBOX_BYTES);
+            }
+            match poll_read_buf(Pin::new(&mut self.io), cx, &mut (&mut filter.inbox).limit(INBOX_BYTES))? {
+                Poll::Pending if read_bytes == 0 => return Poll::Pending,
+                Poll::Pending | Poll::Ready(0) => break,
+                Poll::Ready(bytes) => read_bytes += bytes,
+            }
+        }
+        Poll::Ready(Ok(read_bytes))
     }
 
     /// Moves what hyper must see to `buf`, until that is full or more of a frame is needed.
@@ -375,7 +440,7 @@ impl RefusingIo {
         let drops = match head.kind {
             HEADERS => self.refuses(head)?,
             CONTINUATION => false,
-            SETTINGS if head.has(ACK) => std::mem::take(&mut self.filter.is_acknowledgement_due),
+            SETTINGS if head.has(ACK) => mem::take(&mut self.filter.is_acknowledgement_due),
             _ => self.filter.drop_rest_of_call(head, &self.session),
         };
         if !drops {
@@ -412,7 +477,16 @@ impl RefusingIo {
             Message::Absent | Message::Unknown => None,
         };
         filter.undecided_bytes = None;
-        let Some(response) = self.refusal.refuse(path, message) else { return Some(false) };
+        let call = EarlyCall { client: &self.client, path, message, is_late: filter.is_late };
+        let response = match self.refusal.decide(&call) {
+            Verdict::Pass => return Some(false),
+            Verdict::Admit(reservation) => {
+                self.reservations.push(reservation);
+                return Some(false);
+            }
+            Verdict::Refuse(response) => response,
+        };
+        filter.is_pause_due |= !filter.is_late;
         response.write(&mut filter.outbox, head.stream);
         filter.latest = head.stream;
         if !head.has(END_STREAM) {

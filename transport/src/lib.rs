@@ -8,7 +8,7 @@
 //!    connect -> channel                      a client's or a peer's connection to a node
 //! ```
 //!
-//! One set of settings holds for both ends. Both ping while idle, because a connection whose other end was unplugged looks like
+//! One set of settings holds for both ends. Both send pings, because a connection whose other end was unplugged looks like
 //! an idle one. Windows and frames are sized for batches of a mebibyte.
 //!
 //! Invariants
@@ -45,7 +45,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 pub use auth::Authorizer;
 pub use channel::{Channel, channel};
 pub use connection_info::{CertificateInfo, ConnectionInfo, Incoming};
-pub use early_refusal::{EarlyRefusal, RefusalFrame};
+pub use early_refusal::{EarlyCall, EarlyRefusal, RefusalFrame, Verdict};
 pub use handshake_error::HandshakeRefused;
 pub use http_server::{BodyError, Handler, RequestBody, serve_http};
 pub use server::{Server, ServerBuilder, serve, server, server_with_auth};
@@ -85,10 +85,13 @@ pub struct Listener {
 /// HTTP/2 settings of both ends.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Http2Settings {
-    /// How long a connection is silent before a ping is sent, also while no call is in progress.
+    /// How long a connection is silent before a ping is sent.
     pub keepalive_interval: Duration,
     /// How long a ping may stay unanswered before the connection counts as dead.
     pub keepalive_timeout: Duration,
+    /// Whether a channel also pings while no call is in progress; servers always do. Thousands of clients that do would keep a
+    /// node busy.
+    pub keepalive_while_idle: bool,
     /// The time limit of one attempt to connect.
     pub connect_timeout: Duration,
     /// The pause before the second of several connection attempts in quick succession; it doubles with each.
@@ -116,6 +119,7 @@ impl Default for Http2Settings {
         Self {
             keepalive_interval: Duration::from_secs(1),
             keepalive_timeout: Duration::from_secs(2),
+            keepalive_while_idle: false,
             connect_timeout: Duration::from_secs(1),
             connect_backoff_min: Duration::from_millis(20),
             connect_backoff_max: Duration::from_millis(250),

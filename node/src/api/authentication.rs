@@ -15,13 +15,11 @@ use jangbu_proto::{
     token::{self, BearerToken},
 };
 use jangbu_transport::{Authorizer, ConnectionInfo};
-use tokio::time::Instant;
 use tonic::{Request, Status, metadata::MetadataValue};
 
 use super::status::to_status;
 use crate::{
     authorization::{Authorization, ClientAuthorizer},
-    concurrency_limit::{ArrivedCall, Class, ConcurrencyLimit},
     credentials::verify,
     environment::Clock,
     error::CallError,
@@ -33,22 +31,8 @@ const FORWARDED_NAME: &str = "jangbu-caller";
 /// … and the address it called from.
 const FORWARDED_ADDRESS: &str = "jangbu-caller-address";
 
-/// The service whose calls are counted.
-const LEDGER: &str = "/jangbu.v1.Ledger/";
-
 pub fn authorization_of<T>(request: &Request<T>) -> Authorization {
     request.extensions().get().cloned().expect("every port has an authorizer")
-}
-
-/// When the headers of a call arrived: under load, its handler runs much later.
-#[derive(Clone)]
-pub struct Arrival {
-    pub at: Instant,
-    pub call: Arc<ArrivedCall>,
-}
-
-pub fn arrival_of<T>(request: &Request<T>) -> Arrival {
-    request.extensions().get::<Arrival>().expect("the client port counts these calls").clone()
 }
 
 pub fn peer_identity_of<T>(request: &Request<T>) -> PeerIdentity {
@@ -65,13 +49,8 @@ pub fn forward_for<T>(caller: &Authorization, request: &mut Request<T>) {
     }
 }
 
-/// Accepts clients on the client port, and counts their calls from then on.
-pub struct ClientPortAuthorizer {
-    pub clients: Arc<ClientAuthorizer>,
-    pub concurrency: Arc<ConcurrencyLimit>,
-}
-
-impl Authorizer for ClientPortAuthorizer {
+/// Accepts clients on the client port.
+impl Authorizer for ClientAuthorizer {
     fn authorize(
         &self,
         client: &ConnectionInfo,
@@ -79,13 +58,9 @@ impl Authorizer for ClientPortAuthorizer {
         headers: &HeaderMap,
         extensions: &mut Extensions,
     ) -> Result<(), Status> {
-        let authorization = self.clients.authorize(client, path, || bearer_token(headers)).map_err(to_status)?;
+        let authorization = self.authorize(client, path, || bearer_token(headers)).map_err(to_status)?;
         authorization.count_call().map_err(to_status)?;
-        if let Some(method) = path.strip_prefix(LEDGER) {
-            let class = if method.starts_with("Create") { Class::Start } else { Class::Read };
-            let call = Arc::new(self.concurrency.arrive(class));
-            extensions.insert(Arrival { at: Instant::now(), call });
-        }
+        client.set_tenant(authorization.own_ledger());
         extensions.insert(authorization);
         Ok(())
     }

@@ -5,7 +5,7 @@
 //! ```
 //!
 //! Invariants
-//! * A request that is refused by its headers, or for overload, is refused before its body is read.
+//! * A request that is refused by its headers, or for a full queue, is refused before its body is read.
 //! * Each error that a node sends has a `reason`, and says whether anything was done.
 //!
 //! Not here: connections and their limits (`transport`), what the operations do (`service.rs`), what a caller may do
@@ -20,10 +20,10 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::{FutureExt, future::BoxFuture};
-use http::{HeaderMap, Request, Response, StatusCode, header::CONTENT_TYPE};
+use http::{HeaderMap, Request, Response, StatusCode, Version, header::CONTENT_TYPE};
 use jangbu_proto::{Malformed, json::parse_id};
 use jangbu_transport::{ConnectionInfo, Handler, RequestBody};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep_until};
 
 use self::{
     operations::Call,
@@ -34,7 +34,6 @@ use self::{
 use super::{authentication::bearer_token, deadline_within};
 use crate::{
     authorization::{Authorization, ClientAuthorizer},
-    concurrency_limit::Class,
     error::CallError,
     process::Process,
     service::{CallContext, LedgerService},
@@ -62,8 +61,6 @@ impl HttpApi {
         let (route, id) = routes::find(head.method.as_str(), head.uri.path())?;
         let client = head.extensions.get::<ConnectionInfo>().cloned().unwrap_or_default();
         let caller = self.authorize(&client, route, &head.headers)?;
-        let class = if route.operation.is_write() { Class::Start } else { Class::Read };
-        let arrived = Arc::new(self.process.concurrency.arrive(class));
         let id = id.map(parse_id).transpose().map_err(|reason| Malformed::new("id", reason))?.unwrap_or_default();
         let mut parameters = Parameters::of(&head.uri)?;
         let deadline = deadline_within(arrived_at, parameters.duration("timeout")?, &self.process.config.limits);
@@ -72,10 +69,14 @@ impl HttpApi {
         let traces = &self.process.environment.traces;
         let span = traces.call(route.name, &traces.parent(&head.headers));
         let measured = self.process.metrics.call(route.name, span);
-        let context = CallContext { caller, deadline, trace: measured.trace(), arrived };
+        let context = CallContext { caller, deadline, trace: measured.trace() };
         let call = Call { operation: route.operation, context, id, parameters, body };
         let answer = operations::answer(&self.service, &self.process.clients.stop, call).await;
         measured.end(&answer);
+        if matches!(answer, Err(CallError::Overloaded { .. })) && head.version < Version::HTTP_2 {
+            // A refusal frees the connection for the next request, and costs a third of a payment.
+            sleep_until(deadline.min(Instant::now() + self.process.concurrency.pause())).await;
+        }
         Ok(answer?)
     }
 

@@ -12,12 +12,7 @@ use jangbu_proto::{
 };
 use tonic::{Request, Response, Status, Streaming};
 
-use super::{
-    authentication::{Arrival, arrival_of, authorization_of},
-    deadline_since,
-    status::to_status,
-    submit,
-};
+use super::{authentication::authorization_of, deadline, status::to_status, submit};
 use crate::{
     error::CallError,
     group::read_index::ReadAt,
@@ -163,9 +158,8 @@ impl LedgerApi {
         let traces = &self.process.environment.traces;
         let measured =
             self.process.metrics.call(method, traces.call(method, &traces.parent(request.metadata().as_ref())));
-        let Arrival { at, call: arrived } = arrival_of(&request);
-        let deadline = deadline_since(at, request.metadata(), &self.process.config.limits);
-        let call = CallContext { caller: authorization_of(&request), deadline, trace: measured.trace(), arrived };
+        let deadline = deadline(request.metadata(), &self.process.config.limits);
+        let call = CallContext { caller: authorization_of(&request), deadline, trace: measured.trace() };
         let answer = work(call, request.into_inner()).await;
         measured.end(&answer);
         answer.map(Response::new).map_err(to_status)

@@ -7,7 +7,7 @@
 //!
 //! Not here: batching (`group/write/batcher.rs`), how a stream carries a failure (`proto::reason::failure`).
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use futures_util::{StreamExt, stream, stream::BoxStream};
 use jangbu_proto::{
@@ -22,10 +22,7 @@ use super::{
     ledger::{LedgerApi, applied_at},
     status::to_status,
 };
-use crate::{
-    authorization::Authorization, concurrency_limit::Class, config::Limits, error::CallError, service::CallContext,
-    traces::Parent,
-};
+use crate::{authorization::Authorization, config::Limits, error::CallError, service::CallContext, traces::Parent};
 
 type Reply = Result<v1::SubmitReply, Status>;
 
@@ -93,8 +90,7 @@ async fn answer(
     let measured = api.process.metrics.call("submit", api.process.environment.traces.call("submit", parent));
     let tag = request.tag;
     let deadline = Instant::now() + limit(&api.process.config.limits, request.deadline_ms);
-    let arrived = Arc::new(api.process.concurrency.arrive(Class::Start));
-    let call = CallContext { caller: caller.clone(), deadline, trace: measured.trace(), arrived };
+    let call = CallContext { caller: caller.clone(), deadline, trace: measured.trace() };
     let created: Result<_, CallError> = async {
         call.caller.renew()?;
         api.service.create(&call, convert::submitted(request)?).await

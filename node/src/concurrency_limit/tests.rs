@@ -1,9 +1,12 @@
 //! The limit before a simulated processor that works first in, first out.
 
 use jangbu_ledger::{Transfer, TransferFlags};
+use jangbu_proto::convert::{self, Consistency};
 use tokio::time::advance;
 
 use super::*;
+
+const TARGET: Duration = Duration::from_millis(200);
 
 struct NoRandomness;
 
@@ -14,190 +17,208 @@ impl Entropy for NoRandomness {
 }
 
 fn limit() -> Arc<ConcurrencyLimit> {
-    ConcurrencyLimit::new(true, Arc::new(NoRandomness), Metrics::new(1))
+    ConcurrencyLimit::new(Some(TARGET), Arc::new(NoRandomness), Metrics::new(1))
 }
 
-const CALLS: [usize; 2] = [CREATE_TRANSFERS, 1];
-const CLASSES: [Class; 2] = [Class::Start, Class::Read];
+/// With room for a hundred payments.
+fn learned_limit() -> Arc<ConcurrencyLimit> {
+    let limit = limit();
+    limit.lock().expect("it is on").limit = 100.0 * payment(1).work as f64;
+    limit
+}
 
-/// Work that the processor does in a millisecond: 4,000 calls per second, half of them lookups.
-const WORK_PER_MS: f64 = 30.0;
-const CAPACITY_PER_MS: f64 = 4.0;
+fn transfer(ledger: u32, flags: TransferFlags) -> Demand {
+    let request = convert::transfers_to_wire(&[Transfer { ledger, flags, ..Transfer::default() }]);
+    Demand::write(&convert::pack_transfers(&request).expect("it is well formed"))
+}
 
-/// The part of its work that a call costs before it can be refused, and that a refusal by frames costs.
+fn payment(ledger: u32) -> Demand {
+    transfer(ledger, TransferFlags::NONE)
+}
+
+fn lookup(consistency: Consistency) -> Demand {
+    Demand::read(consistency, 1, 1)
+}
+
+/// Work that the processor does in a millisecond: 4,000 payments a second.
+const WORK_PER_MS: f64 = 40.0;
+
+/// The part of its work that a call costs before it starts, and that a refusal by frames costs.
 const RECEIVED: f64 = 0.3;
 const REFUSED_BY_FRAMES: f64 = 0.01;
 
-/// Calls that are received, then started, then answered.
+/// Calls are read in bursts, as from a connection that has rested.
+const READ_EVERY_MS: u64 = 20;
+
+/// Calls of two kinds, which are received, then started, then answered.
 struct Processor {
     limit: Arc<ConcurrencyLimit>,
-    has_early_refusal: bool,
+    demands: [Demand; 2],
     queue: VecDeque<(Instant, usize, Step)>,
     credit: f64,
-    answered_in_time: [u64; 2],
+    work_in_time: [u64; 2],
     latency_max: Duration,
 }
 
 enum Step {
-    Receive(ArrivedCall),
-    Answer { _started: StartedCall },
+    Receive { _reservation: Option<Permit> },
+    Answer { _started: Permit },
 }
 
 impl Processor {
-    fn new(has_early_refusal: bool) -> Self {
-        let (queue, credit, answered_in_time, latency_max) = Default::default();
-        Self { limit: limit(), has_early_refusal, queue, credit, answered_in_time, latency_max }
+    /// For payments of ledger 1, and other calls.
+    fn new(other: Demand) -> Self {
+        let (queue, credit, work_in_time, latency_max) = Default::default();
+        Self { limit: limit(), demands: [payment(1), other], queue, credit, work_in_time, latency_max }
     }
 
     fn arrive(&mut self, kind: usize) {
-        let work = CLASSES[kind].work(1) as f64;
-        // Only what is refused costs anything here.
-        if self.has_early_refusal
-            && self.limit.is_active()
-            && self.limit.refuse(CALLS[kind], Some(&payment())).is_some()
-        {
-            self.credit -= work * REFUSED_BY_FRAMES;
-            return;
+        let demand = self.demands[kind];
+        match self.limit.is_refusing().then(|| self.limit.reserve(demand)).transpose() {
+            Ok(_reservation) => self.queue.push_back((Instant::now(), kind, Step::Receive { _reservation })),
+            Err(_) => self.credit -= demand.work as f64 * REFUSED_BY_FRAMES,
         }
-        self.queue.push_back((Instant::now(), kind, Step::Receive(self.limit.arrive(CLASSES[kind]))));
     }
 
     fn run_for_a_millisecond(&mut self) {
         self.credit = (self.credit + WORK_PER_MS).min(WORK_PER_MS);
         while self.credit > 0.0 {
             let Some((arrived_at, kind, step)) = self.queue.pop_front() else { return };
-            let work = CLASSES[kind].work(1) as f64;
+            let demand = self.demands[kind];
             match step {
-                Step::Receive(call) => {
-                    self.credit -= work * RECEIVED;
-                    if let Ok(started) = call.start(CLASSES[kind], 1) {
-                        self.queue.push_back((arrived_at, kind, Step::Answer { _started: started }));
+                Step::Receive { .. } => {
+                    self.credit -= demand.work as f64 * RECEIVED;
+                    if let Ok(_started) = self.limit.start(demand) {
+                        self.queue.push_back((arrived_at, kind, Step::Answer { _started }));
                     }
                 }
                 Step::Answer { .. } => {
-                    self.credit -= work * (1.0 - RECEIVED);
+                    self.credit -= demand.work as f64 * (1.0 - RECEIVED);
                     let latency = arrived_at.elapsed();
                     self.latency_max = self.latency_max.max(latency);
-                    self.answered_in_time[kind] += u64::from(latency < Duration::from_secs(1));
+                    self.work_in_time[kind] += if latency < Duration::from_secs(1) { demand.work } else { 0 };
                 }
             }
         }
     }
 
-    /// Offers calls for some seconds: so many times the capacity, of which a part are lookups. Returns the calls per second that were
-    /// answered in time, as a part of the capacity, and the longest that one took.
-    async fn offer(&mut self, multiple: f64, lookups: f64, seconds: u64) -> ([f64; 2], Duration) {
-        (self.answered_in_time, self.latency_max) = Default::default();
-        let (mut due, mut due_lookups) = (0.0, 0.0);
-        for _ in 0..seconds * 1_000 {
-            due += multiple * CAPACITY_PER_MS;
-            while due >= 1.0 {
-                due -= 1.0;
-                due_lookups += lookups;
-                let kind = usize::from(due_lookups >= 1.0);
-                due_lookups -= kind as f64;
-                self.arrive(kind);
+    /// Offers so many times the capacity of each kind. Returns the parts of the capacity that were answered in time, and the longest
+    /// that a call took.
+    async fn offer(&mut self, loads: [f64; 2], seconds: u64) -> ([f64; 2], Duration) {
+        (self.work_in_time, self.latency_max) = Default::default();
+        let mut due = [0.0; 2];
+        for millisecond in 0..seconds * 1_000 {
+            for kind in 0..2 {
+                due[kind] += loads[kind] * WORK_PER_MS / self.demands[kind].work as f64;
+                while millisecond % READ_EVERY_MS == 0 && due[kind] >= 1.0 {
+                    due[kind] -= 1.0;
+                    // HTTP/2 limits the calls of each connection.
+                    if self.queue.len() < 2_000 {
+                        self.arrive(kind);
+                    }
+                }
             }
             self.run_for_a_millisecond();
             advance(Duration::from_millis(1)).await;
         }
-        let capacity = CAPACITY_PER_MS * 1_000.0 * seconds as f64;
-        (self.answered_in_time.map(|count| count as f64 / capacity), self.latency_max)
+        let capacity = WORK_PER_MS * 1_000.0 * seconds as f64;
+        (self.work_in_time.map(|work| work as f64 / capacity), self.latency_max)
     }
-}
 
-fn payment() -> Vec<u8> {
-    convert::transfers_to_wire(&[Transfer::default()]).encode_to_vec()
+    /// The same for ten seconds, once the limit has settled.
+    async fn settled(&mut self, loads: [f64; 2]) -> ([f64; 2], Duration) {
+        self.offer(loads, 5).await;
+        self.offer(loads, 10).await
+    }
 }
 
 #[tokio::test(start_paused = true)]
 async fn at_many_times_the_capacity_most_of_it_is_used() {
-    for (multiple, least) in [(0.9, 0.89), (1.5, 0.9), (3.0, 0.85), (10.0, 0.8)] {
-        let mut processor = Processor::new(true);
-        processor.offer(multiple, 0.5, 5).await;
-        let ([payments, lookups], latency) = processor.offer(multiple, 0.5, 10).await;
+    for (multiple, least) in [(0.9, 0.89), (1.5, 0.95), (3.0, 0.95), (10.0, 0.88), (20.0, 0.78)] {
+        let mut processor = Processor::new(lookup(Consistency::Linearizable));
+        let ([payments, lookups], latency) = processor.settled([multiple / 2.0; 2]).await;
         assert!(payments + lookups > least, "{multiple} x: {payments:.2} payments, {lookups:.2} lookups");
-        assert!(latency < Duration::from_millis(600), "{multiple} x: {latency:?}");
-        let (answered, latency) = processor.offer(0.7, 0.5, 5).await;
-        assert!(answered.iter().sum::<f64>() > 0.66, "after {multiple} x: {answered:?}");
-        assert!(latency < Duration::from_millis(600), "after {multiple} x: {latency:?}");
+        assert!(latency < 2 * TARGET, "{multiple} x: {latency:?}");
+        let (answered, _) = processor.offer([0.35; 2], 2).await;
+        assert!(answered.iter().sum::<f64>() > 0.68, "after {multiple} x: {answered:?}");
     }
-}
-
-#[tokio::test(start_paused = true)]
-async fn without_refusals_by_frames_the_rest_of_the_capacity_is_used() {
-    let mut processor = Processor::new(false);
-    processor.offer(2.0, 0.5, 5).await;
-    let (answered, _) = processor.offer(2.0, 0.5, 10).await;
-    // A refusal costs 0.3 of a call: of 2 calls, 1 in 2 / 0.7 is answered.
-    assert!(answered.iter().sum::<f64>() > 0.5, "{answered:?}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn neither_inquiries_nor_payments_stop_the_others() {
-    for lookups in [0.9, 0.1] {
-        let mut processor = Processor::new(true);
-        processor.offer(10.0, lookups, 5).await;
-        let ([payments, inquiries], _) = processor.offer(10.0, lookups, 10).await;
-        assert!(inquiries > 0.15, "{inquiries:.2} with {lookups} lookups");
-        assert!(payments > 0.35, "{payments:.2} with {lookups} lookups");
+    for loads in [[1.0, 9.0], [9.0, 1.0]] {
+        let ([payments, inquiries], _) = Processor::new(lookup(Consistency::Linearizable)).settled(loads).await;
+        assert!(payments > 0.5 && inquiries > 0.2, "{payments:.2} and {inquiries:.2} of {loads:?}");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_burst_or_a_pause_is_no_overload() {
-    let mut processor = Processor::new(true);
-    processor.offer(0.5, 0.5, 2).await;
-    (0..500).for_each(|_| processor.arrive(0));
-    let (answered, _) = processor.offer(0.5, 0.5, 3).await;
-    assert!(answered.iter().sum::<f64>() >= 0.499 + 500.0 / 12_000.0, "{answered:?}");
-    assert!(!processor.limit.is_active());
+async fn a_rush_starves_neither_another_ledger_nor_posts() {
+    for other in [payment(2), transfer(1, TransferFlags::POST_PENDING_TRANSFER)] {
+        let ([_, answered], _) = Processor::new(other).settled([10.0, 0.2]).await;
+        assert!(answered > 0.195, "{answered:.3} of {other:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_burst_is_no_overload() {
+    let mut processor = Processor::new(payment(2));
+    processor.offer([0.5, 0.0], 2).await;
+    (0..500).for_each(|_| processor.arrive(1));
+    processor.offer([0.5, 0.0], 3).await;
+    assert_eq!(processor.work_in_time[1], 500 * payment(2).work);
+    assert!(!processor.limit.is_refusing());
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_stall_of_writes_does_not_lower_the_limit() {
     let limit = limit();
-    let calls: Vec<_> =
-        (0..500).map(|_| limit.arrive(Class::Start).start(Class::Start, 1).expect("no limit yet")).collect();
+    let _calls: Vec<_> = (0..500).map(|_| limit.start(payment(1)).expect("no limit yet")).collect();
     for _ in 0..50 {
         advance(TICK).await;
-        drop(limit.arrive(Class::Read).start(Class::Read, 1).expect("reads go on"));
+        drop(limit.start(lookup(Consistency::Local)).expect("reads go on"));
     }
-    assert!(limit.arrive(Class::Start).start(Class::Start, 1).is_ok());
-    drop(calls);
+    assert!(limit.start(payment(1)).is_ok());
 }
 
 #[tokio::test(start_paused = true)]
-async fn posts_and_voids_are_admitted_when_payments_are_not() {
-    let limit = limit();
-    limit.lock().limit = 1_000.0;
-    let _payments: Vec<_> = (0..100).map(|_| limit.arrive(Class::Start).start(Class::Start, 1)).collect();
-    let message = |flags| convert::transfers_to_wire(&[Transfer { flags, ..Transfer::default() }]).encode_to_vec();
-    let refused = |message: &[u8]| limit.refuse(CREATE_TRANSFERS, Some(message)).is_some();
-    assert!(refused(&message(TransferFlags::NONE)));
-    assert!(!refused(&message(TransferFlags::POST_PENDING_TRANSFER)));
-    assert!(limit.refuse(CREATE_TRANSFERS, None).is_none(), "it is long");
-    assert!(limit.refuse(1, None).is_none(), "lookups have their share");
+async fn of_calls_that_are_read_together_only_those_pass_that_can_start() {
+    let limit = learned_limit();
+    let reservations: Vec<_> = (0..1_000).flat_map(|_| limit.reserve(payment(1))).collect();
+    let started: Vec<_> = reservations.iter().flat_map(|_| limit.start(payment(1))).collect();
+    assert_eq!((reservations.len(), started.len()), (100, 100));
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_upload_that_hangs_is_no_work() {
-    let limit = limit();
-    let _hanging: Vec<_> = (0..1_000).map(|_| limit.arrive(Class::Start)).collect();
-    for _ in 0..WAITING_TICKS_MAX {
-        advance(TICK).await;
-        drop(limit.arrive(Class::Read));
+async fn made_up_ledgers_do_not_lift_the_limit() {
+    let limit = learned_limit();
+    let started: Vec<_> = (0..1_000).flat_map(|ledger| limit.start(payment(ledger))).collect();
+    assert_eq!(started.len(), 150);
+}
+
+#[tokio::test(start_paused = true)]
+async fn reads_that_wait_for_a_leader_keep_no_stale_read_out() {
+    let limit = learned_limit();
+    let waiting: Vec<_> = (0..1_000).flat_map(|_| limit.start(lookup(Consistency::Linearizable))).collect();
+    assert!(waiting.len() < 1_000 && limit.start(lookup(Consistency::Local)).is_ok());
+}
+
+#[tokio::test(start_paused = true)]
+async fn entries_are_paced_only_while_many_calls_are_slow() {
+    let mut processor = Processor::new(payment(2));
+    for (load, is_paced) in [(0.2, false), (3.0, true), (0.0, false)] {
+        processor.offer([load, 0.0], 20).await;
+        assert_eq!(processor.limit.pace(false) > Duration::ZERO, is_paced, "{load} x");
     }
-    assert_eq!(limit.lock().waiting.total, Work::default());
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_more_is_refused_the_later_callers_return() {
-    let retry_after = |refused_count| {
-        let limit = limit();
-        let mut state = limit.lock();
-        state.recent.push_back(Tick { calls_count: 100, refused_count, ..Tick::default() });
-        state.retry_after().as_millis()
-    };
-    assert_eq!([0, 50, 99].map(retry_after), [250, 1_000, 10_000]);
+async fn the_more_is_refused_the_longer_connections_rest_and_callers_wait() {
+    let mut processor = Processor::new(payment(2));
+    for (load, seconds) in [(1.5, 1), (4.4, 4), (20.0, 10)] {
+        processor.settled([load, 0.0]).await;
+        assert_eq!(processor.limit.refuse(payment(1)).retry_after.as_secs(), seconds, "{load} x");
+    }
+    let pauses: Vec<_> = (0..2_000).map(|_| processor.limit.pause()).collect();
+    assert!(pauses.is_sorted() && pauses[0] < PAUSE_STEP_MAX && pauses[1_999] == PAUSE_MAX);
 }

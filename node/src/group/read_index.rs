@@ -20,6 +20,7 @@
 //! Not here: the state itself (`raft_store::StateReader`).
 
 use std::{
+    iter,
     sync::{Arc, Mutex, PoisonError, atomic::Ordering},
     time::Duration,
 };
@@ -29,7 +30,7 @@ use jangbu_raft_store::{AppliedPoint, LogId, Raft};
 use openraft::{ReadPolicy, errors::RaftError};
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch},
-    time::{Instant, MissedTickBehavior, interval, sleep, timeout_at},
+    time::{Instant, MissedTickBehavior, interval, sleep, sleep_until, timeout_at},
 };
 use tonic::Request;
 
@@ -47,9 +48,6 @@ use crate::{
 
 /// Concurrent rounds. More than one, so that a slow round doesn't delay the reads after it.
 const ROUNDS_MAX: usize = 4;
-
-/// The same while calls are refused for overload: fewer rounds serve more reads each.
-const ROUNDS_MAX_OVERLOADED: usize = 2;
 
 /// Between attempts of one round while no leader can be confirmed.
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
@@ -94,6 +92,7 @@ struct Confirmed {
 }
 
 struct Waiter {
+    for_peer: bool,
     deadline: Instant,
     answer: oneshot::Sender<Confirmed>,
 }
@@ -193,12 +192,12 @@ impl Reader {
 
     /// A log id that includes everything committed before this call. Blocks on a quorum.
     pub async fn confirm(&self, deadline: Instant) -> Result<LogId, CallError> {
-        Ok(self.round(deadline).await?.read_log_id)
+        Ok(self.round(true, deadline).await?.read_log_id)
     }
 
     /// Waits until everything committed before this call is applied here. Blocks on a quorum.
     async fn catch_up(&self, deadline: Instant) -> Result<(), CallError> {
-        let confirmed = self.round(deadline).await?;
+        let confirmed = self.round(false, deadline).await?;
         if !self.applied.reached(confirmed.read_log_id.index, deadline).await {
             return Err(CallError::unavailable(reason::STALE, "this replica has yet to catch up; use another"));
         }
@@ -209,9 +208,9 @@ impl Reader {
         Ok(())
     }
 
-    async fn round(&self, deadline: Instant) -> Result<Confirmed, CallError> {
+    async fn round(&self, for_peer: bool, deadline: Instant) -> Result<Confirmed, CallError> {
         let (answer, confirmed) = oneshot::channel();
-        self.rounds.send(Waiter { deadline, answer }).map_err(|_| crate::admission::shutting_down())?;
+        self.rounds.send(Waiter { for_peer, deadline, answer }).map_err(|_| crate::admission::shutting_down())?;
         match timeout_at(deadline, confirmed).await {
             Ok(Ok(confirmed)) => Ok(confirmed),
             _ => Err(self.unconfirmed()),
@@ -282,19 +281,23 @@ async fn run_rounds(
     let (ended, mut endings) = mpsc::unbounded_channel::<()>();
     let mut in_flight = 0;
     let mut waiting: Vec<Waiter> = Vec::new();
+    let (mut started_at, mut due, mut for_peer) = (Instant::now(), None, false);
     loop {
         tokio::select! {
             biased;
             Some(()) = endings.recv() => in_flight -= 1,
             Some(waiter) = waiters.recv() => {
-                waiting.push(waiter);
-                while let Ok(waiter) = waiters.try_recv() {
+                for waiter in iter::once(waiter).chain(iter::from_fn(|| waiters.try_recv().ok())) {
+                    for_peer |= waiter.for_peer;
                     waiting.push(waiter);
                 }
             }
+            () = sleep_until(due.unwrap_or(started_at)), if due.is_some() => {}
         }
-        let rounds_max = if concurrency.is_refusing() { ROUNDS_MAX_OVERLOADED } else { ROUNDS_MAX };
-        if in_flight < rounds_max && !waiting.is_empty() {
+        due = (in_flight < ROUNDS_MAX && !waiting.is_empty()).then(|| started_at + concurrency.pace(for_peer));
+        let now = Instant::now();
+        if due.is_some_and(|due| due <= now) {
+            (started_at, due, for_peer) = (now, None, false);
             in_flight += 1;
             let (client, waiters, ended) = (client.clone(), std::mem::take(&mut waiting), ended.clone());
             tasks.spawn(async move {

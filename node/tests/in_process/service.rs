@@ -9,7 +9,6 @@ use jangbu_ledger::{
 use jangbu_node::{
     Environment, NodeConfig,
     authorization::Authorization,
-    concurrency_limit::Class,
     group::Group,
     identity::Identity,
     process::Process,
@@ -60,21 +59,15 @@ async fn service_in(folder: &TempDir) -> (Arc<Process>, LedgerService) {
     (process, service)
 }
 
-async fn create<S: CreateStatus>(
-    process: &Process,
-    service: &LedgerService,
-    operation: Operation,
-    record: [u8; RECORD_BYTES],
-) -> S {
+async fn create<S: CreateStatus>(service: &LedgerService, operation: Operation, record: [u8; RECORD_BYTES]) -> S {
     let request = PackedRequest::new(operation, record.to_vec().into()).expect("a whole record");
-    let created = service.create(&call(process), request).await.expect("it is applied");
+    let created = service.create(&call(), request).await.expect("it is applied");
     results_of(&created.reply).expect("known statuses")[0].status
 }
 
-fn call(process: &Process) -> CallContext {
+fn call() -> CallContext {
     let deadline = Instant::now() + Duration::from_secs(60);
-    let arrived = Arc::new(process.concurrency.arrive(Class::Start));
-    CallContext { caller: Authorization::default(), deadline, trace: TraceContext::default(), arrived }
+    CallContext { caller: Authorization::default(), deadline, trace: TraceContext::default() }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -84,7 +77,7 @@ async fn the_service_pays_holds_and_reads_without_a_server() {
     for id in [1, 2] {
         let mut record = [0; RECORD_BYTES];
         Account { id: AccountId(id), ledger: 700, code: 1, ..Account::default() }.encode(&mut record);
-        let status: CreateAccountStatus = create(&process, &service, Operation::CreateAccounts, record).await;
+        let status: CreateAccountStatus = create(&service, Operation::CreateAccounts, record).await;
         assert_eq!(status, CreateAccountStatus::Created);
     }
     let (paid, held) = (TransferFlags::NONE, TransferFlags::PENDING);
@@ -93,11 +86,11 @@ async fn the_service_pays_holds_and_reads_without_a_server() {
         let (debit_account_id, credit_account_id) = (AccountId(1), AccountId(2));
         let transfer = Transfer { debit_account_id, credit_account_id, ledger: 700, code: 1, ..Transfer::default() };
         Transfer { id: TransferId(id), amount: Amount(amount), flags, ..transfer }.encode(&mut record);
-        let status: CreateTransferStatus = create(&process, &service, Operation::CreateTransfers, record).await;
+        let status: CreateTransferStatus = create(&service, Operation::CreateTransfers, record).await;
         assert_eq!(status, CreateTransferStatus::Created);
     }
 
-    let (call, fresh) = (call(&process), Consistency::Linearizable);
+    let (call, fresh) = (call(), Consistency::Linearizable);
     let (at, accounts) = service.lookup_accounts(&call, fresh, vec![AccountId(1)]).await.expect("it is read");
     assert_eq!((accounts[0].debits_posted, accounts[0].debits_pending), (Amount(70), Amount(30)));
     assert_eq!(at.staleness_ns, 0);

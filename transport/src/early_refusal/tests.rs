@@ -48,6 +48,10 @@ struct Gate {
     response: Arc<RefusalFrame>,
     /// The last message that it was asked about.
     message: Mutex<Option<Vec<u8>>>,
+    pause_ms: AtomicUsize,
+    late: AtomicUsize,
+    /// Each reservation is a clone.
+    reservations: Arc<()>,
 }
 
 impl Gate {
@@ -62,6 +66,9 @@ impl Gate {
             status: refusal(),
             response,
             message: Mutex::default(),
+            pause_ms: 0.into(),
+            late: 0.into(),
+            reservations: Arc::default(),
         })
     }
 }
@@ -75,14 +82,20 @@ impl EarlyRefusal for Gate {
         self.is_on.load(Relaxed)
     }
 
-    fn refuse(&self, path: usize, message: Option<&[u8]>) -> Option<Arc<RefusalFrame>> {
-        assert_eq!(self.paths()[path], PATH);
-        *self.message.lock().expect("nothing panics") = message.map(<[u8]>::to_vec);
+    fn pause(&self) -> Duration {
+        Duration::from_millis(self.pause_ms.load(Relaxed) as u64)
+    }
+
+    fn decide(&self, call: &EarlyCall<'_>) -> Verdict {
+        assert_eq!(self.paths()[call.path], PATH);
+        *self.message.lock().expect("nothing panics") = call.message.map(<[u8]>::to_vec);
+        self.late.fetch_add(call.is_late.into(), Relaxed);
         if !self.is_active() || self.asked.fetch_add(1, Relaxed) % self.admits_one_in == self.admits_one_in - 1 {
-            return None;
+            let has_runtime = tokio::runtime::Handle::try_current().is_ok();
+            return if has_runtime { Verdict::Admit(Box::new(self.reservations.clone())) } else { Verdict::Pass };
         }
         self.refused.fetch_add(1, Relaxed);
-        Some(self.response.clone())
+        Verdict::Refuse(self.response.clone())
     }
 }
 
@@ -218,6 +231,20 @@ async fn connections_are_kept_alive_while_all_calls_are_refused() {
     assert!(!is_refused(2, &call(&channel, 2, 100).await));
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_connection_rests_after_a_refusal_and_stays_open() {
+    let gate = Gate::new(true, usize::MAX);
+    let channel = connected(Http2Settings::default(), &gate);
+    until_refused(&channel).await;
+    gate.pause_ms.store(700, Relaxed);
+    let began = tokio::time::Instant::now();
+    for number in 0..100 {
+        assert!(is_refused(number, &call(&channel, number, 100).await));
+    }
+    // Each fresh call is followed by a pause, and that by a late call.
+    assert_eq!((began.elapsed().as_secs(), gate.late.load(Relaxed)), (35, 50));
+}
+
 #[tokio::test]
 async fn refused_uploads_use_up_no_window() {
     let gate = Gate::new(true, 10);
@@ -276,7 +303,7 @@ impl Ends {
     fn new(gate: &Arc<Gate>) -> Self {
         let (client, there) = duplex(1 << 20);
         let calls = Arc::new(hpack::Calls::new(gate.paths()));
-        Self { client, hyper: RefusingIo::new(Box::new(there), gate.clone(), calls) }
+        Self { client, hyper: RefusingIo::new(Box::new(there), ConnectionInfo::default(), gate.clone(), calls) }
     }
 
     /// Sends these bytes to hyper. Returns what it sees, and what the client receives.
@@ -381,6 +408,24 @@ fn a_call_is_decided_by_its_message_unless_that_is_long() {
         assert_eq!(gate.refused.load(Relaxed), stream as usize / 2);
         assert_eq!(*gate.message.lock().expect("nothing panics"), seen, "stream {stream}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn calls_that_are_read_together_are_decided_by_their_messages_and_keep_their_reservations() {
+    let gate = Gate::new(true, 1);
+    let mut ends = Ends::new(&gate);
+    ends.establish();
+    let [_, block] = blocks();
+    let streams = (3..).step_by(2).take(256);
+    let headers = streams.clone().flat_map(|stream| frame(HEADERS, END_HEADERS, stream, &block));
+    let sent: Vec<u8> = headers.chain(streams.flat_map(|stream| frame(DATA, END_STREAM, stream, &[0; 5]))).collect();
+    ends.client.write_all(&sent).await.expect("it is open");
+    ends.hyper.read_u8().await.expect("it is open");
+    assert_eq!(*gate.message.lock().expect("nothing panics"), Some(Vec::new()), "behind all the headers");
+    assert_eq!(available(&mut ends.hyper), sent[1..]);
+    assert_eq!(Arc::strong_count(&gate.reservations), 1 + 256);
+    sleep(Duration::from_millis(1)).await;
+    assert_eq!(Arc::strong_count(&gate.reservations), 1);
 }
 
 #[test]

@@ -77,9 +77,6 @@ const SWEEP_EVERY: Duration = Duration::from_millis(50);
 /// How often other tasks run before an entry is sent, so that requests which have just arrived can join it.
 const TURNS_MAX: usize = 8;
 
-/// While calls are refused for overload, requests gather for up to this time: an entry costs as much as many of them.
-const GATHER_MAX_OVERLOADED: Duration = Duration::from_millis(20);
-
 /// The newest new transfers go first while the oldest has waited for longer than this. A few entries' time: a burst keeps its order.
 const LATE: Duration = Duration::from_millis(100);
 
@@ -114,6 +111,8 @@ impl Batcher {
             silence_max: process.peers.common.timings.takeover_max().max(config.limits.queue_wait_max()),
             paused_until: None,
             swept_at: Instant::now(),
+            launched_at: Instant::now(),
+            has_forwarded: false,
             gather_max: config.limits.gather_max(),
             entry_takes: Duration::ZERO,
             linger: Linger::default(),
@@ -355,6 +354,10 @@ struct Gatherer {
     silence_max: Duration,
     paused_until: Option<Instant>,
     swept_at: Instant,
+    /// When the latest entry was sent.
+    launched_at: Instant,
+    /// Whether another node has forwarded requests since then.
+    has_forwarded: bool,
     gather_max: Duration,
     /// Moving average of the time from sending an entry to its answer.
     entry_takes: Duration,
@@ -408,6 +411,7 @@ impl Gatherer {
     }
 
     fn enqueue(&mut self, work: Submission) {
+        self.has_forwarded |= work.permit.is_forwarded;
         self.waiting = self.waiting.plus(work.size);
         self.queues[work.permit.priority as usize].push_back(work);
     }
@@ -474,9 +478,9 @@ impl Gatherer {
             }
             let due = match self.in_flight {
                 0 => self.linger.wait_until(self.waiting.requests, now).unwrap_or(now),
-                _ if self.concurrency.is_refusing() => oldest + GATHER_MAX_OVERLOADED.min(self.entry_takes / 2),
                 _ => oldest + self.gather_max.min(self.entry_takes / 2),
             };
+            let due = due.max(self.launched_at + self.concurrency.pace(self.has_forwarded));
             if !self.is_full() && due > now {
                 return Some(due);
             }
@@ -584,6 +588,7 @@ impl Gatherer {
     fn launch(&mut self, route: Route, entry: Vec<Submission>) {
         self.in_flight += 1;
         let now = Instant::now();
+        (self.launched_at, self.has_forwarded) = (now, false);
         match &mut self.silence {
             Some(silence) if self.in_flight > 1 || now - silence.last_attempt < SILENCE_MEMORY => {
                 silence.last_attempt = now;

@@ -1,0 +1,81 @@
+//! Admits or refuses gRPC calls by their frames under overload: decodes a call's message and asks the concurrency limit.
+//!
+//! Not here: the frames (`transport/src/early_refusal.rs`), the limit (`concurrency_limit.rs`).
+
+use std::{
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
+
+use jangbu_proto::{convert, jangbu::v1};
+use jangbu_transport::{EarlyCall, EarlyRefusal, RefusalFrame, Verdict};
+use prost::Message as _;
+
+use super::status::to_status;
+use crate::{
+    concurrency_limit::{ConcurrencyLimit, Demand, Refused},
+    service::QUERY_ITEMS,
+};
+
+pub struct LedgerRefusal {
+    limit: Arc<ConcurrencyLimit>,
+    /// The latest refusal, encoded. It changes ten times a second.
+    latest: Mutex<Option<(Refused, Arc<RefusalFrame>)>>,
+}
+
+impl LedgerRefusal {
+    pub fn new(limit: Arc<ConcurrencyLimit>) -> Arc<Self> {
+        Arc::new(Self { limit, latest: Mutex::default() })
+    }
+
+    fn frame(&self, refused: Refused) -> Arc<RefusalFrame> {
+        let mut latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
+        latest.take_if(|(encoded, _)| *encoded != refused);
+        latest.get_or_insert_with(|| (refused, Arc::new(RefusalFrame::new(to_status(refused.into()))))).1.clone()
+    }
+}
+
+impl EarlyRefusal for LedgerRefusal {
+    /// In the order that [`demand_of`] expects.
+    fn paths(&self) -> &'static [&'static str] {
+        &[
+            "/jangbu.v1.Ledger/CreateTransfers",
+            "/jangbu.v1.Ledger/LookupAccounts",
+            "/jangbu.v1.Ledger/LookupTransfers",
+            "/jangbu.v1.Ledger/GetAccountTransfers",
+            "/jangbu.v1.Ledger/GetAccountBalances",
+        ]
+    }
+
+    fn is_active(&self) -> bool {
+        self.limit.is_refusing()
+    }
+
+    fn pause(&self) -> Duration {
+        self.limit.pause()
+    }
+
+    fn decide(&self, call: &EarlyCall<'_>) -> Verdict {
+        let Some(demand) = demand_of(call) else { return Verdict::Pass };
+        let is_in_vain = call.is_late && !demand.finishes();
+        match if is_in_vain { Err(self.limit.refuse(demand)) } else { self.limit.reserve(demand) } {
+            Ok(reservation) => Verdict::Admit(Box::new(reservation)),
+            Err(refused) => Verdict::Refuse(self.frame(refused)),
+        }
+    }
+}
+
+/// `None`: the message is long, so receiving it costs little beside its work; or malformed, and the service will say why.
+fn demand_of(call: &EarlyCall<'_>) -> Option<Demand> {
+    let message = call.message?;
+    // The two lookups have the same fields, and so have the two queries.
+    let (options, items_count) = match call.path {
+        0 => {
+            let request = v1::CreateTransfersRequest::decode(message).ok()?;
+            return Some(Demand::write(&convert::pack_transfers(&request).ok()?));
+        }
+        1 | 2 => v1::LookupAccountsRequest::decode(message).map(|request| (request.read, request.ids.len())).ok()?,
+        _ => (v1::GetAccountTransfersRequest::decode(message).ok()?.read, QUERY_ITEMS),
+    };
+    Some(Demand::read(convert::consistency(options.as_ref()).ok()?, call.client.tenant(), items_count))
+}

@@ -1,0 +1,155 @@
+//! Divides the limit on concurrent work among the classes of calls, and each class's share among the ledgers.
+//!
+//! Invariants
+//! * A class may use its share whatever the others do, and beyond it what they leave: inquiries and payments never stop each
+//!   other.
+//! * So may a ledger within a class: a rush on one doesn't starve another.
+
+use std::collections::BTreeMap;
+
+use jangbu_proto::{
+    convert::Consistency,
+    request::{PackedRequest, Priority},
+};
+
+use crate::metrics;
+
+/// So many calls may always be in progress, whatever their size: fewer form no queue, and would leave the node idle while they
+/// wait for disks and peers.
+const CALLS_MIN: f64 = 64.0;
+
+/// Ledgers that have less than their part may take a class to so many times the limit, and no further: callers can make up
+/// ledgers.
+const OVERDRAFT: f64 = 1.5;
+
+/// Calls that are limited separately.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Class {
+    Finish,
+    Start,
+    Import,
+    LinearizableRead,
+    /// These go on while the others wait for a leader.
+    StaleRead,
+}
+
+const CLASSES_COUNT: usize = 5;
+
+/// What a call asks of a node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Demand {
+    class: Class,
+    ledger: u32,
+    /// In units of some 5 µs of CPU on all nodes together.
+    pub(super) work: u64,
+}
+
+impl Demand {
+    /// Counts against the ledger of the first event.
+    pub fn write(request: &PackedRequest) -> Self {
+        let class = match request.priority {
+            Priority::Finish => Class::Finish,
+            Priority::Start => Class::Start,
+            Priority::Import => Class::Import,
+        };
+        Self { class, ledger: request.ledgers.first(), work: 9 + u64::from(request.events_count) }
+    }
+
+    /// A read of so many records. Ids don't tell their ledger, so it is the caller's (`Authorization::own_ledger`).
+    pub fn read(consistency: Consistency, ledger: u32, items_count: usize) -> Self {
+        let class = if consistency == Consistency::Linearizable { Class::LinearizableRead } else { Class::StaleRead };
+        Self { class, ledger, work: 7 + items_count as u64 / 2 }
+    }
+
+    /// Whether it only posts and voids pending transfers.
+    pub fn finishes(&self) -> bool {
+        self.class == Class::Finish
+    }
+
+    pub(super) fn is_write(&self) -> bool {
+        matches!(self.class, Class::Finish | Class::Start | Class::Import)
+    }
+
+    pub(super) fn class_name(&self) -> &'static str {
+        match self.class {
+            Class::Finish => Priority::Finish.name(),
+            Class::Start => Priority::Start.name(),
+            Class::Import => Priority::Import.name(),
+            Class::LinearizableRead | Class::StaleRead => metrics::READS,
+        }
+    }
+}
+
+/// The calls in progress.
+#[derive(Default)]
+pub(super) struct Shares {
+    total: Usage,
+    by_class: [Usage; CLASSES_COUNT],
+    /// Only ledgers with calls in progress.
+    by_ledger: [BTreeMap<u32, Usage>; CLASSES_COUNT],
+}
+
+#[derive(Clone, Copy, Default)]
+struct Usage {
+    calls_count: u64,
+    work: u64,
+}
+
+impl Usage {
+    /// The part of the limit that it takes.
+    fn part_of(self, limit: f64) -> f64 {
+        (self.work as f64 / limit).min(self.calls_count as f64 / CALLS_MIN)
+    }
+}
+
+impl Shares {
+    pub(super) fn has_room(&self, demand: Demand, limit: f64) -> bool {
+        if self.total.part_of(limit) < 1.0 {
+            return true;
+        }
+        let used = |class: Class| self.by_class[class as usize].part_of(limit);
+        let share = match demand.class {
+            // They release money, and there are no more of them than holds that were admitted.
+            Class::Finish => 4.0,
+            Class::Start => 0.7,
+            Class::Import => 0.05,
+            Class::LinearizableRead | Class::StaleRead => 0.3,
+        };
+        let ledgers = &self.by_ledger[demand.class as usize];
+        let is_modest = |usage: &Usage| usage.part_of(limit) < share / ledgers.len().max(2) as f64;
+        // Posts and voids take the place of new transfers, not that of inquiries.
+        let ceded = if demand.class == Class::Start { used(Class::Finish).min(0.5) } else { 0.0 };
+        let used = used(demand.class);
+        used < share - ceded || (used < OVERDRAFT && ledgers.get(&demand.ledger).is_none_or(is_modest))
+    }
+
+    pub(super) fn add(&mut self, demand: Demand) {
+        for usage in self.usages(demand) {
+            usage.calls_count += 1;
+            usage.work += demand.work;
+        }
+    }
+
+    pub(super) fn remove(&mut self, demand: Demand) {
+        for usage in self.usages(demand) {
+            usage.calls_count -= 1;
+            usage.work -= demand.work;
+        }
+        let ledgers = &mut self.by_ledger[demand.class as usize];
+        if ledgers[&demand.ledger].calls_count == 0 {
+            ledgers.remove(&demand.ledger);
+        }
+    }
+
+    fn usages(&mut self, Demand { class, ledger, .. }: Demand) -> [&mut Usage; 3] {
+        [&mut self.total, &mut self.by_class[class as usize], self.by_ledger[class as usize].entry(ledger).or_default()]
+    }
+
+    pub(super) fn work(&self) -> u64 {
+        self.total.work
+    }
+
+    pub(super) fn has_writes(&self) -> bool {
+        self.by_class[..=Class::Import as usize].iter().any(|usage| usage.calls_count > 0)
+    }
+}
