@@ -4,6 +4,7 @@
 
 use std::{future::poll_fn, pin::Pin, task::Poll, time::Duration};
 
+use jangbu_proto::convert::Consistency;
 use tokio::time::Instant;
 use tonic::Request;
 
@@ -11,6 +12,8 @@ use tonic::Request;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
     Read,
+    /// A read that needs no quorum. It is answered sooner than other calls, and while they wait for a leader.
+    StaleRead,
     /// Retries have no further effect: the ids prevent it.
     Write,
     /// A write that only posts and voids pending transfers. An overloaded node admits these for longest.
@@ -20,7 +23,11 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    pub(crate) const COUNT: usize = 4;
+    pub(crate) const COUNT: usize = 5;
+
+    pub(crate) fn of_read(consistency: Consistency) -> Self {
+        if consistency == Consistency::Linearizable { Self::Read } else { Self::StaleRead }
+    }
 }
 
 /// The time that a node has for an attempt. It drops a request that it can't start in time.

@@ -69,8 +69,8 @@ pub(crate) trait Item: Copy + Send + Sync + 'static {
 
     fn id(&self) -> u128;
 
-    /// Whether its result doesn't depend on the rest of the request.
-    fn is_independent(&self) -> bool;
+    /// Whether the results of a call and those of the rest of its request don't depend on each other.
+    fn are_independent(items: &[Self]) -> bool;
 
     fn send(client: &Client, kind: Kind, items: &[Self]) -> impl Future<Output = Outcome<Self::Reply>> + Send;
 
@@ -85,9 +85,10 @@ impl Item for Transfer {
         self.id.0
     }
 
-    fn is_independent(&self) -> bool {
-        // The first transfer decides whether all are imported.
-        !self.flags.intersects(TransferFlags::LINKED.with(TransferFlags::IMPORTED))
+    fn are_independent(transfers: &[Self]) -> bool {
+        // An open chain would go on in the next call. The first transfer of a request decides whether all are imported.
+        transfers.last().is_some_and(|last| !last.flags.contains(TransferFlags::LINKED))
+            && !transfers.iter().any(|transfer| transfer.flags.contains(TransferFlags::IMPORTED))
     }
 
     fn send(client: &Client, kind: Kind, transfers: &[Self]) -> impl Future<Output = Outcome<Self::Reply>> + Send {
@@ -109,7 +110,7 @@ impl Item for AccountId {
         self.0
     }
 
-    fn is_independent(&self) -> bool {
+    fn are_independent(_: &[Self]) -> bool {
         true
     }
 
@@ -177,7 +178,7 @@ impl<T: Item> Batcher<T> {
 
     pub(crate) async fn call(self: &Arc<Self>, client: &Client, items: &[T]) -> Outcome<T::Reply> {
         let is_small = (1..=CALL_ITEMS_MAX).contains(&items.len());
-        if !is_small || !items.iter().all(T::is_independent) {
+        if !is_small || !T::are_independent(items) || !client.is_batching() {
             // Boxed, so that the future of a small call is small.
             return Box::pin(T::send(client, self.kind, items)).await;
         }
@@ -257,10 +258,7 @@ impl<T: Item> Batcher<T> {
 
     /// By Little's law, as many calls are answered within `limit` as are now, times `limit` through the time that it took.
     fn limit_next(&self, calls_count: usize, took: Duration, limit: Duration) {
-        let calls_max = match took > limit {
-            true => (calls_count as f64 * limit.div_duration_f64(took)) as usize,
-            false => 2 * self.calls_max.load(Ordering::Relaxed),
-        };
+        let calls_max = (calls_count as f64 * limit.div_duration_f64(took)) as usize;
         self.calls_max.store(calls_max.clamp(CALLS_MIN, CALLS_MAX), Ordering::Relaxed);
     }
 

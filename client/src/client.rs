@@ -42,6 +42,8 @@ pub struct ClientConfig {
     pub attempts_max: u32,
     /// Of reads.
     pub consistency: Consistency,
+    /// Whether concurrent small calls share requests. Without it each is sent at once, however many wait: for experiments.
+    pub batching: bool,
     pub http2: Http2Settings,
     pub transport: Arc<dyn Transport>,
     pub clock: Clock,
@@ -55,6 +57,7 @@ impl Default for ClientConfig {
             // One for each node of a small cluster, and one after an election.
             attempts_max: 4,
             consistency: Consistency::Linearizable,
+            batching: true,
             http2: Http2Settings::default(),
             transport: Arc::new(TcpTransport),
             clock: system_clock(),
@@ -87,8 +90,10 @@ struct Shared {
     finishing_transfers: Arc<Batcher<Transfer>>,
     other_transfers: Arc<Batcher<Transfer>>,
     lookups: Arc<Batcher<AccountId>>,
+    stale_lookups: Arc<Batcher<AccountId>>,
     ids: IdGenerator,
     attempts_max: u32,
+    batching: bool,
     /// The highest log index in a reply so far.
     seen: AtomicU64,
 }
@@ -141,8 +146,10 @@ impl Client {
             finishing_transfers: Batcher::new(Kind::Finish),
             other_transfers: Batcher::new(Kind::Write),
             lookups: Batcher::new(Kind::Read),
+            stale_lookups: Batcher::new(Kind::StaleRead),
             ids: IdGenerator::new(config.clock, config.entropy),
             attempts_max: config.attempts_max,
+            batching: config.batching,
             seen: AtomicU64::new(0),
         };
         let (deadline, consistency) = (config.deadline, config.consistency);
@@ -271,7 +278,9 @@ impl Client {
 
     /// Looks up accounts by id, in the order of `ids`; an absent id returns nothing.
     pub async fn lookup_accounts(&self, ids: &[AccountId]) -> Result<Read<Vec<Account>>, ClientError> {
-        self.shared.lookups.call(self, ids).await
+        let is_stale = Kind::of_read(self.consistency) == Kind::StaleRead;
+        let batcher = if is_stale { &self.shared.stale_lookups } else { &self.shared.lookups };
+        batcher.call(self, ids).await
     }
 
     /// Looks up accounts with one request, and its retries.
@@ -389,7 +398,7 @@ impl Client {
                 Ok(reply)
             }
         };
-        let reply = self.shared.retrier.call(self.retry_policy(), Kind::Read, attempt).await;
+        let reply = self.shared.retrier.call(self.retry_policy(), Kind::of_read(self.consistency), attempt).await;
         let (at, value) = reply.map_err(FailedCall::read_error)?.value;
         let at = at.ok_or_else(|| missing("read_at"))?;
         self.observe(&SessionToken { log_index: at.log_index });
@@ -400,6 +409,10 @@ impl Client {
 
     pub(crate) fn retrier(&self) -> &Retrier {
         &self.shared.retrier
+    }
+
+    pub(crate) fn is_batching(&self) -> bool {
+        self.shared.batching
     }
 
     pub(crate) fn retry_policy(&self) -> RetryPolicy {

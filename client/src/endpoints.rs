@@ -1,7 +1,8 @@
 //! The addresses of the nodes, and the choice of the one to call.
 //!
 //! Any node accepts any request, so a client uses the first in its list. One that fails is avoided for a while; then a
-//! single call tests it, and the others follow when it has answered. If all have failed, the oldest failure is retried.
+//! single call tests it, and the others follow when it has answered. If all have failed, the oldest failure is retried;
+//! but a node that is only overloaded comes before one that may be gone.
 
 use std::{
     sync::{Arc, Mutex, MutexGuard},
@@ -30,6 +31,8 @@ struct Health {
     /// `None`: it has answered since its last failure.
     avoided_until: Option<Instant>,
     avoided_for: Duration,
+    /// Whether its last failure was a refusal for overload.
+    is_overloaded: bool,
     /// When it last answered a call, for each kind.
     answered_at: [Option<Instant>; Kind::COUNT],
 }
@@ -86,7 +89,7 @@ impl Endpoints {
         let health = self.lock();
         let rank = |index: &usize| {
             let health = &health[*index];
-            (cost(*index), health.avoided_until.filter(|_| health.is_avoided()))
+            (cost(*index), health.is_avoided().then_some((!health.is_overloaded, health.avoided_until)))
         };
         (0..self.len()).min_by_key(rank).expect("there is at least one")
     }
@@ -115,7 +118,17 @@ impl Endpoints {
 
     /// `random`, from 0 to 1: clients that were refused together must not return together.
     pub(crate) fn mark_failed(&self, index: usize, random: f64) {
+        self.avoid(index, random, false);
+    }
+
+    /// The same for a node that has refused a call for overload.
+    pub(crate) fn mark_overloaded(&self, index: usize, random: f64) {
+        self.avoid(index, random, true);
+    }
+
+    fn avoid(&self, index: usize, random: f64, is_overloaded: bool) {
         let health = &mut self.lock()[index];
+        health.is_overloaded = is_overloaded;
         if health.avoided_until.is_none() {
             health.avoided_for = AVOIDED_FOR_MIN.mul_f64(0.5 + random);
         }
@@ -172,6 +185,8 @@ mod tests {
         endpoints.mark_failed(1, 0.5);
         assert_eq!(endpoints.pick(|_| ()), 2);
         assert_eq!(endpoints.pick(|index| index == 2), 0, "what a call has tried comes last");
+        endpoints.mark_overloaded(1, 0.5);
+        assert_eq!(endpoints.pick(|_| ()), 1, "it is the only one that answers");
     }
 
     #[tokio::test]

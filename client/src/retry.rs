@@ -120,7 +120,8 @@ fn message_of(error: &ClientError) -> String {
 pub(crate) struct Retrier {
     pub(crate) endpoints: Endpoints,
     pub(crate) budget: RetryBudget,
-    response_time: ResponseTime,
+    /// Of calls that need a quorum, and of those that don't.
+    response_times: [ResponseTime; 2],
     entropy: Entropy,
 }
 
@@ -142,7 +143,11 @@ impl<F> Call<F> {
 
 impl Retrier {
     pub(crate) fn new(endpoints: Endpoints, entropy: Entropy) -> Self {
-        Self { endpoints, budget: RetryBudget::full(), response_time: ResponseTime::default(), entropy }
+        Self { endpoints, budget: RetryBudget::full(), response_times: Default::default(), entropy }
+    }
+
+    fn response_time(&self, kind: Kind) -> &ResponseTime {
+        &self.response_times[usize::from(kind == Kind::StaleRead)]
     }
 
     /// Calls `attempt` until it succeeds, with a channel and the time that it has. Waits for nodes, up to the deadline.
@@ -178,14 +183,14 @@ impl Retrier {
     {
         // Twice as long for each node that is silent already: perhaps all are slow.
         let silent_count = call.attempts.in_flight.len() as u32 - 1;
-        let mut hedge_at = Instant::now() + self.response_time.limit() * (1 << silent_count.min(10));
+        let mut hedge_at = Instant::now() + self.response_time(call.kind).limit() * (1 << silent_count.min(10));
         loop {
             let next_at = call.retry_at.unwrap_or(hedge_at).min(call.deadline);
             match timeout_at(next_at, call.attempts.next()).await {
                 Ok((attempt, Ok(response), older_count)) => {
                     // The older ones should have been answered before.
                     self.avoid_silent(call.kind, &call.attempts.in_flight[..older_count]);
-                    self.response_time.observe(attempt.sent_at.elapsed());
+                    self.response_time(call.kind).observe(attempt.sent_at.elapsed());
                     self.endpoints.mark_healthy(attempt.node, call.kind);
                     let reply = Reply { value: response.into_inner(), in_doubt: call.attempts.maybe_done() };
                     return ControlFlow::Break(Ok(reply));
@@ -221,7 +226,8 @@ impl Retrier {
         match failure.next {
             // The deadline has ended it, however short it was.
             _ if Instant::now() >= call.deadline => self.avoid_silent(call.kind, std::slice::from_ref(attempt)),
-            Next::OtherNode | Next::After(_) => self.avoid(attempt.node),
+            Next::OtherNode => self.avoid(attempt.node),
+            Next::After(_) => self.endpoints.mark_overloaded(attempt.node, self.random()),
             Next::AnyNode => {}
             Next::Stop => {
                 attempts.in_doubt = attempts.maybe_done();
@@ -231,7 +237,8 @@ impl Retrier {
         }
         let retry_at = Instant::now() + self.pause(failure.next, attempts.count());
         // One node may be all that is left, and it answers balances without the others.
-        let is_cheap = call.kind == Kind::Read && !failure.was_sent && attempts.count() < self.endpoints.len();
+        let is_read = matches!(call.kind, Kind::Read | Kind::StaleRead);
+        let is_cheap = is_read && !failure.was_sent && attempts.count() < self.endpoints.len();
         let may_retry = call.retry_at.is_none()
             && retry_at < call.deadline
             && attempts.received_count < call.policy.attempts_max
@@ -278,7 +285,7 @@ impl Retrier {
     /// Avoids the nodes of these attempts that are silent: for longer than usual, and for all calls of this kind. An
     /// overloaded node answers the newest first.
     fn avoid_silent<F>(&self, kind: Kind, attempts: &[Attempt<F>]) {
-        let limit = self.response_time.limit();
+        let limit = self.response_time(kind).limit();
         for Attempt { node, sent_at, .. } in attempts {
             if sent_at.elapsed() >= limit && !self.endpoints.has_answered_since(*node, kind, *sent_at) {
                 self.avoid(*node);
@@ -373,7 +380,9 @@ pub(crate) fn classify(status: &Status) -> FailedAttempt {
         (_, reason::INTERNAL) => FailedAttempt::maybe_done(Next::OtherNode, unavailable()),
         (_, reason::OVERLOADED) => {
             let retry_after = details.retry_after.unwrap_or(PAUSE_MAX);
-            let error = ClientError::Overloaded { retry_after, message };
+            // The error says by itself that the node is overloaded, and for how long.
+            let cause = message.trim_start_matches("overloaded: ").split("; come back in ").next().unwrap_or_default();
+            let error = ClientError::Overloaded { retry_after, message: cause.to_owned() };
             FailedAttempt::nothing_done(Next::After(retry_after), error)
         }
         (_, reason::NOT_PROPOSED | reason::NOT_LEADER) => FailedAttempt::nothing_done(Next::OtherNode, unavailable()),
@@ -491,7 +500,9 @@ mod tests {
         assert_eq!(malformed.next, Next::Stop);
         assert_eq!(malformed.error, ClientError::InvalidRequest(Malformed::new("transfers[1].code", "too large")));
         let delay = Duration::from_millis(70);
-        assert_eq!(classify(&reason::overloaded("full", delay)).next, Next::After(delay));
+        let overloaded = classify(&reason::overloaded("overloaded: full; come back in 70ms", delay));
+        assert_eq!(overloaded.next, Next::After(delay));
+        assert_eq!(overloaded.error.to_string(), "overloaded: full; retry in 70ms");
     }
 
     #[test]

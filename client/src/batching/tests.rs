@@ -173,7 +173,7 @@ async fn requests_grow_no_further_than_is_answered_in_time() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn posts_and_chains_are_not_batched_with_payments() {
+async fn whole_chains_are_batched_with_payments_and_posts_are_not() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client();
     let pending: Vec<Transfer> =
@@ -196,7 +196,19 @@ async fn posts_and_chains_are_not_batched_with_payments() {
     let received = &cluster.nodes[0].received()[1..];
     let mut sizes: Vec<_> = received.iter().map(|request| request.transfers().len()).collect();
     sizes.sort();
-    assert_eq!(sizes, [2, 2, 10, 10]);
+    assert_eq!(sizes, [10, 14]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_chain_that_is_open_or_fails_affects_no_other_call() {
+    let cluster = Cluster::start(1).await;
+    let client = cluster.client();
+    let linked = |id| Transfer { flags: TransferFlags::LINKED, ..payment(id, 1) };
+    let calls = [vec![linked(1)], vec![payment(2, 1)], vec![linked(3), payment(0, 1)], vec![payment(4, 1)]];
+    let created = join_all(calls.iter().map(|transfers| client.create_transfers(transfers))).await;
+    use CreateTransferStatus::{Created, LinkedEventChainOpen, LinkedEventFailed};
+    let statuses: Vec<_> = created.into_iter().map(status).collect();
+    assert_eq!(statuses, [LinkedEventChainOpen, Created, LinkedEventFailed, Created]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -223,4 +235,17 @@ async fn lookups_of_different_consistency_are_not_batched() {
         assert_eq!(found.unwrap().value.len(), 1);
     }
     assert_eq!(cluster.nodes[0].lookups_count(), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn lookups_that_wait_for_a_leader_hold_back_no_stale_one() {
+    let cluster = Cluster::start(1).await;
+    let client = cluster.client();
+    cluster.nodes[0].set_silent(true);
+    let local = client.with_consistency(Consistency::Local);
+    for client in std::iter::repeat_n(client, 2 * SLOTS as usize).chain([local]) {
+        tokio::spawn(async move { client.lookup_accounts(&[AccountId(1)]).await });
+        sleep(Duration::from_millis(1)).await;
+    }
+    assert_eq!(cluster.nodes[0].lookups_count(), SLOTS as usize + 1);
 }
