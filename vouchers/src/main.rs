@@ -64,8 +64,9 @@ enum Command {
         /// Payments in progress at once; more are refused.
         #[arg(long, default_value_t = 256)]
         payments_max: usize,
-        /// Purchases, refunds and compensations in progress at once; more are refused.
-        #[arg(long, default_value_t = 256)]
+        /// Purchases, refunds and compensations in progress at once; more are refused. Few, as each takes several calls to the
+        /// ledger, and one that fails half-way must be reversed. More for a slow bank.
+        #[arg(long, default_value_t = 16)]
         purchases_max: usize,
         /// Inquiries in progress at once; more are refused.
         #[arg(long, default_value_t = 256)]
@@ -106,6 +107,9 @@ struct Cluster {
     /// The time limit of each call to the ledger, in milliseconds.
     #[arg(long, default_value_t = 2_000)]
     timeout_ms: u64,
+    /// Sends each call to the ledger by itself, however many wait. For experiments.
+    #[arg(long)]
+    no_batching: bool,
     /// The terms of the scheme (TOML).
     #[arg(long)]
     terms: PathBuf,
@@ -114,7 +118,12 @@ struct Cluster {
 impl Cluster {
     fn connect(&self) -> Result<Client, Error> {
         let deadline = Duration::from_millis(self.timeout_ms);
-        let config = ClientConfig { deadline, transport: self.transport()?, ..ClientConfig::default() };
+        let config = ClientConfig {
+            deadline,
+            batching: !self.no_batching,
+            transport: self.transport()?,
+            ..ClientConfig::default()
+        };
         Ok(Client::connect(&self.endpoints, config)?)
     }
 
@@ -143,7 +152,7 @@ impl Cluster {
 
 #[tokio::main]
 async fn main() -> ExitCode {
-    tracing_subscriber::fmt().with_writer(std::io::stderr).init();
+    tracing_subscriber::fmt().with_ansi(false).with_writer(std::io::stderr).init();
     match run(Cli::parse().command).await {
         Ok(code) => code,
         Err(error) => {

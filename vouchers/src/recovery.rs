@@ -9,6 +9,7 @@
 
 use std::collections::BTreeSet;
 
+use futures_util::future::join_all;
 use jangbu_client::{AccountFilter, AccountFilterFlags, Transfer, TransferId};
 
 use crate::{
@@ -23,6 +24,9 @@ use crate::{
 pub const ABANDONED_AFTER: u64 = 30_000_000_000;
 
 const PAGE: u32 = 1_000;
+
+/// Operations that are settled at once, and share requests to the ledger: an outage leaves hundreds.
+const AT_ONCE: usize = 32;
 
 /// What a pass has done.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -90,22 +94,29 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
             !proofs.is_empty() && !proofs.iter().any(|proof| found.contains(&proof.0))
         };
         let mut waits_since = None;
-        for mark in marks.iter().filter(is_open) {
-            let subject = TransferId(mark.user_data_128);
-            let (done, count) = match mark.code {
-                code::PURCHASE => (self.give_up_purchase(subject).await, &mut recovered.given_up),
-                _ => (self.pay_out_refund(subject).await, &mut recovered.paid_out),
-            };
-            match done {
-                Ok(()) => *count += 1,
-                Err(Failure::Bank(_)) => {
-                    recovered.waiting += 1;
-                    waits_since = waits_since.or(Some(mark.timestamp));
+        let open: Vec<Transfer> = marks.iter().filter(is_open).copied().collect();
+        for marks in open.chunks(AT_ONCE) {
+            for (mark, settled) in marks.iter().zip(join_all(marks.iter().map(|mark| self.settle_one(mark))).await) {
+                match settled {
+                    Ok(()) if mark.code == code::PURCHASE => recovered.given_up += 1,
+                    Ok(()) => recovered.paid_out += 1,
+                    Err(Failure::Bank(_)) => {
+                        recovered.waiting += 1;
+                        waits_since = waits_since.or(Some(mark.timestamp));
+                    }
+                    Err(error) => return Err(error),
                 }
-                Err(error) => return Err(error),
             }
         }
         Ok(waits_since)
+    }
+
+    async fn settle_one(&self, mark: &Transfer) -> Result<(), Failure> {
+        let subject = TransferId(mark.user_data_128);
+        match mark.code {
+            code::PURCHASE => self.give_up_purchase(subject).await,
+            _ => self.pay_out_refund(subject).await,
+        }
     }
 
     async fn pay_out_refund(&self, purchase: TransferId) -> Result<(), Failure> {
