@@ -2,7 +2,7 @@
 # Measures the figures that are reported of this ledger: failover, throughput, and what ten million transfers leave behind.
 #
 #   ops/figures.sh                all of them
-#   ops/figures.sh failover       one of: failover, throughput, history
+#   ops/figures.sh failover       one of: failover, reconnect, throughput, history
 #
 # A line per figure as it is measured, on standard error; all of them as JSON on standard output. Takes some minutes and
 # about 10 GB of disk, and wants a machine that does nothing else. Nothing here passes or fails; tests/figures says what is
@@ -15,4 +15,5 @@ cd "$root"
 
 prepare_build
 build --bins
+ulimit -n hard # thousands of clients
 exec "$CARGO_TARGET_DIR/release/jangbu-figures" "$@"

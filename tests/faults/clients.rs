@@ -58,6 +58,11 @@ impl PlainClients {
         waits?.into_iter().max()
     }
 
+    /// The longest that one of these nodes acknowledged nothing from `since` until now.
+    pub(crate) fn longest_pause(&self, nodes: &[u64], since: Instant) -> Duration {
+        nodes.iter().map(|id| self.answer_times[id].longest_pause(since)).max().unwrap_or_default()
+    }
+
     /// Stops them. Panics if one has seen a wrong answer.
     pub(crate) async fn stop(self) {
         self.is_stopped.store(true, Ordering::Relaxed);

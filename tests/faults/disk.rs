@@ -1,8 +1,9 @@
-//! A file system for each node, which can hang like a network disk whose other end is gone.
+//! A file system for each node, which can hang like a network disk whose other end is gone; and a log thread that hangs.
 
 use std::{
-    fs::File,
+    fs::{self, DirEntry, File},
     io::{BufRead as _, BufReader},
+    marker::PhantomData,
     os::{fd::AsRawFd as _, unix::process::CommandExt as _},
     path::Path,
     process::{Child, Command, Stdio},
@@ -31,13 +32,13 @@ pub(crate) fn make(count: usize) -> Vec<File> {
 
 /// Formats a disk and mounts it.
 pub(crate) fn mount(disk: &File, folder: &Path) {
-    std::fs::create_dir_all(folder).expect("the test's folder takes more");
+    fs::create_dir_all(folder).expect("the test's folder takes more");
     let (disk, folder) =
         (format!("/proc/{}/fd/{}", std::process::id(), disk.as_raw_fd()), folder.display().to_string());
     // Few inodes, written at once: otherwise the kernel writes them in the background, while waits are measured.
     run("mkfs.ext4", &["-q", "-F", "-N", "4096", "-E", "lazy_itable_init=0,lazy_journal_init=0", &disk], "");
     run("mount", &["-o", "loop", &disk, &folder], "");
-    std::fs::remove_dir(format!("{folder}/lost+found")).expect("mkfs has made it");
+    fs::remove_dir(format!("{folder}/lost+found")).expect("mkfs has made it");
 }
 
 /// A mounted disk on which every write waits. Dropping it lets them go on.
@@ -64,5 +65,38 @@ impl Drop for FrozenDisk {
     fn drop(&mut self) {
         // This closes its input first.
         let _ = self.freezer.wait();
+    }
+}
+
+/// The thread that writes a node's log, stopped as by a debugger. Dropping it lets it go on.
+pub(crate) struct StoppedThread {
+    id: libc::pid_t,
+    /// Only the thread that has stopped it can release it.
+    _not_send: PhantomData<*const ()>,
+}
+
+impl StoppedThread {
+    pub(crate) fn of_log(pid: u32) -> StoppedThread {
+        let threads = fs::read_dir(format!("/proc/{pid}/task")).expect("the node runs");
+        let is_log = |thread: &DirEntry| {
+            fs::read_to_string(thread.path().join("comm")).is_ok_and(|name| name.ends_with("-log\n"))
+        };
+        let log = threads.flatten().find(is_log).expect("a node has a thread for its log");
+        let id: libc::pid_t = log.file_name().to_string_lossy().parse().expect("threads have numbers");
+        // SAFETY: these requests take numbers only, and touch no memory of this process.
+        let is_stopped = unsafe {
+            libc::ptrace(libc::PTRACE_SEIZE, id, 0usize, 0usize) == 0
+                && libc::ptrace(libc::PTRACE_INTERRUPT, id, 0usize, 0usize) == 0
+                && libc::waitpid(id, std::ptr::null_mut(), libc::__WALL) == id
+        };
+        assert!(is_stopped, "thread {id} can't be stopped: {}", std::io::Error::last_os_error());
+        StoppedThread { id, _not_send: PhantomData }
+    }
+}
+
+impl Drop for StoppedThread {
+    fn drop(&mut self) {
+        // SAFETY: as above.
+        unsafe { libc::ptrace(libc::PTRACE_DETACH, self.id, 0usize, 0usize) };
     }
 }

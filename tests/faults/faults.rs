@@ -8,7 +8,7 @@ use std::{
 use jangbu_tests::{Addresses, Cluster, NodeClient, Settings, Signal, Sizes, until};
 
 use crate::{
-    disk::{self, FrozenDisk},
+    disk::{self, FrozenDisk, StoppedThread},
     network::{CLIENTS, Network, Packets, Path, address, between},
 };
 
@@ -58,6 +58,7 @@ enum Kind {
     LeaderDeaf,
     LeaderFarAway,
     LeaderDiskFrozen,
+    LeaderLogThreadStopped,
     LeaderLosesLargePackets,
     LeaderCutFromFollower,
     FollowerKilled,
@@ -73,7 +74,7 @@ const fn fault(name: &'static str, kind: Kind, recovery: Recovery) -> Fault {
 }
 
 /// In the order of the table.
-pub(crate) const FAULTS: [Fault; 16] = [
+pub(crate) const FAULTS: [Fault; 17] = [
     fault("leader killed", Kind::LeaderKilled, Recovery::AtOnce),
     fault("leader stopped (SIGSTOP)", Kind::LeaderStopped, Recovery::AfterLease),
     fault("leader isolated, from clients too", Kind::LeaderIsolated, Recovery::AfterLease),
@@ -82,6 +83,7 @@ pub(crate) const FAULTS: [Fault; 16] = [
     fault("leader is heard, doesn't hear", Kind::LeaderDeaf, Recovery::AfterLease),
     fault("leader 50 ms away", Kind::LeaderFarAway, Recovery::AtOnce),
     fault("leader's disk frozen", Kind::LeaderDiskFrozen, Recovery::AtOnce),
+    fault("leader's log thread hangs", Kind::LeaderLogThreadStopped, Recovery::AtOnce),
     fault("leader's large packets to peers lost", Kind::LeaderLosesLargePackets, Recovery::AfterStall),
     fault("leader and a follower cut from each other", Kind::LeaderCutFromFollower, Recovery::AfterLease),
     fault("follower killed", Kind::FollowerKilled, Recovery::AtOnce),
@@ -99,6 +101,7 @@ const CERTIFICATE_VALID: Duration = Duration::from_secs(8);
 pub(crate) struct FaultyCluster<'a> {
     /// Dropped before the nodes, which can't end before.
     frozen: Option<FrozenDisk>,
+    stopped: Option<StoppedThread>,
     pub(crate) nodes: Cluster,
     network: &'a Network,
     distance: &'static str,
@@ -122,8 +125,8 @@ impl<'a> FaultyCluster<'a> {
             node.addresses = Addresses { client, peer, http, api };
             node.configure(Sizes::Shipped);
         }
-        let (frozen, killed, expired) = (None, None, None);
-        let mut cluster = FaultyCluster { frozen, nodes, network, distance, killed, expired, _disks: disks };
+        let (frozen, stopped, killed, expired) = Default::default();
+        let mut cluster = FaultyCluster { frozen, stopped, nodes, network, distance, killed, expired, _disks: disks };
         cluster.nodes.ids().into_iter().for_each(|id| cluster.start_node(id));
         cluster.nodes.initialize().await;
         cluster.nodes.until_serving().await;
@@ -174,6 +177,10 @@ impl<'a> FaultyCluster<'a> {
             }
             Kind::LeaderDiskFrozen => {
                 self.frozen = Some(FrozenDisk::freeze(&self.nodes.node(leader).data));
+                leader
+            }
+            Kind::LeaderLogThreadStopped => {
+                self.stopped = Some(StoppedThread::of_log(self.nodes.node(leader).pid()));
                 leader
             }
             Kind::LeaderLosesLargePackets => {
@@ -238,7 +245,7 @@ impl<'a> FaultyCluster<'a> {
     /// Ends every fault.
     pub(crate) fn mend(&mut self) {
         self.network.mend();
-        self.frozen = None;
+        (self.frozen, self.stopped) = (None, None);
         if let Some(id) = self.killed.take() {
             self.restart(&[id]);
         }

@@ -13,6 +13,9 @@
 //! and the next begins. At the end every transfer is checked on every replica (`check_history`). A linearizable read
 //! that misses an acknowledged transfer ends the run.
 //!
+//! With `--seconds` each fault lasts that long, and the longest time without an acknowledgement counts: a cure may swing.
+//! `--transfers` is the size of the library's requests: 1 is some 100 bytes, 8189 a mebibyte.
+//!
 //! Exit status: 1 if a wait is above its bound, 2 for wrong arguments, 77 if this user may not make networks, 101 if an
 //! answer or a replica was wrong.
 //!
@@ -38,10 +41,14 @@ use std::{
 use anyhow::{Context as _, Result, bail, ensure};
 use clients::PlainClients;
 use faults::{FAULTS, Fault, FaultyCluster};
+use jangbu_ledger::EVENTS_MAX;
 use jangbu_tests::{History, Payments, Workload, check_history, open_accounts, until};
 use network::Network;
 use table::{Table, Waits};
-use tokio::{runtime::Runtime, time::timeout};
+use tokio::{
+    runtime::Runtime,
+    time::{sleep, timeout},
+};
 
 /// The values of a node's `network` setting, which decides how soon a silent leader is replaced.
 const DISTANCES: [&str; 2] = ["loopback", "metro"];
@@ -49,7 +56,8 @@ const DISTANCES: [&str; 2] = ["loopback", "metro"];
 /// How long a fault lasts if nobody is served. More than any bound.
 const FAULT_MAX: Duration = Duration::from_secs(15);
 
-const USAGE: &str = "ops/faults.sh [--network loopback|metro] [--times N] [WORDS OF A FAULT'S NAME]…";
+const USAGE: &str =
+    "ops/faults.sh [--network loopback|metro] [--times N] [--seconds N] [--transfers N] [WORDS OF A FAULT'S NAME]…";
 
 /// As automake and others have it: skipped.
 const CANNOT_RUN: u8 = 77;
@@ -62,6 +70,9 @@ const LIBRARY_CLIENTS: Payments = Payments {
     // So that a run's history has a million transfers, and not a hundred times as many.
     pause: Duration::from_millis(10),
 };
+
+/// The same for large requests: two seconds after the largest.
+const PAUSE_PER_TRANSFER: Duration = Duration::from_micros(250);
 
 const NODES_COUNT: usize = 3;
 
@@ -89,15 +100,21 @@ struct Plan {
     distances: Vec<&'static str>,
     faults: Vec<Fault>,
     times: usize,
+    /// `None`: each fault lasts until all clients are served again.
+    lasts: Option<Duration>,
+    library: Payments,
 }
 
 impl Plan {
     fn parse(mut arguments: impl Iterator<Item = String>) -> Result<Plan> {
         let (mut distances, mut words, mut times) = (DISTANCES.to_vec(), Vec::new(), 5);
+        let (mut lasts, mut library) = (None, LIBRARY_CLIENTS);
         while let Some(argument) = arguments.next() {
             let mut value = || arguments.next().with_context(|| format!("{argument} needs a value"));
             match argument.as_str() {
                 "--times" => times = value()?.parse::<usize>().context("--times: no number")?,
+                "--seconds" => lasts = Some(Duration::from_secs(value()?.parse().context("--seconds: no number")?)),
+                "--transfers" => library.batch_count = value()?.parse().context("--transfers: no number")?,
                 "--network" => {
                     let wanted = value()?;
                     distances.retain(|distance| *distance == wanted);
@@ -108,11 +125,13 @@ impl Plan {
             }
         }
         ensure!(times > 0, "--times: 0 would measure nothing");
+        ensure!((1..=EVENTS_MAX).contains(&library.batch_count), "--transfers: must be 1 to {EVENTS_MAX}");
+        library.pause = library.pause.max(PAUSE_PER_TRANSFER * library.batch_count as u32);
         for word in &words {
             ensure!(FAULTS.iter().any(|fault| fault.name.contains(word)), "no fault has `{word}` in its name");
         }
         let is_wanted = |fault: &Fault| words.is_empty() || words.iter().any(|word| fault.name.contains(word));
-        Ok(Plan { distances, faults: FAULTS.into_iter().filter(is_wanted).collect(), times })
+        Ok(Plan { distances, faults: FAULTS.into_iter().filter(is_wanted).collect(), times, lasts, library })
     }
 }
 
@@ -126,7 +145,7 @@ async fn measure(plan: &Plan, mut disks: Vec<File>) -> Table {
         for (row, fault) in plan.faults.iter().enumerate() {
             for _ in 0..plan.times {
                 let waits;
-                (waits, history) = measure_once(&mut cluster, fault, history).await;
+                (waits, history) = measure_once(plan, &mut cluster, fault, history).await;
                 eprintln!("{distance:<9} {:<60} {waits}", fault.name);
                 table.add(row, column, &waits);
             }
@@ -137,10 +156,15 @@ async fn measure(plan: &Plan, mut disks: Vec<File>) -> Table {
     table
 }
 
-/// Has the fault for as long as a client waits. Returns when all nodes serve again.
-async fn measure_once(cluster: &mut FaultyCluster<'_>, fault: &Fault, history: History) -> (Waits, History) {
+/// Has the fault once. Returns when all nodes serve again.
+async fn measure_once(
+    plan: &Plan,
+    cluster: &mut FaultyCluster<'_>,
+    fault: &Fault,
+    history: History,
+) -> (Waits, History) {
     let ids = cluster.nodes.ids();
-    let library = Workload::go_on_at(&cluster.nodes, &ids, LIBRARY_CLIENTS, history);
+    let library = Workload::go_on_at(&cluster.nodes, &ids, plan.library, history);
     let plain = PlainClients::start(&cluster.nodes, &library.history);
     let started_at = Instant::now();
     let all_served = |nodes: &[u64], since| plain.resumed_after(nodes, since).zip(library.resumed_after(since));
@@ -148,9 +172,16 @@ async fn measure_once(cluster: &mut FaultyCluster<'_>, fault: &Fault, history: H
 
     let healthy = cluster.begin(fault).await;
     let since = Instant::now();
-    // An error: some wait until it is mended.
-    let _ = timeout(FAULT_MAX, until("each client is served again", async || all_served(&healthy, since))).await;
-    let waits = Waits { plain: plain.resumed_after(&healthy, since), library: library.resumed_after(since) };
+    let mut waits = if let Some(lasts) = plan.lasts {
+        sleep(lasts).await;
+        let ended = |pause: Duration| Some(pause).filter(|pause| *pause < lasts.min(FAULT_MAX));
+        Waits { plain: ended(plain.longest_pause(&healthy, since)), library: ended(library.longest_pause(since)) }
+    } else {
+        // An error: some wait until it is mended.
+        let _ = timeout(FAULT_MAX, until("each client is served again", async || all_served(&healthy, since))).await;
+        Waits { plain: plain.resumed_after(&healthy, since), library: library.resumed_after(since) }
+    };
+    waits.library = waits.library.map(|wait| wait.saturating_sub(plan.library.pause - LIBRARY_CLIENTS.pause));
 
     cluster.mend();
     let mended_at = Instant::now();

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!     failover      interruption from the leader's SIGKILL to the next acknowledged transfer, over many kills
+//!     reconnect     5,000 clients with TLS whose node is killed: until the last one is served again
 //!     throughput    transfers per second: one per request from 1, 16 and 256 clients, and full batches
 //!     history       after ten million transfers: start-up, memory, bytes on disk
 //! ```
@@ -14,6 +15,7 @@
 
 mod failover;
 mod history;
+mod reconnect;
 mod report;
 mod throughput;
 
@@ -23,7 +25,7 @@ use report::Report;
 #[tokio::main]
 async fn main() -> Result<()> {
     let chosen: Vec<String> = std::env::args().skip(1).collect();
-    let all = ["failover", "throughput", "history"];
+    let all = ["failover", "reconnect", "throughput", "history"];
     if let Some(unknown) = chosen.iter().find(|name| !all.contains(&name.as_str())) {
         bail!("`{unknown}` is none of {all:?}");
     }
@@ -31,6 +33,9 @@ async fn main() -> Result<()> {
     let mut report = Report::new();
     if wanted("failover") {
         failover::measure(&mut report).await;
+    }
+    if wanted("reconnect") {
+        reconnect::measure(&mut report).await;
     }
     if wanted("throughput") {
         throughput::measure(&mut report).await;

@@ -91,6 +91,14 @@ impl AnswerTimes {
         later.iter().find(|(sent_at, _)| *sent_at >= since).map(|(_, answered_at)| *answered_at - since)
     }
 
+    /// The longest time without an answer from `since` until now.
+    pub fn longest_pause(&self, since: Instant) -> Duration {
+        let mut times = vec![since];
+        times.extend(self.lock().iter().map(|(_, answered_at)| *answered_at).filter(|at| *at > since));
+        times.push(Instant::now());
+        times.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or_default()
+    }
+
     fn lock(&self) -> MutexGuard<'_, Vec<(Instant, Instant)>> {
         self.0.lock().expect("nothing here panics while it holds the lock")
     }
@@ -150,6 +158,11 @@ impl Workload {
     pub fn resumed_after(&self, since: Instant) -> Option<Duration> {
         let waits: Option<Vec<_>> = self.answer_times.iter().map(|times| times.resumed_after(since)).collect();
         waits?.into_iter().max()
+    }
+
+    /// The longest that a client was without an answer from `since` until now.
+    pub fn longest_pause(&self, since: Instant) -> Duration {
+        self.answer_times.iter().map(|times| times.longest_pause(since)).max().unwrap_or_default()
     }
 
     /// Slows the clients down, so that a lagging node can catch up.
