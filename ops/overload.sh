@@ -16,4 +16,5 @@ root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 
 prepare_build
 (cd "$root" && build --bin jangbu-bench --bin jangbud)
+ulimit -n hard # thousands of clients
 exec "$CARGO_TARGET_DIR/release/jangbu-bench" overload --dir "${TMPDIR:-/tmp}/jangbu-overload-$$" "$@"

@@ -127,6 +127,7 @@ impl Arguments {
             two_phase: 200_000,
             read: 0,
             node: Vec::new(),
+            api: Vec::new(),
             packed: false,
             journal: Some(self.journal()),
             ledger: 700,

@@ -3,7 +3,7 @@
 //! ```text
 //!     plan       a TOML file: phases of traffic, and what happens meanwhile
 //!     stage      three data centres, the voucher service, and what is done to them;  network, balances
-//!     people     an open loop of requests, all of them through the voucher service;  phone
+//!     people     an open loop of requests, all of them through the voucher service
 //!     books      every payment that people were told of, looked up in the ledger
 //!     outcome    figures and aims;  report: one HTML file
 //! ```
@@ -18,7 +18,6 @@ pub mod books;
 pub mod network;
 pub mod outcome;
 pub mod people;
-pub mod phone;
 pub mod plan;
 pub mod report;
 pub mod stage;
@@ -74,8 +73,9 @@ pub struct Arguments {
     /// A folder for the cluster; an earlier drill in it is removed.
     #[arg(long, value_name = "FOLDER", default_value = "jangbu-drill")]
     dir: PathBuf,
-    /// The share of a processor that all nodes have together, so that the other one can send many times what they can answer.
-    #[arg(long, value_name = "SHARE", default_value = "10%", value_parser = text::share)]
+    /// The share of a processor that the first three nodes have together, so that the other one can send many times what they
+    /// can answer. Each node that joins adds as much as one of them has.
+    #[arg(long, value_name = "SHARE", default_value = "15%", value_parser = text::share)]
     cpu: u32,
     /// Path of the node program. Default: `jangbud` beside this program.
     #[arg(long, value_name = "PATH", env = "JANGBU_JANGBUD")]

@@ -1,4 +1,6 @@
-//! HTTP GET for a node's metrics and health checks, which are served without TLS.
+//! HTTP GET for a node's metrics and health checks, which are served without TLS; and a client for load (`pool`).
+
+pub mod pool;
 
 use std::time::Duration;
 

@@ -92,6 +92,10 @@ pub struct Arguments {
     /// Use only this node, by its position in the list of endpoints, from 1. May be repeated. Default: all, in turn.
     #[arg(long, value_name = "N")]
     pub node: Vec<usize>,
+    /// With --client http: the nodes' addresses for HTTP (listen.api), host:port, separated by commas.
+    #[arg(long, value_name = "ADDRESSES", value_delimiter = ',', required_if_eq("client", "http"),
+          conflicts_with_all = ["batch", "node"])]
+    pub api: Vec<String>,
     /// Use the packed stream instead of typed calls. Closed loop only.
     #[arg(long, conflicts_with = "per_second")]
     pub packed: bool,

@@ -24,6 +24,7 @@ use std::{
 };
 
 use clap::Args;
+use futures_util::future::try_join;
 use jangbu_ops::{
     connection::Global,
     dev::{self, StartArgs, confinement::Confinement, local_cluster::LocalCluster},
@@ -41,7 +42,7 @@ use crate::{
     jangbu::Nodes,
     overload::{
         observer::Observer,
-        report::{Cost, Curve, Report, StepResult},
+        report::{Cost, Costs, Curve, Report, StepResult},
     },
 };
 
@@ -54,7 +55,7 @@ use crate::{
   jangbu-bench overload --steps 1,3 --seconds 5                  a first look")]
 pub struct Arguments {
     /// The kinds of clients, one after the other. What they do is in `jangbu load --help`.
-    #[arg(long, value_enum, value_delimiter = ',', default_value = "library,backoff,connection-storm")]
+    #[arg(long, value_enum, value_delimiter = ',', default_value = "library,backoff,retry-storm")]
     clients: Vec<Kind>,
     /// Number of clients, each with its own connection.
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=5_000))]
@@ -65,12 +66,18 @@ pub struct Arguments {
     /// Duration of each step.
     #[arg(long, default_value_t = 12, value_parser = clap::value_parser!(u32).range(2..=3_600))]
     seconds: u32,
-    /// The capacity, in requests per second. Default: measured.
+    /// The capacity, in requests per second. Default: measured, with the CPU time of a payment and of a lookup.
     #[arg(long, value_name = "REQUESTS", value_parser = clap::value_parser!(u32).range(1..))]
     capacity: Option<u32>,
     /// The share of requests that read balances.
     #[arg(long, value_name = "SHARE", default_value = "50%", value_parser = text::share)]
     read: u32,
+    /// The load goes to so many of the three nodes.
+    #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=3))]
+    nodes: u8,
+    /// The share of the capacity that a bystander asks for throughout: it pays in another ledger, at the third node.
+    #[arg(long, value_name = "SHARE", default_value = "1%", value_parser = text::share)]
+    bystander: u32,
     /// The share of a processor that all nodes have together. Below 100%, this needs root and control groups.
     #[arg(long, value_name = "SHARE", default_value = "20%", value_parser = text::share)]
     cpu: u32,
@@ -177,11 +184,16 @@ struct Experiment<'a> {
 impl Experiment<'_> {
     async fn run(self, shutdown: &mut Shutdown, phase: impl Fn(String)) -> Result<Curve, Failure> {
         phase("capacity".into());
-        let (found, in_flight) = shutdown.or(self.capacity()).await?;
-        let capacity = self.arguments.capacity.map_or(found, f64::from);
-        phase("what a payment and a lookup cost".into());
-        let payment = shutdown.or(self.saturate(in_flight, 0, 0)).await?;
-        let lookup = shutdown.or(self.saturate(in_flight, 1_000_000, 0)).await?;
+        let (capacity, costs) = match self.arguments.capacity {
+            Some(capacity) => (capacity.into(), None),
+            None => {
+                let (capacity, in_flight) = shutdown.or(self.capacity()).await?;
+                phase("what a payment and a lookup cost".into());
+                let payment = shutdown.or(self.saturate(in_flight, 0, 0)).await?;
+                let lookup = shutdown.or(self.saturate(in_flight, 1_000_000, 0)).await?;
+                (capacity, Some(Costs { payment, lookup }))
+            }
+        };
         let term = shutdown.or(self.observer.term()).await?;
 
         let multiples = self.multiples();
@@ -189,14 +201,24 @@ impl Experiment<'_> {
         let steps: Vec<Step> = multiples.iter().map(|multiple| step(multiple * capacity, seconds)).collect();
         phase(format!("{} steps of {seconds} s, from {:.0} requests a second", steps.len(), steps[0].per_second));
         let open = self.open(50_000);
-        let run = shutdown.or(self.prepare(self.arguments.read, TWO_PHASE, open, Some(self.journal.clone()))).await?;
-        let endpoints = self.endpoints();
-        let load = open_loop::run(&run, open, &steps, &endpoints, &self.observer.transport);
+        let crowd =
+            load::Arguments { journal: Some(self.journal.clone()), ..self.load(self.arguments.read, TWO_PHASE) };
+        let crowd = shutdown.or(self.prepare(crowd)).await?;
+        let bystander = load::Arguments { clients: 1, accounts: 100, ledger: 701, ..self.load(0, 0) };
+        let bystander = shutdown.or(self.prepare(bystander)).await?;
+        let load = try_join(
+            async {
+                let tallies = open_loop::run(&crowd, open, &steps, &self.endpoints(), &self.observer.transport).await;
+                bystander.stop();
+                tallies
+            },
+            self.stand_by(&bystander, capacity, seconds * steps.len() as u32),
+        );
         tokio::pin!(load);
-        let tallies = tokio::select! {
+        let (tallies, beside) = tokio::select! {
             tallies = &mut load => tallies?,
             () = shutdown.requested() => {
-                run.stop();
+                crowd.stop();
                 load.await?
             }
         };
@@ -211,7 +233,8 @@ impl Experiment<'_> {
         // An interrupted run has fewer.
         let steps_done = tallies.seconds_count() / seconds as usize;
         let done = multiples.iter().enumerate().take(steps_done);
-        let mut steps: Vec<StepResult> = done.map(|(index, multiple)| self.step(&tallies, index, *multiple)).collect();
+        let mut steps: Vec<StepResult> =
+            done.map(|(index, multiple)| self.step(&tallies, &beside, index, *multiple)).collect();
         let recovery = (steps.len() == multiples.len()).then(|| steps.pop()).flatten();
         let recovery_seconds = recovery.iter().flat_map(|_| {
             let first = (multiples.len() - 1) * seconds as usize;
@@ -221,8 +244,7 @@ impl Experiment<'_> {
             client: self.kind,
             capacity,
             idle_cpu: self.observer.idle_cpu,
-            payment,
-            lookup,
+            costs,
             recovered_after_s: report::recovered_after(recovery_seconds),
             recovery,
             steps,
@@ -234,17 +256,29 @@ impl Experiment<'_> {
         })
     }
 
+    /// Pays at a constant rate until it is stopped, which is expected after so many seconds.
+    async fn stand_by(&self, run: &Arc<Run>, capacity: f64, seconds: u32) -> Result<Tallies, Failure> {
+        let per_second = (capacity * f64::from(self.arguments.bystander) / 1e6).max(1.0);
+        let steps = [step(per_second, seconds + TIMEOUT.as_secs() as u32)];
+        let open = OpenLoop { client: Kind::Backoff, ..self.open(50_000) };
+        open_loop::run(run, open, &steps, &self.observer.cluster.client_addresses()[2..], &self.observer.transport)
+            .await
+    }
+
     /// The steps, and the recovery.
     fn multiples(&self) -> Vec<f64> {
         let is_possible = |multiple: &f64| self.kind != Kind::ConnectionStorm || *multiple <= CONNECTION_STORM_MAX;
         self.arguments.steps.iter().copied().filter(is_possible).chain([RECOVERY]).collect()
     }
 
-    fn step(&self, tallies: &Tallies, index: usize, multiple: f64) -> StepResult {
+    fn step(&self, tallies: &Tallies, bystander: &Tallies, index: usize, multiple: f64) -> StepResult {
         let seconds = self.arguments.seconds as usize;
         let at = |second: usize| tallies.began + Duration::from_secs(second as u64);
         let (from, until) = (index * seconds, (index + 1) * seconds);
+        // The bystander begins while the others prepare.
+        let lead = tallies.began.saturating_duration_since(bystander.began).as_secs_f64().round() as usize;
         StepResult {
+            bystander: bystander.summary(lead + from..lead + until).classes.pay,
             multiple,
             seconds: self.arguments.seconds,
             cpu_seconds: self.observer.cpu_seconds(at(from), at(until)),
@@ -271,7 +305,7 @@ impl Experiment<'_> {
     /// The rate and the cost of requests, if so many are always in flight.
     async fn saturate(&self, in_flight: u32, read: u32, two_phase: u32) -> Result<Cost, Failure> {
         let open = self.open(in_flight);
-        let run = self.prepare(read, two_phase, open, None).await?;
+        let run = self.prepare(self.load(read, two_phase)).await?;
         let steps = [step(ALWAYS_DUE, SATURATED_SECONDS)];
         let tallies = open_loop::run(&run, open, &steps, &self.endpoints(), &self.observer.transport).await?;
         // In the first second, caches and queues fill.
@@ -288,40 +322,40 @@ impl Experiment<'_> {
         OpenLoop { per_second: 1, client: self.kind, in_flight_max }
     }
 
-    async fn prepare(
-        &self,
-        read: u32,
-        two_phase: u32,
-        open: OpenLoop,
-        journal: Option<PathBuf>,
-    ) -> Result<Arc<Run>, Failure> {
-        let load = load::Arguments {
+    fn load(&self, read: u32, two_phase: u32) -> load::Arguments {
+        let nodes = self.observer.cluster.nodes.iter().take(self.arguments.nodes.into());
+        load::Arguments {
             duration: Duration::ZERO,
             count: None,
             accounts: 10_000,
             batch: 1,
             clients: self.arguments.connections,
-            rate: Some(open),
+            rate: None,
             hot: 0,
             two_phase,
             read,
             node: Vec::new(),
+            api: nodes.filter_map(|node| node.api.clone()).collect(),
             packed: false,
-            journal,
+            journal: None,
             ledger: 700,
             seed: 1,
             patience: PATIENCE,
-        };
+        }
+    }
+
+    async fn prepare(&self, load: load::Arguments) -> Result<Arc<Run>, Failure> {
         load.prepare(&self.endpoints(), TIMEOUT, &self.observer.transport).await
     }
 
+    /// Of the nodes that get the load.
     fn endpoints(&self) -> Vec<String> {
-        self.observer.cluster.client_addresses()
+        self.observer.cluster.client_addresses()[..self.arguments.nodes.into()].to_vec()
     }
 
     async fn verify(&self) -> Result<Vec<String>, Failure> {
         let global = Global {
-            endpoints: self.endpoints(),
+            endpoints: self.observer.cluster.client_addresses(),
             output: Output::Table,
             timeout: TIMEOUT,
             credentials: self.observer.cluster.credentials(),

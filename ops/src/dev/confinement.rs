@@ -31,7 +31,7 @@ pub struct Confinement {
     pub program: PathBuf,
     pub cpu_percent: f64,
     /// Removed on drop.
-    _quota: Option<Quota>,
+    quota: Option<Quota>,
 }
 
 impl Confinement {
@@ -56,11 +56,12 @@ impl Confinement {
         let written =
             fs::write(&program, script).and_then(|()| fs::set_permissions(&program, fs::Permissions::from_mode(0o755)));
         written.during(|| program.display().to_string())?;
-        Ok(Confinement {
-            program,
-            cpu_percent: if quota.is_some() { f64::from(cpu) / 1e4 } else { 100.0 },
-            _quota: quota,
-        })
+        Ok(Confinement { program, cpu_percent: if quota.is_some() { f64::from(cpu) / 1e4 } else { 100.0 }, quota })
+    }
+
+    /// Gives the nodes so many times their share: those that join bring processors of their own.
+    pub fn scale(&self, factor: f64) -> io::Result<()> {
+        self.quota.as_ref().map_or(Ok(()), |quota| quota.set((self.cpu_percent * factor * 1e4) as u32))
     }
 
     /// A command for another program on the nodes' processor, which gets what they leave of it.
@@ -76,23 +77,28 @@ struct Quota(PathBuf);
 
 impl Quota {
     fn new(cpu: u32) -> io::Result<Quota> {
-        let quota_us = PERIOD_US * u64::from(cpu) / 1_000_000;
         let (root, version_1) = (Path::new("/sys/fs/cgroup"), Path::new("/sys/fs/cgroup/cpu"));
-        let (parent, limits) = match version_1.join("cpu.cfs_quota_us").exists() || version_1.join("tasks").exists() {
-            true => {
-                let limits = [("cpu.cfs_period_us", PERIOD_US), ("cpu.cfs_quota_us", quota_us), ("cpu.shares", SHARES)];
-                (version_1, limits.map(|(name, limit)| (name, limit.to_string())).to_vec())
-            }
-            false => {
-                fs::write(root.join("cgroup.subtree_control"), "+cpu")?;
-                (root, vec![("cpu.max", format!("{quota_us} {PERIOD_US}")), ("cpu.weight", WEIGHT.to_string())])
-            }
-        };
+        let is_version_1 = version_1.join("tasks").exists();
+        if !is_version_1 {
+            fs::write(root.join("cgroup.subtree_control"), "+cpu")?;
+        }
+        let parent = if is_version_1 { version_1 } else { root };
         let group = parent.join(format!("jangbu-dev-{}", std::process::id()));
         fs::create_dir(&group)?;
         let quota = Quota(group);
-        limits.into_iter().try_for_each(|(name, limit)| fs::write(quota.0.join(name), limit))?;
+        quota.set(cpu)?;
         Ok(quota)
+    }
+
+    fn set(&self, cpu: u32) -> io::Result<()> {
+        let quota_us = PERIOD_US * u64::from(cpu) / 1_000_000;
+        let write = |name, limit: String| fs::write(self.0.join(name), limit);
+        if self.0.join("cpu.max").exists() {
+            write("cpu.max", format!("{quota_us} {PERIOD_US}"))?;
+            return write("cpu.weight", WEIGHT.to_string());
+        }
+        let limits = [("cpu.cfs_period_us", PERIOD_US), ("cpu.cfs_quota_us", quota_us), ("cpu.shares", SHARES)];
+        limits.into_iter().try_for_each(|(name, limit)| write(name, limit.to_string()))
     }
 
     fn processes(&self) -> PathBuf {

@@ -11,19 +11,21 @@ use std::{
     collections::{BTreeMap, VecDeque},
     io,
     rc::Rc,
+    sync::Arc,
     time::{Duration, Instant},
 };
 
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use jangbu_client::id;
+use jangbu_transport::TcpTransport;
 use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 use tokio::time::{sleep_until, timeout_at};
 
-use super::{
-    phone::{Instance, request},
-    plan::Requests,
+use super::plan::Requests;
+use crate::{
+    http::pool::{Pool, request},
+    load::open_loop::{Schedule, Step, tally::Tally},
 };
-use crate::load::open_loop::{Schedule, Step, tally::Tally};
 
 /// What people ask for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -85,7 +87,7 @@ pub struct Experience {
 }
 
 pub struct People {
-    instances: Rc<[Instance]>,
+    instances: Rc<[Pool]>,
     requests: Requests,
     count: u64,
     random: SmallRng,
@@ -112,7 +114,7 @@ enum Answer {
 impl People {
     pub fn new(addresses: &[String], requests: Requests, count: u64) -> People {
         People {
-            instances: addresses.iter().cloned().map(Instance::new).collect(),
+            instances: addresses.iter().map(|address| Pool::new(address.clone(), Arc::new(TcpTransport))).collect(),
             requests,
             count,
             random: SmallRng::seed_from_u64(1),
@@ -215,7 +217,7 @@ impl People {
     }
 }
 
-async fn call(instances: Rc<[Instance]>, asked: Asked, began: Instant) -> (Asked, Answer) {
+async fn call(instances: Rc<[Pool]>, asked: Asked, began: Instant) -> (Asked, Answer) {
     let Payment { id, wallet, merchant, amount, .. } = asked.payment;
     let request = match asked.ask {
         Ask::Balance => request("GET", &format!("/v1/wallets/{wallet}"), ""),
@@ -245,11 +247,11 @@ async fn call(instances: Rc<[Instance]>, asked: Asked, began: Instant) -> (Asked
 const PURCHASE: u64 = 10_000;
 
 /// Each person has an instance, and another one if that can't be reached.
-async fn send(instances: &[Instance], wallet: u64, request: &str) -> io::Result<u16> {
+async fn send(instances: &[Pool], wallet: u64, request: &str) -> io::Result<u16> {
     let own = wallet as usize % instances.len();
     let mut outcome = Err(io::ErrorKind::NotConnected.into());
     for instance in instances[own..].iter().chain(&instances[..own]) {
-        outcome = instance.send(request).await;
+        outcome = instance.send(request).await.map(|(status, _)| status);
         if outcome.is_ok() {
             break;
         }

@@ -142,6 +142,7 @@ impl<'a> Stage<'a> {
         arguments.extend(["--listen", &service.address]);
         if !self.setting.has_overload_control {
             arguments.extend(["--payments-max", NO_LIMIT, "--purchases-max", NO_LIMIT, "--inquiries-max", NO_LIMIT]);
+            arguments.push("--no-batching");
         }
         let name = format!("service-{}", number + 1);
         service.process.set(Some(self.start_program(&name, &arguments)?));
@@ -217,6 +218,7 @@ impl<'a> Stage<'a> {
     /// Adds two nodes, and makes voters of them in one change.
     pub async fn grow(&self) -> Result<String, Failure> {
         let nodes = &self.cluster.nodes[FOUNDERS_COUNT..];
+        self.confinement.scale(NODES_COUNT as f64 / FOUNDERS_COUNT as f64)?;
         self.start_nodes(nodes)?;
         for node in nodes {
             dev::wait_answering(&self.cluster, node, TIMEOUT).await?;
@@ -295,8 +297,8 @@ impl<'a> Stage<'a> {
         let processors = std::thread::available_parallelism().map_or(1, usize::from);
         let silence = if self.network.is_own() { "packets are lost" } else { "processes are paused" };
         format!(
-            "{processors} processors; all nodes together have {:.0} % of one. In a silent data centre, {silence}.",
-            self.confinement.cpu_percent
+            "{processors} processors; each node has {:.1} % of one. In a silent data centre, {silence}.",
+            self.confinement.cpu_percent / FOUNDERS_COUNT as f64
         )
     }
 

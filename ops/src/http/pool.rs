@@ -1,21 +1,22 @@
-//! A small HTTP/1.1 client: what people's phones send to an instance of the service.
+//! A small HTTP/1.1 client with a pool of connections, for load.
 //!
-//! Made to send many times what the service can answer, from one processor. It belongs to one thread.
+//! Made to send many times what a server can answer, from one processor. It belongs to one thread.
 //!
 //! Invariants
 //! * A connection has one request at a time, and is used again only after a complete response.
 
 use std::{cell::RefCell, io};
 
-use tokio::{
-    io::{AsyncReadExt as _, AsyncWriteExt as _},
-    net::TcpStream,
-};
+use jangbu_transport::Io;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-/// An instance of the service, and the open connections to it that are free.
-pub struct Instance {
+use crate::credentials::SharedTransport;
+
+/// A server, and the open connections to it that are free.
+pub struct Pool {
     address: String,
-    free: RefCell<Vec<TcpStream>>,
+    transport: SharedTransport,
+    free: RefCell<Vec<Io>>,
 }
 
 /// More than any response to these requests.
@@ -25,31 +26,31 @@ const RESPONSE_BYTES_MAX: usize = 64 << 10;
 pub fn request(method: &str, path: &str, body: &str) -> String {
     let length = body.len();
     format!(
-        "{method} {path} HTTP/1.1\r\nhost: vouchers\r\ncontent-type: application/json\r\ncontent-length: {length}\r\n\r\n{body}"
+        "{method} {path} HTTP/1.1\r\nhost: jangbu\r\ncontent-type: application/json\r\ncontent-length: {length}\r\n\r\n{body}"
     )
 }
 
-impl Instance {
-    pub fn new(address: String) -> Instance {
-        Instance { address, free: RefCell::default() }
+impl Pool {
+    pub fn new(address: String, transport: SharedTransport) -> Pool {
+        Pool { address, transport, free: RefCell::default() }
     }
 
-    /// Returns the status of the response. The request must be safe to repeat: a free connection may have been closed meanwhile, and
+    /// Returns the status and the body of the response. The request must be safe to repeat: a free connection may have been closed meanwhile, and
     /// then it is sent again.
-    pub async fn send(&self, request: &str) -> io::Result<u16> {
+    pub async fn send(&self, request: &str) -> io::Result<(u16, Vec<u8>)> {
         let free = self.free.borrow_mut().pop();
         if let Some(connection) = free
-            && let Ok(status) = self.exchange(connection, request).await
+            && let Ok(response) = self.exchange(connection, request).await
         {
-            return Ok(status);
+            return Ok(response);
         }
-        let connection = TcpStream::connect(&self.address).await?;
-        connection.set_nodelay(true)?;
+        let connection = self.transport.connect(self.address.clone()).await?;
         self.exchange(connection, request).await
     }
 
-    async fn exchange(&self, mut connection: TcpStream, request: &str) -> io::Result<u16> {
+    async fn exchange(&self, mut connection: Io, request: &str) -> io::Result<(u16, Vec<u8>)> {
         connection.write_all(request.as_bytes()).await?;
+        connection.flush().await?;
         let mut received = Vec::with_capacity(1_024);
         let head = loop {
             if connection.read_buf(&mut received).await? == 0 {
@@ -64,12 +65,13 @@ impl Instance {
         if head.stays_open {
             self.free.borrow_mut().push(connection);
         }
-        Ok(head.status)
+        Ok((head.status, received.split_off(head.bytes)))
     }
 }
 
 struct Head {
     status: u16,
+    bytes: usize,
     /// With its body.
     response_bytes: usize,
     stays_open: bool,
@@ -88,6 +90,7 @@ impl Head {
         let body_bytes: usize = field("content-length").and_then(|length| length.parse().ok()).unwrap_or(0);
         Some(Head {
             status: first.split(' ').nth(1)?.parse().ok()?,
+            bytes: end + 4,
             response_bytes: end + 4 + body_bytes,
             stays_open: !field("connection").is_some_and(|value| value.eq_ignore_ascii_case("close")),
         })

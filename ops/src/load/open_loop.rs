@@ -8,7 +8,7 @@
 //! another thread holds. One timer serves all requests; they are sent up to a millisecond late, as its resolution is no finer.
 //!
 //! ```text
-//!     client      the kinds of clients, and how each retries
+//!     client      the kinds of clients, and how each retries;  grpc_connection, http_client
 //!     transport   counts what is really sent
 //!     tally       what became of the requests;  report: for people and programs
 //! ```
@@ -16,9 +16,11 @@
 //! Invariants
 //! * Latency counts from when a request was due, however late it was sent.
 //! * A request that isn't answered within `--patience` has failed. No call lasts longer.
-//! * A request that can't be sent, because too many are in flight, has been offered and has failed.
+//! * A request that can't be sent, because too many are in flight or this program is far behind, has been offered and has failed.
 
 pub mod client;
+mod grpc_connection;
+mod http_client;
 pub mod report;
 pub mod tally;
 pub mod transport;
@@ -75,6 +77,10 @@ pub struct Step {
 /// Requests that are sent later than this were delayed by more than the timer: this program is too slow for the rate.
 const LATE: Duration = Duration::from_millis(10);
 
+/// Beyond this delay only posts and voids are sent. If this program tried to catch up, it would read answers too late, and blame
+/// the nodes.
+const BEHIND: Duration = Duration::from_millis(50);
+
 /// Sends the requests of all steps, one step after the other on the same connections.
 pub async fn run(
     run: &Arc<Run>,
@@ -99,7 +105,12 @@ pub async fn run(
             tokio::task::spawn_blocking(move || {
                 // All calls are polled by one task, which would use up its budget with a few of them and poll the rest in vain.
                 let load = tokio::task::coop::unconstrained(sender.send());
-                tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(load)
+                // All connections have their turn before more is sent.
+                tokio::runtime::Builder::new_current_thread()
+                    .event_interval(10_000)
+                    .enable_all()
+                    .build()?
+                    .block_on(load)
             })
         })
         .collect();
@@ -144,9 +155,12 @@ impl Sender {
         let mut workload = Workload::new(Shape::of(arguments, self.run.id), seed);
         self.create_holds(&mut workload).await?;
         let clients = self.clients()?;
-        if self.open.client != Kind::ConnectionStorm {
-            connect(&clients, workload.accounts_to_read()).await;
-        }
+        let connections_count = match self.open.client {
+            Kind::ConnectionStorm => 0,
+            Kind::Http => http_client::CONNECTIONS_MAX,
+            Kind::Library | Kind::Backoff | Kind::RetryStorm => 1,
+        };
+        connect(&clients, connections_count, workload.accounts_to_read()).await;
 
         let in_flight_max = (self.open.in_flight_max as usize).div_ceil(self.threads_count);
         let mut next_client = clients.iter().cycle();
@@ -170,7 +184,7 @@ impl Sender {
                     true => Request::Lookup(workload.accounts_to_read()),
                     false => Request::Create(workload.transfers(|| id().0)),
                 };
-                let is_sent = calls.len() < in_flight_max;
+                let is_sent = calls.len() < in_flight_max && (now - at < BEHIND || request.class() == Class::Finish);
                 tallies.offered(request.class(), at, is_sent);
                 if is_sent {
                     let client = next_client.next().expect("there is at least one");
@@ -228,9 +242,10 @@ impl Sender {
     /// This thread's clients. They prefer the nodes in turn.
     fn clients(&self) -> Result<Vec<LoadClient>, Failure> {
         let numbers = (self.number..self.run.arguments.clients as usize).step_by(self.threads_count);
+        let nodes = if self.open.client == Kind::Http { &self.run.arguments.api } else { &self.endpoints };
         let client = |number: usize| {
-            let mut endpoints = self.endpoints.clone();
-            endpoints.rotate_left(number % self.endpoints.len());
+            let mut endpoints = nodes.clone();
+            endpoints.rotate_left(number % nodes.len());
             LoadClient::new(self.open.client, &endpoints, self.run.arguments.patience, self.transport.clone())
         };
         numbers.map(client).collect()
@@ -263,10 +278,11 @@ const PREPARATION_TIMEOUT: Duration = Duration::from_secs(10);
 const HOLDS_MAX: f64 = 100_000.0;
 
 /// Opens the connections before the load begins, some at a time. One that fails is opened by its first request.
-async fn connect(clients: &[LoadClient], accounts: Vec<AccountId>) {
+async fn connect(clients: &[LoadClient], connections_count: usize, accounts: Vec<AccountId>) {
     const AT_ONCE: usize = 32;
     let lookup = &Request::Lookup(accounts);
-    let connect = stream::iter(clients).for_each_concurrent(AT_ONCE, |client| async move {
+    let connections = clients.iter().flat_map(|client| std::iter::repeat_n(client, connections_count));
+    let connect = stream::iter(connections).for_each_concurrent(AT_ONCE, |client| async move {
         let _ = client.call(lookup, Instant::now() + PREPARATION_TIMEOUT).await;
     });
     connect.await;

@@ -24,12 +24,12 @@ const ANSWERED: [Series; 3] = [
 ];
 const UNANSWERED: [Series; 2] = [
     ("refused", "#c08b3e", |step| share(step, step.summary.all(|class| class.refused))),
-    ("failed", "#b3403a", |step| share(step, step.summary.all(|class| class.failed))),
+    ("failed", "#b3403a", |step| share(step, step.summary.all(|class| class.failed) - step.summary.not_sent)),
 ];
 const LATENCY: [Series; 1] = [("payments", "#1a7f64", |step| step.summary.classes.pay.p99_ms)];
 
 fn share(step: &StepResult, count: u64) -> f64 {
-    100.0 * count as f64 / step.summary.all(|class| class.offered).max(1) as f64
+    100.0 * count as f64 / (step.summary.all(|class| class.offered) - step.summary.not_sent).max(1) as f64
 }
 
 pub fn svg(report: &Report, before: Option<&Report>) -> String {
@@ -57,7 +57,13 @@ pub fn svg(report: &Report, before: Option<&Report>) -> String {
         panel(2).draw(&mut svg, "p99 of payments, ms", &LATENCY, Some(1_000.0), false);
     }
     text(&mut svg, 16.0, height - 22.0, "start", &report.machine);
-    text(&mut svg, 16.0, height - 8.0, "start", &report.settings());
+    text(
+        &mut svg,
+        16.0,
+        height - 8.0,
+        "start",
+        &format!("{}; *: more than one processor could send", report.settings()),
+    );
     svg.push_str("</svg>\n");
     svg
 }
@@ -119,7 +125,8 @@ impl<'a> Panel<'a> {
             path(svg, points, &format!(r#"fill="none" stroke="{colour}" stroke-dasharray="4 3""#));
         }
         for step in &self.curve.steps {
-            text(svg, self.x(step.multiple), bottom + 13.0, "middle", &step.multiple.to_string());
+            let mark = if step.is_beyond_this_program() { "*" } else { "" };
+            text(svg, self.x(step.multiple), bottom + 13.0, "middle", &format!("{}{mark}", step.multiple));
         }
         text(svg, self.left, self.top - 7.0, "start", title);
         let mut x = self.left;

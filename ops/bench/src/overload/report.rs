@@ -4,7 +4,10 @@ use std::{fs, path::Path};
 
 use jangbu_ops::{
     error::Failure,
-    load::open_loop::{client::Kind, tally::Summary},
+    load::open_loop::{
+        client::Kind,
+        tally::{ClassSummary, Summary},
+    },
     output, text,
 };
 use serde::{Deserialize, Serialize};
@@ -14,8 +17,8 @@ use crate::report::Machine;
 /// What the load must reach again after the surge.
 const RECOVERED: f64 = 0.95;
 
-/// If more requests than this aren't sent in time, a step shows the limits of this program, not those of the nodes.
-const NOT_SENT_MAX: f64 = 0.25;
+/// If more requests than this aren't sent, a step shows the limits of this program, not those of the nodes.
+const NOT_SENT_MAX: f64 = 0.05;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Report {
@@ -38,9 +41,7 @@ pub struct Curve {
     pub capacity: f64,
     /// CPU time of all nodes in a second without clients.
     pub idle_cpu: f64,
-    /// With payments only, and with lookups only.
-    pub payment: Cost,
-    pub lookup: Cost,
+    pub costs: Option<Costs>,
     pub steps: Vec<StepResult>,
     /// The step after them, with less than the capacity.
     pub recovery: Option<StepResult>,
@@ -55,6 +56,13 @@ pub struct Curve {
     pub memory_mib: u64,
     /// What `jangbu verify --acknowledged` has found.
     pub problems: Vec<String>,
+}
+
+/// With payments only, and with lookups only.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Costs {
+    pub payment: Cost,
+    pub lookup: Cost,
 }
 
 /// What the nodes do if as many requests are in flight as for the highest rate.
@@ -72,6 +80,8 @@ pub struct StepResult {
     pub seconds: u32,
     /// Of all nodes together.
     pub cpu_seconds: f64,
+    /// The payments of a modest client in another ledger.
+    pub bystander: ClassSummary,
     #[serde(flatten)]
     pub summary: Summary,
 }
@@ -121,7 +131,7 @@ impl Report {
 
     /// What a lookup costs more if each has a new connection.
     fn handshake_us(&self) -> Option<f64> {
-        let lookup_us = |kind| Some(self.curves.iter().find(|curve| curve.client == kind)?.lookup.cpu_us);
+        let lookup_us = |kind| Some(self.curves.iter().find(|curve| curve.client == kind)?.costs?.lookup.cpu_us);
         Some(lookup_us(Kind::ConnectionStorm)? - lookup_us(Kind::Backoff)?)
     }
 }
@@ -137,28 +147,15 @@ impl StepResult {
     }
 
     /// Whether this program was too slow for the step.
-    fn is_beyond_this_program(&self) -> bool {
+    pub fn is_beyond_this_program(&self) -> bool {
         let offered = self.summary.all(|class| class.offered) as f64;
-        (self.summary.late + self.summary.not_sent) as f64 > offered * NOT_SENT_MAX
+        self.summary.not_sent as f64 > offered * NOT_SENT_MAX
     }
 }
 
 impl Curve {
     fn best(&self) -> f64 {
         self.steps.iter().map(StepResult::paid).fold(0.0, f64::max)
-    }
-
-    /// What a refusal costs at the step with the most of them: the CPU time that answers don't explain. Absent if too few were refused.
-    fn refusal_us(&self) -> Option<f64> {
-        let step = self.steps.iter().max_by_key(|step| step.summary.all(|class| class.refused))?;
-        let classes = &step.summary.classes;
-        let paid = (classes.pay.answered + classes.finish.answered) as f64;
-        let explained_us = paid * self.payment.cpu_us
-            + classes.read.answered as f64 * self.lookup.cpu_us
-            + f64::from(step.seconds) * self.idle_cpu * 1e6;
-        let refusals = step.summary.sent.checked_sub(step.summary.all(|class| class.answered))?;
-        let is_known = step.summary.all(|class| class.refused) > 10 * step.summary.all(|class| class.failed);
-        (is_known && refusals > 0).then(|| (step.cpu_seconds * 1e6 - explained_us) / refusals as f64)
     }
 
     pub fn text(&self) -> String {
@@ -169,13 +166,14 @@ impl Curve {
             let mark = if step.is_beyond_this_program() { " *" } else { "" };
             [
                 format!("{} x{mark}", step.multiple),
-                rate(step.summary.all(|class| class.offered)),
+                rate(step.summary.all(|class| class.offered) - step.summary.not_sent),
                 text::grouped(step.paid().round() as u128),
                 percent(step.paid(), best),
                 percent(classes.finish.answered as f64, classes.finish.offered as f64),
                 rate(classes.read.answered),
                 rate(step.summary.all(|class| class.refused)),
-                rate(step.summary.all(|class| class.failed)),
+                rate(step.summary.all(|class| class.failed) - step.summary.not_sent),
+                percent(step.bystander.answered as f64, step.bystander.offered as f64),
                 format!("{:.0}", classes.pay.p99_ms),
                 format!("{:.2}", step.summary.sent_per_offered()),
                 format!("{:.0} %", 100.0 * step.cpu_seconds / f64::from(step.seconds)),
@@ -190,6 +188,7 @@ impl Curve {
             "read/s",
             "refused/s",
             "failed/s",
+            "bystander",
             "p99 ms",
             "sent",
             "cpu",
@@ -201,10 +200,11 @@ impl Curve {
             ("accounts imported beside", text::grouped(self.imported)),
             ("memory of a node", format!("up to {} MiB", self.memory_mib)),
             ("CPU of idle nodes", format!("{:.1} % of a processor", 100.0 * self.idle_cpu)),
-            ("CPU time of a payment", format!("{:.0} µs", self.payment.cpu_us)),
-            ("CPU time of a lookup", format!("{:.0} µs", self.lookup.cpu_us)),
         ];
-        pairs.extend(self.refusal_us().map(|us| ("CPU time of a refusal", format!("about {us:.0} µs"))));
+        if let Some(Costs { payment, lookup }) = self.costs {
+            pairs.push(("CPU time of a payment", format!("{:.0} µs", payment.cpu_us)));
+            pairs.push(("CPU time of a lookup", format!("{:.0} µs", lookup.cpu_us)));
+        }
         match self.problems.is_empty() {
             true => pairs.push(("verification", "no problems found".into())),
             false => pairs.extend(self.problems.iter().map(|problem| ("PROBLEM", problem.clone()))),
@@ -217,7 +217,7 @@ impl Curve {
             output::pairs(pairs)
         );
         if self.steps.iter().any(StepResult::is_beyond_this_program) {
-            text += "\n* more than this program can send from one processor";
+            text += "\n* more than this program can send from one processor; offered/s is what it did send";
         }
         text
     }
@@ -229,7 +229,7 @@ fn percent(part: f64, whole: f64) -> String {
 
 #[cfg(test)]
 pub mod tests {
-    use jangbu_ops::load::open_loop::tally::{ByClass, ClassSummary};
+    use jangbu_ops::load::open_loop::tally::ByClass;
 
     use super::*;
 
@@ -244,15 +244,14 @@ pub mod tests {
             multiple: (index + 1) as f64,
             seconds: 10,
             cpu_seconds: 2.0,
+            bystander: ClassSummary::default(),
             summary: second(100 * (index as u64 + 1), *answered),
         };
-        let cost = Cost { per_second: 10.0, cpu_us: 100.0 };
         let curve = Curve {
             client: Kind::Backoff,
             capacity: 10.0,
             idle_cpu: 0.1,
-            payment: cost,
-            lookup: cost,
+            costs: None,
             steps: answered.iter().enumerate().map(step).collect(),
             recovery: None,
             recovered_after_s: None,

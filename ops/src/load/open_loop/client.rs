@@ -2,24 +2,28 @@
 
 use std::{
     fmt,
-    sync::Arc,
+    sync::{Arc, LazyLock},
     time::{Duration, Instant},
 };
 
 use clap::ValueEnum;
+use http::Uri;
 use jangbu_client::{Client, ClientError};
 use jangbu_ledger::{CreateResult, CreateTransferStatus};
 use jangbu_proto::{
     convert,
-    jangbu::v1::{LookupAccountsRequest, ledger_client::LedgerClient},
+    jangbu::v1::{AccountsReply, CreateTransfersReply, LookupAccountsRequest},
     reason,
 };
-use jangbu_transport::{Channel, Http2Settings, Transport, channel};
+use jangbu_transport::Transport;
 use serde::{Deserialize, Serialize};
-use tokio::time::{sleep, timeout_at};
+use tokio::{
+    sync::Mutex,
+    time::{sleep, timeout_at},
+};
 use tonic::{Code, Status};
 
-use super::Request;
+use super::{Request, grpc_connection::GrpcConnection, http_client::HttpClient};
 use crate::{connection, credentials::SharedTransport, error::Failure, load::worker};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
@@ -34,6 +38,8 @@ pub enum Kind {
     RetryStorm,
     /// The same, with a new connection for each attempt.
     ConnectionStorm,
+    /// A client of the HTTP API (--api) with a pool of 32 connections, and more for posts and voids. It sends no token.
+    Http,
 }
 
 impl fmt::Display for Kind {
@@ -57,6 +63,7 @@ pub enum Unanswered {
 pub enum LoadClient {
     Library(Client),
     Grpc(GrpcClient),
+    Http(HttpClient),
 }
 
 impl LoadClient {
@@ -70,23 +77,26 @@ impl LoadClient {
         if kind == Kind::Library {
             return connection::client(endpoints, patience, &transport).map(LoadClient::Library);
         }
-        let mut client = GrpcClient { kind, transport, address: endpoints[0].clone(), connection: None };
-        if kind != Kind::ConnectionStorm {
-            client.connection = Some(client.connect()?);
+        if kind == Kind::Http {
+            return Ok(LoadClient::Http(HttpClient::new(endpoints[0].clone(), transport)));
         }
-        Ok(LoadClient::Grpc(client))
+        Ok(LoadClient::Grpc(GrpcClient {
+            kind,
+            transport,
+            address: endpoints[0].clone(),
+            connection: Mutex::default(),
+        }))
     }
 
     /// Ends by `deadline`.
     pub async fn call(&self, request: &Request, deadline: Instant) -> Result<Results, Unanswered> {
-        match self {
-            // Boxed, as it is several times as large as the others.
-            LoadClient::Library(client) => Box::pin(call_library(client, request, deadline)).await,
-            LoadClient::Grpc(client) => match timeout_at(deadline.into(), client.call(request, deadline)).await {
-                Ok(result) => result,
-                Err(_) => Err(Unanswered::Failed("no_reply_in_time")),
-            },
-        }
+        let in_time = match self {
+            // Boxed, so that a call that isn't sent is small.
+            LoadClient::Library(client) => Ok(Box::pin(call_library(client, request, deadline)).await),
+            LoadClient::Grpc(client) => timeout_at(deadline.into(), Box::pin(client.call(request, deadline))).await,
+            LoadClient::Http(client) => timeout_at(deadline.into(), Box::pin(client.call(request))).await,
+        };
+        in_time.unwrap_or(Err(Unanswered::Failed("no_reply_in_time")))
     }
 }
 
@@ -102,13 +112,12 @@ async fn call_library(client: &Client, request: &Request, deadline: Instant) -> 
     })
 }
 
-/// A client that someone else might have written: generated stubs, and retries of its own.
+/// A client that someone else might have written: one call for each request, and retries of its own.
 pub struct GrpcClient {
     kind: Kind,
     transport: SharedTransport,
     address: String,
-    /// Absent: each attempt opens its own.
-    connection: Option<Channel>,
+    connection: Mutex<Option<Arc<GrpcConnection>>>,
 }
 
 /// Of a client that doesn't wait.
@@ -118,9 +127,38 @@ const RETRIES_MAX: u32 = 3;
 const BACKOFF_DEFAULT: Duration = Duration::from_millis(100);
 
 impl GrpcClient {
-    fn connect(&self) -> Result<Channel, Failure> {
-        channel(self.transport.clone(), &self.address, &Http2Settings::default())
-            .map_err(|malformed| Failure::usage(malformed.to_string()))
+    async fn connection(&self) -> Result<Arc<GrpcConnection>, Status> {
+        let open = async || Box::pin(GrpcConnection::open(&self.transport, &self.address)).await.map(Arc::new);
+        if self.kind == Kind::ConnectionStorm {
+            return open().await;
+        }
+        let mut kept = self.connection.lock().await;
+        match kept.as_ref().filter(|connection| connection.is_open()) {
+            Some(connection) => Ok(connection.clone()),
+            None => Ok(kept.insert(open().await?).clone()),
+        }
+    }
+
+    async fn attempt(&self, request: &Request, deadline: Instant) -> Result<Results, Status> {
+        static LOOKUP: LazyLock<Uri> =
+            LazyLock::new(|| Uri::from_static("http://node/jangbu.v1.Ledger/LookupAccounts"));
+        static CREATE: LazyLock<Uri> =
+            LazyLock::new(|| Uri::from_static("http://node/jangbu.v1.Ledger/CreateTransfers"));
+        let connection = self.connection().await?;
+        let timeout = deadline.saturating_duration_since(Instant::now());
+        match request {
+            Request::Lookup(ids) => {
+                let request =
+                    LookupAccountsRequest { ids: convert::ids_to_wire(ids.iter().map(|id| id.0)), read: None };
+                connection.call::<AccountsReply>(&LOOKUP, &request, timeout).await.map(|_| Vec::new())
+            }
+            Request::Create(transfers) => {
+                let request = convert::transfers_to_wire(transfers);
+                let reply: CreateTransfersReply = connection.call(&CREATE, &request, timeout).await?;
+                convert::results(&reply.results, transfers.len())
+                    .map_err(|malformed| Status::internal(malformed.to_string()))
+            }
+        }
     }
 
     /// Sends the request with the same ids until it is answered, has failed, or would be retried after the deadline.
@@ -128,11 +166,7 @@ impl GrpcClient {
         let mut retries_count = 0;
         let mut in_doubt = None;
         loop {
-            let channel = match &self.connection {
-                Some(channel) => channel.clone(),
-                None => self.connect().map_err(|_| Unanswered::Failed("malformed"))?,
-            };
-            let status = match attempt(channel, request, deadline).await {
+            let status = match self.attempt(request, deadline).await {
                 Ok(results) => return Ok(results),
                 Err(status) => status,
             };
@@ -161,30 +195,6 @@ fn pause(kind: Kind, status: &Status, retries_count: u32, random: f64) -> Option
         Kind::RetryStorm | Kind::ConnectionStorm if retries_count < RETRIES_MAX => Some(Duration::ZERO),
         _ => None,
     }
-}
-
-async fn attempt(channel: Channel, request: &Request, deadline: Instant) -> Result<Results, Status> {
-    let mut stub = LedgerClient::new(channel);
-    match request {
-        Request::Lookup(ids) => {
-            let ids = convert::ids_to_wire(ids.iter().map(|id| id.0));
-            stub.lookup_accounts(until(deadline, LookupAccountsRequest { ids, read: None })).await?;
-            Ok(Vec::new())
-        }
-        Request::Create(transfers) => {
-            let reply = stub.create_transfers(until(deadline, convert::transfers_to_wire(transfers))).await?;
-            convert::results(&reply.get_ref().results, transfers.len())
-                .map_err(|malformed| Status::internal(malformed.to_string()))
-        }
-    }
-}
-
-/// A request that carries its deadline, in whole milliseconds: headers that repeat are cheap to send.
-fn until<M>(deadline: Instant, message: M) -> tonic::Request<M> {
-    let left_ms = deadline.saturating_duration_since(Instant::now()).as_millis() as u64;
-    let mut request = tonic::Request::new(message);
-    request.set_timeout(Duration::from_millis(left_ms + 1));
-    request
 }
 
 /// For the report.

@@ -82,7 +82,7 @@ impl Report {
         let heading = ["requests", "offered", "answered", "refused", "failed", "p50 ms", "p99 ms"];
         let mut pairs = vec![("requests sent per offered one", format!("{:.2}", self.sent_per_offered))];
         let counts = [
-            ("not sent: too many in flight", self.total.not_sent),
+            ("not sent: too many in flight, or far too late", self.total.not_sent),
             ("sent late: the rate is too high for this machine", self.total.late),
         ];
         pairs.extend(counts.iter().filter(|(_, count)| *count > 0).map(|(what, count)| (*what, text::grouped(*count))));

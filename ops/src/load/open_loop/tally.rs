@@ -84,7 +84,7 @@ impl Tallies {
         &mut self.seconds[index]
     }
 
-    /// A request is due; `is_sent`: not too many are in flight.
+    /// A request is due.
     pub fn offered(&mut self, class: Class, due: Duration, is_sent: bool) {
         let second = self.second(due);
         second.classes.get_mut(class).offered += 1;
@@ -200,7 +200,7 @@ pub struct Summary {
     pub connections: u64,
     /// Requests that this program sent too late, because the rate is too high for its processors.
     pub late: u64,
-    /// Requests that weren't sent, because too many were in flight.
+    /// Requests that weren't sent, because too many were in flight or this program was far behind.
     pub not_sent: u64,
 }
 
