@@ -35,6 +35,8 @@ impl Default for ResponseTime {
 
 impl ResponseTime {
     pub(crate) fn observe(&self, took: Duration) {
+        // A reply that has waited for an election says little of the next ones.
+        let took = took.min(3 * self.limit());
         let mut estimate = self.lock();
         estimate.deviation = (estimate.deviation * 3 + estimate.average.abs_diff(took)) / 4;
         estimate.average = (estimate.average * 7 + took) / 8;
@@ -67,6 +69,7 @@ mod tests {
         assert!(limit_after(1, 300) > 300, "one late reply is enough");
         assert!((390..=410).contains(&limit_after(50, 300)), "steadily slow");
         assert!((100..=110).contains(&limit_after(50, 5)), "fast again");
+        assert!(limit_after(1, 2_000) < 400, "after an election");
         assert_eq!(limit_after(50, 10_000), 2_000);
     }
 }

@@ -53,9 +53,11 @@ impl Credentials {
         client: &ConnectionInfo,
         token: Option<BearerToken>,
     ) -> Result<(Arc<Grant>, VerifiedCredential), CallError> {
+        // The client may have a new certificate, and only a new connection can show it.
+        let close = |_: &CallError| client.close_soon();
         let (grant, credential) = match (token, client.certificate()) {
             (Some(token), _) => (Arc::new(grant_of(self.token(&token)?)), Credential::Token(token)),
-            (None, Some(certificate)) => match verify(certificate, &self.cluster, &*self.clock)? {
+            (None, Some(certificate)) => match verify(certificate, &self.cluster, &*self.clock).inspect_err(close)? {
                 Identity::Client { grant, .. } => (grant.clone(), Credential::Certificate(certificate.clone())),
                 Identity::Node { id, .. } => {
                     let message = format!("the client port takes no calls with the certificate of a node (node {id})");

@@ -215,7 +215,8 @@ pub struct Link {
     pub common: Arc<Common>,
     pub id: u64,
     node: Mutex<NodeInfo>,
-    channel: Mutex<Option<Channel>>,
+    /// With the expiry of the certificate that was in use when it was made.
+    channel: Mutex<Option<(Channel, Option<i64>)>>,
     refused_at: Mutex<Option<Instant>>,
     /// The manifest of a snapshot that the peer couldn't open, and how long it isn't offered again.
     unusable_snapshot: Mutex<Option<(Bytes, Instant)>>,
@@ -258,13 +259,15 @@ impl Link {
 
     pub fn client(&self) -> Result<PeerClient<Channel>, Status> {
         let mut kept = self.channel.lock().unwrap_or_else(PoisonError::into_inner);
+        // A connection keeps the certificate of its handshake, and the peer refuses its calls once that has expired.
+        let expiry = self.common.to_nodes.as_ref().and_then(TlsTransport::expires_at_s);
         let channel = match &*kept {
-            Some(channel) => channel.clone(),
-            None => {
+            Some((channel, its_expiry)) if *its_expiry == expiry => channel.clone(),
+            _ => {
                 let made =
                     channel(self.common.transport_to(Some(self.id)), &self.known().peer_address, &self.common.settings)
                         .map_err(|error| Status::invalid_argument(error.to_string()))?;
-                kept.insert(made).clone()
+                kept.insert((made, expiry)).0.clone()
             }
         };
         Ok(PeerClient::new(channel)

@@ -1,6 +1,10 @@
 //! Authentication and authorization of every call: certificates, roles, ledgers and tokens.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeSet,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use futures_util::{StreamExt, future::join_all, stream};
 use jangbu_ledger::{Account, AccountId, Transfer, TransferId};
@@ -538,6 +542,27 @@ async fn certificates_are_replaced_under_load_without_a_dropped_request() {
         assert!(fresh(id).status().await.is_ok());
     }
     assert!(old[0].status().await.is_ok());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nodes_whose_certificates_were_renewed_in_time_outlive_the_old_ones() {
+    const VALID: Duration = Duration::from_secs(12);
+    let mut cluster = Cluster::not_started(SECURED);
+    let certs = cluster.certs.clone().expect("it is secured");
+    cluster.ids().into_iter().for_each(|id| certs.expiring_node(id, VALID));
+    // Certificates count in whole seconds.
+    let expired_at = Instant::now() + VALID + Duration::from_secs(2);
+    cluster.start_all();
+    cluster.initialize().await;
+    cluster.until_serving().await;
+    for id in cluster.ids() {
+        certs.make(&["node", &id.to_string(), "--host", "127.0.0.1", "--renew"]);
+    }
+    until("the old certificates have expired", async || (Instant::now() > expired_at).then_some(())).await;
+    for id in cluster.ids() {
+        let read = async || cluster.client(id).transfers(&[TransferId(1)], Consistency::Linearizable).await.ok();
+        until(format!("node {id} reaches a quorum"), read).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

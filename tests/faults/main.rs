@@ -74,6 +74,9 @@ const LIBRARY_CLIENTS: Payments = Payments {
 /// The same for large requests: two seconds after the largest.
 const PAUSE_PER_TRANSFER: Duration = Duration::from_micros(250);
 
+/// Transfers before each fault, from which the library learns how long answers take: ten requests of each client.
+const WARM_UP_COUNT: usize = 10 * NODES_COUNT * LIBRARY_CLIENTS.batch_count;
+
 const NODES_COUNT: usize = 3;
 
 fn main() -> ExitCode {
@@ -169,6 +172,7 @@ async fn measure_once(
     let started_at = Instant::now();
     let all_served = |nodes: &[u64], since| plain.resumed_after(nodes, since).zip(library.resumed_after(since));
     until("each client is served", async || all_served(&ids, started_at)).await;
+    library.until_progress(WARM_UP_COUNT, "before the fault").await;
 
     let healthy = cluster.begin(fault).await;
     let since = Instant::now();

@@ -6,7 +6,7 @@ use std::{
     net::IpAddr,
     sync::{
         Arc, OnceLock,
-        atomic::{AtomicU32, Ordering},
+        atomic::{AtomicBool, AtomicU32, Ordering},
     },
 };
 
@@ -37,6 +37,7 @@ struct Inner {
     unread_responses: Arc<UnreadResponses>,
     request_memory: RequestMemory,
     tenant: AtomicU32,
+    is_closing: AtomicBool,
     /// Set when the TLS handshake is over, before any byte of a request is read. Never set: the connection is in plain text.
     certificate: OnceLock<Option<CertificateInfo>>,
 }
@@ -74,6 +75,15 @@ impl ConnectionInfo {
 
     pub fn set_tenant(&self, tenant: u32) {
         self.0.tenant.store(tenant, Ordering::Relaxed);
+    }
+
+    /// Has the server close the connection within a quarter of `stall_timeout`, so that its client makes a new one.
+    pub fn close_soon(&self) {
+        self.0.is_closing.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_closing(&self) -> bool {
+        self.0.is_closing.load(Ordering::Relaxed)
     }
 
     /// Whether the client leaves so many responses unread that it must get no further ones.

@@ -189,9 +189,12 @@ impl Connection {
         }
     }
 
-    /// Fails if the client has left a response unread for too long.
+    /// Fails if the client has left a response unread for too long, or the connection is to be closed.
     fn check_unread(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         while self.stall_check.as_mut().poll(cx).is_ready() {
+            if self.info.is_closing() {
+                return Err(io::ErrorKind::ConnectionAborted.into());
+            }
             let unread = self.info.unread_responses();
             if let Some(waited) = unread.oldest().filter(|waited| *waited >= self.stall_timeout) {
                 let (from, bytes) = (self.info.address(), unread.bytes());

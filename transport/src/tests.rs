@@ -289,6 +289,20 @@ async fn a_server_at_its_connection_limit_refuses_the_next_one() {
     connected(&served).await;
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_connection_is_closed_on_request() {
+    let (settings, info) = (Http2Settings::default(), ConnectionInfo::default());
+    let (mut here, there) = tokio::io::duplex(1 << 16);
+    here.write_all(&[0; server::PREFACE_BYTES]).await.unwrap();
+    let incoming = stream::iter([Incoming { io: Box::new(there), info: info.clone() }]).chain(stream::pending());
+    let listener = Listener { address: "memory:1".into(), incoming: incoming.boxed() };
+    let mut connections = Box::pin(server::connections(listener, &settings, Default::default(), Arc::default()));
+    let (mut connection, mut read) = (connections.next().await.unwrap().unwrap(), Vec::new());
+    timeout(settings.stall_timeout, connection.read_to_end(&mut read)).await.expect_err("it stays open");
+    info.close_soon();
+    timeout(settings.stall_timeout, connection.read_to_end(&mut read)).await.unwrap().expect_err("it is closed");
+}
+
 /// As in a TLS handshake that never ends: the server's first write doesn't complete.
 #[tokio::test(start_paused = true)]
 async fn silent_connections_keep_no_other_waiting() {

@@ -61,6 +61,11 @@ impl TlsTransport {
         Self { accepts_http1: true, ..self }
     }
 
+    /// When the certificate expires that new connections show, in seconds since the Unix epoch.
+    pub fn expires_at_s(&self) -> Option<i64> {
+        self.credentials.expires_at_s()
+    }
+
     /// The same transport, which connects to this node only.
     pub fn to_node(&self, id: u64) -> Self {
         let mut to_node = self.clone();

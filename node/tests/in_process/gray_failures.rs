@@ -141,6 +141,24 @@ async fn a_leader_whose_large_entries_are_lost_is_replaced_although_its_heartbea
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_deposed_leader_that_gets_no_entries_from_its_successor_keeps_no_caller_waiting() {
+    let (cluster, faults) = cluster().await;
+    let sick = cluster.leader(1).await;
+    cluster.pay(sick, 1, 1).await;
+    faults[sick as usize - 1].loses_large_packets.store(true, Ordering::Relaxed);
+    for id in others(sick) {
+        *faults[id as usize - 1].unreachable.lock().unwrap() = Some(cluster.nodes[&sick].peer_address.clone());
+    }
+    let deadline = Duration::from_secs(60);
+    let mut request = Request::new(CreateTransfersRequest { transfers: (100..200).map(|id| payment(id, 1)).collect() });
+    request.set_timeout(deadline);
+    let began = tokio::time::Instant::now();
+    let status = cluster.ledger(sick).await.create_transfers(request).await.expect_err("nothing commits here");
+    assert_eq!(reason_of(&status), reason::OUTCOME_UNKNOWN);
+    assert!(began.elapsed() < deadline / 2, "it waited until the deadline");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_leader_whose_disk_hangs_says_so_and_hands_over() {
     let (cluster, faults) = cluster().await;
     let sick = cluster.leader(1).await;

@@ -209,6 +209,11 @@ impl TlsCredentials {
         self.loaded().own.as_ref().map(|own| own.info.clone())
     }
 
+    /// When that expires, in seconds since the Unix epoch.
+    pub(super) fn expires_at_s(&self) -> Option<i64> {
+        self.loaded().own.as_ref().map(|own| own.info.expires_at_s)
+    }
+
     pub(super) fn loaded(&self) -> Arc<Loaded> {
         self.loaded.read().unwrap_or_else(PoisonError::into_inner).clone()
     }

@@ -39,6 +39,7 @@ use std::{
     time::Duration,
 };
 
+use futures_util::future::Either;
 use jangbu_proto::{
     batch::{BatchBuilder, EVENTS_MAX},
     reason,
@@ -47,7 +48,7 @@ use jangbu_proto::{
 use tokio::{
     sync::{mpsc, oneshot, watch},
     task::yield_now,
-    time::{Instant, sleep, sleep_until, timeout_at},
+    time::{Instant, sleep, sleep_until},
 };
 use tokio_util::task::TaskTracker;
 
@@ -296,22 +297,23 @@ impl Dispatcher {
         observer: &EntryObserver,
         deadline: Instant,
     ) -> ProposalOutcome {
-        let attempt = async {
-            match route {
-                Route::Here => self.proposer.propose(builder, observer.write_observer()).await,
-                Route::There(id, node) => {
-                    let forwarded = self.forwarder.forward(id, &node, builder, observer.traceparents(), deadline);
-                    tokio::select! {
-                        biased;
-                        outcome = forwarded => outcome,
-                        // It may be in the log, and the old leader may be cut off for long.
-                        () = self.replaced(id) => ProposalOutcome::Unknown,
-                    }
-                }
-                Route::Unknown => ProposalOutcome::NotProposed,
+        let (leader, attempt) = match &route {
+            Route::Here => {
+                let this_node = self.leadership.borrow().this_node;
+                (this_node, Either::Left(self.proposer.propose(builder, observer.write_observer())))
             }
+            Route::There(id, node) => {
+                (*id, Either::Right(self.forwarder.forward(*id, node, builder, observer.traceparents(), deadline)))
+            }
+            Route::Unknown => return ProposalOutcome::NotProposed,
         };
-        timeout_at(deadline, attempt).await.unwrap_or(ProposalOutcome::Unknown)
+        tokio::select! {
+            biased;
+            outcome = attempt => outcome,
+            // It may be in the log, and the old leader may be cut off from the new one for long.
+            () = self.replaced(leader) => ProposalOutcome::Unknown,
+            () = sleep_until(deadline) => ProposalOutcome::Unknown,
+        }
     }
 
     /// Returns a moment after another node has become the leader.
