@@ -258,7 +258,9 @@ impl<T: Item> Batcher<T> {
 
     /// By Little's law, as many calls are answered within `limit` as are now, times `limit` through the time that it took.
     fn limit_next(&self, calls_count: usize, took: Duration, limit: Duration) {
-        let calls_max = (calls_count as f64 * limit.div_duration_f64(took)) as usize;
+        let in_time = (calls_count as f64 * limit.div_duration_f64(took)) as usize;
+        // A small batch that is in time says nothing against a large one.
+        let calls_max = if took > limit { in_time } else { in_time.max(self.calls_max.load(Ordering::Relaxed)) };
         self.calls_max.store(calls_max.clamp(CALLS_MIN, CALLS_MAX), Ordering::Relaxed);
     }
 

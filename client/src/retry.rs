@@ -222,7 +222,9 @@ impl Retrier {
         tracing::debug!(address, ?failure, "an attempt failed");
         let is_first_doubt = failure.maybe_done && !attempts.in_doubt;
         attempts.in_doubt |= failure.maybe_done;
-        attempts.received_count -= u32::from(!failure.was_sent);
+        // Attempts that waited together for a lost leader count as one: the only retry might go to that very node.
+        let is_one_of_several = failure.next == Next::AnyNode && !attempts.in_flight.is_empty();
+        attempts.received_count -= u32::from(!failure.was_sent || is_one_of_several);
         match failure.next {
             // The deadline has ended it, however short it was.
             _ if Instant::now() >= call.deadline => self.avoid_silent(call.kind, std::slice::from_ref(attempt)),

@@ -87,7 +87,7 @@ pub struct Arguments {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Defence {
-    /// Refusing at once what can't be answered in time, payments last.
+    /// Refusing at once what can't be answered in time, payments last; and larger requests to the ledger instead of more.
     OverloadControl,
 }
 

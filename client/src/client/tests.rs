@@ -160,6 +160,16 @@ async fn the_first_nodes_late_reply_counts_if_the_others_are_silent() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn after_an_election_a_retry_at_the_sick_node_is_not_the_last() {
+    let cluster = Cluster::start(3).await;
+    let client = experienced(&cluster).await;
+    cluster.nodes.iter().for_each(|node| node.script([Act::FailLate(Duration::from_secs(1), unknown())]));
+    cluster.nodes[0].script([Act::Hang]);
+    let took = pay(&client, 21..=21).await;
+    assert!(took < Duration::from_millis(1_500), "{took:?}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_lookup_at_a_silent_node_is_answered_by_another() {
     let cluster = Cluster::start(2).await;
     let client = experienced(&cluster).await;

@@ -206,6 +206,7 @@ impl Experiment<'_> {
         let crowd = shutdown.or(self.prepare(crowd)).await?;
         let bystander = load::Arguments { clients: 1, accounts: 100, ledger: 701, ..self.load(0, 0) };
         let bystander = shutdown.or(self.prepare(bystander)).await?;
+        let probes_failed_before = self.observer.probes_failed();
         let load = try_join(
             async {
                 let tallies = open_loop::run(&crowd, open, &steps, &self.endpoints(), &self.observer.transport).await;
@@ -222,6 +223,8 @@ impl Experiment<'_> {
                 load.await?
             }
         };
+
+        let probes_failed = self.observer.probes_failed() - probes_failed_before;
 
         phase("verification".into());
         let verified = shutdown.or(self.verify()).await;
@@ -249,7 +252,7 @@ impl Experiment<'_> {
             recovery,
             steps,
             elections: self.observer.term().await.map_or(0, |now| now - term),
-            probes_failed: self.observer.probes_failed(),
+            probes_failed,
             imported: self.observer.imported(),
             memory_mib: self.observer.memory_mib(),
             problems,

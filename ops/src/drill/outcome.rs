@@ -61,6 +61,10 @@ impl Outcome {
         })
     }
 
+    pub fn highest_phase(&self) -> (&Phase, Range<usize>) {
+        self.phases().max_by(|(one, _), (other, _)| one.load.total_cmp(&other.load)).expect("a plan has phases")
+    }
+
     pub fn summary(&self, ask: Ask, seconds: Range<usize>) -> ClassSummary {
         let mut sum = Tally::default();
         let known = self.experience.seconds.iter().take(seconds.end).skip(seconds.start);
@@ -84,8 +88,7 @@ impl Outcome {
 
     /// Of the phase with the highest load: how many people paid in a second, and which part that is of what is possible.
     pub fn peak(&self) -> (f64, f64) {
-        let highest = self.phases().max_by(|(one, _), (other, _)| one.load.total_cmp(&other.load));
-        let (phase, seconds) = highest.expect("a plan has phases");
+        let (phase, seconds) = self.highest_phase();
         let paid = self.summary(Ask::Payment, seconds.clone()).answered as f64 / seconds.len() as f64;
         (paid, paid / (self.capacity[Ask::Payment as usize] * phase.load.min(1.0)).max(f64::MIN_POSITIVE))
     }

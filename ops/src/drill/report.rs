@@ -45,10 +45,17 @@ pub fn html(outcome: &Outcome) -> String {
 fn summary(outcome: &Outcome) -> String {
     let books = &outcome.books;
     let pause = outcome.longest_pause(Ask::Payment, Duration::ZERO, outcome.plan.lasts());
-    let (_, share) = outcome.peak();
-    let paying = match share >= 0.5 && pause <= Duration::from_secs(10) {
-        true => format!("People could pay all the time; the longest wait for everybody was {}.", spoken(pause)),
-        false => format!("The service stood still: for {} nobody could pay.", spoken(pause)),
+    let peak = outcome.summary(Ask::Payment, outcome.highest_phase().1);
+    let [paid, failed] = [peak.answered, peak.failed].map(|count| 100 * count / peak.offered.max(1));
+    let paying = if pause >= Duration::from_secs(10) {
+        format!("The service stood still: for {} nobody could pay.", spoken(pause))
+    } else if failed > 50 {
+        format!("The service broke down: while most people came, {failed} of 100 who wanted to pay waited in vain.")
+    } else {
+        format!(
+            "Payments went on, with a pause of {} at most. While most people came, {paid} of 100 could pay.",
+            spoken(pause)
+        )
     };
     let money = match (books.lost, books.doubled + books.altered) {
         (0, 0) => "No payment was lost, and none was made twice.".into(),
@@ -367,11 +374,12 @@ mod tests {
     #[test]
     fn a_report_is_whole_and_says_what_happened() {
         let good = html(&outcome(0..0));
-        assert!(good.contains("People could pay all the time") && !good.contains("WRONG"), "{good}");
+        assert!(good.contains("10 of 100 could pay") && !good.contains("WRONG"), "{good}");
         assert_eq!(good.matches("<svg").count(), good.matches("</svg>").count());
         for external in ["<script", "<link", "<img", "@import", "url("] {
             assert!(!good.contains(external), "it needs nothing else: {external}");
         }
+        assert!(html(&outcome(2..8)).contains("60 of 100 who wanted to pay waited in vain"));
         let bad = html(&outcome(0..10));
         assert!(bad.contains("nobody could pay") && bad.contains("WRONG"), "{bad}");
     }

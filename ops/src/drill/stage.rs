@@ -294,10 +294,9 @@ impl<'a> Stage<'a> {
 
     /// In which circumstances the figures were measured.
     pub fn machine(&self) -> String {
-        let processors = std::thread::available_parallelism().map_or(1, usize::from);
         let silence = if self.network.is_own() { "packets are lost" } else { "processes are paused" };
         format!(
-            "{processors} processors; each node has {:.1} % of one. In a silent data centre, {silence}.",
+            "Each node has {:.1} % of a processor. In a silent data centre, {silence}.",
             self.confinement.cpu_percent / FOUNDERS_COUNT as f64
         )
     }

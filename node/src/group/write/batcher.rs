@@ -125,7 +125,7 @@ impl Batcher {
                 proposer,
                 forwarder: Forwarder::new(process.peers.clone()),
                 leadership: leadership.clone(),
-                answer_margin: process.peers.common.timings.election_min,
+                answer_margin: process.peers.common.timings.election_min / 2,
             }),
             metrics: metrics.clone(),
             tasks: background.tracker.clone(),
