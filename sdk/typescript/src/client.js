@@ -19,6 +19,8 @@ import { fromJson, toField, toJson } from "./records.js";
 
 // The most attempts of a call that reach a node: one for each of a small cluster.
 const ATTEMPTS_MAX = 3;
+// The most records of one answer.
+const PAGE_MAX = 8189;
 // The bounds of the random pauses: the longest is about as long as an election takes.
 const PAUSE_MIN_MS = 20;
 const PAUSE_MAX_MS = 500;
@@ -158,7 +160,7 @@ export class Client {
   }
 
   async #get(name, id, options) {
-    const parse = (body) => withId(name)(body)[name];
+    const parse = (body) => ({ ...withId(name)(body)[name], ...(body.pending && { pending: body.pending }) });
     try {
       return await this.#call("GET", `/v1/${name}s/${id}?read=${this.#settings.read}`, parse, options);
     } catch (error) {
@@ -176,6 +178,7 @@ export class Client {
   async *#list(path, name, filter = {}, options) {
     const parse = (page) => ({ records: page[name].map(withId()), next: page.next });
     const query = new URLSearchParams([...Object.entries(toJson(filter)), ["read", this.#settings.read]]);
+    if (filter.limit > PAGE_MAX) query.set("limit", PAGE_MAX);
     let left = filter.limit ?? Infinity;
     for (let next = `${path}?${query}`; next;) {
       const page = await this.#call("GET", next, parse, options);
@@ -195,6 +198,8 @@ export class Client {
   async #call(method, path, parse, { body, ids = [], waitMs = 0, signal } = {}) {
     signal?.throwIfAborted();
     const endsAt = performance.now() + this.#settings.timeoutMs + waitMs;
+    // A retry without the time for an answer could only put the call in doubt.
+    const retriesEndAt = endsAt - Math.min(100, this.#settings.timeoutMs / 5);
     const data = body && JSON.stringify(body);
     const tries = new Map(this.#nodes.map((node) => [node, 0]));
     let [node, attempts, inDoubt] = [this.#pick(tries), 0, false];
@@ -221,7 +226,7 @@ export class Client {
         node = this.#pick(tries);
         pauseMs = pauseAfter([...tries.values()].reduce((sum, count) => sum + count) - tries.size);
       }
-      const isLast = attempts >= ATTEMPTS_MAX || performance.now() + pauseMs >= endsAt;
+      const isLast = attempts >= ATTEMPTS_MAX || performance.now() + pauseMs >= retriesEndAt;
       if (!isLast && !signal?.aborted) await pause(pauseMs, signal);
       if (isLast || signal?.aborted) {
         if (inDoubt && ids.length > 0) throw new OutcomeUnknown(ids, error.message, { cause: signal?.reason ?? error });

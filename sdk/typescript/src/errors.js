@@ -9,7 +9,7 @@ export class JangbuError extends Error {
 
 export class InvalidRequest extends JangbuError {
   constructor(field, message) {
-    super(`invalid request: ${field ? `${field}: ` : ""}${message}`);
+    super(`invalid request: ${field && !message.startsWith(`${field}:`) ? `${field}: ` : ""}${message}`);
     this.field = field;
   }
 }

@@ -35,6 +35,8 @@ Filter = Union[int, bool]
 
 #: The most attempts of a call that reach a node: one for each of a small cluster.
 _ATTEMPTS_MAX = 3
+#: The most records of one answer.
+_PAGE_MAX = 8189
 #: The bounds of the random pauses, in seconds: the longest is about as long as an election takes.
 _PAUSE_MIN, _PAUSE_MAX = 0.02, 0.5
 #: How long a failed node is avoided, on average: about as long as a restart takes.
@@ -220,7 +222,8 @@ class Client:
 
     def _get(self, name: str, record: type[R], id: int) -> R | None:
         def parse(body: Mapping[str, Any]) -> R:
-            return record.from_json(body[name])
+            fate = {"pending": body["pending"]} if "pending" in body else {}
+            return record.from_json({**body[name], **fate})
 
         try:
             return self._call("GET", f"/v1/{name}s/{id}?read={self._read}", parse)
@@ -238,7 +241,7 @@ class Client:
     ) -> Iterator[R]:
         query: dict[str, Any] = {key: str(value).lower() for key, value in filters.items()}
         if limit is not None:
-            query["limit"] = limit
+            query["limit"] = min(limit, _PAGE_MAX)
 
         def parse(body: Mapping[str, Any]) -> Mapping[str, Any]:
             return {"records": [record.from_json(each) for each in body[name]], "next": body.get("next")}
@@ -266,6 +269,8 @@ class Client:
     ) -> T:
         """`ids`: those that a write creates. `wait`: how long the node may wait for news before it answers."""
         ends_at = time.monotonic() + self._timeout + wait
+        # A retry without the time for an answer could only put the call in doubt.
+        retries_end_at = ends_at - min(0.1, self._timeout / 5)
         data = None if body is None else json.dumps(body, separators=(",", ":")).encode()
         tries = {node: 0 for node in self._nodes}
         node, attempts, in_doubt = self._pick(tries), 0, False
@@ -288,7 +293,7 @@ class Client:
                     if failed.at_fault:
                         node.avoided_until = time.monotonic() + _AVOIDED_FOR * (0.5 + random.random())
                     node, pause = self._pick(tries), _pause(sum(tries.values()) - len(tries))
-                if attempts >= _ATTEMPTS_MAX or time.monotonic() + pause >= ends_at:
+                if attempts >= _ATTEMPTS_MAX or time.monotonic() + pause >= retries_end_at:
                     if in_doubt and ids:
                         raise OutcomeUnknown(ids, str(failed.error)) from failed.error
                     raise failed.error from failed.__cause__

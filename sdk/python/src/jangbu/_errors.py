@@ -17,6 +17,7 @@ class InvalidRequest(Error):
     """The request is malformed, and nothing was done. Correct `field`; a retry is useless."""
 
     def __init__(self, field: str, message: str):
+        message = message.removeprefix(f"{field}: ")
         super().__init__(f"invalid request: {field}: {message}" if field else f"invalid request: {message}")
         self.field = field
 

@@ -62,6 +62,8 @@ import javax.net.ssl.SSLHandshakeException;
 public final class Client implements AutoCloseable {
     /** The most attempts of a call that reach a node: one for each of a small cluster. */
     private static final int ATTEMPTS_MAX = 3;
+    /** The most records of one answer. */
+    private static final int PAGE_MAX = 8189;
     /** The bounds of the random pauses: the longest is about as long as an election takes. */
     private static final double PAUSE_MIN_MS = 20;
     private static final double PAUSE_MAX_MS = 500;
@@ -311,7 +313,9 @@ public final class Client implements AutoCloseable {
         try {
             return Optional.of(read("/v1/" + name + "s/" + id + "?read=" + settings.read, null, answer -> {
                 check(answer.get(name) instanceof Map<?, ?> fields && fields.containsKey("id"), "the id is missing");
-                return Records.fromJson(type, answer.get(name));
+                Map<Object, Object> record = new HashMap<>((Map<?, ?>) answer.get(name));
+                record.computeIfAbsent("pending", answer::get);
+                return Records.fromJson(type, record);
             }));
         } catch (Absent absent) {
             return Optional.empty();
@@ -327,6 +331,9 @@ public final class Client implements AutoCloseable {
 
     private <R extends Record> Stream<R> list(String path, String name, Class<R> type, Map<String, ?> filter) {
         Map<String, Object> query = new LinkedHashMap<>(filter);
+        if (filter.get("limit") instanceof Number limit && limit.longValue() > PAGE_MAX) {
+            query.put("limit", PAGE_MAX);
+        }
         query.put("read", settings.read);
         String first = query.entrySet().stream()
                 .map(entry -> entry.getKey() + "=" + URLEncoder.encode("" + entry.getValue(), StandardCharsets.UTF_8))
@@ -338,7 +345,7 @@ public final class Client implements AutoCloseable {
         Stream<R> records = Stream.iterate(
                         fetch.apply(first), Objects::nonNull, page -> page.path == null ? null : fetch.apply(page.path))
                 .flatMap(page -> page.records.stream());
-        return query.get("limit") instanceof Number limit ? records.limit(limit.longValue()) : records;
+        return filter.get("limit") instanceof Number limit ? records.limit(limit.longValue()) : records;
     }
 
     private static <R extends Record> List<R> list(Map<String, Object> answer, String name, Class<R> type) {
@@ -398,6 +405,8 @@ public final class Client implements AutoCloseable {
             String method, String path, Map<String, Object> body, List<BigInteger> ids, Duration wait,
             Function<Map<String, Object>, T> parse) {
         double endsAt = now() + settings.timeout.plus(wait).toMillis();
+        // A retry without the time for an answer could only put the call in doubt.
+        double retriesEndAt = endsAt - Math.min(100, settings.timeout.toMillis() / 5);
         String data = body == null ? null : Json.write(body);
         Map<Node, Integer> tries = new HashMap<>();
         Node node = pick(tries);
@@ -426,7 +435,7 @@ public final class Client implements AutoCloseable {
                     int total = tries.values().stream().mapToInt(Integer::intValue).sum();
                     pause = pauseAfter(total - nodes.size());
                 }
-                boolean isLast = attempts >= ATTEMPTS_MAX || now() + pause >= endsAt || !sleep(pause);
+                boolean isLast = attempts >= ATTEMPTS_MAX || now() + pause >= retriesEndAt || !sleep(pause);
                 if (isLast) {
                     throw inDoubt && !ids.isEmpty() ? new OutcomeUnknown(ids, failed.error) : failed.error;
                 }

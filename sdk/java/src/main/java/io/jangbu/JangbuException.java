@@ -15,7 +15,8 @@ public abstract sealed class JangbuException extends RuntimeException {
         private final String field;
 
         InvalidRequest(String field, String message) {
-            super("invalid request: " + (field.isEmpty() ? "" : field + ": ") + message, null);
+            super("invalid request: " + (field.isEmpty() || message.startsWith(field + ":") ? "" : field + ": ") + message,
+                    null);
             this.field = field;
         }
 
