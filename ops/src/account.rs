@@ -5,7 +5,7 @@ use jangbu_ledger::{
     Account, AccountBalance, AccountFilter, AccountFilterFlags, AccountFlags, AccountId, CreateAccountStatus,
     QueryFilter, QueryFilterFlags, Transfer,
 };
-use jangbu_proto::json::AccountView;
+use jangbu_proto::json::{AccountView, BalanceView};
 use serde::Serialize;
 
 use crate::{
@@ -146,27 +146,6 @@ struct CreateView {
     id: String,
     status: &'static str,
     timestamp: String,
-}
-
-#[derive(Serialize)]
-struct BalanceView {
-    timestamp: String,
-    debits_pending: String,
-    debits_posted: String,
-    credits_pending: String,
-    credits_posted: String,
-}
-
-impl From<&AccountBalance> for BalanceView {
-    fn from(balance: &AccountBalance) -> BalanceView {
-        BalanceView {
-            timestamp: balance.timestamp.to_string(),
-            debits_pending: balance.balances.debits_pending.to_string(),
-            debits_posted: balance.balances.debits_posted.to_string(),
-            credits_pending: balance.balances.credits_pending.to_string(),
-            credits_posted: balance.balances.credits_posted.to_string(),
-        }
-    }
 }
 
 impl Command {

@@ -104,7 +104,7 @@ impl Record for Account {
             "user_data_32" => self.user_data_32 = value.narrow()?,
             "ledger" => self.ledger = value.narrow()?,
             "code" => self.code = value.narrow()?,
-            "flags" => self.flags = value.flags(AccountFlags::named)?,
+            "flags" => self.flags = value.flags(&AccountFlags::NAMES)?,
             "timestamp" => self.timestamp = value.wide()?,
             _ => return Err(unknown(ACCOUNT_FIELDS)),
         }
@@ -141,7 +141,7 @@ impl Record for TransferEvent {
             "timeout" => transfer.timeout = value.narrow()?,
             "ledger" => transfer.ledger = value.narrow()?,
             "code" => transfer.code = value.narrow()?,
-            "flags" => transfer.flags = value.flags(TransferFlags::named)?,
+            "flags" => transfer.flags = value.flags(&TransferFlags::NAMES)?,
             "timestamp" => transfer.timestamp = value.wide()?,
             _ => return Err(unknown(TRANSFER_FIELDS)),
         }
@@ -337,7 +337,9 @@ fn read<'de, T>(
     let mut json = Json::from_slice(body);
     let value = read(&mut json, &refusal).and_then(|value| json.end().map(|()| value));
     value.map_err(|error| {
-        let invalid = || Malformed::new("body", format!("is not the JSON that this call takes: {error}"));
+        // serde repeats a misplaced string, however long it is.
+        let invalid =
+            || Malformed::new("body", format!("is not the JSON that this call takes: {:.200}", error.to_string()));
         refusal.0.take().unwrap_or_else(invalid)
     })
 }

@@ -104,11 +104,17 @@ impl Value<'_> {
     }
 
     /// A list of names.
-    pub(super) fn flags<F: FromIterator<F>>(&self, named: fn(&str) -> Option<F>) -> Result<F, String> {
+    pub(super) fn flags<F: FromIterator<F> + Copy>(&self, known: &[(&str, F)]) -> Result<F, String> {
         let Self::Texts(names) = self else {
             return Err(format!("must be a list of names, and is {}", self.kind()));
         };
-        names.iter().map(|name| named(name).ok_or_else(|| format!("`{}` is no flag", shortened(name)))).collect()
+        let flag = |name: &str| {
+            known.iter().find(|(known, _)| *known == name).map(|(_, flag)| *flag).ok_or_else(|| {
+                let names: Vec<&str> = known.iter().map(|(name, _)| *name).collect();
+                format!("`{}` is no flag; the flags are {}", shortened(name), names.join(", "))
+            })
+        };
+        names.iter().map(|name| flag(name)).collect()
     }
 
     fn kind(&self) -> &'static str {

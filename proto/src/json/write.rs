@@ -1,6 +1,6 @@
 //! Accounts, transfers and change events as they are written.
 
-use jangbu_ledger::{Account, EventKind, Transfer};
+use jangbu_ledger::{Account, AccountBalance, EventKind, Transfer};
 use serde::Serialize;
 
 use crate::convert::ChangeEvent;
@@ -39,6 +39,27 @@ impl From<&Account> for AccountView {
             code: account.code,
             flags: account.flags.names().collect(),
             timestamp: account.timestamp.to_string(),
+        }
+    }
+}
+
+#[derive(Debug, Serialize)]
+pub struct BalanceView {
+    pub timestamp: String,
+    pub debits_pending: String,
+    pub debits_posted: String,
+    pub credits_pending: String,
+    pub credits_posted: String,
+}
+
+impl From<&AccountBalance> for BalanceView {
+    fn from(balance: &AccountBalance) -> BalanceView {
+        BalanceView {
+            timestamp: balance.timestamp.to_string(),
+            debits_pending: balance.balances.debits_pending.to_string(),
+            debits_posted: balance.balances.debits_posted.to_string(),
+            credits_pending: balance.balances.credits_pending.to_string(),
+            credits_posted: balance.balances.credits_posted.to_string(),
         }
     }
 }

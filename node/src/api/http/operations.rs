@@ -21,7 +21,7 @@ use jangbu_proto::{
     Malformed,
     batch::Operation as Creation,
     convert::{Consistency, record_ids, unpack_transfers},
-    json::{self, AccountView, ChangeEventView, TransferView, difference},
+    json::{self, AccountView, BalanceView, ChangeEventView, TransferView, difference},
     request::PackedRequest,
 };
 use jangbu_raft_store::Resolution;
@@ -98,6 +98,7 @@ pub async fn answer(service: &LedgerService, stop: &CancellationToken, call: Cal
             Ok(ok(&Transfers::<TransferView> { transfers: views(&transfers), next: None, read_at: at.into() }))
         }
         Operation::GetAccountTransfers => get_statement(service, &context, parameters, id).await,
+        Operation::GetAccountBalances => get_balances(service, &context, parameters, id).await,
         Operation::QueryAccounts => query_accounts(service, &context, parameters).await,
         Operation::QueryTransfers => query_transfers(service, &context, parameters).await,
         Operation::GetChangeEvents => get_change_events(service, context, parameters, stop).await,
@@ -340,8 +341,7 @@ struct StatementLine {
     balance_after: String,
 }
 
-async fn get_statement(service: &LedgerService, call: &CallContext, mut parameters: Parameters, id: u128) -> Answer {
-    let consistency = parameters.consistency()?;
+fn account_filter(parameters: &mut Parameters, id: u128) -> Result<(Window, AccountFilter), Malformed> {
     let window = parameters.window()?;
     let filter = AccountFilter {
         account_id: AccountId(id),
@@ -360,6 +360,12 @@ async fn get_statement(service: &LedgerService, call: &CallContext, mut paramete
     };
     parameters.end()?;
     filter.validate().map_err(of_parameter)?;
+    Ok((window, filter))
+}
+
+async fn get_statement(service: &LedgerService, call: &CallContext, mut parameters: Parameters, id: u128) -> Answer {
+    let consistency = parameters.consistency()?;
+    let (window, filter) = account_filter(&mut parameters, id)?;
     let (at, page) = service.get_account_statement(call, consistency, filter).await?;
     let last = page.items.last().map(|(transfer, _)| transfer.timestamp);
     let next = window.next(page.items.len(), last, page.scanned_to);
@@ -369,6 +375,23 @@ async fn get_statement(service: &LedgerService, call: &CallContext, mut paramete
     });
     let next = next.map(|timestamp| parameters.next(&window, timestamp));
     Ok(ok(&Transfers { transfers: lines.collect(), next, read_at: at.into() }))
+}
+
+async fn get_balances(service: &LedgerService, call: &CallContext, mut parameters: Parameters, id: u128) -> Answer {
+    #[derive(Serialize)]
+    struct Balances {
+        balances: Vec<BalanceView>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        next: Option<String>,
+        read_at: ReadAtView,
+    }
+    let consistency = parameters.consistency()?;
+    let (window, filter) = account_filter(&mut parameters, id)?;
+    let (at, page) = service.get_account_balances(call, consistency, filter).await?;
+    let last = page.items.last().map(|balance| balance.timestamp);
+    let next = window.next(page.items.len(), last, page.scanned_to);
+    let next = next.map(|timestamp| parameters.next(&window, timestamp));
+    Ok(ok(&Balances { balances: views(&page.items), next, read_at: at.into() }))
 }
 
 fn query_filter(parameters: &mut Parameters) -> Result<(Window, QueryFilter), Malformed> {
@@ -397,7 +420,7 @@ fn of_parameter(invalid: Invalid) -> Malformed {
         "account_id" => "id",
         same => same,
     };
-    Malformed::new(name, invalid.reason)
+    Malformed::new(name, invalid.reason.replace("timestamp_min", "since"))
 }
 
 async fn query_accounts(service: &LedgerService, call: &CallContext, mut parameters: Parameters) -> Answer {

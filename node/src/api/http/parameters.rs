@@ -17,6 +17,8 @@ pub struct Parameters {
     path: String,
     unread: Vec<(String, String)>,
     read: Vec<(String, String)>,
+    /// Names that the call has and the URL hasn't; complete only if a parameter stays unread.
+    absent: Vec<&'static str>,
 }
 
 /// The part of a list that is wanted.
@@ -34,31 +36,38 @@ pub struct Window {
 impl Parameters {
     pub fn of(uri: &Uri) -> Result<Self, Malformed> {
         let Query(unread) = Query::try_from_uri(uri).map_err(|error| Malformed::new("query", error.to_string()))?;
-        Ok(Self { path: uri.path().to_owned(), unread, read: Vec::new() })
+        Ok(Self { path: uri.path().to_owned(), unread, read: Vec::new(), absent: Vec::new() })
     }
 
-    fn take(&mut self, name: &str) -> Option<String> {
-        let index = self.unread.iter().position(|(known, _)| known == name)?;
+    fn take(&mut self, name: &'static str) -> Option<String> {
+        let Some(index) = self.unread.iter().position(|(known, _)| known == name) else {
+            self.absent.extend((!self.unread.is_empty()).then_some(name));
+            return None;
+        };
         let parameter = self.unread.remove(index);
         self.read.push(parameter.clone());
         Some(parameter.1)
     }
 
-    fn parse<T>(&mut self, name: &str, parse: impl Fn(&str) -> Result<T, String>) -> Result<Option<T>, Malformed> {
+    fn parse<T>(
+        &mut self,
+        name: &'static str,
+        parse: impl Fn(&str) -> Result<T, String>,
+    ) -> Result<Option<T>, Malformed> {
         self.take(name).map(|text| parse(&text).map_err(|reason| Malformed::new(name, reason))).transpose()
     }
 
     /// 0 if it isn't given.
-    pub fn number<T: FromStr + Default>(&mut self, name: &str) -> Result<T, Malformed> {
+    pub fn number<T: FromStr + Default>(&mut self, name: &'static str) -> Result<T, Malformed> {
         Ok(self.parse(name, parse_number)?.unwrap_or_default())
     }
 
     /// 0 if it isn't given.
-    pub fn id(&mut self, name: &str) -> Result<u128, Malformed> {
+    pub fn id(&mut self, name: &'static str) -> Result<u128, Malformed> {
         Ok(self.parse(name, parse_id)?.unwrap_or_default())
     }
 
-    pub fn duration(&mut self, name: &str) -> Result<Option<Duration>, Malformed> {
+    pub fn duration(&mut self, name: &'static str) -> Result<Option<Duration>, Malformed> {
         self.parse(name, duration)
     }
 
@@ -84,9 +93,11 @@ impl Parameters {
     /// Refuses what no one has read: an unknown parameter would silently have no effect.
     pub fn end(&self) -> Result<(), Malformed> {
         let Some((name, _)) = self.unread.first() else { return Ok(()) };
-        let reason = match self.read.iter().any(|(known, _)| known == name) {
-            true => "is there more than once",
-            false => "is no parameter of this call",
+        let known: Vec<&str> =
+            self.read.iter().map(|(name, _)| name.as_str()).chain(self.absent.iter().copied()).collect();
+        let reason = match known.contains(&name.as_str()) {
+            true => "is there more than once".to_owned(),
+            false => format!("is unknown here; the parameters are {}", known.join(", ")),
         };
         Err(Malformed::new(name.chars().take(60).collect::<String>(), reason))
     }
@@ -94,7 +105,8 @@ impl Parameters {
     /// The URL of the next page: this one, from `timestamp` on. The values were all read, so none needs an escape.
     pub fn next(&self, window: &Window, timestamp: u64) -> String {
         let moved = if window.reversed { "until" } else { "since" };
-        let others = self.read.iter().filter(|(name, _)| name != moved);
+        // A time limit is that of one attempt: clients add a new one.
+        let others = self.read.iter().filter(|(name, _)| name != moved && name != "timeout");
         let others: String = others.map(|(name, value)| format!("{name}={value}&")).collect();
         format!("{}?{others}{moved}={timestamp}", self.path)
     }
@@ -130,7 +142,7 @@ fn consistency(text: &str) -> Result<Consistency, String> {
     }
 }
 
-/// A whole number with its unit: `500ms`, `2s`, `1m`.
+/// A whole number of up to nine digits with its unit: `500ms`, `2s`, `1m`.
 fn duration(text: &str) -> Result<Duration, String> {
     let (digits, unit) = text.split_at(text.find(|character: char| !character.is_ascii_digit()).unwrap_or(text.len()));
     let unit_ms = match unit {
@@ -139,7 +151,8 @@ fn duration(text: &str) -> Result<Duration, String> {
         "m" => Some(60_000),
         _ => None,
     };
-    let ms = parse_number::<u32>(digits).ok().zip(unit_ms).map(|(count, unit_ms)| u64::from(count) * unit_ms);
+    let count = parse_number::<u32>(digits).ok().filter(|_| digits.len() <= 9);
+    let ms = count.zip(unit_ms).map(|(count, unit_ms)| u64::from(count) * unit_ms);
     ms.map(Duration::from_millis).ok_or_else(|| "must be a duration such as 500ms, 2s or 1m".to_owned())
 }
 
@@ -177,7 +190,8 @@ mod tests {
 
     #[test]
     fn the_next_page_keeps_all_filters() {
-        let mut parameters = parameters("/v1/transfers?ledger=7&since=3&limit=2&read=local");
+        let mut parameters = parameters("/v1/transfers?ledger=7&since=3&limit=2&read=local&timeout=1s");
+        parameters.duration("timeout").unwrap();
         parameters.number::<u32>("ledger").unwrap();
         parameters.consistency().unwrap();
         let window = parameters.window().unwrap();

@@ -11,6 +11,7 @@ pub enum Operation {
     LookupAccounts,
     LookupTransfers,
     GetAccountTransfers,
+    GetAccountBalances,
     QueryAccounts,
     QueryTransfers,
     GetChangeEvents,
@@ -45,6 +46,7 @@ const CREATE_TRANSFERS: &str = "/jangbu.v1.Ledger/CreateTransfers";
 const LOOKUP_ACCOUNTS: &str = "/jangbu.v1.Ledger/LookupAccounts";
 const LOOKUP_TRANSFERS: &str = "/jangbu.v1.Ledger/LookupTransfers";
 const GET_ACCOUNT_TRANSFERS: &str = "/jangbu.v1.Ledger/GetAccountTransfers";
+const GET_ACCOUNT_BALANCES: &str = "/jangbu.v1.Ledger/GetAccountBalances";
 const QUERY_ACCOUNTS: &str = "/jangbu.v1.Ledger/QueryAccounts";
 const QUERY_TRANSFERS: &str = "/jangbu.v1.Ledger/QueryTransfers";
 const GET_CHANGE_EVENTS: &str = "/jangbu.v1.Ledger/GetChangeEvents";
@@ -66,6 +68,13 @@ pub const ROUTES: &[Route] = &[
         Operation::GetAccountTransfers,
         GET_ACCOUNT_TRANSFERS,
         "get_account_transfers",
+    ),
+    route(
+        "GET",
+        "/v1/accounts/{id}/balances",
+        Operation::GetAccountBalances,
+        GET_ACCOUNT_BALANCES,
+        "get_account_balances",
     ),
     route("GET", "/v1/accounts", Operation::QueryAccounts, QUERY_ACCOUNTS, "query_accounts"),
     route("GET", "/v1/transfers", Operation::QueryTransfers, QUERY_TRANSFERS, "query_transfers"),
@@ -119,7 +128,7 @@ fn matches<'a>(template: &str, path: &'a str) -> Option<Option<&'a str>> {
     let mut id = None;
     for expected in template.split('/') {
         match parts.next()? {
-            part if expected == "{id}" && !part.is_empty() => id = Some(part),
+            part if expected == "{id}" && !matches!(part, "" | "lookup") => id = Some(part),
             part if part == expected => {}
             _ => return None,
         }
