@@ -1,11 +1,12 @@
 #!/usr/bin/env bash
-# Tests the client libraries: the scripts of vectors/, payments on nodes that fail, and an example service that is killed.
+# Tests the client libraries and the HTTP API, on scripted nodes and on a real cluster with TLS. The programs must be built.
 #
-#   sdk/test.sh              a minute and a half, without a cluster
-#   sdk/test.sh --packages   builds the packages, installs each elsewhere, and pays with it; fetches build tools
-#   sdk/test.sh --cluster HOST:PORT,… [--fault LINE]
-#                            payments and services on a real cluster in plain text (listen.api of its nodes); the shell
-#                            runs LINE every few seconds: 'jangbu dev kill leader; sleep 2; jangbu dev restart'
+#   sdk/test.sh           all parts
+#   sdk/test.sh --PART…   only these:
+#     --scripts    the scripts of vectors/, and planted bugs that they must find
+#     --payments   10,000 payments with each library while leaders are killed
+#     --packages   builds and installs each package, pays with it, and kills its example service while that pays
+#     --contract   the OpenAPI document against a node, with schemathesis
 set -euo pipefail
 sdk=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 cd "$sdk"
@@ -15,19 +16,32 @@ command -v python3 >/dev/null || install_packages python3
 command -v openssl >/dev/null || install_packages openssl
 command -v node >/dev/null || install_packages nodejs
 command -v javac >/dev/null || install_packages default-jdk-headless
+command -v npm >/dev/null || install_packages npm
+command -v curl >/dev/null || install_packages curl
+python3 -c 'import ensurepip' 2>/dev/null || install_packages python3-venv
+
+programs=$(cd .. && realpath -m "${CARGO_TARGET_DIR:-$cache/target}/release")
+[ -x "$programs/jangbud" ] || fail "jangbud isn't built" "cargo build --release --workspace --bins"
+venv=$cache/sdk-venv
+if ! cmp -s requirements.txt "$venv/requirements.txt"; then
+    say "installing the tools of sdk/requirements.txt"
+    python3 -m venv --clear "$venv"
+    "$venv/bin/pip" install --quiet --disable-pip-version-check -r requirements.txt
+    cp requirements.txt "$venv"
+fi
 
 work=$(mktemp -d)
-trap 'rm -rf "$work"' EXIT
-export PYTHONPATH="$sdk/python/src" PYTHONDONTWRITEBYTECODE=1
+trap 'jangbu dev stop --dir "$work/jangbu-dev" >/dev/null 2>&1 || true; rm -rf "$work"' EXIT
+unset "${!JANGBU_@}" # never another cluster than this test's
+export PATH="$programs:$venv/bin:$PATH" PYTHONPATH="$sdk/python/src" PYTHONDONTWRITEBYTECODE=1
+# These processes end before the optimizing compiler has paid for itself.
+java=(java -XX:TieredStopAtLevel=1 -XX:+UseSerialGC)
 runner_python=(python3 python/tests/vectors.py)
 runner_typescript=(node typescript/test/vectors.js)
-runner_java=(java -cp "$work/java" io.jangbu.Vectors)
-service_python=(python3 python/examples/service.py)
-service_typescript=(node typescript/examples/service.js)
-service_java=(java -cp "$work/java" java/examples/Service.java)
+runner_java=("${java[@]}" -cp "$work/java" io.jangbu.Vectors)
 
 compile() { # FROM TO
-    find "$1" -name '*.java' -print0 | xargs -0 javac --release 17 -Xlint:all,-serial -Werror -d "$2"
+    find "$1" -name '*.java' -print0 | xargs -0 javac -J-XX:TieredStopAtLevel=1 -encoding UTF-8 --release 17 -Xlint:all,-serial -Werror -d "$2"
 }
 
 # Changes one line of a copy of the library. The scripts must fail then, or they would prove nothing.
@@ -51,28 +65,61 @@ planted() { # LANGUAGE FILE EXPRESSION SCRIPT
     echo "$4 finds it: $1, $3"
 }
 
-say "Java: compile"
-compile java/src "$work/java"
+# Starts three nodes, unless they run, and pays with the `curl` lines that `jangbu dev start` prints.
+start_cluster() {
+    [ -z "${CLUSTER:-}" ] || return 0
+    (
+        cd "$work"
+        jangbu dev start --timeout 60s | sed -n 's/^  curl /curl -sS --fail --retry 5 /p' | sh -e >paid
+        grep -q '"amount":"50000"' paid || fail "the curl lines of jangbu dev start don't pay: $(cat paid)"
+        jangbu upgrade finalize --timeout 60s >/dev/null # a slow start may leave the first version, without tokens
+        jangbu token create shop --role writer --ledgers all --out token --timeout 60s >/dev/null
+    )
+    export CLUSTER=$work/jangbu-dev JANGBU_CA=$work/jangbu-dev/certs/client-authority.crt JANGBU_TOKEN
+    JANGBU_TOKEN=$(cat "$work/token")
+}
 
-if [ "${1:-}" = --cluster ]; then
-    [ $# -ge 2 ] || fail "--cluster needs the nodes" "give host:port of each node's listen.api, with commas between"
-    fault=("${@:3}")
+test_scripts() {
+    say "scripts"
     for language in python typescript java; do
-        declare -n runner=runner_$language service=service_$language
-        say "$language: payments and a service on $2"
-        vectors/payments.py --nodes "$2" "${fault[@]}" "${runner[@]}"
-        vectors/service.py --nodes "$2" "${service[@]}"
+        local -n runner=runner_$language
+        vectors/node.py "${runner[@]}"
     done
-    exit
-fi
+    # With the `fetch` of browsers, which don't tell whether there was a connection, and have certificates of their own.
+    vectors/node.py --only '^(?!06|07|17|18|19)' node --conditions=browser typescript/test/vectors.js
+    node typescript/test/abort.js >"$work/report" || { cat "$work/report"; exit 1; }
+    python3 python/tests/fork.py
 
-if [ "${1:-}" = --packages ]; then
+    say "planted bugs: the doubt is forgotten; a retry has a new id"
+    planted python src/jangbu/_client.py 's/in_doubt |= failed/in_doubt = failed/' 04
+    planted python src/jangbu/_client.py 's/time.sleep(pause)/&; path = path[:-1] + "0"/' 02
+    planted typescript src/client.js 's/inDoubt ||= outcome/inDoubt = outcome/' 04
+    planted typescript src/client.js 's/await pause(pauseMs, signal);/& path = `${path.slice(0, -1)}0`;/' 02
+    planted java src/main/java/io/jangbu/Client.java 's/inDoubt |= failed/inDoubt = failed/' 04
+    planted java src/main/java/io/jangbu/Client.java 's/boolean isLast/path = path.replaceAll(".$", "0"); &/' 02
+}
+
+test_payments() {
+    say "payments while leaders are killed"
+    start_cluster
+    for language in python typescript java; do
+        local -n runner=runner_$language
+        vectors/payments.py "${runner[@]}"
+    done
+}
+
+test_packages() {
+    start_cluster
+    local nodes
+    read -ra nodes < <(python3 vectors/cluster.py)
+
     say "Python: wheel"
-    python3 -m venv "$work/venv"
     cp -r python "$work/python" # setuptools builds in the source folder
-    "$work/venv/bin/pip" wheel --quiet --no-deps --wheel-dir "$work" "$work/python"
-    "$work/venv/bin/pip" install --quiet --no-index "$work"/jangbu-*.whl
-    (unset PYTHONPATH; vectors/service.py "$work/venv/bin/python" python/examples/service.py)
+    pip wheel --quiet --no-index --no-build-isolation --wheel-dir "$work" "$work/python"
+    pip install --quiet --no-index --target "$work/site" "$work"/jangbu-*.whl
+    PYTHONPATH=$work/site python3 python/examples/pay.py "${nodes[@]}"
+    PYTHONPATH=$work/site vectors/service.py python3 python/examples/service.py
+
     say "TypeScript: npm package, and its types"
     npm pack --silent --pack-destination "$work" ./typescript >/dev/null
     mkdir "$work/app"
@@ -80,45 +127,30 @@ if [ "${1:-}" = --packages ]; then
     (
         cd "$work/app"
         echo '{"type": "module", "private": true}' >package.json
-        npm install --silent "$work"/jangbu-*.tgz typescript@5 @types/node@20
+        npm install --silent --no-audit --prefer-offline "$work"/jangbu-*.tgz typescript@5.9.3 @types/node@20.19.25
         npx tsc --noEmit --allowJs --checkJs --strict --noImplicitAny false --skipLibCheck false \
             --module nodenext --target es2022 --types node ./*.js
     )
+    node "$work/app/pay.js" "${nodes[@]}"
     vectors/service.py node "$work/app/service.js"
+
     say "Java: jar"
-    rm -r "$work"/java/io/jangbu/Vectors*.class
-    jar --create --file "$work/jangbu.jar" -C "$work/java" .
-    vectors/service.py java -cp "$work/jangbu.jar" java/examples/Service.java
-    exit
-fi
-[ $# -eq 0 ] || fail "unknown argument $1" "see the head of sdk/test.sh"
+    compile java/src/main "$work/jar"
+    jar --create --file "$work/jangbu.jar" -C "$work/jar" .
+    CLASSPATH=$work/jangbu.jar compile java/examples "$work/examples"
+    "${java[@]}" -cp "$work/jangbu.jar:$work/examples" Pay "${nodes[@]}"
+    vectors/service.py "${java[@]}" -cp "$work/jangbu.jar:$work/examples" Service
+}
 
-say "1/4 scripts"
-for language in python typescript java; do
-    declare -n runner=runner_$language
-    vectors/node.py "${runner[@]}"
-done
-# With the `fetch` of browsers, which don't tell whether there was a connection, and have certificates of their own.
-vectors/node.py --only '^(?!06|07|17|18|19)' node --conditions=browser typescript/test/vectors.js
-node typescript/test/abort.js >"$work/report" || { cat "$work/report"; exit 1; }
-python3 python/tests/fork.py
+test_contract() {
+    say "the OpenAPI document against a node"
+    start_cluster
+    (cd "$work" && "$sdk/vectors/contract.py")
+}
 
-say "2/4 planted bugs: the doubt is forgotten; a retry has a new id"
-planted python src/jangbu/_client.py 's/in_doubt |= failed/in_doubt = failed/' 04
-planted python src/jangbu/_client.py 's/time.sleep(pause)/&; path = path[:-1] + "0"/' 02
-planted typescript src/client.js 's/inDoubt ||= outcome/inDoubt = outcome/' 04
-planted typescript src/client.js 's/await pause(pauseMs, signal);/& path = `${path.slice(0, -1)}0`;/' 02
-planted java src/main/java/io/jangbu/Client.java 's/inDoubt |= failed/inDoubt = failed/' 04
-planted java src/main/java/io/jangbu/Client.java 's/boolean isLast/path = path.replaceAll(".$", "0"); &/' 02
-
-say "3/4 payments on nodes that fail"
-for language in python typescript java; do
-    declare -n runner=runner_$language
-    vectors/payments.py "${runner[@]}"
-done
-
-say "4/4 a service that is killed while it pays"
-for language in python typescript java; do
-    declare -n service=service_$language
-    vectors/service.py "${service[@]}"
+[ $# -gt 0 ] || set -- --scripts --contract --payments --packages
+compile java/src "$work/java"
+for part in "$@"; do
+    declare -F "test_${part#--}" >/dev/null || fail "unknown argument $part" "see the head of sdk/test.sh"
+    "test_${part#--}"
 done

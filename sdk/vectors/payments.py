@@ -1,149 +1,128 @@
 #!/usr/bin/env python3
-"""Makes many payments with a client library while answers get lost, and checks each against the ledger.
+"""Makes 10,000 payments with a client library on a real cluster (cluster.py) while its leaders are killed.
 
-    payments.py COMMAND…                                    300 payments, on three simulated nodes that fail often
-    payments.py --nodes HOST:PORT,… --fault LINE COMMAND…   10,000 payments, on a cluster in plain text; meanwhile the
-                                                            shell runs LINE every few seconds
+    payments.py COMMAND…    COMMAND is the library's runner, as for node.py
 
-COMMAND is the library's runner, as for node.py. What must hold: an acknowledged payment is in the ledger, a refused one
-isn't, nor is one of which the library said that nothing was done; and each moved money once.
+One in ten is more than the payer has. What must hold: an acknowledged payment is in the ledger, once; a refused one
+isn't, nor is one of which the library said that nothing was done.
 """
 
-import argparse
 import json
-import random
 import subprocess
 import sys
-import threading
-from pathlib import Path
+import time
+from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 
-sys.path[:0] = [str(Path(__file__).parent), str(Path(__file__).parent.parent / "python/src")]
-import jangbu  # noqa: E402
-from node import Node  # noqa: E402
+import cluster
+import jangbu
 
+PAYMENTS = 10_000
 AMOUNT = 50_000
-WORKERS = 4
-#: Per request to a runner.
-CALLS_MAX = 25
+#: In each, one leader is killed.
+ROUNDS = 4
 
 
-class SimulatedCluster:
-    """Three nodes of one ledger, in which some requests and some answers get lost."""
+@contextmanager
+def runner(command, first):
+    """Yields a function that makes calls with the library, which prefers node `first`, and returns its reports."""
+    settings = {**cluster.SETTINGS, "nodes": cluster.NODES[first:] + cluster.NODES[:first]}
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
 
-    def __init__(self):
-        self.transfers, self.burnt, self.lock = {}, set(), threading.Lock()
-        self.nodes = [Node(index, self.answer) for index in range(3)]
+        def run(calls):
+            print(json.dumps({"client": settings, "calls": calls}), file=process.stdin, flush=True)
+            return json.loads(process.stdout.readline())
 
-    def answer(self, request):
-        if request.method == "POST" and "lookup" not in request.path:
-            accounts = json.loads(request.body)["accounts"]
-            return {"status": 200, "json": {"results": [{"id": each["id"], "status": "created"} for each in accounts]}}
-        if request.method == "POST":
-            found = [self.transfers[id] for id in json.loads(request.body)["ids"] if id in self.transfers]
-            return {"status": 200, "json": {"transfers": found}}
-        if request.method == "GET":
-            account = {"id": "2", "ledger": 410, "code": 1, "balance": str(len(self.transfers) * AMOUNT)}
-            return {"status": 200, "json": {"account": account}}
-        lost = {"status": 503, "reason": "NO_LEADER", "done": "no"}
-        fault = random.choices([None, "cut", lost], [90, 5, 5])[0]
-        if fault:
-            return fault
-        with self.lock:
-            answer = self.transfer(request.path.rsplit("/", 1)[1], json.loads(request.body))
-        unknown = {"status": 504, "reason": "OUTCOME_UNKNOWN", "done": "perhaps"}
-        proxy = {"status": 502, "html": "<h1>Bad Gateway</h1>"}
-        return random.choices([answer, "cut", unknown, proxy, "hang"], [80, 10, 5, 4, 1])[0]
-
-    def transfer(self, id, body):
-        if id in self.transfers:
-            return "exists"
-        if id in self.burnt or random.random() < 0.1:
-            reason = "id_already_failed" if id in self.burnt else "exceeds_credits"
-            self.burnt.add(id)
-            return {"status": 422, "reason": reason, "done": "not_by_this_call"}
-        self.transfers[id] = {"id": id, **body}
-        return "created"
+        yield run
 
 
-class Payments:
-    def __init__(self, command, client, ids, payer, payee):
-        self.command, self.client, self.payer, self.payee = command, client, payer, payee
-        self.open, self.lock = list(ids), threading.Lock()
-        self.in_doubt = set()
-        #: What the library reported in the end, by id.
-        self.outcomes = {}
-
-    def work(self):
-        with subprocess.Popen(self.command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as runner:
-            while ids := self.take():
-                body = {"debit_account_id": str(self.payer), "credit_account_id": str(self.payee)}
-                body.update(amount=str(AMOUNT), ledger=410, code=1)
-                calls = [{"call": "create_transfer", "transfer": {"id": str(id), **body}} for id in ids]
-                runner.stdin.write(json.dumps({"client": self.client, "calls": calls}) + "\n")
-                runner.stdin.flush()
-                for id, report in zip(ids, json.loads(runner.stdout.readline())):
-                    self.note(id, report.get("error", "paid"))
-            runner.stdin.close()
-
-    def take(self):
-        with self.lock:
-            ids, self.open = self.open[:CALLS_MAX], self.open[CALLS_MAX:]
-            return ids
-
-    def note(self, id, outcome):
-        with self.lock:
-            is_final = outcome in ("paid", "Refused")
-            if outcome == "OutcomeUnknown" or (id in self.in_doubt and not is_final):
-                # From the first unknown outcome on, only a result is an answer.
-                self.in_doubt.add(id)
-                self.open.append(id)
-            else:
-                self.outcomes[id] = outcome
+def pay(run, transfers):
+    """Returns what the library reported in the end, by id."""
+    outcomes, is_in_doubt, deadline = {}, False, time.monotonic() + 300
+    while transfers:
+        assert time.monotonic() < deadline, f"{len(transfers)} outcomes stay unknown"
+        reports = run([{"call": "create_transfer", "transfer": transfer.to_json()} for transfer in transfers])
+        for transfer, report in zip(transfers, reports):
+            outcome = report.get("status") or report["error"]
+            # From the first unknown outcome on, only a status of the ledger is an answer.
+            if "status" in report or not (is_in_doubt or outcome == "OutcomeUnknown"):
+                outcomes[transfer.id] = outcome
+        transfers, is_in_doubt = [transfer for transfer in transfers if transfer.id not in outcomes], True
+    return outcomes
 
 
-def check(client, payee, outcomes):
-    ids, existing = list(outcomes), set()
-    for start in range(0, len(ids), 1000):
-        existing.update(transfer.id for transfer in client.lookup_transfers(ids[start : start + 1000]))
-    for id, outcome in outcomes.items():
-        is_paid = id in existing
-        assert is_paid == (outcome == "paid"), f"{id}: the library said {outcome}; in the ledger: {is_paid}"
-    balance = client.get_account(payee).balance
-    assert balance == len(existing) * AMOUNT, f"{len(existing)} payments of {AMOUNT} moved {balance}"
+class Books:
+    def __init__(self, client):
+        self.client = client
+        bank, self.payer, self.payee = (client.next_id() for _ in range(3))
+        for id, flags in ((bank, ()), (self.payer, ("debits_must_not_exceed_credits",)), (self.payee, ())):
+            client.create_account(jangbu.Account(id=id, ledger=410, code=1, flags=flags))
+        self.funds = self.transfer(PAYMENTS * AMOUNT, debit_account_id=bank, credit_account_id=self.payer)
+        client.create_transfer(self.funds)
 
+    def transfer(self, amount, **fields):
+        fields = {"debit_account_id": self.payer, "credit_account_id": self.payee, **fields}
+        return jangbu.Transfer(id=self.client.next_id(), amount=amount, ledger=410, code=1, **fields)
 
-def repeat(line, is_over):
-    while not is_over.wait(3):
-        subprocess.run(line, shell=True, stdout=subprocess.DEVNULL)
+    def received(self):
+        """The payee's balance, as one of the nodes knows it without a quorum."""
+        with jangbu.Client(**cluster.SETTINGS, read="local") as client:
+            return client.get_account(self.payee).balance
+
+    def pay_while_the_leader_dies(self, runs):
+        amounts = [AMOUNT if number % 10 else 2 * self.funds.amount for number in range(PAYMENTS // ROUNDS)]
+        transfers, under_way = [self.transfer(amount) for amount in amounts], self.received() + 200 * AMOUNT
+        with ThreadPoolExecutor(len(runs)) as threads:
+            paying = [threads.submit(pay, run, transfers[index :: len(runs)]) for index, run in enumerate(runs)]
+            while self.received() < under_way and not all(each.done() for each in paying):
+                time.sleep(0.05)
+            cluster.dev("kill", "leader")
+            was_in_time = not all(each.done() for each in paying)
+            outcomes = {id: outcome for each in paying for id, outcome in each.result().items()}
+        assert was_in_time, "the leader must die while payments are made"
+        cluster.dev("restart")
+        return outcomes
+
+    def check(self, outcomes, run):
+        paid = sorted(id for id, outcome in outcomes.items() if outcome in ("created", "exists"))
+        # More than one page.
+        (statement,) = run([{"call": "account_transfers", "id": str(self.payee), "until": 0, "limit": 2 * PAYMENTS}])
+        stand = sorted(int(id) for id, _ in statement)
+        assert stand == paid, f"the ledger disagrees: { {id: outcomes.get(id) for id in set(stand) ^ set(paid)} }"
+        assert self.client.get_account(self.payee).balance == int(statement[-1][1]) == len(paid) * AMOUNT
+        assert len(outcomes) == PAYMENTS and len(paid) > 0.8 * PAYMENTS, Counter(outcomes.values())
+
+    def check_other_calls(self, run):
+        """The scripts only claim what a node answers: here each kind of call meets a real one."""
+        hold = self.transfer(7, flags=("pending", "linked"))
+        void = self.transfer(7, flags=("void_pending_transfer",), pending_id=hold.id)
+        chain = {"call": "create_transfers", "transfers": [hold.to_json(), void.to_json()]}
+        made, repeated = run([chain, chain])
+        assert set(made) <= {"created", "exists"} and repeated == ["exists", "exists"], (made, repeated)
+        at = self.client.get_transfer(void.id).timestamp
+        calls = [
+            {"call": "get_transfer", "id": str(hold.id)},
+            {"call": "get_transfer", "id": str(self.client.next_id())},
+            {"call": "events", "after": str(at - 1), "polls": 1},
+        ]
+        assert (reports := run(calls)) == [
+            {"id": str(hold.id), "amount": "7", "state": "voided"},
+            "absent",
+            [[[str(at)], str(at)]],
+        ], reports
 
 
 def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--nodes", type=lambda text: [f"http://{address}" for address in text.split(",")])
-    parser.add_argument("--fault", metavar="LINE")
-    parser.add_argument("command", nargs=argparse.REMAINDER)
-    arguments = parser.parse_args()
-    settings = {"nodes": arguments.nodes}
-    if not arguments.nodes:
-        cluster = SimulatedCluster()
-        settings = {"nodes": [f"http://{node.address}" for node in cluster.nodes], "attempt_timeout_ms": 500}
-    with jangbu.Client(settings["nodes"], timeout=60) as client:
-        payer, payee = client.next_id(), client.next_id()
-        client.create_accounts([jangbu.Account(id=id, ledger=410, code=1) for id in (payer, payee)])
-        ids = [client.next_id() for _ in range(10_000 if arguments.nodes else 300)]
-        payments, is_over = Payments(arguments.command, settings, ids, payer, payee), threading.Event()
-        threads = [threading.Thread(target=payments.work) for _ in range(WORKERS)]
-        if arguments.fault:
-            threading.Thread(target=repeat, args=(arguments.fault, is_over)).start()
-        for thread in threads:
-            thread.start()
-        for thread in threads:
-            thread.join()
-        is_over.set()
-        assert len(payments.outcomes) == len(ids), "a runner has ended early"
-        check(client, payee, payments.outcomes)
-    counts = {outcome: list(payments.outcomes.values()).count(outcome) for outcome in set(payments.outcomes.values())}
-    print(f"{counts}, {len(payments.in_doubt)} of them once in doubt: {' '.join(arguments.command)}")
+    command, outcomes, began = sys.argv[1:] or sys.exit(__doc__), {}, time.monotonic()
+    books = Books(jangbu.Client(**cluster.SETTINGS, timeout=60, attempt_timeout=20))
+    with runner(command, 0) as one, runner(command, 1) as two, runner(command, 2) as three:
+        for _ in range(ROUNDS):
+            outcomes.update(books.pay_while_the_leader_dies([one, two, three]))
+        books.check(outcomes, one)
+        books.check_other_calls(one)
+    counts, seconds = dict(Counter(outcomes.values())), time.monotonic() - began
+    print(f"{counts} in {seconds:.0f} s, {ROUNDS} leaders killed: {command[0]}")
 
 
 if __name__ == "__main__":

@@ -1,14 +1,13 @@
 #!/usr/bin/env python3
 """Kills an example service between its steps, and checks that every order is paid once.
 
-    service.py COMMAND…                    against a scripted node
-    service.py --nodes HOST:PORT,… COMMAND…  against a cluster in plain text
+    service.py COMMAND…    against a scripted node, then against the cluster (cluster.py)
 
 COMMAND starts one of the examples `service`; a file for its data, a port and the nodes are added to it.
 """
 
-import itertools
-import random
+import http.client
+import os
 import signal
 import socket
 import subprocess
@@ -18,12 +17,12 @@ import threading
 import time
 import urllib.error
 import urllib.request
-from pathlib import Path
+from concurrent.futures import ThreadPoolExecutor, as_completed
 from urllib.parse import urlencode
 
-sys.path[:0] = [str(Path(__file__).parent), str(Path(__file__).parent.parent / "python/src")]
-import jangbu  # noqa: E402
-from node import Node  # noqa: E402
+import cluster
+import jangbu
+from node import Node
 
 ORDER = {"from": "1", "to": "2", "amount": "50000"}
 
@@ -48,7 +47,9 @@ class Service:
         with socket.create_server(("127.0.0.1", 0)) as free:
             port = free.getsockname()[1]
         self.url = f"http://127.0.0.1:{port}/orders/"
-        self.process = subprocess.Popen([*command, data, str(port), *nodes], stderr=subprocess.PIPE, text=True)
+        # No token goes to a scripted node, which speaks plain text.
+        env = {name: value for name, value in os.environ.items() if nodes is cluster.NODES or "JANGBU_" not in name}
+        self.process = subprocess.Popen([*command, data, str(port), *nodes], stderr=subprocess.PIPE, env=env)
         threading.Thread(target=lambda: [*self.process.stderr], daemon=True).start()
         deadline = time.monotonic() + 20
         while True:
@@ -68,7 +69,7 @@ class Service:
                 return answer.read().decode()
         except urllib.error.HTTPError as error:
             return error.read().decode()
-        except OSError:
+        except (OSError, http.client.HTTPException):
             return None
 
     def kill(self):
@@ -108,42 +109,30 @@ def scripted(command, data):
         service.kill()
 
 
-def on_cluster(command, data, nodes, orders_count=40):
-    """The service is killed at random moments while it takes orders."""
-    with jangbu.Client(nodes, timeout=30) as client:
+def on_cluster(command, data):
+    """The service is killed when it has answered the first of many orders."""
+    with jangbu.Client(**cluster.SETTINGS, timeout=60) as client, ThreadPoolExecutor(20) as customers:
         ids = [client.next_id(), client.next_id()]
         client.create_accounts([jangbu.Account(id=id, ledger=410, code=1) for id in ids])
         ORDER.update({"from": str(ids[0]), "to": str(ids[1])})
-        numbers = [f"B-{number}" for number in range(orders_count)]
-        for batch in itertools.batched(numbers, 8) if sys.version_info >= (3, 12) else zip(*[iter(numbers)] * 8):
-            service = Service(command, data, nodes)
-            customers = [threading.Thread(target=service.order, args=(number,)) for number in batch]
-            for customer in customers:
-                customer.start()
-            time.sleep(random.random() * 0.1)
-            service.kill()
-            for customer in customers:
-                customer.join()
-        service = Service(command, data, nodes)
+        numbers = [f"B-{number}" for number in range(40)]
+        service = Service(command, data, cluster.NODES)
+        next(as_completed([customers.submit(service.order, number) for number in numbers]))
+        service.kill()
+        service = Service(command, data, cluster.NODES)
         try:
             assert {until_paid(service, number) for number in numbers} == {"paid"}
         finally:
             service.kill()
         balance = client.get_account(ids[1]).balance
-        assert balance == orders_count * int(ORDER["amount"]), f"{orders_count} orders, and {balance} was paid"
+        assert balance == len(numbers) * int(ORDER["amount"]), f"{len(numbers)} orders, and {balance} was paid"
 
 
 def main():
-    arguments = sys.argv[1:]
-    nodes = [f"http://{node}" for node in arguments[1].split(",")] if arguments[:1] == ["--nodes"] else None
-    command = arguments[2:] if nodes else arguments
-    if not command:
-        sys.exit(__doc__)
+    command = sys.argv[1:] or sys.exit(__doc__)
     with tempfile.TemporaryDirectory() as folder:
-        if nodes:
-            on_cluster(command, f"{folder}/orders", nodes)
-        else:
-            scripted(command, f"{folder}/orders")
+        scripted(command, f"{folder}/scripted")
+        on_cluster(command, f"{folder}/real")
     print(f"every order was paid once: {' '.join(command)}")
 
 

@@ -1,15 +1,22 @@
 // Opens two accounts and pays from one to the other. The arguments are the listen.api of each node:
 //
 //     java -cp jangbu.jar examples/Pay.java HOST:PORT…
+//
+// JANGBU_CA (a file) and JANGBU_TOKEN are its credentials.
 
 import io.jangbu.Account;
 import io.jangbu.Client;
 import io.jangbu.Transfer;
 import java.math.BigInteger;
+import java.nio.file.Path;
 
 class Pay {
     public static void main(String[] nodes) {
-        try (Client client = Client.builder(nodes).build()) {
+        Client.Builder settings = Client.builder(nodes);
+        if (System.getenv("JANGBU_CA") != null) {
+            settings.ca(Path.of(System.getenv("JANGBU_CA"))).token(System.getenv("JANGBU_TOKEN"));
+        }
+        try (Client client = settings.build()) {
             BigInteger payer = BigInteger.ONE;
             BigInteger payee = BigInteger.TWO;
             client.createAccount(Account.builder(payer).ledger(410).code(1).build());

@@ -24,7 +24,7 @@ import java.util.stream.Collectors;
  * A web service that takes payments, and pays each order once, whenever it is killed.
  *
  * <pre>
- * java -cp jangbu.jar examples/Service.java JOURNAL PORT NODE…
+ * JANGBU_CA=FILE JANGBU_TOKEN=TOKEN java -cp jangbu.jar examples/Service.java JOURNAL PORT NODE…
  * curl -X POST 'localhost:PORT/orders/A-17?from=1&to=2&amount=50000'
  * </pre>
  *
@@ -157,7 +157,11 @@ class Service {
     }
 
     public static void main(String[] arguments) throws IOException {
-        Client client = Client.builder(Arrays.copyOfRange(arguments, 2, arguments.length)).build();
+        Client.Builder settings = Client.builder(Arrays.copyOfRange(arguments, 2, arguments.length));
+        if (System.getenv("JANGBU_CA") != null) {
+            settings.ca(Path.of(System.getenv("JANGBU_CA"))).token(System.getenv("JANGBU_TOKEN"));
+        }
+        Client client = settings.build();
         Service service = new Service(client, new Orders(Path.of(arguments[0])));
         HttpServer server = HttpServer.create(new InetSocketAddress("127.0.0.1", Integer.parseInt(arguments[1])), 0);
         server.createContext("/orders/", service::handle);

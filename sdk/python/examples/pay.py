@@ -1,9 +1,11 @@
 # Opens two accounts and pays from one to the other: python3 examples/pay.py HOST:PORT…   (listen.api of each node)
+# JANGBU_CA (a file) and JANGBU_TOKEN are its credentials.
+import os
 import sys
 
 import jangbu
 
-with jangbu.Client(sys.argv[1:]) as client:
+with jangbu.Client(sys.argv[1:], ca=os.getenv("JANGBU_CA"), token=os.getenv("JANGBU_TOKEN")) as client:
     for id in (1, 2):
         client.create_account(jangbu.Account(id=id, ledger=410, code=1))
     # Store the id with your order before you pay: whatever happens then, a retry with it never moves money twice.

@@ -1,6 +1,7 @@
 """A web service that takes payments, and pays each order once, whenever it is killed.
 
-    python3 examples/service.py DATABASE PORT NODE…
+    pip install fastapi uvicorn
+    JANGBU_CA=FILE JANGBU_TOKEN=TOKEN python3 examples/service.py DATABASE PORT NODE…
     curl -X POST 'localhost:PORT/orders/A-17?from=1&to=2&amount=50000'
 
 1. The order and the id of its transfer are stored, in one row.
@@ -11,13 +12,17 @@ If the service dies or learns no outcome in between, the order stays `open`, and
 at the next start, every few seconds, and when the customer asks again.
 """
 
+import os
 import sqlite3
 import sys
 import threading
 import time
 from contextlib import closing
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
-from urllib.parse import parse_qs, urlsplit
+from typing import Annotated
+
+import uvicorn
+from fastapi import FastAPI, Query
+from fastapi.responses import PlainTextResponse
 
 import jangbu
 
@@ -83,34 +88,31 @@ class Orders:
             time.sleep(5)
 
 
-class Handler(BaseHTTPRequestHandler):
-    def do_POST(self):
-        url = urlsplit(self.path)
-        query = parse_qs(url.query)
-        try:
-            # Checked before it is stored: an order that can't be paid would stay open for ever.
-            order = [str(int(query[name][0])) for name in ("from", "to", "amount")]
-        except (KeyError, ValueError) as error:
-            return self.reply(400, f"from, to and amount must be whole numbers: {error}")
-        state = self.server.orders.pay(url.path.rsplit("/", 1)[-1], *order)
-        # 202: "we are on it, ask again", and never "it failed".
-        self.reply({"paid": 200, "open": 202}.get(state, 409), state)
+def application(orders):
+    app = FastAPI()
 
-    def reply(self, status, text):
-        body = text.encode()
-        self.send_response(status)
-        self.send_header("Content-Length", str(len(body)))
-        self.end_headers()
-        self.wfile.write(body)
+    # Not `async`: the client blocks, so FastAPI must run this in a thread. The numbers are checked before they are
+    # stored: an order that can't be sent would stay open for ever.
+    @app.post("/orders/{number}")
+    def pay(
+        number: str,
+        payer: Annotated[int, Query(alias="from", gt=0, lt=2**128)],
+        payee: Annotated[int, Query(alias="to", gt=0, lt=2**128)],
+        amount: Annotated[int, Query(gt=0, lt=2**128)],
+    ):
+        state = orders.pay(number, str(payer), str(payee), str(amount))
+        # 202: "we are on it, ask again", and never "it failed".
+        return PlainTextResponse(state, {"paid": 200, "open": 202}.get(state, 409))
+
+    return app
 
 
 def main():
     path, port, *nodes = sys.argv[1:]
-    with jangbu.Client(nodes) as client:
-        server = ThreadingHTTPServer(("127.0.0.1", int(port)), Handler)
-        server.orders = Orders(path, client)
-        threading.Thread(target=server.orders.settle_open, daemon=True).start()
-        server.serve_forever()
+    with jangbu.Client(nodes, ca=os.getenv("JANGBU_CA"), token=os.getenv("JANGBU_TOKEN")) as client:
+        orders = Orders(path, client)
+        threading.Thread(target=orders.settle_open, daemon=True).start()
+        uvicorn.run(application(orders), port=int(port), log_level="warning")
 
 
 if __name__ == "__main__":

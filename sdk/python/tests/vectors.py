@@ -18,13 +18,13 @@ def main():
         script = json.loads(line)
         settings = script["client"]
         if not settings["nodes"]:
-            print(json.dumps([ids(call) for call in script["calls"]]))
+            print(json.dumps([ids(call) for call in script["calls"]]), flush=True)
             continue
         for name in ("timeout", "attempt_timeout"):
             if f"{name}_ms" in settings:
                 settings[name] = settings.pop(f"{name}_ms") / 1000
         with jangbu.Client(**settings) as client:
-            print(json.dumps([report(client, call) for call in script["calls"]]))
+            print(json.dumps([report(client, call) for call in script["calls"]]), flush=True)
 
 
 def report(client, call):

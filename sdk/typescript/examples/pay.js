@@ -1,7 +1,10 @@
 // Opens two accounts and pays from one to the other: node examples/pay.js HOST:PORT…   (listen.api of each node)
+// JANGBU_CA (a file) and JANGBU_TOKEN are its credentials.
+import { readFileSync } from "node:fs";
 import { Client } from "jangbu";
 
-const client = new Client(process.argv.slice(2));
+const { JANGBU_CA: ca, JANGBU_TOKEN: token } = process.env;
+const client = new Client(process.argv.slice(2), { ca: ca && readFileSync(ca), token });
 for (const id of [1n, 2n]) await client.createAccount({ id, ledger: 410, code: 1 });
 
 // Store the id with your order before you pay: whatever happens then, a retry with it never moves money twice.

@@ -1,6 +1,6 @@
 // A web service that takes payments, and pays each order once, whenever it is killed.
 //
-//     node examples/service.js JOURNAL PORT NODE…
+//     JANGBU_CA=FILE JANGBU_TOKEN=TOKEN node examples/service.js JOURNAL PORT NODE…
 //     curl -X POST 'localhost:PORT/orders/A-17?from=1&to=2&amount=50000'
 //
 // 1. The order and the id of its transfer are stored, in one row.
@@ -45,7 +45,8 @@ class Orders {
 }
 
 const [path, port, ...nodes] = process.argv.slice(2);
-const client = new Client(nodes);
+const { JANGBU_CA: ca, JANGBU_TOKEN: token } = process.env;
+const client = new Client(nodes, { ca: ca && readFileSync(ca), token });
 const orders = new Orders(path);
 
 /** Makes the transfer of an open order, or finds that it was made. Returns the order. */

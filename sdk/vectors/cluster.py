@@ -1,0 +1,19 @@
+"""The real cluster that sdk/test.sh has started in the folder $CLUSTER. As a program, prints its nodes."""
+
+import json
+import os
+import subprocess
+
+
+def dev(*words):
+    """Runs a command of `jangbu dev`, and returns its JSON."""
+    command = ["jangbu", "dev", *words, "--dir", os.environ["CLUSTER"], "--timeout", "60s", "-o", "json"]
+    return json.loads(subprocess.run(command, check=True, stdout=subprocess.PIPE).stdout)
+
+
+NODES = [node["api"] for node in dev("start")["nodes"]]
+#: Of a client that may read and write all ledgers.
+SETTINGS = {"nodes": NODES, "ca": os.environ["JANGBU_CA"], "token": os.environ["JANGBU_TOKEN"]}
+
+if __name__ == "__main__":
+    print(*NODES)

@@ -1,0 +1,139 @@
+#!/usr/bin/env python3
+"""Holds the OpenAPI document and a real node (cluster.py) to each other.
+
+    contract.py [OPTION…]    options go to `schemathesis run`, such as --seed 7 --max-examples 1000
+
+* A node names the parameters, fields and flags that its code reads when it refuses an unknown one: they are the
+  document's.
+* Answers have no field that the document lacks.
+* schemathesis makes requests from the document, valid and invalid, and checks the answers against it. Each route must
+  answer one with 2xx, and with records in its list: an empty list fits any schema.
+"""
+
+import re
+import sys
+from pathlib import Path
+
+import cluster
+import jangbu
+import requests
+import schemathesis
+import schemathesis.cli
+
+URL = f"https://{cluster.NODES[0]}"
+AUTHORIZATION = f"Bearer {cluster.SETTINGS['token']}"
+#: Why a request that fits the document may be malformed. JSON Schema can't bound a number in a string, compare
+#: two fields, or tell 1.0 from 1.
+BEYOND_SCHEMAS = re.compile(
+    r"`\d{20,}…?` is no|^(since|until|after): must|^id: must not be|within 1ms and 60m"
+    r"|is not the id of the URL|is a fraction"
+)
+
+
+def call(method, path, body=None):
+    headers = {"authorization": AUTHORIZATION}
+    return requests.request(method, URL + path, json=body, headers=headers, verify=cluster.SETTINGS["ca"], timeout=60)
+
+
+DOCUMENT = call("GET", "/v1/openapi.json").json()
+ROUTES = {f"{verb.upper()} {path}": each for path, verbs in DOCUMENT["paths"].items() for verb, each in verbs.items()}
+succeeded = set()
+
+
+def resolved(part):
+    if "$ref" in part:
+        *_, kind, name = part["$ref"].split("/")
+        return DOCUMENT["components"][kind][name]
+    return part
+
+
+def seed():
+    """The ids are those of the document's examples."""
+    client = jangbu.Client(**cluster.SETTINGS, timeout=60)
+    client.create_accounts([jangbu.Account(id=id, ledger=410, code=1, flags=("history",)) for id in (1001, 1002)])
+    fields = {"debit_account_id": 1001, "credit_account_id": 1002, "amount": 5000, "ledger": 410, "code": 1}
+    for more in [
+        {"id": 1001, "flags": ("pending",), "timeout": 3600},
+        {"id": 1002, "flags": ("post_pending_transfer",), "pending_id": 1001},
+        {"id": 1003, "flags": ("pending",), "timeout": 1},
+        {"id": 1004, "flags": ("pending",)},
+        {"id": 1005, "flags": ("void_pending_transfer",), "pending_id": 1004},
+    ]:
+        client.create_transfer(jangbu.Transfer(**fields, **more))
+
+
+def check_names():
+    def check(documented, *request):
+        detail = call(*request).json()["detail"]
+        assert set(detail.split(" are ")[-1].split(", ")) == set(documented), f"{request}: {detail}, not {documented}"
+
+    for route, operation in ROUTES.items():
+        method, path = route.format(id=1001).split()
+        names = [each["name"] for each in map(resolved, operation["parameters"]) if each["in"] == "query"]
+        check(names, method, f"{path}?unknown=1", {} if "requestBody" in operation else None)
+        if "requestBody" in operation:
+            fields = resolved(operation["requestBody"]["content"]["application/json"]["schema"])["properties"]
+            check(list(fields), method, path, {"unknown": 1})
+            if "flags" in fields:
+                check(fields["flags"]["items"]["enum"], method, path, {"flags": ["unknown"]})
+
+
+def check_fields(value, schema):
+    """The document itself must allow unknown fields in answers, so that later versions can add some."""
+    schema = resolved(schema)
+    if isinstance(value, list):
+        for item in value:
+            check_fields(item, schema["items"])
+    elif isinstance(value, dict):
+        parts = [resolved(part)["properties"] for part in schema.get("allOf", [schema])]
+        fields = {name: field for part in parts for name, field in part.items()}
+        for name, item in value.items():
+            assert name in fields, f"the document lacks the field {name}"
+            check_fields(item, fields[name])
+
+
+@schemathesis.check
+def documented(context, response, case):
+    route, status = case.operation.label, response.status_code
+    if case.method.upper() != case.operation.method.upper():
+        return
+    body = {} if route in ("GET /v1/", "GET /v1/openapi.json") else response.json()
+    if body and str(status) in ROUTES[route]["responses"]:
+        (content,) = resolved(ROUTES[route]["responses"][str(status)])["content"].values()
+        check_fields(body, content["schema"])
+    # 503 and 504 are right after a short `timeout`.
+    assert status != 500, body
+    if status == 400 and case.meta.generation.mode.is_positive:
+        assert BEYOND_SCHEMAS.search(response.json()["detail"]), "the document allows what the node refuses"
+    if status < 300 and [] not in body.values():
+        succeeded.add(route)
+
+
+@schemathesis.hook
+def before_call(context, case, kwargs):
+    """Shortens long polls."""
+    if isinstance(case.query, dict) and re.fullmatch(r"[1-9][0-9]*(ms|s|m)", str(case.query.get("wait"))):
+        case.query["wait"] = "1ms"
+
+
+def main():
+    committed = Path(__file__).parent / "../../node/src/api/http/openapi.json"
+    assert call("GET", "/v1/openapi.json").content == committed.read_bytes(), "jangbud is older than the document"
+    seed()
+    check_names()
+    options = ["--url", URL, "--tls-verify", cluster.SETTINGS["ca"], "--header", f"Authorization: {AUTHORIZATION}"]
+    options += ["--phases", "examples,coverage,fuzzing", "--seed", "1", "--max-examples", "25"]
+    options += ["--suppress-health-check", "all", "--request-timeout", "60"]
+    # `documented` stands for these two.
+    options += ["--checks", "all", "--exclude-checks", "not_a_server_error,positive_data_acceptance"]
+    try:
+        schemathesis.cli.schemathesis(["run", str(committed), *options, *sys.argv[1:]])
+    except SystemExit as end:
+        if end.code:
+            raise
+    assert succeeded == set(ROUTES), f"no 2xx with records from {set(ROUTES) - succeeded}"
+    print(f"each of {len(ROUTES)} routes has answered with 2xx")
+
+
+if __name__ == "__main__":
+    main()
