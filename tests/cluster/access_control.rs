@@ -122,8 +122,8 @@ async fn every_call_is_refused_to_whoever_was_not_granted_it() {
     println!("{} calls, {tried} times tried", calls.len());
 }
 
-/// The same with tokens: valid ones of each role, and invalid ones. Returns how many calls were made.
-async fn every_call_with_tokens(cluster: &Cluster, certs: &Certs, calls: &BTreeSet<String>) -> usize {
+/// Valid tokens of each role, and invalid ones without a role; each with a description. Needs the certificate `admin`.
+pub(crate) async fn all_tokens(cluster: &Cluster, certs: &Certs) -> Vec<(String, BearerToken, Option<&'static str>)> {
     knows_tokens(cluster).await;
     let admin = client_of(cluster, certs, Some(certs.files("client-admin")));
     let mut bearers: Vec<(String, BearerToken, Option<&str>)> = Vec::new();
@@ -145,8 +145,13 @@ async fn every_call_with_tokens(cluster: &Cluster, certs: &Certs, calls: &BTreeS
     {
         bearers.push((format!("token {what}"), token, None));
     }
+    bearers
+}
+
+/// Returns how many calls were made.
+async fn every_call_with_tokens(cluster: &Cluster, certs: &Certs, calls: &BTreeSet<String>) -> usize {
     let mut tried = 0;
-    for (who, token, role) in bearers {
+    for (who, token, role) in all_tokens(cluster, certs).await {
         let client = NodeClient::new(certs.transport_with_token(&token), &cluster.node(1).addresses.client);
         for call in calls {
             let answer = make(&client, call).await;

@@ -25,7 +25,7 @@ use tonic::codegen::http::{Request, Version};
 /// The most memory that an attack may cost: far more than any of these tests needs, far less than what is tried.
 const GROWTH_MAX_KIB: u64 = 400 * 1024;
 
-async fn cluster(limits: &str, tls: bool) -> Cluster {
+pub(crate) async fn cluster(limits: &str, tls: bool) -> Cluster {
     let mut cluster = Cluster::not_started(Settings { nodes_count: 1, sizes: Sizes::Small, tls });
     cluster.node(1).adjust(&format!("[limits]\n{limits}\n"));
     cluster.start_all();
@@ -56,12 +56,18 @@ fn memory_kib(cluster: &Cluster) -> u64 {
 type Sender = h2::client::SendRequest<Bytes>;
 
 /// A bare HTTP/2 connection, and how it ends.
-async fn http2(cluster: &Cluster, window: u32) -> (Sender, tokio::task::JoinHandle<Result<(), h2::Error>>) {
-    let io = TcpStream::connect(&cluster.node(1).addresses.client).await.expect("the port is open");
+async fn http2(address: &str, window: u32) -> (Sender, tokio::task::JoinHandle<Result<(), h2::Error>>) {
+    let io = TcpStream::connect(address).await.expect("the port is open");
     let mut builder = h2::client::Builder::new();
     builder.initial_window_size(window).max_concurrent_reset_streams(100_000);
     let (sender, connection) = builder.handshake::<_, Bytes>(io).await.expect("HTTP/2 is spoken");
     (sender, tokio::spawn(connection))
+}
+
+/// The ports for gRPC and for the HTTP API.
+fn ports(cluster: &Cluster) -> [&str; 2] {
+    let addresses = &cluster.node(1).addresses;
+    [&addresses.client, &addresses.api]
 }
 
 fn call(cluster: &Cluster, path: &str) -> Request<()> {
@@ -85,7 +91,7 @@ async fn whoever_asks_and_never_reads_is_cut_off() {
         let many: Vec<Account> = (10_000..18_189).map(account).collect();
         cluster.client(1).create_accounts(&many, Duration::from_secs(20)).await.expect("there is something to ask for");
         for window in [0, 100_000] {
-            let (mut sender, ended) = http2(cluster, window).await;
+            let (mut sender, ended) = http2(&cluster.node(1).addresses.client, window).await;
             let filter = QueryFilter { limit: 8_189, ..Default::default() };
             let asked = framed(&QueryAccountsRequest { filter: Some(filter), read: None });
             let mut unread = Vec::new();
@@ -111,20 +117,22 @@ async fn whoever_asks_and_never_reads_is_cut_off() {
 #[tokio::test(flavor = "multi_thread")]
 async fn whoever_opens_and_resets_calls_in_a_flood_is_cut_off() {
     harms_nobody(cluster("", false).await, async |cluster| {
-        let (mut sender, ended) = http2(cluster, 65_535).await;
-        let mut opened = 0;
-        let until = Instant::now() + DEADLINE;
-        while !ended.is_finished() && Instant::now() < until {
-            let Ok(ready) = sender.clone().ready().await else { break };
-            sender = ready;
-            let path = "/jangbu.v1.Ledger/CreateTransfers";
-            let Ok((_, mut body)) = sender.send_request(call(cluster, path), false) else { break };
-            body.send_reset(h2::Reason::CANCEL);
-            opened += 1;
+        for port in ports(cluster) {
+            let (mut sender, ended) = http2(port, 65_535).await;
+            let mut opened = 0;
+            let until = Instant::now() + DEADLINE;
+            while !ended.is_finished() && Instant::now() < until {
+                let Ok(ready) = sender.clone().ready().await else { break };
+                sender = ready;
+                let path = "/jangbu.v1.Ledger/CreateTransfers";
+                let Ok((_, mut body)) = sender.send_request(call(cluster, path), false) else { break };
+                body.send_reset(h2::Reason::CANCEL);
+                opened += 1;
+            }
+            let cut = timeout(DEADLINE, ended).await.expect("it is cut off").expect("no panic");
+            assert!(cut.is_err(), "after {opened} calls: {cut:?}");
+            println!("cut off after {opened} resets");
         }
-        let cut = timeout(DEADLINE, ended).await.expect("it is cut off").expect("no panic");
-        assert!(cut.is_err(), "after {opened} calls: {cut:?}");
-        println!("cut off after {opened} resets");
     })
     .await;
 }
@@ -132,23 +140,29 @@ async fn whoever_opens_and_resets_calls_in_a_flood_is_cut_off() {
 #[tokio::test(flavor = "multi_thread")]
 async fn calls_beyond_what_one_connection_may_have_open_are_refused() {
     harms_nobody(cluster("", false).await, async |cluster| {
-        let mut io = TcpStream::connect(&cluster.node(1).addresses.client).await.expect("the port is open");
-        let authority = cluster.node(1).addresses.client.clone();
-        // By hand, because a client library respects the limit.
-        let mut flood = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec();
-        flood.extend(frame(SETTINGS, 0, 0, &[]));
-        for number in 0..FLOOD {
-            flood.extend(frame(HEADERS, END_HEADERS, number * 2 + 1, &begun_call(&authority)));
+        for port in ports(cluster) {
+            let mut io = TcpStream::connect(port).await.expect("the port is open");
+            let (path, content_type) = match port == cluster.node(1).addresses.api {
+                true => ("/v1/transfers", "application/json"),
+                false => ("/jangbu.v1.Ledger/CreateTransfers", "application/grpc"),
+            };
+            // By hand, because a client library respects the limit.
+            let mut flood = PREFACE.to_vec();
+            flood.extend(frame(SETTINGS, 0, 0, &[]));
+            for number in 0..FLOOD {
+                flood.extend(frame(HEADERS, END_HEADERS, number * 2 + 1, &begun_call(port, path, content_type)));
+            }
+            let (mut heard, mut words) = io.split();
+            let (sent, seen) = tokio::join!(words.write_all(&flood), refusals(&mut heard));
+            let Seen { refused, cut } = seen;
+            assert!(refused >= FLOOD - 256 || cut, "of {FLOOD} calls {refused} are refused ({sent:?})");
+            println!("{refused} of {FLOOD} calls are refused; cut off: {cut}");
         }
-        let (mut heard, mut words) = io.split();
-        let (sent, seen) = tokio::join!(words.write_all(&flood), refusals(&mut heard));
-        let Seen { refused, cut } = seen;
-        assert!(refused >= FLOOD - 256 || cut, "of {FLOOD} calls {refused} are refused ({sent:?})");
-        println!("{refused} of {FLOOD} calls are refused; cut off: {cut}");
     })
     .await;
 }
 
+const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const FLOOD: u32 = 2_000;
 
 // Kinds of frames, and a flag (RFC 9113).
@@ -165,14 +179,14 @@ fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
 }
 
 /// Headers of a call whose message never comes: each a literal that isn't to be remembered (RFC 7541, 6.2.2).
-fn begun_call(authority: &str) -> Vec<u8> {
+fn begun_call(authority: &str, path: &str, content_type: &str) -> Vec<u8> {
     let headers = [
         (":method", "POST"),
         (":scheme", "http"),
-        (":path", "/jangbu.v1.Ledger/CreateTransfers"),
+        (":path", path),
         (":authority", authority),
         ("te", "trailers"),
-        ("content-type", "application/grpc"),
+        ("content-type", content_type),
     ];
     let literal = |text: &str| [&[text.len() as u8], text.as_bytes()].concat();
     headers.iter().flat_map(|(name, value)| [vec![0], literal(name), literal(value)].concat()).collect()
@@ -213,7 +227,7 @@ async fn refusals(heard: &mut (impl tokio::io::AsyncRead + Unpin)) -> Seen {
 async fn a_message_beyond_all_bounds_is_refused_before_it_comes() {
     harms_nobody(cluster("", false).await, async |cluster| {
         for claimed in [4 * 1024 * 1024 + 1, u32::MAX] {
-            let (sender, _ended) = http2(cluster, 65_535).await;
+            let (sender, _ended) = http2(&cluster.node(1).addresses.client, 65_535).await;
             let mut sender = sender.ready().await.expect("it is open");
             let request = call(cluster, "/jangbu.v1.Ledger/CreateTransfers");
             let (answer, mut body) = sender.send_request(request, false).expect("it is sent");
@@ -232,7 +246,7 @@ async fn messages_that_are_begun_and_not_ended_cost_a_bounded_amount_and_end_the
     // Far less than the gigabyte that 256 of the largest messages are.
     const HALF_SENT_MAX_KIB: u64 = 160 * 1024;
     harms_nobody(cluster("unread_ms_max = 1000", false).await, async |cluster| {
-        let (mut sender, _ended) = http2(cluster, 65_535).await;
+        let (mut sender, _ended) = http2(&cluster.node(1).addresses.client, 65_535).await;
         let before = memory_kib(cluster);
         let almost_all = Bytes::from(vec![0; 4 * 1024 * 1024 - 100]);
         let head = [&[0][..], &(4u32 * 1024 * 1024).to_be_bytes()].concat();
@@ -264,17 +278,19 @@ async fn messages_that_are_begun_and_not_ended_cost_a_bounded_amount_and_end_the
 #[tokio::test(flavor = "multi_thread")]
 async fn headers_beyond_all_bounds_are_refused() {
     harms_nobody(cluster("", false).await, async |cluster| {
-        for _ in 0..20 {
-            let (sender, _ended) = http2(cluster, 65_535).await;
-            let mut sender = sender.ready().await.expect("it is open");
-            let mut request = call(cluster, "/jangbu.v1.Ledger/LookupAccounts");
-            request.headers_mut().insert("x-large", "x".repeat(1 << 20).parse().expect("a header"));
-            let (answer, _) = sender.send_request(request, true).expect("it is sent");
-            let answer = timeout(DEADLINE, answer).await.expect("an answer, or the end");
-            assert!(
-                answer.as_ref().is_err() || answer.as_ref().is_ok_and(|answer| answer.status() != 200),
-                "{answer:?}"
-            );
+        for port in ports(cluster) {
+            for _ in 0..20 {
+                let (sender, _ended) = http2(port, 65_535).await;
+                let mut sender = sender.ready().await.expect("it is open");
+                let mut request = call(cluster, "/jangbu.v1.Ledger/LookupAccounts");
+                request.headers_mut().insert("x-large", "x".repeat(1 << 20).parse().expect("a header"));
+                let (answer, _) = sender.send_request(request, true).expect("it is sent");
+                let answer = timeout(DEADLINE, answer).await.expect("an answer, or the end");
+                assert!(
+                    answer.as_ref().is_err() || answer.as_ref().is_ok_and(|answer| answer.status() == 431),
+                    "{answer:?}"
+                );
+            }
         }
     })
     .await;
@@ -283,27 +299,31 @@ async fn headers_beyond_all_bounds_are_refused() {
 #[tokio::test(flavor = "multi_thread")]
 async fn one_address_does_not_take_all_connections() {
     harms_nobody(cluster("connections_per_address_max = 20", false).await, async |cluster| {
-        let connect = async || -> io::Result<TcpStream> {
-            let socket = TcpSocket::new_v4()?;
-            socket.bind("127.0.0.2:0".parse().expect("an address"))?;
-            socket.connect(cluster.node(1).addresses.client.parse().expect("an address")).await
-        };
-        let mut held = Vec::new();
-        for _ in 0..100 {
-            held.push(connect().await.expect("the kernel lets it in"));
+        for port in ports(cluster) {
+            let connect = async || -> io::Result<TcpStream> {
+                let socket = TcpSocket::new_v4()?;
+                socket.bind("127.0.0.2:0".parse().expect("an address"))?;
+                let mut io = socket.connect(port.parse().expect("an address")).await?;
+                let _ = io.write_all(PREFACE).await; // it may be closed already
+                Ok(io)
+            };
+            let mut held = Vec::new();
+            for _ in 0..100 {
+                held.push(connect().await.expect("the kernel lets it in"));
+            }
+            // A node sends its settings on a connection that it accepts.
+            let greeted = join_all(held.iter_mut().map(async |io| io.read_u8().await.is_ok())).await;
+            assert_eq!(greeted.iter().filter(|greeted| **greeted).count(), 20);
+            let told = async || cluster.node(1).output().contains("PerAddress").then_some(());
+            until("the log says why", told).await;
+            // Closed connections free their places.
+            drop(held);
+            until("there is room again", async || {
+                let mut io = connect().await.ok()?;
+                io.read_u8().await.ok().map(drop)
+            })
+            .await;
         }
-        // A node sends its settings on a connection that it accepts.
-        let greeted = join_all(held.iter_mut().map(async |io| io.read_u8().await.is_ok())).await;
-        assert_eq!(greeted.iter().filter(|greeted| **greeted).count(), 20);
-        let told = async || cluster.node(1).output().contains("PerAddress").then_some(());
-        until("the log says why", told).await;
-        // Closed connections free their places.
-        drop(held);
-        until("there is room again", async || {
-            let mut io = connect().await.ok()?;
-            io.read_u8().await.ok().map(drop)
-        })
-        .await;
     })
     .await;
 }
@@ -311,10 +331,10 @@ async fn one_address_does_not_take_all_connections() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_handshake_that_is_begun_and_not_ended_is_cut_off() {
     harms_nobody(cluster("", true).await, async |cluster| {
-        let begun = (0..200).map(async |number| {
-            let mut io = TcpStream::connect(&cluster.node(1).addresses.client).await.expect("the port is open");
+        let begun = (0..200).map(async |number: usize| {
+            let mut io = TcpStream::connect(ports(cluster)[number / 100]).await.expect("the port is open");
             // The head of a handshake of 512 bytes, which never come; or nothing at all.
-            if number % 2 == 0 {
+            if number.is_multiple_of(2) {
                 io.write_all(&[0x16, 3, 1, 2, 0, 1, 0, 1, 0xfc]).await.expect("it listens");
             }
             let mut heard = Vec::new();
@@ -418,6 +438,12 @@ async fn whoever_pipelines_requests_and_never_reads_is_cut_off() {
         let cuts = || cluster.node(1).output().matches("responses are left unread").count();
         until("each connection is cut for this, and that is told", async || (cuts() == 2).then_some(())).await;
         drop(unread);
+
+        let api = &cluster.node(1).addresses.api;
+        let (sender, ended) = http2(api, 0).await;
+        let request = Request::get(format!("http://{api}/v1/accounts?limit=8189")).body(()).expect("a request");
+        let _unread = sender.ready().await.expect("it is open").send_request(request, true).expect("it is sent");
+        assert!(timeout(DEADLINE, ended).await.is_ok(), "over HTTP/2 it is not cut off");
     })
     .await;
 }
@@ -443,7 +469,65 @@ async fn a_request_whose_end_is_ambiguous_is_refused() {
         let both =
             format!("{BEGUN_PUT}content-length: {length}\r\ntransfer-encoding: chunked\r\n\r\n0\r\n\r\n{hidden}");
         let answer = last_words(http1(cluster, both.as_bytes()).await).await;
-        assert!(answer.starts_with("HTTP/1.1 400"), "{answer}");
+        assert!(answer.starts_with("HTTP/1.1 400") && !answer.contains("\"openapi\""), "{answer:.400}");
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn headers_and_bodies_that_arrive_byte_by_byte_get_no_more_time() {
+    harms_nobody(cluster("unread_ms_max = 1000", false).await, async |cluster| {
+        let dripping = ["x-slow: ", "content-length: 1000000\r\n\r\n"].map(async |begun| {
+            let mut io = http1(cluster, format!("{BEGUN_PUT}{begun}").as_bytes()).await;
+            while io.write_all(b" ").await.is_ok() {
+                tokio::time::sleep(Duration::from_millis(100)).await;
+            }
+        });
+        timeout(DEADLINE, join_all(dripping)).await.expect("both connections are closed");
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_body_beyond_all_bounds_is_refused_with_or_without_a_length() {
+    harms_nobody(cluster("", false).await, async |cluster| {
+        let too_many = 4 * 1024 * 1024 + 1;
+        for rest in [
+            format!("content-length: {too_many}\r\n\r\n"),
+            format!("content-length: {}\r\n\r\n", i64::MAX),
+            format!("transfer-encoding: chunked\r\n\r\nffffffff\r\n{}", " ".repeat(too_many)),
+        ] {
+            let answer = last_words(http1(cluster, format!("{BEGUN_PUT}{rest}").as_bytes()).await).await;
+            assert!(answer.starts_with("HTTP/1.1 413"), "{rest:.40}: {answer}");
+        }
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn large_numbers_duplicate_keys_and_deep_nesting_are_refused_briefly() {
+    harms_nobody(cluster("", false).await, async |cluster| {
+        let long = |part: &str| part.repeat(2_000_000 / part.len());
+        let objects = [
+            (r#""amount": "340282366920938463463374607431768211456""#.to_owned(), "amount"),
+            (format!(r#""amount": "{}""#, long("9")), "amount"),
+            (r#""amount": "1", "ledger": 4294967297"#.to_owned(), "ledger"),
+            (format!(r#""amount": "1", "ledger": {}"#, long("9")), "body"),
+            (r#""amount": "1", "ledger": 1e999999999"#.to_owned(), "body"),
+            (r#""amount": "1", "amount": "1000""#.to_owned(), "amount"),
+            (r#""amount": "1", "\u0061mount": "1000""#.to_owned(), "amount"),
+            (format!(r#""amount": "1", "flags": {}{}"#, long("["), long("]")), "body"),
+            (format!(r#""amount": "1", "flags": {}1{}"#, long(r#"{"a":"#), "}".repeat(400_000)), "flags"),
+            (format!(r#""amount": "1", "flags": [{}"linked"]"#, long(r#""linked","#)), "flags"),
+        ];
+        let bodies = objects.map(|(fields, field)| (format!("{{{fields}}}"), field));
+        for (body, field) in bodies.into_iter().chain([(format!(r#""{}""#, long("\x7f")), "body")]) {
+            let length = body.len();
+            let request = format!("{BEGUN_PUT}connection: close\r\ncontent-length: {length}\r\n\r\n{body}");
+            let answer = last_words(http1(cluster, request.as_bytes()).await).await;
+            let is_refused = answer.starts_with("HTTP/1.1 400") && answer.contains(&format!(r#""field":"{field}""#));
+            assert!(is_refused && answer.len() < 1_000, "{body:.60}: {answer:.1000}");
+        }
     })
     .await;
 }

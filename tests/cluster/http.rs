@@ -68,18 +68,28 @@ async fn each_route_is_open_to_exactly_the_roles_of_its_call() {
             methods.map(|method| (method.clone(), path.clone())).collect::<Vec<_>>()
         })
         .collect();
-    assert!(routes.len() >= 14, "{routes:?}");
+    assert!(routes.len() >= 15, "{routes:?}");
 
-    let callers = ROLES.map(|role| (Some(role), certs.transport(Some(certs.client(role, role, "all")))));
-    for (role, transport) in callers.iter().chain([&(None, anonymous.clone())]) {
+    let mut callers = vec![("no credentials".to_owned(), anonymous.clone(), None)];
+    callers.extend(
+        ROLES.map(|role| (role.to_owned(), certs.transport(Some(certs.client(role, role, "all"))), Some(role))),
+    );
+    let tokens = crate::access_control::all_tokens(&cluster, &certs).await;
+    callers.extend(tokens.into_iter().map(|(caller, token, role)| (caller, certs.transport_with_token(&token), role)));
+    for (caller, transport, role) in &callers {
         for (method, path) in &routes {
             let answer = call(transport, &address, method, &path.replace("{id}", "1"), "{}").await;
-            let (status, body) = answer.unwrap_or_else(|error| panic!("{role:?}: {method} {path}: {error}"));
+            let (status, body) = answer.unwrap_or_else(|error| panic!("{caller}: {method} {path}: {error}"));
             let is_let_in = !matches!(status, 401 | 403);
             let wanted = promised(method, path).is_none_or(|roles| role.is_some_and(|role| roles.contains(&role)));
-            assert_eq!(is_let_in, wanted, "{role:?}: {method} {path}: {status} {body}");
+            assert_eq!(is_let_in, wanted, "{caller}: {method} {path}: {status} {body}");
             if !is_let_in {
-                let reason = if role.is_some() { "ROLE_MISSING" } else { "NO_IDENTITY" };
+                let reason = match caller.as_str() {
+                    _ if role.is_some() => "ROLE_MISSING",
+                    "token expired" => "IDENTITY_EXPIRED",
+                    "token revoked" => "IDENTITY_REVOKED",
+                    _ => "NO_IDENTITY",
+                };
                 assert_eq!((&body["reason"], &body["done"]), (&reason.into(), &"no".into()), "{method} {path}");
             }
         }
@@ -94,7 +104,7 @@ async fn a_caller_of_some_ledgers_gets_their_change_events_and_no_others() {
     let all = certs.transport(Some(certs.client("all", "writer", "all")));
     for ledger in [700, 710] {
         for id in [ledger, ledger + 1] {
-            let account = format!(r#"{{"ledger": {ledger}, "code": 1}}"#);
+            let account = format!(r#"{{"ledger": {ledger}, "code": 1, "flags": ["history"]}}"#);
             let (status, body) = call(&all, &address, "put", &format!("/v1/accounts/{id}"), &account).await.unwrap();
             assert_eq!(status, 201, "{body}");
         }
@@ -116,4 +126,24 @@ async fn a_caller_of_some_ledgers_gets_their_change_events_and_no_others() {
     assert_eq!(ledgers(&some).await, [710]);
     let (status, _) = call(&some, &address, "get", "/v1/accounts/700", "").await.expect("an answer");
     assert_eq!(status, 404, "an account of another ledger is as if it didn't exist");
+    for list in ["transfers", "balances"] {
+        for (account, count) in [(700, 0), (710, 1)] {
+            let (_, body) = call(&some, &address, "get", &format!("/v1/accounts/{account}/{list}"), "").await.unwrap();
+            assert_eq!(body[list].as_array().map(Vec::len), Some(count), "{list} of {account}: {body}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_identity_that_asks_too_much_gets_429_and_others_are_served() {
+    let cluster = crate::hostile_clients::cluster("identity_calls_per_second = 20", true).await;
+    let certs: Certs = cluster.certs.clone().expect("it is secured");
+    let [greedy, modest] = ["greedy", "modest"].map(|name| certs.transport(Some(certs.client(name, "reader", "all"))));
+    let ask = async |caller: &Arc<dyn Transport>| {
+        call(caller, &cluster.node(1).addresses.api, "get", "/v1/accounts?read=local", "").await.expect("an answer")
+    };
+    let answers = futures_util::future::join_all((0..100).map(|_| ask(&greedy))).await;
+    let (_, refusal) = answers.iter().find(|(status, _)| *status == 429).expect("some are refused");
+    assert!(refusal["done"] == "no" && refusal["retry_after_ms"].is_u64(), "{refusal}");
+    assert_eq!(ask(&modest).await.0, 200);
 }
