@@ -288,10 +288,20 @@ impl Client {
     pub async fn lookup_transfers(&self, ids: &[TransferId]) -> Result<Read<Vec<Transfer>>, ClientError> {
         let send = |mut stub: Stub, limit: TimeLimit, read| {
             let ids = convert::ids_to_wire(ids.iter().map(|id| id.0));
-            let request = limit.request(v1::LookupTransfersRequest { ids, read });
+            let request = limit.request(v1::LookupTransfersRequest { ids, read, refused: false });
             async move { stub.lookup_transfers(request).await }
         };
         self.read(send, |reply| (reply.read_at, convert::transfers(&reply.transfers))).await
+    }
+
+    /// Why transfers were refused, as far as the answering node remembers. For people: it resolves no unknown outcome.
+    pub async fn lookup_refusals(&self, ids: &[TransferId]) -> Result<Read<Vec<convert::Refusal>>, ClientError> {
+        let send = |mut stub: Stub, limit: TimeLimit, read| {
+            let ids = convert::ids_to_wire(ids.iter().map(|id| id.0));
+            let request = limit.request(v1::LookupTransfersRequest { ids, read, refused: true });
+            async move { stub.lookup_transfers(request).await }
+        };
+        self.read(send, |reply| (reply.read_at, convert::refusals(&reply.refusals))).await
     }
 
     /// The transfers of one account.

@@ -55,7 +55,7 @@ pub use jangbu_ledger::{
 pub use jangbu_proto::{
     Malformed, Secret,
     batch::{EVENTS_MAX, Operation},
-    convert::{ChangeEvent, Consistency},
+    convert::{ChangeEvent, Consistency, Refusal},
     jangbu::v1::{AppliedAt, ReadAt},
     reason,
 };

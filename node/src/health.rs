@@ -169,6 +169,7 @@ impl Health {
             accounts: self.group.state.accounts_count(),
             backed_up_at: self.group.state.backed_up_at(),
             events: head.next_event.0,
+            transfers_refused: self.group.state.refusals_count(),
             pendings_open: head.pendings_open,
             log_bytes: self.group.log_stats.bytes_unpurged(),
             log_syncs: self.group.log_stats.sync_times(),

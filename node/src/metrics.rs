@@ -134,6 +134,7 @@ struct RaftGauges {
     accounts: Gauge,
     backed_up_at: Gauge,
     events: Counter,
+    transfers_refused: Counter,
     pendings_open: Gauge,
     log_bytes: Gauge,
     log_syncs: LogSyncs,
@@ -176,6 +177,7 @@ pub struct Readings {
     /// Nanoseconds since the Unix epoch, log time; 0: never.
     pub backed_up_at: u64,
     pub events: u64,
+    pub transfers_refused: u64,
     pub pendings_open: u64,
     pub log_bytes: u64,
     pub log_syncs: SyncHistogram,
@@ -387,6 +389,7 @@ impl RaftGauges {
             self.backed_up_at.clone(),
         );
         registry.register("events", "Change events in the ledger, since its beginning", self.events.clone());
+        registry.register("transfers_refused", "Transfers that the rules refused", self.transfers_refused.clone());
         registry.register(
             "pendings_open",
             "Pending transfers neither posted, voided nor expired",
@@ -438,6 +441,7 @@ impl RaftGauges {
         self.accounts.set(now.accounts as i64);
         self.backed_up_at.set((now.backed_up_at / 1_000_000_000) as i64);
         self.events.inner().store(now.events, Ordering::Relaxed);
+        self.transfers_refused.inner().store(now.transfers_refused, Ordering::Relaxed);
         self.pendings_open.set(now.pendings_open as i64);
         self.log_bytes.set(now.log_bytes as i64);
         self.log_syncs.set(now.log_syncs);

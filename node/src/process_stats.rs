@@ -26,7 +26,7 @@ impl ProcessStats {
     pub fn read(data_dir: &Path) -> Self {
         let mut machine = Self::default();
         machine.read_proc_stat();
-        machine.open_fds = fs::read_dir("/proc/self/fd").map_or(0, |entries| entries.count() as u64);
+        machine.open_fds = open_fds();
         machine.max_fds = max_fds();
         (machine.disk_free_bytes, machine.disk_size_bytes) = disk(data_dir).unwrap_or_default();
         machine
@@ -54,6 +54,14 @@ fn boot_seconds() -> f64 {
     let stat = fs::read_to_string("/proc/stat").unwrap_or_default();
     let boot = stat.lines().find_map(|line| line.strip_prefix("btime "));
     boot.and_then(|seconds| seconds.trim().parse().ok()).unwrap_or(0.0)
+}
+
+/// Since Linux 6.2 it is the folder's size, which spares listing thousands of connections at each scrape.
+fn open_fds() -> u64 {
+    match fs::metadata("/proc/self/fd").map_or(0, |folder| folder.len()) {
+        0 => fs::read_dir("/proc/self/fd").map_or(0, |entries| entries.count() as u64),
+        count => count,
+    }
 }
 
 fn max_fds() -> u64 {

@@ -18,7 +18,7 @@ use jangbu_ledger::{
 };
 use jangbu_proto::{
     batch::ReplyView,
-    convert::{ChangeEvent, Consistency, record_ids},
+    convert::{ChangeEvent, Consistency, Refusal, record_ids},
     reason,
     request::{PackedRequest, Priority},
 };
@@ -120,6 +120,19 @@ impl LedgerService {
         let (at, mut transfers) = self.read(call, consistency, count, self.state.lookup_transfers(ids)).await?;
         transfers.retain(|transfer| call.caller.includes(transfer.ledger));
         Ok((at, transfers))
+    }
+
+    /// A refusal that names no ledger is only for callers with all ledgers.
+    pub async fn lookup_refusals(
+        &self,
+        call: &CallContext,
+        consistency: Consistency,
+        ids: Vec<TransferId>,
+    ) -> Result<(ReadAt, Vec<Refusal>), CallError> {
+        let count = ids.len();
+        let (at, mut refusals) = self.read(call, consistency, count, self.state.lookup_refusals(ids)).await?;
+        refusals.retain(|refusal| call.caller.includes(refusal.transfer.ledger));
+        Ok((at, refusals))
     }
 
     pub async fn get_account_transfers(

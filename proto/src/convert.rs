@@ -26,9 +26,9 @@ pub use read::{
 };
 pub use record::{account_from_wire, account_to_wire, transfer_from_wire, transfer_to_wire};
 pub use reply::{
-    ChangeEvent, CreateStatus, accounts, accounts_reply, applied, applied_at, balances, balances_reply, change_events,
-    change_events_reply, create_accounts_reply, create_transfers_reply, event_result, results, results_of, transfers,
-    transfers_reply, view_of_applied,
+    ChangeEvent, CreateStatus, Refusal, accounts, accounts_reply, applied, applied_at, balances, balances_reply,
+    change_events, change_events_reply, create_accounts_reply, create_transfers_reply, event_result, refusals,
+    refusals_reply, results, results_of, transfers, transfers_reply, view_of_applied,
 };
 pub(crate) use request::AMOUNT_NOT_SET;
 pub use request::{

@@ -26,6 +26,7 @@ pub mod inspect;
 pub mod journal;
 pub mod reader;
 pub mod recover;
+pub mod refusals;
 pub mod restore;
 pub mod runs;
 pub mod schema;

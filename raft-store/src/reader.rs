@@ -101,6 +101,11 @@ impl StateReader {
         self.shared.read().books.accounts_count() as u64
     }
 
+    /// Transfers that the rules have refused since this state was opened.
+    pub fn refusals_count(&self) -> u64 {
+        self.shared.read().refusals.count
+    }
+
     /// When the next pending transfer expires, in log time.
     pub fn next_expiry(&self) -> Option<u64> {
         self.shared.read().books.next_expiry()

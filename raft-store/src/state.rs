@@ -17,7 +17,7 @@ use jangbu_ledger::{Books, Digest, EventNumber, Head, Totals};
 use jangbu_raft_log::type_config::{LogId, StoredMembership};
 use tokio::sync::oneshot;
 
-use crate::flushed_state::FlushedState;
+use crate::{flushed_state::FlushedState, refusals::Refusals};
 
 /// The digest is recorded at every index that is a multiple of this, for replicas to compare. A power of two.
 pub const DIGEST_INTERVAL: u64 = 1_024;
@@ -73,6 +73,7 @@ pub struct ReplicaState {
     pub highest_node_id: u64,
     pub control: ControlState,
     pub flushed: Arc<FlushedState>,
+    pub refusals: Refusals,
     digests: VecDeque<(u64, [u8; 16])>,
     /// Callers that wait for the state at an index that is not applied yet.
     recounts_waiting: BTreeMap<u64, Vec<oneshot::Sender<RecountInput>>>,
@@ -101,6 +102,7 @@ impl ReplicaState {
             membership: header.membership.clone(),
             highest_node_id: header.highest_node_id,
             control,
+            refusals: Refusals::default(),
             digests: VecDeque::new(),
             recounts_waiting: BTreeMap::new(),
             flushed,

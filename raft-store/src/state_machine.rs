@@ -156,6 +156,7 @@ impl StateMachine {
                     let events = first_of(&mut transfers, request);
                     scratch.transfer_results.clear();
                     state.books.create_transfers(time, events, &mut scratch.transfer_results);
+                    state.refusals.note(events, &scratch.transfer_results);
                     replies.push(time, scratch.transfer_results.iter().map(event_result));
                 }
             }

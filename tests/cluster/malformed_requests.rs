@@ -74,7 +74,11 @@ async fn every_call_refuses_what_makes_no_sense_and_names_the_field() {
     refuses!(lookup_accounts, "ids", wire::LookupAccountsRequest::default());
     refuses!(lookup_accounts, "ids", wire::LookupAccountsRequest { ids: vec![id(); too_many], read: None });
     refuses!(lookup_transfers, "ids", wire::LookupTransfersRequest::default());
-    refuses!(lookup_transfers, "ids", wire::LookupTransfersRequest { ids: vec![id(); too_many], read: None });
+    refuses!(
+        lookup_transfers,
+        "ids",
+        wire::LookupTransfersRequest { ids: vec![id(); too_many], read: None, refused: false }
+    );
     for max_ms in [0, 3_600_001] {
         let consistency = wire::read_options::Consistency::BoundedStaleness(wire::BoundedStaleness { max_ms });
         let read = Some(wire::ReadOptions { consistency: Some(consistency) });

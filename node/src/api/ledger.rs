@@ -75,7 +75,12 @@ impl Ledger for LedgerApi {
     ) -> Result<Response<v1::TransfersReply>, Status> {
         let work = async |call: CallContext, asked: v1::LookupTransfersRequest| {
             let ids = convert::ids(&asked.ids)?.into_iter().map(TransferId).collect();
-            let (at, transfers) = self.service.lookup_transfers(&call, consistency(asked.read.as_ref())?, ids).await?;
+            let consistency = consistency(asked.read.as_ref())?;
+            if asked.refused {
+                let (at, refusals) = self.service.lookup_refusals(&call, consistency, ids).await?;
+                return Ok(convert::refusals_reply(at.into(), &refusals));
+            }
+            let (at, transfers) = self.service.lookup_transfers(&call, consistency, ids).await?;
             Ok(convert::transfers_reply(at.into(), &transfers, 0))
         };
         self.answer("lookup_transfers", request, work).await

@@ -2,7 +2,7 @@
 
 use jangbu_ledger::{
     Account, AccountBalance, Amount, Balances, CreateAccountStatus, CreateResult, CreateTransferStatus, EventKind,
-    Transfer,
+    Transfer, TransferId,
 };
 
 use super::{
@@ -51,6 +51,21 @@ pub struct ChangeEvent {
     pub credit_account: Account,
 }
 
+/// A transfer that the rules refused.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Refusal {
+    /// As it was sent; its timestamp is when it was refused.
+    pub transfer: Transfer,
+    pub status: CreateTransferStatus,
+}
+
+impl Refusal {
+    /// A refusal of which only the burnt id is left.
+    pub fn of_burnt(id: TransferId) -> Refusal {
+        Refusal { transfer: Transfer { id, ..Transfer::default() }, status: CreateTransferStatus::IdAlreadyFailed }
+    }
+}
+
 /// A result of the ledger, for a packed reply.
 pub fn event_result<S: CreateStatus>(result: &CreateResult<S>) -> EventResult {
     EventResult { status: result.status.code(), timestamp: result.timestamp }
@@ -91,7 +106,26 @@ pub fn transfers_reply(read_at: v1::ReadAt, transfers: &[Transfer], scanned_to: 
         read_at: Some(read_at),
         transfers: transfers.iter().map(transfer_to_wire).collect(),
         scanned_to,
+        refusals: Vec::new(),
     }
+}
+
+pub fn refusals_reply(read_at: v1::ReadAt, refusals: &[Refusal]) -> v1::TransfersReply {
+    let to_wire = |refusal: &Refusal| v1::Refusal {
+        transfer: Some(transfer_to_wire(&refusal.transfer)),
+        status: refusal.status.code(),
+    };
+    v1::TransfersReply { refusals: refusals.iter().map(to_wire).collect(), ..transfers_reply(read_at, &[], 0) }
+}
+
+pub fn refusals(wire: &[v1::Refusal]) -> Result<Vec<Refusal>, Malformed> {
+    let from_wire = |refusal: &v1::Refusal| {
+        let known = refusal.transfer.as_ref().zip(CreateTransferStatus::from_code(refusal.status));
+        let (transfer, status) =
+            known.ok_or_else(|| Malformed::new("refusals", "has no transfer, or an unknown status"))?;
+        Ok(Refusal { transfer: transfer_from_wire(transfer)?, status })
+    };
+    wire.iter().map(from_wire).collect()
 }
 
 pub fn balances_reply(read_at: v1::ReadAt, balances: &[AccountBalance], scanned_to: u64) -> v1::AccountBalancesReply {

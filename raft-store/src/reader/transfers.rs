@@ -6,6 +6,7 @@ use jangbu_ledger::{
     AccountBalance, AccountFilter, AccountFilterFlags, AccountFlags, Balances, EventKind, EventNumber, IdState,
     JournalEvent, PendingState, Slot, Transfer, TransferId,
 };
+use jangbu_proto::convert::Refusal;
 use jangbu_raft_log::error::StoreError;
 
 use super::{Page, Read, StateReader, event_in_memory, scan::EXAMINED_MAX};
@@ -49,6 +50,31 @@ impl StateReader {
         }
         let value = ids.iter().filter_map(|id| found.get(id).copied()).collect();
         Ok(Read { at, value })
+    }
+
+    /// What is known of those that were refused and haven't been created since, in the order of `ids`.
+    pub async fn lookup_refusals(&self, ids: Vec<TransferId>) -> Result<Read<Vec<Refusal>>, StoreError> {
+        let (at, known, flushed) = {
+            let state = self.shared.read();
+            let known = ids.into_iter().map(|id| (id, state.books.recent_id(id), state.refusals.get(id)));
+            (state.point(), known.collect::<Vec<_>>(), state.flushed.clone())
+        };
+        let refusals = self.on_disk(move || {
+            let mut refusals = Vec::new();
+            for (id, recent, noted) in known {
+                let is_burnt = match recent {
+                    Some(recent) => Some(matches!(recent, IdState::Burnt)),
+                    None => flushed.find_id(id)?.map(|found| matches!(found, FoundId::Burnt(_))),
+                };
+                refusals.extend(match is_burnt {
+                    Some(true) => noted.filter(|noted| noted.status.is_transient()).or(Some(Refusal::of_burnt(id))),
+                    Some(false) => None,
+                    None => noted,
+                });
+            }
+            Ok(refusals)
+        });
+        Ok(Read { at, value: refusals.await? })
     }
 
     pub async fn get_account_transfers(&self, filter: AccountFilter) -> Result<Read<Page<Transfer>>, StoreError> {
