@@ -40,6 +40,7 @@ pub const PAGES: &[(&str, &str)] = &[
     ("node_down", "JangbuNodeDown"),
     ("margin_zero", "JangbuQuorumMarginZero"),
     ("not_ready", "JangbuNodeNotReady"),
+    ("near_capacity", "JangbuNearCapacity"),
     ("disk_hangs", "JangbuDiskHangs"),
     ("clock_wrong", "JangbuClockWrong"),
     ("disk_filling", "JangbuDiskFilling"),
@@ -56,6 +57,7 @@ const CRITICAL: &[&str] = &["no_answer", "no_leader", "payments_stalled", "repli
 const BACKUP_AGE_S_MAX: f64 = 26.0 * 3_600.0;
 const CERTIFICATE_S_MIN: f64 = 7.0 * 86_400.0;
 const DISK_FREE_SHARE_MIN: f64 = 0.15;
+const LOAD_MAX: f64 = 0.8;
 const LOG_TIME_AHEAD_MS_MAX: u64 = 2_000;
 
 /// The samples of one credential.
@@ -71,6 +73,7 @@ pub struct Point {
     /// Milliseconds since 1970.
     at_ms: u64,
     paid_per_second: f64,
+    refused_per_second: Option<f64>,
     turned_away_per_second: Option<f64>,
     p99_seconds: Option<f64>,
 }
@@ -145,6 +148,7 @@ impl From<&Status> for Point {
         Point {
             at_ms: status.at_ms,
             paid_per_second: status.view.events_per_second,
+            refused_per_second: status.view.refused_per_second,
             turned_away_per_second: status.view.shed_per_second,
             p99_seconds: status.view.payment_p99_seconds,
         }
@@ -200,6 +204,10 @@ fn problems(view: &View, nodes: &[(Node, Option<Metrics>)], now_s: f64) -> Vec<P
     }
     if view.leader_id.is_some() && view.quorum_margin == Some(0) && view.voters > 1 {
         wrong.push(Problem::new("margin_zero", "", ""));
+    }
+    let loads = view.nodes.iter().filter_map(|row| row.node_id.zip(row.load)).filter(|(_, load)| *load > LOAD_MAX);
+    if let Some((id, load)) = loads.max_by(|one, other| one.1.total_cmp(&other.1)) {
+        wrong.push(Problem::new("near_capacity", id, (load.min(1.0) * 100.0).round()));
     }
     for (node, metrics) in nodes {
         match &node.status {
@@ -301,6 +309,21 @@ mod tests {
         });
         assert_eq!(found, [("payments_stalled", String::new())]);
         assert!(Problem::new("payments_stalled", "", "").critical);
+    }
+
+    #[test]
+    fn the_busiest_node_is_named_when_it_is_near_its_capacity() {
+        let began = Instant::now();
+        let sample = |seconds, busy: [u32; 3]| {
+            let nodes =
+                [(1, "Follower"), (2, "Leader"), (3, "Follower")].into_iter().zip(busy).map(|((id, role), busy)| {
+                    (node(id, role, 7), metrics(&format!("jangbu_busy_seconds_total{{threads=\"clients\"}} {busy}")))
+                });
+            Sample { at: began + Duration::from_secs(seconds), nodes: nodes.collect() }
+        };
+        let wrong = |busy| Status::between(&sample(0, [0; 3]), &sample(100, busy)).wrong;
+        assert_eq!(wrong([10, 79, 10]), []);
+        assert_eq!(wrong([85, 93, 10]), [Problem::new("near_capacity", 2, 93)]);
     }
 
     #[test]

@@ -12,10 +12,10 @@
 
 use std::collections::BTreeSet;
 
-use jangbu_client::{ChangeEvent, Client, ClientError, ReadAt};
+use jangbu_client::{ChangeEvent, Client, ClientError, ReadAt, Refusal};
 use jangbu_ledger::{
-    Account, AccountFilter, AccountFilterFlags, AccountFlags, AccountId, ChangeEventsFilter, EVENTS_MAX, QueryFilter,
-    QueryFilterFlags, Transfer, TransferFlags, TransferId,
+    Account, AccountFilter, AccountFilterFlags, AccountFlags, AccountId, ChangeEventsFilter, CreateTransferStatus,
+    EVENTS_MAX, QueryFilter, QueryFilterFlags, Transfer, TransferFlags, TransferId,
 };
 use jangbu_proto::json::{AccountView, ChangeEventView, TransferView, difference};
 use serde::Serialize;
@@ -56,16 +56,24 @@ pub struct Found {
     id: String,
     account: Option<AccountView>,
     transfer: Option<TransferView>,
+    /// The status with which that transfer was refused.
+    refused: Option<&'static str>,
 }
 
 /// What has this id: an account, a transfer, both or nothing.
 pub async fn find(client: &Client, id: u128) -> Result<Found, ClientError> {
     let (accounts, transfers) = (&[AccountId(id)], &[TransferId(id)]);
     let (accounts, transfers) = tokio::join!(client.lookup_accounts(accounts), client.lookup_transfers(transfers));
+    let transfer = transfers?.value.pop();
+    let refusal = match transfer {
+        Some(_) => None,
+        None => client.lookup_refusals(&[TransferId(id)]).await?.value.pop(),
+    };
     Ok(Found {
         id: id.to_string(),
         account: accounts?.value.first().map(AccountView::from),
-        transfer: transfers?.value.first().map(TransferView::from),
+        transfer: transfer.or(refusal.map(|refusal| refusal.transfer)).as_ref().map(TransferView::from),
+        refused: refusal.map(|refusal| refusal.status.name()),
     })
 }
 
@@ -361,6 +369,30 @@ pub struct TransferDetails {
     read_at: ReadAtView,
 }
 
+#[derive(Serialize)]
+pub struct RefusalDetails {
+    /// As it was sent. With `id_already_failed`, only its id is known.
+    transfer: TransferView,
+    refused: &'static str,
+    /// Whether the id is burnt; otherwise a corrected request may still use it.
+    is_final: bool,
+    /// The balances of debit and credit account at that time, as far as they are known.
+    balances: Vec<Option<String>>,
+    read_at: ReadAtView,
+}
+
+pub async fn refusal(client: &Client, id: TransferId) -> Result<Option<RefusalDetails>, ClientError> {
+    let found = client.lookup_refusals(&[id]).await?;
+    let Some(Refusal { transfer, status }) = found.value.first() else { return Ok(None) };
+    Ok(Some(RefusalDetails {
+        transfer: transfer.into(),
+        refused: status.name(),
+        is_final: status.is_transient() || *status == CreateTransferStatus::IdAlreadyFailed,
+        balances: balances(client, transfer).await?.into_iter().map(|side| side.balance_after).collect(),
+        read_at: found.at.into(),
+    }))
+}
+
 /// What became of a hold.
 #[derive(Serialize)]
 struct Fate {
@@ -495,7 +527,7 @@ async fn balances(client: &Client, transfer: &Transfer) -> Result<Vec<Side>, Cli
     let accounts = client.lookup_accounts(&ids).await?;
     let mut sides = Vec::new();
     for id in ids {
-        let account = accounts.value.iter().find(|account| account.id == id);
+        let account = accounts.value.iter().find(|account| account.id == id && account.timestamp < transfer.timestamp);
         let posted = match account {
             Some(account) => posted_at(client, account, accounts.at.timestamp, transfer.timestamp).await?,
             None => None,

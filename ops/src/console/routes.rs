@@ -215,7 +215,11 @@ impl Console {
                 found(ledger::holds(&viewer.reader().await?, AccountId(parse(id)?)).await?)
             }
             ("GET", ["transfers", id]) => {
-                found(ledger::transfer(&viewer.reader().await?, TransferId(parse(id)?)).await?)
+                let (client, id) = (viewer.reader().await?, TransferId(parse(id)?));
+                match ledger::transfer(&client, id).await? {
+                    Some(transfer) => ok(&transfer),
+                    None => found(ledger::refusal(&client, id).await?),
+                }
             }
             ("GET", ["events"]) => {
                 let wanted = EventFilter {

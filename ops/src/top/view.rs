@@ -30,6 +30,8 @@ pub struct View {
     pub quorum_margin: Option<i64>,
     /// Of the whole cluster: transfers created and pending ones expired.
     pub events_per_second: f64,
+    /// Transfers that the rules refused.
+    pub refused_per_second: Option<f64>,
     pub payment_p50_seconds: Option<f64>,
     pub payment_p99_seconds: Option<f64>,
     pub shed_per_second: Option<f64>,
@@ -120,6 +122,12 @@ impl View {
             voters_serving: health.voters_serving,
             quorum_margin: health.quorum_margin,
             events_per_second: nodes.iter().filter_map(|row| row.events_per_second).fold(0.0, f64::max),
+            // Each node counts all of them; one that catches up, also those of earlier times.
+            refused_per_second: pairs
+                .chunks(1)
+                .zip(&nodes)
+                .find(|(_, row)| row.node_id == health.leader_id)
+                .and_then(|(leader, _)| rate(leader, "jangbu_transfers_refused_total", |_| true, seconds)),
             payment_p50_seconds: percentile(0.5, payments(&pairs)),
             payment_p99_seconds: percentile(0.99, payments(&pairs)),
             shed_per_second: rate(&pairs, "jangbu_shed_total", |_| true, seconds),

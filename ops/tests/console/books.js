@@ -159,8 +159,20 @@ export async function fill(cluster) {
     now(77, { amount: "4300", code: 3 }),
     { id: "78", debit_account_id: POINTS, credit_account_id: "502", amount: "123456", ledger: 900, code: 3 },
   ]);
-  const refused = await call("PUT", "/v1/transfers/79", now(79, { amount: "99000000", code: 3 }));
-  if (refused.reason !== "exceeds_credits") throw new Error(`nothing was refused: ${JSON.stringify(refused)}`);
+  // Nodes remember the reasons of 100,000 refusals, so that of the first one is forgotten.
+  const tooMuch = { amount: "99000000", code: 3 };
+  const refusals = [
+    ...Array.from({ length: 100_000 }, (_, index) => now(1_000_000 + index, tooMuch)),
+    now(79, tooMuch),
+    now(79, tooMuch),
+    { id: "80", pending_id: "73", amount: "1", flags: ["post_pending_transfer"] },
+    { id: "81", debit_account_id: POINTS, credit_account_id: POINTS, amount: "1", ledger: 900, code: 3 },
+    now(77, tooMuch),
+  ];
+  for (let from = 0; from < refusals.length; from += BATCH) {
+    const answer = await call("POST", "/v1/transfers", { transfers: refusals.slice(from, from + BATCH) });
+    if (answer.status !== 422) throw new Error(`not all were refused: ${answer.status} ${answer.detail}`);
+  }
   return {
     purchase: transfers[0].id,
     subsidy: transfers[1].id,
@@ -171,6 +183,10 @@ export async function fill(cluster) {
     post: "75",
     paid: "77",
     refused: "79",
+    refusedPost: "80",
+    refusedPoints: "81",
+    refusedLongAgo: "1000000",
+    neverSent: "82",
   };
 }
 

@@ -11,7 +11,7 @@ import { createRequire } from "node:module";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
 
-import { balanceOf, CASH, fill, MERCHANT, NAMES, POINTS, wallet } from "./books.js";
+import { api, balanceOf, CASH, fill, MERCHANT, NAMES, POINTS, wallet } from "./books.js";
 
 const { PROGRAMS, WORK, CHROMIUM, PICTURES } = process.env;
 const installed = createRequire(join(WORK, "package.json"));
@@ -139,7 +139,8 @@ function screens() {
     ["transfer-chain", `transfers/${known.purchase}`, "chain.why"],
     ["transfer-posted", `transfers/${known.posted}`, "fate.posted"],
     ["transfer-voided", `transfers/${known.voided}`, "fate.voided"],
-    ["nothing", `find/${known.refused}`, "find.nothing"],
+    ["transfer-refused", `find/${known.refused}`, "refusal.exceeds_credits"],
+    ["nothing", `find/${known.neverSent}`, "find.nothing"],
     ["find", "find/", "find.how"],
     ["runbook", "runbook/JangbuNoLeader", null],
   ];
@@ -292,7 +293,7 @@ test("a transfer shows what became of it", async () => {
   assert.match(await title(known.expired), /^Held, and expired/);
   assert.equal(await title(known.post), words["fate.post"]);
   assert.equal(await title(known.posted), words["fate.posted"]);
-  await see("6,500");
+  assert.equal(digits(await page.locator(".sum").innerText()), "6500", "what was paid, not what was held");
   assert.equal(await title(known.paid), words["fate.paid"]);
   await visit(`transfers/${known.purchase}`);
   await see(words["chain.why"]);
@@ -314,6 +315,28 @@ test("a transfer shows what became of it", async () => {
   await see(words.holds);
   await page.getByRole("cell", { name: "−12,000", exact: true }).waitFor();
   assert.equal(await page.locator("table").first().locator("tbody tr").count(), 1, "one hold is open");
+  await end();
+});
+
+test("a refused transfer shows why, as far as that is known, and is counted", async () => {
+  const { page, words, visit, see, end } = await open(await serve("--port", "0"));
+  for (const [id, reason, outlook] of [
+    [known.refusedPost, "pending_transfer_already_voided", "not_final"],
+    [known.refusedPoints, "other", "not_final"],
+    [known.refusedLongAgo, "id_already_failed", "final"],
+    [known.refused, "exceeds_credits", "final"],
+  ]) {
+    await visit(`transfers/${id}`);
+    for (const key of ["fate.refused", `refusal.${reason}`, `refusal.${outlook}`]) await see(words[key]);
+  }
+  await see("99,000,000");
+  assert.equal(digits(await page.locator("table.sides td").first().innerText()), await balanceOf(cluster, wallet(0)));
+
+  const call = api(cluster);
+  const refusing = setInterval(() => call("PUT", "/v1/transfers/83", { amount: "1" }), 100);
+  await visit("");
+  const rate = page.locator(".tile", { hasText: words.refused }).locator("strong", { hasText: /[1-9]/ });
+  await rate.waitFor().finally(() => clearInterval(refusing));
   await end();
 });
 
@@ -398,6 +421,10 @@ test("a token decides what a team's browser sees", async () => {
   };
   await search(known.paid);
   await clerk.see(clerk.words["fate.paid"]);
+  await search(known.refusedPoints);
+  await clerk.see(clerk.words["find.hidden"]);
+  await search(known.refused);
+  await clerk.see(clerk.words["refusal.exceeds_credits"]);
   await search(POINTS);
   await clerk.see(clerk.words["find.hidden"]);
   assert.equal(await clerk.page.locator(".note.bad").count(), 0);
@@ -411,6 +438,24 @@ test("a token decides what a team's browser sees", async () => {
   await auditor.end();
 });
 
+/** Opens each screen in both languages, on a cluster that lacks nodes. */
+async function seeAll(address, verdict) {
+  for (const language of ["ko", "en"]) {
+    const { page, words, visit, see, end } = await open(address, { language });
+    for (const [, path, key] of [["status", "", verdict], ...screens()]) {
+      await visit(path);
+      await see(key ? words[key] : "For half a minute");
+    }
+    await visit("events");
+    await page.getByRole("button", { name: words.watch }).click();
+    await page.locator("table.events tbody tr").first().waitFor();
+    await visit("books");
+    await page.getByRole("button", { name: words["books.count"] }).click();
+    await see(words["books.partly"]);
+    await end();
+  }
+}
+
 test(
   "it tells the truth while nodes are killed, and reads go on without a quorum",
   { timeout: 5 * DEADLINE_MS },
@@ -421,6 +466,7 @@ test(
     await status.see(status.words["margin.one"]);
     dev("kill", "leader");
     await status.see(status.words["margin.none"]);
+    await seeAll(address, "margin.none");
     await status.see(status.words["verdict.well"]);
     await status.see(status.words["state.silent"]);
     await inspect(status.page, "one-killed");
@@ -431,6 +477,7 @@ test(
     dev("kill", "leader");
     await status.see(status.words["verdict.no_leader"]);
     await inspect(status.page, "no-quorum");
+    await seeAll(address, "verdict.no_leader");
     await books.visit(`accounts/${MERCHANT}`);
     await books.see(books.words.closing);
     await books.see(books.words.stale.split("{when}")[0]);

@@ -4,6 +4,7 @@
 #   ops/tests/console/run.sh              two to three minutes; the programs must be built
 #   ops/tests/console/run.sh FOLDER       also leaves a picture of each screen there
 #   ops/tests/console/run.sh --document   also renews the two pictures in docs/
+#   ops/tests/console/run.sh --cost       instead, measures what an open tab costs; wants a quiet machine
 set -euo pipefail
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 root=$(cd "$here/../../.." && pwd)
@@ -11,6 +12,10 @@ root=$(cd "$here/../../.." && pwd)
 . "$root/ops/tests/browser/prepare.sh"
 prepare_browser_test jangbu jangbud
 
+if [ "${1:-}" = --cost ]; then
+    node "$here/cost.js" "${@:2}"
+    exit
+fi
 export PICTURES=$WORK/pictures
 [ $# -eq 0 ] || [ "$1" = --document ] || PICTURES=$(realpath -m "$1")
 mkdir -p "$PICTURES"

@@ -37,8 +37,8 @@ function result(found) {
     things.push(html`${t("account")} ${accountLink(id)}: ${ledgerName(account.ledger)}, ${accountKind(account.code)}`);
   }
   if (transfer) {
-    const sum = amount(transfer.amount, transfer.ledger);
-    things.push(html`${t("transfer")} ${transferLink(id)}: ${transferKind(transfer.code)}, ${sum}`);
+    const what = html`${transferKind(transfer.code)}, ${amount(transfer.amount, transfer.ledger)}`;
+    things.push(html`${t("transfer")} ${transferLink(id)}: ${found.refused ? t("fate.refused") : what}`);
   }
   return html`<ul>${things.map((thing) => html`<li>${thing}</li>`)}</ul>`;
 }

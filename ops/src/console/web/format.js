@@ -29,6 +29,8 @@ export function setLanguage(chosen) {
   document.documentElement.lang = chosen;
 }
 
+export const hasMessage = (key) => key in LANGUAGES[language];
+
 /** A message, with its blanks filled in: `{name}`. */
 export function t(key, values = {}) {
   const message = LANGUAGES[language][key];
@@ -158,7 +160,8 @@ export function time(timestamp) {
 }
 
 export function dateTime(ms) {
-  return format(readerZone, { year: "numeric", month: "short", day: "numeric", ...TIME }).format(ms);
+  const options = { year: "numeric", month: "short", day: "numeric", ...TIME, timeZoneName: "short" };
+  return format(readerZone, options).format(ms);
 }
 
 /** For times near now, such as those of open holds. */

@@ -5,14 +5,14 @@ import { line } from "./chart.js";
 import { dateTime, duration, group, rate, t } from "./format.js";
 import { reading, rich, shown } from "./parts.js";
 
-const PAUSE_MS = 5000;
-/** Rates take two samples. */
+/** Each sample costs every node a TLS handshake and its metrics (docs/console.md). */
+const PAUSE_MS = 10_000;
+/** Rates take two samples, at least so far apart (cluster.rs). */
 const FIRST_PAUSE_MS = 2000;
 
 export function statusPage(page) {
   const status = reading(page, () => page.call("status"));
-  page.repeat(status.load, PAUSE_MS);
-  setTimeout(() => page.signal.aborted || status.load(), FIRST_PAUSE_MS);
+  status.load().then(() => setTimeout(() => page.repeat(status.load, PAUSE_MS), FIRST_PAUSE_MS));
   return () => html`${status.problem || !status.value ? html`<h1>${t("menu.status")}</h1>` : nothing}
     ${shown(status, view)}`;
 }
@@ -34,6 +34,12 @@ function view(status) {
         rate(status.has_rates ? status.events_per_second : null),
         t("per_second"),
         line(status.points, (point) => point.paid_per_second, rate),
+      )}
+      ${tile(
+        t("refused"),
+        rate(status.refused_per_second),
+        t("per_second"),
+        line(status.points, (point) => point.refused_per_second, rate, "calm"),
       )}
       ${tile(
         t("turned_away"),
@@ -89,7 +95,7 @@ function problem({ kind, page, critical, node, detail }) {
 }
 
 function tile(name, value, unit, chart) {
-  return html`<div class="tile"><h2>${name}</h2><p><strong>${value}</strong> ${unit}</p>${chart}</div>`;
+  return html`<div class="tile"><h2>${name}</h2><p><strong>${value}</strong> <span>${unit}</span></p>${chart}</div>`;
 }
 
 function nodes(status) {
@@ -97,8 +103,8 @@ function nodes(status) {
   return html`<table class="nodes">
     <thead><tr>
       <th scope="col">${t("data_centre")}</th><th scope="col">${t("node")}</th><th scope="col">${t("state")}</th>
-      <th scope="col" class="number">${t("lag")}</th><th scope="col" class="number wide">${t("sync")}</th>
-      <th scope="col" class="number wide">${t("disk_free")}</th>
+      <th scope="col" class="number">${t("lag")}</th><th scope="col" class="number wide">${t("load")}</th>
+      <th scope="col" class="number wide">${t("sync")}</th><th scope="col" class="number wide">${t("disk_free")}</th>
     </tr></thead>
     <tbody>${centres.map((node) => nodeRow(node, status.leader_id))}</tbody>
   </table>`;
@@ -112,9 +118,14 @@ function nodeRow(node, leader) {
     <td title=${node.endpoint}>${node.node_id ?? node.endpoint}</td>
     <td class="state ${state}" title=${node.error ?? node.not_ready_because}>${t(`state.${state}`)}</td>
     <td class="number">${node.error ? "–" : group(node.lag_entries)}</td>
+    <td class="number wide">${percent(node.load)}</td>
     <td class="number wide">${duration(node.log_sync_p99_seconds)}</td>
-    <td class="number wide">${node.disk_free_share === null ? "–" : `${Math.round(node.disk_free_share * 100)} %`}</td>
+    <td class="number wide">${percent(node.disk_free_share)}</td>
   </tr>`;
+}
+
+function percent(share) {
+  return share === null ? "–" : `${Math.round(Math.min(share, 1) * 100)} %`;
 }
 
 function backup({ backup_at: at }) {

@@ -1,7 +1,7 @@
 /** A transfer: what became of it, between which accounts, and with which others it stands or falls. */
 
 import { html, nothing } from "./lit-html.js";
-import { dateTime, ledgerName, milliseconds, money, parseId, t, transferKind } from "./format.js";
+import { dateTime, hasMessage, ledgerName, milliseconds, money, parseId, t, transferKind } from "./format.js";
 import { accountLink, amount, facts, idFacts, reading, shown, staleness, transferLink } from "./parts.js";
 
 export function transferPage(page) {
@@ -29,6 +29,7 @@ function fate({ transfer, hold, resolves }) {
 }
 
 function view(details) {
+  if (details.refused) return refusal(details);
   const { transfer, hold, resolves, chain, sides, read_at: readAt } = details;
   const { id, ledger } = transfer;
   const [style, key] = fate(details);
@@ -37,14 +38,14 @@ function view(details) {
   return html`
     <div class="verdict ${style}">
       <h1>${t(key, { until })}</h1>
-      <p class="sum">${amount(transfer.amount, ledger)}</p>
+      <p class="sum">${amount((hold?.by ?? transfer).amount, ledger)}</p>
     </div>
     ${staleness(readAt, dateTime(readAt.at_ms))}
     ${hold?.by ? resolution(transfer, hold) : nothing}
     ${resolves
       ? html`<p>${t("resolves", { sum: money(resolves.amount, ledger) })} ${transferLink(resolves.id)}</p>`
       : nothing}
-    ${accounts(transfer, sides)}
+    ${accounts(transfer, sides, beforeAndAfter(sides))}
     ${chain.length ? together(id, chain) : nothing}
     <h2>${t("details")}</h2>
     ${facts([
@@ -57,34 +58,74 @@ function view(details) {
     ])}`;
 }
 
+function refusal({ transfer, refused, is_final: isFinal, balances, read_at: readAt }) {
+  const { id, ledger, pending_id: hold } = transfer;
+  const isKnown = refused !== "id_already_failed";
+  // A post or void may leave accounts, ledger and amount to its hold.
+  const isWhole = isKnown && hold === "0";
+  const sides = balances.map((balance) => ({ balance }));
+  return html`
+    <div class="verdict bad">
+      <h1>${t("fate.refused")}</h1>
+      ${isWhole ? html`<p class="sum">${amount(transfer.amount, ledger)}</p>` : nothing}
+    </div>
+    ${staleness(readAt, dateTime(readAt.at_ms))}
+    <p><strong>${t(hasMessage(`refusal.${refused}`) ? `refusal.${refused}` : "refusal.other")}</strong></p>
+    <p>${t(isFinal ? "refusal.final" : "refusal.not_final")}</p>
+    ${isWhole ? accounts(transfer, sides, [["refusal.balance", "balance"]]) : nothing}
+    <h2>${t("details")}</h2>
+    ${facts([
+      [t("time"), isKnown ? dateTime(milliseconds(transfer.timestamp)) : ""],
+      [t("kind"), transfer.code ? transferKind(transfer.code) : ""],
+      [t("ledger"), ledger ? ledgerName(ledger) : ""],
+      [t("refusal.hold"), hold === "0" ? "" : transferLink(hold)],
+      [t("refusal.status"), html`<code>${refused}</code>`],
+      ...idFacts(id),
+    ])}`;
+}
+
 /** What posted or voided a hold. */
 function resolution(transfer, { state, by }) {
   const posted = by.amount === transfer.amount ? "resolved.posted_all" : "resolved.posted";
-  const values = { sum: money(by.amount, by.ledger), when: dateTime(milliseconds(by.timestamp)) };
+  const [sum, held] = [by, transfer].map((each) => money(each.amount, each.ledger));
+  const values = { sum, held, when: dateTime(milliseconds(by.timestamp)) };
   return html`<p>${t(state === "posted" ? posted : "resolved.voided", values)} ${transferLink(by.id)}</p>`;
 }
 
 function together(id, chain) {
-  const item = (other) => html`<li aria-current=${other.id === id ? "true" : nothing}>
-    ${other.id === id ? t("chain.this") : transferLink(other.id)}
-    ${accountLink(other.debit_account_id)} → ${accountLink(other.credit_account_id)}
-    ${amount(other.amount, other.ledger)} <span class="quiet">${transferKind(other.code)}</span></li>`;
+  const row = (other) => html`<tr aria-current=${other.id === id ? "true" : nothing}>
+    <td>${other.id === id ? t("chain.this") : transferLink(other.id)}</td>
+    <td class="wide">${transferKind(other.code)}</td>
+    <td>${accountLink(other.debit_account_id)} → ${accountLink(other.credit_account_id)}</td>
+    <td class="number">${amount(other.amount, other.ledger)}</td>
+  </tr>`;
   return html`<h2>${t("chain")}</h2>
     <p class="quiet">${t("chain.why")}</p>
-    <ol class="chain">${chain.map(item)}</ol>`;
+    <table class="chain">
+      <thead><tr>
+        <th scope="col">${t("transfer")}</th><th scope="col" class="wide">${t("kind")}</th>
+        <th scope="col">${t("parties")}</th><th scope="col" class="number">${t("amount")}</th>
+      </tr></thead>
+      <tbody>${chain.map(row)}</tbody>
+    </table>`;
 }
 
-function accounts(transfer, sides) {
-  const parties = [
-    ["party.from", transfer.debit_account_id],
-    ["party.to", transfer.credit_account_id],
-  ];
+function beforeAndAfter(sides) {
   const isHeld = sides.some((side) => Number(side.held_before) || Number(side.held_after));
   const columns = [
     ["before", "balance_before"],
     ["after", "balance_after"],
   ];
   if (isHeld) columns.push(["held_before", "held_before"], ["held_after", "held_after"]);
+  return columns;
+}
+
+/** `columns`: the message of each, and its field in a side. */
+function accounts(transfer, sides, columns) {
+  const parties = [
+    ["party.from", transfer.debit_account_id],
+    ["party.to", transfer.credit_account_id],
+  ];
   const style = (name) => (name.startsWith("held") ? "number wide" : "number");
   const sum = (number) => (number === null ? "–" : money(number, transfer.ledger));
   return html`<table class="sides">
