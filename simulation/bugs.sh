@@ -10,7 +10,8 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
-copy=$target/tree-with-bugs
+tree=$target/tree-with-bugs
+copy=$tree.new
 
 rm -rf "$copy"
 mkdir -p "$copy"
@@ -35,6 +36,13 @@ RUST
 echo 'pub use jangbu_ledger::planted;' >>proto/src/lib.rs # for the crates that don't know the ledger
 # A name of its own: both builds leave their program in the same folder.
 sed -i 's/^name = "jangbu-sim"$/name = "jangbu-sim-bugs"/' simulation/Cargo.toml
+# What is as it was the last time keeps its time, so that cargo doesn't build it again.
+find . -type f | while read -r file; do
+    if cmp -s "$file" "$tree/$file"; then touch -r "$tree/$file" "$file"; else touch "$file"; fi
+done
+rm -rf "$tree"
+mv "$copy" "$tree"
+cd "$tree"
 CARGO_TARGET_DIR=$target cargo build --release --locked --workspace --bin jangbu-sim-bugs
 
 [ $# -gt 0 ] || set -- simulation/bugs/*.patch
@@ -43,7 +51,8 @@ for bug in "$@"; do
     bug=$(basename "$bug" .patch)
     [ -f "simulation/bugs/$bug.patch" ] || { echo "there is no simulation/bugs/$bug.patch" >&2; exit 2; }
     found=$(JANGBU_BUG=$bug "$target/release/jangbu-sim-bugs" run --seeds 0..100 --until-failure --twice-percent 0 |
-        awk '/^FAILED/ && !seeds { seeds = $3 + 1; getline; printf "%5d  %s", seeds, $1 }') || true
+        awk '/^FAILED/ && (!seeds || $3 < seeds) { seeds = $3 + 1; getline; invariant = $1 }
+            END { if (seeds) printf "%5d  %s", seeds, invariant }') || true
     printf '%-26s %s\n' "$bug" "${found:-    -  NOT FOUND}"
     [ -n "$found" ] || status=1
 done
