@@ -110,8 +110,8 @@ pub struct CallerConfig {
 /// Sends requests until the load ends.
 pub async fn caller(recorder: Recorder, config: CallerConfig, mut generator: Generator, workload: SharedWorkload) {
     let name = format!("caller {}", config.number);
-    let transport =
-        SimTransport { relayed: config.message_faults.clone().map(|faults| (format!("c{}", config.number), faults)) };
+    let relayed = config.message_faults.clone().map(|faults| (format!("c{}", config.number), faults));
+    let transport = SimTransport { relayed, ..SimTransport::default() };
     let client_config = ClientConfig {
         transport: Arc::new(transport),
         ..client_config(config.seed, &name, config.deadline, config.attempts_max)
@@ -352,6 +352,7 @@ async fn grow(
         if everyone.add_members(peers).await.is_ok() && everyone.promote_members(new_ids).await.is_ok() {
             let member = |id: &u64| AcknowledgedMember { id: *id, voter: true };
             recorder.data().acknowledged_members.extend(new_ids.iter().map(member));
+            recorder.mark(&marks::GROWN);
             return Ok(format!("nodes {new_ids:?} are voters"));
         }
         sleep(Duration::from_millis(250)).await;

@@ -52,7 +52,7 @@ pub const PEER_PORT: u16 = 7401;
 /// Simulated time between two checks of all disks.
 const DISKS_EVERY_MS: u64 = 2_000;
 
-/// Ends a run that would go on for ever.
+/// Ends a run that would go on for ever; the time of its load is added.
 const RUN_MAX: Duration = Duration::from_secs(900);
 
 /// A node that was told to stop must end within this time. Longer than a node waits for its calls in flight.
@@ -104,7 +104,7 @@ impl<'a> Cluster<'a> {
         jangbu_raft_store::runtime::set_thread_seed(plan.seed);
         let sim = turmoil::Builder::new()
             .epoch(UNIX_EPOCH + Duration::from_nanos(EPOCH_NS))
-            .simulation_duration(RUN_MAX * 2)
+            .simulation_duration(RUN_MAX * 2 + Duration::from_millis(plan.duration_ms))
             .tick_duration(TICK)
             .min_message_latency(Duration::ZERO)
             .max_message_latency(Duration::from_millis(plan.tuning.latency_ms))
@@ -170,8 +170,8 @@ impl<'a> Cluster<'a> {
         }
         self.actor("customers", actors::customers(self.recorder.clone(), seed, nodes));
         self.callers.push("customers".into());
-        if self.plan.vouchers {
-            self.actor("people", vouchers::people(self.recorder.clone(), seed, nodes));
+        if let Some(scheme) = vouchers::scheme(&self.plan) {
+            self.actor("people", vouchers::people(self.recorder.clone(), self.plan.clone(), scheme));
             self.callers.push("people".into());
         }
         let watcher = actors::watcher(self.recorder.clone(), seed, self.lives.clone());
@@ -231,7 +231,7 @@ impl<'a> Cluster<'a> {
                 disks_at_ms = now_ms + DISKS_EVERY_MS;
                 self.look_at_disks();
             }
-            if self.sim.elapsed() > RUN_MAX {
+            if self.sim.elapsed() > RUN_MAX + Duration::from_millis(self.plan.duration_ms) {
                 self.recorder.violation("the_cluster_heals", format!("the run did not end within {RUN_MAX:?}"));
                 break;
             }

@@ -20,13 +20,19 @@ use std::{
     time::Duration,
 };
 
-use futures_util::{future::BoxFuture, stream};
+use futures_util::{StreamExt as _, future::BoxFuture, stream};
 use jangbu_node::environment::{Clock, Entropy};
 use jangbu_raft_store::blocking::{Blocking, LANES, Lane, Work};
-use jangbu_transport::{Http2Settings, Io, Listener, Transport};
+use jangbu_transport::{Http2Settings, Incoming, Io, Listener, Transport};
 use tokio::sync::oneshot;
 
-use crate::{message_faults::MessageFaults, random::Rng, relay};
+use crate::{
+    cluster::CLIENT_PORT,
+    message_faults::MessageFaults,
+    processor::{Core, Processor},
+    random::Rng,
+    relay,
+};
 
 /// 2025-03-01, the day that the vouchers stopped. Nanoseconds.
 pub const EPOCH_NS: u64 = 1_740_787_200_000_000_000;
@@ -55,10 +61,12 @@ pub fn http2() -> Http2Settings {
 pub struct SimTransport {
     /// The client's host and the faults on its messages, if the plan has any.
     pub relayed: Option<(String, MessageFaults)>,
+    pub processor: Processor,
 }
 
 impl Transport for SimTransport {
     fn listen(&self, address: String) -> BoxFuture<'static, io::Result<Listener>> {
+        let processor = self.processor.clone();
         Box::pin(async move {
             let port = address.rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok());
             let port = port.ok_or_else(|| io::Error::other(format!("{address} is not host:port")))?;
@@ -66,18 +74,22 @@ impl Transport for SimTransport {
             let incoming = stream::unfold(listener, |listener| async move {
                 loop {
                     if let Ok((connection, _)) = listener.accept().await {
-                        return Some(((Box::new(connection) as Io).into(), listener));
+                        return Some((connection, listener));
                     }
                 }
             });
+            let core = if port == CLIENT_PORT { Core::Clients } else { Core::Peers };
+            let incoming =
+                incoming.map(move |connection| Incoming::from(processor.throttle(core, Box::new(connection))));
             Ok(Listener { address, incoming: Box::pin(incoming) })
         })
     }
 
     fn connect(&self, address: String) -> BoxFuture<'static, io::Result<Io>> {
-        let relayed = self.relayed.clone();
+        let Self { relayed, processor } = self.clone();
         Box::pin(async move {
             let connection = Box::new(turmoil::net::TcpStream::connect(address.as_str()).await?) as Io;
+            let connection = processor.throttle(Core::Peers, connection);
             Ok(match relayed {
                 Some((host, faults)) => relay::intercept(faults, &host, address, connection),
                 None => connection,

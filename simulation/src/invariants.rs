@@ -188,6 +188,11 @@ pub const TABLE: &[Entry] = &[
         name: "vouchers_keep_their_terms",
         about: "holding cap, monthly limit, discounts, lots, refunds; the trust account covers all that is owed, and the bank agrees",
     },
+    Entry {
+        name: "open_under_overload",
+        about: "whatever the load, payments and inquiries get a part of the capacity",
+    },
+    Entry { name: "the_scenario_happens", about: "a scenario reaches the marks that it is for" },
     Entry { name: "leaders_stay", about: "a scenario may bound how often the leader changes" },
     Entry { name: "the_cluster_heals", about: "faults lifted, it elects, agrees and serves within a bound" },
     Entry {

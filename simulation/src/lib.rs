@@ -13,6 +13,7 @@ pub mod message_faults;
 pub mod minimize;
 pub mod plan;
 pub mod printer;
+pub mod processor;
 pub mod random;
 pub mod recorder;
 pub mod relay;

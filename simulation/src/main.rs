@@ -42,7 +42,7 @@ enum Command {
         /// As A..B; B is not included.
         #[arg(long, default_value = "0..100", value_parser = parse_seeds)]
         seeds: std::ops::Range<u64>,
-        /// Runs a scenario instead of random plans; `all` for each in turn.
+        /// Runs a scenario instead of random plans: a name, a plan file of `jangbu drill`, or `all` for each in turn.
         #[arg(long)]
         scenario: Option<String>,
         /// Ends after this many minutes.
@@ -107,7 +107,7 @@ enum Command {
 #[derive(Args)]
 struct Which {
     seed: u64,
-    /// Runs this scenario; the seed draws the rest.
+    /// Runs this scenario, or this plan file of `jangbu drill`; the seed draws the rest.
     #[arg(long)]
     scenario: Option<String>,
     /// Runs a plan from a file, as written by `minimize` and `replay --save-plan`.
@@ -218,6 +218,9 @@ fn plans(seeds: std::ops::Range<u64>, scenario: Option<&str>) -> anyhow::Result<
 }
 
 fn find(name: &str) -> anyhow::Result<Scenario> {
+    if name.ends_with(".toml") {
+        return Scenario::read(name);
+    }
     scenarios::find(name).ok_or_else(|| anyhow!("there is no scenario {name}; `jangbu-sim list` names them"))
 }
 
@@ -366,7 +369,7 @@ fn list() {
     for kind in KINDS {
         println!("  {:<28} {}", kind.name, kind.about);
     }
-    println!("\nHabits of clients\n  {HABITS:?}\n\nLaws");
+    println!("\nHabits of clients\n  {HABITS:?}\n\nInvariants");
     for invariant in invariants::TABLE {
         println!("  {:<44} {}", invariant.name, invariant.about);
     }

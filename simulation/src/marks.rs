@@ -73,6 +73,10 @@ marks! {
     CHAIN_UNDONE = "a chain was rolled back" within 30;
     EXPIRY_LATE = "a post came after its expiry" within 60;
     UNDECIDED = "a run ended undecided, at a mistaken assertion of openraft" within NEVER;
+    OVERLOADED = "a call was refused for overload, by a node or the library" within NEVER;
+    LIMITED = "a node refused more calls than it can answer in time" within NEVER;
+    ACKNOWLEDGED_LATE = "a write was acknowledged after more than half a second" within 30;
+    GROWN = "two nodes were promoted in one change" within NEVER;
     BOUGHT = "vouchers were bought" within NEVER;
     REFUNDED = "vouchers were refunded" within NEVER;
     EXPIRY_CLOSE = "a post came less than a second before its expiry" within 60;
@@ -128,7 +132,17 @@ pub fn look_back(history: &[Call], books: &Books, leaders: &[u64]) -> Vec<(&'sta
     let is_stale = |call: &&Call| {
         matches!(call.answer, Answer::Read { staleness_ns: 1_000_000.., .. }) && call.level != Level::Linearizable
     };
+    let refused = |words: &str| {
+        history.iter().filter(|call| matches!(&call.answer, Answer::Unavailable(why) if why.contains(words))).count()
+            as u64
+    };
+    let is_late = |call: &&Call| {
+        matches!(call.answer, Answer::Written { .. }) && call.answered_ns > call.invoked_ns + 500_000_000
+    };
     vec![
+        (&OVERLOADED, refused("overloaded")),
+        (&LIMITED, refused("more calls than this node")),
+        (&ACKNOWLEDGED_LATE, history.iter().filter(is_late).count() as u64),
         (&LEADER_DEPOSED, deposed),
         (&STALE_READ, history.iter().filter(is_stale).count() as u64),
         (&POOR, status(codes::transfer::EXCEEDS_CREDITS)),

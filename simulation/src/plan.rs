@@ -11,14 +11,16 @@
 //!
 //! Not here: the effects of faults (`cluster.rs`, `disk.rs`, `environment.rs`).
 
+mod drill;
 mod faults;
 mod generate;
 
+pub use drill::{Crowd, LoadPhase, MEASURING_MS};
 pub use faults::{Act, Description, End, KINDS, Kind, Place, STEPS, Step};
 pub use generate::ROCKS_FLUSH_EVENTS_MIN;
 use serde::{Deserialize, Serialize};
 
-use crate::random::Rng;
+use crate::{marks::Mark, random::Rng};
 
 /// One run, complete.
 #[derive(Debug, Clone, Serialize, Deserialize, PartialEq)]
@@ -40,9 +42,15 @@ pub struct Plan {
     /// How many leaders may be elected, the first included; `None`: any number.
     #[serde(default)]
     pub leaders_max: Option<usize>,
-    /// Whether people use the voucher service as well.
+    /// The terms of the vouchers as TOML, if people use that service as well.
     #[serde(default)]
-    pub vouchers: bool,
+    pub vouchers: Option<String>,
+    /// How they use it; `None`: a few people, one request after the other.
+    #[serde(default)]
+    pub crowd: Option<Crowd>,
+    /// The marks without which the run hasn't tested what it is for.
+    #[serde(default)]
+    pub must_reach: Vec<String>,
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize, PartialEq, Eq)]
@@ -170,7 +178,9 @@ impl Plan {
             faults: Vec::new(),
             older: 0,
             leaders_max: None,
-            vouchers: false,
+            vouchers: None,
+            crowd: None,
+            must_reach: Vec::new(),
         }
     }
 
@@ -201,6 +211,11 @@ impl Plan {
     /// Whether messages must pass through a relay.
     pub fn needs_relay(&self) -> bool {
         self.faults.iter().any(|fault| fault.kind.needs_relay())
+    }
+
+    pub fn reaching(mut self, mark: &Mark) -> Plan {
+        self.must_reach.push(mark.name.into());
+        self
     }
 
     pub fn with(mut self, at_ms: u64, for_ms: u64, kind: Kind) -> Plan {

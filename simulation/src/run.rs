@@ -83,15 +83,15 @@ pub fn run(plan: &Plan, verbosity: Verbosity) -> Story {
     } else if recorder.data().violations.is_empty() {
         recorder.violation("the_cluster_heals", "the books could not be read in the end".into());
     }
-    if let (Some(books), Some(bank)) = (&books, bank) {
-        let breaches = vouchers::breaches(books, bank);
+    if let (Some(books), Some(bank), Some(scheme)) = (&books, bank, vouchers::scheme(plan)) {
+        let breaches = vouchers::breaches(&scheme, books, bank);
         breaches.into_iter().for_each(|breach| recorder.violation("vouchers_keep_their_terms", breach));
     }
     let pauses = {
         let data = recorder.data();
         payments_go_on::longest(&history, &data.healthy, &data.faults)
     };
-    if let Some((text, at_ns)) = payments_go_on::check(&pauses) {
+    if let Some((text, at_ns)) = payments_go_on::check(&pauses, payments_go_on::bound_ms(plan)) {
         recorder.violation_at("payments_go_on", text, at_ns, None);
     }
     let leaders = recorder.data().leaders.len();
@@ -104,6 +104,12 @@ pub fn run(plan: &Plan, verbosity: Verbosity) -> Story {
     shown.push((&marks::SILENT, verdict.silent as u64));
     for (mark, count) in shown.into_iter().filter(|(_, count)| *count > 0) {
         *data.marks.entry(mark.name).or_default() += count;
+    }
+    for mark in &plan.must_reach {
+        if !data.marks.contains_key(mark.as_str()) {
+            let (invariant, text) = ("the_scenario_happens".into(), format!("never reached: {mark}"));
+            data.violations.push(Violation { invariant, text, at_ns: recorder.now_ns(), call: None });
+        }
     }
     let name = |status: &u32| auditor::codes::transfer::name(*status).to_lowercase();
     let outcome = Outcome {

@@ -1,11 +1,20 @@
 //! Hand-written scenarios: each for one specific risk or past bug. A scenario is a plan, so it runs, replays and shrinks as a
 //! seed does; the seed still draws the requests, and where a crash tears writes.
 //!
-//! To add one: an entry in [`STORIES`], beginning with its story. Each fault of `plan::KINDS` is a scenario by itself as well.
+//! To add one: an entry in [`STORIES`], beginning with its story. Each fault of `plan::KINDS` is a scenario by itself as well,
+//! and so is a plan file of `jangbu drill`.
+
+use std::{fs, path::Path};
+
+use anyhow::anyhow;
+use jangbu_ops::drill::plan::Plan as Drill;
+use jangbu_vouchers::terms::Scheme;
 
 use crate::{
     disk::Survival,
-    plan::{Act, ClientPlan, End, Engine, Habit, KINDS, Kind, Place, Plan, Step, Target},
+    marks,
+    plan::{Act, Crowd, End, Engine, Habit, KINDS, Kind, LoadPhase, Place, Plan, Step, Target},
+    random::Rng,
 };
 
 pub struct Scenario {
@@ -20,6 +29,14 @@ struct Story {
     story: &'static str,
     plan: fn(seed: u64) -> Plan,
 }
+
+const TERMS: &str = include_str!("../../vouchers/terms.toml");
+
+/// The shipped plans of `jangbu drill`, which name [`TERMS`].
+const DRILLS: &[(&str, &str)] = &[
+    ("drill-2025-01-10", include_str!("../../ops/drills/2025-01-10.toml")),
+    ("drill-2025-03-01", include_str!("../../ops/drills/2025-03-01.toml")),
+];
 
 const STORIES: &[Story] = &[
     Story {
@@ -39,7 +56,7 @@ const STORIES: &[Story] = &[
                 .with(6_000, 2_000, Kind::LeaderAlone)
                 .with(10_000, 500, Kind::PowerCut)
                 .with(13_000, 1_000, Kind::SlowDisk { node: Target::Leader, ms: 100 });
-            Plan { vouchers: true, ..plan }
+            Plan { vouchers: Some(TERMS.into()), ..plan }
         },
     },
     Story {
@@ -76,21 +93,23 @@ const STORIES: &[Story] = &[
     },
     Story {
         name: "stalls-with-one-dead",
-        story: "One of three nodes is dead, and the disks of the other two hang in turns, for 0.1 to 10 seconds. No \
-                node can do better than the leader, so the leadership must not swing between them; and after the last \
-                stall payments go on.",
+        story: "One of three nodes is dead, and the disks of the other two hang at random, one or both, for 0.1 to 10 \
+                seconds. No node can do better than the leader, so the leadership must not swing: it changes at most \
+                once for each long stall, and not for short ones. After each stall payments go on.",
         plan: |seed| {
-            let mut plan = Plan::quiet(seed, 3, 36_000);
-            plan.leaders_max = Some(4);
-            let mut stalls_ms = [100, 1_000, 10_000, 300, 3_000];
-            stalls_ms.rotate_left(seed as usize % 5);
-            let mut at_ms = 2_500;
-            plan = plan.with(500, 35_500, Kind::Kill { node: Target::Node(2) });
-            for (stall_ms, turn) in stalls_ms.into_iter().zip(0..) {
-                plan = plan.with(at_ms, stall_ms, Kind::DiskHangs { node: Target::Node(turn % 2) });
-                at_ms += stall_ms + 1_500;
+            let mut rng = Rng::new(seed, "stalls");
+            let mut plan = Plan::quiet(seed, 3, 50_000).with(500, 49_500, Kind::Kill { node: Target::Node(2) });
+            let (mut at_ms, mut long_count) = (2_500, 0);
+            while at_ms < 35_000 {
+                let longest_ms = *rng.pick(&[1_000, 3_000, 10_000, 10_000]);
+                let stall_ms = rng.range(100, longest_ms);
+                for node in rng.pick(&[0..1, 1..2, 0..2]).clone() {
+                    plan = plan.with(at_ms, stall_ms, Kind::DiskHangs { node: Target::Node(node) });
+                }
+                long_count += usize::from(stall_ms > 3_000);
+                at_ms += stall_ms + rng.range(300, 3_000);
             }
-            plan
+            Plan { leaders_max: Some(1 + long_count), ..plan }
         },
     },
     Story {
@@ -464,20 +483,22 @@ const STORIES: &[Story] = &[
         },
     },
     Story {
-        name: "the-day-of-the-outage",
-        story: "As ops/drills/2025-03-01.toml: many people pay at once and repeat what isn't answered, accounts are imported \
-                beside, two nodes join and are promoted in one change, and the leader's data centre falls silent.",
+        name: "ten-times",
+        story: "All processors are slow, and for ten seconds 400 clients send ten times what the cluster can answer, \
+                half of it payments. Nodes refuse calls and answer late. The leader stays, payments and inquiries go \
+                on, nothing acknowledged is lost, and nothing refused is done.",
         plan: |seed| {
-            let mut plan = Plan::quiet(seed, 3, 16_000);
-            let rush =
-                ClientPlan { habits: vec![Habit::Pay, Habit::Repeat, Habit::Balance], think_ms: 5, events_max: 1 };
-            let import = ClientPlan { habits: vec![Habit::Import, Habit::Open], think_ms: 20, events_max: 20 };
-            plan.clients.extend([rush.clone(), rush.clone(), rush, import]);
-            plan.with(1_500, 100, Kind::Grow)
-                .with(3_000, 100, Kind::RetryStorm)
-                .with(5_000, 3_000, Kind::DataCenterLost { center: seed as usize % 3 })
-                .with(9_000, 100, Kind::RetryStorm)
-                .with(10_000, 3_000, Kind::DataCenterLost { center: (seed as usize + 1) % 3 })
+            let phases = [(10_000, 1_000), (8_000, 50)].map(|(for_ms, percent)| LoadPhase { for_ms, percent }).into();
+            let crowd = Crowd {
+                wallets: 200,
+                instances: 400,
+                in_flight: 16,
+                requests: [50, 50, 0],
+                phases,
+                ..Crowd::default()
+            };
+            let plan = Plan::crowded(seed, TERMS, crowd).reaching(&marks::LIMITED).reaching(&marks::ACKNOWLEDGED_LATE);
+            Plan { leaders_max: Some(1), ..plan }
         },
     },
     Story {
@@ -502,7 +523,7 @@ fn needs_snapshots(seed: u64, duration_ms: u64) -> Plan {
     plan
 }
 
-/// The stories, then each fault by itself.
+/// The stories, the drills, then each fault by itself.
 pub fn all() -> Vec<Scenario> {
     let told = STORIES.iter().map(|story| Scenario {
         name: story.name.into(),
@@ -514,7 +535,10 @@ pub fn all() -> Vec<Scenario> {
         story: format!("By itself: {}.", kind.about),
         plan: Box::new(|seed| Plan::alone(seed, kind.name)),
     });
-    told.chain(alone).collect()
+    let drills = DRILLS.iter().map(|(name, text)| {
+        Scenario::of_drill(name, Drill::parse(text).expect("a shipped plan is right"), TERMS.into())
+    });
+    told.chain(drills).chain(alone).collect()
 }
 
 pub fn find(name: &str) -> Option<Scenario> {
@@ -522,6 +546,22 @@ pub fn find(name: &str) -> Option<Scenario> {
 }
 
 impl Scenario {
+    /// Reads a plan file of `jangbu drill`, and the terms that it names.
+    pub fn read(path: &str) -> anyhow::Result<Scenario> {
+        let drill = Drill::read(Path::new(path)).map_err(|failure| anyhow!("{failure}"))?;
+        let terms = fs::read_to_string(&drill.terms)?;
+        Scheme::parse(&terms).map_err(|error| anyhow!("{}: {error}", drill.terms.display()))?;
+        Ok(Scenario::of_drill(path, drill, terms))
+    }
+
+    fn of_drill(name: &str, drill: Drill, terms: String) -> Scenario {
+        Scenario {
+            name: name.into(),
+            story: drill.about.clone(),
+            plan: Box::new(move |seed| Plan::of_drill(seed, &drill, &terms)),
+        }
+    }
+
     pub fn plan_of(&self, seed: u64) -> Plan {
         Plan { scenario: Some(self.name.clone()), ..(self.plan)(seed) }
     }
@@ -537,6 +577,16 @@ mod tests {
             let plan = find(&format!("only-{}", kind.name)).unwrap().plan_of(5);
             assert!(!plan.faults.is_empty());
             assert!(plan.faults.iter().all(|fault| fault.kind.name() == kind.name), "{}", kind.name);
+        }
+    }
+
+    #[test]
+    fn each_shipped_drill_is_a_scenario_with_the_plan_of_its_file() {
+        for file in fs::read_dir("../ops/drills").unwrap() {
+            let path = file.unwrap().path();
+            let shipped = find(&format!("drill-{}", path.file_stem().unwrap().display())).unwrap();
+            let read = Scenario::read(path.to_str().unwrap()).unwrap();
+            assert_eq!((shipped.plan)(3), (read.plan)(3));
         }
     }
 

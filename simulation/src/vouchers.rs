@@ -4,10 +4,12 @@
 //! All its calls are in the history like those of other clients, so the auditor checks the ledger's answers to them. The rules of
 //! the vouchers are checked at the end, over all change events, and against the bank's own books.
 
+mod crowd;
+
 use std::{cell::RefCell, rc::Rc, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
-use jangbu_client::{Client, ClientError, Page, Read, ReadAt};
+use jangbu_client::{Client, ClientConfig, ClientError, Page, Read, ReadAt};
 use jangbu_ledger as product;
 use jangbu_ledger::{CreateTransferStatus, EventKind, TransferId};
 use jangbu_node::environment::Clock;
@@ -19,7 +21,7 @@ use jangbu_vouchers::{
     service::{Failure, Payment, Vouchers},
     terms::Scheme,
 };
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
     actors::{client_address, client_config},
@@ -27,6 +29,7 @@ use crate::{
     client_adapter::{self, account_filter_in, account_in, account_out, transfer_in, transfer_out},
     environment::{SimClock, now_ns},
     marks,
+    plan::Plan,
     random::Rng,
     recorder::{Phase, Recorder},
 };
@@ -42,30 +45,75 @@ const KILLED_PERCENT: u64 = 20;
 
 type Service = Vouchers<Recorded, ForgetfulBank>;
 
-pub fn scheme() -> Scheme {
-    Scheme::parse(include_str!("../../vouchers/terms.toml")).expect("the terms are right")
+/// The terms of a plan's vouchers, if it has any.
+pub fn scheme(plan: &Plan) -> Option<Scheme> {
+    plan.vouchers.as_ref().map(|terms| Scheme::parse(terms).expect("the terms were checked when they were read"))
+}
+
+/// What all instances of the service share.
+#[derive(Clone)]
+struct Platform {
+    recorder: Recorder,
+    seed: u64,
+    nodes: usize,
+    scheme: Scheme,
+    bank: ForgetfulBank,
+    deadline: Duration,
+    attempts_max: u32,
+}
+
+impl Platform {
+    fn service(&self, number: u64) -> Service {
+        let (clock, entropy) = (SimClock::default(), self.config(&format!("ids {number}")).entropy);
+        Vouchers::new(
+            self.ledger(number),
+            self.bank.clone(),
+            self.scheme.clone(),
+            Arc::new(move || clock.wall_ns()),
+            entropy,
+        )
+    }
+
+    fn ledger(&self, number: u64) -> Recorded {
+        let first = number as usize % self.nodes;
+        let addresses = (first..self.nodes).chain(0..first).map(client_address);
+        let client = Client::connect(addresses, self.config(&format!("vouchers {number}"))).expect("addresses");
+        Recorded {
+            recorder: self.recorder.clone(),
+            client,
+            number: 6_000 + number as u32,
+            retries: self.attempts_max > 1,
+        }
+    }
+
+    fn config(&self, name: &str) -> ClientConfig {
+        client_config(self.seed, name, self.deadline, self.attempts_max)
+    }
 }
 
 /// Uses the service through all nodes until the load ends, then settles what is left.
-pub async fn people(recorder: Recorder, seed: u64, nodes: usize) {
+pub async fn people(recorder: Recorder, plan: Plan, scheme: Scheme) {
     recorder.data().callers_running += 1;
     while recorder.phase() == Phase::Founding {
         sleep(Duration::from_millis(20)).await;
     }
+    let (began, Plan { seed, nodes, crowd, .. }) = (Instant::now(), plan);
     let bank = ForgetfulBank { books: Rc::default(), rng: Rc::new(RefCell::new(Rng::new(seed, "bank"))) };
-    let service = |number: u64| {
-        let name = format!("vouchers {number}");
+    let (deadline, attempts_max) = match crowd {
+        Some(_) => (Duration::from_secs(2), ClientConfig::default().attempts_max),
         // One attempt, so that each call's outcome is known exactly.
-        let config = client_config(seed, &name, Duration::from_secs(1), 1);
-        let (clock, entropy) = (SimClock::default(), config.entropy.clone());
-        let first = number as usize % nodes;
-        let client = Client::connect((first..nodes).chain(0..first).map(client_address), config).expect("addresses");
-        let ledger = Recorded { recorder: recorder.clone(), client, number: 6_000 + number as u32 };
-        Vouchers::new(ledger, bank.clone(), scheme(), Arc::new(move || clock.wall_ns()), entropy)
+        None => (Duration::from_secs(1), 1),
     };
-    let first = service(0);
+    let platform =
+        Platform { recorder: recorder.clone(), seed, nodes, scheme, bank: bank.clone(), deadline, attempts_max };
+    let first = platform.service(0);
     settle(async || first.set_up(&[1]).await).await;
-    join_all((1..=PEOPLE).map(|number| person(&recorder, service(number), seed, number))).await;
+    match crowd {
+        Some(crowd) => crowd::run(platform, crowd, began).await,
+        None => {
+            drop(join_all((1..=PEOPLE).map(|number| person(&recorder, platform.service(number), seed, number))).await)
+        }
+    }
     // Nothing disturbs it any more.
     while settle(async || first.recover(0).await).await.is_some_and(|recovered| recovered != Default::default()) {}
     recorder.data().bank = Some(bank.books.statement());
@@ -122,9 +170,8 @@ async fn settle<T>(operation: impl AsyncFn() -> Result<T, Failure>) -> Option<T>
 }
 
 /// Checks the rules of the vouchers over all that happened.
-pub fn breaches(books: &Books, bank: Statement) -> Vec<String> {
-    let scheme = scheme();
-    let mut audit = Audit::new(&scheme);
+pub fn breaches(scheme: &Scheme, books: &Books, bank: Statement) -> Vec<String> {
+    let mut audit = Audit::new(scheme);
     for event in &books.events {
         audit.event(&jangbu_client::ChangeEvent {
             timestamp: event.timestamp,
@@ -178,6 +225,7 @@ struct Recorded {
     recorder: Recorder,
     client: Client,
     number: u32,
+    retries: bool,
 }
 
 /// Records a call when it has ended, or when the service has.
@@ -195,8 +243,15 @@ impl Drop for OpenCall<'_> {
 impl Recorded {
     async fn ask(&self, op: Op, level: Level) -> Result<Answer, ClientError> {
         let answer = Answer::Unknown("the service has ended".into());
-        let call =
-            Call { client: self.number, op, level, invoked_ns: now_ns(), answered_ns: 0, answer, retried: false };
+        let call = Call {
+            client: self.number,
+            op,
+            level,
+            invoked_ns: now_ns(),
+            answered_ns: 0,
+            answer,
+            retried: self.retries,
+        };
         let mut open = OpenCall { recorder: &self.recorder, call };
         open.call.answer = client_adapter::call(&self.client, &open.call.op, level).await;
         match open.call.answer.clone() {

@@ -30,6 +30,7 @@ use crate::{
     environment::{Pace, RESET_STREAM_DURATION, SimBlocking, SimClock, SimEntropy, SimTransport},
     invariants::{Notice, Program},
     plan::{Engine, Plan},
+    processor::Processor,
     random::Rng,
 };
 
@@ -42,6 +43,7 @@ pub(super) struct Node {
     pub(super) clock: SimClock,
     pub(super) clock_is_right: bool,
     pub(super) pace: Pace,
+    pub(super) processor: Processor,
     pub(super) engines: Arc<dyn EngineFactory>,
     pub(super) data_dir: PathBuf,
     pub(super) state: NodeState,
@@ -108,6 +110,7 @@ impl Cluster<'_> {
             clock: SimClock::default(),
             clock_is_right: true,
             pace: Pace::new(Rng::new(seed, &format!("pace {name}"))),
+            processor: Processor::default(),
             engines,
             data_dir,
             state: NodeState::Up,
@@ -127,7 +130,7 @@ impl Cluster<'_> {
         let host = Host {
             config: node.config.clone(),
             stop: node.stop.clone(),
-            transport: SimTransport { relayed },
+            transport: SimTransport { relayed, processor: node.processor.clone() },
             disk: node.disk.clone(),
             clock: node.clock.clone(),
             pace: node.pace.clone(),

@@ -45,6 +45,7 @@ impl Cluster<'_> {
             Kind::CrashLoop { node, times } => self.crash_again_and_again(node, times),
             Kind::Pause { node } => self.pause(node, now_ms + for_ms),
             Kind::SlowNode { node, ms } => self.slow_node(node, ms),
+            Kind::SlowProcessor { node, bytes_per_ms } => self.slow_processor(node, bytes_per_ms),
             Kind::ClockOffset { node, ms } => self.set_clock_off(node, ms),
             Kind::ClocksOffset { ms } => self.set_all_clocks_off(ms),
             Kind::ClockJump { node, ms } => {
@@ -60,7 +61,7 @@ impl Cluster<'_> {
             Kind::Replace { node } => self.replace_unless_missed(node),
             Kind::Grow => self.grow(),
 
-            Kind::DataCenterLost { center } => self.lose_data_center(center),
+            Kind::DataCenterLost { of } => self.lose_data_center(of),
             Kind::Partition { first } => self.partition(first),
             Kind::OneWay { from, to } => self.cut_one_way(from, to),
             Kind::Partial { a, b } => self.part_two(a, b),

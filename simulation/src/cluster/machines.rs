@@ -62,6 +62,12 @@ impl Cluster<'_> {
         Revert::Slow(place)
     }
 
+    pub(super) fn slow_processor(&mut self, node: Target, bytes_per_ms: u64) -> Revert {
+        let place = self.resolve(node);
+        self.nodes[place].processor.set_speed(Some(bytes_per_ms));
+        Revert::Processor(place)
+    }
+
     /// Until it is reverted. The monotonic clock goes on.
     pub(super) fn set_clock_off(&mut self, node: Target, ms: i64) -> Revert {
         let place = self.jump_clock(node, ms);

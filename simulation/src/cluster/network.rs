@@ -6,7 +6,8 @@ use super::{Cluster, inject::FollowUp, revert::Revert};
 use crate::{marks, plan::Target};
 
 impl Cluster<'_> {
-    pub(super) fn lose_data_center(&mut self, center: usize) -> Revert {
+    pub(super) fn lose_data_center(&mut self, of: Target) -> Revert {
+        let center = self.resolve(of) % 3;
         let members = self.members.borrow().clone();
         let (inside, outside): (Vec<usize>, Vec<usize>) = members.iter().partition(|place| *place % 3 == center);
         let mut outside = self.hosts(&outside);

@@ -29,6 +29,7 @@ pub(super) enum Revert {
     /// Crashes a node in a crash loop.
     Die(usize, u64),
     Pace(usize),
+    Processor(usize),
     Disk(usize),
     SlowLink(String, String),
     /// Sets the clocks of these nodes by so many nanoseconds.
@@ -102,6 +103,7 @@ impl Cluster<'_> {
                     self.revert_at(now_ms + gap_ms, Revert::Loop(place, times));
                 }
                 Revert::Pace(place) => self.nodes[place].pace.slow_down(0),
+                Revert::Processor(place) => self.nodes[place].processor.set_speed(None),
                 Revert::Disk(place) => {
                     let node = &mut self.nodes[place];
                     node.disk.set_faults(DiskFaults::default());
@@ -146,6 +148,7 @@ impl Cluster<'_> {
             node.disk.set_faults(DiskFaults::default());
             node.disk.remove_trap();
             node.pace.mend();
+            node.processor.set_speed(None);
             node.clock.mend();
             node.down = 0;
             if node.state == NodeState::Down {

@@ -16,11 +16,15 @@ use std::{collections::BTreeMap, iter};
 use crate::{
     auditor::records::*,
     coverage::{Lasted, NO_FAULT},
+    plan::{Kind, Plan},
 };
 
 /// The longest pause. A leader whose entries are lost waits for up to 4.4 s before it lets another lead (`node/src/group/watchdog.rs`),
 /// and the election may take 3.2 s (`Timings::takeover_max`).
 const PAUSE_MAX_MS: u64 = 10_000;
+
+/// The same in a run with one kind of fault, if that needs no more than an election.
+const PAUSE_MAX_ALONE_MS: u64 = 4_000;
 
 /// A pause that begins so soon after a fault has ended belongs to it.
 const AFTERMATH_NS: u64 = 500_000_000;
@@ -75,10 +79,17 @@ fn fault_of(pause: &Pause, faults: &[Lasted]) -> &'static str {
     if active.all(|other| other == first) { first } else { SEVERAL }
 }
 
+/// The longest pause that a plan's faults may cause.
+pub fn bound_ms(plan: &Plan) -> u64 {
+    let is_one_kind = plan.faults.windows(2).all(|pair| pair[0].kind.name() == pair[1].kind.name());
+    let loses_entries = plan.faults.iter().any(|fault| matches!(fault.kind, Kind::LargeMessagesLost { .. }));
+    if is_one_kind && !loses_entries { PAUSE_MAX_ALONE_MS } else { PAUSE_MAX_MS }
+}
+
 /// What is wrong, and when it was over.
-pub fn check(longest: &BTreeMap<&'static str, Pause>) -> Option<(String, u64)> {
+pub fn check(longest: &BTreeMap<&'static str, Pause>, bound_ms: u64) -> Option<(String, u64)> {
     let (fault, pause) = longest.iter().max_by_key(|(_, pause)| pause.ms())?;
-    (pause.ms() > PAUSE_MAX_MS).then(|| {
+    (pause.ms() > bound_ms).then(|| {
         let text = format!(
             "no payment was acknowledged in the {} ms from {:.3} s on, although a majority was healthy and connected (fault: {fault})",
             pause.ms(),
@@ -140,8 +151,8 @@ mod tests {
     #[test]
     fn a_pause_above_the_bound_is_a_violation() {
         let longest_of = |to_s| BTreeMap::from([("kill", Pause { from_ns: S, to_ns: to_s * S })]);
-        assert_eq!(check(&longest_of(11)), None);
-        let (text, at_ns) = check(&longest_of(12)).unwrap();
+        assert_eq!(check(&longest_of(11), PAUSE_MAX_MS), None);
+        let (text, at_ns) = check(&longest_of(12), PAUSE_MAX_MS).unwrap();
         assert!(text.contains("11000 ms from 1.000 s") && text.contains("kill"), "{text}");
         assert_eq!(at_ns, 12 * S);
     }

@@ -82,9 +82,9 @@ pub enum Kind {
     },
     /// A majority crashes, and comes back.
     QuorumLost,
-    /// A whole data centre is unreachable.
+    /// The whole data centre of a node is unreachable.
     DataCenterLost {
-        center: usize,
+        of: Target,
     },
     /// The cluster is split in two; bit i set: node i is in the first half.
     Partition {
@@ -146,6 +146,11 @@ pub enum Kind {
     SlowNode {
         node: Target,
         ms: u64,
+    },
+    /// A node needs time for each byte that it receives or sends (`processor.rs`).
+    SlowProcessor {
+        node: Target,
+        bytes_per_ms: u64,
     },
     /// The power fails at one operation that makes something durable, whenever it comes.
     CrashAtStep {
@@ -299,6 +304,7 @@ pub const KINDS: &[Description] = &[
     plain("disk-hangs", "what a node writes waits until the fault is over", 4),
     plain("storage-hangs", "the disks of all machines hang, and the leader dies", 3),
     plain("slow-node", "a disk and all links of its node become slow", 3),
+    plain("slow-processor", "a node needs time for each byte that it receives or sends", 3),
     plain("crash-at-step", "the power fails at one operation that makes something durable", 6),
     plain("sync-fails", "fsync fails", 3),
     plain("read-fails", "some reads of a disk fail", 2),
@@ -352,6 +358,7 @@ impl Kind {
             Kind::StorageHangs => "storage-hangs",
             Kind::Loss { .. } => "loss",
             Kind::SlowNode { .. } => "slow-node",
+            Kind::SlowProcessor { .. } => "slow-processor",
             Kind::CrashAtStep { .. } => "crash-at-step",
             Kind::ReadFails { .. } => "read-fails",
             Kind::ReadFlips { .. } => "read-flips",

@@ -26,7 +26,9 @@ impl Plan {
             wallets: *rng.pick(&[3, 12, 60]),
         };
         let clients = clients(&mut rng);
-        let faults = faults(nodes, duration_ms, &mut rng);
+        let mut faults = faults(nodes, duration_ms, &mut rng);
+        faults.extend(frequent_faults(seed, duration_ms));
+        faults.sort_by_key(|fault| fault.at_ms);
         // RocksDB is slower and its files are real: one seed in twelve.
         let engine = if rng.below(12) == 0 { Engine::Rocks } else { Engine::Memory };
         if engine == Engine::Rocks {
@@ -109,6 +111,16 @@ fn faults(nodes: usize, duration_ms: u64, rng: &mut Rng) -> Vec<Fault> {
     faults
 }
 
+/// Faults that are each in one seed of three, because they alone stretch a moment that is otherwise too short to observe: between a
+/// vote and its sync, and between a replica's question for the commit index and the answer.
+fn frequent_faults(seed: u64, duration_ms: u64) -> impl Iterator<Item = Fault> {
+    let mut rng = Rng::new(seed, "frequent faults");
+    let far_replica = Kind::SlowLink { a: Target::Leader, b: Target::Follower(rng.below(2) as usize), ms: 100 };
+    [(1_500, Kind::StorageHangs), (5_000, far_replica)].into_iter().filter_map(move |(for_ms, kind)| {
+        rng.percent(33).then(|| Fault { at_ms: rng.below(duration_ms - for_ms), for_ms, kind })
+    })
+}
+
 impl Kind {
     /// Draws the details of a fault of this kind.
     pub fn draw(name: &str, nodes: usize, rng: &mut Rng) -> Kind {
@@ -124,7 +136,7 @@ impl Kind {
             "power-cut" => Kind::PowerCut,
             "crash-loop" => Kind::CrashLoop { node, times: rng.range(2, 6) },
             "quorum-lost" => Kind::QuorumLost,
-            "data-center-lost" => Kind::DataCenterLost { center: rng.below(3) as usize },
+            "data-center-lost" => Kind::DataCenterLost { of: node },
             "partition" => Kind::Partition { first: rng.range(1, (1 << nodes) - 2) as u32 },
             "one-way" => Kind::OneWay { from: a, to: b },
             "partial" => Kind::Partial { a, b },
@@ -137,6 +149,7 @@ impl Kind {
             "pause" => Kind::Pause { node },
             "loss" => Kind::Loss { a, b, permille: *rng.pick(&[2, 10, 50]) },
             "slow-node" => Kind::SlowNode { node, ms: *rng.pick(&[10, 50, 200]) },
+            "slow-processor" => Kind::SlowProcessor { node, bytes_per_ms: *rng.pick(&[10, 50, 300]) },
             "crash-at-step" => {
                 let (act, place) = *rng.pick(STEPS);
                 let often = act == Act::Write || act == Act::Sync;

@@ -1,0 +1,98 @@
+//! Plans with more load than capacity, and the translation of a plan file of `jangbu drill` into one.
+//!
+//! Not here: the file's format (`ops/src/drill/plan.rs`), how the load is sent (`vouchers/crowd.rs`).
+
+use std::{ops::Range, time::Duration};
+
+use jangbu_ops::drill::plan::{self as file, What};
+use serde::{Deserialize, Serialize};
+
+use super::{ClientPlan, Habit, Kind, Plan, Target};
+use crate::marks;
+
+/// When the capacity is measured. Before it the wallets are opened; the first phase begins at its end.
+pub const MEASURING_MS: Range<u64> = 2_000..6_000;
+
+/// So slow that ten times the capacity can be simulated, and fast enough for heartbeats to be a small part of the work.
+const BYTES_PER_MS: u64 = 60;
+
+/// One simulated wallet stands for so many of a plan file: the processors are slower by about as much.
+const PEOPLE_PER_WALLET: u64 = 100;
+
+/// At this load, a run without a refusal has not tested overload.
+const OVERLOAD_PERCENT: u64 = 1_000;
+
+/// An open loop of requests to the voucher service. Times count from the beginning of the load, as those of faults do.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, PartialEq)]
+pub struct Crowd {
+    pub wallets: u64,
+    /// Of the service; each has one client of the ledger.
+    pub instances: u64,
+    /// Requests in flight while the capacity is measured.
+    pub in_flight: u64,
+    /// Of a hundred requests: balances, payments, purchases. The rest are refunds.
+    pub requests: [u32; 3],
+    pub phases: Vec<LoadPhase>,
+    /// When, and how many balances.
+    pub imports: Vec<(u64, u64)>,
+    /// When the first instance is down.
+    pub outages_ms: Vec<Range<u64>>,
+}
+
+#[derive(Debug, Clone, Copy, Serialize, Deserialize, PartialEq)]
+pub struct LoadPhase {
+    pub for_ms: u64,
+    /// Of the measured capacity.
+    pub percent: u64,
+}
+
+impl Plan {
+    /// Three nodes with slow processors, and a crowd. `terms`: those of the vouchers, as TOML.
+    pub fn crowded(seed: u64, terms: &str, crowd: Crowd) -> Plan {
+        let phases_ms: u64 = crowd.phases.iter().map(|phase| phase.for_ms).sum();
+        let mut plan = Plan::quiet(seed, 3, MEASURING_MS.end + phases_ms);
+        plan.clients = vec![ClientPlan { habits: vec![Habit::TwoPhase, Habit::Repeat], think_ms: 500, events_max: 1 }];
+        plan.tuning.flush_events = 5_000;
+        if crowd.phases.iter().any(|phase| phase.percent >= OVERLOAD_PERCENT) {
+            plan = plan.reaching(&marks::OVERLOADED);
+        }
+        Plan { vouchers: Some(terms.into()), crowd: Some(crowd), ..plan.with_slow_processors(MEASURING_MS.start, 0..3) }
+    }
+
+    /// The same phases and events as on real processes, at the same times.
+    pub fn of_drill(seed: u64, drill: &file::Plan, terms: &str) -> Plan {
+        let ms = |time: Duration| time.as_millis() as u64;
+        let phase =
+            |phase: &file::Phase| LoadPhase { for_ms: ms(phase.lasts), percent: (phase.load * 100.0).round() as u64 };
+        let mut crowd = Crowd {
+            wallets: drill.people.div_ceil(PEOPLE_PER_WALLET),
+            instances: 2,
+            in_flight: 8,
+            requests: [drill.requests.balance, drill.requests.payment, drill.requests.purchase],
+            phases: drill.phase.iter().map(phase).collect(),
+            ..Crowd::default()
+        };
+        let mut plan = Plan::crowded(seed, terms, crowd.clone());
+        for event in &drill.event {
+            let (at_ms, for_ms) = (MEASURING_MS.end + ms(event.at), ms(event.lasts.unwrap_or_default()));
+            match event.what {
+                What::Import => {
+                    crowd.imports.push((at_ms, event.accounts.unwrap_or_default().div_ceil(PEOPLE_PER_WALLET)));
+                }
+                What::Grow => {
+                    plan = plan.with(at_ms, 0, Kind::Grow).with_slow_processors(at_ms, 3..5).reaching(&marks::GROWN);
+                }
+                What::SilenceLeader => plan = plan.with(at_ms, for_ms, Kind::DataCenterLost { of: Target::Leader }),
+                What::KillService => crowd.outages_ms.push(at_ms..at_ms + for_ms),
+            }
+        }
+        Plan { crowd: Some(crowd), ..plan }
+    }
+
+    /// Until the load ends.
+    fn with_slow_processors(self, at_ms: u64, nodes: Range<usize>) -> Plan {
+        let for_ms = self.duration_ms - at_ms;
+        let slow = |node| Kind::SlowProcessor { node: Target::Node(node), bytes_per_ms: BYTES_PER_MS };
+        nodes.fold(self, |plan, node| plan.with(at_ms, for_ms, slow(node)))
+    }
+}
