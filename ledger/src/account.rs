@@ -8,9 +8,9 @@
 
 use core::fmt;
 
-use crate::Amount;
 use crate::bytes::{Reader, Writer};
 use crate::flags::flags;
+use crate::{Amount, Side};
 
 /// An account's id, chosen by the client. Neither 0 nor 2^128 - 1.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -138,6 +138,13 @@ impl Account {
             credits_pending: self.credits_pending,
             credits_posted: self.credits_posted,
         }
+    }
+
+    /// Sets all that a change event can change to what it was after that event.
+    #[inline]
+    pub fn set_side(&mut self, side: &Side) {
+        self.flags = side.flags;
+        self.set_balances(side.balances);
     }
 
     pub fn set_balances(&mut self, balances: Balances) {

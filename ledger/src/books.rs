@@ -117,25 +117,17 @@ impl Books {
         }
     }
 
-    /// Creates empty books with memory for this many accounts.
-    pub fn with_capacity(accounts: usize) -> Books {
-        let mut books = Books::new();
-        books.accounts.reserve_exact(accounts);
-        books.last_events.reserve_exact(accounts);
-        books.slots.reserve(accounts);
-        books
+    /// Begins to restore books by indexing their accounts' ids, which come in the order of slots. Needs no balances, so the store
+    /// can bring those up to date meanwhile. Call `restore_accounts` next.
+    pub fn with_account_ids(ids: &[AccountId]) -> Books {
+        let slots = Index::of(ids.iter().map(|id| id.0));
+        Books { slots, last_events: alloc::vec![Link::NONE; ids.len()], ..Books::new() }
     }
 
-    /// Adds an account. Call it in the order of slots.
-    pub fn restore_account(&mut self, account: Account) {
-        self.insert_account(account);
-    }
-
-    /// Rolls an account forward to its state after a later event. The head's digest includes that already.
-    pub fn restore_side(&mut self, side: &Side) {
-        let account = &mut self.accounts[side.slot.index()];
-        account.flags = side.flags;
-        account.set_balances(side.balances);
+    /// Adds the accounts of those ids.
+    pub fn restore_accounts(&mut self, accounts: Vec<Account>) {
+        assert_eq!(accounts.len(), self.last_events.len(), "the accounts restored are those that were indexed");
+        self.accounts = accounts;
     }
 
     pub fn restore_expiry(&mut self, expires_at: u64, pending: EventNumber) {

@@ -9,10 +9,14 @@
 //!
 //! Not here: a defence against ids chosen so that their hashes collide. Only authenticated clients choose ids.
 
+use alloc::vec::Vec;
 use core::hash::BuildHasher;
 
 use foldhash::fast::FixedState;
 use hashbrown::HashTable;
+
+/// The part of a table that is filled at a time, when all ids are known: 288 KiB, which stay in the processor's cache.
+const REGION_BUCKETS: usize = 1 << 15;
 
 #[derive(Default)]
 pub(crate) struct Index {
@@ -43,6 +47,25 @@ impl Fragment {
 }
 
 impl Index {
+    /// Creates the index of distinct ids, each at its place in the list.
+    ///
+    /// Fills the table region by region: in the order of the list, each of millions of ids would wait for main memory. Only the
+    /// speed depends on how the table chooses its buckets.
+    pub(crate) fn of(ids: impl ExactSizeIterator<Item = u128>) -> Index {
+        let mut index = Index { table: HashTable::with_capacity(ids.len()) };
+        let regions_count = index.table.capacity().div_ceil(REGION_BUCKETS).next_power_of_two();
+        let expected = ids.len() / regions_count;
+        let mut regions: Vec<Vec<Entry>> =
+            (0..regions_count).map(|_| Vec::with_capacity(expected + expected / 16)).collect();
+        for (id, place) in ids.zip(0..) {
+            let fragment = Fragment::of(id);
+            let region = (fragment.hash() as usize / REGION_BUCKETS) & (regions_count - 1);
+            regions[region].push(Entry { fragment: fragment.0, place });
+        }
+        regions.into_iter().flatten().for_each(|entry| index.insert(Fragment(entry.fragment), entry.place));
+        index
+    }
+
     /// Returns the place whose record has the id; `is_it` compares the record at a place.
     #[inline]
     pub(crate) fn find(&self, fragment: Fragment, is_it: impl Fn(u32) -> bool) -> Option<u32> {
@@ -63,10 +86,6 @@ impl Index {
         entry.expect("what is removed from the index is in it").remove();
     }
 
-    pub(crate) fn reserve(&mut self, count: usize) {
-        self.table.reserve(count, |entry| Fragment(entry.fragment).hash());
-    }
-
     pub(crate) fn clear(&mut self) {
         self.table.clear();
     }
@@ -74,8 +93,6 @@ impl Index {
 
 #[cfg(test)]
 mod tests {
-    use alloc::vec::Vec;
-
     use super::*;
 
     #[test]

@@ -127,7 +127,6 @@ mod tests {
 
     #[test]
     fn each_ledger_has_its_own_totals_and_each_account_over_its_limit_is_counted() {
-        let mut books = Books::new();
         let account = |id, ledger| Account {
             id: crate::AccountId(id),
             ledger,
@@ -136,9 +135,9 @@ mod tests {
             flags: AccountFlags::DEBITS_MUST_NOT_EXCEED_CREDITS,
             ..Account::default()
         };
-        for account in [account(1, 7), account(2, 7), account(3, 8)] {
-            books.restore_account(account);
-        }
+        let accounts = [account(1, 7), account(2, 7), account(3, 8)];
+        let mut books = Books::with_account_ids(&accounts.map(|account| account.id));
+        books.restore_accounts(accounts.into());
         let totals = books.totals();
         assert_eq!(totals.keys().copied().collect::<alloc::vec::Vec<_>>(), [7, 8]);
         assert_eq!(totals[&7].debits_posted.amount(), Some(Amount(3)));

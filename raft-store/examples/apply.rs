@@ -1,11 +1,12 @@
 //! Measures the cost of applying plain transfers through the state machine, without Raft.
 //!
 //! ```text
-//! cargo run --release -p jangbu-raft-store --example apply -- [transfers] [accounts] [time|random]
+//! cargo run --release -p jangbu-raft-store --example apply -- [transfers] [accounts] [time|random] [folder]
 //! ```
 //!
 //! Reports microseconds of CPU per transfer, background included, less what it takes to make the requests; bytes written per transfer;
-//! memory; the pauses; what a restart and a snapshot take. The folder is made under the current one, so that it lies on a real disk.
+//! memory; the pauses; what a snapshot, a restart and an account's history take. Without a folder, a temporary one is made under the current
+//! one, so that it lies on a real disk. A folder that is named is kept; with 0 transfers it is only opened and read.
 
 #![allow(clippy::disallowed_methods, reason = "a measurement reads the real clock")]
 
@@ -15,7 +16,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use jangbu_ledger::{Account, AccountId, Amount, Transfer, TransferId};
+use jangbu_ledger::{Account, AccountFilter, AccountFilterFlags, AccountId, Amount, Transfer, TransferId};
 use jangbu_proto::batch::{BatchBuilder, Operation};
 use jangbu_raft_store::{Command, Entry, Store, StoreConfig, StoreEnv, blocking::Lanes, log_id};
 use openraft::{
@@ -25,6 +26,11 @@ use openraft::{
 
 const EVENTS: u64 = 8_189;
 
+/// Histories are read by so many callers at once, as in `jangbu-bench`, …
+const CALLERS: u64 = 16;
+/// … each of which makes so many queries.
+const QUERIES: u64 = 1_000;
+
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let mut arguments = std::env::args().skip(1);
@@ -32,9 +38,33 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let accounts: u64 = arguments.next().map_or(Ok(10_000), |text| text.parse())?;
     let random_ids = arguments.next().is_some_and(|text| text == "random");
     allocate_like_a_node();
-    let dir = tempfile::tempdir_in(".")?;
+    let temporary = tempfile::tempdir_in(".")?;
+    let dir = arguments.next().map_or(temporary.path().to_owned(), Into::into);
+    let digest = if transfers > 0 { Some(fill(&dir, transfers, accounts, random_ids).await?) } else { None };
 
-    let mut store = open(dir.path()).await?;
+    let (cpu, began) = (cpu(), Instant::now());
+    let store = open(&dir).await?;
+    println!("restart  {:.0} ms, {:.0} ms of CPU", ms(began.elapsed()), ms(self::cpu() - cpu));
+    assert!(digest.is_none_or(|digest| digest == store.reader.applied().digest));
+    println!("memory   {} MiB after the restart", rss("VmRSS:"));
+    for limit in [10, 100] {
+        read_histories(&store, accounts, limit).await;
+    }
+    let began = Instant::now();
+    let report = store.reader.verify(None).await?.expect("nothing is applied meanwhile");
+    assert_eq!(report.digest_recount, report.at.digest);
+    println!("verify   {:.0} ms: digest {:02x?}", ms(began.elapsed()), report.at.digest);
+    Ok(())
+}
+
+/// Creates the accounts and transfers; returns the digest.
+async fn fill(
+    dir: &Path,
+    transfers: u64,
+    accounts: u64,
+    random_ids: bool,
+) -> Result<[u8; 16], Box<dyn std::error::Error>> {
+    let mut store = open(dir).await?;
     let mut index = 0;
     for first in (1..=accounts).step_by(EVENTS as usize) {
         index += 1;
@@ -78,20 +108,26 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("disk     {:.0} bytes per transfer", store.reader.usage().disk_bytes as f64 / transfers as f64);
     println!("memory   {} MiB now, {} MiB at most", rss("VmRSS:"), rss("VmHWM:"));
     println!("snapshot {:.0} ms", ms(built));
+    Ok(store.reader.applied().digest)
+}
 
-    let digest = store.reader.applied().digest;
-    drop(builder);
-    drop(store);
-    let began = Instant::now();
-    let store = open(dir.path()).await?;
-    println!("restart  {:.0} ms", ms(began.elapsed()));
-    assert_eq!(store.reader.applied().digest, digest);
-    println!("memory   {} MiB after the restart", rss("VmRSS:"));
-    let began = Instant::now();
-    let report = store.reader.verify(None).await?.expect("nothing is applied meanwhile");
-    assert_eq!(report.digest_recount, report.at.digest);
-    println!("verify   {:.0} ms: digest {:02x?}", ms(began.elapsed()), report.at.digest);
-    Ok(())
+/// Reads the newest transfers of random accounts. After a restart, none of them is in memory.
+async fn read_histories(store: &Store, accounts: u64, limit: u32) {
+    let flags = AccountFilterFlags::DEBITS.with(AccountFilterFlags::CREDITS).with(AccountFilterFlags::REVERSED);
+    let caller = async |caller: u64| {
+        let mut found = 0;
+        for query in caller * QUERIES..(caller + 1) * QUERIES {
+            let account_id = AccountId(account_id(1 + mixed(!query) % accounts));
+            let filter = AccountFilter { account_id, limit, flags, ..AccountFilter::default() };
+            found += store.reader.get_account_transfers(filter).await.expect("nothing is damaged").value.items.len();
+        }
+        found
+    };
+    let before = cpu();
+    let found: usize = futures_util::future::join_all((0..CALLERS).map(caller)).await.into_iter().sum();
+    let queries = (CALLERS * QUERIES) as f64;
+    let (us, found) = (ms(cpu() - before) * 1e3 / queries, found as f64 / queries);
+    println!("history  {us:.1} us of CPU per query for the newest {limit} transfers, {found:.1} found");
 }
 
 async fn open(dir: &Path) -> Result<Store, Box<dyn std::error::Error>> {

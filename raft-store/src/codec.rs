@@ -165,10 +165,20 @@ impl<'a> Take<'a> {
         self.array().map(u128::from_le_bytes)
     }
 
+    #[inline(always)]
     pub fn varint(&mut self) -> Option<u128> {
-        if let Some(value) = self.word_varint() {
-            return Some(u128::from(value));
+        if let [byte @ 0..=0x7f, rest @ ..] = self.rest {
+            self.rest = rest;
+            return Some(u128::from(*byte));
         }
+        match self.word_varint() {
+            Some(value) => Some(u128::from(value)),
+            None => self.varint_by_bytes(),
+        }
+    }
+
+    #[inline]
+    fn varint_by_bytes(&mut self) -> Option<u128> {
         let mut value = 0;
         let mut shift = 0;
         loop {
@@ -186,6 +196,7 @@ impl<'a> Take<'a> {
     }
 
     /// One that ends within eight bytes, unless the payload does before.
+    #[inline(always)]
     fn word_varint(&mut self) -> Option<u64> {
         let word = u64::from_le_bytes(*self.rest.first_chunk()?);
         let last = !word & 0x8080_8080_8080_8080;
@@ -194,14 +205,16 @@ impl<'a> Take<'a> {
         }
         // From the lowest bit to the first byte's that has no more behind it.
         let covered = last ^ (last - 1);
-        self.rest = &self.rest[covered.count_ones() as usize / 8..];
+        self.rest = &self.rest[last.trailing_zeros() as usize / 8 + 1..];
         Some(gather(word & covered))
     }
 
+    #[inline(always)]
     pub fn varint_u64(&mut self) -> Option<u64> {
         u64::try_from(self.varint()?).ok()
     }
 
+    #[inline(always)]
     pub fn varint_u32(&mut self) -> Option<u32> {
         u32::try_from(self.varint()?).ok()
     }

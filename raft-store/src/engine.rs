@@ -37,6 +37,11 @@ const SCAN_AHEAD_BYTES: usize = 2 << 20;
 pub trait Engine: Send + Sync + 'static {
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, StoreError>;
 
+    /// Visits the rows of these keys, in their order, without those that don't exist. Cheaper than a `get` for each.
+    fn get_many(&self, family: Family, keys: &[&[u8]], visit: &mut Visit<'_>) -> Result<(), StoreError> {
+        keys.iter().try_for_each(|key| self.get(family, key)?.map_or(Ok(()), |value| visit(key, &value)))
+    }
+
     /// The row with the greatest key that is not after `key`.
     fn at_or_before(&self, family: Family, key: &[u8]) -> Result<Option<Row>, StoreError>;
 

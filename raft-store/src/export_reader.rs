@@ -75,16 +75,8 @@ impl ExportReader {
         let first = first as usize;
         let range = first..(first + ACCOUNTS_AT_ONCE).min(header.accounts_count as usize);
         let mut found = Vec::with_capacity(range.len());
-        accounts::read(self.flushed.engine.as_ref(), header, range.clone(), &mut |account| found.push(account))?;
-        self.flushed.each_event_from(accounts::carry_from(header), &mut |event| {
-            for side in [&event.debit, &event.credit] {
-                let place = (side.slot.0 as usize).checked_sub(range.start);
-                if let Some(account) = place.and_then(|place| found.get_mut(place)) {
-                    account.flags = side.flags;
-                    account.set_balances(side.balances);
-                }
-            }
-        })?;
+        accounts::read(self.flushed.engine.as_ref(), header, range, &mut |account| found.push(account))?;
+        self.flushed.roll_forward(first, &mut found)?;
         Ok(found)
     }
 

@@ -8,17 +8,18 @@
 //!
 //! Not here: what happened since (`ledger`'s Books), and which of the two to use (`state_machine.rs`, `reader.rs`).
 
+mod books;
+
 use std::sync::Arc;
 
-use bytes::Bytes;
 use jangbu_control::ControlState;
-use jangbu_ledger::{Books, EventNumber, JournalEvent, PendingState, TransferId};
+use jangbu_ledger::{EventNumber, JournalEvent, PendingState, TransferId};
 use jangbu_proto::cluster::v1::AuditRecord;
 use jangbu_raft_log::error::StoreError;
 use prost::Message as _;
 
 use crate::{
-    accounts, codec,
+    codec,
     engine::{Engine, get_sealed},
     journal::{self, JournalPage},
     runs::{BURNT, Catalogue, RunKind, id_key},
@@ -59,21 +60,6 @@ impl FlushedState {
         Ok(FlushedState { engine, header, catalogue, tail, tail_floor })
     }
 
-    /// The books as of the flush: accounts brought up to date, open expiries, the head. Reads the accounts and at most
-    /// [`accounts::STRIPE_AGE_FLUSHES_MAX`] intervals of events.
-    pub fn restore_books(&self) -> Result<Books, StoreError> {
-        let count = self.header.accounts_count as usize;
-        let mut books = Books::with_capacity(count);
-        accounts::read(self.engine.as_ref(), &self.header, 0..count, &mut |account| books.restore_account(account))?;
-        self.each_event_from(accounts::carry_from(&self.header), &mut |event| {
-            books.restore_side(&event.debit);
-            books.restore_side(&event.credit);
-        })?;
-        self.expiries(&mut |at, pending| books.restore_expiry(at, pending))?;
-        books.restore_head(self.header.head.clone());
-        Ok(books)
-    }
-
     /// The first event that is not in the journal's pages.
     fn tail_first(&self) -> EventNumber {
         tail_first(&self.header)
@@ -88,11 +74,36 @@ impl FlushedState {
         self.page(page)?.event(index).ok_or_else(|| not_a_page(page))
     }
 
+    /// These events, in the same order. Reads their pages together, once for neighbours in the list, and decodes no other event.
+    pub fn events(&self, numbers: &[EventNumber]) -> Result<Vec<JournalEvent>, StoreError> {
+        let key_of = |number: &EventNumber| schema::journal_page(journal::place(*number).0);
+        let tail_first = self.tail_first();
+        let in_pages = numbers.iter().filter(|number| **number < tail_first);
+        let mut keys: Vec<_> = in_pages.clone().map(key_of).collect();
+        keys.dedup();
+        let keys: Vec<&[u8]> = keys.iter().map(|key| key.as_slice()).collect();
+        let (mut wanted, mut events) = (in_pages.peekable(), Vec::with_capacity(numbers.len()));
+        self.engine.get_many(Family::Journal, &keys, &mut |key, value| {
+            let found = JournalPage::decode(codec::unseal(Family::Journal, key, value)?, EVENTS_PER_PAGE);
+            while let Some(number) = wanted.next_if(|number| key == key_of(number)) {
+                let (page, index) = journal::place(*number);
+                events.push(found.as_ref().and_then(|found| found.event(index)).ok_or_else(|| not_a_page(page))?);
+            }
+            Ok(())
+        })?;
+        if let Some(number) = wanted.next() {
+            return Err(missing_page(journal::place(*number).0));
+        }
+        for (place, number) in numbers.iter().enumerate().filter(|(_, number)| **number >= tail_first) {
+            events.insert(place, self.event(*number)?);
+        }
+        Ok(events)
+    }
+
     /// A full page. Reads the disk.
     pub fn page(&self, page: u64) -> Result<JournalPage, StoreError> {
         let key = schema::journal_page(page);
-        let payload = get_sealed(self.engine.as_ref(), Family::Journal, &key)?
-            .ok_or_else(|| StoreError::DamagedState(format!("page {page} of the journal is missing")))?;
+        let payload = get_sealed(self.engine.as_ref(), Family::Journal, &key)?.ok_or_else(|| missing_page(page))?;
         JournalPage::decode(payload, EVENTS_PER_PAGE).ok_or_else(|| not_a_page(page))
     }
 
@@ -107,23 +118,23 @@ impl FlushedState {
         Ok(events)
     }
 
-    /// Visits the events from `first` to the last flushed one, oldest first.
-    pub fn each_event_from(&self, first: EventNumber, visit: &mut dyn FnMut(&JournalEvent)) -> Result<(), StoreError> {
+    /// Visits the events from `first` to the last flushed one, oldest first, a page at a time.
+    fn each_page_from(&self, first: EventNumber, visit: &mut dyn FnMut(&[JournalEvent])) -> Result<(), StoreError> {
         let (mut page, mut skip) = journal::place(first);
         let (from, to) = (schema::journal_page(page), schema::journal_page(journal::place(self.tail_first()).0));
         self.engine.scan(Family::Journal, &from, &to, &mut |key, value| {
             let payload = codec::unseal(Family::Journal, key, value)?;
-            let events = JournalPage::decode(Bytes::copy_from_slice(payload), EVENTS_PER_PAGE);
+            let events = JournalPage::decode(payload, EVENTS_PER_PAGE);
             let events = events.and_then(|page| page.events()).filter(|_| key == schema::journal_page(page));
-            events.ok_or_else(|| not_a_page(page))?[skip..].iter().for_each(&mut *visit);
+            visit(&events.ok_or_else(|| not_a_page(page))?[skip..]);
             (page, skip) = (page + 1, 0);
             Ok(())
         })?;
         if journal::first_of_page(page) < self.tail_first() {
-            return Err(StoreError::DamagedState(format!("page {page} of the journal is missing")));
+            return Err(missing_page(page));
         }
         let skip = first.0.saturating_sub(self.tail_first().0) as usize;
-        self.tail[skip..].iter().for_each(visit);
+        visit(&self.tail[skip..]);
         Ok(())
     }
 
@@ -281,6 +292,10 @@ impl FlushedState {
 
 fn tail_first(header: &StateHeader) -> EventNumber {
     journal::first_of_page(journal::place(header.head.next_event).0)
+}
+
+fn missing_page(page: u64) -> StoreError {
+    StoreError::DamagedState(format!("page {page} of the journal is missing"))
 }
 
 fn not_a_page(page: u64) -> StoreError {

@@ -13,6 +13,8 @@
 //!
 //! Not here: finding an event by id or account (`runs.rs`), the events not flushed yet (`ledger`'s Books).
 
+use std::ops::Deref;
+
 use bytes::Bytes;
 use jangbu_ledger::{
     AccountFlags, AccountId, Amount, Balances, EventKind, EventNumber, JournalEvent, Side, Slot, Transfer,
@@ -54,8 +56,8 @@ pub fn encode_page(events: &[JournalEvent], transfer_floor: u64) -> Vec<u8> {
 
 /// An encoded page; events are decoded on access.
 #[derive(Clone, Debug)]
-pub struct JournalPage {
-    payload: Bytes,
+pub struct JournalPage<P = Bytes> {
+    payload: P,
     count: usize,
     pub first_timestamp: u64,
     pub transfer_floor: u64,
@@ -63,9 +65,9 @@ pub struct JournalPage {
 
 const PAGE_HEADER_BYTES: usize = 16;
 
-impl JournalPage {
+impl<P: Deref<Target = [u8]>> JournalPage<P> {
     /// `count` events; `None` if the payload can't be that.
-    pub fn decode(payload: Bytes, count: usize) -> Option<JournalPage> {
+    pub fn decode(payload: P, count: usize) -> Option<Self> {
         let mut take = Take::new(&payload);
         let (first_timestamp, transfer_floor) = (take.u64()?, take.u64()?);
         take.bytes(count * 2)?;
@@ -96,7 +98,11 @@ impl JournalPage {
     }
 
     pub fn events(&self) -> Option<Vec<JournalEvent>> {
-        (0..self.count).map(|index| self.event(index)).collect()
+        let mut events = Vec::with_capacity(self.count);
+        for index in 0..self.count {
+            events.push(self.event(index)?);
+        }
+        Some(events)
     }
 }
 
@@ -200,6 +206,7 @@ fn take_event(bytes: &[u8], first_timestamp: u64) -> Option<JournalEvent> {
     take.is_empty().then_some(JournalEvent { timestamp, kind, transfer, pending, debit, credit })
 }
 
+#[inline(always)]
 fn take_side(take: &mut Take<'_>) -> Option<Side> {
     Some(Side {
         slot: Slot(take.varint_u32()?),
@@ -266,7 +273,7 @@ mod tests {
 
         #[test]
         fn no_bytes_make_it_panic(payload in proptest::collection::vec(any::<u8>(), 0..600), count in 1..=EVENTS_PER_PAGE) {
-            if let Some(page) = JournalPage::decode(payload.into(), count) {
+            if let Some(page) = JournalPage::decode(payload, count) {
                 let _ = page.events();
             }
         }

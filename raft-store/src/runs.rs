@@ -281,6 +281,23 @@ mod tests {
     }
 
     #[test]
+    fn a_cursor_that_is_offered_its_neighbours_page_finds_the_same_pairs() {
+        let engine = engine();
+        let pairs: Vec<Pair> = (0..2_000).map(|n| pair(n / 7, n)).filter(|pair| pair.key % 5 != 0).collect();
+        let run = write(engine.as_ref(), 0, RunKind::History, &pairs);
+        let of = |key| Cursor::new(run.info.clone(), pair(key, 0), pair(key, u64::MAX));
+        for (key, is_descending) in (1..300).flat_map(|key| [(key, false), (key, true)]) {
+            let step = if is_descending { Cursor::next_back } else { Cursor::next };
+            let all =
+                |mut cursor| std::iter::from_fn(|| step(&mut cursor, engine.as_ref()).unwrap()).collect::<Vec<_>>();
+            let (mut neighbour, mut cursor) = (of(key - 1), of(key));
+            step(&mut neighbour, engine.as_ref()).unwrap();
+            cursor.share_page(&neighbour, is_descending);
+            assert_eq!(all(cursor), all(of(key)), "key {key}");
+        }
+    }
+
+    #[test]
     fn many_values_of_one_key_spread_over_pages() {
         let engine = engine();
         let pairs: Vec<Pair> = (0..2_000).map(|n| pair(8, n * 5)).collect();

@@ -58,12 +58,12 @@ impl Disk {
     }
 
     fn restore(&self) -> Option<Books> {
-        let mut books = Books::new();
-        self.accounts.iter().for_each(|account| books.restore_account(*account));
-        for event in &self.events {
-            books.restore_side(&event.debit);
-            books.restore_side(&event.credit);
+        let mut accounts = self.accounts.clone();
+        let mut books = Books::with_account_ids(&accounts.iter().map(|account| account.id).collect::<Vec<_>>());
+        for side in self.events.iter().flat_map(|event| [&event.debit, &event.credit]) {
+            accounts[side.slot.0 as usize].set_side(side);
         }
+        books.restore_accounts(accounts);
         self.expiries.iter().for_each(|(expires_at, pending)| books.restore_expiry(*expires_at, *pending));
         books.restore_head(self.head.clone()?);
         Some(books)

@@ -288,7 +288,8 @@ impl Folder<'_> {
             if place + 1 == files.len() {
                 let durable = replay.durable.clamp(file.start(), end) - file.start();
                 unconfirmed = image.bytes[durable as usize..offset as usize].to_vec();
-                torn = image.bytes[offset as usize..].iter().any(|byte| *byte != 0);
+                // Unlike `any`, this compiles to vector instructions.
+                torn = image.bytes[offset as usize..].iter().fold(0, |bits, byte| bits | byte) != 0;
             }
             bytes = image.bytes;
         }

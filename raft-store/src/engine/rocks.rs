@@ -21,7 +21,7 @@ use rocksdb::{
     FlushOptions, IngestExternalFileOptions, Options, ReadOptions, SstFileWriter, WriteOptions, checkpoint::Checkpoint,
 };
 
-use super::{Change, Engine, EngineFactory, Row, RowRef, Rows, Staged, Usage, WriteBatch};
+use super::{Change, Engine, EngineFactory, Row, RowRef, Rows, Staged, Usage, Visit, WriteBatch};
 use crate::schema::Family;
 
 /// Far above what one flush writes (about 30 MiB per 256 k events), so that RocksDB never flushes by itself.
@@ -242,6 +242,15 @@ impl Engine for RocksEngine {
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
         let value = self.db.get_pinned_cf(self.family(family), key).map_err(|error| self.failed("reading", error))?;
         Ok(value.map(|value| Bytes::copy_from_slice(&value)))
+    }
+
+    fn get_many(&self, family: Family, keys: &[&[u8]], visit: &mut Visit<'_>) -> Result<(), StoreError> {
+        for (key, value) in keys.iter().zip(self.db.batched_multi_get_cf(self.family(family), keys, false)) {
+            if let Some(value) = value.map_err(|error| self.failed("reading", error))? {
+                visit(key, &value)?;
+            }
+        }
+        Ok(())
     }
 
     fn at_or_before(&self, family: Family, key: &[u8]) -> Result<Option<Row>, StoreError> {

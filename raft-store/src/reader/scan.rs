@@ -216,8 +216,7 @@ impl Scan {
 fn change_event(state: &ReplicaState, event: JournalEvent) -> ChangeEvent {
     let account_after = |side: &Side| {
         let mut account = *state.books.account_at(side.slot);
-        account.set_balances(side.balances);
-        account.flags = side.flags;
+        account.set_side(side);
         account
     };
     ChangeEvent {

@@ -1,6 +1,6 @@
 //! Finds transfers by their ids, and those of an account.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, iter};
 
 use jangbu_ledger::{
     AccountBalance, AccountFilter, AccountFilterFlags, AccountFlags, Balances, EventKind, EventNumber, IdState,
@@ -18,6 +18,9 @@ use crate::{
 /// Events of an account that are examined after a pending transfer, to find the one that posted or voided it. There is
 /// no index by pending transfer, and most are resolved soon.
 const RESOLVING_EXAMINED_MAX: usize = 4_096;
+
+/// Events that are read from the journal together. Their pages stay in the engine's cache meanwhile: up to a megabyte.
+const EVENTS_AT_ONCE: usize = 128;
 
 /// What became of a pending transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -136,7 +139,10 @@ impl StateReader {
             };
             (state.point(), slot, recent_account_events(&state, slot, &filter), state.flushed.clone())
         };
-        let value = if filter.is_reversed() {
+        let is_newer_than_flush = slot.0 >= flushed.header.accounts_count;
+        let value = if is_newer_than_flush {
+            Page::whole(recent)
+        } else if filter.is_reversed() {
             let mut page = Page::whole(recent);
             if page.items.len() < limit {
                 let wanted = limit - page.items.len();
@@ -251,24 +257,26 @@ fn account_events_on_disk(
     if filter.is_reversed() {
         in_order.reverse();
     }
-    let mut examined = 0;
-    for run in in_order {
+    let mut numbers = in_order.into_iter().flat_map(|run| {
         let cursors =
             keys.iter().map(|key| Cursor::new(run.info.clone(), pair(*key, first.0), pair(*key, last))).collect();
         let mut numbers = Numbers { cursors, heads: Vec::new(), reversed: filter.is_reversed() };
-        while let Some(number) = numbers.next(flushed)? {
-            let event = flushed.event(EventNumber(number))?;
-            if filter.matches(&event.transfer) {
-                page.items.push(event);
-                if page.items.len() == limit {
-                    return Ok(page);
-                }
-            }
-            examined += 1;
-            if examined == EXAMINED_MAX {
-                page.scanned_to = event.transfer.timestamp;
-                return Ok(page);
-            }
+        iter::from_fn(move || numbers.next(flushed).transpose())
+    });
+    let mut examined = 0;
+    while page.items.len() < limit {
+        // No more than are returned if all match.
+        let count = (limit - page.items.len()).min(EVENTS_AT_ONCE).min(EXAMINED_MAX - examined);
+        let wanted: Vec<EventNumber> = numbers.by_ref().take(count).collect::<Result<_, _>>()?;
+        if wanted.is_empty() {
+            break;
+        }
+        let events = flushed.events(&wanted)?;
+        page.items.extend(events.iter().filter(|event| filter.matches(&event.transfer)));
+        examined += events.len();
+        if examined == EXAMINED_MAX && page.items.len() < limit {
+            page.scanned_to = events[events.len() - 1].transfer.timestamp;
+            break;
         }
     }
     Ok(page)
@@ -282,8 +290,12 @@ struct Numbers {
 }
 
 impl Numbers {
-    fn next(&mut self, flushed: &FlushedState) -> Result<Option<u64>, StoreError> {
+    fn next(&mut self, flushed: &FlushedState) -> Result<Option<EventNumber>, StoreError> {
         while self.heads.len() < self.cursors.len() {
+            // The keys of an account's two sides are neighbours, and most often in one page.
+            if let [debits, credits] = &mut self.cursors[..] {
+                credits.share_page(debits, self.reversed);
+            }
             let head = self.pull(self.heads.len(), flushed)?;
             self.heads.push(head);
         }
@@ -298,7 +310,7 @@ impl Numbers {
         };
         let number = self.heads[nearest];
         self.heads[nearest] = self.pull(nearest, flushed)?;
-        Ok(number)
+        Ok(number.map(EventNumber))
     }
 
     fn pull(&mut self, index: usize, flushed: &FlushedState) -> Result<Option<u64>, StoreError> {

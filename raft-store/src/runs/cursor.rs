@@ -72,6 +72,18 @@ impl Cursor {
         Cursor { info, from, to, page: Vec::new(), state: if outside { CursorState::End } else { CursorState::Start } }
     }
 
+    /// Takes over the page that another cursor of the same run has read, if all its own pairs lie within it: it then reads nothing.
+    pub fn share_page(&mut self, other: &Cursor, is_descending: bool) {
+        assert_eq!(self.info.id, other.info.id, "cursors share pages of the same run");
+        let (CursorState::Start, &[page_first, .., last]) = (&self.state, other.page.as_slice()) else { return };
+        if page_first < self.from && self.to < last {
+            self.page.clone_from(&other.page);
+            let next =
+                self.page.partition_point(|pair| if is_descending { *pair <= self.to } else { *pair < self.from });
+            self.state = CursorState::Within { page_first, next };
+        }
+    }
+
     /// Ascending.
     pub fn next(&mut self, engine: &dyn Engine) -> Result<Option<Pair>, StoreError> {
         loop {

@@ -10,12 +10,14 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::FutureExt;
+use jangbu_ledger::{AccountFilter, AccountFilterFlags, AccountId, EVENTS_MAX};
 use jangbu_raft_store::{
     Command, Entry, StateConfig, StoreEnv, StoreError,
+    accounts::ACCOUNTS_PER_STRIPE,
     blocking::Lane,
     engine::{Engine, EngineFactory, Row, RowRef, Rows, Staged, Usage, WriteBatch, memory::MemoryEngines},
     log_id,
-    schema::Family,
+    schema::{self, Family},
     testing::ManualLanes,
     vfs::StdVfs,
 };
@@ -116,8 +118,8 @@ fn plain_entry(replica: &mut Replica, entry: u128) {
     replica.apply_body(transfers_body(SECOND, &transfers));
 }
 
-#[test]
-fn the_rows_read_at_start_do_not_grow_with_history() {
+/// A replica with 40 accounts, and the number of rows that it has read.
+fn counting_replica() -> (Replica, Arc<AtomicU64>) {
     let rows = Arc::new(AtomicU64::new(0));
     let mut replica = Replica::new(Kind::Memory, tiny());
     let memory = Arc::new(MemoryEngines::new(Arc::new(StdVfs)));
@@ -127,7 +129,69 @@ fn the_rows_read_at_start_do_not_grow_with_history() {
     replica.store = Some(replica.try_open().unwrap());
     let accounts: Vec<_> = (1..=40).map(account).collect();
     replica.apply_body(accounts_body(SECOND, &accounts));
+    (replica, rows)
+}
 
+fn history(account: u128) -> AccountFilter {
+    let flags = AccountFilterFlags::DEBITS.with(AccountFilterFlags::CREDITS);
+    AccountFilter { account_id: AccountId(account), limit: 100, flags, ..AccountFilter::default() }
+}
+
+#[test]
+fn a_history_reads_each_page_once() {
+    let (mut replica, rows) = counting_replica();
+    plain_entry(&mut replica, 0);
+    replica.snapshot();
+    replica.crash_and_replay();
+    rows.store(0, Ordering::Relaxed);
+    let found = now(replica.store().reader.get_account_transfers(history(5))).unwrap().value.items;
+    assert_eq!(found.iter().map(|transfer| transfer.id.0).collect::<Vec<_>>(), [4, 5, 44, 45]);
+    assert_eq!(rows.load(Ordering::Relaxed), 2, "a page of the run and one of the journal; the rest is in the tail");
+}
+
+#[test]
+fn a_missing_page_is_damage_and_not_a_shorter_history() {
+    for (kind, page) in KINDS.into_iter().flat_map(|kind| [(kind, 0), (kind, 2)]) {
+        let mut replica = Replica::new(kind, tiny());
+        replica.apply_body(accounts_body(SECOND, &(1..=40).map(account).collect::<Vec<_>>()));
+        (0..2).for_each(|entry| plain_entry(&mut replica, entry));
+        replica.store = None;
+        let engine = replica.engines.open(&replica.dir.path().join("group-0/state-0")).unwrap();
+        let mut batch = WriteBatch::new();
+        batch.delete(Family::Journal, &schema::journal_page(page));
+        engine.write(batch).and_then(|()| engine.flush()).unwrap();
+        drop(engine);
+        let error = now(replica.try_open().unwrap().reader.get_account_transfers(history(5))).unwrap_err();
+        assert!(error.to_string().contains(&format!("page {page} of the journal is missing")), "{error}");
+    }
+}
+
+/// So many are restored by two threads, and each flush leaves the pages of one stripe out of date.
+#[test]
+fn accounts_of_several_stripes_are_found_with_their_balances_after_a_crash() {
+    let count = ACCOUNTS_PER_STRIPE as u128 + 9_001;
+    let mut replica = Replica::new(Kind::Rocks, tiny());
+    let accounts: Vec<_> = (1..=count).map(account).collect();
+    for accounts in accounts.chunks(EVENTS_MAX) {
+        replica.apply_body(accounts_body(SECOND, accounts));
+    }
+    let all = |replica: &mut Replica| {
+        now(replica.store().reader.lookup_accounts((1..=count).map(AccountId).collect())).unwrap().value
+    };
+    for entry in 0..3 {
+        let ids = (1..=1_001).map(|n| entry * 1_001 + n);
+        let transfers: Vec<_> = ids.map(|id| transfer(id, 1 + id * 7_919 % count, count - id % 3, id)).collect();
+        replica.apply_body(transfers_body(SECOND, &transfers));
+        let before = all(&mut replica);
+        assert_eq!(before.len(), accounts.len());
+        replica.crash_and_replay();
+        assert!(all(&mut replica) == before, "after entry {entry}");
+    }
+}
+
+#[test]
+fn the_rows_read_at_start_do_not_grow_with_history() {
+    let (mut replica, rows) = counting_replica();
     let mut counts = Vec::new();
     let mut entry = 0;
     for until in [40, 400, 1_600] {

@@ -1,0 +1,111 @@
+//! Restores the books from the flushed state, which is most of a restart with millions of accounts.
+//!
+//! ```text
+//! read a part of the account pages ─┬─► roll the balances forward through the journal ─┬─► Books
+//! read another part ────────────────┴─► index the ids ─────────────────────────────────┘
+//! ```
+//!
+//! Invariants
+//! * The threads only read the engine, share nothing that changes, and end before the call does: the result doesn't depend on their timing.
+//! * Up to one stripe of accounts, as in every simulation, no thread is started.
+//!
+//! Not here: which pages a flush writes (`accounts.rs`).
+
+use std::{hint::black_box, mem::MaybeUninit, panic, thread};
+
+use jangbu_ledger::{Account, Books, Side};
+use jangbu_raft_log::error::StoreError;
+
+use super::FlushedState;
+use crate::{
+    accounts::{self, ACCOUNTS_PER_STRIPE},
+    schema::ACCOUNTS_PER_PAGE,
+};
+
+/// Smaller lists may share their pages with other allocations, and have few page faults to save.
+const HUGE_PAGES_BYTES_MIN: usize = 32 << 20;
+
+impl FlushedState {
+    /// The books as of the flush: accounts brought up to date, open expiries, the head. Reads the accounts and at most
+    /// [`accounts::STRIPE_AGE_FLUSHES_MAX`] intervals of events.
+    pub fn restore_books(&self) -> Result<Books, StoreError> {
+        let mut accounts = self.stored_accounts()?;
+        let mut ids = with_huge_pages(accounts.len());
+        ids.extend(accounts.iter().map(|account| account.id));
+        let (rolled, mut books) =
+            self.join(|| self.roll_forward(0, &mut accounts), move || Books::with_account_ids(&ids));
+        rolled?;
+        books.restore_accounts(accounts);
+        self.expiries(&mut |at, pending| books.restore_expiry(at, pending))?;
+        books.restore_head(self.header.head.clone());
+        Ok(books)
+    }
+
+    /// Brings consecutive accounts, as their pages hold them, up to date. `first`: the slot of the first.
+    pub(crate) fn roll_forward(&self, first: usize, accounts: &mut [Account]) -> Result<(), StoreError> {
+        // Beyond the end for a slot that isn't among them.
+        let place = |side: &Side| (side.slot.0 as usize).wrapping_sub(first);
+        self.each_page_from(accounts::carry_from(&self.header), &mut |events| {
+            // Loads the accounts into the processor's cache first, in a short loop, so that the misses overlap.
+            let load = |side: &Side| accounts.get(place(side)).map_or(0, |it| it.debits_pending.0 as u16 ^ it.flags.0);
+            black_box(events.iter().fold(0, |bits, event| bits ^ load(&event.debit) ^ load(&event.credit)));
+            for event in events {
+                for side in [&event.debit, &event.credit] {
+                    assert!(side.slot.0 < self.header.accounts_count, "the accounts of an event exist");
+                    if let Some(account) = accounts.get_mut(place(side)) {
+                        account.set_side(side);
+                    }
+                }
+            }
+        })
+    }
+
+    /// All accounts as their pages hold them.
+    fn stored_accounts(&self) -> Result<Vec<Account>, StoreError> {
+        let fill = |first: usize, places: &mut [MaybeUninit<Account>]| {
+            let mut filled = 0;
+            accounts::read(self.engine.as_ref(), &self.header, first..first + places.len(), &mut |account| {
+                places[filled].write(account);
+                filled += 1;
+            })?;
+            assert_eq!(filled, places.len(), "all accounts are read, or it is an error");
+            Ok::<_, StoreError>(())
+        };
+        let count = self.header.accounts_count as usize;
+        let half = count / 2 / ACCOUNTS_PER_PAGE * ACCOUNTS_PER_PAGE;
+        let mut accounts = with_huge_pages(count);
+        let (lower, upper) = accounts.spare_capacity_mut()[..count].split_at_mut(half);
+        let (lower, upper) = self.join(|| fill(0, lower), || fill(half, upper));
+        lower.and(upper)?;
+        // SAFETY: `fill` has written every place of both parts.
+        unsafe { accounts.set_len(count) };
+        Ok(accounts)
+    }
+
+    /// Runs both; at the same time if there are many accounts.
+    fn join<A, B: Send>(&self, one: impl FnOnce() -> A, other: impl FnOnce() -> B + Send) -> (A, B) {
+        if self.header.accounts_count as usize <= ACCOUNTS_PER_STRIPE {
+            return (one(), other());
+        }
+        thread::scope(|scope| {
+            let other = scope.spawn(other);
+            (one(), other.join().unwrap_or_else(|cause| panic::resume_unwind(cause)))
+        })
+    }
+}
+
+/// An empty list whose memory the kernel is asked to provide in huge pages: one page fault instead of 512.
+fn with_huge_pages<T>(capacity: usize) -> Vec<T> {
+    let mut list = Vec::<T>::with_capacity(capacity);
+    let bytes = capacity * size_of::<T>();
+    if bytes >= HUGE_PAGES_BYTES_MIN {
+        let start = list.as_mut_ptr().cast::<libc::c_void>();
+        // SAFETY: this advice changes no contents of memory. That it fails without huge pages costs speed alone.
+        unsafe {
+            // From the start of the first page: advice for a part would split the mapping, and the list would be copied when it grows.
+            let before = start.addr() % libc::sysconf(libc::_SC_PAGESIZE) as usize;
+            libc::madvise(start.wrapping_byte_sub(before), before + bytes, libc::MADV_HUGEPAGE);
+        }
+    }
+    list
+}
