@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
 # The same work on this ledger, PostgreSQL and etcd, three replicas each, in one run on this machine.
 #
-#   ops/bench.sh                          every row, three rounds: about 40 minutes
-#   ops/bench.sh --rounds 1 --seconds 1   a first look: 6 minutes
-#   ops/bench.sh --help                   which rows, which systems, a chart, JSON
+#   ops/bench.sh           every row, three rounds: about 40 minutes
+#   ops/bench.sh --quick   the rates of the main rows: at most 5 minutes, once the programs are built
+#   ops/bench.sh --help    which rows, which systems, a chart, JSON
 #
 # Wants a machine that does nothing else, and up to 20 GB of disk. PostgreSQL and etcd come from the distribution's packages;
 # the clusters that the packages start by themselves are not touched. What is measured, and how: `jangbu-bench` (ops/bench).

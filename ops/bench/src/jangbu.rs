@@ -20,13 +20,19 @@ use jangbu_ops::{
         process::ProcessHandle,
     },
 };
+use jangbu_proto::{
+    convert,
+    jangbu::v1::{LookupAccountsRequest, ReadOptions, ledger_client::LedgerClient},
+};
+use tonic::transport::Channel;
 
 use crate::{
     system::{Caller, PLACES, System},
-    workload::{Freshness, Payment, Request, Row, Work},
+    workload::{Access, Freshness, Payment, Request, Row, Work},
 };
 
 const TIMEOUT: Duration = Duration::from_secs(60);
+const RETRY_PAUSE: Duration = Duration::from_millis(5);
 const LEDGER: u32 = 700;
 const CODE: u16 = 1;
 const STALENESS_MAX: Duration = Duration::from_secs(1);
@@ -57,6 +63,21 @@ impl Jangbu {
         let count = endpoints.len();
         endpoints.rotate_left(number % count);
         Ok(connection::client(&endpoints, TIMEOUT, &self.cluster.transport()?)?)
+    }
+
+    /// Callers with a connection to each node, the leader's first.
+    async fn unbatched_callers(&self, row: &Row, leader: usize) -> Result<Vec<Box<dyn Caller>>> {
+        let Work::Lookup(freshness) = row.work else { bail!("only lookups are sent without the library") };
+        let read = convert::consistency_to_wire(consistency(freshness));
+        let mut nodes = Vec::new();
+        for address in self.cluster.client_addresses() {
+            nodes.push(LedgerClient::new(Channel::from_shared(format!("http://{address}"))?.connect().await?));
+        }
+        nodes.rotate_left(leader);
+        let caller = |number: usize| {
+            Box::new(UnbatchedCaller { nodes: nodes.clone(), place: number % nodes.len(), read }) as Box<dyn Caller>
+        };
+        Ok((0..row.callers_count as usize).map(caller).collect())
     }
 
     async fn kill(&mut self, leads: bool) -> Result<()> {
@@ -120,10 +141,15 @@ impl System for Jangbu {
 
     fn callers<'a>(&'a self, row: &'a Row) -> BoxFuture<'a, Result<Vec<Box<dyn Caller>>>> {
         async move {
-            // A client for each node, the leader first. All callers of a client share its connection, and it batches their calls.
             let leader = dev::leader(&self.cluster, TIMEOUT).await?.id;
             let leader = self.cluster.nodes.iter().position(|node| node.id == leader).unwrap_or_default();
-            let clients: Vec<Client> = (0..PLACES.len())
+            let clients_count = match row.access {
+                Access::ClientPerNode => PLACES.len(),
+                Access::OneClient => 1,
+                Access::Unbatched => return self.unbatched_callers(row, leader).await,
+            };
+            // The leader's first. All callers of a client share its connection, and it batches their calls.
+            let clients: Vec<Client> = (0..clients_count)
                 .map(|number| {
                     let client = self.client(leader + number)?;
                     Ok(match row.work {
@@ -133,7 +159,7 @@ impl System for Jangbu {
                 })
                 .collect::<Result<_>>()?;
             let caller = |number: usize| {
-                let place = number % PLACES.len();
+                let place = number % clients_count;
                 Box::new(JangbuCaller { client: clients[place].clone(), place, held: Vec::new() }) as Box<dyn Caller>
             };
             Ok((0..row.callers_count as usize).map(caller).collect())
@@ -226,7 +252,7 @@ impl JangbuCaller {
                     return Err(connection::failure(error).into());
                 }
                 // Retries with the same ids resolve an unknown outcome.
-                Err(_) => tokio::time::sleep(Duration::from_millis(5)).await,
+                Err(_) => tokio::time::sleep(RETRY_PAUSE).await,
             }
         }
     }
@@ -266,6 +292,38 @@ impl Caller for JangbuCaller {
                     };
                     Ok(self.client.get_account_transfers(&filter).await.map(drop).map_err(connection::failure)?)
                 }
+            }
+        }
+        .boxed()
+    }
+
+    fn place(&self) -> usize {
+        self.place
+    }
+}
+
+/// Looks accounts up with the code that gRPC generates, and nothing else.
+struct UnbatchedCaller {
+    nodes: Vec<LedgerClient<Channel>>,
+    place: usize,
+    read: ReadOptions,
+}
+
+impl Caller for UnbatchedCaller {
+    fn ask<'a>(&'a mut self, request: &'a Request) -> BoxFuture<'a, Result<()>> {
+        async move {
+            let Request::Lookup(number) = *request else { bail!("only lookups are sent without the library") };
+            let began = Instant::now();
+            loop {
+                let ids = convert::ids_to_wire([account_id(number).0]);
+                let request = LookupAccountsRequest { ids, read: Some(self.read) };
+                match self.nodes[self.place].lookup_accounts(request).await {
+                    Ok(reply) => return one_found(reply.get_ref().accounts.len(), number),
+                    Err(status) if began.elapsed() > TIMEOUT => return Err(status.into()),
+                    // The node was killed, or is overloaded.
+                    Err(_) => self.place = (self.place + 1) % self.nodes.len(),
+                }
+                tokio::time::sleep(RETRY_PAUSE).await;
             }
         }
         .boxed()

@@ -37,10 +37,10 @@ pub struct Outcome {
     pub per_second: f64,
     /// Latency in the closed loop.
     pub closed: Quantiles,
-    /// Latency in an open loop at 80 % of that rate.
-    pub open: Quantiles,
+    /// Latency in an open loop at 80 % of that rate. `None`, like the next: not measured.
+    pub open: Option<Quantiles>,
     /// After a follower was killed.
-    pub per_second_while_killed: f64,
+    pub per_second_while_killed: Option<f64>,
     /// Reads by replica; empty if only one was used.
     pub places: Vec<Place>,
     pub cpu_us_per_transfer_and_replica: f64,
@@ -58,19 +58,35 @@ pub struct Place {
 
 impl Outcome {
     pub fn text(&self) -> String {
-        let Outcome { row, system, per_second, open, .. } = self;
-        let Quantiles { p50_ms, p99_ms, .. } = open;
-        format!("{system:<8} {row:<42} {per_second:>10.0} a second; at 80 %: p50 {p50_ms:.2} ms, p99 {p99_ms:.2} ms")
+        let Outcome { row, system, per_second, closed: Quantiles { p50_ms, p99_ms, .. }, .. } = self;
+        format!("{system:<8} {row:<47} {per_second:>10.0} a second, p50 {p50_ms:.2} ms, p99 {p99_ms:.2} ms")
     }
 }
 
-/// Measures one workload. Afterwards all replicas run again.
-pub async fn row(system: &mut dyn System, row: &'static Row, seed: u64, times: Times) -> Result<Outcome> {
-    let per_request = f64::from(row.per_request());
-    let closed = Pace { warm_up: times.warm_up, measured: times.measured, rate: None, requests_max: None };
+impl Times {
+    fn closed_loop(self) -> Pace {
+        Pace { warm_up: self.warm_up, measured: self.measured, rate: None, requests_max: None }
+    }
+}
 
+/// Measures all three figures of a workload. Afterwards all replicas run again.
+pub async fn row(system: &mut dyn System, row: &'static Row, seed: u64, times: Times) -> Result<Outcome> {
+    let (per_request, closed) = (f64::from(row.per_request()), times.closed_loop());
+    let outcome = highest_rate(system, row, seed, times).await?;
+
+    let rate = (outcome.per_second / per_request * OPEN_LOOP_SHARE).max(1.0);
+    let open = Load::begin(system.callers(row).await?, row, seed + 1, Pace { rate: Some(rate), ..closed });
+    let open = Some(open.finish_due().await?.quantiles());
+
+    let killed = while_killed(system, row, seed + 2, closed).await?;
+    Ok(Outcome { open, per_second_while_killed: Some(killed.per_second() * per_request), ..outcome })
+}
+
+/// Measures a workload in a closed loop.
+pub async fn highest_rate(system: &dyn System, row: &'static Row, seed: u64, times: Times) -> Result<Outcome> {
+    let per_request = f64::from(row.per_request());
     settled(system).await;
-    let load = Load::begin(system.callers(row).await?, row, seed, closed);
+    let load = Load::begin(system.callers(row).await?, row, seed, times.closed_loop());
     let (before, after) = usage_during(system, &load).await;
     let answers = load.finish().await?;
     let transfers = answers.answers.len() as f64 * per_request;
@@ -78,18 +94,13 @@ pub async fn row(system: &mut dyn System, row: &'static Row, seed: u64, times: T
     let replicas_count = after.len().max(1) as f64;
     let per_transfer = |amount: f64| if transfers > 0.0 { amount / transfers / replicas_count } else { 0.0 };
 
-    let rate = (answers.per_second() * OPEN_LOOP_SHARE).max(1.0);
-    let open = Load::begin(system.callers(row).await?, row, seed + 1, Pace { rate: Some(rate), ..closed });
-    let open = open.finish_due().await?;
-
-    let killed = while_killed(system, row, seed + 2, closed).await?;
     Ok(Outcome {
         row: row.name,
         system: system.name(),
         per_second: answers.per_second() * per_request,
         closed: answers.quantiles(),
-        open: open.quantiles(),
-        per_second_while_killed: killed.per_second() * per_request,
+        open: None,
+        per_second_while_killed: None,
         places: if row.is_read() { places(&answers) } else { Vec::new() },
         cpu_us_per_transfer_and_replica: per_transfer(used.cpu_seconds * 1e6),
         bytes_written_per_transfer_and_replica: per_transfer(used.bytes_written as f64),

@@ -172,8 +172,12 @@ impl Report {
         }
         if !self.outcomes.is_empty() {
             parts.push(format!("Transfers or reads a second\n{}", self.rates_text()));
-            parts.push(format!("Latency in ms at 80 % of that rate, p50 / p99 / p99.9\n{}", self.latency_text()));
-            parts.push(format!("Rate once a follower is killed\n{}", self.killed_text()));
+            if self.outcomes.iter().all(|outcome| outcome.open.is_some()) {
+                parts.push(format!("Latency in ms at 80 % of that rate, p50 / p99 / p99.9\n{}", self.latency_text()));
+                parts.push(format!("Rate once a follower is killed\n{}", self.killed_text()));
+            } else {
+                parts.push(format!("Latency in ms at that rate, p50 / p99 / p99.9\n{}", self.latency_text()));
+            }
             parts.push(format!("Reads at each replica: a second, p50 / p99 in ms\n{}", self.places_text()));
             parts.push(format!(
                 "Per transfer and replica: CPU in µs, bytes written; memory of the largest replica\n{}",
@@ -200,7 +204,8 @@ impl Report {
     fn latency_text(&self) -> String {
         let cell = |row: &str, system: &str| {
             let at = |quantile: fn(&Quantiles) -> f64| {
-                self.figure(row, system, |outcome| quantile(&outcome.open)).map(|spread| short(spread.median))
+                self.figure(row, system, |outcome| quantile(&outcome.open.unwrap_or(outcome.closed)))
+                    .map(|spread| short(spread.median))
             };
             Some(format!(
                 "{} / {} / {}",
@@ -213,8 +218,9 @@ impl Report {
     }
 
     fn killed_text(&self) -> String {
-        let cell =
-            |row: &str, system: &str| Some(self.figure(row, system, |outcome| outcome.per_second_while_killed)?.text());
+        let cell = |row: &str, system: &str| {
+            Some(self.figure(row, system, |outcome| outcome.per_second_while_killed.unwrap_or_default())?.text())
+        };
         self.table(&[], cell, |_| vec![])
     }
 
@@ -312,8 +318,8 @@ pub mod tests {
                 system,
                 per_second: *per_second,
                 closed: Quantiles::default(),
-                open: Quantiles::default(),
-                per_second_while_killed: 0.0,
+                open: None,
+                per_second_while_killed: None,
                 places: Vec::new(),
                 cpu_us_per_transfer_and_replica: 0.0,
                 bytes_written_per_transfer_and_replica: 0.0,

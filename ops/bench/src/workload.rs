@@ -17,6 +17,20 @@ pub struct Row {
     pub callers_count: u32,
     pub work: Work,
     pub accounts_count: u64,
+    pub access: Access,
+    /// Whether `--quick` measures it.
+    pub is_quick: bool,
+}
+
+/// How callers reach Jangbu. The other systems have one way each.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Access {
+    /// Three programs with the client library, each of which prefers another node.
+    ClientPerNode,
+    /// The tasks of one program share one client, which prefers the leader.
+    OneClient,
+    /// Without the library: each lookup is a gRPC call, on one connection per node.
+    Unbatched,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -50,44 +64,49 @@ pub enum Freshness {
     Local,
 }
 
+const fn row(name: &'static str, callers_count: u32, work: Work) -> Row {
+    Row { name, callers_count, work, accounts_count: ACCOUNTS_COUNT, access: Access::ClientPerNode, is_quick: false }
+}
+
 const fn pay(name: &'static str, callers_count: u32, per_request: u32, mix: Mix) -> Row {
-    Row { name, callers_count, work: Work::Pay { per_request, mix }, accounts_count: ACCOUNTS_COUNT }
+    row(name, callers_count, Work::Pay { per_request, mix })
 }
 
-const fn read(name: &'static str, callers_count: u32, work: Work) -> Row {
-    Row { name, callers_count, work, accounts_count: ACCOUNTS_COUNT }
-}
+const LINEARIZABLE: Work = Work::Lookup(Freshness::Linearizable);
+const LOCAL: Work = Work::Lookup(Freshness::Local);
 
-/// The large workload is last, as its accounts remain.
+/// Payments come first, so that accounts have a history. The large workload is last, as its accounts remain.
 pub const ROWS: &[Row] = &[
-    pay("1 caller", 1, 1, Mix::Uniform),
-    pay("16 callers", 16, 1, Mix::Uniform),
-    pay("100 callers", 100, 1, Mix::Uniform),
+    pay("1 caller", 1, 1, Mix::Uniform).quick(),
+    pay("16 callers", 16, 1, Mix::Uniform).quick(),
+    pay("16 callers, one client", 16, 1, Mix::Uniform).by(Access::OneClient).quick(),
+    pay("100 callers", 100, 1, Mix::Uniform).quick(),
+    pay("100 callers, one client", 100, 1, Mix::Uniform).by(Access::OneClient).quick(),
     pay("256 callers", 256, 1, Mix::Uniform),
     pay("1,000 callers", 1_000, 1, Mix::Uniform),
     pay("4,000 callers", 4_000, 1, Mix::Uniform),
     pay("requests of 10", 16, 10, Mix::Uniform),
     pay("requests of 100", 16, 100, Mix::Uniform),
     pay("requests of 1,000", 8, 1_000, Mix::Uniform),
-    pay("largest requests", 4, LARGEST, Mix::Uniform),
-    Row {
-        name: "two-phase, largest requests",
-        callers_count: 4,
-        work: Work::TwoPhase { per_request: LARGEST },
-        accounts_count: ACCOUNTS_COUNT,
-    },
+    pay("largest requests", 4, LARGEST, Mix::Uniform).quick(),
+    row("two-phase, largest requests", 4, Work::TwoPhase { per_request: LARGEST }),
     pay("10 % on one account, 16 callers", 16, 1, Mix::Hot),
     pay("10 % on one account, requests of 1,000", 8, 1_000, Mix::Hot),
     pay("Zipf, requests of 1,000", 8, 1_000, Mix::Zipf),
     pay("10 % chains, requests of 1,000", 8, 1_000, Mix::Chains),
-    read("lookup, linearizable, 100 callers", 100, Work::Lookup(Freshness::Linearizable)),
-    read("lookup, linearizable, 1,000 callers", 1_000, Work::Lookup(Freshness::Linearizable)),
-    read("lookup, bounded staleness, 1,000 callers", 1_000, Work::Lookup(Freshness::BoundedStaleness)),
-    read("lookup, local, 1,000 callers", 1_000, Work::Lookup(Freshness::Local)),
-    read("history of an account, 16 callers", 16, Work::History),
+    row("lookup, linearizable, 100 callers", 100, LINEARIZABLE).quick(),
+    row("lookup, linearizable, 100 callers, one client", 100, LINEARIZABLE).by(Access::OneClient).quick(),
+    row("lookup, linearizable, 100 callers, unbatched", 100, LINEARIZABLE).by(Access::Unbatched).quick(),
+    row("lookup, linearizable, 1,000 callers", 1_000, LINEARIZABLE).quick(),
+    row("lookup, linearizable, 1,000 callers, one client", 1_000, LINEARIZABLE).by(Access::OneClient).quick(),
+    row("lookup, linearizable, 1,000 callers, unbatched", 1_000, LINEARIZABLE).by(Access::Unbatched).quick(),
+    row("lookup, bounded staleness, 1,000 callers", 1_000, Work::Lookup(Freshness::BoundedStaleness)),
+    row("lookup, local, 1,000 callers", 1_000, LOCAL).quick(),
+    row("lookup, local, 1,000 callers, unbatched", 1_000, LOCAL).by(Access::Unbatched).quick(),
+    row("history of an account, 16 callers", 16, Work::History).quick(),
     Row {
         accounts_count: ACCOUNTS_COUNT_LARGE,
-        ..pay("largest requests, 5 million accounts, Zipf", 4, LARGEST, Mix::Zipf)
+        ..pay("largest requests, 5 million accounts, Zipf", 4, LARGEST, Mix::Zipf).quick()
     },
 ];
 
@@ -168,6 +187,19 @@ impl Requests {
 }
 
 impl Row {
+    const fn quick(self) -> Row {
+        Row { is_quick: true, ..self }
+    }
+
+    const fn by(self, access: Access) -> Row {
+        Row { access, ..self }
+    }
+
+    /// Whether they differ at most in how Jangbu is reached.
+    pub fn has_requests_of(&self, other: &Row) -> bool {
+        (self.callers_count, self.work, self.accounts_count) == (other.callers_count, other.work, other.accounts_count)
+    }
+
     pub fn is_read(&self) -> bool {
         matches!(self.work, Work::Lookup(_) | Work::History)
     }
