@@ -20,6 +20,7 @@ use crate::{
     metrics::{self, Readings},
     process::Process,
     process_stats::ProcessStats,
+    tls,
 };
 
 const LEADER: &str = "leader";
@@ -73,11 +74,17 @@ impl Health {
         self.not_ready_because().or_else(stall)
     }
 
+    /// `None`: reads that need no quorum are answered here.
+    pub fn stale_reads_fail_because(&self) -> Option<String> {
+        self.quick_checks().iter().filter(|(name, _)| *name != LEADER).find_map(|(_, ask)| ask(self).err())
+    }
+
     /// Conditions that an operator should mend before they stop this node.
     pub fn warnings(&self) -> Vec<String> {
         let unsynced = self.group.log_stats.unsynced_for();
         let hangs = unsynced > self.process.peers.common.timings.disk_hang();
-        hangs.then(|| format!("its disk has synced nothing for {unsynced:.1?}")).into_iter().collect()
+        let disk = hangs.then(|| format!("its disk has synced nothing for {unsynced:.1?}"));
+        disk.into_iter().chain(tls::expiry_warnings(&self.process.metrics, &*self.process.environment.clock)).collect()
     }
 
     /// Every check in turn, the last one a linearizable read. Blocks on a quorum, at most for [`PROOF_LIMIT`].

@@ -69,7 +69,7 @@ pub struct Metrics {
     pub pulses: Counter,
     /// Leaders that this node has known, one after the other.
     pub leader_changes: Counter,
-    certificate_expiry: Family<DoorLabels, Gauge>,
+    certificate_expiry: Family<CertificateLabels, Gauge>,
     raft: RaftGauges,
     machine: ProcessGauges,
 }
@@ -106,7 +106,7 @@ struct PeerLabels {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct DoorLabels {
+struct CertificateLabels {
     shown_to: &'static str,
 }
 
@@ -323,7 +323,12 @@ impl Metrics {
 
     /// `at_s`: seconds since the Unix epoch. 0: there is none.
     pub fn certificate_expires_at(&self, shown_to: &'static str, at_s: i64) {
-        self.certificate_expiry.get_or_create(&DoorLabels { shown_to }).set(at_s);
+        self.certificate_expiry.get_or_create(&CertificateLabels { shown_to }).set(at_s);
+    }
+
+    /// What was set by [`Self::certificate_expires_at`].
+    pub fn certificate_expiry_s(&self, shown_to: &'static str) -> i64 {
+        self.certificate_expiry.get_or_create(&CertificateLabels { shown_to }).get()
     }
 
     pub fn shed(&self, class: &'static str) {

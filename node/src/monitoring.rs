@@ -7,6 +7,7 @@
 //! /readyz[?verbose]   200 if a balance can be read here: a linearizable read succeeds within a second; otherwise 503 and the reason.
 //!                     Verbose: each check on its line, with its time in milliseconds
 //! /readyz/payments    200 if payments get through from here; otherwise 503 and the reason
+//! /readyz/stale       200 if a balance can be read here with its age, also without a quorum
 //! ```
 //!
 //! Invariants
@@ -50,6 +51,7 @@ pub async fn serve(listener: Listener, health: Arc<Health>, metrics: Arc<Metrics
         .route("/startupz", get(|| async { "ok\n" }))
         .route("/readyz", get(ready))
         .route("/readyz/payments", get(payments))
+        .route("/readyz/stale", get(stale_reads))
         .with_state(Sources { health, metrics });
     let ended = axum::serve(HttpListener(listener), router).await;
     ended.unwrap_or_else(|error| tracing::error!(%error, "the HTTP port is closed"));
@@ -95,6 +97,13 @@ async fn ready(State(sources): State<Sources>, Query(query): Query<Verbose>) -> 
         text += &now.staleness.map_or("staleness: unknown\n".into(), |staleness| format!("staleness: {staleness:?}\n"));
     }
     (status, text)
+}
+
+async fn stale_reads(State(sources): State<Sources>) -> (StatusCode, String) {
+    match sources.health.stale_reads_fail_because() {
+        None => (StatusCode::OK, "ok\n".into()),
+        Some(because) => (StatusCode::SERVICE_UNAVAILABLE, format!("not ready: {because}\n")),
+    }
 }
 
 async fn payments(State(sources): State<Sources>) -> (StatusCode, String) {

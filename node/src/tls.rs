@@ -101,6 +101,19 @@ impl TlsIdentity {
     }
 }
 
+/// A sentence for each certificate in use that has expired, or soon will.
+pub fn expiry_warnings(metrics: &Metrics, clock: &dyn Clock) -> impl Iterator<Item = String> {
+    let now_s = Duration::from_nanos(clock.wall_ns()).as_secs() as i64;
+    [CLIENTS, PEERS].into_iter().filter_map(move |shown_to| match metrics.certificate_expiry_s(shown_to) {
+        at_s if at_s == 0 || at_s - now_s >= WARN_BEFORE.as_secs() as i64 => None,
+        at_s if at_s < now_s => Some(format!("its certificate for {shown_to} has expired: replace its files")),
+        at_s => Some(format!(
+            "its certificate for {shown_to} expires within {} h: replace its files",
+            (at_s - now_s) / 3_600 + 1
+        )),
+    })
+}
+
 /// Logs why clients or nodes refuse the certificate in use. The client port's may be of an authority that only they
 /// know.
 fn report_faults(shown_to: &'static str, credentials: &TlsCredentials, now: Duration) {

@@ -560,9 +560,13 @@ async fn nodes_whose_certificates_were_renewed_in_time_outlive_the_old_ones() {
     cluster.start_all();
     cluster.initialize().await;
     cluster.until_serving().await;
+    let warns =
+        async || cluster.status(1).await.warnings.iter().any(|warning| warning.contains("certificate for peers"));
+    assert!(warns().await);
     for id in cluster.ids() {
         certs.make(&["node", &id.to_string(), "--host", "127.0.0.1", "--renew"]);
     }
+    until("the warning has ended", async || (!warns().await).then_some(())).await;
     until("the old certificates have expired", async || (Instant::now() > expired_at).then_some(())).await;
     for id in cluster.ids() {
         let read = async || cluster.client(id).transfers(&[TransferId(1)], Consistency::Linearizable).await.ok();

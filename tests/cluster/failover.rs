@@ -60,6 +60,11 @@ async fn without_a_quorum_writes_refuse_stale_reads_go_on_and_all_heals() {
     let refused = cluster.client(survivor).create_transfers(&[transfer], deadline).await.unwrap_err();
     assert!(matches!(refused.code(), Code::Unavailable | Code::DeadlineExceeded), "{refused}");
 
+    for line in ["a voter doesn't answer", "no leader with a quorum can be reached"] {
+        until(format!("the log says: {line}"), async || cluster.node(survivor).output().contains(line).then_some(()))
+            .await;
+    }
+
     // Reads: the strict one is honest, the others go on and say how stale they are.
     let client = cluster.client(survivor);
     let strict = client.accounts(&ACCOUNTS, Consistency::Linearizable).await.unwrap_err();

@@ -68,7 +68,7 @@ impl EarlyRefusal for LedgerRefusal {
 /// `None`: the message is long, so receiving it costs little beside its work; or malformed, and the service will say why.
 fn demand_of(call: &EarlyCall<'_>) -> Option<Demand> {
     let message = call.message?;
-    // The two lookups have the same fields, and so have the two queries.
+    // The two lookups begin with the same fields, and so do the two queries.
     let (options, items_count) = match call.path {
         0 => {
             let request = v1::CreateTransfersRequest::decode(message).ok()?;

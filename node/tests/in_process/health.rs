@@ -16,9 +16,9 @@ impl Cluster {
         line.rsplit(' ').next().and_then(|value| value.parse().ok()).expect("a number")
     }
 
-    /// Status line, headers and body of a GET at a node's HTTP door.
+    /// Status line, headers and body of a GET at a node's HTTP port.
     pub async fn get(&self, id: u64, path: &str) -> String {
-        let address = self.nodes[&id].http_address.as_deref().expect("it has an HTTP door");
+        let address = self.nodes[&id].http_address.as_deref().expect("it has an HTTP port");
         let mut stream = TcpStream::connect(address).await.expect("it listens");
         let request = format!("GET {path} HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\n\r\n");
         stream.write_all(request.as_bytes()).await.expect("it hears");
@@ -56,6 +56,7 @@ async fn a_node_that_serves_is_ready_and_shows_its_metrics() {
 async fn a_node_in_no_cluster_lives_and_is_not_ready_and_says_why() {
     let cluster = Cluster::fresh(1, |_| {}).await;
     assert!(cluster.get(1, "/livez").await.starts_with("HTTP/1.1 200"));
+    assert!(cluster.get(1, "/readyz/stale").await.starts_with("HTTP/1.1 503"));
     let answer = cluster.get(1, "/readyz").await;
     assert!(answer.starts_with("HTTP/1.1 503") && answer.contains("not ready: it is in no cluster yet"), "{answer}");
 }
@@ -82,7 +83,7 @@ async fn without_a_quorum_a_node_lives_and_is_not_ready_within_the_bound() {
     // Its last round with a quorum is a moment old: a look at it would call this node ready. Only a read can tell.
     let answer = timeout(PATIENCE, cluster.get(leader, "/readyz?verbose")).await.expect("the proof has a bound");
     assert!(answer.starts_with("HTTP/1.1 503") && answer.contains("\n[-] read "), "{answer}");
-    for path in ["/livez", "/startupz"] {
+    for path in ["/livez", "/startupz", "/readyz/stale"] {
         assert!(cluster.get(leader, path).await.starts_with("HTTP/1.1 200"), "{path} asks nobody else");
     }
 }

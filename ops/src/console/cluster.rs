@@ -217,7 +217,9 @@ fn problems(view: &View, nodes: &[(Node, Option<Metrics>)], now_s: f64) -> Vec<P
                 if !status.ready && view.leader_id.is_some() {
                     wrong.push(Problem::new("not_ready", id, &status.not_ready_because));
                 }
-                wrong.extend(status.warnings.iter().map(|warning| Problem::new("disk_hangs", id, warning)));
+                // The others are of certificates, which the metrics show.
+                let of_disk = status.warnings.iter().filter(|warning| warning.contains("disk"));
+                wrong.extend(of_disk.map(|warning| Problem::new("disk_hangs", id, warning)));
                 if status.log_time_ahead_ms > LOG_TIME_AHEAD_MS_MAX && status.role == "Leader" {
                     wrong.push(Problem::new("log_time_ahead", id, status.log_time_ahead_ms / 1_000));
                 }
