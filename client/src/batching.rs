@@ -11,7 +11,7 @@
 //!
 //! Invariants
 //! * A call's results and errors are those that it would have had alone. What a node refuses because of one call is sent again
-//!   call by call.
+//!   call by call. One exception: if a retried chain can't be looked up, the outcome of its whole batch is unknown.
 //! * A call is answered by its deadline. A batch ends at the earliest deadline of its calls, so only calls with similar deadlines
 //!   share one: none has less than half or more than twice the time of the newest.
 //! * A call that ends before it is sent never is; after that, the others are unaffected. Slots belong to tasks of their own, so a
@@ -224,10 +224,9 @@ impl<T: Item> Batcher<T> {
         let mut outcome = T::send(&calls[0].client.until(deadline), self.kind, &items).await;
         let took = sent_at.elapsed();
         let limit = calls[0].client.deadline / TIME_PART;
-        // Nodes admit posts and voids first, so these needn't be limited.
-        if self.kind != Kind::Finish {
-            self.limit_next(calls.len(), took, limit);
-        }
+        // Posts and voids are limited later, so the others give way to them. But they alone can be too many: those of old pending
+        // transfers read the disk.
+        self.limit_next(calls.len(), took, if self.kind == Kind::Finish { limit * 3 / 2 } else { limit });
         // Those that call meanwhile join the next batch, and the newest of them are served first.
         let pause = match &outcome {
             Err(ClientError::Overloaded { retry_after, .. }) => {

@@ -173,6 +173,19 @@ async fn requests_grow_no_further_than_is_answered_in_time() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn requests_of_posts_shrink_as_well_when_they_are_late() {
+    let cluster = Cluster::start(1).await;
+    let client = &cluster.client().with_deadline(Duration::from_secs(4));
+    cluster.nodes[0].script([Act::Slow(Duration::from_secs(3))]);
+    let post = |id| Transfer { flags: TransferFlags::POST_PENDING_TRANSFER, ..payment(id, 1) };
+    for ids in [1..101, 101..201] {
+        join_all(ids.map(|id| async move { client.create_transfers(&[post(id)]).await.unwrap() })).await;
+    }
+    let sizes: Vec<_> = cluster.nodes[0].received().iter().map(|request| request.transfers().len()).collect();
+    assert!(sizes[0] == 100 && sizes[1] <= 50, "{sizes:?}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn whole_chains_are_batched_with_payments_and_posts_are_not() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client();

@@ -66,7 +66,7 @@ async fn a_new_client_leaves_a_silent_node_after_half_a_second() {
 #[tokio::test(start_paused = true)]
 async fn hundreds_of_callers_of_a_node_that_dies_are_served_by_another_at_once() {
     let cluster = Cluster::start(3).await;
-    let client = cluster.client();
+    let client = unbatched(&cluster);
     cluster.nodes[0].script(std::iter::repeat_n(Act::Hang, 100).chain([Act::DoAndDie]));
     // Every third sends a chain, which isn't batched.
     let chain = |id| vec![Transfer { flags: TransferFlags::LINKED, ..payment(id, 1) }, payment(id + 1, 1)];
@@ -96,14 +96,18 @@ async fn pay(client: &Client, ids: RangeInclusive<u128>) -> Duration {
     longest
 }
 
-/// A client that has learned that nodes answer at once. Payments 1 to 20 are made.
+fn unbatched(cluster: &Cluster) -> Client {
+    Client::connect(cluster.addresses(), ClientConfig { batching: false, ..cluster.config() }).unwrap()
+}
+
+/// A client that has learned that nodes answer at once, and doesn't batch. Payments 1 to 20 are made.
 async fn experienced(cluster: &Cluster) -> Client {
-    let client = cluster.client();
+    let client = unbatched(cluster);
     pay(&client, 1..=20).await;
     client
 }
 
-/// Calls of two linked payments each, which aren't batched, with ids from 1,001 on.
+/// Calls of two linked payments each, with ids from 1,001 on.
 async fn pay_at_once(client: &Client, calls_count: u128) -> Duration {
     let chain = |id| [Transfer { flags: TransferFlags::LINKED, ..payment(id, 1) }, payment(id + 1, 1)];
     let calls: Vec<_> = (0..calls_count).map(|call| chain(1_001 + 2 * call)).collect();

@@ -206,7 +206,7 @@ async fn reads_that_wait_for_a_leader_keep_no_stale_read_out() {
 #[tokio::test(start_paused = true)]
 async fn entries_are_paced_only_while_many_calls_are_slow() {
     let mut processor = Processor::new(payment(2));
-    for (load, is_paced) in [(0.2, false), (3.0, true), (0.0, false)] {
+    for (load, is_paced) in [(0.2, false), (3.0, true), (0.2, false)] {
         processor.offer([load, 0.0], 20).await;
         assert_eq!(processor.limit.pace(false) > Duration::ZERO, is_paced, "{load} x");
     }
