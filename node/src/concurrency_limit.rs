@@ -15,7 +15,7 @@
 //!
 //! Invariants
 //! * Some work of each class is always admitted, however many calls arrive (`shares`).
-//! * A stall (no leader, a disk that hangs) isn't taken for a lack of capacity.
+//! * The limit doesn't fall while no write ends (no leader, a disk that hangs). The backlog afterwards may lower it for a moment.
 //!
 //! Not here: what a call's frames show (`api/early_refusal.rs`), limits on memory and on time in the queue (`admission.rs`).
 //! Why it is done so: docs/decisions/0021-overload.md.

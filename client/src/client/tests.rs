@@ -68,7 +68,7 @@ async fn hundreds_of_callers_of_a_node_that_dies_are_served_by_another_at_once()
     let cluster = Cluster::start(3).await;
     let client = unbatched(&cluster);
     cluster.nodes[0].script(std::iter::repeat_n(Act::Hang, 100).chain([Act::DoAndDie]));
-    // Every third sends a chain, which isn't batched.
+    // Every third sends a chain.
     let chain = |id| vec![Transfer { flags: TransferFlags::LINKED, ..payment(id, 1) }, payment(id + 1, 1)];
     let transfers =
         |call: u128| if call.is_multiple_of(3) { chain(1 + 2 * call) } else { vec![payment(1 + 2 * call, 1)] };
