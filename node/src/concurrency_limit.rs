@@ -69,7 +69,7 @@ const PACED_CALLS: f64 = 8.0;
 /// … by this part of the time that calls take beyond it. Less than 1, so that pacing doesn't sustain itself.
 const PACE_PART: f64 = 0.7;
 
-/// How often connections are read only to refuse calls, for each call that is answered. It costs about as much as such a call.
+/// How often connections are read only to refuse calls, for each call that is answered.
 const REFUSING_READS: f64 = 0.15;
 
 /// The most that one connection adds to the others' pauses: while hardly any call ends, the node waits for something else than
@@ -197,8 +197,8 @@ impl ConcurrencyLimit {
         self.is_refusing.load(Ordering::Relaxed)
     }
 
-    /// The least time between two entries, and between two read rounds; zero while answers are fast. Each costs the cluster as
-    /// much as ten calls, and Raft's threads come first: unpaced, they leave little time to those of the clients.
+    /// The least time between two entries, and between two read rounds; zero while answers are fast. Each is a round between
+    /// the nodes, and Raft's threads come first: unpaced, they leave little time to those of the clients.
     ///
     /// `for_peer`: what another node asks for was paced there, and waits only for a third of it.
     pub fn pace(&self, for_peer: bool) -> Duration {

@@ -243,7 +243,7 @@ impl Network {
                 freshness_interval: ms(100),
                 latency_target: ms(200),
             },
-            // After 0.85 to 1.1 s: eight heartbeats, and more than TCP takes to repeat a lost packet twice.
+            // A leader that hangs is replaced after 0.85 to 1.1 s: at least eight heartbeats.
             Self::Metro => Timings {
                 heartbeat: ms(100),
                 election_min: ms(300),
@@ -574,7 +574,7 @@ impl NodeConfig {
         }
     }
 
-    /// The same for the ports of clients. A ping costs as much as a lookup, there may be thousands of clients, and one that has
+    /// The same for the ports of clients. A ping takes a write and a read, there may be thousands of clients, and one that has
     /// gone only takes memory.
     pub fn http2_of_clients(&self) -> Http2Settings {
         let (keepalive_interval, keepalive_timeout) = (Duration::from_secs(20), Duration::from_secs(10));

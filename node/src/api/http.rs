@@ -74,7 +74,7 @@ impl HttpApi {
         let answer = operations::answer(&self.service, &self.process.clients.stop, call).await;
         measured.end(&answer);
         if matches!(answer, Err(CallError::Overloaded { .. })) && head.version < Version::HTTP_2 {
-            // A refusal frees the connection for the next request, and costs a third of a payment.
+            // A refusal frees the connection for the next request, and takes system calls of its own.
             sleep_until(deadline.min(Instant::now() + self.process.concurrency.pause())).await;
         }
         Ok(answer?)

@@ -40,7 +40,7 @@ const CLASSES_COUNT: usize = 5;
 pub struct Demand {
     class: Class,
     ledger: u32,
-    /// In units of some 5 µs of CPU on all nodes together.
+    /// An estimate of its cost, where a single payment is 10.
     pub(super) work: u64,
 }
 
