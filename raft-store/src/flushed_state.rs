@@ -9,6 +9,7 @@
 //! Not here: what happened since (`ledger`'s Books), and which of the two to use (`state_machine.rs`, `reader.rs`).
 
 mod books;
+mod open_pendings;
 
 use std::sync::Arc;
 
@@ -18,6 +19,7 @@ use jangbu_proto::cluster::v1::AuditRecord;
 use jangbu_raft_log::error::StoreError;
 use prost::Message as _;
 
+use self::open_pendings::OpenPendings;
 use crate::{
     codec,
     engine::{Engine, get_sealed},
@@ -35,6 +37,7 @@ pub struct FlushedState {
     pub tail: Vec<JournalEvent>,
     /// The highest timestamp of a transfer before the tail.
     pub tail_floor: u64,
+    pub open_pendings: OpenPendings,
 }
 
 /// What a transfer id was used for.
@@ -57,7 +60,7 @@ impl FlushedState {
             }
         };
         let (tail, tail_floor) = read_tail(engine.as_ref(), &header)?;
-        Ok(FlushedState { engine, header, catalogue, tail, tail_floor })
+        Ok(FlushedState { engine, header, catalogue, tail, tail_floor, open_pendings: OpenPendings::default() })
     }
 
     /// The first event that is not in the journal's pages.

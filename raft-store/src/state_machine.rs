@@ -71,6 +71,8 @@ struct Scratch {
 /// What an entry needs that is not in memory.
 #[derive(Default)]
 struct DiskLookup {
+    /// Open pending transfers that the cache had.
+    cached: Vec<(EventNumber, Transfer)>,
     ids: Vec<TransferId>,
     timestamps: Vec<u64>,
     due: Vec<EventNumber>,
@@ -79,6 +81,7 @@ struct DiskLookup {
 /// What was found on the disk.
 #[derive(Default)]
 struct DiskLookupResults {
+    cached: Vec<(EventNumber, Transfer)>,
     found: Vec<(FoundId, Option<PendingState>)>,
     timestamps: Vec<u64>,
 }
@@ -226,12 +229,18 @@ impl StateMachine {
         state.books.unresolved_ids(&self.scratch.transfers, &mut lookup.ids);
         // Most ids are new, and the filters in memory rule them out.
         lookup.ids = state.flushed.suspects(&lookup.ids);
+        lookup.ids.retain(|id| {
+            let cached = state.flushed.open_pendings.get(*id);
+            lookup.cached.extend(cached);
+            cached.is_none()
+        });
+        lookup.timestamps.retain(|timestamp| *timestamp <= state.flushed.header.head.last_transfer_timestamp);
         lookup
     }
 
     async fn look_up_on_disk(&self, lookup: DiskLookup) -> Result<DiskLookupResults, StoreError> {
         if lookup.ids.is_empty() && lookup.timestamps.is_empty() && lookup.due.is_empty() {
-            return Ok(DiskLookupResults::default());
+            return Ok(DiskLookupResults { cached: lookup.cached, ..DiskLookupResults::default() });
         }
         let flushed = self.shared.read().flushed.clone();
         run_blocking(&*self.blocking, Lane::Apply, move || lookup.run(&flushed)).await
@@ -342,7 +351,7 @@ fn first_of<'a, T>(events: &mut &'a [T], request: &RequestView) -> &'a [T] {
 impl DiskLookup {
     /// Reads the disk.
     fn run(self, flushed: &FlushedState) -> Result<DiskLookupResults, StoreError> {
-        let mut results = DiskLookupResults::default();
+        let mut results = DiskLookupResults { cached: self.cached, ..DiskLookupResults::default() };
         for id in self.ids {
             if let Some(found) = flushed.find_id(id)? {
                 results.add(flushed, found)?;
@@ -375,6 +384,9 @@ impl DiskLookupResults {
 
 /// Loads what was found into the books. Pendings that were resolved since the last flush are newer there, and stay.
 fn load(state: &mut ReplicaState, results: DiskLookupResults) {
+    for (number, transfer) in results.cached {
+        state.books.load_transfer(number, transfer, Some(PendingState::Open));
+    }
     for (found, pending_state) in results.found {
         match found {
             FoundId::Event(number, event) => state.books.load_transfer(number, event.transfer, pending_state),

@@ -72,6 +72,7 @@ impl Flusher {
             catalogue,
             tail: tail.events,
             tail_floor: tail.floor,
+            open_pendings: before.open_pendings.after(&input.frozen),
         });
         Ok(self.flushed.clone())
     }

@@ -10,7 +10,7 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::FutureExt;
-use jangbu_ledger::{AccountFilter, AccountFilterFlags, AccountId, EVENTS_MAX};
+use jangbu_ledger::{AccountFilter, AccountFilterFlags, AccountId, EVENTS_MAX, Transfer, TransferFlags, TransferId};
 use jangbu_raft_store::{
     Command, Entry, StateConfig, StoreEnv, StoreError,
     accounts::ACCOUNTS_PER_STRIPE,
@@ -147,6 +147,26 @@ fn a_history_reads_each_page_once() {
     let found = now(replica.store().reader.get_account_transfers(history(5))).unwrap().value.items;
     assert_eq!(found.iter().map(|transfer| transfer.id.0).collect::<Vec<_>>(), [4, 5, 44, 45]);
     assert_eq!(rows.load(Ordering::Relaxed), 2, "a page of the run and one of the journal; the rest is in the tail");
+}
+
+#[test]
+fn a_flushed_pending_transfer_is_posted_without_the_disk_and_only_once() {
+    let (mut replica, rows) = counting_replica();
+    replica.apply_body(transfers_body(SECOND, &[Transfer { flags: TransferFlags::PENDING, ..transfer(1, 1, 2, 5) }]));
+    let mut rows_to_post = |id| {
+        replica.snapshot();
+        rows.store(0, Ordering::Relaxed);
+        let flags = TransferFlags::POST_PENDING_TRANSFER;
+        replica.apply_body(transfers_body(
+            SECOND,
+            &[Transfer { flags, pending_id: TransferId(1), ..transfer(id, 1, 2, 5) }],
+        ));
+        rows.load(Ordering::Relaxed)
+    };
+    assert_eq!(rows_to_post(2), 0);
+    assert_ne!(rows_to_post(3), 0, "it has left the cache");
+    let payee = now(replica.store().reader.lookup_accounts(vec![AccountId(2)])).unwrap().value[0];
+    assert_eq!(payee.credits_posted.0, 5);
 }
 
 #[test]

@@ -1,0 +1,47 @@
+//! Caches the newest pending transfers that were open at the last flush.
+//!
+//! Nearly every one of them is posted or voided soon. From the disk that takes a page of the ids, one of the journal and one of
+//! each run of resolutions, on every replica, while no other entry is applied.
+//!
+//! Invariants
+//! * It answers what the disk would, or nothing. It is empty after a start.
+
+use jangbu_ledger::{EventKind, EventNumber, Frozen, Transfer, TransferId};
+
+/// 22 MiB, and twice that during a flush.
+const COUNT_MAX: usize = 128 << 10;
+
+#[derive(Default)]
+pub struct OpenPendings {
+    /// The oldest first.
+    transfers: Vec<(EventNumber, Transfer)>,
+    /// Their places, by id.
+    places: Vec<(TransferId, u32)>,
+}
+
+impl OpenPendings {
+    pub fn get(&self, id: TransferId) -> Option<(EventNumber, Transfer)> {
+        let found = self.places.binary_search_by_key(&id, |(id, _)| *id).ok()?;
+        Some(self.transfers[self.places[found].1 as usize])
+    }
+
+    /// The cache after the next flush.
+    pub fn after(&self, frozen: &Frozen) -> OpenPendings {
+        let events = (frozen.first.0..).map(EventNumber).zip(&frozen.events);
+        let new = events
+            .filter(|(_, event)| event.kind == EventKind::Pending)
+            .map(|(number, event)| (number, event.transfer));
+        // Both ascend.
+        let mut resolved = frozen.resolutions.iter().map(|(pending, _)| *pending).peekable();
+        let is_open = |(number, _): &(EventNumber, Transfer)| {
+            while resolved.next_if(|pending| pending < number).is_some() {}
+            resolved.peek() != Some(number)
+        };
+        let mut transfers: Vec<_> = self.transfers.iter().copied().chain(new).filter(is_open).collect();
+        transfers.drain(..transfers.len().saturating_sub(COUNT_MAX));
+        transfers.shrink_to_fit();
+        let mut places: Vec<_> = transfers.iter().map(|(_, transfer)| transfer.id).zip(0..).collect();
+        places.sort_unstable();
+        OpenPendings { transfers, places }
+    }
+}
