@@ -1,7 +1,7 @@
 //! Connections to the other nodes.
 //!
 //! ```text
-//! network    openraft's network                     append                       entries and heartbeats
+//! network    openraft's network                     append, heartbeat            entries and heartbeats
 //! envelope   checks both ends of each call          snapshot_sender, _receiver   for a replica too far behind for entries
 //! convert    openraft's types to messages and back
 //! ```
@@ -19,6 +19,8 @@
 pub mod append;
 pub mod convert;
 pub mod envelope;
+pub mod errors;
+pub mod heartbeat;
 pub mod network;
 pub mod snapshot_receiver;
 pub mod snapshot_sender;

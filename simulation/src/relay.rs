@@ -59,7 +59,7 @@ use crate::{
 /// Bytes on their way within a host.
 const DUPLEX_BYTES: usize = 256 << 10;
 
-/// Messages recorded from the beginning of a stream; heartbeats and votes have one.
+/// Messages recorded from the beginning of a stream; votes have one.
 const RECORDED_MESSAGES_MAX: usize = 8;
 
 /// A deadline for replayed calls. No client waits for them.

@@ -1,4 +1,4 @@
-//! Replicates log entries and heartbeats to one peer over a stream, with a timeout on progress.
+//! Replicates log entries to one peer over a stream, with a timeout on progress.
 //!
 //! The first request is polled before anything is connected: openraft's own backoff sleeps inside the request stream, so
 //! connecting first would spin on a peer that refuses. A stream may idle for hours, so there is no deadline on the call; but a
@@ -45,23 +45,22 @@ use tonic::Streaming;
 
 use super::{
     Link, convert,
-    network::{network_error, rpc_error, silent},
+    errors::{network_error, rpc_error, silent},
 };
 
-type Answer = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
+pub type Answer = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
 
 /// Sends the requests of `input`, until one is from before the purge of `log`, and returns the answers.
-/// Heartbeats carry no entries and need no log.
 pub async fn stream<'s, S>(
     link: Arc<Link>,
-    log: Option<LogStats>,
+    log: LogStats,
     input: S,
 ) -> Result<BoxStream<'s, Answer>, RPCError<TypeConfig>>
 where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
 {
     let over = CancellationToken::new();
-    let is_gone = move |prev: Option<u64>| log.as_ref().is_some_and(|log| prev < log.purged_index());
+    let is_gone = move |prev: Option<u64>| prev < log.purged_index();
     let common = link.common.clone();
     let input = current(is_gone, input).take_while(move |_| ready(!common.is_silent()));
     let mut input = Box::pin(input.take_until(over.clone().cancelled_owned()));

@@ -8,7 +8,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use futures_util::Stream;
+use futures_util::{Stream, StreamExt as _, stream};
 use jangbu_proto::{
     cluster::v1::{self as wire, TransferLeaderReply, peer_client::PeerClient, transfer_leader_reply},
     entry::NodeInfo,
@@ -18,7 +18,7 @@ use jangbu_transport::Channel;
 use openraft::{
     OptionalSend,
     base::{BoxFuture, BoxStream},
-    errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable},
+    errors::{RPCError, ReplicationClosed, StreamingError},
     network::{
         Backoff, NetBackoff, NetSnapshot, NetStreamAppend, NetTransferLeader, NetVote, RPCOption, RaftNetworkFactory,
     },
@@ -28,10 +28,15 @@ use openraft::{
     },
     type_config::alias::SnapshotOf,
 };
-use tokio::time::timeout;
-use tonic::{Code, Response, Status};
+use tokio::{sync::Mutex, time::timeout};
+use tonic::{Response, Status};
 
-use super::{Link, Peers, Purpose, append, convert, snapshot_sender};
+use super::{
+    Link, Peers, Purpose, append, convert,
+    errors::{network_error, rpc_error, silent},
+    heartbeat::Heartbeats,
+    snapshot_sender,
+};
 
 /// How long to wait before the next attempt to reach a peer.
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
@@ -64,6 +69,7 @@ impl Network {
             bulk: self.peers.link(target, node, bulk),
             control: self.peers.link(target, node, Purpose::Control),
             log: (bulk == Purpose::Append).then(|| self.log.clone()),
+            heartbeats: Mutex::default(),
         }
     }
 }
@@ -75,6 +81,8 @@ pub struct PeerNetwork {
     control: Arc<Link>,
     /// Where the entries come from, if this connection carries any.
     log: Option<LogStats>,
+    /// Never locked: openraft only needs this type to be `Sync`.
+    heartbeats: Mutex<Heartbeats>,
 }
 
 impl NetBackoff<TypeConfig> for PeerNetwork {
@@ -98,7 +106,14 @@ impl NetStreamAppend<TypeConfig> for PeerNetwork {
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
-        Box::pin(append::stream(self.bulk.clone(), self.log.clone(), input))
+        if let Some(log) = &self.log {
+            return Box::pin(append::stream(self.bulk.clone(), log.clone(), input));
+        }
+        let answers = stream::unfold((self, input), |(this, mut input)| async move {
+            let answer = this.heartbeats.get_mut().send(&this.bulk, input.next().await?).await;
+            Some((answer, (this, input)))
+        });
+        Box::pin(std::future::ready(Ok(answers.boxed())))
     }
 }
 
@@ -198,24 +213,4 @@ async fn within<T>(
         Ok(reply) => reply.map_err(|status| rpc_error(link, status)),
         Err(_) => Err(network_error(format!("no answer within {limit:?}"))),
     }
-}
-
-/// After a refusal, or when the peer is dead, openraft waits before it retries; after other errors it retries at once.
-pub fn rpc_error(link: &Link, status: Status) -> RPCError<TypeConfig> {
-    link.note_refusal(&status);
-    match status.code() {
-        Code::PermissionDenied | Code::FailedPrecondition | Code::Unavailable | Code::Unknown => {
-            Unreachable::from_string(status.message()).into()
-        }
-        _ => network_error(status.message().to_owned()),
-    }
-}
-
-/// Nothing is sent while this leader lets another one lead. openraft waits before it tries again.
-pub fn silent() -> RPCError<TypeConfig> {
-    Unreachable::from_string("this leader is silent").into()
-}
-
-pub fn network_error(message: String) -> RPCError<TypeConfig> {
-    NetworkError::from_string(message).into()
 }

@@ -42,7 +42,7 @@ use tonic::{Code, Streaming};
 
 use super::{
     Link, convert,
-    network::{network_error, rpc_error},
+    errors::{network_error, rpc_error},
 };
 
 /// The size of one chunk: a few of them fit the stream's window.

@@ -1,0 +1,27 @@
+//! Translates a failed call to a peer into the error that tells openraft when to retry.
+
+use jangbu_raft_store::TypeConfig;
+use openraft::errors::{NetworkError, RPCError, Unreachable};
+use tonic::{Code, Status};
+
+use super::Link;
+
+/// After a refusal, or when the peer is dead, openraft waits before it retries; after other errors it retries at once.
+pub fn rpc_error(link: &Link, status: Status) -> RPCError<TypeConfig> {
+    link.note_refusal(&status);
+    match status.code() {
+        Code::PermissionDenied | Code::FailedPrecondition | Code::Unavailable | Code::Unknown => {
+            Unreachable::from_string(status.message()).into()
+        }
+        _ => network_error(status.message().to_owned()),
+    }
+}
+
+/// Nothing is sent while this leader lets another one lead. openraft waits before it tries again.
+pub fn silent() -> RPCError<TypeConfig> {
+    Unreachable::from_string("this leader is silent").into()
+}
+
+pub fn network_error(message: String) -> RPCError<TypeConfig> {
+    NetworkError::from_string(message).into()
+}
