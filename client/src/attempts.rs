@@ -44,8 +44,8 @@ impl TimeLimit {
 
 /// `F` is the future of a reply.
 pub(crate) struct Attempts<F> {
-    /// The node of each, by index.
-    nodes: Vec<usize>,
+    /// The node of each, by index, and when it was sent.
+    nodes: Vec<(usize, Instant)>,
     /// Those without a reply, the oldest first.
     pub(crate) in_flight: Vec<Attempt<F>>,
     /// How many reached a node, or may have.
@@ -57,6 +57,8 @@ pub(crate) struct Attempts<F> {
 pub(crate) struct Attempt<F> {
     pub(crate) node: usize,
     pub(crate) sent_at: Instant,
+    /// From 0.
+    number: usize,
     reply: Pin<Box<F>>,
 }
 
@@ -68,9 +70,14 @@ impl<F> Default for Attempts<F> {
 
 impl<F> Attempts<F> {
     pub(crate) fn begin(&mut self, node: usize, reply: F) {
-        self.nodes.push(node);
+        self.nodes.push((node, Instant::now()));
         self.received_count += 1;
-        self.in_flight.push(Attempt { node, sent_at: Instant::now(), reply: Box::pin(reply) });
+        self.in_flight.push(Attempt {
+            node,
+            sent_at: Instant::now(),
+            number: self.count() - 1,
+            reply: Box::pin(reply),
+        });
     }
 
     pub(crate) fn count(&self) -> usize {
@@ -78,7 +85,12 @@ impl<F> Attempts<F> {
     }
 
     pub(crate) fn count_at(&self, node: usize) -> usize {
-        self.nodes.iter().filter(|tried| **tried == node).count()
+        self.nodes.iter().filter(|(tried, _)| *tried == node).count()
+    }
+
+    /// Those that were sent before `attempt`, ended or not: their nodes, and when.
+    pub(crate) fn before(&self, attempt: &Attempt<F>) -> impl Iterator<Item = (usize, Instant)> {
+        self.nodes[..attempt.number].iter().copied()
     }
 
     pub(crate) fn is_in_flight_at(&self, node: usize) -> bool {
@@ -90,16 +102,15 @@ impl<F> Attempts<F> {
         self.in_doubt || !self.in_flight.is_empty()
     }
 
-    /// Waits until one ends, which is for ever if none is in flight. Returns it with its output, and how many older
-    /// ones are in flight.
-    pub(crate) async fn next(&mut self) -> (Attempt<F>, F::Output, usize)
+    /// Waits until one ends, which is for ever if none is in flight. Returns it with its output.
+    pub(crate) async fn next(&mut self) -> (Attempt<F>, F::Output)
     where
         F: Future,
     {
         poll_fn(|cx| {
             for (place, attempt) in self.in_flight.iter_mut().enumerate() {
                 if let Poll::Ready(output) = attempt.reply.as_mut().poll(cx) {
-                    return Poll::Ready((self.in_flight.remove(place), output, place));
+                    return Poll::Ready((self.in_flight.remove(place), output));
                 }
             }
             Poll::Pending

@@ -1,11 +1,11 @@
-//! Batches concurrent small calls: while many answers are late, further calls travel together in the next request.
+//! Batches concurrent small calls: while a request is in flight, further calls gather for the next one.
 //!
 //! ```text
 //! call ─► queue ─► (a free slot) ─► the newest calls, as one request ─► to each its own results
-//!           └─► (half of its time) ─► refused
+//!           └─► (up to half of its time) ─► refused
 //! ```
 //!
-//! A slot is nearly always free, so a call is sent at once: alone, or with those made at the same moment. While answers are late,
+//! With nothing in flight a call is sent at once: alone, or with those made at the same moment. With more callers or later answers,
 //! requests grow instead of their number; and a node does seven times as many transfers in batches as one by one. If even that
 //! isn't enough, they grow no further than can be answered in time, and the newest calls go first: the oldest would be too late.
 //!
@@ -38,8 +38,7 @@ use tokio::{
 
 use crate::{Client, ClientError, Created, Read, attempts::Kind, retry::overloaded};
 
-/// The most requests in flight. More callers wait for the first of four answers, on average a quarter of the time that an answer
-/// takes.
+/// The most requests in flight, of calls that didn't fit into one. A request that leaves no call behind takes all slots.
 const SLOTS: u32 = 4;
 
 /// If an answer takes longer, one request is in flight at a time: the queue of a node with thousands of clients is as long as the
@@ -54,11 +53,11 @@ const CALL_ITEMS_MAX: usize = 16;
 const CALLS_MAX: usize = EVENTS_MAX / CALL_ITEMS_MAX;
 
 /// The least that a batch may be limited to: with fewer calls, a request costs more than its transfers.
-const CALLS_MIN: usize = 16;
+const CALLS_MIN: usize = 32;
 
-/// The part of its calls' time within which a batch should be answered. If each client sends as much as is answered within a quarter
+/// The part of its calls' time within which a batch should be answered. If each client sends as much as is answered within a fifth
 /// of the time, then so is everything that all of them send.
-const TIME_PART: u32 = 4;
+const TIME_PART: u32 = 5;
 
 type Outcome<R> = Result<R, ClientError>;
 
@@ -193,7 +192,8 @@ impl<T: Item> Batcher<T> {
             reply,
         });
         // What is sent later would hardly be answered in time.
-        let outcome = match timeout(client.deadline / 2, &mut outcome).await {
+        let is_hurried = self.is_late.load(Ordering::Relaxed) && self.kind != Kind::Finish;
+        let outcome = match timeout(client.deadline / if is_hurried { 4 } else { 2 }, &mut outcome).await {
             Ok(outcome) => outcome,
             Err(_) if is_settled.swap(true, Ordering::Relaxed) => outcome.await,
             Err(_) => return Err(overloaded("earlier requests have no answer yet")),
@@ -208,16 +208,29 @@ impl<T: Item> Batcher<T> {
             queue.calls.pop_front();
         }
         if !mem::replace(&mut queue.is_attended, true) {
-            tokio::spawn(self.clone().send_next(call.client.clone()));
+            self.attend(call.client.clone(), SLOTS);
         }
         queue.calls.push_back(call);
     }
 
-    /// Waits for a slot, sends the newest calls, and gives each its outcome.
-    async fn send_next(self: Arc<Self>, client: Client) {
-        let slots_count = if self.is_late.load(Ordering::Relaxed) { SLOTS } else { 1 };
-        let slot = self.slots.acquire_many(slots_count).await.expect("the semaphore is never closed");
-        let mut calls = self.take(client);
+    fn attend(self: &Arc<Self>, client: Client, slots_count: u32) {
+        tokio::spawn(self.clone().send_next(client, slots_count));
+    }
+
+    /// Waits for so many slots, sends the newest calls, and gives each its outcome.
+    async fn send_next(self: Arc<Self>, client: Client, slots_count: u32) {
+        let slots = async { self.slots.acquire_many(slots_count).await.expect("the semaphore is never closed") };
+        let mut slots = match self.kind {
+            // They release money, and go without a slot rather than too late.
+            Kind::Finish => timeout(client.deadline / TIME_PART, slots).await.ok(),
+            _ => Some(slots.await),
+        };
+        let (mut calls, are_any_left) = self.take();
+        if are_any_left {
+            let is_late = self.is_late.load(Ordering::Relaxed);
+            slots = slots.and_then(|mut slots| slots.split(1));
+            self.attend(client, if is_late { SLOTS } else { 1 });
+        }
         let Some(deadline) = calls.iter().map(|call| call.deadline).min() else { return };
         let items: Vec<T> = calls.iter().flat_map(|call| &call.items).copied().collect();
         let sent_at = Instant::now();
@@ -226,7 +239,7 @@ impl<T: Item> Batcher<T> {
         let limit = calls[0].client.deadline / TIME_PART;
         // Posts and voids are limited later, so the others give way to them. But they alone can be too many: those of old pending
         // transfers read the disk.
-        self.limit_next(calls.len(), took, if self.kind == Kind::Finish { limit * 3 / 2 } else { limit });
+        self.limit_next(calls.len(), took, if self.kind == Kind::Finish { limit * 3 } else { limit });
         // Those that call meanwhile join the next batch, and the newest of them are served first.
         let pause = match &outcome {
             Err(ClientError::Overloaded { retry_after, .. }) => {
@@ -252,7 +265,7 @@ impl<T: Item> Batcher<T> {
         if let Some(pause) = pause {
             sleep(pause).await;
         }
-        drop(slot);
+        drop(slots);
     }
 
     /// By Little's law, as many calls are answered within `limit` as are now, times `limit` through the time that it took.
@@ -263,8 +276,8 @@ impl<T: Item> Batcher<T> {
         self.calls_max.store(calls_max.clamp(CALLS_MIN, CALLS_MAX), Ordering::Relaxed);
     }
 
-    /// Takes the newest calls that can be sent together, in their order. If any are left, another task attends to them.
-    fn take(self: &Arc<Self>, client: Client) -> Vec<Call<T>> {
+    /// Takes the newest calls that can be sent together, in their order. Also returns whether any are left.
+    fn take(&self) -> (Vec<Call<T>>, bool) {
         let mut queue = self.lock();
         let (mut batch, mut others) = (Vec::<Call<T>>::new(), VecDeque::new());
         let calls_max = self.calls_max.load(Ordering::Relaxed);
@@ -279,11 +292,8 @@ impl<T: Item> Batcher<T> {
         }
         queue.calls.append(&mut others);
         queue.is_attended = !queue.calls.is_empty();
-        if queue.is_attended {
-            tokio::spawn(self.clone().send_next(client));
-        }
         batch.reverse();
-        batch
+        (batch, queue.is_attended)
     }
 
     fn lock(&self) -> MutexGuard<'_, Queue<T>> {

@@ -35,7 +35,7 @@ use crate::{
 /// The settings of a client, and its sources of connections, time and randomness.
 #[derive(Clone)]
 pub struct ClientConfig {
-    /// The time limit of a call, all attempts together. Under overload, a call that can't be sent within half of it is refused.
+    /// The time limit of a call, all attempts together. Under overload, a call that can't be sent within a quarter to half of it is refused.
     pub deadline: Duration,
     /// The most attempts of one call, without those that didn't reach a node; those that wait for the same leader count
     /// once. Below 3, only one node is asked at a
@@ -76,7 +76,7 @@ impl Default for ClientConfig {
 /// second; after a long failure, within 16 seconds. If a node is silent for longer than usual (0.1 to 2 seconds), another
 /// is asked as well, with the same ids, and the first reply counts.
 ///
-/// Concurrent calls that create a few transfers or look up a few accounts are batched while answers are late; each still gets its
+/// Concurrent calls that create a few transfers or look up a few accounts are batched while a request is in flight; each still gets its
 /// own results and errors. So a program should have one client, and a clone for each task.
 #[derive(Clone)]
 pub struct Client {

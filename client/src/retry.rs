@@ -133,6 +133,8 @@ struct Call<F> {
     attempts: Attempts<F>,
     /// When to retry, if an attempt has failed.
     retry_at: Option<Instant>,
+    /// Where to retry: at a node that has just learnt of a new leader. One that wasn't asked yet may be the old leader.
+    retry_node: Option<usize>,
 }
 
 impl<F> Call<F> {
@@ -161,10 +163,10 @@ impl Retrier {
         F: Future<Output = Result<Response<T>, Status>>,
     {
         let deadline = Instant::now() + policy.deadline;
-        let mut call = Call { kind, policy, deadline, attempts: Attempts::default(), retry_at: None };
+        let mut call = Call { kind, policy, deadline, attempts: Attempts::default(), retry_at: None, retry_node: None };
         self.budget.refill();
         loop {
-            let node = self.next_node(&call.attempts);
+            let node = call.retry_node.take().unwrap_or_else(|| self.next_node(&call.attempts));
             let endpoint = self.endpoints.get(node);
             let time_limit = TimeLimit(deadline.saturating_duration_since(Instant::now()));
             self.endpoints.mark_tried(node);
@@ -187,15 +189,18 @@ impl Retrier {
         loop {
             let next_at = call.retry_at.unwrap_or(hedge_at).min(call.deadline);
             match timeout_at(next_at, call.attempts.next()).await {
-                Ok((attempt, Ok(response), older_count)) => {
-                    // The older ones should have been answered before.
-                    self.avoid_silent(call.kind, &call.attempts.in_flight[..older_count]);
+                Ok((attempt, Ok(response))) => {
+                    // The older ones should have been answered before. That includes those that ended with an election: one of
+                    // their nodes is the sick leader, and the next call may have no budget left to leave it.
+                    let passed_over =
+                        call.attempts.before(&attempt).filter(|(node, _)| !self.endpoints.is_avoided(*node));
+                    self.avoid_silent(call.kind, passed_over);
                     self.response_time(call.kind).observe(attempt.sent_at.elapsed());
                     self.endpoints.mark_healthy(attempt.node, call.kind);
                     let reply = Reply { value: response.into_inner(), in_doubt: call.attempts.maybe_done() };
                     return ControlFlow::Break(Ok(reply));
                 }
-                Ok((attempt, Err(status), _)) => {
+                Ok((attempt, Err(status))) => {
                     let error = self.note_failure(call, &attempt, &status);
                     if call.retry_at.is_none() && call.attempts.in_flight.is_empty() {
                         return ControlFlow::Break(Err(call.failed(error)));
@@ -203,7 +208,7 @@ impl Retrier {
                 }
                 Err(_) if Instant::now() >= call.deadline => {
                     let silent = &call.attempts.in_flight;
-                    self.avoid_silent(call.kind, silent);
+                    self.avoid_silent(call.kind, silent.iter().map(|attempt| (attempt.node, attempt.sent_at)));
                     let addresses: Vec<_> = silent.iter().map(|attempt| self.address(attempt)).collect();
                     let error = ClientError::unavailable(format!("no reply in time from {}", addresses.join(", ")));
                     return ControlFlow::Break(Err(call.failed(error)));
@@ -227,7 +232,7 @@ impl Retrier {
         attempts.received_count -= u32::from(!failure.was_sent || is_one_of_several);
         match failure.next {
             // The deadline has ended it, however short it was.
-            _ if Instant::now() >= call.deadline => self.avoid_silent(call.kind, std::slice::from_ref(attempt)),
+            _ if Instant::now() >= call.deadline => self.avoid_silent(call.kind, [(attempt.node, attempt.sent_at)]),
             Next::OtherNode => self.avoid(attempt.node),
             Next::After(_) => self.endpoints.mark_overloaded(attempt.node, self.random()),
             Next::AnyNode => {}
@@ -243,11 +248,13 @@ impl Retrier {
         let is_cheap = is_read && !failure.was_sent && attempts.count() < self.endpoints.len();
         let may_retry = call.retry_at.is_none()
             && retry_at < call.deadline
+            && (attempts.in_flight.is_empty() || is_one_of_several || self.has_alternative(attempts))
             && attempts.received_count < call.policy.attempts_max
             && !(attempts.in_doubt && call.kind == Kind::Change)
             && (is_cheap || self.may_retry(failure.next, is_first_doubt));
         if may_retry {
             call.retry_at = Some(retry_at);
+            call.retry_node = is_one_of_several.then_some(attempt.node);
         }
         failure.error.at(address)
     }
@@ -268,9 +275,15 @@ impl Retrier {
         let next = self.next_node(&call.attempts);
         // One attempt is left for a retry: when another leader was elected, nodes report unknown outcomes.
         call.policy.is_hedged
-            && call.attempts.received_count + 1 < call.policy.attempts_max
-            && call.attempts.count_at(next) == 0
+            && call.attempts.received_count + u32::from(!call.attempts.in_doubt) < call.policy.attempts_max
+            && self.has_alternative(&call.attempts)
             && self.may_leave(call.attempts.in_flight[0].node, next)
+    }
+
+    /// Whether a node is left that isn't silent, and hasn't just failed this call.
+    fn has_alternative<F>(&self, attempts: &Attempts<F>) -> bool {
+        let next = self.next_node(attempts);
+        !attempts.is_in_flight_at(next) && (attempts.count_at(next) == 0 || !self.endpoints.is_avoided(next))
     }
 
     /// Whether requests that the node `silent` hasn't answered may be sent to the node `next` as well: free of charge
@@ -279,18 +292,18 @@ impl Retrier {
         (self.endpoints.is_avoided(silent) && !self.endpoints.is_avoided(next)) || self.budget.spend(HEDGE_COST)
     }
 
-    /// One that was tried least often, and not one that is silent if there is a choice.
+    /// Not one that is silent if there is a choice, and one that was tried least often.
     fn next_node<F>(&self, attempts: &Attempts<F>) -> usize {
-        self.endpoints.pick(|node| (attempts.count_at(node), attempts.is_in_flight_at(node)))
+        self.endpoints.pick(|node| (attempts.is_in_flight_at(node), attempts.count_at(node)))
     }
 
     /// Avoids the nodes of these attempts that are silent: for longer than usual, and for all calls of this kind. An
     /// overloaded node answers the newest first.
-    fn avoid_silent<F>(&self, kind: Kind, attempts: &[Attempt<F>]) {
+    fn avoid_silent(&self, kind: Kind, attempts: impl IntoIterator<Item = (usize, Instant)>) {
         let limit = self.response_time(kind).limit();
-        for Attempt { node, sent_at, .. } in attempts {
-            if sent_at.elapsed() >= limit && !self.endpoints.has_answered_since(*node, kind, *sent_at) {
-                self.avoid(*node);
+        for (node, sent_at) in attempts {
+            if sent_at.elapsed() >= limit && !self.endpoints.has_answered_since(node, kind, sent_at) {
+                self.avoid(node);
             }
         }
     }

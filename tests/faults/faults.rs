@@ -38,7 +38,7 @@ impl Recovery {
     pub(crate) fn bound_ms(self, distance: &str) -> f64 {
         let [loopback, metro] = match self {
             Recovery::AtOnce => [250.0, 250.0],
-            Recovery::AfterLease => [1_000.0, 2_000.0],
+            Recovery::AfterLease => [1_000.0, 1_800.0],
             // A few election timeouts more.
             Recovery::AfterStall => [3_000.0, 6_000.0],
             Recovery::AfterStart => [2_000.0, 2_000.0],

@@ -13,15 +13,13 @@ use crate::fake::{Act, Cluster, LEDGER_NOT_GRANTED, payment};
 /// How long answers take.
 const ANSWER: Duration = Duration::from_millis(50);
 
-/// Takes every slot for 50 ms, with payments from 1 on.
+/// Takes every slot for 50 ms, with payment 1.
 async fn take_slots(cluster: &Cluster, client: &Client) {
-    cluster.nodes[0].script(std::iter::repeat_n(Act::Slow(ANSWER), SLOTS as usize));
-    for id in 1..=u128::from(SLOTS) {
-        let client = client.clone();
-        tokio::spawn(async move { client.create_transfers(&[payment(id, 1)]).await });
-        sleep(Duration::from_millis(1)).await;
-    }
-    assert_eq!(cluster.nodes[0].received().len(), SLOTS as usize);
+    cluster.nodes[0].script([Act::Slow(ANSWER)]);
+    let client = client.clone();
+    tokio::spawn(async move { client.create_transfers(&[payment(1, 1)]).await });
+    sleep(Duration::from_millis(1)).await;
+    assert_eq!(cluster.nodes[0].received().len(), 1);
 }
 
 fn status(created: Outcome<Created<CreateTransferStatus>>) -> CreateTransferStatus {
@@ -42,7 +40,7 @@ async fn a_lone_caller_is_not_delayed() {
 
 #[tokio::test(start_paused = true)]
 async fn the_later_answers_are_the_larger_requests_grow() {
-    for (answer_ms, requests_expected) in [(1, 300..=400), (50, 30..=40), (200, 3..=8)] {
+    for (answer_ms, requests_expected) in [(1, 200..=400), (50, 8..=10), (200, 3..=8)] {
         let cluster = Cluster::start(1).await;
         let client = &cluster.client();
         let answer = Duration::from_millis(answer_ms);
@@ -79,7 +77,7 @@ async fn each_call_gets_its_own_results() {
         }
         assert_eq!(at.timestamp, results.last().unwrap().timestamp);
     }
-    assert_eq!(cluster.nodes[0].received().len(), SLOTS as usize + 1);
+    assert_eq!(cluster.nodes[0].received().len(), 2);
 }
 
 #[tokio::test(start_paused = true)]
@@ -182,7 +180,19 @@ async fn requests_of_posts_shrink_as_well_when_they_are_late() {
         join_all(ids.map(|id| async move { client.create_transfers(&[post(id)]).await.unwrap() })).await;
     }
     let sizes: Vec<_> = cluster.nodes[0].received().iter().map(|request| request.transfers().len()).collect();
-    assert!(sizes[0] == 100 && sizes[1] <= 50, "{sizes:?}");
+    assert!(sizes[0] == 100 && sizes[1] <= 80, "{sizes:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_post_is_not_refused_because_the_one_before_is_late() {
+    let cluster = Cluster::start(1).await;
+    let client = cluster.client();
+    cluster.nodes[0].script([Act::Slow(Duration::from_secs(4))]);
+    let post = async |id, after| {
+        sleep(after).await;
+        client.create_transfers(&[Transfer { flags: TransferFlags::POST_PENDING_TRANSFER, ..payment(id, 1) }]).await
+    };
+    tokio::try_join!(post(1, Duration::ZERO), post(2, ANSWER)).unwrap();
 }
 
 #[tokio::test(start_paused = true)]
@@ -260,5 +270,5 @@ async fn lookups_that_wait_for_a_leader_hold_back_no_stale_one() {
         tokio::spawn(async move { client.lookup_accounts(&[AccountId(1)]).await });
         sleep(Duration::from_millis(1)).await;
     }
-    assert_eq!(cluster.nodes[0].lookups_count(), SLOTS as usize + 1);
+    assert_eq!(cluster.nodes[0].lookups_count(), 2);
 }

@@ -174,6 +174,20 @@ async fn after_an_election_a_retry_at_the_sick_node_is_not_the_last() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn after_an_election_the_next_calls_avoid_the_old_leader() {
+    let cluster = Cluster::start(3).await;
+    let client = experienced(&cluster).await;
+    // They are asked after 0, 0.1 and 0.3 s, and learn of the new leader at about the same time.
+    for (node, after_ms) in cluster.nodes.iter().zip([1_000, 910, 720]) {
+        node.script([Act::FailLate(Duration::from_millis(after_ms), unknown())]);
+    }
+    cluster.nodes[0].script(std::iter::repeat_n(Act::Hang, 10));
+    pay(&client, 21..=21).await;
+    let took = pay(&client, 22..=30).await;
+    assert!(took < Duration::from_millis(5), "{took:?}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_lookup_at_a_silent_node_is_answered_by_another() {
     let cluster = Cluster::start(2).await;
     let client = experienced(&cluster).await;

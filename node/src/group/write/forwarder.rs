@@ -97,6 +97,11 @@ fn failed(status: &Status) -> ProposalOutcome {
             let message = "this node isn't a member of the cluster any more; use another";
             ProposalOutcome::Refused(CallError::unavailable(reason::NOT_READY, message))
         }
+        // As when its certificate has expired. The leader has read nothing of the request.
+        _ if status.code() == Code::Unauthenticated => {
+            let message = "the leader doesn't accept this node's certificate; nothing was done; use another node";
+            ProposalOutcome::Refused(CallError::unavailable(reason::NOT_READY, message))
+        }
         _ if never_connected(status) => ProposalOutcome::NotProposed,
         _ => ProposalOutcome::Unknown,
     }
@@ -119,9 +124,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn callers_of_a_node_that_was_removed_are_sent_elsewhere_at_once() {
+    fn callers_of_a_node_that_the_leader_refuses_are_sent_elsewhere_at_once() {
         let removed = reason::status(Code::PermissionDenied, reason::NOT_A_MEMBER, "node 3 is being removed");
-        let outcome = failed(&removed);
-        assert!(matches!(outcome, ProposalOutcome::Refused(CallError::Unavailable { reason: reason::NOT_READY, .. })));
+        for status in [removed, Status::unauthenticated("the certificate has expired")] {
+            let outcome = failed(&status);
+            assert!(matches!(
+                outcome,
+                ProposalOutcome::Refused(CallError::Unavailable { reason: reason::NOT_READY, .. })
+            ));
+        }
     }
 }
