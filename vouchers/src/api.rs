@@ -13,16 +13,17 @@
 //!
 //! Not here: what the operations do (`service.rs`).
 
-use std::{io, sync::Arc};
+use std::{io, sync::Arc, time::Instant};
 
 use axum::{
     Router,
     body::Bytes,
-    extract::{Path, Query, State},
+    extract::{Path, Query, Request, State},
     http::{
         StatusCode,
         header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE},
     },
+    middleware::{Next, from_fn},
     response::{IntoResponse, Response},
     routing::{get, post, put},
 };
@@ -67,7 +68,7 @@ pub async fn serve(
         .route("/", get(page))
         .route("/page.js", get(|| async { ([(CONTENT_TYPE, "text/javascript")], include_str!("page/page.js")) }))
         .route("/livez", get(|| async { "ok\n" }))
-        .route("/v1/purchases/{id}", put(purchase))
+        .route("/v1/purchases/{id}", put(purchase).layer(from_fn(timed)))
         .route("/v1/purchases/{id}/refund", post(refund))
         .route("/v1/payments/{id}", put(pay))
         .route("/v1/payments/{id}/capture", post(capture))
@@ -209,6 +210,13 @@ async fn history(State(api): State<Arc<Api>>, Path(number): Path<String>, query:
         })
     });
     Ok(answer(StatusCode::OK, json!({"transactions": transactions.collect::<Vec<_>>(), "age_ms": found.age_ms})))
+}
+
+/// Tells how long the answer took here, ledger and bank included, in milliseconds (W3C Server Timing).
+async fn timed(request: Request, next: Next) -> impl IntoResponse {
+    let began = Instant::now();
+    let response = next.run(request).await;
+    ([("server-timing", format!("total;dur={:.2}", began.elapsed().as_secs_f64() * 1e3))], response)
 }
 
 async fn page() -> Response {

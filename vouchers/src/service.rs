@@ -125,8 +125,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
 
     /// Reads what decisions about a wallet need; opens the wallet if it is new.
     pub async fn read(&self, id: AccountId) -> Result<Wallet, Failure> {
-        let flags = AccountFilterFlags::CREDITS.with(AccountFilterFlags::REVERSED);
-        let mut filter = AccountFilter { account_id: id, limit: CREDITS_PAGE, flags, ..AccountFilter::default() };
+        let mut filter = newest_credits(id);
         let first = self.ledger.account_transfers(&filter).await?;
         let log_time = first.at.timestamp;
         // After its transfers: see `Credits`.
@@ -151,6 +150,24 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
             filter.timestamp_max = reached - 1;
             page = self.ledger.account_transfers(&filter).await?.value;
         }
+    }
+
+    /// The same with one round trip and without a quorum, so perhaps out of date. `None`: that doesn't suffice.
+    ///
+    /// Any read is out of date when its chain arrives, and the mark shows whether that matters. But a refusal has no chain, and
+    /// must not rest on this.
+    async fn read_stale(&self, id: AccountId) -> Option<Wallet> {
+        let (filter, ids) = (newest_credits(id), [id]);
+        let (page, found) =
+            tokio::try_join!(biased; self.ledger.statement(&filter), self.ledger.balances(&ids)).ok()?;
+        // Not older than its transfers: see `Credits`.
+        let account = found.value.first().filter(|_| found.at.log_index >= page.at.log_index)?;
+        let are_all = page.value.scanned_to == 0 && page.value.items.len() < CREDITS_PAGE as usize;
+        Wallet::read(
+            account,
+            &Credits { transfers: &page.value.items, are_all, log_time: page.at.timestamp },
+            self.today(),
+        )
     }
 
     /// Makes an id unusable. Returns the transfer that stands under it, if there is one.
@@ -184,6 +201,11 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
     pub(crate) fn new_id(&self) -> TransferId {
         TransferId(self.ids.next())
     }
+}
+
+fn newest_credits(account_id: AccountId) -> AccountFilter {
+    let flags = AccountFilterFlags::CREDITS.with(AccountFilterFlags::REVERSED);
+    AccountFilter { account_id, limit: CREDITS_PAGE, flags, ..AccountFilter::default() }
 }
 
 fn refused(status: Status) -> Refusal {

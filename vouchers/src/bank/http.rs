@@ -94,7 +94,10 @@ async fn move_money(
     let id = json::id(&id).map_err(bad_request)?;
     let movement: Movement = serde_json::from_slice(&body).map_err(bad_request)?;
     let settings = *server.settings.lock().expect("nothing panics while it holds the lock");
-    sleep(Duration::from_millis(settings.delay_ms)).await;
+    // A sleep of no time lasts until the timer's next tick: a millisecond or two.
+    if settings.delay_ms > 0 {
+        sleep(Duration::from_millis(settings.delay_ms)).await;
+    }
     let mut percent = ((server.entropy)() % 100) as u8;
     let mut falls_below = |share: u8| {
         let is_below = percent < share;

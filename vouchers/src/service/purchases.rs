@@ -29,11 +29,16 @@ pub struct Refunded {
 impl<L: Ledger, B: Bank> Vouchers<L, B> {
     /// Sells vouchers: the person's bank pays the price, the state the rest.
     pub async fn purchase(&self, id: TransferId, wallet: AccountId, amount: u128) -> Result<(Made, Transfer), Failure> {
+        let mut stale = self.read_stale(wallet).await;
         for _ in 0..ATTEMPTS_MAX {
-            let past = self.read(wallet).await?;
+            let (past, is_stale) = match stale.take() {
+                Some(past) => (past, true),
+                None => (self.read(wallet).await?, false),
+            };
             let today = self.today();
             let transfers = match past.purchase(id, amount, self.scheme.on(today), today) {
                 Ok(transfers) => transfers,
+                Err(_) if is_stale => continue,
                 Err(refusal) => return self.refuse_purchase(id, wallet, amount, refusal).await,
             };
             match self.create_chain(&transfers).await? {

@@ -137,10 +137,9 @@ test("a payment outlives its service and its quorum, and the balance is always t
 test("a purchase reads past a hundred payments", { timeout: 5 * DEADLINE_MS }, async () => {
   let id = 1_000;
   const put = async (what, body) => {
-    const began = performance.now();
     const answer = await fetch(`http://${service.address}/v1/${what}/${++id}`, { method: "PUT", body: JSON.stringify(body) });
     assert.equal(answer.status, 201, await answer.text());
-    return performance.now() - began;
+    return Number(answer.headers.get("server-timing")?.split("=")[1]);
   };
   const times = [];
   for (let number = 100; number < 120; number++) {
@@ -151,7 +150,7 @@ test("a purchase reads past a hundred payments", { timeout: 5 * DEADLINE_MS }, a
   }
   times.sort((one, other) => one - other);
   // What else the machine does decides it, so no time is asserted.
-  console.log(`a purchase after 100 payments takes ${times[10].toFixed(1)} ms (median), the bank's answer included`);
+  console.log(`a purchase after 100 payments takes ${times[10].toFixed(1)} ms of server time (median; ${times[0]} to ${times.at(-1)}), the bank's answer included`);
 });
 
 test("the audit finds every rule kept, and the bank agrees", () => {

@@ -111,3 +111,14 @@ fn a_thousand_purchases_at_once_end_exactly_at_the_cap() {
         assert!(world.audit(&service.scheme, true).breaches.is_empty());
     });
 }
+
+#[test]
+fn no_purchase_is_refused_because_of_a_stale_read() {
+    simulate(async {
+        let (world, wallet) = (World::new(1), Kind::Wallet.account(WALLET));
+        let service = world.service().await;
+        service.purchase(TransferId(1), wallet, 10_000).await.expect("it opens the wallet");
+        world.behave(Manners { stale_purchase: 1_000_000_000, ..Manners::default() });
+        service.purchase(TransferId(2), wallet, 10_000).await.expect("the wallet is far below its cap");
+    });
+}

@@ -57,6 +57,8 @@ pub(crate) struct Manners {
     pub(crate) delay_ms: u64,
     /// Of all answers of ledger and bank.
     pub(crate) lost_percent: u32,
+    /// Stale balances still show an open purchase of this amount.
+    pub(crate) stale_purchase: u128,
     pub(crate) bank_refuses: bool,
     pub(crate) bank_is_silent: bool,
     /// The service ends at this crossing, counted from 1.
@@ -160,7 +162,7 @@ impl World {
         let (value, at) = {
             let books = self.books();
             let timestamp = books.head().last_timestamp;
-            (read(&books), ReadAt { log_index: 1, term: 1, timestamp, staleness_ns: 0 })
+            (read(&books), ReadAt { log_index: timestamp, term: 1, timestamp, staleness_ns: 0 })
         };
         if self.cross().await { Ok(Read { at, value }) } else { Err(lost()) }
     }
@@ -206,11 +208,13 @@ impl Ledger for World {
     }
 
     async fn accounts(&self, ids: &[AccountId]) -> Result<Vec<Account>, ClientError> {
-        Ok(self.balances(ids).await?.value)
+        Ok(self.read(|books| ids.iter().filter_map(|id| books.account(*id)).copied().collect()).await?.value)
     }
 
     async fn balances(&self, ids: &[AccountId]) -> Result<Read<Vec<Account>>, ClientError> {
-        self.read(|books| ids.iter().filter_map(|id| books.account(*id)).copied().collect()).await
+        let stale = self.0.manners.lock().unwrap().stale_purchase;
+        let outdated = |now: &Account| Account { credits_pending: Amount(now.credits_pending.0 + stale), ..*now };
+        self.read(|books| ids.iter().filter_map(|id| books.account(*id)).map(outdated).collect()).await
     }
 
     async fn transfers(&self, ids: &[TransferId]) -> Result<Vec<Transfer>, ClientError> {
