@@ -81,10 +81,12 @@ impl Health {
 
     /// Conditions that an operator should mend before they stop this node.
     pub fn warnings(&self) -> Vec<String> {
-        let unsynced = self.group.log_stats.unsynced_for();
-        let hangs = unsynced > self.process.peers.common.timings.disk_hang();
-        let disk = hangs.then(|| format!("its disk has synced nothing for {unsynced:.1?}"));
+        let disk = self.disk_hangs_for().map(|unsynced| format!("its disk has synced nothing for {unsynced:.1?}"));
         disk.into_iter().chain(tls::expiry_warnings(&self.process.metrics, &*self.process.environment.clock)).collect()
+    }
+
+    fn disk_hangs_for(&self) -> Option<Duration> {
+        Some(self.group.log_stats.unsynced_for()).filter(|time| *time > self.process.peers.common.timings.disk_hang())
     }
 
     /// Every check in turn, the last one a linearizable read. Blocks on a quorum, at most for [`PROOF_LIMIT`].
@@ -171,6 +173,9 @@ impl Health {
             snapshot_index: index(&raft.snapshot),
             purged_index: index(&raft.purged),
             voters: raft.membership_config.voter_ids().count() as u64,
+            is_healthy_voter: raft.membership_config.voter_ids().any(|id| id == raft.id)
+                && self.group.reader.staleness().is_some_and(|staleness| staleness <= STALENESS_MAX)
+                && self.disk_hangs_for().is_none(),
             staleness: self.group.reader.staleness(),
             log_time_ahead: self.process.clock_skew.log_time_ahead(),
             accounts: self.group.state.accounts_count(),

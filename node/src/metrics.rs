@@ -140,6 +140,7 @@ struct RaftGauges {
     log_syncs: LogSyncs,
     log_unsynced: FloatGauge,
     payments_pass: Gauge,
+    is_healthy_voter: Gauge,
     log_lines_lost: Counter,
     replication_lag: Family<PeerLabels, Gauge>,
 }
@@ -185,6 +186,7 @@ pub struct Readings {
     pub log_unsynced: Duration,
     /// Whether payments get through from here.
     pub payments_pass: bool,
+    pub is_healthy_voter: bool,
     /// Lines that were dropped because the log's reader was too slow.
     pub log_lines_lost: u64,
     /// Of the leader: entries each other node has yet to receive.
@@ -373,6 +375,7 @@ impl RaftGauges {
         registry.register("raft_applied_index", "The last entry applied here", self.applied_index.clone());
         registry.register("raft_snapshot_index", "The last entry in the newest snapshot", self.snapshot_index.clone());
         registry.register("raft_purged_index", "The last entry purged from this log", self.purged_index.clone());
+        registry.register("raft_is_healthy_voter", "1 if it counts towards a quorum", self.is_healthy_voter.clone());
         registry.register("raft_voters", "Voters in the membership", self.voters.clone());
         registry.register_with_unit(
             "staleness",
@@ -440,6 +443,7 @@ impl RaftGauges {
         self.applied_index.set(now.applied_index as i64);
         self.snapshot_index.set(now.snapshot_index as i64);
         self.purged_index.set(now.purged_index as i64);
+        self.is_healthy_voter.set(now.is_healthy_voter.into());
         self.voters.set(now.voters as i64);
         self.staleness.set(now.staleness.map_or(-1.0, |staleness| staleness.as_secs_f64()));
         self.log_time_ahead.set(now.log_time_ahead.as_secs_f64());

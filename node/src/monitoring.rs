@@ -13,7 +13,7 @@
 //! Invariants
 //! * Liveness and start-up never depend on other nodes: restarting nodes because a quorum is lost makes it worse.
 
-use std::{future::pending, io, sync::Arc};
+use std::{fmt::Display, future::pending, io, sync::Arc};
 
 use axum::{
     Router,
@@ -84,8 +84,7 @@ async fn show_metrics(State(sources): State<Sources>) -> impl IntoResponse {
 async fn ready(State(sources): State<Sources>, Query(query): Query<Verbose>) -> (StatusCode, String) {
     let checks = sources.health.check().await;
     let because = checks.iter().find_map(|check| check.outcome.as_ref().err());
-    let status = if because.is_none() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
-    let mut text = because.map_or("ok\n".to_owned(), |because| format!("not ready: {because}\n"));
+    let (status, mut text) = verdict("not ready", because);
     if query.verbose.is_some() {
         text.extend(checks.iter().map(line));
         let because = sources.health.payments_fail_because();
@@ -100,16 +99,17 @@ async fn ready(State(sources): State<Sources>, Query(query): Query<Verbose>) -> 
 }
 
 async fn stale_reads(State(sources): State<Sources>) -> (StatusCode, String) {
-    match sources.health.stale_reads_fail_because() {
-        None => (StatusCode::OK, "ok\n".into()),
-        Some(because) => (StatusCode::SERVICE_UNAVAILABLE, format!("not ready: {because}\n")),
-    }
+    verdict("not ready", sources.health.stale_reads_fail_because())
 }
 
 async fn payments(State(sources): State<Sources>) -> (StatusCode, String) {
-    match sources.health.payments_fail_because() {
+    verdict("payments fail", sources.health.payments_fail_because())
+}
+
+fn verdict(failure: &str, because: Option<impl Display>) -> (StatusCode, String) {
+    match because {
         None => (StatusCode::OK, "ok\n".to_owned()),
-        Some(because) => (StatusCode::SERVICE_UNAVAILABLE, format!("payments fail: {because}\n")),
+        Some(because) => (StatusCode::SERVICE_UNAVAILABLE, format!("{failure}: {because}\n")),
     }
 }
 

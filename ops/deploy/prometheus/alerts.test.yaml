@@ -106,16 +106,19 @@ tests:
   - name: one of three lost leaves no margin, two of five lost as well, one of five does not
     interval: 30s
     input_series:
-      - { series: 'jangbu_ready{job="jangbu",node="1"}', values: '1x8' }
-      - { series: 'jangbu_ready{job="jangbu",node="2"}', values: '1x8' }
+      - { series: 'jangbu_raft_is_healthy_voter{job="jangbu",node="1"}', values: '1x8' }
+      - { series: 'jangbu_raft_is_healthy_voter{job="jangbu",node="2"}', values: '1x8' }
       - { series: 'jangbu_raft_voters{job="jangbu",node="1"}', values: '3x8' }
       - { series: 'jangbu_raft_voters{job="jangbu",node="2"}', values: '3x8' }
-      - { series: 'jangbu_ready{job="jangbu-five",node="1"}', values: '1x8' }
-      - { series: 'jangbu_ready{job="jangbu-five",node="2"}', values: '1x8' }
-      - { series: 'jangbu_ready{job="jangbu-five",node="3"}', values: '1x8' }
-      - { series: 'jangbu_ready{job="jangbu-five",node="4"}', values: '1 1 0x6' }
-      - { series: 'jangbu_ready{job="jangbu-five",node="5"}', values: '0x8' }
+      - { series: 'jangbu_raft_is_healthy_voter{job="jangbu-five",node="1"}', values: '1x8' }
+      - { series: 'jangbu_raft_is_healthy_voter{job="jangbu-five",node="2"}', values: '1x8' }
+      - { series: 'jangbu_raft_is_healthy_voter{job="jangbu-five",node="3"}', values: '1x8' }
+      - { series: 'jangbu_raft_is_healthy_voter{job="jangbu-five",node="4"}', values: '1 1 0x6' }
+      - { series: 'jangbu_raft_is_healthy_voter{job="jangbu-five",node="5"}', values: '0x8' }
       - { series: 'jangbu_raft_voters{job="jangbu-five",node="1"}', values: '5x8' }
+      # A learner that serves is no help.
+      - { series: 'jangbu_ready{job="jangbu",node="4"}', values: '1x8' }
+      - { series: 'jangbu_raft_is_healthy_voter{job="jangbu",node="4"}', values: '0x8' }
     alert_rule_test:
       - { alertname: JangbuQuorumMarginZero, eval_time: 1m30s, exp_alerts: [] }
       - alertname: JangbuQuorumMarginZero
