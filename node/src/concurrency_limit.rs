@@ -32,7 +32,12 @@ use std::{
     time::Duration,
 };
 
-use tokio::{task::yield_now, time::Instant};
+use jangbu_transport::RETRY_AFTER_MIN;
+use tokio::{
+    sync::oneshot,
+    task::yield_now,
+    time::{Instant, timeout_at},
+};
 
 pub use self::shares::Demand;
 use self::shares::Shares;
@@ -56,21 +61,25 @@ const GROWTH_MAX: f64 = 1.25;
 /// calls end in batches: on average less is in progress than may be.
 const HEADROOM: f64 = 1.5;
 
-/// A burst may bring so many times the work that was in progress at the last overload: it is done within a second.
-const BURST: f64 = 4.0;
+/// A burst may bring so many times the work that was in progress at the last overload: it is done within twice the target.
+const BURST: f64 = 2.0;
 
 /// For how long after a refusal calls may be refused by their frames. Switching that on and off isn't free.
 const REFUSES_FOR: Duration = Duration::from_secs(5);
 
-/// Entries and read rounds are paced once calls take this part of the target on average, …
-const PACED_LATENCY: f64 = 0.2;
+/// Entries and read rounds are paced once the average time of calls is this close to the target, …
+const PACED_WITHIN: Duration = Duration::from_millis(136);
 /// … and so many are in progress, …
 const PACED_CALLS: f64 = 8.0;
 /// … by this part of the time that calls take beyond it. Less than 1, so that pacing doesn't sustain itself.
 const PACE_PART: f64 = 0.7;
+const PACE_MAX: Duration = Duration::from_millis(80);
+
+/// While they are paced, each waits for the answer to the one before, at most so long.
+const PACE_UNANSWERED: Duration = Duration::from_millis(110);
 
 /// How often connections are read only to refuse calls, for each call that is answered.
-const REFUSING_READS: f64 = 0.15;
+const REFUSING_READS: f64 = 0.3;
 
 /// The most that one connection adds to the others' pauses: while hardly any call ends, the node waits for something else than
 /// its processor.
@@ -82,8 +91,7 @@ const PAUSE_MAX: Duration = Duration::from_millis(700);
 /// Tasks that wait so long for a thread show that threads are short.
 const TURN_LATE: Duration = Duration::from_millis(10);
 
-/// An overload lasts longer than this, so a caller that returns earlier only takes another one's place.
-const RETRY_AFTER_MIN: Duration = Duration::from_secs(1);
+/// The longest that a refused caller is asked to wait.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(10);
 
 pub struct ConcurrencyLimit {
@@ -103,6 +111,8 @@ struct State {
     started: Shares,
     /// … and the same with the reservations.
     admitted: Shares,
+    /// Calls that wait for room, the oldest first.
+    waiting: VecDeque<(Demand, oneshot::Sender<Permit>)>,
     limit: f64,
     /// The limit at the last overload. 0: there was none.
     learned: f64,
@@ -166,6 +176,24 @@ impl ConcurrencyLimit {
         self.admit(demand, true)
     }
 
+    /// The same, but waits for room for a moment, in order of arrival. For callers with a connection for each call: a refusal would
+    /// cost half as much as an answer, and free the connection for the next call.
+    pub async fn start_or_wait(self: &Arc<Self>, demand: Demand, deadline: Instant) -> Result<Permit, Refused> {
+        let turn = self.lock().filter(|state| !state.started.has_room(demand, state.limit)).map(|mut state| {
+            let (permit, turn) = oneshot::channel();
+            state.forget_gone();
+            state.waiting.push_back((demand, permit));
+            // A quarter of its time is left for the work.
+            timeout_at(state.changed_at + PAUSE_MAX.min((deadline - state.changed_at) * 3 / 4), turn)
+        });
+        if let Some(turn) = turn
+            && let Ok(Ok(permit)) = turn.await
+        {
+            return Ok(permit);
+        }
+        self.start(demand)
+    }
+
     /// Keeps the place of a call that is about to start. Reservations count against each other, and never against a start.
     pub fn reserve(self: &Arc<Self>, demand: Demand) -> Result<Permit, Refused> {
         self.admit(demand, false)
@@ -176,6 +204,7 @@ impl ConcurrencyLimit {
             let shares = if is_started { &state.started } else { &state.admitted };
             if !shares.has_room(demand, state.limit) {
                 self.metrics.shed(demand.class_name());
+                state.refused_at = Some(state.changed_at);
                 return Err(state.refuse());
             }
             state.admitted.add(demand);
@@ -186,7 +215,7 @@ impl ConcurrencyLimit {
         Ok(Permit { limit: self.clone(), demand, is_started })
     }
 
-    /// Refuses a call that has waited for too long, whatever the limit is.
+    /// Refuses a call for the state of its connection, whatever the limit is. That doesn't prolong an overload.
     pub fn refuse(&self, demand: Demand) -> Refused {
         self.metrics.shed(demand.class_name());
         self.lock().map_or(Refused { retry_after: RETRY_AFTER_MIN }, |mut state| state.refuse())
@@ -200,9 +229,14 @@ impl ConcurrencyLimit {
     /// The least time between two entries, and between two read rounds; zero while answers are fast. Each is a round between
     /// the nodes, and Raft's threads come first: unpaced, they leave little time to those of the clients.
     ///
-    /// `for_peer`: what another node asks for was paced there, and waits only for a third of it.
-    pub fn pace(&self, for_peer: bool) -> Duration {
-        self.lock().map_or(Duration::ZERO, |state| state.pace / if for_peer { 3 } else { 1 })
+    /// `for_peer`: what another node asks for was paced there.
+    pub fn pace(&self, for_peer: bool, in_flight: usize) -> Duration {
+        match self.lock().filter(|state| !state.pace.is_zero()) {
+            None => Duration::ZERO,
+            Some(_) if in_flight > 0 => PACE_UNANSWERED,
+            Some(_) if for_peer => Duration::ZERO,
+            Some(state) => state.pace,
+        }
     }
 
     /// How long a connection rests after a refusal. Such connections take turns, so together they cost a fixed part of the node's
@@ -239,6 +273,7 @@ impl State {
             target,
             started: Shares::default(),
             admitted: Shares::default(),
+            waiting: VecDeque::new(),
             limit: f64::INFINITY,
             learned: 0.0,
             changed_at: now,
@@ -283,7 +318,8 @@ impl State {
         tracing::trace!(latency, limit = self.limit, ?recent, "the concurrency limit is adjusted");
         let calls_in_progress = recent.calls_done as f64 / recent.seconds * latency;
         if calls_in_progress >= PACED_CALLS {
-            self.pace = Duration::from_secs_f64((latency.min(target) - PACED_LATENCY * target).max(0.0) * PACE_PART);
+            let beyond = Duration::from_secs_f64(latency).saturating_sub(self.target.saturating_sub(PACED_WITHIN));
+            self.pace = beyond.mul_f64(PACE_PART).min(PACE_MAX);
         }
         let at_target = recent.work_done as f64 / recent.seconds * target;
         let corrected = self.limit * (1.0 + GAIN * (target / latency - 1.0)).min(GROWTH_MAX);
@@ -300,9 +336,23 @@ impl State {
         }
     }
 
+    fn forget_gone(&mut self) {
+        while self.waiting.front().is_some_and(|(_, permit)| permit.is_closed()) {
+            self.waiting.pop_front();
+        }
+    }
+
+    /// Starts the call that has waited longest, if there is room for it.
+    fn start_waiting(&mut self) -> Option<(Demand, oneshot::Sender<Permit>)> {
+        self.forget_gone();
+        let &(demand, _) = self.waiting.front().filter(|(demand, _)| self.started.has_room(*demand, self.limit))?;
+        self.admitted.add(demand);
+        self.started.add(demand);
+        self.waiting.pop_front()
+    }
+
     fn refuse(&mut self) -> Refused {
         self.tick.refused_count += 1;
-        self.refused_at = Some(self.changed_at);
         Refused { retry_after: self.retry_after }
     }
 
@@ -347,6 +397,12 @@ impl Drop for Permit {
             state.tick.work_done += self.demand.work;
             state.tick.calls_done += 1;
             state.tick.writes_done += u64::from(self.demand.is_write());
+        }
+        let started: Vec<_> = std::iter::from_fn(|| state.start_waiting()).collect();
+        // The permit of a call that has just ended is dropped here, and needs the lock.
+        drop(state);
+        for (demand, permit) in started {
+            let _ = permit.send(Permit { limit: self.limit.clone(), demand, is_started: true });
         }
     }
 }

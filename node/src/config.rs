@@ -241,7 +241,7 @@ impl Network {
                 progress_timeout: ms(1_000),
                 snapshot_progress_timeout: ms(10_000),
                 freshness_interval: ms(100),
-                latency_target: ms(200),
+                latency_target: ms(160),
             },
             // A leader that hangs is replaced after 0.85 to 1.1 s: at least eight heartbeats.
             Self::Metro => Timings {
@@ -254,7 +254,7 @@ impl Network {
                 progress_timeout: ms(2_000),
                 snapshot_progress_timeout: ms(20_000),
                 freshness_interval: ms(250),
-                latency_target: ms(200),
+                latency_target: ms(160),
             },
             Self::Continent => Timings {
                 heartbeat: ms(250),
@@ -728,7 +728,7 @@ mod tests {
         assert!(read(&on).unwrap_err().contains("tls.client.certificate"));
         let unnamed = SMALLEST.replace("mode = \"off\"", "mode = \"on\"");
         assert!(read(&unnamed).unwrap_err().contains("tls.cluster"));
-        let keys = |door: &str| format!("\n[tls.{door}]\ncertificate = \"a\"\nkey = \"b\"\nauthority = \"c\"");
+        let keys = |port: &str| format!("\n[tls.{port}]\ncertificate = \"a\"\nkey = \"b\"\nauthority = \"c\"");
         let whole = read(&(on + &keys("client") + &keys("peer"))).unwrap();
         assert_eq!(whole.tls.accepted_cluster().as_deref(), Some("demo"));
     }

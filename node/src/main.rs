@@ -118,8 +118,9 @@ fn runtime(name: &str, threads: usize, on_start: fn()) -> std::io::Result<Runtim
     builder.enable_all().thread_name(name).worker_threads(threads).on_thread_start(on_start).build()
 }
 
-/// The nice value of the threads that serve clients: where processors are short, Raft gets three times as much as they do.
-const CLIENTS_NICENESS: i32 = 5;
+/// The nice value of the threads that serve clients: where processors are short, Raft gets half as much again as they do.
+/// With more, its rounds leave them too little, and answers are later.
+const CLIENTS_NICENESS: i32 = 2;
 
 fn give_way() {
     // SAFETY: it takes a number and adds it to one of this thread's.

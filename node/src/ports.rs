@@ -104,10 +104,13 @@ impl Listeners {
             Duration::ZERO,
         ));
         let (stop, grace) = (clients.stop.clone(), process.config.limits.drain_max());
-        let listener = self.client.with_early_refusal(LedgerRefusal::new(process.concurrency.clone()));
+        let listener = self.client.with_early_refusal(
+            LedgerRefusal::new(process.concurrency.clone()),
+            process.config.http2_of_clients().streams_max,
+        );
         clients.spawn_to_end(keep_serving(process.clone(), client, listener, Arc::default(), stop, grace));
         if let Some(listener) = self.api {
-            let (process, service) = (process.clone(), LedgerService::new(process, group));
+            let (process, service) = (process.clone(), LedgerService::new(process, group).waiting_for_room());
             let api = Arc::new(HttpApi { process: process.clone(), service, authorizer });
             clients.spawn_to_end(async move {
                 let (stop, limits) = (process.clients.stop.clone(), &process.config.limits);

@@ -30,7 +30,7 @@ pub use repeated_chain::EventOutcome;
 use crate::{
     admission::Admission,
     authorization::Authorization,
-    concurrency_limit::{ConcurrencyLimit, Demand},
+    concurrency_limit::{ConcurrencyLimit, Demand, Permit},
     error::CallError,
     group::{
         Group,
@@ -51,6 +51,7 @@ pub struct LedgerService {
     batcher: Batcher,
     reader: Arc<Reader>,
     state: StateReader,
+    waits_for_room: bool,
 }
 
 /// The answer to a request that was applied. Refused events are in the reply, too.
@@ -76,7 +77,13 @@ impl LedgerService {
             batcher: group.batcher.clone(),
             reader: group.reader.clone(),
             state: group.state.clone(),
+            waits_for_room: false,
         }
+    }
+
+    /// The same service, but its calls wait for a moment before they are refused for overload ([`ConcurrencyLimit::start_or_wait`]).
+    pub fn waiting_for_room(self) -> Self {
+        Self { waits_for_room: true, ..self }
     }
 
     /// Refuses a write that would be refused whatever its priority, for protocols that can ask before they read a body.
@@ -87,7 +94,7 @@ impl LedgerService {
     /// Creates accounts or transfers. Blocks on a quorum.
     pub async fn create(&self, call: &CallContext, request: PackedRequest) -> Result<Created, CallError> {
         call.caller.check_request(&request.ledgers)?;
-        let _started = self.concurrency.start(Demand::write(&request))?;
+        let _started = self.start(call, Demand::write(&request)).await?;
         let permit = self.admission.admit_requests(slice::from_ref(&request))?;
         let records = request.records.clone();
         let applied = self.batcher.submit(vec![request], permit, call.deadline, call.trace.clone()).await;
@@ -254,6 +261,13 @@ impl LedgerService {
         Ok(read)
     }
 
+    async fn start(&self, call: &CallContext, demand: Demand) -> Result<Permit, CallError> {
+        Ok(match self.waits_for_room {
+            true => self.concurrency.start_or_wait(demand, call.deadline).await?,
+            false => self.concurrency.start(demand)?,
+        })
+    }
+
     /// Runs a query for so many items once the state here is fresh enough. Linearizable reads block on a quorum.
     async fn read<T>(
         &self,
@@ -262,7 +276,7 @@ impl LedgerService {
         items_count: usize,
         query: impl Future<Output = Result<Read<T>, StoreError>>,
     ) -> Result<(ReadAt, T), CallError> {
-        let started = self.concurrency.start(Demand::read(consistency, call.caller.own_ledger(), items_count))?;
+        let started = self.start(call, Demand::read(consistency, call.caller.own_ledger(), items_count)).await?;
         if consistency != Consistency::Linearizable {
             started.take_turn().await;
         }

@@ -93,7 +93,7 @@ pub struct Arguments {
     #[arg(long, value_name = "N")]
     pub node: Vec<usize>,
     /// With --client http: the nodes' addresses for HTTP (listen.api), host:port, separated by commas.
-    #[arg(long, value_name = "ADDRESSES", value_delimiter = ',', required_if_eq("client", "http"),
+    #[arg(long, value_name = "ADDRESSES", value_delimiter = ',', required_if_eq_any([("client", "http"), ("client", "http-retry-storm")]),
           conflicts_with_all = ["batch", "node"])]
     pub api: Vec<String>,
     /// Use the packed stream instead of typed calls. Closed loop only.

@@ -11,7 +11,8 @@
 //! ```
 //!
 //! System calls cost more than refusals. So after a refusal a connection rests, and then all that it has sent is read and
-//! answered at once.
+//! answered at once. Meanwhile the client may open more streams than hyper would serve, as calls that wait for one grow stale
+//! unseen. A client that retries without waiting gets its refusals late (`tarpit`).
 //!
 //! The client and hyper compress headers with a shared table, which a dropped frame must not change (`hpack`). So while calls are
 //! refused, the client is asked to do without it (SETTINGS_HEADER_TABLE_SIZE). Until it does, hyper answers.
@@ -26,9 +27,10 @@
 
 mod frame;
 mod hpack;
+mod tarpit;
 
 use std::{
-    collections::VecDeque,
+    collections::{BTreeSet, VecDeque},
     io::{self, IoSlice},
     mem,
     pin::Pin,
@@ -51,13 +53,14 @@ use self::frame::{
     ACK, CONTINUATION, DATA, END_HEADERS, END_STREAM, HEAD_BYTES, HEADERS, Head, PRIORITY, PRIORITY_BYTES, Position,
     RST_STREAM, SETTINGS, WINDOW_UPDATE,
 };
+pub use self::tarpit::RETRY_AFTER_MIN;
+use self::tarpit::Tarpit;
 use crate::{ConnectionInfo, Incoming, Io, Listener, server::PREFACE_BYTES};
 
 /// Bytes read at once. The headers of a call that are longer are left to hyper.
 const INBOX_BYTES: usize = 16 * 1024;
 
-/// Bytes read before any of them are decided: a client may send the headers of all its calls (`streams_max`) before the first
-/// message.
+/// Bytes read before any of them are decided: a client may send the headers of hundreds of calls before the first message.
 const BACKLOG_BYTES: usize = 6 * INBOX_BYTES;
 
 /// After a longer pause, the calls that have arrived meanwhile are late.
@@ -66,8 +69,11 @@ const LATE: Duration = Duration::from_millis(200);
 /// As long as a client leaves more than this unread, its calls are left to hyper, which limits unread responses.
 const OUTBOX_BYTES_MAX: usize = 256 * 1024;
 
-/// Refused calls of a connection whose requests haven't ended: more than a client may have open (`streams_max`).
-const UNFINISHED_MAX: usize = 1024;
+/// Calls that a client may have open while calls are refused. Refused ones take a few bytes each.
+const STREAMS_UNDER_OVERLOAD: u32 = 4_096;
+
+/// Refused calls of a connection whose requests haven't ended.
+const UNFINISHED_MAX: usize = STREAMS_UNDER_OVERLOAD as usize;
 
 /// A window is given back in parts of this size, which is half of the smallest.
 const WINDOW_PART_BYTES: u32 = 32 * 1024;
@@ -75,15 +81,16 @@ const WINDOW_PART_BYTES: u32 = 32 * 1024;
 /// The largest frame that every client accepts.
 const RESPONSE_BYTES_MAX: usize = 16 * 1024;
 
-/// SETTINGS_HEADER_TABLE_SIZE = 0.
-const TABLE_OFF: [u8; 6] = [0, 1, 0, 0, 0, 0];
-/// SETTINGS_HEADER_TABLE_SIZE = 4,096: the default, which hyper keeps.
-const TABLE_ON: [u8; 6] = [0, 1, 0, 0, 0x10, 0];
+/// The default size of the table for headers, which hyper keeps.
+const TABLE_BYTES: u32 = 4_096;
 
 /// Decides which calls are refused early.
 pub trait EarlyRefusal: Send + Sync + 'static {
     /// The calls that may be refused (`/package.Service/Method`).
     fn paths(&self) -> &'static [&'static str];
+
+    /// Whether a client sends the same message to this path twice only when it retries.
+    fn has_unique_messages(&self, path: usize) -> bool;
 
     /// Whether calls are refused at the moment. Asked at each read of each connection. Should last for seconds: a change costs
     /// every busy connection a SETTINGS frame and what it has in its table for headers.
@@ -105,6 +112,8 @@ pub struct EarlyCall<'a> {
     pub message: Option<&'a [u8]>,
     /// It may have waited through a long pause. If it is refused, no further pause follows, so the next calls are fresh.
     pub is_late: bool,
+    /// The connection has nearly as many calls in progress as the server allows. Beyond that, HTTP/2 resets them.
+    pub is_connection_full: bool,
 }
 
 pub enum Verdict {
@@ -138,11 +147,11 @@ impl RefusalFrame {
 }
 
 impl Listener {
-    /// Refuses calls on the listener's connections before the server reads them.
-    pub fn with_early_refusal(self, refusal: Arc<dyn EarlyRefusal>) -> Self {
+    /// Refuses calls on the listener's connections before the server reads them. `streams_max`: that of the server.
+    pub fn with_early_refusal(self, refusal: Arc<dyn EarlyRefusal>, streams_max: u32) -> Self {
         let calls = Arc::new(hpack::Calls::new(refusal.paths()));
         let incoming = self.incoming.map(move |Incoming { io, info }| {
-            let io = RefusingIo::new(io, info.clone(), refusal.clone(), calls.clone());
+            let io = RefusingIo::new(io, info.clone(), refusal.clone(), calls.clone(), streams_max);
             Incoming { io: Box::new(io), info }
         });
         Self { address: self.address, incoming: incoming.boxed() }
@@ -208,6 +217,8 @@ struct RefusingIo {
 /// What hyper and the client have sent each other.
 #[derive(Debug, Default)]
 struct Session {
+    /// The most calls that hyper serves at once.
+    streams_max: u32,
     /// The latest stream that hyper knows.
     latest: u32,
     /// hyper's SETTINGS frames that the client has yet to acknowledge.
@@ -260,6 +271,9 @@ struct Filter {
     latest: u32,
     /// Refused calls whose requests haven't ended, by stream.
     unfinished: VecDeque<Unfinished>,
+    /// Calls that hyper has got through the filter and hasn't answered, by stream.
+    passed: BTreeSet<u32>,
+    tarpit: Tarpit,
     /// Dropped data of all calls whose window the client has yet to get back.
     dropped_bytes: u32,
     /// The client was asked to do without the table for headers.
@@ -278,12 +292,14 @@ struct Unfinished {
 }
 
 impl Filter {
-    /// Asks the client not to use the table for headers, or to use it again.
+    /// Asks the client not to use the table for headers and allows it more streams, or takes both back.
     fn withhold_table(&mut self, is_withheld: bool, session: &Session) {
         // hyper's own settings come first, so the next acknowledgement is ours.
         let may_ask = session.is_settled && session.unacknowledged == 0 && !self.is_acknowledgement_due;
         if may_ask && is_withheld != self.is_table_withheld {
-            frame::write(&mut self.outbox, SETTINGS, 0, 0, if is_withheld { &TABLE_OFF } else { &TABLE_ON });
+            let (table_bytes, streams_max) =
+                if is_withheld { (0, STREAMS_UNDER_OVERLOAD) } else { (TABLE_BYTES, session.streams_max) };
+            frame::write(&mut self.outbox, SETTINGS, 0, 0, &frame::settings(table_bytes, streams_max));
             (self.is_table_withheld, self.is_acknowledgement_due) = (is_withheld, true);
         }
     }
@@ -294,7 +310,8 @@ impl Filter {
         // After its end, a request may still be cancelled. hyper ignores that on streams older than the latest that it knows; on
         // newer ones it would close the connection.
         let is_unknown_to_hyper = session.latest < head.stream && head.stream <= self.latest;
-        if unfinished.is_err() && !is_unknown_to_hyper {
+        let was_delayed = head.kind == RST_STREAM && self.tarpit.cancel(head.stream);
+        if unfinished.is_err() && !is_unknown_to_hyper && !was_delayed {
             return false;
         }
         let data_bytes = if head.kind == DATA { head.length as u32 } else { 0 };
@@ -314,7 +331,8 @@ impl Filter {
     /// Whether hyper can get the client's bytes directly again.
     fn is_over(&self, frame_left: usize, session: &Session) -> bool {
         let is_table_back = !self.is_table_withheld && !self.is_acknowledgement_due;
-        let is_empty = self.inbox.is_empty() && self.outbox.is_empty() && self.unfinished.is_empty();
+        let is_empty =
+            self.inbox.is_empty() && self.outbox.is_empty() && self.unfinished.is_empty() && self.tarpit.is_empty();
         is_table_back && is_empty && self.latest <= session.latest && !(self.is_dropping && frame_left > 0)
     }
 }
@@ -327,9 +345,15 @@ fn return_window(outbox: &mut BytesMut, stream: u32, dropped_bytes: &mut u32, pa
 }
 
 impl RefusingIo {
-    fn new(io: Io, client: ConnectionInfo, refusal: Arc<dyn EarlyRefusal>, calls: Arc<hpack::Calls>) -> Self {
+    fn new(
+        io: Io,
+        client: ConnectionInfo,
+        refusal: Arc<dyn EarlyRefusal>,
+        calls: Arc<hpack::Calls>,
+        streams_max: u32,
+    ) -> Self {
         let (inbound, outbound) = (Position::new(PREFACE_BYTES), Position::new(0));
-        let (session, filter) = Default::default();
+        let (session, filter) = (Session { streams_max, ..Session::default() }, Filter::default());
         Self { io, client, refusal, calls, inbound, outbound, session, filter, reservations: Vec::new() }
     }
 
@@ -394,6 +418,10 @@ impl RefusingIo {
         if let Some(pause) = &mut filter.pause {
             ready!(pause.as_mut().poll(cx));
             filter.pause = None;
+            if !filter.tarpit.is_empty() {
+                // Refusals may have become due.
+                cx.waker().wake_by_ref();
+            }
         }
         let mut read_bytes = 0;
         while read_bytes == 0 || filter.inbox.len() < BACKLOG_BYTES {
@@ -444,12 +472,25 @@ impl RefusingIo {
             _ => self.filter.drop_rest_of_call(head, &self.session),
         };
         if !drops {
+            match head.kind {
+                HEADERS if head.stream > self.session.latest && self.filter.passed.len() < UNFINISHED_MAX => {
+                    _ = self.filter.passed.insert(head.stream)
+                }
+                RST_STREAM => _ = self.filter.passed.remove(&head.stream),
+                _ => {}
+            }
             self.session.received(head);
         }
         Some(drops)
     }
 
+    fn may_answer(&self) -> bool {
+        let is_between_frames = !self.session.is_in_headers && self.outbound.is_between_frames();
+        self.session.is_settled && is_between_frames && self.filter.outbox.len() < OUTBOX_BYTES_MAX
+    }
+
     fn refuses(&mut self, head: Head) -> Option<bool> {
+        let may_answer = self.may_answer();
         let (session, filter) = (&self.session, &mut self.filter);
         // Older versions of grpc-java send a priority. Padding, and blocks in several frames, are left to hyper.
         let start = HEAD_BYTES + if head.has(PRIORITY) { PRIORITY_BYTES } else { 0 };
@@ -461,8 +502,7 @@ impl RefusingIo {
         // Also for calls that are admitted in any case: the block may change the table.
         let path = self.calls.find(block, &mut filter.is_table_off);
         let is_new = head.stream > session.latest.max(filter.latest);
-        let may_answer = session.is_settled && !session.is_in_headers && self.outbound.is_between_frames();
-        let has_space = filter.outbox.len() < OUTBOX_BYTES_MAX && filter.unfinished.len() < UNFINISHED_MAX;
+        let has_space = filter.unfinished.len() < UNFINISHED_MAX;
         let Some(path) = path.filter(|_| is_new && may_answer && has_space) else { return Some(false) };
         let message = match Message::find(head, &filter.inbox) {
             Message::Complete(message) => Some(message),
@@ -477,7 +517,8 @@ impl RefusingIo {
             Message::Absent | Message::Unknown => None,
         };
         filter.undecided_bytes = None;
-        let call = EarlyCall { client: &self.client, path, message, is_late: filter.is_late };
+        let is_connection_full = filter.passed.len() > session.streams_max as usize * 3 / 4;
+        let call = EarlyCall { client: &self.client, path, message, is_late: filter.is_late, is_connection_full };
         let response = match self.refusal.decide(&call) {
             Verdict::Pass => return Some(false),
             Verdict::Admit(reservation) => {
@@ -487,7 +528,12 @@ impl RefusingIo {
             Verdict::Refuse(response) => response,
         };
         filter.is_pause_due |= !filter.is_late;
-        response.write(&mut filter.outbox, head.stream);
+        if let Some(message) = message.filter(|_| self.refusal.has_unique_messages(path)) {
+            filter.tarpit.observe(message);
+        }
+        if !filter.tarpit.delay(head.stream, &response) {
+            response.write(&mut filter.outbox, head.stream);
+        }
         filter.latest = head.stream;
         if !head.has(END_STREAM) {
             filter.unfinished.push_back(Unfinished { stream: head.stream, dropped_bytes: 0 });
@@ -505,6 +551,13 @@ impl RefusingIo {
 
     /// Writes the frames for the client, unless hyper is amid a frame of its own.
     fn poll_empty_outbox(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        // Not during a pause: cancellations may be waiting to be read.
+        while self.filter.pause.is_none()
+            && self.may_answer()
+            && let Poll::Ready(due) = self.filter.tarpit.poll_due(cx)
+        {
+            due.for_each(|delayed| delayed.response.write(&mut self.filter.outbox, delayed.stream));
+        }
         let outbox = &mut self.filter.outbox;
         if outbox.is_empty() || self.session.is_in_headers || !self.outbound.is_between_frames() {
             return Poll::Ready(Ok(()));
@@ -548,7 +601,12 @@ impl AsyncWrite for RefusingIo {
         let mut left = written;
         for buf in bufs {
             let here = left.min(buf.len());
-            this.outbound.advance(&buf[..here], |head| this.session.sent(head));
+            this.outbound.advance(&buf[..here], |head| {
+                this.session.sent(head);
+                if head.kind == RST_STREAM || (matches!(head.kind, HEADERS | DATA) && head.has(END_STREAM)) {
+                    this.filter.passed.remove(&head.stream);
+                }
+            });
             left -= here;
         }
         Poll::Ready(Ok(written))

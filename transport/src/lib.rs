@@ -45,7 +45,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 pub use auth::Authorizer;
 pub use channel::{Channel, channel};
 pub use connection_info::{CertificateInfo, ConnectionInfo, Incoming};
-pub use early_refusal::{EarlyCall, EarlyRefusal, RefusalFrame, Verdict};
+pub use early_refusal::{EarlyCall, EarlyRefusal, RETRY_AFTER_MIN, RefusalFrame, Verdict};
 pub use handshake_error::HandshakeRefused;
 pub use http_server::{BodyError, Handler, RequestBody, serve_http};
 pub use server::{Server, ServerBuilder, serve, server, server_with_auth};

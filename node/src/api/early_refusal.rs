@@ -17,6 +17,13 @@ use crate::{
     service::QUERY_ITEMS,
 };
 
+const CREATE_TRANSFERS: &str = "/jangbu.v1.Ledger/CreateTransfers";
+const LOOKUP_ACCOUNTS: &str = "/jangbu.v1.Ledger/LookupAccounts";
+const LOOKUP_TRANSFERS: &str = "/jangbu.v1.Ledger/LookupTransfers";
+const ACCOUNT_TRANSFERS: &str = "/jangbu.v1.Ledger/GetAccountTransfers";
+const ACCOUNT_BALANCES: &str = "/jangbu.v1.Ledger/GetAccountBalances";
+const PATHS: [&str; 5] = [CREATE_TRANSFERS, LOOKUP_ACCOUNTS, LOOKUP_TRANSFERS, ACCOUNT_TRANSFERS, ACCOUNT_BALANCES];
+
 pub struct LedgerRefusal {
     limit: Arc<ConcurrencyLimit>,
     /// The latest refusal, encoded. It changes ten times a second.
@@ -36,15 +43,12 @@ impl LedgerRefusal {
 }
 
 impl EarlyRefusal for LedgerRefusal {
-    /// In the order that [`demand_of`] expects.
     fn paths(&self) -> &'static [&'static str] {
-        &[
-            "/jangbu.v1.Ledger/CreateTransfers",
-            "/jangbu.v1.Ledger/LookupAccounts",
-            "/jangbu.v1.Ledger/LookupTransfers",
-            "/jangbu.v1.Ledger/GetAccountTransfers",
-            "/jangbu.v1.Ledger/GetAccountBalances",
-        ]
+        &PATHS
+    }
+
+    fn has_unique_messages(&self, path: usize) -> bool {
+        PATHS[path] == CREATE_TRANSFERS
     }
 
     fn is_active(&self) -> bool {
@@ -57,7 +61,7 @@ impl EarlyRefusal for LedgerRefusal {
 
     fn decide(&self, call: &EarlyCall<'_>) -> Verdict {
         let Some(demand) = demand_of(call) else { return Verdict::Pass };
-        let is_in_vain = call.is_late && !demand.finishes();
+        let is_in_vain = (call.is_late || call.is_connection_full) && !demand.finishes();
         match if is_in_vain { Err(self.limit.refuse(demand)) } else { self.limit.reserve(demand) } {
             Ok(reservation) => Verdict::Admit(Box::new(reservation)),
             Err(refused) => Verdict::Refuse(self.frame(refused)),
@@ -69,12 +73,14 @@ impl EarlyRefusal for LedgerRefusal {
 fn demand_of(call: &EarlyCall<'_>) -> Option<Demand> {
     let message = call.message?;
     // The two lookups begin with the same fields, and so do the two queries.
-    let (options, items_count) = match call.path {
-        0 => {
+    let (options, items_count) = match PATHS[call.path] {
+        CREATE_TRANSFERS => {
             let request = v1::CreateTransfersRequest::decode(message).ok()?;
             return Some(Demand::write(&convert::pack_transfers(&request).ok()?));
         }
-        1 | 2 => v1::LookupAccountsRequest::decode(message).map(|request| (request.read, request.ids.len())).ok()?,
+        LOOKUP_ACCOUNTS | LOOKUP_TRANSFERS => {
+            v1::LookupAccountsRequest::decode(message).map(|request| (request.read, request.ids.len())).ok()?
+        }
         _ => (v1::GetAccountTransfersRequest::decode(message).ok()?.read, QUERY_ITEMS),
     };
     Some(Demand::read(convert::consistency(options.as_ref()).ok()?, call.client.tenant(), items_count))

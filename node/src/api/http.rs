@@ -20,10 +20,10 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::{FutureExt, future::BoxFuture};
-use http::{HeaderMap, Request, Response, StatusCode, Version, header::CONTENT_TYPE};
+use http::{HeaderMap, Request, Response, StatusCode, header::CONTENT_TYPE};
 use jangbu_proto::{Malformed, json::parse_id};
 use jangbu_transport::{ConnectionInfo, Handler, RequestBody};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::Instant;
 
 use self::{
     operations::Call,
@@ -73,10 +73,6 @@ impl HttpApi {
         let call = Call { operation: route.operation, context, id, parameters, body };
         let answer = operations::answer(&self.service, &self.process.clients.stop, call).await;
         measured.end(&answer);
-        if matches!(answer, Err(CallError::Overloaded { .. })) && head.version < Version::HTTP_2 {
-            // A refusal frees the connection for the next request, and takes system calls of its own.
-            sleep_until(deadline.min(Instant::now() + self.process.concurrency.pause())).await;
-        }
         Ok(answer?)
     }
 

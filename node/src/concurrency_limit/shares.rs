@@ -16,7 +16,7 @@ use crate::metrics;
 
 /// So many calls may always be in progress, whatever their size: fewer form no queue, and would leave the node idle while they
 /// wait for disks and peers.
-const CALLS_MIN: f64 = 64.0;
+const CALLS_MIN: f64 = 80.0;
 
 /// Ledgers that have less than their part may take a class to so many times the limit, and no further: callers can make up
 /// ledgers.

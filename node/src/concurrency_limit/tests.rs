@@ -208,7 +208,7 @@ async fn entries_are_paced_only_while_many_calls_are_slow() {
     let mut processor = Processor::new(payment(2));
     for (load, is_paced) in [(0.2, false), (3.0, true), (0.2, false)] {
         processor.offer([load, 0.0], 20).await;
-        assert_eq!(processor.limit.pace(false) > Duration::ZERO, is_paced, "{load} x");
+        assert_eq!(processor.limit.pace(false, 0) > Duration::ZERO, is_paced, "{load} x");
     }
 }
 
@@ -221,4 +221,19 @@ async fn the_more_is_refused_the_longer_connections_rest_and_callers_wait() {
     }
     let pauses: Vec<_> = (0..2_000).map(|_| processor.limit.pause()).collect();
     assert!(pauses.is_sorted() && pauses[0] < PAUSE_STEP_MAX && pauses[1_999] == PAUSE_MAX);
+}
+
+#[tokio::test(start_paused = true)]
+async fn calls_that_may_wait_start_in_order_or_are_refused_in_time() {
+    let (limit, began) = (learned_limit(), Instant::now());
+    let mut started: Vec<_> = std::iter::from_fn(|| limit.start(payment(1)).ok()).collect();
+    let wait = |ms| limit.start_or_wait(payment(1), began + Duration::from_millis(ms));
+    let make_room = async {
+        tokio::time::sleep(Duration::from_millis(50)).await;
+        started.pop();
+        assert!(limit.start(payment(1)).is_err(), "a newer call doesn't take the place");
+    };
+    let (hurried, first, second, ()) = tokio::join!(biased; wait(40), wait(5_000), wait(100), make_room);
+    assert_eq!([hurried.is_ok(), first.is_ok(), second.is_ok()], [false, true, false]);
+    assert_eq!(began.elapsed().as_millis(), 75);
 }

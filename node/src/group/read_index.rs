@@ -49,6 +49,10 @@ use crate::{
 /// Concurrent rounds. More than one, so that a slow round doesn't delay the reads after it.
 const ROUNDS_MAX: usize = 4;
 
+/// While a round is younger than this, further reads wait for its end and share the next one. The leader sends one heartbeat at a
+/// time, so a round of their own would hardly end sooner.
+const GATHER: Duration = Duration::from_millis(8);
+
 /// Between attempts of one round while no leader can be confirmed.
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
 
@@ -294,7 +298,8 @@ async fn run_rounds(
             }
             () = sleep_until(due.unwrap_or(started_at)), if due.is_some() => {}
         }
-        due = (in_flight < ROUNDS_MAX && !waiting.is_empty()).then(|| started_at + concurrency.pace(for_peer));
+        let pace = concurrency.pace(for_peer, in_flight).max(if in_flight > 0 { GATHER } else { Duration::ZERO });
+        due = (in_flight < ROUNDS_MAX && !waiting.is_empty()).then(|| started_at + pace);
         let now = Instant::now();
         if due.is_some_and(|due| due <= now) {
             (started_at, due, for_peer) = (now, None, false);

@@ -48,7 +48,7 @@ use crate::{
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
-  jangbu-bench overload                                          every kind of client: eight minutes
+  jangbu-bench overload                                          three kinds of clients: eight minutes
   jangbu-bench overload --clients library --connections 2000     this project's library, on many connections
   jangbu-bench overload --jangbud OLD --json old.json            an earlier program of the nodes, …
   jangbu-bench overload --before old.json                        … and this one, in one chart

@@ -157,7 +157,7 @@ impl Sender {
         let clients = self.clients()?;
         let connections_count = match self.open.client {
             Kind::ConnectionStorm => 0,
-            Kind::Http => http_client::CONNECTIONS_MAX,
+            Kind::Http | Kind::HttpRetryStorm => http_client::CONNECTIONS_MAX,
             Kind::Library | Kind::Backoff | Kind::RetryStorm => 1,
         };
         connect(&clients, connections_count, workload.accounts_to_read()).await;
@@ -242,7 +242,7 @@ impl Sender {
     /// This thread's clients. They prefer the nodes in turn.
     fn clients(&self) -> Result<Vec<LoadClient>, Failure> {
         let numbers = (self.number..self.run.arguments.clients as usize).step_by(self.threads_count);
-        let nodes = if self.open.client == Kind::Http { &self.run.arguments.api } else { &self.endpoints };
+        let nodes = if self.open.client.is_http() { &self.run.arguments.api } else { &self.endpoints };
         let client = |number: usize| {
             let mut endpoints = nodes.clone();
             endpoints.rotate_left(number % nodes.len());

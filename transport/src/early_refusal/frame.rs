@@ -95,3 +95,8 @@ impl Position {
         }
     }
 }
+
+/// The payload of a SETTINGS frame with SETTINGS_HEADER_TABLE_SIZE and SETTINGS_MAX_CONCURRENT_STREAMS.
+pub(super) fn settings(table_bytes: u32, streams_max: u32) -> Vec<u8> {
+    [&[0, 1][..], &table_bytes.to_be_bytes(), &[0, 3], &streams_max.to_be_bytes()].concat()
+}

@@ -31,6 +31,7 @@ use super::*;
 use crate::{Authorizer, Channel, ConnectionInfo, Http2Settings, Transport, channel, serve, server, server_with_auth};
 
 const PATH: &str = "/cluster.v1.Peer/Forward";
+const STREAMS_MAX: u32 = 256;
 
 fn refusal() -> Status {
     let mut status = reason::overloaded("too many calls: 100 %", Duration::from_millis(500));
@@ -50,6 +51,7 @@ struct Gate {
     message: Mutex<Option<Vec<u8>>>,
     pause_ms: AtomicUsize,
     late: AtomicUsize,
+    has_unique_messages: AtomicBool,
     /// Each reservation is a clone.
     reservations: Arc<()>,
 }
@@ -68,6 +70,7 @@ impl Gate {
             message: Mutex::default(),
             pause_ms: 0.into(),
             late: 0.into(),
+            has_unique_messages: false.into(),
             reservations: Arc::default(),
         })
     }
@@ -76,6 +79,10 @@ impl Gate {
 impl EarlyRefusal for Gate {
     fn paths(&self) -> &'static [&'static str] {
         &["/cluster.v1.Peer/Digests", PATH]
+    }
+
+    fn has_unique_messages(&self, _: usize) -> bool {
+        self.has_unique_messages.load(Relaxed)
     }
 
     fn is_active(&self) -> bool {
@@ -90,7 +97,8 @@ impl EarlyRefusal for Gate {
         assert_eq!(self.paths()[call.path], PATH);
         *self.message.lock().expect("nothing panics") = call.message.map(<[u8]>::to_vec);
         self.late.fetch_add(call.is_late.into(), Relaxed);
-        if !self.is_active() || self.asked.fetch_add(1, Relaxed) % self.admits_one_in == self.admits_one_in - 1 {
+        let is_its_turn = || self.asked.fetch_add(1, Relaxed) % self.admits_one_in == self.admits_one_in - 1;
+        if !self.is_active() || (is_its_turn() && !call.is_connection_full) {
             let has_runtime = tokio::runtime::Handle::try_current().is_ok();
             return if has_runtime { Verdict::Admit(Box::new(self.reservations.clone())) } else { Verdict::Pass };
         }
@@ -157,7 +165,7 @@ fn listener(io: Io) -> Listener {
 
 fn connected(settings: Http2Settings, gate: &Arc<Gate>) -> Channel {
     let (here, there) = duplex(1 << 16);
-    let listener = listener(Box::new(there)).with_early_refusal(gate.clone());
+    let listener = listener(Box::new(there)).with_early_refusal(gate.clone(), settings.streams_max);
     let transport = OneConnection(Mutex::new(Some(Box::new(here))));
     let channel = channel(Arc::new(transport), "node:1", &settings).expect("it is an address");
     tokio::spawn(async move {
@@ -245,6 +253,41 @@ async fn a_connection_rests_after_a_refusal_and_stays_open() {
     assert_eq!((began.elapsed().as_secs(), gate.late.load(Relaxed)), (35, 50));
 }
 
+#[tokio::test(start_paused = true)]
+async fn only_a_client_that_retries_too_early_gets_its_refusals_late() {
+    let gate = Gate::new(true, usize::MAX);
+    let channel = connected(Http2Settings::default(), &gate);
+    until_refused(&channel).await;
+    gate.has_unique_messages.store(true, Relaxed);
+    // Messages of the same size are the same.
+    let refused_after_ms = async |bytes| {
+        let began = tokio::time::Instant::now();
+        assert!(is_refused(1, &call(&channel, 1, bytes).await));
+        began.elapsed().as_millis()
+    };
+    assert_eq!([refused_after_ms(1).await, refused_after_ms(2).await], [0, 0]);
+    sleep(RETRY_AFTER_MIN).await;
+    assert_eq!([refused_after_ms(1).await, refused_after_ms(1).await], [0, 1_100]);
+    assert!(timeout(Duration::from_millis(500), refused_after_ms(3)).await.is_err(), "one is cancelled");
+    let times = futures_util::future::join_all((100..600).map(refused_after_ms)).await;
+    assert!(times.iter().all(|ms| (1_000..=1_100).contains(ms)), "none has waited for a stream: {times:?}");
+    sleep(Duration::from_secs(5)).await;
+    assert_eq!(refused_after_ms(1).await, 0);
+}
+
+#[test]
+fn hyper_gets_no_more_calls_than_it_serves_at_once() {
+    let mut ends = Ends::new(&Gate::new(true, 1));
+    ends.establish();
+    let passes = |ends: &mut Ends, stream| {
+        !ends.send(&frame(HEADERS, END_HEADERS | END_STREAM, stream, &block(PATH))).0.is_empty()
+    };
+    assert_eq!((3..1_000).step_by(2).filter(|stream| passes(&mut ends, *stream)).count(), 193);
+    ends.answer(&frame(HEADERS, END_HEADERS | END_STREAM, 3, &[0x88]));
+    ends.send(&frame(RST_STREAM, 0, 5, &[0, 0, 0, 8]));
+    assert_eq!([1_001, 1_003, 1_005].map(|stream| passes(&mut ends, stream)), [true, true, false]);
+}
+
 #[tokio::test]
 async fn refused_uploads_use_up_no_window() {
     let gate = Gate::new(true, 10);
@@ -303,7 +346,10 @@ impl Ends {
     fn new(gate: &Arc<Gate>) -> Self {
         let (client, there) = duplex(1 << 20);
         let calls = Arc::new(hpack::Calls::new(gate.paths()));
-        Self { client, hyper: RefusingIo::new(Box::new(there), ConnectionInfo::default(), gate.clone(), calls) }
+        Self {
+            client,
+            hyper: RefusingIo::new(Box::new(there), ConnectionInfo::default(), gate.clone(), calls, STREAMS_MAX),
+        }
     }
 
     /// Sends these bytes to hyper. Returns what it sees, and what the client receives.
@@ -326,7 +372,7 @@ impl Ends {
         let first = [&b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"[..], &frame(SETTINGS, ACK, 0, &[])].concat();
         let (seen, received) = self.send(&first);
         assert_eq!(seen, first);
-        assert_eq!(received, [bytes, frame(SETTINGS, 0, 0, &TABLE_OFF)].concat());
+        assert_eq!(received, [bytes, frame(SETTINGS, 0, 0, &frame::settings(0, STREAMS_UNDER_OVERLOAD))].concat());
         assert_eq!(self.send(&frame(SETTINGS, ACK, 0, &[])), (vec![], vec![]));
     }
 }
@@ -416,14 +462,14 @@ async fn calls_that_are_read_together_are_decided_by_their_messages_and_keep_the
     let mut ends = Ends::new(&gate);
     ends.establish();
     let [_, block] = blocks();
-    let streams = (3..).step_by(2).take(256);
+    let streams = (3..).step_by(2).take(190);
     let headers = streams.clone().flat_map(|stream| frame(HEADERS, END_HEADERS, stream, &block));
     let sent: Vec<u8> = headers.chain(streams.flat_map(|stream| frame(DATA, END_STREAM, stream, &[0; 5]))).collect();
     ends.client.write_all(&sent).await.expect("it is open");
     ends.hyper.read_u8().await.expect("it is open");
     assert_eq!(*gate.message.lock().expect("nothing panics"), Some(Vec::new()), "behind all the headers");
     assert_eq!(available(&mut ends.hyper), sent[1..]);
-    assert_eq!(Arc::strong_count(&gate.reservations), 1 + 256);
+    assert_eq!(Arc::strong_count(&gate.reservations), 1 + 190);
     sleep(Duration::from_millis(1)).await;
     assert_eq!(Arc::strong_count(&gate.reservations), 1);
 }
@@ -453,7 +499,10 @@ fn after_an_overload_the_client_has_its_window_and_its_table_again() {
     gate.is_on.store(false, Relaxed);
     let window = frame(WINDOW_UPDATE, 0, 0, &300u32.to_be_bytes());
     let cancellation = frame(RST_STREAM, 0, 3, &[0, 0, 0, 8]);
-    assert_eq!(ends.send(&cancellation), (vec![], [frame(SETTINGS, 0, 0, &TABLE_ON), window].concat()));
+    assert_eq!(
+        ends.send(&cancellation),
+        (vec![], [frame(SETTINGS, 0, 0, &frame::settings(TABLE_BYTES, STREAMS_MAX)), window].concat())
+    );
     assert_eq!(ends.send(&frame(SETTINGS, ACK, 0, &[])), (vec![], vec![]));
     assert!(ends.hyper.filter.is_on, "hyper doesn't know of stream 3");
     let call = frame(HEADERS, END_HEADERS | END_STREAM, 5, &block(PATH));
@@ -601,7 +650,7 @@ fn what_a_refusal_costs() {
             let settings = Http2Settings::default();
             let mut listener = listener(Box::new(there));
             if is_filtered {
-                listener = listener.with_early_refusal(gate.clone());
+                listener = listener.with_early_refusal(gate.clone(), STREAMS_MAX);
             }
             let server = server_with_auth(&settings, gate.clone()).add_service(Echo);
             let serving = serve(server, listener, &settings, Arc::default(), pending(), Duration::ZERO);

@@ -125,6 +125,7 @@ impl Batcher {
                 proposer,
                 forwarder: Forwarder::new(process.peers.clone()),
                 leadership: leadership.clone(),
+                lease: process.peers.common.timings.election_max,
                 answer_margin: process.peers.common.timings.election_min / 2,
             }),
             metrics: metrics.clone(),
@@ -286,6 +287,8 @@ struct Dispatcher {
     leadership: watch::Receiver<Leadership>,
     /// For the answer of a leader that was replaced and is alive.
     answer_margin: Duration,
+    /// Another node that hasn't answered for so long isn't waited for once it is replaced.
+    lease: Duration,
 }
 
 impl Dispatcher {
@@ -316,12 +319,14 @@ impl Dispatcher {
         }
     }
 
-    /// Returns a moment after another node has become the leader.
+    /// Returns when another node has become the leader; a moment later if the old one may still answer.
     async fn replaced(&self, leader: u64) {
-        let mut leadership = self.leadership.clone();
+        let (mut leadership, sent_at) = (self.leadership.clone(), Instant::now());
         // An error: the node stops.
         let _ = leadership.wait_for(|now| now.leader_id().is_some_and(|id| id != leader)).await;
-        sleep(self.answer_margin).await;
+        if leader == leadership.borrow().this_node || sent_at.elapsed() < self.lease {
+            sleep(self.answer_margin).await;
+        }
     }
 }
 
@@ -482,7 +487,7 @@ impl Gatherer {
                 0 => self.linger.wait_until(self.waiting.requests, now).unwrap_or(now),
                 _ => oldest + self.gather_max.min(self.entry_takes / 2),
             };
-            let due = due.max(self.launched_at + self.concurrency.pace(self.has_forwarded));
+            let due = due.max(self.launched_at + self.concurrency.pace(self.has_forwarded, self.in_flight));
             if !self.is_full() && due > now {
                 return Some(due);
             }

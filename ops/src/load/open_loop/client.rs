@@ -40,6 +40,14 @@ pub enum Kind {
     ConnectionStorm,
     /// A client of the HTTP API (--api) with a pool of 32 connections, and more for posts and voids. It sends no token.
     Http,
+    /// The same, but it retries up to three times, without waiting.
+    HttpRetryStorm,
+}
+
+impl Kind {
+    pub fn is_http(self) -> bool {
+        matches!(self, Kind::Http | Kind::HttpRetryStorm)
+    }
 }
 
 impl fmt::Display for Kind {
@@ -77,8 +85,9 @@ impl LoadClient {
         if kind == Kind::Library {
             return connection::client(endpoints, patience, &transport).map(LoadClient::Library);
         }
-        if kind == Kind::Http {
-            return Ok(LoadClient::Http(HttpClient::new(endpoints[0].clone(), transport)));
+        if kind.is_http() {
+            let retries_max = if kind == Kind::Http { 0 } else { RETRIES_MAX };
+            return Ok(LoadClient::Http(HttpClient::new(endpoints[0].clone(), transport, retries_max)));
         }
         Ok(LoadClient::Grpc(GrpcClient {
             kind,

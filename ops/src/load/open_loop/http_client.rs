@@ -1,6 +1,6 @@
 //! A client of the HTTP API as services write them: HTTP/1.1, and a pool of connections with a limit.
 //!
-//! It retries nothing: `Retry-After` is a second at least.
+//! One that heeds `Retry-After` retries nothing: that is a second at least.
 
 use std::cell::Cell;
 
@@ -26,6 +26,8 @@ const FINISHING_CONNECTIONS_MAX: usize = 2 * CONNECTIONS_MAX;
 
 pub struct HttpClient {
     pool: Pool,
+    /// After refusals, without waiting.
+    retries_max: u32,
     in_flight: Cell<usize>,
 }
 
@@ -38,8 +40,8 @@ impl Drop for InFlight<'_> {
 }
 
 impl HttpClient {
-    pub fn new(address: String, transport: SharedTransport) -> HttpClient {
-        HttpClient { pool: Pool::new(address, transport), in_flight: Cell::new(0) }
+    pub fn new(address: String, transport: SharedTransport, retries_max: u32) -> HttpClient {
+        HttpClient { pool: Pool::new(address, transport), retries_max, in_flight: Cell::new(0) }
     }
 
     /// Sends a request of one transfer or id.
@@ -57,7 +59,13 @@ impl HttpClient {
                 pool::request("PUT", &format!("/v1/transfers/{}", transfers[0].id.0), &body)
             }
         };
-        match (self.pool.send(&text).await, request) {
+        let mut answer = self.pool.send(&text).await;
+        for _ in 0..self.retries_max {
+            if matches!(answer, Ok((429, _))) {
+                answer = self.pool.send(&text).await;
+            }
+        }
+        match (answer, request) {
             (Ok((200, _)), Request::Lookup(_)) => Ok(Vec::new()),
             (Ok((200, body)), _) => created(CreateTransferStatus::Exists, &body),
             (Ok((201, body)), _) => created(CreateTransferStatus::Created, &body),
