@@ -88,6 +88,12 @@ impl Transport for SimTransport {
     fn connect(&self, address: String) -> BoxFuture<'static, io::Result<Io>> {
         let Self { relayed, processor } = self.clone();
         Box::pin(async move {
+            if let (Some((host, faults)), Some((to, port))) = (&relayed, address.rsplit_once(':'))
+                && port.parse() != Ok(CLIENT_PORT)
+                && faults.blocks(host, to)
+            {
+                return std::future::pending().await;
+            }
             let connection = Box::new(turmoil::net::TcpStream::connect(address.as_str()).await?) as Io;
             let connection = processor.throttle(Core::Peers, connection);
             Ok(match relayed {

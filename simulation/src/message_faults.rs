@@ -46,6 +46,8 @@ struct Inner {
     duplicated_percent: BTreeMap<String, u64>,
     /// Hosts whose large messages are lost.
     large_lost: BTreeSet<String>,
+    /// Hosts that get no new connections to or from peers.
+    firewalled: BTreeSet<String>,
     /// Applied to the next transfer of a snapshot.
     snapshot_fault: Option<SnapshotFault>,
     incidents: Vec<Incident>,
@@ -104,6 +106,7 @@ impl MessageFaults {
             due_count: 0,
             duplicated_percent: BTreeMap::new(),
             large_lost: BTreeSet::new(),
+            firewalled: BTreeSet::new(),
             snapshot_fault: None,
             incidents: Vec::new(),
         })))
@@ -121,6 +124,17 @@ impl MessageFaults {
             true => inner.large_lost.insert(host.into()),
             false => inner.large_lost.remove(host),
         };
+    }
+
+    /// Sets whether new connections between `host` and its peers are dropped.
+    pub fn firewall(&self, host: &str, is_on: bool) {
+        let firewalled = &mut self.inner().firewalled;
+        _ = if is_on { firewalled.insert(host.into()) } else { firewalled.remove(host) };
+    }
+
+    /// Whether the first packet of a connection between these hosts is dropped.
+    pub(crate) fn blocks(&self, from: &str, to: &str) -> bool {
+        [from, to].iter().any(|host| self.inner().firewalled.contains(*host))
     }
 
     /// Repeats earlier calls to `host` within the next `within_ms`. Returns how many.
@@ -161,6 +175,7 @@ impl MessageFaults {
         inner.due.clear();
         inner.duplicated_percent.clear();
         inner.large_lost.clear();
+        inner.firewalled.clear();
         inner.snapshot_fault = None;
     }
 

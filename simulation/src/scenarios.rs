@@ -92,6 +92,18 @@ const STORIES: &[Story] = &[
         },
     },
     Story {
+        name: "elected-behind-a-firewall",
+        story: "A follower gets no new connections, and the leader restarts. The follower can be elected over the \
+                connections that it has, and then has none for its entries. It must let another node lead.",
+        plan: |seed| {
+            Plan::quiet(seed, 3, 18_000).with(3_000, 15_000, Kind::NoNewConnections { node: Target::Node(1) }).with(
+                3_500,
+                500,
+                Kind::Kill { node: Target::Leader },
+            )
+        },
+    },
+    Story {
         name: "stalls-with-one-dead",
         story: "One of three nodes is dead, and the disks of the other two hang at random, one or both, for 0.1 to 10 \
                 seconds. No node can do better than the leader, so the leadership must not swing: it changes at most \

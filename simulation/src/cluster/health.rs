@@ -66,7 +66,7 @@ impl Cluster<'_> {
         let (a, b) = (&self.nodes[a].name, &self.nodes[b].name);
         let is_impaired = self.active_faults.iter().any(|fault| match &fault.revert {
             Revert::SlowLink(from, to) | Revert::Loss(from, to) => [(a, b), (b, a)].contains(&(from, to)),
-            Revert::LargeLost(from) => [a, b].contains(&from),
+            Revert::LargeLost(from) | Revert::Firewall(from) => [a, b].contains(&from),
             _ => false,
         });
         !is_impaired && self.links.is_open(a, b)

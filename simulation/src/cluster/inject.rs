@@ -97,6 +97,7 @@ impl Cluster<'_> {
             }
             Kind::SnapshotForeign => self.starve(for_ms, now_ms, FollowUp::Tamper(SnapshotFault::Foreign)),
             Kind::SnapshotOlder { node } => self.replay_snapshots(node),
+            Kind::NoNewConnections { node } => self.firewall(node),
             Kind::LargeMessagesLost { node } => self.lose_large_messages(node),
             Kind::Duplicate { node, percent } => self.duplicate(node, percent),
             Kind::Replay { node, calls } => self.replay(node, calls, for_ms),

@@ -61,6 +61,12 @@ impl Cluster<'_> {
         Revert::LargeLost(host)
     }
 
+    pub(super) fn firewall(&mut self, node: Target) -> Revert {
+        let host = self.host_of(node);
+        self.message_faults().firewall(&host, true);
+        Revert::Firewall(host)
+    }
+
     pub(super) fn replay(&mut self, node: Target, calls: u64, for_ms: u64) -> Revert {
         let host = self.host_of(node);
         let count = self.message_faults().replay(&host, calls, for_ms);

@@ -42,6 +42,8 @@ pub(super) enum Revert {
     Duplicate(String),
     /// Large messages from this host arrive again.
     LargeLost(String),
+    /// This host gets new connections again.
+    Firewall(String),
     /// Continues with the next step of the same fault.
     Then(Box<FollowUp>),
 }
@@ -125,6 +127,7 @@ impl Cluster<'_> {
                 }
                 Revert::Duplicate(host) => self.message_faults().duplicate(&host, 0),
                 Revert::LargeLost(host) => self.message_faults().lose_large(&host, false),
+                Revert::Firewall(host) => self.message_faults().firewall(&host, false),
                 Revert::Then(next) => self.follow_up(*next, now_ms),
             }
         }

@@ -82,7 +82,10 @@ fn fault_of(pause: &Pause, faults: &[Lasted]) -> &'static str {
 /// The longest pause that a plan's faults may cause.
 pub fn bound_ms(plan: &Plan) -> u64 {
     let is_one_kind = plan.faults.windows(2).all(|pair| pair[0].kind.name() == pair[1].kind.name());
-    let loses_entries = plan.faults.iter().any(|fault| matches!(fault.kind, Kind::LargeMessagesLost { .. }));
+    let loses_entries = plan
+        .faults
+        .iter()
+        .any(|fault| matches!(fault.kind, Kind::LargeMessagesLost { .. } | Kind::NoNewConnections { .. }));
     if is_one_kind && !loses_entries { PAUSE_MAX_ALONE_MS } else { PAUSE_MAX_MS }
 }
 

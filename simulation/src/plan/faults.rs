@@ -228,6 +228,11 @@ pub enum Kind {
     LargeMessagesLost {
         node: Target,
     },
+    /// No connection between this node and its peers can be opened, as behind a firewall or with an expired certificate. Open ones
+    /// go on.
+    NoNewConnections {
+        node: Target,
+    },
     /// Messages to a node arrive twice: whole calls, and messages within a stream.
     Duplicate {
         node: Target,
@@ -322,6 +327,7 @@ pub const KINDS: &[Description] = &[
     relayed("snapshot-foreign", "a node is offered another cluster's snapshot", 1),
     relayed("snapshot-older", "snapshots of the past are sent again", 1),
     relayed("large-messages-lost", "large entries of one node are lost, heartbeats and votes pass", 2),
+    relayed("no-new-connections", "a node keeps its connections to its peers, and gets no new ones", 2),
     relayed("duplicate", "messages to a node arrive twice", 2),
     relayed("replay", "earlier messages to a node are sent again, much later", 2),
     plain("move-leader", "the leadership is transferred", 4),
@@ -367,6 +373,7 @@ impl Kind {
             Kind::SnapshotDamaged { .. } => "snapshot-damaged",
             Kind::SnapshotForeign => "snapshot-foreign",
             Kind::SnapshotOlder { .. } => "snapshot-older",
+            Kind::NoNewConnections { .. } => "no-new-connections",
             Kind::LargeMessagesLost { .. } => "large-messages-lost",
             Kind::Duplicate { .. } => "duplicate",
             Kind::Replay { .. } => "replay",

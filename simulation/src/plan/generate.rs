@@ -167,6 +167,7 @@ impl Kind {
             "snapshot-damaged" => Kind::SnapshotDamaged { on_disk: rng.percent(40) },
             "snapshot-foreign" => Kind::SnapshotForeign,
             "snapshot-older" => Kind::SnapshotOlder { node },
+            "no-new-connections" => Kind::NoNewConnections { node },
             "large-messages-lost" => Kind::LargeMessagesLost { node },
             "duplicate" => Kind::Duplicate { node, percent: *rng.pick(&[5, 30, 100]) },
             "replay" => Kind::Replay { node, calls: rng.range(1, 30) },
