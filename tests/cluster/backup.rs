@@ -23,13 +23,13 @@ use crate::cli::{CONFLICT, DENIED, GENERAL, UNAVAILABLE, UNHEALTHY, USAGE, WELL,
 use crate::interrupted_commands::{INTERRUPTED, interrupted};
 
 /// A cluster, and a folder for its backups.
-struct Bank {
-    cluster: Cluster,
+pub(crate) struct Bank {
+    pub(crate) cluster: Cluster,
     place: PathBuf,
 }
 
 impl Bank {
-    async fn open(nodes_count: u64) -> Bank {
+    pub(crate) async fn open(nodes_count: u64) -> Bank {
         let cluster = Cluster::start_with(Settings { nodes_count, ..Settings::default() }).await;
         let place = cluster.node(1).data.with_file_name("backups");
         Bank { cluster, place }
@@ -40,7 +40,7 @@ impl Bank {
     }
 
     /// Archives continuously, as an operator would.
-    fn follow(&self, log: &str) -> Process {
+    pub(crate) fn follow(&self, log: &str) -> Process {
         let ids = self.cluster.ids();
         let endpoints: Vec<&str> = ids.iter().map(|id| self.cluster.node(*id).addresses.client.as_str()).collect();
         let arguments = [
@@ -62,7 +62,7 @@ impl Bank {
         json(&["backup", "list", &self.place()])
     }
 
-    async fn archives(&self, index: u64) {
+    pub(crate) async fn archives(&self, index: u64) {
         until(format!("entry {index} is archived"), async || {
             let backups = self.list()["backups"].as_array()?.clone();
             backups.iter().any(|backup| backup["restorable_to"].as_u64() >= Some(index)).then_some(())
@@ -70,7 +70,7 @@ impl Bank {
         .await;
     }
 
-    async fn status(&self) -> StatusReply {
+    pub(crate) async fn status(&self) -> StatusReply {
         self.cluster.status(1).await
     }
 
@@ -153,7 +153,7 @@ fn restore<'a>(place: &'a str, into: &'a str, more: &[&'a str]) -> Vec<&'a str> 
 }
 
 /// Starts a restored cluster of one, as node 4.
-async fn restored(bank: &Bank) -> Cluster {
+pub(crate) async fn restored(bank: &Bank) -> Cluster {
     let mut cluster = Cluster::not_started(Settings { nodes_count: 0, ..Settings::default() });
     let node = cluster.new_node(4);
     let (into, addresses) = (node.data.display().to_string(), node.addresses.clone());

@@ -87,9 +87,7 @@ pub(crate) fn framed(message: &impl prost::Message) -> Bytes {
 #[tokio::test(flavor = "multi_thread")]
 async fn whoever_asks_and_never_reads_is_cut_off() {
     harms_nobody(cluster("unread_ms_max = 1000", false).await, async |cluster| {
-        let account = |id| Account { id: AccountId(id), ledger: LEDGER, code: 1, ..Account::default() };
-        let many: Vec<Account> = (10_000..18_189).map(account).collect();
-        cluster.client(1).create_accounts(&many, Duration::from_secs(20)).await.expect("there is something to ask for");
+        create_many_accounts(cluster).await;
         for window in [0, 100_000] {
             let (mut sender, ended) = http2(&cluster.node(1).addresses.client, window).await;
             let filter = QueryFilter { limit: 8_189, ..Default::default() };
@@ -430,9 +428,7 @@ async fn headers_without_end_over_http1_are_refused() {
 #[tokio::test(flavor = "multi_thread")]
 async fn whoever_pipelines_requests_and_never_reads_is_cut_off() {
     harms_nobody(cluster("unread_ms_max = 1000", false).await, async |cluster| {
-        let account = |id| Account { id: AccountId(id), ledger: LEDGER, code: 1, ..Account::default() };
-        let many: Vec<Account> = (10_000..18_189).map(account).collect();
-        cluster.client(1).create_accounts(&many, Duration::from_secs(20)).await.expect("there is something to ask for");
+        create_many_accounts(cluster).await;
         let asked = "GET /v1/accounts?limit=8189 HTTP/1.1\r\nhost: x\r\n\r\n".repeat(100);
         let unread = [http1(cluster, asked.as_bytes()).await, http1(cluster, asked.as_bytes()).await];
         let cuts = || cluster.node(1).output().matches("responses are left unread").count();
@@ -530,4 +526,54 @@ async fn large_numbers_duplicate_keys_and_deep_nesting_are_refused_briefly() {
         }
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn bodies_that_are_begun_on_one_connection_take_bounded_memory() {
+    const BODY_BYTES: usize = 4 << 20;
+    harms_nobody(cluster("unread_ms_max = 3000", false).await, async |cluster| {
+        let api = &cluster.node(1).addresses.api;
+        let (sender, _ended) = http2(api, 65_535).await;
+        let before = memory_kib(cluster);
+        let almost_all = Bytes::from(vec![b' '; BODY_BYTES - 1]);
+        let begin = async |_| {
+            let request =
+                Request::post(format!("http://{api}/v1/transfers")).header("content-type", "application/json");
+            let request = request.header("content-length", BODY_BYTES).body(()).expect("a request");
+            let (answer, mut body) = sender.clone().send_request(request, false).expect("it is sent");
+            body.send_data(almost_all.clone(), false).expect("it is sent");
+            let answer = timeout(DEADLINE, answer).await.expect("it is ended").expect("an answer");
+            (answer.status(), memory_kib(cluster).saturating_sub(before))
+        };
+        for (status, grown_kib) in join_all((0..100).map(begin)).await {
+            assert_eq!(status, 408);
+            assert!(grown_kib < 160 << 10, "the node grew by {grown_kib} KiB while 400 MiB were offered");
+        }
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_connection_with_too_many_unread_answers_gets_429() {
+    harms_nobody(cluster("unread_ms_max = 600000", false).await, async |cluster| {
+        create_many_accounts(cluster).await;
+        let api = &cluster.node(1).addresses.api;
+        let (sender, _ended) = http2(api, 0).await;
+        // Each has two megabytes, so their size reaches its limit before their number does.
+        let mut unread = Vec::new();
+        for _ in 0..60 {
+            let request = Request::get(format!("http://{api}/v1/accounts?limit=8189")).body(()).expect("a request");
+            let (answer, _) = sender.clone().send_request(request, true).expect("it is sent");
+            unread.push(answer.await.expect("its headers need no window"));
+        }
+        assert_eq!((unread[0].status().as_u16(), unread[59].status().as_u16()), (200, 429));
+    })
+    .await;
+}
+
+/// As many as the largest answer has.
+async fn create_many_accounts(cluster: &Cluster) {
+    let account = |id| Account { id: AccountId(id), ledger: LEDGER, code: 1, ..Account::default() };
+    let many: Vec<Account> = (10_000..18_189).map(account).collect();
+    cluster.client(1).create_accounts(&many, Duration::from_secs(20)).await.expect("there is something to ask for");
 }

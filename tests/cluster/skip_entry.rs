@@ -2,12 +2,12 @@
 
 use std::{collections::BTreeSet, path::Path, sync::Arc};
 
-use jangbu_ledger::Transfer;
+use jangbu_ledger::{CreateTransferStatus, Transfer};
 use jangbu_proto::batch::{BatchBuilder, Operation, TIME_MAX};
 use jangbu_raft_store::{
     Command, Entry, Fatal, LogConfig, LogSetup, LogStore, TypeConfig, blocking::Lanes, log_id, vfs::StdVfs,
 };
-use jangbu_tests::{Cluster, Payments, Workload, check_history, payment, until};
+use jangbu_tests::{DEADLINE, Payments, Workload, check_history, payment, until};
 use openraft::{
     EntryPayload,
     storage::{IOFlushed, RaftLogStorage as _},
@@ -15,7 +15,7 @@ use openraft::{
 };
 use serde_json::Value;
 
-use crate::backup::{code, json};
+use crate::backup::{Bank, code, json, restored};
 use crate::cli::{CONFLICT, WELL, exits};
 
 /// The assertion that the planted requests violate: the second of them would be later than log time can be.
@@ -23,10 +23,16 @@ const ASSERTION: &str = "log time fits in 63 bits";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn requests_that_stop_every_node_are_skipped_on_all_and_a_retry_learns_of_it() {
-    let mut cluster = Cluster::start().await;
-    let workload = Workload::start_at(&cluster, &cluster.ids(), Payments::default()).await;
+    let mut bank = Bank::open(3).await;
+    let workload = Workload::start_at(&bank.cluster, &[1, 2, 3], Payments::default()).await;
     workload.until_progress(300, "before anything happens").await;
     let history = workload.stop().await;
+    let archiver = bank.follow("archiver.log");
+    until("the full backup is recorded, and the log is archived", async || {
+        archiver.output().contains("archived_to").then_some(())
+    })
+    .await;
+    let cluster = &mut bank.cluster;
     until("all logs end with the same entry", async || {
         let mut ends = BTreeSet::new();
         for id in cluster.ids() {
@@ -78,14 +84,25 @@ async fn requests_that_stop_every_node_are_skipped_on_all_and_a_retry_learns_of_
 
     cluster.start_all();
     cluster.until_serving().await;
-    exits(WELL, &cluster, &["audit", "verify"]);
-    let trail = exits(WELL, &cluster, &["audit", "list"]);
+    exits(WELL, cluster, &["audit", "verify"]);
+    let trail = exits(WELL, cluster, &["audit", "list"]);
     assert!(String::from_utf8_lossy(&trail.stdout).contains("skip-entry"), "{trail:?}");
+
+    // The full backup is from before the entry, so a restore applies the mark.
+    bank.archives(bank.status().await.applied_index).await;
+    let again = restored(&bank).await;
+    let retried = again.client(4).create_transfers(&poison, DEADLINE).await.expect("it stops no replica");
+    assert!(
+        retried.results.iter().all(|result| result.status == CreateTransferStatus::IdAlreadyFailed.code()),
+        "{retried:?}"
+    );
+
+    let cluster = &mut bank.cluster;
     cluster.new_node(4).start();
     cluster.add_member(4).await;
     // Their clients don't know what became of them, and try again.
     poison.into_iter().for_each(|transfer| history.asked(transfer));
-    check_history(&mut cluster, &history).await;
+    check_history(cluster, &history).await;
 }
 
 /// Appends two transfers to a stopped node's log, of which the second can't be applied. Returns the entry's index.

@@ -75,7 +75,7 @@ fn in_kubernetes_each_pod_is_a_node_of_its_own_that_its_peers_can_find() {
 }
 
 #[test]
-fn in_kubernetes_the_doors_are_where_the_node_listens_and_its_data_where_the_volume_is() {
+fn in_kubernetes_the_ports_are_where_the_node_listens_and_its_data_where_the_volume_is() {
     let manifests = Manifests::read();
     let (config, container) = (manifests.config(1), manifests.container());
     let ports = container["ports"].as_vec().expect("ports");
@@ -84,7 +84,7 @@ fn in_kubernetes_the_doors_are_where_the_node_listens_and_its_data_where_the_vol
         .map(|port| (port["name"].as_str().expect("a name"), port["containerPort"].as_i64().expect("a port")))
         .map(|(name, port)| (name, format!("0.0.0.0:{port}")))
         .collect();
-    let http = config.listen.http.expect("an HTTP door");
+    let http = config.listen.http.expect("an HTTP port");
     assert_eq!(ports, [("client", config.listen.client), ("peer", config.listen.peer), ("http", http)]);
     let mounts = container["volumeMounts"].as_vec().expect("mounts");
     let volume = mounts.iter().find(|mount| mount["name"].as_str() == Some("data")).expect("a volume");
@@ -132,10 +132,10 @@ fn systemd_hears_of_the_node_and_waits_for_its_drain() {
 }
 
 #[test]
-fn the_image_starts_the_node_with_its_doors_and_its_folder() {
+fn the_image_starts_the_node_with_its_ports_and_its_folder() {
     let image = deployed("container/Containerfile");
     let config = NodeConfig::read(include_str!("../../jangbud.example.toml"), [], []).expect("the example is good");
-    let http = config.listen.http.expect("an HTTP door");
+    let http = config.listen.http.expect("an HTTP port");
     let ports =
         [config.listen.client, config.listen.peer, http].map(|address| address.split(':').nth(1).unwrap().to_owned());
     assert!(image.contains(&format!("EXPOSE {}", ports.join(" "))));

@@ -161,9 +161,9 @@ impl Cluster {
     }
 
     pub fn config(&self, id: u64) -> NodeConfig {
-        let listen = |door: &str, free: Option<String>| {
+        let listen = |key: &str, free: Option<String>| {
             let address = free.unwrap_or_else(free_address);
-            format!("{door} = \"{address}\"\n")
+            format!("{key} = \"{address}\"\n")
         };
         let before = self.nodes.get(&id);
         let toml = format!(

@@ -1,4 +1,4 @@
-//! Whole nodes in one process, on real sockets and real disks: what a cluster promises, seen through its doors.
+//! Whole nodes in one process, on real sockets and real disks: what a cluster promises, seen through its ports.
 //!
 //! Not here: the shipped binaries and what kills them (`tests/`), and misfortune by the thousand (`simulation/`).
 
