@@ -85,8 +85,8 @@ test_scripts() {
         local -n runner=runner_$language
         vectors/node.py "${runner[@]}"
     done
-    # With the `fetch` of browsers, which don't tell whether there was a connection, and have certificates of their own.
-    vectors/node.py --only '^(?!06|07|17|18|19)' node --conditions=browser typescript/test/vectors.js
+    # With the `fetch` of browsers, which don't tell whether and how often they have sent a request, and have certificates of their own.
+    vectors/node.py --only '^(?!05|06|07|10|17|18|19)' node --conditions=browser typescript/test/vectors.js
     node typescript/test/abort.js >"$work/report" || { cat "$work/report"; exit 1; }
     python3 python/tests/fork.py
 

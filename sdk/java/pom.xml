@@ -2,7 +2,7 @@
 <project xmlns="http://maven.apache.org/POM/4.0.0" xmlns:xsi="http://www.w3.org/2001/XMLSchema-instance"
     xsi:schemaLocation="http://maven.apache.org/POM/4.0.0 http://maven.apache.org/xsd/maven-4.0.0.xsd">
   <modelVersion>4.0.0</modelVersion>
-  <!-- Publishing also needs url, scm and developers. -->
+  <!-- Publishing also needs url, scm and developers: those of whoever publishes it. -->
   <groupId>io.jangbu</groupId>
   <artifactId>jangbu</artifactId>
   <version>0.1.0</version>

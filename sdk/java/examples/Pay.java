@@ -14,9 +14,9 @@ class Pay {
     public static void main(String[] nodes) {
         Client.Builder settings = Client.builder(nodes);
         if (System.getenv("JANGBU_CA") != null) {
-            settings.ca(Path.of(System.getenv("JANGBU_CA"))).token(System.getenv("JANGBU_TOKEN"));
+            settings.ca(Path.of(System.getenv("JANGBU_CA")));
         }
-        try (Client client = settings.build()) {
+        try (Client client = settings.token(System.getenv("JANGBU_TOKEN")).build()) {
             BigInteger payer = BigInteger.ONE;
             BigInteger payee = BigInteger.TWO;
             client.createAccount(Account.builder(payer).ledger(410).code(1).build());

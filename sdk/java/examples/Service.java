@@ -133,22 +133,19 @@ class Service {
 
     void handle(HttpExchange exchange) throws IOException {
         int status = 400;
-        String reply = "from, to and amount must be whole numbers";
-        try {
-            // Checked before it is stored: an order that can't be paid would stay open for ever.
-            String[] pairs = String.valueOf(exchange.getRequestURI().getQuery()).split("&");
-            Map<String, BigInteger> query = Arrays.stream(pairs)
-                    .map(pair -> pair.split("="))
-                    .collect(Collectors.toMap(pair -> pair[0], pair -> new BigInteger(pair[1])));
+        String reply = "POST from, to and amount as whole numbers below 2^128";
+        // Checked before it is stored: an order that can't be paid would stay open for ever.
+        Map<String, BigInteger> query = Arrays.stream(String.valueOf(exchange.getRequestURI().getQuery()).split("&"))
+                .filter(pair -> pair.matches("(from|to|amount)=\\d+"))
+                .map(pair -> pair.split("="))
+                .collect(Collectors.toMap(pair -> pair[0], pair -> new BigInteger(pair[1])));
+        boolean isValid = query.size() == 3 && query.values().stream().allMatch(number -> number.bitLength() <= 128);
+        if (exchange.getRequestMethod().equals("POST") && isValid) {
             String path = exchange.getRequestURI().getRawPath();
-            if (query.keySet().containsAll(List.of("from", "to", "amount"))) {
-                String number = path.substring(path.lastIndexOf('/') + 1);
-                reply = pay(number, query.get("from"), query.get("to"), query.get("amount"));
-                // 202: "we are on it, ask again", and never "it failed".
-                status = reply.equals("paid") ? 200 : reply.equals("open") ? 202 : 409;
-            }
-        } catch (IllegalArgumentException | IndexOutOfBoundsException malformed) {
-            // 400
+            String number = path.substring(path.lastIndexOf('/') + 1);
+            reply = pay(number, query.get("from"), query.get("to"), query.get("amount"));
+            // 202: "we are on it, ask again", and never "it failed".
+            status = reply.equals("paid") ? 200 : reply.equals("open") ? 202 : 409;
         }
         byte[] body = reply.getBytes(StandardCharsets.UTF_8);
         exchange.sendResponseHeaders(status, body.length);
@@ -159,9 +156,9 @@ class Service {
     public static void main(String[] arguments) throws IOException {
         Client.Builder settings = Client.builder(Arrays.copyOfRange(arguments, 2, arguments.length));
         if (System.getenv("JANGBU_CA") != null) {
-            settings.ca(Path.of(System.getenv("JANGBU_CA"))).token(System.getenv("JANGBU_TOKEN"));
+            settings.ca(Path.of(System.getenv("JANGBU_CA")));
         }
-        Client client = settings.build();
+        Client client = settings.token(System.getenv("JANGBU_TOKEN")).build();
         Service service = new Service(client, new Orders(Path.of(arguments[0])));
         HttpServer server = HttpServer.create(new InetSocketAddress("127.0.0.1", Integer.parseInt(arguments[1])), 0);
         server.createContext("/orders/", service::handle);

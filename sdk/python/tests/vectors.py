@@ -5,6 +5,7 @@ they reported.
 """
 
 import json
+import pickle
 import sys
 from itertools import islice
 from pathlib import Path
@@ -38,7 +39,8 @@ def report(client, call):
         if isinstance(error, jangbu.Refused) and error.results:
             report["results"] = [result.status for result in error.results]
         if isinstance(error, jangbu.OutcomeUnknown):
-            report["ids"] = [str(id) for id in error.ids]
+            assert "nothing was done by this call" not in str(error), error
+            report["ids"] = [str(id) for id in pickle.loads(pickle.dumps(error)).ids]
         if isinstance(error, jangbu.Overloaded):
             report["retry_after_ms"] = round(error.retry_after * 1000)
         return report

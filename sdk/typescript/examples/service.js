@@ -89,8 +89,9 @@ createServer(async (request, response) => {
   const url = new URL(request.url ?? "", "http://localhost");
   const { from = "", to = "", amount = "" } = Object.fromEntries(url.searchParams);
   // Checked before it is stored: an order that can't be paid would stay open for ever.
-  if (![from, to, amount].every((number) => /^\d+$/.test(number))) {
-    response.writeHead(400).end("from, to and amount must be whole numbers");
+  const isNumber = (text) => /^\d+$/.test(text) && BigInt(text) < 2n ** 128n;
+  if (request.method !== "POST" || ![from, to, amount].every(isNumber)) {
+    response.writeHead(400).end("POST from, to and amount as whole numbers below 2^128");
     return;
   }
   const state = await pay(url.pathname.split("/").at(-1), { from, to, amount });

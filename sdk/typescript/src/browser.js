@@ -5,6 +5,9 @@ import { InvalidRequest } from "./errors.js";
 export const randomBytes = (count) => [...crypto.getRandomValues(new Uint8Array(count))];
 
 export class Connections {
+  // When a kept connection breaks, they send the request again unasked. The answer is that to the second one.
+  static mayResend = true;
+
   constructor(credentials) {
     for (const name of ["ca", "certificate", "key"]) {
       if (credentials[name]) throw new InvalidRequest(name, "browsers have their own: install it there");

@@ -50,8 +50,13 @@ export class Client {
   #ids = new IdGenerator();
 
   constructor(nodes, settings = {}) {
-    const { token, ca, certificate, key, ...rest } = settings;
-    this.#settings = { timeoutMs: 10_000, attemptTimeoutMs: 2_000, read: "linearizable", ...rest };
+    const { ca, certificate, key, timeoutMs = 10_000, attemptTimeoutMs = 2_000, read = "linearizable" } = settings;
+    for (const [name, limit] of Object.entries({ timeoutMs, attemptTimeoutMs })) {
+      if (!(Number.isFinite(limit) && limit > 0)) throw new InvalidRequest(name, "must be a number above 0");
+    }
+    this.#settings = { timeoutMs, attemptTimeoutMs, read };
+    const token = settings.token?.trim(); // its file ends with a newline
+    if (token && /[^!-~]/.test(token)) throw new InvalidRequest("token", "has characters that no token has");
     this.#nodes = [nodes].flat().map((address) => ({ url: urlOf(address), avoidedUntil: 0 }));
     if (this.#nodes.length === 0) throw new InvalidRequest("nodes", "is empty");
     if (token && this.#nodes.some(({ url }) => url.protocol === "http:")) {
@@ -153,7 +158,8 @@ export class Client {
       return { events: page.events.map(withId("transfer")), nextAfter: page.nextAfter };
     };
     while (true) {
-      const page = await this.#call("GET", `/v1/events?after=${after}&wait=${waitMs}ms`, parse, { waitMs, signal });
+      const path = `/v1/events?after=${after}&wait=${waitMs}ms&read=${this.#settings.read}`;
+      const page = await this.#call("GET", path, parse, { waitMs, signal });
       yield page;
       after = page.nextAfter;
     }
@@ -176,7 +182,10 @@ export class Client {
   }
 
   async *#list(path, name, filter = {}, options) {
-    const parse = (page) => ({ records: page[name].map(withId()), next: page.next });
+    const parse = (page) => {
+      if (page.next && !page.next.startsWith(`${path}?`)) throw new TypeError("the next page is of another list");
+      return { records: page[name].map(withId()), next: page.next };
+    };
     const query = new URLSearchParams([...Object.entries(toJson(filter)), ["read", this.#settings.read]]);
     if (filter.limit > PAGE_MAX) query.set("limit", PAGE_MAX);
     let left = filter.limit ?? Infinity;
@@ -186,9 +195,7 @@ export class Client {
         if (left-- > 0) yield record;
         if (left <= 0) return;
       }
-      if (!page.next) return;
-      const url = new URL(page.next, new URL(next, "http://node"));
-      next = url.pathname + url.search;
+      next = page.next;
     }
   }
 
@@ -216,7 +223,7 @@ export class Client {
       }
       const { error, reached, atFault } = outcome;
       attempts += Number(reached);
-      inDoubt ||= outcome.inDoubt;
+      inDoubt ||= outcome.inDoubt || Connections.mayResend;
       let pauseMs;
       if (error instanceof Overloaded) {
         // Callers that were refused together must not return together.
@@ -229,7 +236,10 @@ export class Client {
       const isLast = attempts >= ATTEMPTS_MAX || performance.now() + pauseMs >= retriesEndAt;
       if (!isLast && !signal?.aborted) await pause(pauseMs, signal);
       if (isLast || signal?.aborted) {
-        if (inDoubt && ids.length > 0) throw new OutcomeUnknown(ids, error.message, { cause: signal?.reason ?? error });
+        if (inDoubt && ids.length > 0) {
+          // Without `error` itself, which says that nothing was done.
+          throw new OutcomeUnknown(ids, error.detail, { cause: signal?.reason ?? error.cause });
+        }
         throw signal?.aborted ? signal.reason : error;
       }
     }
@@ -262,7 +272,7 @@ export class Client {
     } catch (cause) {
       const why = abort.signal.aborted ? "no answer in time" : `no answer: ${cause.message || cause.code}`;
       const error = new Unavailable(`${node.url.host}: ${why}`, { cause });
-      return new Failed(error, { inDoubt: !cause.notSent, reached: !cause.notSent });
+      return new Failed(error, { inDoubt: !cause.notSent, reached: !cause.notSent, atFault: !signal?.aborted });
     } finally {
       clearTimeout(timer);
       signal?.removeEventListener("abort", stop);
@@ -293,7 +303,7 @@ function errorOf(node, { status, type }, problem) {
   if (reason === "OVERLOADED") {
     return new Failed(new Overloaded(problem.retry_after_ms ?? PAUSE_MAX_MS, message), { atFault: false });
   }
-  if (status >= 500 || status === 429) return new Failed(unavailable);
+  if (status >= 500 || status === 429 || status === 408) return new Failed(unavailable);
   if (status === 401 || status === 403) return new NotAllowed(reason, message);
   return status === 404 && problem.read_at ? new Absent("id", message) : new InvalidRequest(field, message);
 }

@@ -43,6 +43,7 @@ function advice(status) {
 export class Overloaded extends JangbuError {
   constructor(retryAfterMs, message) {
     super(`overloaded: ${message}; nothing was done by this call: retry in ${retryAfterMs} ms`);
+    this.detail = message;
     this.retryAfterMs = retryAfterMs;
   }
 }
@@ -50,6 +51,7 @@ export class Overloaded extends JangbuError {
 export class Unavailable extends JangbuError {
   constructor(message, options) {
     super(`unavailable: ${message}; nothing was done by this call: retry later`, options);
+    this.detail = message;
   }
 }
 

@@ -127,7 +127,7 @@ export interface QueryFilter extends AccountFilter {
 export class Client {
   /** `nodes`: host:port of each node's `listen.api`; the first is preferred. `http://host:port` is plain text. */
   constructor(nodes: string | readonly string[], settings?: Settings);
-  /** Closes the idle connections. */
+  /** Closes the connections, also those of calls in progress. */
   close(): void;
   /** A new id for an account or a transfer, above all earlier ones of this client. Store it before you use it. */
   nextId(): bigint;

@@ -6,6 +6,7 @@ import https from "node:https";
 export { randomBytes } from "node:crypto";
 
 export class Connections {
+  static mayResend = false;
   #agents;
 
   constructor({ ca, certificate, key }) {

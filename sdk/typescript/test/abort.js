@@ -30,3 +30,7 @@ test("a number is no amount: it may have been rounded", async () => {
   const client = new Client("127.0.0.1:1");
   await assert.rejects(client.createTransfer({ id: 7n, amount: 5 }), { name: "InvalidRequest", field: "amount" });
 });
+
+test("a time limit that is no number would never end a call", () => {
+  assert.throws(() => new Client("127.0.0.1:1", { timeoutMs: NaN }), { name: "InvalidRequest", field: "timeoutMs" });
+});

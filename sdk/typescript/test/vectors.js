@@ -52,6 +52,7 @@ async function report(client, call) {
     return plain(await calls[call.call](client, call));
   } catch (error) {
     if (!(error instanceof JangbuError)) throw error;
+    if (error.ids && error.message.includes("nothing was done by this call")) throw error;
     const { name, status, reason, field, ids, retryAfterMs, results } = error;
     const statuses = results?.length ? results.map((result) => result.status) : undefined;
     return plain({ error: name, status, reason, field, ids, retry_after_ms: retryAfterMs, results: statuses });

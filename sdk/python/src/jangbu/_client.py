@@ -9,7 +9,7 @@
 Invariants
 * A retry has the same ids and the same content, byte for byte.
 * A call in doubt never ends with an error that says that nothing was done.
-* Every call ends by its time limit.
+* Every call ends by its time limit, unless the system's resolver of host names hangs.
 """
 
 from __future__ import annotations
@@ -22,9 +22,9 @@ import time
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import islice
 from typing import Any, Callable, TypeVar, Union
-from urllib.parse import urlencode, urljoin
+from urllib.parse import urlencode
 
-from ._errors import Error, InvalidRequest, NotAllowed, OutcomeUnknown, Overloaded, Refused, Unavailable
+from ._errors import InvalidRequest, NotAllowed, OutcomeUnknown, Overloaded, Refused, Unavailable
 from ._ids import IdGenerator
 from ._node import Node, NotSent
 from ._records import Account, Created, Events, Transfer
@@ -46,7 +46,9 @@ _AVOIDED_FOR = 5.0
 class _Failed(Exception):
     """An attempt that may be followed by another one."""
 
-    def __init__(self, error: Error, *, in_doubt: bool = False, reached: bool = True, at_fault: bool = True):
+    def __init__(
+        self, error: Overloaded | Unavailable, *, in_doubt: bool = False, reached: bool = True, at_fault: bool = True
+    ):
         #: The call's error if this was the last attempt and nothing was done.
         self.error = error
         #: Whether the request may have been carried out.
@@ -91,6 +93,9 @@ class Client:
         self._nodes = [Node(address, tls) for address in ([nodes] if isinstance(nodes, str) else nodes)]
         if not self._nodes:
             raise InvalidRequest("nodes", "is empty")
+        token = token and token.strip()  # its file ends with a newline
+        if token and not all("!" <= character <= "~" for character in token):
+            raise InvalidRequest("token", "has characters that no token has")
         if token and any(node.is_plain for node in self._nodes):
             raise InvalidRequest("token", "would be sent in plain text: use https")
         self._headers = {"Accept": "application/json", "Content-Type": "application/json"}
@@ -215,7 +220,7 @@ class Client:
             return events
 
         while True:
-            path = f"/v1/events?after={after}&wait={_milliseconds(wait)}"
+            path = f"/v1/events?after={after}&wait={_milliseconds(wait)}&read={self._read}"
             page = self._call("GET", path, parse, wait=wait)
             yield page
             after = page.next_after
@@ -244,6 +249,8 @@ class Client:
             query["limit"] = min(limit, _PAGE_MAX)
 
         def parse(body: Mapping[str, Any]) -> Mapping[str, Any]:
+            if body.get("next") and not body["next"].startswith(f"{path}?"):
+                raise ValueError("the next page is of another list")
             return {"records": [record.from_json(each) for each in body[name]], "next": body.get("next")}
 
         def records() -> Iterator[R]:
@@ -251,7 +258,7 @@ class Client:
             while url:
                 page = self._call("GET", url, parse)
                 yield from page["records"]
-                url = page["next"] and urljoin(url, page["next"])
+                url = page["next"]
 
         return islice(records(), limit)
 
@@ -295,7 +302,8 @@ class Client:
                     node, pause = self._pick(tries), _pause(sum(tries.values()) - len(tries))
                 if attempts >= _ATTEMPTS_MAX or time.monotonic() + pause >= retries_end_at:
                     if in_doubt and ids:
-                        raise OutcomeUnknown(ids, str(failed.error)) from failed.error
+                        # Without the error itself, which says that nothing was done.
+                        raise OutcomeUnknown(ids, failed.error.detail) from failed.__cause__
                     raise failed.error from failed.__cause__
             time.sleep(pause)
 
@@ -355,7 +363,7 @@ def _error(node: Node, status: int, content_type: str, problem: Mapping[str, Any
         return _Failed(Unavailable(f"{node.address}: {message}"), in_doubt=True, at_fault=reason != "OUTCOME_UNKNOWN")
     if reason == "OVERLOADED":
         return _Failed(Overloaded(problem.get("retry_after_ms", 500) / 1000, message), at_fault=False)
-    if status >= 500 or status == 429:
+    if status >= 500 or status in (408, 429):
         return _Failed(Unavailable(f"{node.address}: {message} ({reason})"))
     if status in (401, 403):
         return NotAllowed(reason, message)

@@ -12,6 +12,10 @@ if TYPE_CHECKING:
 class Error(Exception):
     """The base of all errors of a call."""
 
+    def __reduce__(self) -> tuple[object, ...]:
+        # Task queues pickle errors. By default the constructor would be called with the message alone.
+        return Exception.__new__, (type(self), *self.args), self.__dict__
+
 
 class InvalidRequest(Error):
     """The request is malformed, and nothing was done. Correct `field`; a retry is useless."""
@@ -58,6 +62,7 @@ class Overloaded(Error):
 
     def __init__(self, retry_after: float, message: str):
         super().__init__(f"overloaded: {message}; nothing was done by this call: retry in {retry_after:g} s")
+        self.detail = message
         self.retry_after = retry_after
 
 
@@ -66,6 +71,7 @@ class Unavailable(Error):
 
     def __init__(self, message: str):
         super().__init__(f"unavailable: {message}; nothing was done by this call: retry later")
+        self.detail = message
 
 
 class OutcomeUnknown(Error):

@@ -15,6 +15,7 @@ import selectors
 import socket
 import ssl
 import time
+from contextlib import suppress
 from typing import Any
 from urllib.parse import urlsplit
 
@@ -106,7 +107,7 @@ class _Socket:
     def __init__(self, host: str, port: int, tls: ssl.SSLContext | None, ends_at: float):
         self.ends_at = ends_at
         try:
-            self._socket = socket.create_connection((host, port), self._left())
+            self._socket = self._connect(host, port)
             try:
                 self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
                 if tls:
@@ -117,6 +118,14 @@ class _Socket:
                 raise
         except OSError as error:
             raise NotSent(f"no connection: {error}") from error
+
+    def _connect(self, host: str, port: int) -> socket.socket:
+        """The addresses of a name share the time; `create_connection` would give each all of it."""
+        *others, last = [str(found[4][0]) for found in socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)]
+        for address in others:
+            with suppress(OSError):
+                return socket.create_connection((address, port), self._left() / 2)
+        return socket.create_connection((last, port), self._left())
 
     def _left(self) -> float:
         left = self.ends_at - time.monotonic()

@@ -72,12 +72,15 @@ public final class Client implements AutoCloseable {
 
     private final HttpClient http;
     private final List<Node> nodes;
-    private final Builder settings;
+    private final Settings settings;
     private final IdGenerator ids = new IdGenerator();
 
-    private Client(Builder settings) {
-        this.settings = settings;
-        nodes = settings.nodes.stream().map(Node::new).toList();
+    /** A copy, as the builder may be changed for another client. */
+    private record Settings(String token, Duration timeout, Duration attemptTimeout, String read) {}
+
+    private Client(Builder builder) {
+        settings = new Settings(builder.token, builder.timeout, builder.attemptTimeout, builder.read);
+        nodes = builder.nodes.stream().map(Node::new).toList();
         if (nodes.isEmpty()) {
             throw new InvalidRequest("nodes", "is empty");
         }
@@ -89,7 +92,7 @@ public final class Client implements AutoCloseable {
                 .version(HttpClient.Version.HTTP_1_1)
                 // A little earlier than the attempt, as it shows that nothing was sent.
                 .connectTimeout(settings.attemptTimeout.multipliedBy(9).dividedBy(10))
-                .sslContext(Tls.context(settings.ca, settings.certificate, settings.key))
+                .sslContext(Tls.context(builder.ca, builder.certificate, builder.key))
                 .build();
     }
 
@@ -116,7 +119,10 @@ public final class Client implements AutoCloseable {
         }
 
         public Builder token(String token) {
-            this.token = token;
+            if (token != null && !token.strip().matches("[!-~]*")) {
+                throw new InvalidRequest("token", "has characters that no token has");
+            }
+            this.token = token == null ? null : token.strip(); // its file ends with a newline
             return this;
         }
 
@@ -297,7 +303,7 @@ public final class Client implements AutoCloseable {
 
             @Override
             public Events next() {
-                String path = "/v1/events?after=" + cursor + "&wait=" + wait.toMillis() + "ms";
+                String path = "/v1/events?after=" + cursor + "&wait=" + wait.toMillis() + "ms&read=" + settings.read;
                 Events page = call("GET", path, null, List.of(), wait, answer -> {
                     Events events = Records.fromJson(Events.class, answer);
                     check(events.nextAfter() >= cursor, "the cursor went back");
@@ -340,7 +346,8 @@ public final class Client implements AutoCloseable {
                 .collect(Collectors.joining("&", path + "?", ""));
         Function<String, Page<R>> fetch = url -> read(url, null, answer -> {
             String next = (String) answer.get("next");
-            return new Page<>(list(answer, name, type), next == null ? null : URI.create(url).resolve(next).toString());
+            check(next == null || next.startsWith(path + "?"), "the next page is of another list");
+            return new Page<>(list(answer, name, type), next);
         });
         Stream<R> records = Stream.iterate(
                         fetch.apply(first), Objects::nonNull, page -> page.path == null ? null : fetch.apply(page.path))
@@ -536,7 +543,7 @@ public final class Client implements AutoCloseable {
             Number delay = (Number) problem.getOrDefault("retry_after_ms", PAUSE_MAX_MS);
             throw new Failed(new Overloaded(Duration.ofMillis(delay.longValue()), message), false, true, false);
         }
-        if (status >= 500 || status == 429) {
+        if (status >= 500 || status == 429 || status == 408) {
             throw new Failed(unavailable, false, true, true);
         }
         if (status == 401 || status == 403) {

@@ -6,8 +6,16 @@ import java.util.List;
 
 /** The errors of a call, divided by what the caller can do next. */
 public abstract sealed class JangbuException extends RuntimeException {
+    /** The message without what it says of the whole call. */
+    private final String detail;
+
     private JangbuException(String message, Throwable cause) {
-        super(message, cause);
+        this(message, "", cause);
+    }
+
+    private JangbuException(String detail, String verdict, Throwable cause) {
+        super(detail + verdict, cause);
+        this.detail = detail;
     }
 
     /** The request is malformed, and nothing was done. Correct the field; a retry is useless. */
@@ -81,8 +89,8 @@ public abstract sealed class JangbuException extends RuntimeException {
         private final Duration retryAfter;
 
         Overloaded(Duration retryAfter, String message) {
-            super("overloaded: %s; nothing was done by this call: retry in %d ms"
-                    .formatted(message, retryAfter.toMillis()), null);
+            super("overloaded: " + message,
+                    "; nothing was done by this call: retry in %d ms".formatted(retryAfter.toMillis()), null);
             this.retryAfter = retryAfter;
         }
 
@@ -94,7 +102,7 @@ public abstract sealed class JangbuException extends RuntimeException {
     /** No node could answer in time, and this call did nothing. Retry later, with the same id. */
     public static final class Unavailable extends JangbuException {
         Unavailable(String message, Throwable cause) {
-            super("unavailable: " + message + "; nothing was done by this call: retry later", cause);
+            super("unavailable: " + message, "; nothing was done by this call: retry later", cause);
         }
     }
 
@@ -105,9 +113,9 @@ public abstract sealed class JangbuException extends RuntimeException {
     public static final class OutcomeUnknown extends JangbuException {
         private final List<BigInteger> ids;
 
-        OutcomeUnknown(List<BigInteger> ids, Throwable cause) {
+        OutcomeUnknown(List<BigInteger> ids, JangbuException last) {
             super("the outcome is unknown (%s): repeat the call with the same id, never with a new one"
-                    .formatted(cause.getMessage()), cause);
+                    .formatted(last.detail), last.getCause());
             this.ids = ids;
         }
 

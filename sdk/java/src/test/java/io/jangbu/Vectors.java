@@ -69,6 +69,9 @@ final class Vectors {
             } else if (error instanceof JangbuException.Overloaded overloaded) {
                 report.put("retry_after_ms", overloaded.retryAfter().toMillis());
             } else if (error instanceof JangbuException.OutcomeUnknown unknown) {
+                if (unknown.getMessage().contains("nothing was done by this call")) {
+                    throw new AssertionError(unknown);
+                }
                 report.put("ids", unknown.ids().stream().map(BigInteger::toString).toList());
             }
             report.put("error", error.getClass().getSimpleName());
