@@ -41,6 +41,7 @@ use crate::{
     json,
     problem::Problem,
     service::{Made, Payment, Vouchers},
+    terms::Day,
 };
 
 const HISTORY_LIMIT_MAX: u32 = 1_000;
@@ -132,8 +133,11 @@ async fn purchase(State(api): State<Arc<Api>>, Path(id): Path<String>, body: Byt
     let (made, purchase) = api.vouchers.purchase(id, body.wallet, body.amount).await?;
     let (amount, subsidy) = (purchase.amount.0, u128::from(purchase.user_data_64));
     let price = (amount - subsidy).to_string();
+    let day = Day(purchase.user_data_32);
+    let Day(end) = day.plus_years(api.vouchers.scheme.on(day).valid_years);
     let answer = json!({
         "id": id.to_string(), "status": "done", "amount": amount.to_string(), "price": price, "subsidy": subsidy.to_string(),
+        "valid_until": format!("{}-{:02}-{:02}", end / 10_000, end / 100 % 100, end % 100),
     });
     Ok(made_answer(made, answer))
 }

@@ -10,7 +10,7 @@ use jangbu_client::{
 /// The longest that a balance may be out of date; more than any outage that the cluster survives.
 const BALANCE_AGE_MAX: Duration = Duration::from_secs(3_600);
 
-/// A ledger. All but `balances` block on a quorum.
+/// A ledger. All but `balances` and `statement` block on a quorum.
 pub trait Ledger {
     /// Creates accounts, where they don't exist yet.
     fn open_accounts(&self, accounts: &[Account]) -> impl Future<Output = Result<(), ClientError>>;

@@ -42,6 +42,7 @@ pub struct Terms {
     pub purchase_limit: u64,
     /// The most that a wallet may hold.
     pub holding_cap: u64,
+    /// Buyers are told when their vouchers end; nothing is taken away then.
     pub valid_years: u8,
     /// For so many days after its day, an unused purchase is refunded in full.
     pub full_refund_days: u16,
@@ -103,6 +104,9 @@ impl Scheme {
             }
         }
         for terms in &self.terms {
+            if terms.valid_years == 0 {
+                return Err(format!("valid_years of the terms from {} is 0", terms.from.0));
+            }
             let percentages = [terms.discount_percent, terms.refund_used_percent, terms.small_refund_used_percent];
             if percentages.iter().any(|percent| *percent > 100) {
                 return Err(format!("a percentage of the terms from {} is above 100", terms.from.0));
@@ -173,6 +177,7 @@ mod tests {
         let refused = |from: &str, to: &str| Scheme::parse(&FILE.replacen(from, to, 1)).expect_err("it makes no sense");
         assert!(refused("2025-01-10", "2025-02-11").contains("20250211"));
         assert!(refused("discount_percent = 15", "discount_percent = 101").contains("20250110"));
+        assert!(refused("valid_years = 5", "valid_years = 0").contains("valid_years"));
         assert!(refused("purchase_limit", "purchase_limits").contains("purchase_limits"));
         assert!(refused("2025-01-10", "2025-01-10T00:00:00").contains("must be a date"));
         assert!(refused("[[terms]]", "[[budgets]]\nname = \"2025\"\namount = 1\n[[terms]]").contains("2025"));
