@@ -179,6 +179,7 @@ impl ConcurrencyLimit {
     /// The same, but waits for room for a moment, in order of arrival. For callers with a connection for each call: a refusal would
     /// cost half as much as an answer, and free the connection for the next call.
     pub async fn start_or_wait(self: &Arc<Self>, demand: Demand, deadline: Instant) -> Result<Permit, Refused> {
+        let Some(demand) = demand.waiting() else { return self.start(demand) };
         let turn = self.lock().filter(|state| !state.started.has_room(demand, state.limit)).map(|mut state| {
             let (permit, turn) = oneshot::channel();
             state.forget_gone();

@@ -93,6 +93,7 @@ async fn ready(State(sources): State<Sources>, Query(query): Query<Verbose>) -> 
         let now = sources.health.readings();
         text += &format!("role: {}\n", sources.health.role());
         text += &format!("term: {}\napplied: {}\nlast log: {}\n", now.term, now.applied_index, now.last_log_index);
+        text += &format!("log time ahead of the clocks: {:.1?}\n", now.log_time_ahead);
         text += &now.staleness.map_or("staleness: unknown\n".into(), |staleness| format!("staleness: {staleness:?}\n"));
     }
     (status, text)

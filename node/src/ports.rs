@@ -110,7 +110,7 @@ impl Listeners {
         );
         clients.spawn_to_end(keep_serving(process.clone(), client, listener, Arc::default(), stop, grace));
         if let Some(listener) = self.api {
-            let (process, service) = (process.clone(), LedgerService::new(process, group).waiting_for_room());
+            let (process, service) = (process.clone(), LedgerService::new(process, group));
             let api = Arc::new(HttpApi { process: process.clone(), service, authorizer });
             clients.spawn_to_end(async move {
                 let (stop, limits) = (process.clients.stop.clone(), &process.config.limits);

@@ -51,7 +51,6 @@ pub struct LedgerService {
     batcher: Batcher,
     reader: Arc<Reader>,
     state: StateReader,
-    waits_for_room: bool,
 }
 
 /// The answer to a request that was applied. Refused events are in the reply, too.
@@ -67,6 +66,8 @@ pub struct CallContext {
     pub caller: Authorization,
     pub deadline: Instant,
     pub trace: TraceContext,
+    /// Whether it waits for a moment before it is refused for overload ([`ConcurrencyLimit::start_or_wait`]).
+    pub waits_for_room: bool,
 }
 
 impl LedgerService {
@@ -77,13 +78,7 @@ impl LedgerService {
             batcher: group.batcher.clone(),
             reader: group.reader.clone(),
             state: group.state.clone(),
-            waits_for_room: false,
         }
-    }
-
-    /// The same service, but its calls wait for a moment before they are refused for overload ([`ConcurrencyLimit::start_or_wait`]).
-    pub fn waiting_for_room(self) -> Self {
-        Self { waits_for_room: true, ..self }
     }
 
     /// Refuses a write that would be refused whatever its priority, for protocols that can ask before they read a body.
@@ -262,7 +257,7 @@ impl LedgerService {
     }
 
     async fn start(&self, call: &CallContext, demand: Demand) -> Result<Permit, CallError> {
-        Ok(match self.waits_for_room {
+        Ok(match call.waits_for_room {
             true => self.concurrency.start_or_wait(demand, call.deadline).await?,
             false => self.concurrency.start(demand)?,
         })

@@ -186,6 +186,12 @@ impl Health {
         }
     }
 
+    pub fn log_time_note(&self) -> Option<String> {
+        // Less than a second is how far two good clocks may differ.
+        let seconds = Some(self.log_time_ahead_ms / 1_000).filter(|seconds| *seconds > 0)?;
+        Some(format!("log time is {seconds} s ahead of the clocks: pending transfers last up to a tenth longer"))
+    }
+
     fn verdict(&self) -> Result<(), Failure> {
         if self.uninitialized {
             return Err(Failure::new(Kind::Unavailable, "these nodes are in no cluster yet")
@@ -215,11 +221,7 @@ fn health_text(health: &Health) -> String {
         ]),
         _ => output::pairs([("healthy", "not known: no node could be asked".into())]),
     }];
-    // Less is how far two good clocks may differ.
-    if health.log_time_ahead_ms >= 1_000 {
-        let seconds = health.log_time_ahead_ms / 1_000;
-        lines.push(format!("log time is {seconds} s ahead of the clocks: pending transfers last up to a tenth longer"));
-    }
+    lines.extend(health.log_time_note());
     lines.extend(health.problems.iter().map(|problem| format!("- {problem}")));
     lines.join("\n")
 }

@@ -20,7 +20,7 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::{FutureExt, future::BoxFuture};
-use http::{HeaderMap, Request, Response, StatusCode, header::CONTENT_TYPE};
+use http::{HeaderMap, Request, Response, StatusCode, Version, header::CONTENT_TYPE};
 use jangbu_proto::{Malformed, json::parse_id};
 use jangbu_transport::{ConnectionInfo, Handler, RequestBody};
 use tokio::time::Instant;
@@ -69,7 +69,8 @@ impl HttpApi {
         let traces = &self.process.environment.traces;
         let span = traces.call(route.name, &traces.parent(&head.headers));
         let measured = self.process.metrics.call(route.name, span);
-        let context = CallContext { caller, deadline, trace: measured.trace() };
+        let context =
+            CallContext { caller, deadline, trace: measured.trace(), waits_for_room: head.version < Version::HTTP_2 };
         let call = Call { operation: route.operation, context, id, parameters, body };
         let answer = operations::answer(&self.service, &self.process.clients.stop, call).await;
         measured.end(&answer);

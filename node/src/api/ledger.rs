@@ -164,7 +164,12 @@ impl LedgerApi {
         let measured =
             self.process.metrics.call(method, traces.call(method, &traces.parent(request.metadata().as_ref())));
         let deadline = deadline(request.metadata(), &self.process.config.limits);
-        let call = CallContext { caller: authorization_of(&request), deadline, trace: measured.trace() };
+        let call = CallContext {
+            caller: authorization_of(&request),
+            deadline,
+            trace: measured.trace(),
+            waits_for_room: false,
+        };
         let answer = work(call, request.into_inner()).await;
         measured.end(&answer);
         answer.map(Response::new).map_err(to_status)

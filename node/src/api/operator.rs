@@ -217,7 +217,8 @@ impl Operator for OperatorApi {
         at_the_leader!(self, request, move_leader, |caller, asked, deadline| {
             let work = self.group.membership.move_leader(asked.node_id, deadline);
             let detail = if asked.node_id > 0 { format!("to node {}", asked.node_id) } else { "to any".into() };
-            let moved = self.group.administration.audited(&caller, "leader move", detail, deadline, work).await?;
+            let moved =
+                self.group.administration.audited_if_possible(&caller, "leader move", detail, deadline, work).await?;
             let (leader_id, term) = moved;
             Ok(v1::MoveLeaderReply { leader_id, term })
         })
@@ -264,8 +265,17 @@ impl Operator for OperatorApi {
         let caller = actor(&authorization_of(&request));
         let undrain = request.into_inner().undrain;
         let action = if undrain { "node undrain" } else { "node drain" };
-        let drained =
-            self.group.administration.audited_locally(&caller, action, deadline, self.drained(undrain, deadline)).await;
+        let drained = self
+            .group
+            .administration
+            .audited_if_possible(
+                &caller,
+                action,
+                format!("node {}", self.process.config.node_id),
+                deadline,
+                self.drained(undrain, deadline),
+            )
+            .await;
         drained.map(Response::new).map_err(to_status)
     }
 
@@ -283,7 +293,13 @@ impl Operator for OperatorApi {
         let taken = self
             .group
             .administration
-            .audited_locally(&caller, "snapshot", deadline, self.group.snapshots.take(deadline))
+            .audited_if_possible(
+                &caller,
+                "snapshot",
+                format!("node {}", self.process.config.node_id),
+                deadline,
+                self.group.snapshots.take(deadline),
+            )
             .await;
         let log_index = taken.map_err(to_status)?;
         Ok(Response::new(v1::TakeSnapshotReply { log_index }))

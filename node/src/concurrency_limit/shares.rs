@@ -3,7 +3,8 @@
 //! Invariants
 //! * A class may use its share whatever the others do, and beyond it what they leave: inquiries and payments never stop each
 //!   other.
-//! * So may a ledger within a class: a rush on one doesn't starve another.
+//! * So may a ledger within a class: a rush on one doesn't starve another. Calls that wait for room count as another ledger's,
+//!   or they would get every place that becomes free.
 
 use std::collections::BTreeMap;
 
@@ -21,6 +22,9 @@ const CALLS_MIN: f64 = 80.0;
 /// Ledgers that have less than their part may take a class to so many times the limit, and no further: callers can make up
 /// ledgers.
 const OVERDRAFT: f64 = 1.5;
+
+/// That of 16 transfers.
+const WAITING_WORK_MAX: u64 = 25;
 
 /// Calls that are limited separately.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,6 +44,7 @@ const CLASSES_COUNT: usize = 5;
 pub struct Demand {
     class: Class,
     ledger: u32,
+    waits: bool,
     /// An estimate of its cost, where a single payment is 10.
     pub(super) work: u64,
 }
@@ -52,13 +57,23 @@ impl Demand {
             Priority::Start => Class::Start,
             Priority::Import => Class::Import,
         };
-        Self { class, ledger: request.ledgers.first(), work: 9 + u64::from(request.events_count) }
+        Self { class, ledger: request.ledgers.first(), waits: false, work: 9 + u64::from(request.events_count) }
     }
 
     /// A read of so many records. Ids don't tell their ledger, so it is the caller's (`Authorization::own_ledger`).
     pub fn read(consistency: Consistency, ledger: u32, items_count: usize) -> Self {
         let class = if consistency == Consistency::Linearizable { Class::LinearizableRead } else { Class::StaleRead };
-        Self { class, ledger, work: 7 + items_count as u64 / 2 }
+        Self { class, ledger, waits: false, work: 7 + items_count as u64 / 2 }
+    }
+
+    /// The same for a call that waits for room. `None`: it is an import, which would hold up the others, or too large: no limit on memory
+    /// covers it meanwhile.
+    pub(super) fn waiting(self) -> Option<Self> {
+        (self.work <= WAITING_WORK_MAX && self.class != Class::Import).then_some(Self { waits: true, ..self })
+    }
+
+    fn tenant(&self) -> (u32, bool) {
+        (self.ledger, self.waits)
     }
 
     /// Whether it only posts and voids pending transfers.
@@ -86,7 +101,7 @@ pub(super) struct Shares {
     total: Usage,
     by_class: [Usage; CLASSES_COUNT],
     /// Only ledgers with calls in progress.
-    by_ledger: [BTreeMap<u32, Usage>; CLASSES_COUNT],
+    by_ledger: [BTreeMap<(u32, bool), Usage>; CLASSES_COUNT],
 }
 
 #[derive(Clone, Copy, Default)]
@@ -120,7 +135,7 @@ impl Shares {
         // Posts and voids take the place of new transfers, not that of inquiries.
         let ceded = if demand.class == Class::Start { used(Class::Finish).min(0.5) } else { 0.0 };
         let used = used(demand.class);
-        used < share - ceded || (used < OVERDRAFT && ledgers.get(&demand.ledger).is_none_or(is_modest))
+        used < share - ceded || (used < OVERDRAFT && ledgers.get(&demand.tenant()).is_none_or(is_modest))
     }
 
     pub(super) fn add(&mut self, demand: Demand) {
@@ -136,13 +151,18 @@ impl Shares {
             usage.work -= demand.work;
         }
         let ledgers = &mut self.by_ledger[demand.class as usize];
-        if ledgers[&demand.ledger].calls_count == 0 {
-            ledgers.remove(&demand.ledger);
+        if ledgers[&demand.tenant()].calls_count == 0 {
+            ledgers.remove(&demand.tenant());
         }
     }
 
-    fn usages(&mut self, Demand { class, ledger, .. }: Demand) -> [&mut Usage; 3] {
-        [&mut self.total, &mut self.by_class[class as usize], self.by_ledger[class as usize].entry(ledger).or_default()]
+    fn usages(&mut self, demand: Demand) -> [&mut Usage; 3] {
+        let class = demand.class;
+        [
+            &mut self.total,
+            &mut self.by_class[class as usize],
+            self.by_ledger[class as usize].entry(demand.tenant()).or_default(),
+        ]
     }
 
     pub(super) fn work(&self) -> u64 {

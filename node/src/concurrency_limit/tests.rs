@@ -226,12 +226,14 @@ async fn the_more_is_refused_the_longer_connections_rest_and_callers_wait() {
 #[tokio::test(start_paused = true)]
 async fn calls_that_may_wait_start_in_order_or_are_refused_in_time() {
     let (limit, began) = (learned_limit(), Instant::now());
-    let mut started: Vec<_> = std::iter::from_fn(|| limit.start(payment(1)).ok()).collect();
+    let like_them = payment(1).waiting().expect("it is small");
+    let mut started: Vec<_> = std::iter::from_fn(|| limit.start(like_them).ok()).collect();
     let wait = |ms| limit.start_or_wait(payment(1), began + Duration::from_millis(ms));
     let make_room = async {
         tokio::time::sleep(Duration::from_millis(50)).await;
         started.pop();
-        assert!(limit.start(payment(1)).is_err(), "a newer call doesn't take the place");
+        assert!(limit.start(like_them).is_err(), "a newer call doesn't take the place");
+        assert!(limit.start(payment(1)).is_ok(), "calls that don't wait have a share");
     };
     let (hurried, first, second, ()) = tokio::join!(biased; wait(40), wait(5_000), wait(100), make_room);
     assert_eq!([hurried.is_ok(), first.is_ok(), second.is_ok()], [false, true, false]);

@@ -88,19 +88,19 @@ impl Administration {
         done
     }
 
-    /// Does `work`, an action on this node alone, in any case; recorded before and after if a quorum takes the record in time.
+    /// Does `work`, an action that may be the cure for a cluster that commits nothing, in any case; recorded before and after if a quorum takes the record in time.
     /// Blocks on a quorum, at most for [`RECORD_LIMIT`] each time.
-    pub async fn audited_locally<T>(
+    pub async fn audited_if_possible<T>(
         &self,
         caller: &Actor,
         action: &str,
+        detail: String,
         deadline: Instant,
         work: impl Future<Output = Result<T, CallError>>,
     ) -> Result<T, CallError> {
         if self.state.version() < VERSION_WITH_ADMIN {
             return work.await;
         }
-        let detail = format!("node {}", self.membership.identity.node_id);
         let note = |outcome: &str| Note { action: action.into(), detail: detail.clone(), outcome: outcome.into() };
         self.note(caller, note(""), deadline).await;
         let done = work.await;

@@ -10,14 +10,21 @@ use std::{
 };
 
 use futures_util::future::BoxFuture;
-use jangbu_node::Environment;
-use jangbu_proto::{jangbu::v1::CreateTransfersRequest, reason};
+use jangbu_node::{Environment, NodeConfig};
+use jangbu_proto::{
+    cluster::v1::{FinalizeUpgradeRequest, MoveLeaderRequest},
+    jangbu::v1::CreateTransfersRequest,
+    reason,
+};
 use jangbu_raft_store::blocking::{Blocking, Lane, Work};
 use jangbu_transport::{Io, Listener, TcpTransport, Transport};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, copy, duplex, split};
+use tokio::{
+    io::{AsyncReadExt as _, AsyncWriteExt as _, copy, duplex, split},
+    time::timeout,
+};
 use tonic::{Code, Request};
 
-use crate::harness::{Cluster, pay_once, payment, reason as reason_of};
+use crate::harness::{Cluster, pay_once, payment, reason as reason_of, slow_elections};
 
 /// A path with a smaller MTU than the machines assume loses larger packets.
 const PACKET_BYTES_MAX: usize = 1_400;
@@ -103,6 +110,10 @@ impl Blocking for Disk {
 }
 
 async fn cluster() -> (Cluster, [Arc<Faults>; 3]) {
+    adjusted(|_| {}).await
+}
+
+async fn adjusted(adjust: fn(&mut NodeConfig)) -> (Cluster, [Arc<Faults>; 3]) {
     let faults: [Arc<Faults>; 3] = Default::default();
     let kept = faults.clone();
     let world = move |id| {
@@ -112,7 +123,7 @@ async fn cluster() -> (Cluster, [Arc<Faults>; 3]) {
         environment.store.blocking = Arc::new(Disk { faults, blocking: environment.store.blocking });
         environment
     };
-    let cluster = Cluster::in_world(3, |_| {}, world).await;
+    let cluster = Cluster::in_world(3, adjust, world).await;
     cluster.open_accounts().await;
     (cluster, faults)
 }
@@ -149,13 +160,7 @@ async fn a_deposed_leader_that_gets_no_entries_from_its_successor_keeps_no_calle
     for id in others(sick) {
         *faults[id as usize - 1].unreachable.lock().unwrap() = Some(cluster.nodes[&sick].peer_address.clone());
     }
-    let deadline = Duration::from_secs(60);
-    let mut request = Request::new(CreateTransfersRequest { transfers: (100..200).map(|id| payment(id, 1)).collect() });
-    request.set_timeout(deadline);
-    let began = tokio::time::Instant::now();
-    let status = cluster.ledger(sick).await.create_transfers(request).await.expect_err("nothing commits here");
-    assert_eq!(reason_of(&status), reason::OUTCOME_UNKNOWN);
-    assert!(began.elapsed() < deadline / 2, "it waited until the deadline");
+    assert_eq!(early_error(&cluster, sick, 100).await, reason::OUTCOME_UNKNOWN);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -206,4 +211,45 @@ async fn a_node_that_cannot_reach_the_leader_sends_its_callers_elsewhere_before_
     cluster.until(cut, "payments pass again", |status| status.payments_fail_because.is_empty()).await;
     cluster.pay(cut, 101, 1).await;
     cluster.until_equal().await;
+}
+
+/// Waits for the error of 100 payments from `first_id` on, which must come long before their deadline.
+async fn early_error(cluster: &Cluster, node: u64, first_id: u128) -> String {
+    let transfers = (first_id..first_id + 100).map(|id| payment(id, 1)).collect();
+    let mut request = Request::new(CreateTransfersRequest { transfers });
+    request.set_timeout(Duration::from_secs(60));
+    let answer = timeout(Duration::from_secs(30), cluster.ledger(node).await.create_transfers(request)).await;
+    reason_of(&answer.expect("it doesn't wait until the deadline").expect_err("nothing commits"))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_operator_moves_a_leader_that_commits_nothing_and_its_followers_keep_no_caller_waiting() {
+    let (cluster, faults) = adjusted(slow_elections).await;
+    let sick = cluster.leader(1).await;
+    let healthy = others(sick)[0];
+    cluster.operator(sick).await.finalize_upgrade(FinalizeUpgradeRequest::default()).await.expect("moves are audited");
+    let last_index = cluster.status(sick).await.expect("it runs").last_log_index;
+    faults[sick as usize - 1].loses_large_packets.store(true, Ordering::Relaxed);
+    let moving = async {
+        cluster.until(sick, "a large entry waits", |status| status.last_log_index > last_index).await;
+        let mut request = Request::new(MoveLeaderRequest { node_id: healthy });
+        request.set_timeout(Duration::from_secs(60));
+        cluster.operator(sick).await.move_leader(request).await.expect("it does without its record").into_inner()
+    };
+    let (reason, moved) = tokio::join!(early_error(&cluster, healthy, 100), moving);
+    assert_eq!(reason, reason::OUTCOME_UNKNOWN);
+    assert_ne!(moved.leader_id, sick);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_without_a_quorum_says_so_and_not_that_it_is_overloaded() {
+    let (mut cluster, _) = cluster().await;
+    let leader = cluster.leader(1).await;
+    for id in others(leader) {
+        cluster.kill(id).await;
+    }
+    cluster.until(leader, "it has noticed", |status| !status.ready).await;
+    for first_id in [100, 200] {
+        assert_eq!(early_error(&cluster, leader, first_id).await, reason::NO_QUORUM);
+    }
 }

@@ -67,7 +67,7 @@ async fn create<S: CreateStatus>(service: &LedgerService, operation: Operation, 
 
 fn call() -> CallContext {
     let deadline = Instant::now() + Duration::from_secs(60);
-    CallContext { caller: Authorization::default(), deadline, trace: TraceContext::default() }
+    CallContext { caller: Authorization::default(), deadline, trace: TraceContext::default(), waits_for_room: false }
 }
 
 #[tokio::test(flavor = "multi_thread")]

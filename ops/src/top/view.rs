@@ -38,6 +38,8 @@ pub struct View {
     /// Calls with an unknown outcome.
     pub unknown_per_second: Option<f64>,
     pub replicas: Replicas,
+    /// What is unusual, and needs no help.
+    pub note: Option<String>,
     pub problems: Vec<String>,
     pub nodes: Vec<Row>,
 }
@@ -138,6 +140,7 @@ impl View {
                 seconds,
             ),
             replicas: replicas(&statuses),
+            note: health.log_time_note(),
             problems: health.problems,
             nodes,
         }
