@@ -496,14 +496,14 @@ const STORIES: &[Story] = &[
     },
     Story {
         name: "ten-times",
-        story: "All processors are slow, and for ten seconds 400 clients send ten times what the cluster can answer, \
+        story: "All processors are slow, and for ten seconds 1,000 clients send ten times what the cluster can answer, \
                 half of it payments. Nodes refuse calls and answer late. The leader stays, payments and inquiries go \
                 on, nothing acknowledged is lost, and nothing refused is done.",
         plan: |seed| {
             let phases = [(10_000, 1_000), (8_000, 50)].map(|(for_ms, percent)| LoadPhase { for_ms, percent }).into();
             let crowd = Crowd {
-                wallets: 200,
-                instances: 400,
+                wallets: 1_000,
+                instances: 1_000,
                 in_flight: 16,
                 requests: [50, 50, 0],
                 phases,

@@ -46,6 +46,14 @@ async fn a_flipped_byte_in_a_vote_is_named_and_the_node_never_votes_again() {
 #[tokio::test(flavor = "multi_thread")]
 async fn flipped_bytes_in_the_state_are_named_before_they_are_answered() {
     let (mut cluster, workload, harmed) = with_a_follower_killed().await;
+    // On a busy machine its first flush may not have ended, and its tables belong to no state.
+    cluster.node_mut(harmed).start();
+    cluster.until_serving().await;
+    until("it has flushed", async || {
+        cluster.client(harmed).operator().take_snapshot(TakeSnapshotRequest {}).await.ok()
+    })
+    .await;
+    cluster.node_mut(harmed).kill();
     let mut ended = None;
     for _attempt in 0..5 {
         flip_each_table(&cluster, harmed);

@@ -27,9 +27,11 @@ async fn requests_that_stop_every_node_are_skipped_on_all_and_a_retry_learns_of_
     let workload = Workload::start_at(&bank.cluster, &[1, 2, 3], Payments::default()).await;
     workload.until_progress(300, "before anything happens").await;
     let history = workload.stop().await;
-    let archiver = bank.follow("archiver.log");
-    until("the full backup is recorded, and the log is archived", async || {
-        archiver.output().contains("archived_to").then_some(())
+    let _archiver = bank.follow("archiver.log");
+    // After that, the archiver adds nothing to the log.
+    until("the full backup is in the audit trail", async || {
+        let trail = exits(WELL, &bank.cluster, &["audit", "list"]).stdout;
+        ["to entry", "log read"].iter().all(|words| String::from_utf8_lossy(&trail).contains(words)).then_some(())
     })
     .await;
     let cluster = &mut bank.cluster;

@@ -19,7 +19,7 @@ use jangbu_vouchers::{
     audit::Audit,
     bank::http::{self, HttpBank},
     recovery::ABANDONED_AFTER,
-    service::Vouchers,
+    service::{PURCHASES_MAX, Vouchers},
     terms::Scheme,
 };
 use tokio::{
@@ -66,7 +66,7 @@ enum Command {
         payments_max: usize,
         /// Purchases, refunds and compensations in progress at once; more are refused. Few, as each takes several calls to the
         /// ledger, and one that fails half-way must be reversed. More for a slow bank.
-        #[arg(long, default_value_t = 16)]
+        #[arg(long, default_value_t = PURCHASES_MAX)]
         purchases_max: usize,
         /// Inquiries in progress at once; more are refused.
         #[arg(long, default_value_t = 256)]

@@ -35,6 +35,9 @@ use crate::{
     terms::{Day, Scheme},
 };
 
+/// Purchases and refunds that an instance should have in progress at once: their reads aren't batched.
+pub const PURCHASES_MAX: usize = 16;
+
 /// Each time, another change of the same wallet was made instead; a person at a telephone makes one.
 const ATTEMPTS_MAX: usize = 100;
 /// The purchases of a month in one page, for nearly everyone: each has three transfers.
@@ -156,18 +159,14 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
     ///
     /// Any read is out of date when its chain arrives, and the mark shows whether that matters. But a refusal has no chain, and
     /// must not rest on this.
-    async fn read_stale(&self, id: AccountId) -> Option<Wallet> {
+    async fn read_stale(&self, id: AccountId) -> Result<Option<Wallet>, Failure> {
         let (filter, ids) = (newest_credits(id), [id]);
-        let (page, found) =
-            tokio::try_join!(biased; self.ledger.statement(&filter), self.ledger.balances(&ids)).ok()?;
+        let (page, found) = tokio::try_join!(biased; self.ledger.statement(&filter), self.ledger.balances(&ids))?;
         // Not older than its transfers: see `Credits`.
-        let account = found.value.first().filter(|_| found.at.log_index >= page.at.log_index)?;
+        let account = found.value.first().filter(|_| found.at.log_index >= page.at.log_index);
         let are_all = page.value.scanned_to == 0 && page.value.items.len() < CREDITS_PAGE as usize;
-        Wallet::read(
-            account,
-            &Credits { transfers: &page.value.items, are_all, log_time: page.at.timestamp },
-            self.today(),
-        )
+        let credits = Credits { transfers: &page.value.items, are_all, log_time: page.at.timestamp };
+        Ok(account.and_then(|account| Wallet::read(account, &credits, self.today())))
     }
 
     /// Makes an id unusable. Returns the transfer that stands under it, if there is one.

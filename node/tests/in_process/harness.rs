@@ -370,7 +370,10 @@ pub fn reason(status: &Status) -> String {
 
 /// Worth asking again, with the same ids.
 fn is_transient(status: &Status) -> bool {
-    matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded | Code::Unknown | Code::Cancelled)
+    matches!(
+        status.code(),
+        Code::Unavailable | Code::DeadlineExceeded | Code::Unknown | Code::Cancelled | Code::ResourceExhausted
+    )
 }
 
 pub fn channel(address: &str) -> Channel {

@@ -21,9 +21,12 @@ use jangbu_ledger::{AccountId, CreateTransferStatus as Status, TransferId};
 use jangbu_vouchers::{
     chart::{self, Kind, TRUST, code},
     ledger::Ledger,
-    service::{Failure, Payment},
+    service::{Failure, PURCHASES_MAX, Payment},
 };
-use tokio::time::{Instant, sleep, sleep_until, timeout_at};
+use tokio::{
+    sync::Semaphore,
+    time::{Instant, sleep, sleep_until, timeout_at},
+};
 use tokio_util::task::TaskTracker;
 
 use super::{Platform, Service, settle};
@@ -69,7 +72,8 @@ struct Load {
     platform: Platform,
     plan: Crowd,
     began: Instant,
-    instances: Vec<Service>,
+    /// Each with the bound on purchases and refunds that its HTTP API has.
+    instances: Vec<(Service, Semaphore)>,
     rng: RefCell<Rng>,
     /// Purchases that can be refunded.
     purchases: RefCell<VecDeque<TransferId>>,
@@ -77,7 +81,8 @@ struct Load {
 
 /// Sends the whole load, and checks what was answered. `began`: when the plan's times begin.
 pub(super) async fn run(platform: Platform, plan: Crowd, began: Instant) {
-    let instances = (1..=plan.instances).map(|number| platform.service(number)).collect();
+    let instances =
+        (1..=plan.instances).map(|number| (platform.service(number), Semaphore::new(PURCHASES_MAX))).collect();
     let rng = RefCell::new(Rng::new(platform.seed, "crowd"));
     let load = Rc::new(Load { platform, plan, began, instances, rng, purchases: RefCell::default() });
     load.import(0..load.plan.wallets, jangbu_client::EVENTS_MAX).await;
@@ -147,7 +152,7 @@ impl Load {
         let (request, id, person) = self.draw();
         tally.sent[request as usize].update(|count| count + 1);
         let (now, own) = (Instant::now(), person as usize % self.instances.len());
-        let ask = |instance: usize| self.ask(&self.instances[instance], request, id, wallet(person));
+        let ask = |instance: usize| self.ask(instance, request, id, wallet(person));
         let outage = self.plan.outages_ms.iter().find(|outage| own == 0 && now < self.at(outage.end));
         let answer = timeout_at(now + PATIENCE, async {
             let Some(killed_at) = outage.map(|outage| self.at(outage.start)) else { return ask(own).await };
@@ -178,7 +183,10 @@ impl Load {
         }
     }
 
-    async fn ask(&self, service: &Service, request: Request, id: TransferId, wallet: AccountId) -> Result<(), Failure> {
+    async fn ask(&self, instance: usize, request: Request, id: TransferId, wallet: AccountId) -> Result<(), Failure> {
+        let (service, purchases) = &self.instances[instance];
+        let permit = matches!(request, Request::Purchase | Request::Refund).then(|| purchases.try_acquire());
+        let _permit = permit.transpose().map_err(|_| Failure::Contended)?;
         let payment = Payment { id, wallet, merchant: Kind::Merchant.account(1), amount: PAYMENT, is_by_card: false };
         // The rare ones are boxed: their futures are large.
         match request {

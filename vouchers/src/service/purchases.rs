@@ -29,7 +29,7 @@ pub struct Refunded {
 impl<L: Ledger, B: Bank> Vouchers<L, B> {
     /// Sells vouchers: the person's bank pays the price, the state the rest.
     pub async fn purchase(&self, id: TransferId, wallet: AccountId, amount: u128) -> Result<(Made, Transfer), Failure> {
-        let mut stale = self.read_stale(wallet).await;
+        let mut stale = self.read_stale(wallet).await?;
         for _ in 0..ATTEMPTS_MAX {
             let (past, is_stale) = match stale.take() {
                 Some(past) => (past, true),
