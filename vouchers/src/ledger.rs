@@ -10,6 +10,9 @@ use jangbu_client::{
 /// The longest that a balance may be out of date; more than any outage that the cluster survives.
 const BALANCE_AGE_MAX: Duration = Duration::from_secs(3_600);
 
+/// Enough to leave a silent node and to connect to another, also under overload.
+const INQUIRY_DEADLINE: Duration = Duration::from_secs(2);
+
 /// A ledger. All but `balances` and `statement` block on a quorum.
 pub trait Ledger {
     /// Creates accounts, where they don't exist yet.
@@ -52,10 +55,8 @@ impl Ledger for Client {
 
     async fn balances(&self, ids: &[AccountId]) -> Result<Read<Vec<Account>>, ClientError> {
         // A node that is behind what this service has seen is passed over, unless there is no other.
-        match self.with_consistency(Consistency::BoundedStaleness(BALANCE_AGE_MAX)).lookup_accounts(ids).await {
-            Err(ClientError::Unavailable { .. }) => {
-                self.with_consistency(Consistency::Local).lookup_accounts(ids).await
-            }
+        match inquirer(self, Consistency::BoundedStaleness(BALANCE_AGE_MAX)).lookup_accounts(ids).await {
+            Err(ClientError::Unavailable { .. }) => inquirer(self, Consistency::Local).lookup_accounts(ids).await,
             answer => answer,
         }
     }
@@ -69,12 +70,15 @@ impl Ledger for Client {
     }
 
     async fn statement(&self, filter: &AccountFilter) -> Result<Read<Page<Transfer>>, ClientError> {
-        match self.with_consistency(Consistency::BoundedStaleness(BALANCE_AGE_MAX)).get_account_transfers(filter).await
-        {
+        match inquirer(self, Consistency::BoundedStaleness(BALANCE_AGE_MAX)).get_account_transfers(filter).await {
             Err(ClientError::Unavailable { .. }) => {
-                self.with_consistency(Consistency::Local).get_account_transfers(filter).await
+                inquirer(self, Consistency::Local).get_account_transfers(filter).await
             }
             answer => answer,
         }
     }
+}
+
+fn inquirer(client: &Client, consistency: Consistency) -> Client {
+    client.with_consistency(consistency).with_deadline(INQUIRY_DEADLINE)
 }

@@ -23,13 +23,16 @@ use jangbu_vouchers::{
     terms::Scheme,
 };
 use tokio::{
-    net::TcpListener,
+    net::{TcpListener, TcpSocket, lookup_host},
     signal::unix::{SignalKind, signal},
     sync::Semaphore,
     time::{MissedTickBehavior, interval},
 };
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
+
+/// Connections that may wait to be accepted. A crowd exceeds the default of 128, and TCP then tries again only after a second.
+const BACKLOG: u32 = 4_096;
 
 const RECOVER_EVERY: Duration = Duration::from_secs(5);
 
@@ -104,9 +107,10 @@ struct Cluster {
     /// A file with a bearer token, to use instead of a certificate.
     #[arg(long, requires = "ca", env = "JANGBU_TOKEN_FILE")]
     token_file: Option<PathBuf>,
-    /// The time limit of each call to the ledger, in milliseconds.
-    #[arg(long, default_value_t = 2_000)]
-    timeout_ms: u64,
+    /// The time limit of each call to the ledger, in milliseconds; inquiries have two seconds. Under overload it decides how long
+    /// payments take. Default: 1,000 to serve, else 10,000.
+    #[arg(long)]
+    timeout_ms: Option<u64>,
     /// Sends each call to the ledger by itself, however many wait. For experiments.
     #[arg(long)]
     no_batching: bool,
@@ -117,7 +121,7 @@ struct Cluster {
 
 impl Cluster {
     fn connect(&self) -> Result<Client, Error> {
-        let deadline = Duration::from_millis(self.timeout_ms);
+        let deadline = Duration::from_millis(self.timeout_ms.unwrap_or(10_000));
         let config = ClientConfig {
             deadline,
             batching: !self.no_batching,
@@ -169,7 +173,8 @@ async fn run(command: Command) -> Result<ExitCode, Error> {
             cluster.vouchers("")?.set_up(&merchants).await?;
             println!("{} merchants and the accounts of the service are open", merchants.len());
         }
-        Command::Serve { cluster, listen, bank, payments_max, purchases_max, inquiries_max } => {
+        Command::Serve { mut cluster, listen, bank, payments_max, purchases_max, inquiries_max } => {
+            cluster.timeout_ms.get_or_insert(1_000);
             let [payments, purchases, inquiries] = [payments_max, purchases_max, inquiries_max].map(Semaphore::new);
             let api = Arc::new(Api { vouchers: cluster.vouchers(&bank)?, payments, purchases, inquiries });
             tokio::spawn(recover(api.clone()));
@@ -216,7 +221,14 @@ async fn audit(cluster: &Cluster, bank: Option<String>) -> Result<ExitCode, Erro
 }
 
 async fn bind(address: &str) -> Result<TcpListener, Error> {
-    let listener = TcpListener::bind(address).await.map_err(|error| format!("{address}: {error}"))?;
+    let listen = async {
+        let address = lookup_host(address).await?.next().ok_or(std::io::ErrorKind::AddrNotAvailable)?;
+        let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+        socket.set_reuseaddr(true)?;
+        socket.bind(address)?;
+        socket.listen(BACKLOG)
+    };
+    let listener = listen.await.map_err(|error| format!("{address}: {error}"))?;
     println!("listening on {}", listener.local_addr()?);
     Ok(listener)
 }
