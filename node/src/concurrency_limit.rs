@@ -78,15 +78,26 @@ const PACE_MAX: Duration = Duration::from_millis(80);
 /// While they are paced, each waits for the answer to the one before, at most so long.
 const PACE_UNANSWERED: Duration = Duration::from_millis(110);
 
-/// How often connections are read only to refuse calls, for each call that is answered.
+/// How often connections are read only to refuse calls, for each call that is answered, …
 const REFUSING_READS: f64 = 0.3;
+/// … and how often rather than that pauses become long.
+const REFUSING_READS_MAX: f64 = 0.7;
 
 /// The most that one connection adds to the others' pauses: while hardly any call ends, the node waits for something else than
 /// its processor.
 const PAUSE_STEP_MAX: Duration = Duration::from_millis(10);
 
-/// Most callers wait for a second, and HTTP/2's pings for two.
-const PAUSE_MAX: Duration = Duration::from_millis(700);
+/// Most callers wait for a second, so after a longer pause even posts and voids are too late.
+const PAUSE_LONG: Duration = Duration::from_millis(700);
+
+/// A node closes a connection whose answer to its ping it hasn't read within ten seconds.
+const PAUSE_MAX: Duration = Duration::from_secs(8);
+
+/// Under overload, entries and read rounds end a few times in this time.
+const SERVED_LATELY: Duration = Duration::from_millis(400);
+
+/// Of a call that waits for room.
+const WAIT_MAX: Duration = Duration::from_millis(700);
 
 /// Tasks that wait so long for a thread show that threads are short.
 const TURN_LATE: Duration = Duration::from_millis(10);
@@ -126,6 +137,8 @@ struct State {
     pace: Duration,
     /// The end of the latest pause.
     paused_until: Instant,
+    /// See [`ConcurrencyLimit::note_quorum`].
+    served_at: Instant,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -185,7 +198,7 @@ impl ConcurrencyLimit {
             state.forget_gone();
             state.waiting.push_back((demand, permit));
             // A quarter of its time is left for the work.
-            timeout_at(state.changed_at + PAUSE_MAX.min((deadline - state.changed_at) * 3 / 4), turn)
+            timeout_at(state.changed_at + WAIT_MAX.min((deadline - state.changed_at) * 3 / 4), turn)
         });
         if let Some(turn) = turn
             && let Ok(Ok(permit)) = turn.await
@@ -240,14 +253,29 @@ impl ConcurrencyLimit {
         }
     }
 
+    /// Notes that an entry or a read round was answered. Calls don't show that: they also end when they fail.
+    pub fn note_quorum(&self) {
+        if let Some(mut state) = self.lock() {
+            state.served_at = state.changed_at;
+        }
+    }
+
     /// How long a connection rests after a refusal. Such connections take turns, so together they cost a fixed part of the node's
     /// time, however many they are and however fast they ask again.
     pub fn pause(&self) -> Duration {
         let Some(mut state) = self.lock() else { return Duration::ZERO };
         let (recent, now): (Tick, _) = (state.recent.iter().sum(), state.changed_at);
-        let interval = Duration::from_secs_f64(recent.seconds / recent.calls_done.max(1) as f64 / REFUSING_READS);
-        state.paused_until = (state.paused_until.max(now) + interval.min(PAUSE_STEP_MAX)).min(now + PAUSE_MAX);
-        state.paused_until - now
+        let interval = |reads: f64| {
+            Duration::from_secs_f64(recent.seconds / recent.calls_done.max(1) as f64 / reads).min(PAUSE_STEP_MAX)
+        };
+        let last = state.paused_until.saturating_duration_since(now);
+        let mut pause = (last + interval(REFUSING_READS)).min(PAUSE_LONG);
+        // Without a leader, long pauses would gain nothing, and outlast the election.
+        if now - state.served_at < SERVED_LATELY {
+            pause = pause.max(last + interval(REFUSING_READS_MAX)).min(PAUSE_MAX);
+        }
+        state.paused_until = now + pause.max(last);
+        pause
     }
 
     /// The state, after a tick if one is due.
@@ -286,6 +314,7 @@ impl State {
             retry_after: RETRY_AFTER_MIN,
             pace: Duration::ZERO,
             paused_until: now,
+            served_at: now,
         }
     }
 

@@ -60,6 +60,9 @@ use crate::{ConnectionInfo, Incoming, Io, Listener, server::PREFACE_BYTES};
 /// Bytes read at once. The headers of a call that are longer are left to hyper.
 const INBOX_BYTES: usize = 16 * 1024;
 
+/// Enough for a few calls. With thousands of connections most reads bring no more, and a small block is much cheaper to allocate.
+const FIRST_READ_BYTES: usize = 1_000;
+
 /// Bytes read before any of them are decided: a client may send the headers of hundreds of calls before the first message.
 const BACKLOG_BYTES: usize = 6 * INBOX_BYTES;
 
@@ -263,6 +266,8 @@ struct Filter {
     is_pause_due: bool,
     /// From the start of a long pause until its calls are decided.
     is_late: bool,
+    /// Late calls in the inbox that their client has cancelled since, by stream.
+    cancelled: BTreeSet<u32>,
     /// Whether the current frame is dropped.
     is_dropping: bool,
     /// Frames for the client.
@@ -301,6 +306,14 @@ impl Filter {
                 if is_withheld { (0, STREAMS_UNDER_OVERLOAD) } else { (TABLE_BYTES, session.streams_max) };
             frame::write(&mut self.outbox, SETTINGS, 0, 0, &frame::settings(table_bytes, streams_max));
             (self.is_table_withheld, self.is_acknowledgement_due) = (is_withheld, true);
+        }
+    }
+
+    /// Notes the headers of a call that hyper won't see.
+    fn drop_call(&mut self, head: Head) {
+        (self.latest, self.undecided_bytes) = (head.stream, None);
+        if !head.has(END_STREAM) {
+            self.unfinished.push_back(Unfinished { stream: head.stream, dropped_bytes: 0 });
         }
     }
 
@@ -426,7 +439,7 @@ impl RefusingIo {
         let mut read_bytes = 0;
         while read_bytes == 0 || filter.inbox.len() < BACKLOG_BYTES {
             if filter.inbox.len() == filter.inbox.capacity() {
-                filter.inbox.reserve(INBOX_BYTES);
+                filter.inbox.reserve(if filter.inbox.is_empty() { FIRST_READ_BYTES } else { INBOX_BYTES });
             }
             match poll_read_buf(Pin::new(&mut self.io), cx, &mut (&mut filter.inbox).limit(INBOX_BYTES))? {
                 Poll::Pending if read_bytes == 0 => return Poll::Pending,
@@ -434,6 +447,8 @@ impl RefusingIo {
                 Poll::Ready(bytes) => read_bytes += bytes,
             }
         }
+        let late = filter.inbox.get(self.inbound.left..).filter(|_| filter.is_late).unwrap_or_default();
+        filter.cancelled = frame::heads(late).filter(|head| head.kind == RST_STREAM).map(|head| head.stream).collect();
         Poll::Ready(Ok(read_bytes))
     }
 
@@ -504,6 +519,10 @@ impl RefusingIo {
         let is_new = head.stream > session.latest.max(filter.latest);
         let has_space = filter.unfinished.len() < UNFINISHED_MAX;
         let Some(path) = path.filter(|_| is_new && may_answer && has_space) else { return Some(false) };
+        if filter.cancelled.contains(&head.stream) {
+            filter.drop_call(head);
+            return Some(true);
+        }
         let message = match Message::find(head, &filter.inbox) {
             Message::Complete(message) => Some(message),
             Message::Incomplete => return None,
@@ -534,10 +553,7 @@ impl RefusingIo {
         if !filter.tarpit.delay(head.stream, &response) {
             response.write(&mut filter.outbox, head.stream);
         }
-        filter.latest = head.stream;
-        if !head.has(END_STREAM) {
-            filter.unfinished.push_back(Unfinished { stream: head.stream, dropped_bytes: 0 });
-        }
+        filter.drop_call(head);
         Some(true)
     }
 

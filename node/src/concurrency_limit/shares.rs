@@ -128,7 +128,8 @@ impl Shares {
             Class::Finish => 4.0,
             Class::Start => 0.7,
             Class::Import => 0.05,
-            Class::LinearizableRead | Class::StaleRead => 0.3,
+            // Of all that is in progress, if posts and voids exceed the limit.
+            Class::LinearizableRead | Class::StaleRead => 0.3 * (used(Class::Finish) + 0.5).max(1.0),
         };
         let ledgers = &self.by_ledger[demand.class as usize];
         let is_modest = |usage: &Usage| usage.part_of(limit) < share / ledgers.len().max(2) as f64;

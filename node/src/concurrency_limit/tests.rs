@@ -179,6 +179,7 @@ async fn a_stall_of_writes_does_not_lower_the_limit() {
         drop(limit.start(lookup(Consistency::Local)).expect("reads go on"));
     }
     assert!(limit.start(payment(1)).is_ok());
+    assert_eq!((0..2_000).map(|_| limit.pause()).max(), Some(PAUSE_LONG), "no pause outlasts it by much");
 }
 
 #[tokio::test(start_paused = true)]
@@ -219,8 +220,11 @@ async fn the_more_is_refused_the_longer_connections_rest_and_callers_wait() {
         processor.settled([load, 0.0]).await;
         assert_eq!(processor.limit.refuse(payment(1)).retry_after.as_secs(), seconds, "{load} x");
     }
-    let pauses: Vec<_> = (0..2_000).map(|_| processor.limit.pause()).collect();
-    assert!(pauses.is_sorted() && pauses[0] < PAUSE_STEP_MAX && pauses[1_999] == PAUSE_MAX);
+    processor.limit.note_quorum();
+    let pauses: Vec<_> = (0..30_000).map(|_| processor.limit.pause()).collect();
+    assert!(
+        pauses.is_sorted() && pauses[0] < PAUSE_STEP_MAX && pauses[500] < PAUSE_LONG && pauses[29_999] == PAUSE_MAX
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -238,4 +242,12 @@ async fn calls_that_may_wait_start_in_order_or_are_refused_in_time() {
     let (hurried, first, second, ()) = tokio::join!(biased; wait(40), wait(5_000), wait(100), make_room);
     assert_eq!([hurried.is_ok(), first.is_ok(), second.is_ok()], [false, true, false]);
     assert_eq!(began.elapsed().as_millis(), 75);
+}
+
+#[tokio::test(start_paused = true)]
+async fn inquiries_keep_a_fifth_when_posts_alone_are_too_many() {
+    let mut processor = Processor::new(lookup(Consistency::Linearizable));
+    processor.demands[0] = transfer(1, TransferFlags::POST_PENDING_TRANSFER);
+    let ([posts, inquiries], _) = processor.settled([2.0, 2.0]).await;
+    assert!(posts > 0.6 && inquiries > 0.2, "{posts:.2} and {inquiries:.2}");
 }

@@ -100,3 +100,12 @@ impl Position {
 pub(super) fn settings(table_bytes: u32, streams_max: u32) -> Vec<u8> {
     [&[0, 1][..], &table_bytes.to_be_bytes(), &[0, 3], &streams_max.to_be_bytes()].concat()
 }
+
+/// The heads of the frames in `bytes`, which begin with one.
+pub(super) fn heads(mut bytes: &[u8]) -> impl Iterator<Item = Head> {
+    std::iter::from_fn(move || {
+        let head = Head::parse(bytes)?;
+        bytes = bytes.get(HEAD_BYTES + head.length..).unwrap_or_default();
+        Some(head)
+    })
+}

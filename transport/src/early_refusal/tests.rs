@@ -254,6 +254,22 @@ async fn a_connection_rests_after_a_refusal_and_stays_open() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn calls_that_were_cancelled_during_a_pause_are_neither_decided_nor_served() {
+    let gate = Gate::new(true, usize::MAX);
+    let channel = connected(Http2Settings::default(), &gate);
+    until_refused(&channel).await;
+    gate.pause_ms.store(700, Relaxed);
+    assert!(is_refused(1, &call(&channel, 1, 100).await));
+    for number in 2..6 {
+        assert!(timeout(Duration::from_millis(100), call(&channel, number, 100)).await.is_err());
+    }
+    assert!(is_refused(6, &call(&channel, 6, 100).await));
+    assert_eq!(gate.late.load(Relaxed), 1);
+    gate.is_on.store(false, Relaxed);
+    assert!(!is_refused(7, &call(&channel, 7, 100).await));
+}
+
+#[tokio::test(start_paused = true)]
 async fn only_a_client_that_retries_too_early_gets_its_refusals_late() {
     let gate = Gate::new(true, usize::MAX);
     let channel = connected(Http2Settings::default(), &gate);
