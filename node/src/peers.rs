@@ -3,7 +3,7 @@
 //! ```text
 //! network    openraft's network                     append, heartbeat            entries and heartbeats
 //! envelope   checks both ends of each call          snapshot_sender, _receiver   for a replica too far behind for entries
-//! convert    openraft's types to messages and back
+//! convert    openraft's types to messages and back  acknowledgements             which peers follow this leader
 //! ```
 //!
 //! There are three connections per peer, so that a vote or a heartbeat never waits behind megabytes: `append` for entries and for
@@ -16,6 +16,7 @@
 //!
 //! Not here: the services that peers call (`api/peer.rs`), HTTP/2, keepalives and reconnecting (`transport`).
 
+pub mod acknowledgements;
 pub mod append;
 pub mod convert;
 pub mod envelope;
@@ -52,7 +53,7 @@ use tokio::{
 };
 use tonic::{Code, Status};
 
-use self::snapshot_sender::OutgoingSnapshots;
+use self::{acknowledgements::Acknowledgements, snapshot_sender::OutgoingSnapshots};
 use crate::{
     config::Timings,
     environment::{Clock, Environment},
@@ -101,6 +102,7 @@ pub struct Common {
     pub identity: Arc<Identity>,
     pub timings: Timings,
     pub clock: Arc<dyn Clock>,
+    pub acknowledgements: Acknowledgements,
     pub outgoing_snapshots: Arc<OutgoingSnapshots>,
     /// Set while this leader lets another node lead: it sends no entries, heartbeats or snapshots (`group/watchdog.rs`).
     pub is_silent: AtomicBool,
@@ -144,6 +146,7 @@ impl Peers {
             identity,
             timings,
             clock: environment.clock.clone(),
+            acknowledgements: Acknowledgements::default(),
             outgoing_snapshots: Arc::default(),
             is_silent: AtomicBool::default(),
             commits_stalled_ms: AtomicU64::default(),
@@ -162,6 +165,13 @@ impl Peers {
         let node = self.present(id, node);
         let link = links.entry((id, purpose)).and_modify(|link| link.follow(&node));
         link.or_insert_with(|| Arc::new(Link::new(self.common.clone(), id, node.into_owned()))).clone()
+    }
+
+    /// Tells a peer the commit index without delay, as its clients wait for it (`append.rs`).
+    pub fn send_commit(&self, id: u64) {
+        if let Some(link) = self.links.lock().unwrap_or_else(PoisonError::into_inner).get(&(id, Purpose::Append)) {
+            link.commit_wanted.notify_one();
+        }
     }
 
     /// A member's present addresses. `node`: those in the membership.
@@ -219,6 +229,7 @@ pub struct Link {
     node: Mutex<NodeInfo>,
     /// With the expiry of the certificate that was in use when it was made.
     channel: Mutex<Option<(Channel, Option<i64>)>>,
+    commit_wanted: Arc<Notify>,
     refused_at: Mutex<Option<Instant>>,
     /// The manifest of a snapshot that the peer couldn't open, and how long it isn't offered again.
     unusable_snapshot: Mutex<Option<(Bytes, Instant)>>,
@@ -234,6 +245,7 @@ impl Link {
             id,
             node: Mutex::new(node),
             channel: Mutex::default(),
+            commit_wanted: Arc::default(),
             refused_at: Mutex::default(),
             unusable_snapshot: Mutex::default(),
         }

@@ -125,13 +125,13 @@ impl Peer for PeerApi {
 
     async fn read_index(&self, request: Request<ReadIndexRequest>) -> Result<Response<ReadIndexReply>, Status> {
         let deadline = self.deadline(&request);
-        self.group
-            .envelope_check
-            .check(peer_identity_of(&request), request.into_inner().envelope.as_ref())
-            .await
-            .map_err(to_status)?;
+        let (caller, request) = (peer_identity_of(&request), request.into_inner());
+        let from = self.group.envelope_check.check(caller, request.envelope.as_ref()).await.map_err(to_status)?;
         self.must_lead()?;
-        let confirmed = self.group.reader.confirm(deadline).await.map_err(to_status)?;
+        // Older programs send none.
+        let vote = convert::vote_from_wire(request.vote).ok();
+        let confirmed = self.group.reader.confirm(from, vote, deadline).await.map_err(to_status)?;
+        self.process.peers.send_commit(from);
         let commits_stalled_ms = self.process.peers.common.commits_stalled_ms.load(Ordering::Relaxed);
         Ok(Response::new(ReadIndexReply { read_log_id: Some(convert::log_id_to_wire(&confirmed)), commits_stalled_ms }))
     }
@@ -139,7 +139,7 @@ impl Peer for PeerApi {
     async fn forward(&self, request: Request<ForwardRequest>) -> Result<Response<ForwardReply>, Status> {
         let arrived = Instant::now();
         let (caller, request) = (peer_identity_of(&request), request.into_inner());
-        self.group.envelope_check.check(caller, request.envelope.as_ref()).await.map_err(to_status)?;
+        let from = self.group.envelope_check.check(caller, request.envelope.as_ref()).await.map_err(to_status)?;
         let batch = Batch::parse(request.requests).map_err(malformed)?;
         // Not forwarded a second time: the node that forwarded it looks for the leader itself.
         self.must_lead()?;
@@ -148,6 +148,8 @@ impl Peer for PeerApi {
         let permit = self.process.admission.admit_forwarded(&requests).map_err(to_status)?;
         let trace = self.process.environment.traces.forwarded(&request.traceparents);
         let applied = self.group.batcher.submit(requests, permit, arrived + limit, trace).await.map_err(to_status)?;
+        // Its clients may read there next.
+        self.process.peers.send_commit(from);
         let mut replies = RepliesBuilder::new();
         for reply in &applied.replies {
             replies.push(reply.timestamp, reply.results());

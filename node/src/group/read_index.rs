@@ -8,6 +8,8 @@
 //! reads ─► waiting ─► round: leader confirms with a quorum ─► commit index ─► applied here? ─► answer
 //! ```
 //!
+//! A follower sends its vote with the question. Of three voters, it and the leader are a quorum, so the leader asks no other.
+//!
 //! The same rounds measure staleness. A round that started at this node's time t and returned index R proves that everything
 //! committed before t is within R. So once R is applied, this state was the newest at t or later. A read reports the age of the
 //! state that it saw, even if another round has finished before it is answered. Nothing else is trusted for that: a heartbeat may
@@ -15,19 +17,21 @@
 //!
 //! Invariants
 //! * A read never uses a round that started before the read arrived.
+//! * A quorum has followed the leader after the round started, by `peers/acknowledgements.rs`. No clock or lease stands in for that.
 //! * The reported staleness is an upper bound, measured with this node's monotonic clock alone.
 //!
 //! Not here: the state itself (`raft_store::StateReader`).
 
 use std::{
+    collections::BTreeSet,
     iter,
     sync::{Arc, Mutex, PoisonError, atomic::Ordering},
     time::Duration,
 };
 
 use jangbu_proto::{cluster::v1::ReadIndexRequest, convert::Consistency, entry::NodeInfo, reason};
-use jangbu_raft_store::{AppliedPoint, LogId, Raft};
-use openraft::{ReadPolicy, errors::RaftError};
+use jangbu_raft_store::{AppliedPoint, LeaderId, LogId, Raft, Vote};
+use openraft::{ReadPolicy, async_runtime::WatchReceiver as _, errors::RaftError};
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch},
     time::{Instant, MissedTickBehavior, interval, sleep, sleep_until, timeout_at},
@@ -63,6 +67,7 @@ const CUT_OFF_MIN: Duration = Duration::from_secs(2);
 const STALENESS_UNKNOWN: u64 = u64::MAX;
 
 pub struct Reader {
+    client: Arc<ReadIndexClient>,
     rounds: mpsc::UnboundedSender<Waiter>,
     applied: AppliedIndex,
     leadership: watch::Receiver<Leadership>,
@@ -121,9 +126,10 @@ impl Reader {
         let timings = peers.common.timings.clone();
         let freshness_interval = timings.freshness_interval;
         let (rounds, waiters) = mpsc::unbounded_channel();
-        let client = ReadIndexClient { raft, peers, leadership: leadership.clone() };
-        tasks.spawn(run_rounds(client, waiters, tasks.clone(), process.concurrency.clone()));
+        let client = Arc::new(ReadIndexClient { raft, peers, leadership: leadership.clone() });
+        tasks.spawn(run_rounds(client.clone(), waiters, tasks.clone(), process.concurrency.clone()));
         let reader = Arc::new(Self {
+            client,
             rounds,
             applied,
             leadership,
@@ -194,8 +200,16 @@ impl Reader {
         self.fresh().map_or(Duration::ZERO, |fresh| fresh.commits_stalled)
     }
 
-    /// A log id that includes everything committed before this call. Blocks on a quorum.
-    pub async fn confirm(&self, deadline: Instant) -> Result<LogId, CallError> {
+    /// A log id that includes everything committed before a peer read its vote, or without one, before this call. Blocks on a quorum.
+    pub async fn confirm(&self, peer: u64, vote: Option<Vote>, deadline: Instant) -> Result<LogId, CallError> {
+        // The lease proves nothing here: it only spares openraft its heartbeats.
+        if let Some(Vote { leader_id, .. }) = vote
+            && let Some(id) = self.client.read_log_id(ReadPolicy::LeaseRead).await
+            && id.leader_id == leader_id
+            && self.client.is_quorum(leader_id, &BTreeSet::from([peer]))
+        {
+            return Ok(id);
+        }
         Ok(self.round(true, deadline).await?.read_log_id)
     }
 
@@ -276,20 +290,24 @@ fn check_staleness(staleness: Option<Duration>, max: Duration) -> Result<(), Cal
 }
 
 async fn run_rounds(
-    client: ReadIndexClient,
+    client: Arc<ReadIndexClient>,
     mut waiters: mpsc::UnboundedReceiver<Waiter>,
     tasks: Tasks,
     concurrency: Arc<ConcurrencyLimit>,
 ) {
-    let client = Arc::new(client);
-    let (ended, mut endings) = mpsc::unbounded_channel::<()>();
+    let (ended, mut endings) = mpsc::unbounded_channel();
     let mut in_flight = 0;
     let mut waiting: Vec<Waiter> = Vec::new();
     let (mut started_at, mut due, mut for_peer) = (Instant::now(), None, false);
     loop {
         tokio::select! {
             biased;
-            Some(()) = endings.recv() => in_flight -= 1,
+            Some(is_confirmed) = endings.recv() => {
+                in_flight -= 1;
+                if is_confirmed {
+                    concurrency.note_quorum();
+                }
+            }
             Some(waiter) = waiters.recv() => {
                 for waiter in iter::once(waiter).chain(iter::from_fn(|| waiters.try_recv().ok())) {
                     for_peer |= waiter.for_peer;
@@ -306,8 +324,7 @@ async fn run_rounds(
             in_flight += 1;
             let (client, waiters, ended) = (client.clone(), std::mem::take(&mut waiting), ended.clone());
             tasks.spawn(async move {
-                client.round(waiters).await;
-                let _ = ended.send(());
+                let _ = ended.send(client.round(waiters).await);
             });
         }
     }
@@ -321,14 +338,15 @@ struct ReadIndexClient {
 }
 
 impl ReadIndexClient {
-    /// Answers all waiting reads once a leader is confirmed; gives up when the last of them has timed out.
-    async fn round(&self, waiters: Vec<Waiter>) {
+    /// Answers all waiting reads once a leader is confirmed; returns false when the last of them has timed out.
+    async fn round(&self, waiters: Vec<Waiter>) -> bool {
         let deadline = waiters.iter().map(|waiter| waiter.deadline).max().expect("a round has waiters");
         let confirmed = timeout_at(deadline, self.confirmed(deadline)).await;
-        let Ok(Some(confirmed)) = confirmed else { return };
+        let Ok(Some(confirmed)) = confirmed else { return false };
         for waiter in waiters {
             let _ = waiter.answer.send(confirmed);
         }
+        true
     }
 
     async fn confirmed(&self, deadline: Instant) -> Option<Confirmed> {
@@ -351,7 +369,31 @@ impl ReadIndexClient {
     }
 
     async fn ask_here(&self) -> Option<LogId> {
-        match self.raft.get_read_log_id(ReadPolicy::ReadIndex).await {
+        let acknowledgements = &self.peers.common.acknowledgements;
+        let asked = acknowledgements.now();
+        // Twice, as openraft may return before the answers to its heartbeats have arrived.
+        for _ in 0..2 {
+            let id = self.read_log_id(ReadPolicy::ReadIndex).await?;
+            if self.is_quorum(id.leader_id, &acknowledgements.followers(id.leader_id, asked)) {
+                return Some(id);
+            }
+        }
+        None
+    }
+
+    /// Whether this node, as that leader, and these followers are a majority of the voters; during a change, of the old and the new.
+    fn is_quorum(&self, leader: LeaderId, followers: &BTreeSet<u64>) -> bool {
+        let metrics = self.raft.server_metrics();
+        let metrics = metrics.borrow_watched();
+        let is_majority = |voters: &BTreeSet<u64>| {
+            voters.iter().filter(|id| **id == metrics.id || followers.contains(id)).count() > voters.len() / 2
+        };
+        metrics.vote.leader_id == leader && metrics.membership_config.get_joint_config().iter().all(is_majority)
+    }
+
+    /// The commit index, or this leader's first entry if that is later: always an entry of this leader.
+    async fn read_log_id(&self, policy: ReadPolicy) -> Option<LogId> {
+        match self.raft.get_read_log_id(policy).await {
             Ok((read_log_id, _applied)) => Some(*read_log_id.log_id()),
             // No longer the leader, or no quorum in time: both may change.
             Err(RaftError::APIError(_)) => None,
@@ -367,7 +409,9 @@ impl ReadIndexClient {
         let link = self.peers.link(id, node, Purpose::Control);
         // A leader that doesn't answer may be dead: look for another before the deadline has passed.
         let limit = deadline.saturating_duration_since(Instant::now()).min(self.peers.common.timings.election_max * 2);
-        let mut request = Request::new(ReadIndexRequest { envelope: Some(link.envelope()) });
+        // Not from the metrics, which may lag behind a vote that was granted.
+        let vote = self.raft.with_raft_state(|state| convert::vote_to_wire(state.vote_ref())).await.ok();
+        let mut request = Request::new(ReadIndexRequest { envelope: Some(link.envelope()), vote });
         request.set_timeout(limit);
         let reply = tokio::time::timeout(limit, link.client().ok()?.read_index(request)).await.ok()?;
         let reply = reply.ok()?.into_inner();

@@ -17,6 +17,7 @@
 //! Not here: the encoding of an entry (`proto::entry`).
 
 use std::{
+    collections::VecDeque,
     sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
@@ -44,9 +45,14 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::Streaming;
 
 use super::{
-    Link, convert,
+    Link,
+    acknowledgements::Sent,
+    convert,
     errors::{network_error, rpc_error, silent},
 };
+
+/// How long the notice of a commit waits for the next entries. Callers that were just answered are back by then.
+const NOTICE_DELAY: Duration = Duration::from_millis(2);
 
 pub type Answer = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
 
@@ -111,10 +117,33 @@ where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
 {
     let mut envelope = Some(link.envelope());
-    let clock = link.common.clock.clone();
-    stream::iter([first]).chain(rest).map(move |request| {
-        progress.asked();
-        to_wire(request, envelope.take(), clock.wall_ns())
+    let common = link.common.clone();
+    stream::iter([first]).chain(piggyback_commits(rest, link.commit_wanted.clone())).map(move |request| {
+        progress.asked(common.acknowledgements.sending(&request.vote));
+        to_wire(request, envelope.take(), common.clock.wall_ns())
+    })
+}
+
+/// Drops a request without entries if another follows soon. openraft sends one after each commit, which doubles the messages of an
+/// entry; the next request has the commit index, too, and its answer counts for both.
+fn piggyback_commits<S>(input: S, wanted: Arc<Notify>) -> impl Stream<Item = S::Item> + Send
+where
+    S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin,
+{
+    stream::unfold((input.fuse(), wanted), |(mut input, wanted)| async {
+        let mut request = input.next().await?;
+        let due = Instant::now() + NOTICE_DELAY;
+        while request.entries.is_empty() {
+            let next = tokio::select! {
+                biased;
+                next = input.next() => next,
+                () = wanted.notified() => None,
+                () = sleep_until(due) => None,
+            };
+            let Some(next) = next else { break };
+            request = next;
+        }
+        Some((request, (input, wanted)))
     })
 }
 
@@ -134,8 +163,10 @@ fn answers_of<'s>(
         };
         match answer {
             Ok(Some(reply)) => {
-                progress.answered();
                 let answer = convert::append_result_from_wire(reply).map_err(|error| network_error(error.to_string()));
+                if let (Some(sent), Ok(result)) = (progress.answered(), &answer) {
+                    link.common.acknowledgements.answered(link.id, sent, result);
+                }
                 Some((answer, Some((answers, progress, link, listening))))
             }
             Ok(None) => None,
@@ -159,25 +190,26 @@ struct Progress {
 
 #[derive(Default)]
 struct Unanswered {
-    count: u64,
+    requests: VecDeque<Sent>,
     /// When the oldest unanswered request was sent, or the last answer arrived, whichever was later.
     since: Option<Instant>,
 }
 
 impl Progress {
-    fn asked(&self) {
+    fn asked(&self, sent: Sent) {
         let mut state = self.state();
-        state.count += 1;
-        if state.count == 1 {
+        state.requests.push_back(sent);
+        if state.requests.len() == 1 {
             state.since = Some(Instant::now());
             self.asked.notify_one();
         }
     }
 
-    fn answered(&self) {
+    /// Returns the request that was answered.
+    fn answered(&self) -> Option<Sent> {
         let mut state = self.state();
-        state.count = state.count.saturating_sub(1);
-        state.since = (state.count > 0).then(Instant::now);
+        state.since = (state.requests.len() > 1).then(Instant::now);
+        state.requests.pop_front()
     }
 
     /// Returns once a request has been unanswered for `limit`.
@@ -249,6 +281,24 @@ mod tests {
         }
     }
 
+    fn sent() -> Sent {
+        crate::peers::acknowledgements::Acknowledgements::default().sending(&Vote::new_committed(1, 1))
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_commit_goes_with_the_next_entries_or_alone_when_it_is_wanted_or_due() {
+        for (is_wanted, delay) in [(false, NOTICE_DELAY), (true, Duration::ZERO)] {
+            let input = stream::iter([request(Some(7), &[]), request(Some(7), &[8]), request(Some(8), &[])]);
+            let (wanted, began) = (Arc::new(Notify::new()), Instant::now());
+            let mut output = Box::pin(piggyback_commits(input.chain(stream::pending()), wanted.clone()));
+            assert_eq!((output.next().await.unwrap().entries.len(), began.elapsed()), (1, Duration::ZERO));
+            if is_wanted {
+                wanted.notify_one();
+            }
+            assert_eq!((output.next().await.unwrap().entries.len(), began.elapsed()), (0, delay));
+        }
+    }
+
     #[test]
     fn a_request_with_a_hole_is_not_taken_in() {
         let arrives = |prev, entries: &[u64]| from_wire(to_wire(request(prev, entries), None, 0)).is_ok();
@@ -272,7 +322,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_stream_that_idles_is_not_stalled() {
         let progress = Progress::default();
-        progress.asked();
+        progress.asked(sent());
         progress.answered();
         assert!(tokio::time::timeout(LIMIT * 3_600, progress.stalled(LIMIT)).await.is_err());
     }
@@ -280,7 +330,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_request_without_an_answer_is() {
         let progress = Progress::default();
-        progress.asked();
+        progress.asked(sent());
         let before = Instant::now();
         progress.stalled(LIMIT).await;
         assert_eq!(before.elapsed(), LIMIT);
@@ -289,8 +339,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn each_answer_gives_the_next_its_own_time() {
         let progress = Progress::default();
-        progress.asked();
-        progress.asked();
+        progress.asked(sent());
+        progress.asked(sent());
         tokio::time::advance(LIMIT / 2).await;
         progress.answered();
         let before = Instant::now();

@@ -57,6 +57,7 @@ impl Heartbeats {
         if link.common.is_silent() {
             return Err(silent());
         }
+        let sent = link.common.acknowledgements.sending(&heartbeat.vote);
         let request = to_wire(heartbeat, None, link.common.clock.wall_ns());
         let mut stream = match self.idle.take() {
             Some(stream) if stream.requests.send(request.clone()).is_ok() => stream,
@@ -71,6 +72,7 @@ impl Heartbeats {
         let reply = stream.replies.message().await.map_err(failed)?;
         let reply = reply.ok_or_else(|| network_error("the peer has ended the stream".into()))?;
         let result = convert::append_result_from_wire(reply).map_err(|error| network_error(error.to_string()))?;
+        link.common.acknowledgements.answered(link.id, sent, &result);
         if result.is_ok() && stream.opened_at.elapsed() < STREAM_AGE_MAX {
             self.idle = Some(stream);
         } else {

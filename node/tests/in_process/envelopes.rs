@@ -11,7 +11,7 @@ use jangbu_proto::{
 use tokio::time::timeout;
 use tonic::{Code, Status};
 
-use crate::harness::{Cluster, PATIENCE, channel, reason};
+use crate::harness::{Cluster, PATIENCE, channel, long_leases, reason};
 
 impl Cluster {
     /// What node `from` would say to node `to`.
@@ -78,7 +78,7 @@ async fn no_call_between_replicas_is_answered_without_the_right_envelope() {
         peer.pre_vote(asked).await.map(|_| ()),
         peer.append(futures_util::stream::iter([append])).await.map(|_| ()),
         peer.transfer_leader(transfer).await.map(|_| ()),
-        peer.read_index(ReadIndexRequest { envelope: envelope.clone() }).await.map(|_| ()),
+        peer.read_index(ReadIndexRequest { envelope: envelope.clone(), vote: None }).await.map(|_| ()),
         peer.forward(ForwardRequest { envelope: envelope.clone(), ..ForwardRequest::default() }).await.map(|_| ()),
         peer.digests(DigestsRequest { envelope }).await.map(|_| ()),
     ];
@@ -112,4 +112,21 @@ async fn a_node_of_another_cluster_is_not_added() {
         jangbu_proto::cluster::v1::AddMemberRequest { peer_addresses: vec![stranger.nodes[&1].peer_address.clone()] };
     let status = cluster.operator(1).await.add_member(request).await.unwrap_err();
     assert_eq!((status.code(), reason(&status).as_str()), (Code::FailedPrecondition, "NODE_IN_USE"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_follower_that_has_voted_for_another_confirms_no_read() {
+    let mut cluster = Cluster::adjusted(3, long_leases).await;
+    let (leader, follower) = (cluster.leader(1).await, cluster.a_follower().await);
+    let envelope = Some(cluster.envelope(follower, leader).await);
+    let term = cluster.status(leader).await.expect("it runs").term;
+    for id in (1..=3).filter(|id| *id != leader) {
+        cluster.kill(id).await;
+    }
+    let mut peer = PeerClient::new(channel(&cluster.nodes[&leader].peer_address));
+    for vote in [Some(Vote { term: term + 1, node_id: follower, committed: false }), None] {
+        let mut request = tonic::Request::new(ReadIndexRequest { envelope: envelope.clone(), vote });
+        request.set_timeout(std::time::Duration::from_millis(300));
+        peer.read_index(request).await.expect_err("no quorum follows this leader");
+    }
 }

@@ -19,12 +19,13 @@ use jangbu_proto::{
 use jangbu_raft_store::blocking::{Blocking, Lane, Work};
 use jangbu_transport::{Io, Listener, TcpTransport, Transport};
 use tokio::{
-    io::{AsyncReadExt as _, AsyncWriteExt as _, copy, duplex, split},
-    time::timeout,
+    io::{AsyncReadExt as _, AsyncWriteExt as _, duplex, split},
+    sync::watch,
+    time::{sleep, timeout},
 };
 use tonic::{Code, Request};
 
-use crate::harness::{Cluster, pay_once, payment, reason as reason_of, slow_elections};
+use crate::harness::{Cluster, long_leases, pay_once, payment, reason as reason_of, slow_elections};
 
 /// A path with a smaller MTU than the machines assume loses larger packets.
 const PACKET_BYTES_MAX: usize = 1_400;
@@ -36,6 +37,10 @@ struct Faults {
     loses_large_packets: AtomicBool,
     /// The peer that it can't connect to; existing connections end.
     unreachable: Mutex<Option<String>>,
+    /// All that it sends to its peers is lost.
+    is_unheard: AtomicBool,
+    /// The peers whose answers wait in the network.
+    delayed: watch::Sender<Vec<String>>,
     disk_hangs: Mutex<bool>,
     disk_changed: Condvar,
 }
@@ -67,8 +72,15 @@ impl Transport for Network {
             let (mut from_peer, mut to_peer) = split(TcpTransport.connect(address.clone()).await?);
             let (near, far) = duplex(1 << 20);
             let (mut from_node, mut to_node) = split(far);
+            let (mut delayed, peer) = (faults.delayed.subscribe(), address.clone());
             tokio::spawn(async move {
-                let _ = copy(&mut from_peer, &mut to_node).await;
+                let mut bytes = vec![0; 64 << 10];
+                while let Ok(count @ 1..) = from_peer.read(&mut bytes).await {
+                    let _ = delayed.wait_for(|delayed| !delayed.contains(&peer)).await;
+                    if to_node.write_all(&bytes[..count]).await.is_err() {
+                        break;
+                    }
+                }
                 let _ = to_node.shutdown().await;
             });
             tokio::spawn(async move {
@@ -76,6 +88,7 @@ impl Transport for Network {
                 let mut is_stuck = false;
                 while let Ok(count @ 1..) = from_node.read(&mut bytes).await {
                     is_stuck |= faults.loses_large_packets.load(Ordering::Relaxed) && count > PACKET_BYTES_MAX;
+                    is_stuck |= faults.is_unheard.load(Ordering::Relaxed);
                     if faults.cannot_reach(&address) {
                         break;
                     }
@@ -130,6 +143,36 @@ async fn adjusted(adjust: fn(&mut NodeConfig)) -> (Cluster, [Arc<Faults>; 3]) {
 
 fn others(id: u64) -> Vec<u64> {
     (1..=3).filter(|other| *other != id).collect()
+}
+
+/// For all that this leader knows, the others have elected another since they answered.
+#[tokio::test(flavor = "multi_thread")]
+async fn answers_from_before_a_read_do_not_confirm_its_leader() {
+    let (cluster, faults) = adjusted(long_leases).await;
+    let leader = cluster.leader(1).await;
+    let faults = &faults[leader as usize - 1];
+    cluster.until_equal().await;
+    faults.delayed.send_replace(others(leader).iter().map(|id| cluster.nodes[id].peer_address.clone()).collect());
+    let before = cluster.status(leader).await.expect("it runs").applied_index;
+    let mut ledger = cluster.ledger(leader).await;
+    tokio::spawn(async move { pay_once(&mut ledger, 1, 1).await });
+    for id in others(leader) {
+        cluster.until(id, "it has the entry", |status| status.last_log_index > before).await;
+    }
+    faults.is_unheard.store(true, Ordering::Relaxed);
+
+    // The first answer commits the entry; the second arrives after the notice of that has left.
+    let answers_arrive = async {
+        for _ in 0..3 {
+            sleep(Duration::from_millis(200)).await;
+            faults.delayed.send_modify(|delayed| drop(delayed.pop()));
+        }
+    };
+    tokio::select! {
+        biased;
+        Ok(paid) = cluster.paid(leader, None) => panic!("it has read {paid}, and no follower has heard from it since"),
+        () = answers_arrive => {}
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -95,6 +95,11 @@ pub fn slow_elections(config: &mut NodeConfig) {
     config.network = Network::Metro;
 }
 
+/// For tests of a leader that has lost its followers and doesn't know yet.
+pub fn long_leases(config: &mut NodeConfig) {
+    config.network = Network::Continent;
+}
+
 impl Cluster {
     /// Nodes 1 to `count`, running and made into a cluster.
     pub async fn of(count: u64) -> Self {

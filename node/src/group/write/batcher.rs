@@ -87,6 +87,9 @@ const SILENCE_MEMORY: Duration = Duration::from_secs(10);
 /// After an attempt that was not proposed, the next one waits for a change of the leader, or for this long.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
+/// What callers that were just answered may need beyond the time of an entry to be back, through another node and on a busy machine.
+const RETURN_TIME: Duration = Duration::from_millis(2);
+
 /// Accepts requests, from clients and from nodes that forward them. Cheap to clone.
 #[derive(Clone)]
 pub struct Batcher {
@@ -438,12 +441,13 @@ impl Gatherer {
             self.entry_takes = (self.entry_takes * 3 + finished.took) / 4;
             let now = Instant::now();
             if finished.is_answered {
+                self.concurrency.note_quorum();
                 self.silence = (self.in_flight > 0).then_some(Silence { since: now, last_attempt: now });
             }
             if !finished.returned.is_empty() {
                 self.paused_until = Some(now + RETRY_PAUSE);
             } else if self.in_flight == 0 {
-                let until = now + self.entry_takes.min(self.gather_max);
+                let until = now + (self.entry_takes + RETURN_TIME).min(self.gather_max);
                 self.linger.answered(finished.requests_count, self.waiting.requests, until);
             }
         }

@@ -5,7 +5,7 @@
 //!                                                      -> with it:       all of them together:              one entry
 //! ```
 //!
-//! So once nothing is in flight, the next entry waits until as many requests are queued as were just answered, but no longer than
+//! So once nothing is in flight, the next entry waits until as many requests are queued as were just answered, but little longer than
 //! an entry takes. Callers that send at random times aren't back by then; after a delay in vain the next few entries aren't delayed.
 //!
 //! Invariants
@@ -17,7 +17,7 @@
 use tokio::time::Instant;
 
 /// Entries that aren't delayed after one that was delayed in vain. Fewer detect returning callers sooner; more cost callers at
-/// random times less: with 8, a ninth of the time that an entry takes.
+/// random times less: with 8, a ninth of such a delay.
 const SKIPPED: u32 = 8;
 
 #[derive(Default)]
