@@ -290,7 +290,7 @@ pub struct Limits {
     /// Milliseconds that a new transfer may wait in the queue while a leader is known; then it is refused. 1 to 60,000.
     pub queue_wait_ms_max: u64,
     /// Microseconds that a request may be delayed for batching, at most. While an entry is in flight, the delay is half of what an
-    /// entry takes; otherwise up to what one takes, for callers that were just answered. 0 to 100,000.
+    /// entry takes; otherwise up to 2 ms more than one takes, for callers that were just answered. 0 to 100,000.
     pub gather_us_max: u64,
     /// Entries proposed or forwarded and not yet answered. 1 to 256.
     pub entries_in_flight_max: usize,
@@ -302,7 +302,8 @@ pub struct Limits {
     pub message_bytes_max: usize,
     /// Milliseconds to finish what is in flight when stopping. 0 to 600,000.
     pub drain_ms_max: u64,
-    /// Threads that serve clients, and as many for Raft and other nodes. 1 to 1,024; as many as processors if it isn't set.
+    /// Threads that serve clients, and a third as many for Raft and other nodes. 1 to 1,024; three quarters of the processors if it
+    /// isn't set.
     pub worker_threads: Option<usize>,
     /// Milliseconds that this node's clock may differ from what a majority agrees on before it transfers its leadership away.
     /// 100 to 3,600,000.

@@ -87,8 +87,8 @@ fn main() -> ExitCode {
     let (writer, lines_lost) = log_to_stderr(&config.logging, config.node_id, term.clone());
     check_open_files(config.limits.connections_max as u64);
     let threads = worker_threads(&config);
-    let runtimes =
-        runtime("jangbud", threads, || {}).and_then(|core| Ok((core, runtime("clients", threads, give_way)?)));
+    let runtimes = runtime("jangbud", threads.div_ceil(CLIENT_THREADS_PER_RAFT_THREAD), || {})
+        .and_then(|core| Ok((core, runtime("clients", threads, give_way)?)));
     let (core, clients) = match runtimes {
         Ok(runtimes) => runtimes,
         Err(error) => {
@@ -117,6 +117,9 @@ fn runtime(name: &str, threads: usize, on_start: fn()) -> std::io::Result<Runtim
     let mut builder = tokio::runtime::Builder::new_multi_thread();
     builder.enable_all().thread_name(name).worker_threads(threads).on_thread_start(on_start).build()
 }
+
+/// The steps of an entry follow one another, so a second thread for Raft is mostly woken in vain.
+const CLIENT_THREADS_PER_RAFT_THREAD: usize = 3;
 
 /// The nice value of the threads that serve clients: where processors are short, Raft gets half as much again as they do.
 /// With more, its rounds leave them too little, and answers are later.
@@ -151,11 +154,13 @@ fn print_error(message: String) {
     let _ = is_printed.recv_timeout(Duration::from_secs(1));
 }
 
-/// As many as processors unless configured. Fewer wake each other less, a tenth of the CPU of small requests; but a lone
-/// caller with full requests then waits a third longer, because the steps of one entry then run one after the other.
+/// Of clients. Unless configured, they and those of Raft are as many as processors: more would mostly wake each other.
 fn worker_threads(config: &NodeConfig) -> usize {
-    let processors = || std::thread::available_parallelism().map_or(1, |count| count.get());
-    config.limits.worker_threads.unwrap_or_else(processors)
+    let processors = std::thread::available_parallelism().map_or(1, |count| count.get());
+    config
+        .limits
+        .worker_threads
+        .unwrap_or((processors - processors.div_ceil(CLIENT_THREADS_PER_RAFT_THREAD + 1)).max(1))
 }
 
 /// Ends the process without running RocksDB's global destructors: its threads may still be at work, and one that takes a

@@ -46,6 +46,9 @@ use crate::{
 /// Pending transfers that one entry expires at most, as many as a full request has; the leader proposes the next at once if more are due.
 pub const PULSE_EXPIRIES_MAX: usize = 8_189;
 
+/// After entries of so many bytes, a millisecond or two of work, other tasks get the thread: heartbeats may have no other.
+const TURN_BYTES: usize = 256 << 10;
+
 /// openraft's state machine: the state of one group.
 pub struct StateMachine {
     pub(crate) shared: SharedState,
@@ -287,13 +290,21 @@ impl StateMachine {
     where
         S: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + OptionalSend,
     {
+        let mut turn_bytes = 0;
         while let Some((entry, responder)) = entries.try_next().await? {
+            if let EntryPayload::Normal(Command(body)) = &entry.payload {
+                turn_bytes += body.len();
+            }
             let applied = self.apply_or_fail(entry).await?;
             // Before waiting for the disk: the answer doesn't depend on it.
             if let Some(responder) = responder {
                 responder.send(applied);
             }
             self.flush_or_fail().await?;
+            if turn_bytes >= TURN_BYTES {
+                turn_bytes = 0;
+                tokio::task::yield_now().await;
+            }
         }
         Ok(())
     }
