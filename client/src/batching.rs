@@ -29,14 +29,18 @@ use std::{
     time::Duration,
 };
 
-use jangbu_ledger::{Account, AccountId, CreateTransferStatus, Transfer, TransferFlags};
-use jangbu_proto::batch::EVENTS_MAX;
+use jangbu_ledger::{Account, AccountFilter, AccountId, CreateTransferStatus, Transfer, TransferFlags};
+use jangbu_proto::{
+    batch::EVENTS_MAX,
+    convert::{FILTERS_MAX, may_share_a_call},
+};
 use tokio::{
     sync::{Semaphore, oneshot},
+    task::yield_now,
     time::{Instant, sleep, timeout},
 };
 
-use crate::{Client, ClientError, Created, Read, attempts::Kind, retry::overloaded};
+use crate::{Client, ClientError, Created, Page, Read, attempts::Kind, retry::overloaded};
 
 /// The most requests in flight, of calls that didn't fit into one. A request that leaves no call behind takes all slots.
 const SLOTS: u32 = 4;
@@ -59,12 +63,18 @@ const CALLS_MIN: usize = 32;
 /// of the time, then so is everything that all of them send.
 const TIME_PART: u32 = 5;
 
+/// How often other tasks may run before a batch is sent. A turn in which none is ready takes about a microsecond.
+const TURNS_MAX: usize = 8;
+
 type Outcome<R> = Result<R, ClientError>;
 
-/// A transfer to create, or the id of an account to look up.
+/// A transfer to create, the id of an account to look up, or a query for its transfers.
 pub(crate) trait Item: Copy + Send + Sync + 'static {
     /// The reply to a request.
     type Reply: Send + 'static;
+
+    /// The most calls that fit into one request.
+    const CALLS_MAX: usize = CALLS_MAX;
 
     fn id(&self) -> u128;
 
@@ -128,6 +138,28 @@ impl Item for AccountId {
     }
 }
 
+impl Item for AccountFilter {
+    type Reply = Vec<Read<Page<Transfer>>>;
+
+    const CALLS_MAX: usize = FILTERS_MAX;
+
+    fn id(&self) -> u128 {
+        self.account_id.0
+    }
+
+    fn are_independent(filters: &[Self]) -> bool {
+        matches!(filters, [filter] if may_share_a_call(filter))
+    }
+
+    fn send(client: &Client, _: Kind, filters: &[Self]) -> impl Future<Output = Outcome<Self::Reply>> + Send {
+        client.get_account_transfers_now(filters)
+    }
+
+    fn split_off(reply: &mut Self::Reply, filters: &[Self]) -> Self::Reply {
+        reply.split_off(reply.len() - filters.len())
+    }
+}
+
 /// Sends the calls of one kind.
 pub(crate) struct Batcher<T: Item> {
     kind: Kind,
@@ -144,6 +176,8 @@ struct Queue<T: Item> {
     calls: VecDeque<Call<T>>,
     /// Whether a task waits for a slot to send the next batch.
     is_attended: bool,
+    /// Callers of the last batch that may be about to call again.
+    returning_count: usize,
 }
 
 struct Call<T: Item> {
@@ -169,9 +203,9 @@ impl<T: Item> Call<T> {
 
 impl<T: Item> Batcher<T> {
     pub(crate) fn new(kind: Kind) -> Arc<Self> {
-        let queue = Queue { calls: VecDeque::new(), is_attended: false };
+        let queue = Queue { calls: VecDeque::new(), is_attended: false, returning_count: 0 };
         let slots = Semaphore::new(SLOTS as usize);
-        let (is_late, calls_max) = (AtomicBool::new(false), AtomicUsize::new(CALLS_MAX));
+        let (is_late, calls_max) = (AtomicBool::new(false), AtomicUsize::new(T::CALLS_MAX));
         Arc::new(Self { kind, slots, is_late, calls_max, queue: Mutex::new(queue) })
     }
 
@@ -210,6 +244,7 @@ impl<T: Item> Batcher<T> {
         if !mem::replace(&mut queue.is_attended, true) {
             self.attend(call.client.clone(), SLOTS);
         }
+        queue.returning_count = queue.returning_count.saturating_sub(1);
         queue.calls.push_back(call);
     }
 
@@ -225,6 +260,7 @@ impl<T: Item> Batcher<T> {
             Kind::Finish => timeout(client.deadline / TIME_PART, slots).await.ok(),
             _ => Some(slots.await),
         };
+        self.let_callers_return().await;
         let (mut calls, are_any_left) = self.take();
         if are_any_left {
             let is_late = self.is_late.load(Ordering::Relaxed);
@@ -249,6 +285,7 @@ impl<T: Item> Batcher<T> {
         };
         self.is_late.store(took > LATE || pause.is_some(), Ordering::Relaxed);
         let is_refused = matches!(outcome, Err(ClientError::InvalidRequest(_) | ClientError::NotAllowed { .. }));
+        self.lock().returning_count = calls.len();
         while let Some(call) = calls.pop() {
             if is_refused && items.len() > call.items.len() {
                 call.is_settled.store(false, Ordering::Relaxed);
@@ -268,12 +305,24 @@ impl<T: Item> Batcher<T> {
         drop(slots);
     }
 
+    /// Lets the callers that were just answered run first. Many call again at once; without them, two batches of half the size would
+    /// take turns.
+    async fn let_callers_return(&self) {
+        let is_complete = |queue: &Queue<T>| queue.returning_count == 0 || queue.calls.len() >= T::CALLS_MAX;
+        for _ in 0..TURNS_MAX {
+            if is_complete(&self.lock()) || self.is_late.load(Ordering::Relaxed) {
+                return;
+            }
+            yield_now().await;
+        }
+    }
+
     /// By Little's law, as many calls are answered within `limit` as are now, times `limit` through the time that it took.
     fn limit_next(&self, calls_count: usize, took: Duration, limit: Duration) {
         let in_time = (calls_count as f64 * limit.div_duration_f64(took)) as usize;
         // A small batch that is in time says nothing against a large one.
         let calls_max = if took > limit { in_time } else { in_time.max(self.calls_max.load(Ordering::Relaxed)) };
-        self.calls_max.store(calls_max.clamp(CALLS_MIN, CALLS_MAX), Ordering::Relaxed);
+        self.calls_max.store(calls_max.clamp(CALLS_MIN, T::CALLS_MAX), Ordering::Relaxed);
     }
 
     /// Takes the newest calls that can be sent together, in their order. Also returns whether any are left.

@@ -8,6 +8,7 @@ use std::{
     time::Duration,
 };
 
+use futures_util::future::try_join_all;
 use jangbu_ledger::{
     Account, AccountBalance, AccountFilter, AccountId, ChangeEventsFilter, CreateAccountStatus, CreateResult,
     CreateTransferStatus, QueryFilter, Transfer, TransferFlags, TransferId,
@@ -76,8 +77,8 @@ impl Default for ClientConfig {
 /// second; after a long failure, within 16 seconds. If a node is silent for longer than usual (0.1 to 2 seconds), another
 /// is asked as well, with the same ids, and the first reply counts.
 ///
-/// Concurrent calls that create a few transfers or look up a few accounts are batched while a request is in flight; each still gets its
-/// own results and errors. So a program should have one client, and a clone for each task.
+/// Concurrent calls that create a few transfers, look up a few accounts or read an account's newest transfers are batched while a request is in
+/// flight; each still gets its own results and errors. So a program should have one client, and a clone for each task.
 #[derive(Clone)]
 pub struct Client {
     shared: Arc<Shared>,
@@ -92,6 +93,8 @@ struct Shared {
     other_transfers: Arc<Batcher<Transfer>>,
     lookups: Arc<Batcher<AccountId>>,
     stale_lookups: Arc<Batcher<AccountId>>,
+    histories: Arc<Batcher<AccountFilter>>,
+    stale_histories: Arc<Batcher<AccountFilter>>,
     ids: IdGenerator,
     attempts_max: u32,
     batching: bool,
@@ -148,6 +151,8 @@ impl Client {
             other_transfers: Batcher::new(Kind::Write),
             lookups: Batcher::new(Kind::Read),
             stale_lookups: Batcher::new(Kind::StaleRead),
+            histories: Batcher::new(Kind::Read),
+            stale_histories: Batcher::new(Kind::StaleRead),
             ids: IdGenerator::new(config.clock, config.entropy),
             attempts_max: config.attempts_max,
             batching: config.batching,
@@ -316,12 +321,38 @@ impl Client {
 
     /// The transfers of one account.
     pub async fn get_account_transfers(&self, filter: &AccountFilter) -> Result<Read<Page<Transfer>>, ClientError> {
-        let filter = Some(convert::account_filter_to_wire(filter));
+        let is_stale = Kind::of_read(self.consistency) == Kind::StaleRead;
+        let batcher = if is_stale { &self.shared.stale_histories } else { &self.shared.histories };
+        Ok(batcher.call(self, &[*filter]).await?.remove(0))
+    }
+
+    /// A page for each filter: with one request, unless the node is too old for that.
+    pub(crate) async fn get_account_transfers_now(
+        &self,
+        filters: &[AccountFilter],
+    ) -> Result<Vec<Read<Page<Transfer>>>, ClientError> {
+        let deadline = Instant::now() + self.deadline;
+        let mut pages = self.account_pages(filters).await?;
+        let client = self.until(deadline);
+        let rest = filters[pages.len()..].chunks(1).map(|filter| client.account_pages(filter));
+        pages.extend(try_join_all(rest.collect::<Vec<_>>()).await?.into_iter().flatten());
+        Ok(pages)
+    }
+
+    /// The pages of the first filters, at least one.
+    async fn account_pages(&self, filters: &[AccountFilter]) -> Result<Vec<Read<Page<Transfer>>>, ClientError> {
         let send = |mut stub: Stub, limit: TimeLimit, read| {
-            let request = limit.request(v1::GetAccountTransfersRequest { filter, read });
+            let mut filters = filters.iter().map(convert::account_filter_to_wire);
+            let (filter, further_filters) = (filters.next(), filters.collect());
+            let request = limit.request(v1::GetAccountTransfersRequest { filter, read, further_filters });
             async move { stub.get_account_transfers(request).await }
         };
-        self.read(send, transfers_page).await
+        // The first page is of the oldest state.
+        let decode = |first: &v1::TransfersReply| {
+            let replies = std::iter::once(first).chain(&first.further_replies).take(filters.len());
+            (first.read_at, Ok(replies.map(transfers_page).collect::<Vec<_>>()))
+        };
+        self.read(send, decode).await?.value.into_iter().map(|(at, page)| self.seen(at, page)).collect()
     }
 
     /// The balances of one account after each of its transfers; empty for accounts without the flag `history`.
@@ -411,6 +442,10 @@ impl Client {
         };
         let reply = self.shared.retrier.call(self.retry_policy(), Kind::of_read(self.consistency), attempt).await;
         let (at, value) = reply.map_err(FailedCall::read_error)?.value;
+        self.seen(at, value)
+    }
+
+    fn seen<T>(&self, at: Option<ReadAt>, value: Result<T, Malformed>) -> Result<Read<T>, ClientError> {
         let at = at.ok_or_else(|| missing("read_at"))?;
         self.observe(&SessionToken { log_index: at.log_index });
         Ok(Read { at, value: value.map_err(ClientError::InvalidReply)? })

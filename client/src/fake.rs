@@ -396,8 +396,15 @@ impl Ledger for Node {
         &self,
         request: Request<v1::GetAccountTransfersRequest>,
     ) -> Result<Response<v1::TransfersReply>, Status> {
-        convert::account_filter(request.get_ref().filter.as_ref()).map_err(|refusal| reason::malformed(&refusal))?;
-        Ok(Response::new(convert::transfers_reply(self.read_at(), &[], 77)))
+        self.lock().lookups_count += 1;
+        let filters = convert::account_filters(request.get_ref()).map_err(|refusal| reason::malformed(&refusal))?;
+        // Each page shows which filter it is for. Like an older node, it leaves some unanswered.
+        let mut replies = filters
+            .iter()
+            .take(8)
+            .map(|filter| convert::transfers_reply(self.read_at(), &[], 77 + filter.timestamp_min));
+        let first = replies.next().unwrap();
+        Ok(Response::new(v1::TransfersReply { further_replies: replies.collect(), ..first }))
     }
 
     async fn get_account_balances(

@@ -53,8 +53,8 @@ pub struct Books {
     head: Head,
     recent: Recent,
     frozen: Option<Arc<Frozen>>,
-    /// Empty lists for the next `Recent`.
-    spare: Buffers,
+    /// What was frozen and is on disk now. It answers queries for histories until the next `Recent` takes over its lists.
+    flushed: Option<Arc<Frozen>>,
     loaded: Loaded,
     /// The open pending transfers with a timeout, by the time at which they expire.
     expiries: BTreeSet<(u64, EventNumber)>,
@@ -106,7 +106,7 @@ impl Books {
             head: Head::START,
             recent: Recent::new(EventNumber(0), Buffers::default()),
             frozen: None,
-            spare: Buffers::default(),
+            flushed: None,
             loaded: Loaded::default(),
             expiries: BTreeSet::new(),
             request_first: EventNumber(0),
@@ -286,24 +286,20 @@ impl Books {
         self.frozen.as_ref().map_or(self.recent.first, |frozen| frozen.first)
     }
 
-    /// Returns the change events of an account that are in memory, oldest first. Collects them all; for the newest few use
-    /// `recent_account_events_newest_first`.
-    pub fn recent_account_events(
-        &self,
-        slot: Slot,
-    ) -> impl DoubleEndedIterator<Item = EventNumber> + ExactSizeIterator + use<> {
-        let newest_first: Vec<EventNumber> = self.recent_account_events_newest_first(slot).collect();
-        newest_first.into_iter().rev()
+    /// Returns the oldest change event that [`Self::history`] can return. It may be on disk, too.
+    pub fn history_first(&self) -> EventNumber {
+        self.flushed.as_ref().map_or(self.recent_first(), |flushed| flushed.first)
     }
 
     /// Iterates over the change events of an account that are in memory, newest first.
-    pub fn recent_account_events_newest_first(&self, slot: Slot) -> impl Iterator<Item = EventNumber> + '_ {
+    pub fn history(&self, slot: Slot) -> impl Iterator<Item = (EventNumber, &JournalEvent)> {
         let mut link = self.last_events.get(slot.index()).copied().unwrap_or(Link::NONE);
         core::iter::from_fn(move || {
             let number = link.number()?;
-            let (event, links) = self.recent_event_and_links(number)?;
+            let (event, links) =
+                self.recent_event_and_links(number).or_else(|| self.flushed.as_ref()?.event(number))?;
             link = if event.debit.slot == slot { links.debit } else { links.credit };
-            Some(number)
+            Some((number, event))
         })
     }
 
@@ -328,18 +324,17 @@ impl Books {
     /// Returns everything since the last freeze. Lookups still find it until `forget_frozen`.
     pub fn freeze(&mut self) -> Arc<Frozen> {
         assert!(self.frozen.is_none(), "one flush after the other");
-        let next = Recent::new(self.head.next_event, mem::take(&mut self.spare));
+        // New lists, if the store still holds a reference.
+        let spare = self.flushed.take().and_then(Arc::into_inner).map(Frozen::into_buffers);
+        let next = Recent::new(self.head.next_event, spare.unwrap_or_default());
         let frozen = Arc::new(mem::replace(&mut self.recent, next).freeze(self.head.clone()));
         self.frozen = Some(Arc::clone(&frozen));
         frozen
     }
 
-    /// Drops what was frozen. Call it when the store has it on disk.
+    /// Ends lookups in what was frozen. Call it when the store has it on disk.
     pub fn forget_frozen(&mut self) {
-        // If the store still holds a reference, the next freeze starts with new lists.
-        if let Some(frozen) = self.frozen.take().and_then(Arc::into_inner) {
-            self.spare = frozen.into_buffers();
-        }
+        self.flushed = self.frozen.take();
     }
 }
 

@@ -304,8 +304,7 @@ impl Script {
     fn history(&self, word: &str) -> Result<String> {
         let slot = self.books.slot(AccountId(id(word)?)).ok_or(format!("there is no account {word}"))?;
         let mut output = String::new();
-        for number in self.books.recent_account_events(slot) {
-            let event = self.books.recent_event(number).ok_or("what is listed is there")?;
+        for (_, event) in self.books.history(slot).collect::<Vec<_>>().into_iter().rev() {
             let Some(AccountBalance { balances, timestamp }) = AccountBalance::after(event, slot) else {
                 continue;
             };
@@ -335,9 +334,10 @@ impl Script {
             return Ok(format!("refused: {} {}", invalid.field, invalid.reason));
         }
         let slot = self.books.slot(account_id).ok_or("there is no such account")?;
-        let ascending = self.books.recent_account_events(slot);
-        let numbers: Vec<EventNumber> =
-            if filter.is_reversed() { ascending.rev().collect() } else { ascending.collect() };
+        let mut numbers: Vec<EventNumber> = self.books.history(slot).map(|(number, _)| number).collect();
+        if !filter.is_reversed() {
+            numbers.reverse();
+        }
         let transfers = numbers
             .iter()
             .filter_map(|number| self.books.recent_event(*number))

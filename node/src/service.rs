@@ -12,6 +12,7 @@ mod repeated_chain;
 
 use std::{slice, sync::Arc};
 
+use futures_util::future::try_join_all;
 use jangbu_ledger::{
     Account, AccountBalance, AccountFilter, AccountId, Balances, ChangeEventsFilter, QueryFilter, Transfer,
     TransferFlags, TransferId,
@@ -34,7 +35,7 @@ use crate::{
     error::CallError,
     group::{
         Group,
-        read_index::{ReadAt, Reader},
+        read_index::{ReadAt, ReadPermit, Reader},
         write::batcher::Batcher,
     },
     process::Process,
@@ -43,6 +44,9 @@ use crate::{
 
 /// What a page of a query counts as, in records looked up: some ten rows, each read from the journal.
 pub const QUERY_ITEMS: usize = 16;
+
+/// Of one call, as many as threads read the disk: a query that waits for one is run even if its caller has gone.
+const QUERIES_AT_ONCE: usize = 4;
 
 #[derive(Clone)]
 pub struct LedgerService {
@@ -138,16 +142,24 @@ impl LedgerService {
         Ok((at, refusals))
     }
 
+    /// A page for each filter, with the state that it was read from.
     pub async fn get_account_transfers(
         &self,
         call: &CallContext,
         consistency: Consistency,
-        filter: AccountFilter,
-    ) -> Result<(ReadAt, Page<Transfer>), CallError> {
-        let query = self.state.get_account_transfers(filter);
-        let (at, mut page) = self.read(call, consistency, QUERY_ITEMS, query).await?;
-        page.items.retain(|transfer| call.caller.includes(transfer.ledger));
-        Ok((at, page))
+        filters: &[AccountFilter],
+    ) -> Result<Vec<(ReadAt, Page<Transfer>)>, CallError> {
+        let (_started, permit) = self.start_read(call, consistency, QUERY_ITEMS * filters.len()).await?;
+        let mut reads = Vec::with_capacity(filters.len());
+        for filters in filters.chunks(QUERIES_AT_ONCE) {
+            let queries = try_join_all(filters.iter().map(|filter| self.state.get_account_transfers(*filter)));
+            reads.extend(timeout_at(call.deadline, queries).await.map_err(|_| slow())??);
+        }
+        let granted = |Read { at, value: mut page }: Read<Page<Transfer>>| {
+            page.items.retain(|transfer| call.caller.includes(transfer.ledger));
+            Ok((self.reader.read_at(&permit, &at)?, page))
+        };
+        reads.into_iter().map(granted).collect()
     }
 
     /// The transfers of an account, each with the account's balances right after it.
@@ -263,7 +275,21 @@ impl LedgerService {
         })
     }
 
-    /// Runs a query for so many items once the state here is fresh enough. Linearizable reads block on a quorum.
+    /// Admits a read of so many items, and waits until the state here is fresh enough. Linearizable reads block on a quorum.
+    async fn start_read(
+        &self,
+        call: &CallContext,
+        consistency: Consistency,
+        items_count: usize,
+    ) -> Result<(Permit, ReadPermit), CallError> {
+        let started = self.start(call, Demand::read(consistency, call.caller.own_ledger(), items_count)).await?;
+        if consistency != Consistency::Linearizable {
+            started.take_turn().await;
+        }
+        Ok((started, self.reader.prepare(consistency, call.deadline).await?))
+    }
+
+    /// The same, and runs the query.
     async fn read<T>(
         &self,
         call: &CallContext,
@@ -271,11 +297,7 @@ impl LedgerService {
         items_count: usize,
         query: impl Future<Output = Result<Read<T>, StoreError>>,
     ) -> Result<(ReadAt, T), CallError> {
-        let started = self.start(call, Demand::read(consistency, call.caller.own_ledger(), items_count)).await?;
-        if consistency != Consistency::Linearizable {
-            started.take_turn().await;
-        }
-        let permit = self.reader.prepare(consistency, call.deadline).await?;
+        let (_started, permit) = self.start_read(call, consistency, items_count).await?;
         let Read { at, value } = timeout_at(call.deadline, query).await.map_err(|_| slow())??;
         Ok((self.reader.read_at(&permit, &at)?, value))
     }

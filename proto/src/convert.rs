@@ -20,9 +20,9 @@ mod tests;
 pub use node::{bytes_16, node_from_wire, node_to_wire};
 pub use number::{u128_from_wire, u128_to_wire};
 pub use read::{
-    Consistency, STALENESS_MAX, account_filter, account_filter_to_wire, change_events_filter,
-    change_events_filter_to_wire, consistency, consistency_to_wire, ids, ids_to_wire, query_filter,
-    query_filter_to_wire,
+    Consistency, FILTERS_MAX, STALENESS_MAX, account_filter, account_filter_to_wire, account_filters,
+    change_events_filter, change_events_filter_to_wire, consistency, consistency_to_wire, ids, ids_to_wire,
+    may_share_a_call, query_filter, query_filter_to_wire,
 };
 pub use record::{account_from_wire, account_to_wire, transfer_from_wire, transfer_to_wire};
 pub use reply::{

@@ -451,7 +451,7 @@ async fn whoever_is_granted_one_ledger_neither_changes_nor_sees_another() {
         flags: 3,
         ..Default::default()
     };
-    let request = wire::GetAccountTransfersRequest { filter: Some(filter), read: None };
+    let request = wire::GetAccountTransfersRequest { filter: Some(filter), ..Default::default() };
     assert!(shop.ledger().get_account_transfers(request).await.unwrap().into_inner().transfers.is_empty());
     let request = wire::GetAccountBalancesRequest { filter: Some(filter), read: None };
     assert!(shop.ledger().get_account_balances(request).await.unwrap().into_inner().balances.is_empty());

@@ -90,7 +90,7 @@ async fn every_call_refuses_what_makes_no_sense_and_names_the_field() {
     }
 
     let whole = || wire::AccountFilter { account_id: Some(id()), limit: 1, flags: 3, ..Default::default() };
-    let of_account = |filter| wire::GetAccountTransfersRequest { filter, read: None };
+    let of_account = |filter| wire::GetAccountTransfersRequest { filter, ..Default::default() };
     refuses!(get_account_transfers, "filter", of_account(None));
     refuses!(
         get_account_transfers,
@@ -101,6 +101,13 @@ async fn every_call_refuses_what_makes_no_sense_and_names_the_field() {
     refuses!(get_account_transfers, "filter.flags", of_account(Some(wire::AccountFilter { flags: 0, ..whole() })));
     refuses!(get_account_transfers, "filter.flags", of_account(Some(wire::AccountFilter { flags: 8 | 3, ..whole() })));
     refuses!(get_account_transfers, "filter.code", of_account(Some(wire::AccountFilter { code: 65_536, ..whole() })));
+    let further = |further_filters| wire::GetAccountTransfersRequest { further_filters, ..of_account(Some(whole())) };
+    refuses!(get_account_transfers, "further_filters", further(vec![whole(); 64]));
+    let second = |limit, flags, code| further(vec![wire::AccountFilter { limit, flags, code, ..whole() }]);
+    refuses!(get_account_transfers, "further_filters[0].limit", second(0, 7, 0));
+    for costly in [second(129, 7, 0), second(1, 3, 0), second(1, 7, 5)] {
+        refuses!(get_account_transfers, "further_filters[0]", costly);
+    }
     let balances = |filter| wire::GetAccountBalancesRequest { filter, read: None };
     refuses!(get_account_balances, "filter", balances(None));
     refuses!(

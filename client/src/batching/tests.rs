@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::{future::join_all, poll};
-use jangbu_ledger::{Amount, TransferId};
+use jangbu_ledger::{AccountFilterFlags, Amount, TransferId};
 use jangbu_proto::{convert::Consistency, reason};
 use tokio::time::{sleep, timeout};
 
@@ -271,4 +271,32 @@ async fn lookups_that_wait_for_a_leader_hold_back_no_stale_one() {
         sleep(Duration::from_millis(1)).await;
     }
     assert_eq!(cluster.nodes[0].lookups_count(), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn histories_share_a_request_and_those_that_the_node_ignores_are_read_one_by_one() {
+    let cluster = Cluster::start(1).await;
+    let client = &cluster.client();
+    let pages = join_all((0..10).map(|timestamp_min| async move {
+        let flags = AccountFilterFlags::DEBITS.with(AccountFilterFlags::CREDITS).with(AccountFilterFlags::REVERSED);
+        let filter = AccountFilter { account_id: AccountId(1), limit: 10, flags, timestamp_min, ..Default::default() };
+        client.get_account_transfers(&filter).await.unwrap().value.scanned_to
+    }));
+    assert_eq!(pages.await, Vec::from_iter(77..87));
+    assert_eq!(cluster.nodes[0].lookups_count(), 3);
+}
+
+/// This runtime runs a task that was just spawned before those that were woken earlier.
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn callers_that_return_at_once_stay_in_one_batch() {
+    let cluster = Cluster::start(1).await;
+    let callers = std::iter::repeat_n(cluster.client(), 16).map(|client| {
+        tokio::spawn(async move {
+            for _ in 0..100 {
+                client.lookup_accounts(&[AccountId(1)]).await.unwrap();
+            }
+        })
+    });
+    join_all(callers).await.into_iter().for_each(Result::unwrap);
+    assert!(cluster.nodes[0].lookups_count() < 130, "{} requests", cluster.nodes[0].lookups_count());
 }

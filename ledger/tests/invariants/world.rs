@@ -258,13 +258,12 @@ impl World {
     /// The links between an account's events in memory lead to all events that a full search finds.
     fn check_account_events(&self, slot: Slot, id: AccountId) {
         let touches = |transfer: &Transfer| transfer.debit_account_id == id || transfer.credit_account_id == id;
-        let first = self.books.recent_first().0 as usize;
+        let first = self.books.history_first().0 as usize;
         let expected: Vec<EventNumber> = (first..self.model.happened.len())
             .filter(|number| touches(&self.model.happened[*number].transfer))
             .map(|number| EventNumber(number as u64))
             .collect();
-        assert_eq!(self.books.recent_account_events(slot).collect::<Vec<_>>(), expected);
-        let newest_first = self.books.recent_account_events_newest_first(slot);
+        let newest_first = self.books.history(slot).map(|(number, _)| number);
         assert_eq!(newest_first.collect::<Vec<_>>(), expected.into_iter().rev().collect::<Vec<_>>());
     }
 

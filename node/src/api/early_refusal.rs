@@ -81,7 +81,10 @@ fn demand_of(call: &EarlyCall<'_>) -> Option<Demand> {
         LOOKUP_ACCOUNTS | LOOKUP_TRANSFERS => {
             v1::LookupAccountsRequest::decode(message).map(|request| (request.read, request.ids.len())).ok()?
         }
-        _ => (v1::GetAccountTransfersRequest::decode(message).ok()?.read, QUERY_ITEMS),
+        _ => {
+            let request = v1::GetAccountTransfersRequest::decode(message).ok()?;
+            (request.read, QUERY_ITEMS * (1 + request.further_filters.len()))
+        }
     };
     Some(Demand::read(convert::consistency(options.as_ref()).ok()?, call.client.tenant(), items_count))
 }

@@ -86,10 +86,12 @@ impl Ledger for LedgerApi {
         request: Request<v1::GetAccountTransfersRequest>,
     ) -> Result<Response<v1::TransfersReply>, Status> {
         let work = async |call: CallContext, asked: v1::GetAccountTransfersRequest| {
-            let filter = convert::account_filter(asked.filter.as_ref())?;
-            let consistency = consistency(asked.read.as_ref())?;
-            let (at, page) = self.service.get_account_transfers(&call, consistency, filter).await?;
-            Ok(convert::transfers_reply(at.into(), &page.items, page.scanned_to))
+            let filters = convert::account_filters(&asked)?;
+            let pages = self.service.get_account_transfers(&call, consistency(asked.read.as_ref())?, &filters).await?;
+            let mut replies =
+                pages.into_iter().map(|(at, page)| convert::transfers_reply(at.into(), &page.items, page.scanned_to));
+            let first = replies.next().expect("a request has a filter");
+            Ok(v1::TransfersReply { further_replies: replies.collect(), ..first })
         };
         self.answer("get_account_transfers", request, work).await
     }

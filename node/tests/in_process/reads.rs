@@ -1,9 +1,12 @@
 use std::time::Duration;
 
-use jangbu_proto::jangbu::v1::{BoundedStaleness, LookupAccountsRequest, ReadOptions, read_options::Consistency};
+use jangbu_proto::jangbu::v1::{
+    AccountFilter, BoundedStaleness, GetAccountTransfersRequest, LookupAccountsRequest, ReadOptions, TransfersReply,
+    read_options::Consistency,
+};
 use tonic::{Code, Request};
 
-use crate::harness::{Cluster, local, number, reason};
+use crate::harness::{Cluster, local, long_leases, number, reason, uint};
 
 fn bounded(max_ms: u32) -> Option<Consistency> {
     Some(Consistency::BoundedStaleness(BoundedStaleness { max_ms }))
@@ -67,4 +70,32 @@ async fn a_node_in_no_cluster_answers_that_it_is_stale_for_ever() {
     let reply = cluster.ledger(1).await.lookup_accounts(request).await.unwrap().into_inner();
     assert_eq!(reply.read_at.unwrap().staleness_ns, u64::MAX);
     assert!(reply.accounts.is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_follower_and_its_leader_are_no_quorum_of_four() {
+    let mut cluster = Cluster::adjusted(4, long_leases).await;
+    cluster.open_accounts().await;
+    let (leader, follower) = (cluster.leader(1).await, cluster.a_follower().await);
+    assert_eq!(cluster.paid(follower, None).await.unwrap(), 0);
+    for id in (1..=4).filter(|id| ![leader, follower].contains(id)) {
+        cluster.kill(id).await;
+    }
+    let read = tokio::time::timeout(Duration::from_millis(500), cluster.paid(follower, None)).await;
+    assert!(!matches!(read, Ok(Ok(_))), "{read:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_call_reads_several_histories() {
+    let cluster = Cluster::of(1).await;
+    cluster.open_accounts().await;
+    for id in 1..=3 {
+        cluster.pay(1, id, 10).await;
+    }
+    let filter = |id, limit| AccountFilter { account_id: uint(id), limit, flags: 7, ..AccountFilter::default() };
+    let further_filters = vec![filter(9, 5), filter(2, 5), filter(1, 1)];
+    let request = GetAccountTransfersRequest { filter: Some(filter(1, 2)), read: None, further_filters };
+    let reply = cluster.ledger(1).await.get_account_transfers(request).await.unwrap().into_inner();
+    let count = |reply: &TransfersReply| reply.transfers.len();
+    assert_eq!((count(&reply), reply.further_replies.iter().map(count).collect()), (2, vec![0, 3, 1]));
 }

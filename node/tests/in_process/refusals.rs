@@ -43,7 +43,7 @@ async fn a_malformed_request_names_its_field_on_every_call() {
     assert_eq!(field!(ledger.lookup_transfers(LookupTransfersRequest::default())), "ids");
 
     let filter = Some(AccountFilter { account_id: Some(number(1)), limit: 0, flags: 3, ..AccountFilter::default() });
-    let request = GetAccountTransfersRequest { filter, read: None };
+    let request = GetAccountTransfersRequest { filter, ..Default::default() };
     assert_eq!(field!(ledger.get_account_transfers(request)), "filter.limit");
     assert_eq!(field!(ledger.get_account_balances(GetAccountBalancesRequest { filter, read: None })), "filter.limit");
     let filter = Some(QueryFilter { limit: 8_190, ..QueryFilter::default() });

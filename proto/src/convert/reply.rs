@@ -106,7 +106,7 @@ pub fn transfers_reply(read_at: v1::ReadAt, transfers: &[Transfer], scanned_to: 
         read_at: Some(read_at),
         transfers: transfers.iter().map(transfer_to_wire).collect(),
         scanned_to,
-        refusals: Vec::new(),
+        ..v1::TransfersReply::default()
     }
 }
 

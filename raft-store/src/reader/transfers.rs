@@ -154,7 +154,7 @@ impl StateReader {
         required: AccountFlags,
     ) -> Result<Read<Page<(Slot, JournalEvent)>>, StoreError> {
         let limit = filter.limit as usize;
-        let (at, slot, recent, flushed) = {
+        let (at, slot, recent, before, flushed) = {
             let state = self.shared.read();
             let account = state
                 .books
@@ -163,22 +163,24 @@ impl StateReader {
             let Some(slot) = account else {
                 return Ok(Read { at: state.point(), value: Page::whole(Vec::new()) });
             };
-            (state.point(), slot, recent_account_events(&state, slot, &filter), state.flushed.clone())
+            let recent = recent_account_events(&state, slot, &filter);
+            (state.point(), slot, recent, state.books.history_first(), state.flushed.clone())
         };
-        let is_newer_than_flush = slot.0 >= flushed.header.accounts_count;
-        let value = if is_newer_than_flush {
+        let is_all_in_memory = before == EventNumber(0) || slot.0 >= flushed.header.accounts_count;
+        let value = if is_all_in_memory {
             Page::whole(recent)
         } else if filter.is_reversed() {
             let mut page = Page::whole(recent);
             if page.items.len() < limit {
                 let wanted = limit - page.items.len();
-                let older = self.on_disk(move || account_events_on_disk(&flushed, slot, &filter, wanted)).await?;
+                let older =
+                    self.on_disk(move || account_events_on_disk(&flushed, before, slot, &filter, wanted)).await?;
                 page.items.extend(older.items);
                 page.scanned_to = older.scanned_to;
             }
             page
         } else {
-            let mut page = self.on_disk(move || account_events_on_disk(&flushed, slot, &filter, limit)).await?;
+            let mut page = self.on_disk(move || account_events_on_disk(&flushed, before, slot, &filter, limit)).await?;
             if page.scanned_to == 0 {
                 page.items.extend(recent);
                 page.items.truncate(limit);
@@ -207,8 +209,7 @@ fn recent_transfers(state: &ReplicaState, ids: &[TransferId]) -> (BTreeMap<Trans
 
 /// The transfer in memory that posted or voided a pending one.
 fn recent_resolving_transfer(state: &ReplicaState, pending: EventNumber, debit: Slot) -> Option<Transfer> {
-    let newest_first = state.books.recent_account_events_newest_first(debit).take_while(|number| *number > pending);
-    let mut events = newest_first.map(|number| event_in_memory(state, number));
+    let mut events = state.books.history(debit).take_while(|(number, _)| *number > pending).map(|(_, event)| event);
     // An expiry names the pending transfer, too, and repeats it.
     events.find(|event| event.pending == Some(pending) && event.kind.records_transfer()).map(|event| event.transfer)
 }
@@ -242,8 +243,8 @@ fn resolution_on_disk(flushed: &FlushedState, pending: EventNumber, debit: Slot)
 fn recent_account_events(state: &ReplicaState, slot: Slot, filter: &AccountFilter) -> Vec<JournalEvent> {
     let newest_first = state
         .books
-        .recent_account_events_newest_first(slot)
-        .map(|number| event_in_memory(state, number))
+        .history(slot)
+        .map(|(_, event)| event)
         .take_while(|event| event.timestamp >= filter.timestamp_min)
         .filter(|event| event.kind.records_transfer() && filter.matches(&event.transfer));
     let limit = filter.limit as usize;
@@ -254,9 +255,10 @@ fn recent_account_events(state: &ReplicaState, slot: Slot, filter: &AccountFilte
     all.into_iter().rev().take(limit).copied().collect()
 }
 
-/// The same on disk, by the index runs.
+/// The same before an event, on disk, by the index runs.
 fn account_events_on_disk(
     flushed: &FlushedState,
+    before: EventNumber,
     slot: Slot,
     filter: &AccountFilter,
     limit: usize,
@@ -264,8 +266,8 @@ fn account_events_on_disk(
     let first =
         if filter.timestamp_min == 0 { EventNumber(0) } else { flushed.first_transfer_at(filter.timestamp_min)? };
     let end = match filter.timestamp_max {
-        0 => flushed.header.head.next_event,
-        max => flushed.first_transfer_at(max + 1)?,
+        0 => before,
+        max => flushed.first_transfer_at(max + 1)?.min(before),
     };
     let mut page = Page::whole(Vec::new());
     let Some(last) = end.0.checked_sub(1).filter(|last| *last >= first.0) else {

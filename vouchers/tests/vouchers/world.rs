@@ -229,7 +229,7 @@ impl Ledger for World {
         filter.validate().expect("the service sends valid filters");
         let matching = |books: &Books| {
             let slot = books.slot(filter.account_id)?;
-            let mut numbers: Vec<EventNumber> = books.recent_account_events_newest_first(slot).collect();
+            let mut numbers: Vec<EventNumber> = books.history(slot).map(|(number, _)| number).collect();
             if !filter.is_reversed() {
                 numbers.reverse();
             }
