@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# The same work on this ledger, PostgreSQL and etcd, three replicas each, in one run on this machine.
+# The same work on this ledger, PostgreSQL and etcd, three replicas each, in one run on this machine; and on TigerBeetle
+# (0.17.9 or later, 10 GiB of memory) if `tigerbeetle` is on the PATH.
 #
 #   ops/bench.sh           every row, three rounds: about 40 minutes
 #   ops/bench.sh --quick   the rates of the main rows: at most 5 minutes, once the programs are built

@@ -12,7 +12,7 @@ const TOP: f64 = 80.0;
 const BOTTOM: f64 = 26.0;
 /// Start of the scale: lower rates have no bar.
 const LEAST: f64 = 100.0;
-const COLOURS: [&str; 3] = ["#1a7f64", "#5b7db1", "#c08b3e"];
+const COLOURS: [&str; 4] = ["#1a7f64", "#5b7db1", "#c08b3e", "#9a5fa8"];
 
 pub fn svg(report: &Report) -> String {
     let systems = report.systems();

@@ -60,8 +60,11 @@ pub struct Answers {
 pub struct Load {
     pub measured_from: Instant,
     pub until: Instant,
-    callers: JoinSet<Result<Vec<Answer>>>,
+    callers: JoinSet<Result<Ended>>,
 }
+
+/// A caller keeps its connection until the load is finished: the process that serves it may yet be measured.
+type Ended = (Vec<Answer>, Box<dyn Caller>);
 
 struct Schedule {
     began: Instant,
@@ -161,21 +164,21 @@ impl Load {
     async fn all(mut self) -> Result<Vec<Answer>> {
         let mut answers = Vec::new();
         while let Some(ended) = self.callers.join_next().await {
-            answers.extend(ended??);
+            answers.extend(ended??.0);
         }
         answers.sort_unstable_by_key(|answer: &Answer| answer.at);
         Ok(answers)
     }
 }
 
-async fn work(mut caller: Box<dyn Caller>, mut requests: Requests, schedule: Arc<Schedule>) -> Result<Vec<Answer>> {
+async fn work(mut caller: Box<dyn Caller>, mut requests: Requests, schedule: Arc<Schedule>) -> Result<Ended> {
     let mut answers = Vec::new();
     while let Some(due) = schedule.next().await {
         caller.ask(&requests.draw()).await?;
         let at = Instant::now();
         answers.push(Answer { at, latency: at - due, place: caller.place() });
     }
-    Ok(answers)
+    Ok((answers, caller))
 }
 
 impl Answers {

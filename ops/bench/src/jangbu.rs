@@ -7,10 +7,10 @@ use std::{
 
 use anyhow::{Result, anyhow, bail};
 use futures_util::{FutureExt as _, future::BoxFuture};
-use jangbu_client::{Client, ClientError, Consistency, StreamConfig};
+use jangbu_client::{Client, ClientError, Consistency, PackedStream, StreamConfig};
 use jangbu_ledger::{
-    Account, AccountFilter, AccountFilterFlags, AccountId, Amount, CreateAccountStatus, CreateTransferStatus,
-    EVENTS_MAX, Transfer, TransferFlags, TransferId,
+    Account, AccountFilter, AccountFilterFlags, AccountId, Amount, CreateAccountStatus, CreateResult,
+    CreateTransferStatus, EVENTS_MAX, Transfer, TransferFlags, TransferId,
 };
 use jangbu_ops::{
     connection,
@@ -145,7 +145,7 @@ impl System for Jangbu {
             let leader = self.cluster.nodes.iter().position(|node| node.id == leader).unwrap_or_default();
             let clients_count = match row.access {
                 Access::ClientPerNode => PLACES.len(),
-                Access::OneClient => 1,
+                Access::OneClient | Access::Stream => 1,
                 Access::Unbatched => return self.unbatched_callers(row, leader).await,
             };
             // The leader's first. All callers of a client share its connection, and it batches their calls.
@@ -160,7 +160,9 @@ impl System for Jangbu {
                 .collect::<Result<_>>()?;
             let caller = |number: usize| {
                 let place = number % clients_count;
-                Box::new(JangbuCaller { client: clients[place].clone(), place, held: Vec::new() }) as Box<dyn Caller>
+                let stream = (row.access == Access::Stream).then(|| clients[place].stream(StreamConfig::default()));
+                Box::new(JangbuCaller { client: clients[place].clone(), stream, place, held: Vec::new() })
+                    as Box<dyn Caller>
             };
             Ok((0..row.callers_count as usize).map(caller).collect())
         }
@@ -217,6 +219,7 @@ async fn opened(reply: jangbu_client::PendingReply) -> Result<()> {
 
 struct JangbuCaller {
     client: Client,
+    stream: Option<PackedStream>,
     place: usize,
     /// The pending transfers of the last `Hold`.
     held: Vec<Transfer>,
@@ -237,14 +240,21 @@ impl JangbuCaller {
         payments.iter().map(transfer).collect()
     }
 
+    async fn attempt(&self, transfers: &[Transfer]) -> Result<Vec<CreateResult<CreateTransferStatus>>, ClientError> {
+        match &self.stream {
+            Some(stream) => stream.submit_transfers(transfers).await?.await?.results(),
+            None => Ok(self.client.create_transfers(transfers).await?.results),
+        }
+    }
+
     async fn create(&self, transfers: &[Transfer]) -> Result<()> {
         loop {
-            match self.client.create_transfers(transfers).await {
-                Ok(created) => {
-                    let refused =
-                        created.results.iter().map(|result| result.status).find(|status| {
-                            !matches!(status, CreateTransferStatus::Created | CreateTransferStatus::Exists)
-                        });
+            match self.attempt(transfers).await {
+                Ok(results) => {
+                    let refused = results
+                        .iter()
+                        .map(|result| result.status)
+                        .find(|status| !matches!(status, CreateTransferStatus::Created | CreateTransferStatus::Exists));
                     return refused.map_or(Ok(()), |status| Err(anyhow!("a transfer is refused: {}", status.name())));
                 }
                 Err(ClientError::Overloaded { retry_after, .. }) => tokio::time::sleep(retry_after).await,

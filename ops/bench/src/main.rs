@@ -1,8 +1,8 @@
-//! `jangbu-bench`: the same workloads on Jangbu, PostgreSQL and etcd, in one run on one machine.
+//! `jangbu-bench`: the same workloads on Jangbu, PostgreSQL, etcd and TigerBeetle, in one run on one machine.
 //!
 //! ```text
 //!     workload   what is requested: pure, the same for every system
-//!     system     what a system must be able to do          jangbu  postgres  etcd
+//!     system     what a system must be able to do          jangbu  postgres  etcd  tigerbeetle
 //!     driver     clients in closed and open loops
 //!     measure    one workload on one system
 //!     usage      CPU, memory and bytes written, from /proc
@@ -31,6 +31,7 @@ mod postgres;
 mod process;
 mod report;
 mod system;
+mod tigerbeetle;
 mod usage;
 mod workload;
 
@@ -65,7 +66,7 @@ const WARM_UP: Duration = Duration::from_millis(500);
 /// `--quick` begins no round that would end later at the pace so far: five minutes, less a margin for a slower round.
 const QUICK_TIME: Duration = Duration::from_secs(270);
 
-/// Runs the same workloads on Jangbu, PostgreSQL and etcd, three replicas each.
+/// Runs the same workloads on Jangbu, PostgreSQL, etcd and TigerBeetle, three replicas each.
 #[derive(Debug, Parser)]
 #[command(name = "jangbu-bench", version, max_term_width = 110, args_conflicts_with_subcommands = true)]
 struct Cli {
@@ -94,8 +95,8 @@ struct Arguments {
     /// Only the main workloads, only their highest rate, for a second each, and only as many rounds as fit into five minutes.
     #[arg(long, conflicts_with = "long")]
     quick: bool,
-    /// What to compare.
-    #[arg(long, value_delimiter = ',', default_value = "jangbu,postgres,etcd")]
+    /// What to compare. By default TigerBeetle is included if `tigerbeetle` is on the PATH.
+    #[arg(long, value_delimiter = ',', value_enum, default_values_t = Name::usual())]
     systems: Vec<Name>,
     /// Only workloads whose name contains this. May be repeated.
     #[arg(long, value_name = "WORD")]

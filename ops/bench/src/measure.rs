@@ -8,7 +8,7 @@ use serde::Serialize;
 use crate::{
     driver::{Answers, Load, Pace, Quantiles},
     system::{PLACES, System},
-    usage::Usage,
+    usage::{Usage, memory_bytes},
     workload::{LARGEST, ROWS, Row},
 };
 
@@ -59,7 +59,7 @@ pub struct Place {
 impl Outcome {
     pub fn text(&self) -> String {
         let Outcome { row, system, per_second, closed: Quantiles { p50_ms, p99_ms, .. }, .. } = self;
-        format!("{system:<8} {row:<47} {per_second:>10.0} a second, p50 {p50_ms:.2} ms, p99 {p99_ms:.2} ms")
+        format!("{system:<11} {row:<47} {per_second:>10.0} a second, p50 {p50_ms:.2} ms, p99 {p99_ms:.2} ms")
     }
 }
 
@@ -88,6 +88,7 @@ pub async fn highest_rate(system: &dyn System, row: &'static Row, seed: u64, tim
     settled(system).await;
     let load = Load::begin(system.callers(row).await?, row, seed, times.closed_loop());
     let (before, after) = usage_during(system, &load).await;
+    let memory_bytes = system.replicas().into_iter().map(memory_bytes).max().unwrap_or(0);
     let answers = load.finish().await?;
     let transfers = answers.answers.len() as f64 * per_request;
     let used = sum_of_differences(&before, &after);
@@ -104,8 +105,7 @@ pub async fn highest_rate(system: &dyn System, row: &'static Row, seed: u64, tim
         places: if row.is_read() { places(&answers) } else { Vec::new() },
         cpu_us_per_transfer_and_replica: per_transfer(used.cpu_seconds * 1e6),
         bytes_written_per_transfer_and_replica: per_transfer(used.bytes_written as f64),
-        memory_mib_largest_replica: after.iter().map(|usage| usage.memory_bytes).max().unwrap_or(0) as f64
-            / f64::from(1 << 20),
+        memory_mib_largest_replica: memory_bytes as f64 / f64::from(1 << 20),
     })
 }
 
@@ -145,11 +145,7 @@ async fn usage_during(system: &dyn System, load: &Load) -> (Vec<Usage>, Vec<Usag
 fn sum_of_differences(before: &[Usage], after: &[Usage]) -> Usage {
     before.iter().zip(after).fold(Usage::default(), |sum, (before, after)| {
         let used = after.since(*before);
-        Usage {
-            cpu_seconds: sum.cpu_seconds + used.cpu_seconds,
-            bytes_written: sum.bytes_written + used.bytes_written,
-            memory_bytes: sum.memory_bytes + used.memory_bytes,
-        }
+        Usage { cpu_seconds: sum.cpu_seconds + used.cpu_seconds, bytes_written: sum.bytes_written + used.bytes_written }
     })
 }
 
@@ -176,7 +172,7 @@ pub struct Recovery {
 }
 
 pub async fn recovery(system: &mut dyn System, times: Times) -> Result<Recovery> {
-    let sixteen = &ROWS[1];
+    let sixteen = ROWS.iter().find(|row| row.name == "16 callers").expect("it exists");
     system.make_ready_for_a_kill().await?;
     // Long enough for a slow election.
     let measured = times.measured.max(Duration::from_secs(4));

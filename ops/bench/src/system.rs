@@ -61,15 +61,23 @@ pub enum Name {
     Jangbu,
     Postgres,
     Etcd,
+    Tigerbeetle,
 }
 
 impl Name {
+    /// All of them; TigerBeetle only if it is installed, as distributions don't package it.
+    pub fn usual() -> Vec<Name> {
+        let installed = crate::tigerbeetle::program().map(|_| Name::Tigerbeetle);
+        [Name::Jangbu, Name::Postgres, Name::Etcd].into_iter().chain(installed).collect()
+    }
+
     /// Starts it in its own folder.
     pub async fn start(self, folder: &Path) -> Result<Box<dyn System>> {
         Ok(match self {
             Name::Jangbu => Box::new(crate::jangbu::Jangbu::start(folder).await?),
             Name::Postgres => Box::new(crate::postgres::Postgres::start(folder).await?),
             Name::Etcd => Box::new(crate::etcd::Etcd::start(folder).await?),
+            Name::Tigerbeetle => Box::new(crate::tigerbeetle::TigerBeetle::start(folder).await?),
         })
     }
 }

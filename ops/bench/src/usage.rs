@@ -13,8 +13,6 @@ pub struct Usage {
     pub cpu_seconds: f64,
     /// Sent to the disk, as the kernel counts it.
     pub bytes_written: u64,
-    /// Current memory; shared memory is counted once.
-    pub memory_bytes: u64,
 }
 
 impl Usage {
@@ -24,17 +22,15 @@ impl Usage {
         for pid in tree(root) {
             sum.cpu_seconds += cpu_seconds(pid).unwrap_or(0.0);
             sum.bytes_written += field(&format!("/proc/{pid}/io"), "write_bytes:").unwrap_or(0);
-            sum.memory_bytes += field(&format!("/proc/{pid}/smaps_rollup"), "Pss:").unwrap_or(0) * 1_024;
         }
         sum
     }
 
-    /// Usage since `before`; memory is the current one.
+    /// Usage since `before`.
     pub fn since(self, before: Usage) -> Usage {
         Usage {
             cpu_seconds: (self.cpu_seconds - before.cpu_seconds).max(0.0),
             bytes_written: self.bytes_written.saturating_sub(before.bytes_written),
-            memory_bytes: self.memory_bytes,
         }
     }
 }
@@ -49,6 +45,11 @@ pub fn tree(root: u32) -> Vec<u32> {
         next += 1;
     }
     pids
+}
+
+/// Of a process and its descendants; shared memory is counted once. Walks their page tables, so not while they are measured.
+pub fn memory_bytes(root: u32) -> u64 {
+    tree(root).iter().filter_map(|pid| field(&format!("/proc/{pid}/smaps_rollup"), "Pss:")).sum::<u64>() * 1_024
 }
 
 /// The most physical memory that a process has used.
@@ -81,7 +82,7 @@ mod tests {
         while Usage::of_tree(pid).since(before).cpu_seconds < 0.02 {
             sum = (0..1_000_000u64).fold(sum, |sum, number| std::hint::black_box(sum ^ number));
         }
-        assert!(Usage::of_tree(pid).memory_bytes > 100_000);
+        assert!(memory_bytes(pid) > 100_000);
     }
 
     #[test]

@@ -29,6 +29,8 @@ pub enum Access {
     ClientPerNode,
     /// The tasks of one program share one client, which prefers the leader.
     OneClient,
+    /// The same, and each caller pays over a stream of its own instead of with calls.
+    Stream,
     /// Without the library: each lookup is a gRPC call, on one connection per node.
     Unbatched,
 }
@@ -78,6 +80,7 @@ const LOCAL: Work = Work::Lookup(Freshness::Local);
 /// Payments come first, so that accounts have a history. The large workload is last, as its accounts remain.
 pub const ROWS: &[Row] = &[
     pay("1 caller", 1, 1, Mix::Uniform).quick(),
+    pay("1 caller, stream", 1, 1, Mix::Uniform).by(Access::Stream).quick(),
     pay("16 callers", 16, 1, Mix::Uniform).quick(),
     pay("16 callers, one client", 16, 1, Mix::Uniform).by(Access::OneClient).quick(),
     pay("100 callers", 100, 1, Mix::Uniform).quick(),
@@ -104,6 +107,7 @@ pub const ROWS: &[Row] = &[
     row("lookup, local, 1,000 callers", 1_000, LOCAL).quick(),
     row("lookup, local, 1,000 callers, unbatched", 1_000, LOCAL).by(Access::Unbatched).quick(),
     row("history of an account, 16 callers", 16, Work::History).quick(),
+    row("history of an account, 16 callers, one client", 16, Work::History).by(Access::OneClient).quick(),
     Row {
         accounts_count: ACCOUNTS_COUNT_LARGE,
         ..pay("largest requests, 5 million accounts, Zipf", 4, LARGEST, Mix::Zipf).quick()

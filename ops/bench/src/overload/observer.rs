@@ -10,7 +10,9 @@ use std::{
 
 use jangbu_client::{Client, id};
 use jangbu_ledger::{Account, AccountFlags, AccountId, CreateAccountStatus};
-use jangbu_ops::{connection, credentials::SharedTransport, dev::local_cluster::LocalCluster, error::Failure, http};
+use jangbu_ops::{
+    connection, credentials::SharedTransport, dev::local_cluster::LocalCluster, error::Failure, http, output,
+};
 use tokio::{task::JoinSet, time::sleep};
 
 use super::TIMEOUT;
@@ -112,7 +114,8 @@ async fn sample_cpu(pids: Vec<u32>, seen: Arc<Seen>) {
 async fn probe(address: String, path: &'static str, interval: Duration, limit: Duration, seen: Arc<Seen>) {
     loop {
         let response = http::get(&address, path, limit).await;
-        if !response.is_some_and(|(head, _)| head.starts_with("HTTP/1.1 200")) {
+        if !response.as_ref().is_some_and(|(head, _)| head.starts_with("HTTP/1.1 200")) {
+            output::note(format!("{address}{path} failed: {:?}", response.map(|(_, body)| body)));
             seen.probes_failed.fetch_add(1, Ordering::Relaxed);
         }
         sleep(interval).await;
