@@ -297,6 +297,7 @@ async fn callers_that_return_at_once_stay_in_one_batch() {
             }
         })
     });
-    join_all(callers).await.into_iter().for_each(Result::unwrap);
+    // Spawned by the worker, so that none has a head start.
+    tokio::spawn(async { join_all(callers).await }).await.unwrap().into_iter().for_each(Result::unwrap);
     assert!(cluster.nodes[0].lookups_count() < 130, "{} requests", cluster.nodes[0].lookups_count());
 }

@@ -246,8 +246,9 @@ async fn calls_that_may_wait_start_in_order_or_are_refused_in_time() {
 
 #[tokio::test(start_paused = true)]
 async fn inquiries_keep_a_fifth_when_posts_alone_are_too_many() {
-    let mut processor = Processor::new(lookup(Consistency::Linearizable));
-    processor.demands[0] = transfer(1, TransferFlags::POST_PENDING_TRANSFER);
-    let ([posts, inquiries], _) = processor.settled([2.0, 2.0]).await;
-    assert!(posts > 0.6 && inquiries > 0.2, "{posts:.2} and {inquiries:.2}");
+    let limit = learned_limit();
+    let demands = [transfer(1, TransferFlags::POST_PENDING_TRANSFER), lookup(Consistency::Linearizable)];
+    let started = demands.map(|demand| (0..1_000).flat_map(|_| limit.start(demand)).collect::<Vec<_>>());
+    let [posts, inquiries] = [0, 1].map(|kind| started[kind].len() as u64 * demands[kind].work);
+    assert!((posts / 4..posts / 2).contains(&inquiries), "{posts} and {inquiries}");
 }
