@@ -63,7 +63,7 @@ const CALLS_MIN: usize = 32;
 /// of the time, then so is everything that all of them send.
 const TIME_PART: u32 = 5;
 
-/// How often other tasks may run before a batch is sent. A turn in which none is ready takes about a microsecond.
+/// How often other tasks may run before a batch is sent. Few, as the callers may not return at all.
 const TURNS_MAX: usize = 8;
 
 type Outcome<R> = Result<R, ClientError>;

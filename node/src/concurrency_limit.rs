@@ -80,7 +80,7 @@ const PACE_UNANSWERED: Duration = Duration::from_millis(110);
 
 /// How often connections are read only to refuse calls, for each call that is answered, …
 const REFUSING_READS: f64 = 0.3;
-/// … and how often rather than that pauses become long.
+/// … and how often at most, before pauses grow beyond [`PAUSE_LONG`].
 const REFUSING_READS_MAX: f64 = 0.7;
 
 /// The most that one connection adds to the others' pauses: while hardly any call ends, the node waits for something else than
@@ -94,7 +94,7 @@ const PAUSE_LONG: Duration = Duration::from_millis(700);
 const PAUSE_MAX: Duration = Duration::from_secs(8);
 
 /// Under overload, entries and read rounds end a few times in this time.
-const SERVED_LATELY: Duration = Duration::from_millis(400);
+const QUORUM_AGE_MAX: Duration = Duration::from_millis(400);
 
 /// Of a call that waits for room.
 const WAIT_MAX: Duration = Duration::from_millis(700);
@@ -138,7 +138,7 @@ struct State {
     /// The end of the latest pause.
     paused_until: Instant,
     /// See [`ConcurrencyLimit::note_quorum`].
-    served_at: Instant,
+    quorum_at: Instant,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -256,7 +256,7 @@ impl ConcurrencyLimit {
     /// Notes that an entry or a read round was answered. Calls don't show that: they also end when they fail.
     pub fn note_quorum(&self) {
         if let Some(mut state) = self.lock() {
-            state.served_at = state.changed_at;
+            state.quorum_at = state.changed_at;
         }
     }
 
@@ -271,7 +271,7 @@ impl ConcurrencyLimit {
         let last = state.paused_until.saturating_duration_since(now);
         let mut pause = (last + interval(REFUSING_READS)).min(PAUSE_LONG);
         // Without a leader, long pauses would gain nothing, and outlast the election.
-        if now - state.served_at < SERVED_LATELY {
+        if now - state.quorum_at < QUORUM_AGE_MAX {
             pause = pause.max(last + interval(REFUSING_READS_MAX)).min(PAUSE_MAX);
         }
         state.paused_until = now + pause.max(last);
@@ -314,7 +314,7 @@ impl State {
             retry_after: RETRY_AFTER_MIN,
             pace: Duration::ZERO,
             paused_until: now,
-            served_at: now,
+            quorum_at: now,
         }
     }
 

@@ -17,7 +17,8 @@
 //!
 //! Invariants
 //! * A read never uses a round that started before the read arrived.
-//! * A quorum has followed the leader after the round started, by `peers/acknowledgements.rs`. No clock or lease stands in for that.
+//! * A quorum has followed the leader after the round started, by `peers/acknowledgements.rs` or by the asking follower's vote.
+//!   No clock or lease stands in for that.
 //! * The reported staleness is an upper bound, measured with this node's monotonic clock alone.
 //!
 //! Not here: the state itself (`raft_store::StateReader`).

@@ -111,7 +111,7 @@ impl System for TigerBeetle {
         self.processes.iter().flatten().map(|process| process.pid).collect()
     }
 
-    /// All its reads are linearizable. Creating millions of accounts would take most of a run.
+    /// All its reads are linearizable. Like the other systems, it leaves out the large workload.
     fn can(&self, row: &Row) -> bool {
         row.accounts_count == ACCOUNTS_COUNT
             && !matches!(row.work, Work::Lookup(Freshness::BoundedStaleness | Freshness::Local))
