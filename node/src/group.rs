@@ -107,6 +107,7 @@ impl Group {
             raft: raft.clone(),
             envelope_check: envelope_check.clone(),
             receiver: incoming,
+            log: log.clone(),
             metrics: metrics.clone(),
             limit: peers.common.timings.snapshot_progress_timeout,
             one_at_a_time: Default::default(),
@@ -177,6 +178,7 @@ impl Group {
         background.spawn(notice_handler.run());
         background.spawn(step_down.run());
         background.spawn(watchdog.run());
+        background.spawn(self.membership.clone().finish_interrupted_changes());
         background.spawn(peers.clone().follow(self.raft.clone()));
         background.spawn(self.snapshots.clone().run());
         background.spawn(fast_failover::watch(self.raft.clone(), peers.clone()));

@@ -7,6 +7,9 @@
 //! Invariants
 //! * A node id is never used twice: Raft couldn't distinguish the new node from the old one, and would count votes and entries
 //!   that were lost with it.
+//! * A change of the voters takes two entries. Once the first is committed, the second follows, whatever becomes of its caller or
+//!   its leader: in between, a write needs a majority of the old voters and one of the new.
+//! * A leader changes nothing before it has committed an entry of its own term, which rules out the changes of earlier leaders.
 //! * No node is removed if the remaining ones could not form a quorum.
 //! * An address is changed only to one where the member itself answers: a cluster that reached another node under this id could
 //!   elect two leaders.
@@ -26,7 +29,7 @@ use jangbu_proto::{
     entry::NodeInfo,
     reason,
 };
-use jangbu_raft_store::{Raft, StateReader, TypeConfig};
+use jangbu_raft_store::{Raft, StateReader, TypeConfig, type_config::StoredMembership};
 use openraft::{
     ChangeMembers, Instant as _, RaftMetrics,
     async_runtime::WatchReceiver,
@@ -34,7 +37,7 @@ use openraft::{
 };
 use tokio::{
     sync::watch,
-    time::{Instant, timeout_at},
+    time::{Instant, sleep, timeout_at},
 };
 
 use crate::{
@@ -50,6 +53,9 @@ const LAG_ENTRIES_MAX: u64 = 1_000;
 
 /// The most voters; more would slow down every write for no more safety.
 const VOTERS_MAX: usize = 9;
+
+/// The time limit of an attempt to finish an interrupted change, and the pause before the next.
+const FINISH_LIMIT: Duration = Duration::from_secs(1);
 
 pub struct Membership {
     pub raft: Raft,
@@ -116,7 +122,7 @@ impl Membership {
             }
         }
         if !fresh.is_empty() {
-            self.change(ChangeMembers::AddNodes(fresh), true, deadline).await?;
+            self.change(ChangeMembers::AddNodes(fresh), deadline).await?;
         }
         Ok(ids)
     }
@@ -127,7 +133,7 @@ impl Membership {
         let _alone = self.alone()?;
         let (id, known, node) = self.identify_member(peer_address, deadline).await?;
         if known != node {
-            self.change(ChangeMembers::SetNodes(BTreeMap::from([(id, node)])), true, deadline).await?;
+            self.change(ChangeMembers::SetNodes(BTreeMap::from([(id, node)])), deadline).await?;
         }
         Ok(id)
     }
@@ -157,13 +163,14 @@ impl Membership {
     pub async fn promote(&self, ids: &[u64], deadline: Instant) -> Result<(), CallError> {
         let _alone = self.alone()?;
         let metrics = self.metrics();
-        let voters: BTreeSet<u64> = metrics.membership_config.voter_ids().collect();
+        // Half-way through a change, those after it.
+        let voters = metrics.membership_config.membership().get_joint_config().last().cloned().unwrap_or_default();
         if let Some(id) = ids.iter().find(|id| self.member(**id).is_none()) {
             return Err(unknown_node(*id));
         }
         let learners: BTreeSet<u64> = ids.iter().copied().filter(|id| !voters.contains(id)).collect();
         if learners.is_empty() {
-            return Ok(());
+            return if is_settled(&metrics) { Ok(()) } else { self.finish_change(deadline).await };
         }
         if voters.len() + learners.len() > VOTERS_MAX {
             let message = format!(
@@ -180,7 +187,7 @@ impl Membership {
             };
             return Err(CallError::precondition(reason::LAGGING, message));
         }
-        self.change(ChangeMembers::AddVoterIds(learners), true, deadline).await
+        self.change(ChangeMembers::AddVoterIds(learners), deadline).await
     }
 
     /// Removes a node for good. Blocks on a quorum.
@@ -193,10 +200,10 @@ impl Membership {
         let metrics = self.metrics();
         let voters: BTreeSet<u64> = metrics.membership_config.voter_ids().collect();
         if !voters.contains(&id) {
-            return self.change(ChangeMembers::RemoveNodes(BTreeSet::from([id])), true, deadline).await;
+            return self.change(ChangeMembers::RemoveNodes(BTreeSet::from([id])), deadline).await;
         }
         self.check_rest(&metrics, &voters, id, force)?;
-        self.change(ChangeMembers::RemoveVoters(BTreeSet::from([id])), false, deadline).await
+        self.change(ChangeMembers::RemoveVoters(BTreeSet::from([id])), deadline).await
     }
 
     /// Transfers the leadership to a voter; 0: to the most up-to-date one. Returns the leader and its term.
@@ -223,6 +230,33 @@ impl Membership {
             Ok(Ok(now)) => Ok((now.leader_id().unwrap_or_default(), now.term)),
             _ => Err(CallError::unavailable(reason::NO_LEADER, format!("node {to} did not take over in time"))),
         }
+    }
+
+    /// Finishes each change of the voters that was interrupted between its two entries, while this node leads.
+    pub async fn finish_interrupted_changes(self: Arc<Self>) {
+        let mut changes = self.raft.server_metrics();
+        let is_half_done = || {
+            let metrics = self.raft.server_metrics().borrow_watched().clone();
+            metrics.state.is_leader() && is_joint(&metrics.committed_membership_config)
+        };
+        loop {
+            while is_half_done() {
+                // Usually its caller is about to finish it.
+                sleep(FINISH_LIMIT).await;
+                if let Some(_alone) = self.alone().ok().filter(|_| is_half_done()) {
+                    let outcome = self.finish_change(Instant::now() + FINISH_LIMIT).await;
+                    tracing::info!(?outcome, "an interrupted change of the voters is continued");
+                }
+            }
+            if changes.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Leaves the joint configuration.
+    async fn finish_change(&self, deadline: Instant) -> Result<(), CallError> {
+        self.change(ChangeMembers::AddVoterIds(BTreeSet::new()), deadline).await
     }
 
     /// The members as this node knows them.
@@ -365,13 +399,17 @@ impl Membership {
         heard.is_some_and(|heard| heard.elapsed() < limit)
     }
 
-    async fn change(
-        &self,
-        change: ChangeMembers<u64, NodeInfo>,
-        retain: bool,
-        deadline: Instant,
-    ) -> Result<(), CallError> {
-        let done = timeout_at(deadline, self.raft.change_membership(change, retain)).await;
+    /// Voters that are removed don't stay as learners.
+    async fn change(&self, change: ChangeMembers<u64, NodeInfo>, deadline: Instant) -> Result<(), CallError> {
+        let wait = self.raft.wait(Some(deadline.saturating_duration_since(Instant::now())));
+        let has_committed = wait.metrics(
+            |now| now.last_applied.is_some_and(|applied| applied.leader_id.term == now.current_term),
+            "an entry of this term is applied",
+        );
+        has_committed
+            .await
+            .map_err(|_| CallError::unavailable(reason::NO_QUORUM, "the leader has yet to reach a quorum"))?;
+        let done = timeout_at(deadline, self.raft.change_membership(change, false)).await;
         changed(done.map(|done| done.map(drop)))
     }
 
@@ -383,6 +421,16 @@ impl Membership {
         // Cloned at once: a borrow blocks the Raft core.
         self.raft.metrics().borrow_watched().clone()
     }
+}
+
+/// Whether it has both the old voters and the new.
+fn is_joint(membership: &StoredMembership) -> bool {
+    membership.membership().get_joint_config().len() > 1
+}
+
+/// Whether no change is in progress.
+fn is_settled(metrics: &RaftMetrics<TypeConfig>) -> bool {
+    metrics.membership_config == metrics.committed_membership_config && !is_joint(&metrics.membership_config)
 }
 
 /// Entries a node has yet to receive; known to a leader only.

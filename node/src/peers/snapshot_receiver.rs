@@ -17,7 +17,7 @@ use jangbu_proto::{
     },
     reason,
 };
-use jangbu_raft_store::{Incoming, Offered, Raft, ReceiveError, SnapshotReceiver};
+use jangbu_raft_store::{Incoming, LogStore, Offered, Raft, ReceiveError, SnapshotReceiver, Vote};
 use openraft::async_runtime::WatchReceiver;
 use tokio::{
     sync::{Mutex, mpsc},
@@ -35,6 +35,7 @@ pub struct SnapshotReception {
     pub raft: Raft,
     pub envelope_check: Arc<EnvelopeCheck>,
     pub receiver: SnapshotReceiver,
+    pub log: LogStore,
     pub metrics: Arc<Metrics>,
     pub limit: Duration,
     pub one_at_a_time: Mutex<()>,
@@ -61,9 +62,7 @@ impl SnapshotReception {
                 // A leader that missed the answer to an earlier transfer offers a snapshot that is installed already.
                 tracing::info!(from, "the offered snapshot is installed already");
                 let vote = self.raft.metrics().borrow_watched().vote;
-                reply(replies, Replied::Installed(SnapshotInstalled { vote: Some(convert::vote_to_wire(&vote)) }))
-                    .await;
-                return Ok(());
+                return self.acknowledge(&vote, replies).await;
             }
         };
         let files: Vec<FileWant> =
@@ -79,8 +78,17 @@ impl SnapshotReception {
         let installed = self.raft.install_full_snapshot(vote, snapshot).await;
         let installed = installed.map_err(|error| CallError::internal(error.to_string()))?;
         tracing::info!(from, "the snapshot is installed");
-        reply(replies, Replied::Installed(SnapshotInstalled { vote: Some(convert::vote_to_wire(&installed.vote)) }))
-            .await;
+        self.acknowledge(&installed.vote, replies).await
+    }
+
+    /// Raft installs no snapshot whose entries are committed here already, but this disk may not have them yet.
+    async fn acknowledge(
+        &self,
+        vote: &Vote,
+        replies: &mpsc::Sender<Result<SnapshotReply, tonic::Status>>,
+    ) -> Result<(), CallError> {
+        self.log.synced().await?;
+        reply(replies, Replied::Installed(SnapshotInstalled { vote: Some(convert::vote_to_wire(vote)) })).await;
         Ok(())
     }
 

@@ -4,9 +4,9 @@ use jangbu_proto::cluster::v1::{
     AddMemberRequest, InitializeRequest, MoveLeaderRequest, PromoteMemberRequest, RemoveMemberRequest,
 };
 use tokio::time::{Instant, sleep};
-use tonic::Code;
+use tonic::{Code, Request};
 
-use crate::harness::{Cluster, PATIENCE, reason, slow_elections};
+use crate::harness::{Cluster, PATIENCE, long_leases, reason, slow_elections};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_is_added_promoted_and_takes_the_place_of_a_dead_one() {
@@ -84,6 +84,22 @@ async fn nobody_is_removed_if_the_rest_could_not_go_on() {
     // Of the two that would be left, one is dead.
     let status = operator.remove_member(RemoveMemberRequest { node_id: others[1], force: true }).await.unwrap_err();
     assert_eq!((status.code(), reason(&status).as_str()), (Code::FailedPrecondition, "NO_QUORUM_LEFT"), "{status:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_removal_whose_caller_gave_up_half_way_is_finished() {
+    let mut cluster = Cluster::adjusted(3, long_leases).await;
+    cluster.open_accounts().await;
+    cluster.until_equal().await;
+    let leader = cluster.leader(1).await;
+    let (absent, removed) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    // It still counts as answering, and the two that are to remain can commit nothing without it.
+    cluster.kill(absent).await;
+    let mut request = Request::new(RemoveMemberRequest { node_id: removed, force: false });
+    request.set_timeout(Duration::from_secs(2));
+    cluster.operator(leader).await.remove_member(request).await.unwrap_err();
+    cluster.start(absent).await;
+    cluster.until(leader, "two members are left", |status| status.members.len() == 2).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
