@@ -29,7 +29,7 @@ use core::{hint::black_box, mem};
 use foldhash::fast::FixedState;
 use hashbrown::{HashMap, HashSet};
 
-use crate::index::{Fragment, Index};
+use crate::index::{IdHash, Index};
 use crate::recent::{Buffers, Link, Links, Mark, Recent};
 use crate::{
     Account, AccountFlags, AccountId, EventKind, EventNumber, Frozen, Head, IdState, JournalEvent, PendingState, Side,
@@ -117,10 +117,10 @@ impl Books {
         }
     }
 
-    /// Begins to restore books by indexing their accounts' ids, which come in the order of slots. Needs no balances, so the store
+    /// Begins to restore books by indexing the hashes of their accounts' ids, in the order of slots. Needs no balances, so the store
     /// can bring those up to date meanwhile. Call `restore_accounts` next.
-    pub fn with_account_ids(ids: &[AccountId]) -> Books {
-        let slots = Index::of(ids.iter().map(|id| id.0));
+    pub fn with_account_ids(ids: &[IdHash]) -> Books {
+        let slots = Index::of(ids);
         Books { slots, last_events: alloc::vec![Link::NONE; ids.len()], ..Books::new() }
     }
 
@@ -249,7 +249,7 @@ impl Books {
 
     #[inline]
     pub fn slot(&self, id: AccountId) -> Option<Slot> {
-        let found = self.slots.find(Fragment::of(id.0), |slot| self.accounts[slot as usize].id == id);
+        let found = self.slots.find(IdHash::of(id.0), |slot| self.accounts[slot as usize].id == id);
         found.map(Slot)
     }
 
@@ -268,8 +268,8 @@ impl Books {
 
     /// Looks an id up in memory.
     pub fn recent_id(&self, id: TransferId) -> Option<IdState> {
-        let fragment = Fragment::of(id.0);
-        self.recent.find(id, fragment).or_else(|| self.frozen.as_ref()?.find(id, fragment))
+        let hash = IdHash::of(id.0);
+        self.recent.find(id, hash).or_else(|| self.frozen.as_ref()?.find(id, hash))
     }
 
     /// Looks a change event up in memory.
@@ -446,7 +446,7 @@ impl Books {
         let slot = self.next_slot();
         self.accounts.push(account);
         self.last_events.push(Link::NONE);
-        self.slots.insert(Fragment::of(account.id.0), slot.0);
+        self.slots.insert(IdHash::of(account.id.0), slot.0);
     }
 
     /// Changes the two accounts of `decision` and adds the change event to the journal.
@@ -574,7 +574,7 @@ impl Books {
 
     fn undo_account_creations(&mut self, count: usize) {
         for slot in count..self.accounts.len() {
-            self.slots.remove(Fragment::of(self.accounts[slot].id.0), slot as u32);
+            self.slots.remove(IdHash::of(self.accounts[slot].id.0), slot as u32);
         }
         self.accounts.truncate(count);
         self.last_events.truncate(count);

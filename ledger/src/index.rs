@@ -25,23 +25,23 @@ pub(crate) struct Index {
 
 #[derive(Clone, Copy, Debug)]
 struct Entry {
-    fragment: u32,
+    hash: u32,
     place: u32,
 }
 
 /// The 32 bits of an id's hash. Computed once where several indexes are searched.
 #[derive(Clone, Copy)]
-pub(crate) struct Fragment(u32);
+pub struct IdHash(u32);
 
-impl Fragment {
+impl IdHash {
     #[inline]
-    pub(crate) fn of(id: u128) -> Fragment {
-        Fragment(FixedState::default().hash_one(id) as u32)
+    pub fn of(id: u128) -> IdHash {
+        IdHash(FixedState::default().hash_one(id) as u32)
     }
 
-    /// Spreads the fragment over 64 bits: the table takes its buckets from the low bits and its tags from the high ones.
+    /// Spreads the hash over 64 bits: the table takes its buckets from the low bits and its tags from the high ones.
     #[inline]
-    fn hash(self) -> u64 {
+    fn spread(self) -> u64 {
         u64::from(self.0).wrapping_mul(0x9e37_79b9_7f4a_7c15)
     }
 }
@@ -51,38 +51,37 @@ impl Index {
     ///
     /// Fills the table region by region: in the order of the list, each of millions of ids would wait for main memory. Only the
     /// speed depends on how the table chooses its buckets.
-    pub(crate) fn of(ids: impl ExactSizeIterator<Item = u128>) -> Index {
+    pub(crate) fn of(ids: &[IdHash]) -> Index {
         let mut index = Index { table: HashTable::with_capacity(ids.len()) };
         let regions_count = index.table.capacity().div_ceil(REGION_BUCKETS).next_power_of_two();
         let expected = ids.len() / regions_count;
         let mut regions: Vec<Vec<Entry>> =
             (0..regions_count).map(|_| Vec::with_capacity(expected + expected / 16)).collect();
-        for (id, place) in ids.zip(0..) {
-            let fragment = Fragment::of(id);
-            let region = (fragment.hash() as usize / REGION_BUCKETS) & (regions_count - 1);
-            regions[region].push(Entry { fragment: fragment.0, place });
+        for (hash, place) in ids.iter().zip(0..) {
+            let region = (hash.spread() as usize / REGION_BUCKETS) & (regions_count - 1);
+            regions[region].push(Entry { hash: hash.0, place });
         }
-        regions.into_iter().flatten().for_each(|entry| index.insert(Fragment(entry.fragment), entry.place));
+        regions.into_iter().flatten().for_each(|entry| index.insert(IdHash(entry.hash), entry.place));
         index
     }
 
     /// Returns the place whose record has the id; `is_it` compares the record at a place.
     #[inline]
-    pub(crate) fn find(&self, fragment: Fragment, is_it: impl Fn(u32) -> bool) -> Option<u32> {
-        let found = self.table.find(fragment.hash(), |entry| entry.fragment == fragment.0 && is_it(entry.place));
+    pub(crate) fn find(&self, hash: IdHash, is_it: impl Fn(u32) -> bool) -> Option<u32> {
+        let found = self.table.find(hash.spread(), |entry| entry.hash == hash.0 && is_it(entry.place));
         found.map(|entry| entry.place)
     }
 
     /// Adds an id that is not in the index yet.
     #[inline]
-    pub(crate) fn insert(&mut self, fragment: Fragment, place: u32) {
-        let entry = Entry { fragment: fragment.0, place };
-        self.table.insert_unique(fragment.hash(), entry, |entry| Fragment(entry.fragment).hash());
+    pub(crate) fn insert(&mut self, hash: IdHash, place: u32) {
+        let entry = Entry { hash: hash.0, place };
+        self.table.insert_unique(hash.spread(), entry, |entry| IdHash(entry.hash).spread());
     }
 
     /// Removes a place that is in the index.
-    pub(crate) fn remove(&mut self, fragment: Fragment, place: u32) {
-        let entry = self.table.find_entry(fragment.hash(), |entry| entry.place == place);
+    pub(crate) fn remove(&mut self, hash: IdHash, place: u32) {
+        let entry = self.table.find_entry(hash.spread(), |entry| entry.place == place);
         entry.expect("what is removed from the index is in it").remove();
     }
 
@@ -96,17 +95,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ids_that_share_a_fragment_are_told_apart_by_their_records() {
+    fn ids_that_share_a_hash_are_told_apart_by_their_records() {
         let ids: Vec<u128> = (0..1_000).collect();
         let mut index = Index::default();
-        let fragment = Fragment(7);
-        (0..1_000).for_each(|place| index.insert(fragment, place));
+        let hash = IdHash(7);
+        (0..1_000).for_each(|place| index.insert(hash, place));
         for place in 0..1_000 {
-            assert_eq!(index.find(fragment, |at| ids[at as usize] == u128::from(place)), Some(place));
+            assert_eq!(index.find(hash, |at| ids[at as usize] == u128::from(place)), Some(place));
         }
-        index.remove(fragment, 500);
-        assert_eq!(index.find(fragment, |at| ids[at as usize] == 500), None);
-        assert_eq!(index.find(fragment, |at| ids[at as usize] == 501), Some(501));
-        assert_eq!(index.find(Fragment(8), |_| true), None);
+        index.remove(hash, 500);
+        assert_eq!(index.find(hash, |at| ids[at as usize] == 500), None);
+        assert_eq!(index.find(hash, |at| ids[at as usize] == 501), Some(501));
+        assert_eq!(index.find(IdHash(8), |_| true), None);
     }
 }

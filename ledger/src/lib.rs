@@ -52,6 +52,7 @@ pub use filter::{
     QueryFilterFlags,
 };
 pub use head::Head;
+pub use index::IdHash;
 pub use invariants::{Sum, Totals};
 pub use journal::{EventKind, EventNumber, IdState, JournalEvent, PendingState, Side};
 pub use recent::Frozen;

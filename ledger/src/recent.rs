@@ -17,7 +17,7 @@
 use alloc::vec::Vec;
 use foldhash::fast::FixedState;
 
-use crate::index::{Fragment, Index};
+use crate::index::{IdHash, Index};
 use crate::{EventNumber, Head, IdState, JournalEvent, PendingState, TransferId};
 
 /// The previous event of the same account: its number plus one, or 0 for none. So "before n" is one comparison.
@@ -118,10 +118,10 @@ impl Recent {
     }
 
     #[inline]
-    pub(crate) fn find(&self, id: TransferId, fragment: Fragment) -> Option<IdState> {
+    pub(crate) fn find(&self, id: TransferId, hash: IdHash) -> Option<IdState> {
         // The slices are made inside the closure: reading a length that was written a moment ago would stall until the whole
         // last event has reached the cache, which takes a third of a transfer's time.
-        let place = self.ids.find(fragment, |place| id_at(place, &self.events, &self.burnt) == id)?;
+        let place = self.ids.find(hash, |place| id_at(place, &self.events, &self.burnt) == id)?;
         Some(state_at(place, self.first))
     }
 
@@ -143,7 +143,7 @@ impl Recent {
         assert!(place < BURNT as usize, "the store flushes long before two thousand million events");
         if event.kind.records_transfer() {
             self.transfer_timestamps.push(event.transfer.timestamp);
-            self.ids.insert(Fragment::of(event.transfer.id.0), place as u32);
+            self.ids.insert(IdHash::of(event.transfer.id.0), place as u32);
         }
         if let Some(state) = event.kind.resolves_to() {
             let pending = event.pending.expect("an event that resolves names what it resolves");
@@ -159,7 +159,7 @@ impl Recent {
         let place = self.burnt.len();
         assert!(place < BURNT as usize, "the store flushes long before two thousand million ids are burnt");
         self.burnt.push(id);
-        self.ids.insert(Fragment::of(id.0), place as u32 | BURNT);
+        self.ids.insert(IdHash::of(id.0), place as u32 | BURNT);
     }
 
     pub(crate) fn mark(&self) -> Mark {
@@ -179,7 +179,7 @@ impl Recent {
         for place in mark.events..self.events.len() {
             let event = &self.events[place];
             if event.kind.records_transfer() {
-                self.ids.remove(Fragment::of(event.transfer.id.0), place as u32);
+                self.ids.remove(IdHash::of(event.transfer.id.0), place as u32);
             }
         }
         for (pending, _) in self.resolutions.drain(mark.resolutions..) {
@@ -245,8 +245,8 @@ impl Frozen {
     }
 
     #[inline]
-    pub(crate) fn find(&self, id: TransferId, fragment: Fragment) -> Option<IdState> {
-        let place = self.ids.find(fragment, |place| id_at(place, &self.events, &self.burnt) == id)?;
+    pub(crate) fn find(&self, id: TransferId, hash: IdHash) -> Option<IdState> {
+        let place = self.ids.find(hash, |place| id_at(place, &self.events, &self.burnt) == id)?;
         Some(state_at(place, self.first))
     }
 

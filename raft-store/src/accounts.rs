@@ -94,7 +94,7 @@ pub fn read(
     engine: &dyn Engine,
     header: &StateHeader,
     slots: Range<usize>,
-    visit: &mut dyn FnMut(Account),
+    visit: &mut impl FnMut(Account),
 ) -> Result<(), StoreError> {
     assert_eq!(slots.start % ACCOUNTS_PER_PAGE, 0, "what is read begins with a page");
     let end = slots.end.min(header.accounts_count as usize);

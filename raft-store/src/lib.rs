@@ -39,6 +39,7 @@ pub mod testing;
 
 use std::{path::PathBuf, sync::Arc};
 
+use futures_util::future::join;
 use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
 
 use blocking::{Blocking, Lane, Lanes, run_blocking};
@@ -145,22 +146,30 @@ pub async fn open(config: StoreConfig, env: StoreEnv) -> Result<Store, StoreErro
     let group_dir = config.data_dir.join(format!("group-{}", config.group));
     let log_setup =
         LogSetup { dir: group_dir.join("log"), group: config.group, config: config.log, must_exist: founded };
-    let log = LogStore::open(log_setup, env.log_vfs, env.blocking.clone(), fatal.clone()).await?;
+    let log = LogStore::open(log_setup, env.log_vfs, env.blocking.clone(), fatal.clone());
 
     let group_folder = GroupFolder::new(env.state_vfs, env.engines, group_dir);
-    let (data_folder, blocking, filter_bytes) = (folder.clone(), env.blocking.clone(), config.state.filter_bytes);
-    let opening = run_blocking(&*env.blocking, Lane::Snapshot, move || {
+    let filter_bytes = config.state.filter_bytes;
+    let open_state = move || {
         let number = group_folder.prepare(founded)?;
-        let (state, flusher) = snapshot::install::open_state(&group_folder, number, filter_bytes)?;
-        let applied_index = state.applied.map_or(0, |id| id.index);
+        let opened = snapshot::install::open_state(&group_folder, number, filter_bytes)?;
+        Ok::<_, StoreError>((group_folder, number, opened))
+    };
+    let state = async { run_blocking(&*env.blocking, Lane::Snapshot, open_state).await };
+    // Both at once; but a state is created only beside a log.
+    let (log, state) = if founded { join(log, state).await } else { (Ok(log.await?), state.await) };
+    let (log, (group_folder, number, (state, flusher))) = (log?, state?);
+
+    let (data_folder, blocking, applied_index) = (folder.clone(), env.blocking.clone(), state.point().log_index);
+    let opening = run_blocking(&*env.blocking, Lane::Snapshot, move || {
         let snapshots =
             Snapshots::open(group_folder, data_folder.clone(), config.group, number, applied_index, blocking)?;
         if !founded {
             data_folder.initialize(config.new_incarnation)?;
         }
-        Ok::<_, StoreError>((state, flusher, snapshots))
+        Ok::<_, StoreError>(snapshots)
     });
-    let (state, flusher, snapshots) = opening.await?;
+    let snapshots = opening.await?;
     let (version, version_max) = (state.control.version(), config.state.version_max);
     if version > version_max {
         return Err(StoreError::TooNew { version, version_max });

@@ -59,7 +59,9 @@ impl Disk {
 
     fn restore(&self) -> Option<Books> {
         let mut accounts = self.accounts.clone();
-        let mut books = Books::with_account_ids(&accounts.iter().map(|account| account.id).collect::<Vec<_>>());
+        let mut books = Books::with_account_ids(
+            &accounts.iter().map(|account| jangbu_ledger::IdHash::of(account.id.0)).collect::<Vec<_>>(),
+        );
         for side in self.events.iter().flat_map(|event| [&event.debit, &event.credit]) {
             accounts[side.slot.0 as usize].set_side(side);
         }

@@ -123,7 +123,8 @@ pub fn inspect_part(
     entries_max: usize,
 ) -> Result<(Inspection, Range<u64>), StoreError> {
     let folder = Folder { vfs, dir, group };
-    let Scan { files, replay: Replay { vote, committed, index, .. }, .. } = folder.scan(&folder.list()?, false)?;
+    let Scan { files, replay: Replay { vote, committed, index, .. }, .. } =
+        folder.scan(&folder.list()?, false, &mut Vec::new())?;
     let held = index.first()..index.next_or_first();
     let mut entries = Vec::new();
     let mut indexes = (held.start.max(wanted.start)..held.end.min(wanted.end)).take(entries_max).peekable();
@@ -147,7 +148,7 @@ pub fn inspect_part(
 /// has the old one or the new one. Blocks on a disk.
 pub fn replace_entry(vfs: &dyn Vfs, dir: &Path, group: u32, entry: &Entry) -> Result<(), StoreError> {
     let folder = Folder { vfs, dir, group };
-    let Scan { files, replay: Replay { index, .. }, .. } = folder.scan(&folder.list()?, true)?;
+    let Scan { files, replay: Replay { index, .. }, .. } = folder.scan(&folder.list()?, true, &mut Vec::new())?;
     assert!((index.first()..index.next_or_first()).contains(&entry.log_id.index), "the caller has read this entry");
     let position = index.location(entry.log_id.index).position;
     let file = files.iter().rfind(|file| file.start() <= position).expect("an entry lies in a segment");
@@ -257,11 +258,12 @@ impl Folder<'_> {
 
     /// Scans; and once more if something would be removed or cut off, as both must agree.
     fn scan_and_confirm(&self, listing: &Listing, must_exist: bool) -> Result<Scan, StoreError> {
-        let scan = self.scan(listing, must_exist)?;
+        let mut buffer = Vec::new();
+        let scan = self.scan(listing, must_exist, &mut buffer)?;
         if scan.headless.is_none() && !scan.torn {
             return Ok(scan);
         }
-        let again = self.scan(listing, must_exist)?;
+        let again = self.scan(listing, must_exist, &mut buffer)?;
         if (again.end, again.headless.is_some()) == (scan.end, scan.headless.is_some()) {
             return Ok(again);
         }
@@ -270,7 +272,7 @@ impl Folder<'_> {
     }
 
     /// Reads and verifies everything, and changes nothing.
-    fn scan(&self, listing: &Listing, must_exist: bool) -> Result<Scan, StoreError> {
+    fn scan(&self, listing: &Listing, must_exist: bool, buffer: &mut Vec<u8>) -> Result<Scan, StoreError> {
         let mut files = self.newest_run(&listing.segments)?;
         let headless = self.split_headless(&mut files, must_exist)?;
         if files.is_empty() && must_exist {
@@ -279,9 +281,8 @@ impl Folder<'_> {
         let mut replay = Replay::default();
         let (mut end, mut stale, mut torn) = (0, 0, false);
         let mut unconfirmed = Vec::new();
-        let mut bytes = Vec::new();
         for (place, file) in files.iter().enumerate() {
-            let image = self.load(file, bytes)?;
+            let image = self.load(file, std::mem::take(buffer))?;
             end = self.replay(&image, files.get(place + 1), place == 0, &mut replay)?;
             let offset = end - file.start();
             stale = self.look_beyond(&image, offset).end.min(image.bytes.len() as u64).saturating_sub(offset);
@@ -291,7 +292,7 @@ impl Folder<'_> {
                 // Unlike `any`, this compiles to vector instructions.
                 torn = image.bytes[offset as usize..].iter().fold(0, |bits, byte| bits | byte) != 0;
             }
-            bytes = image.bytes;
+            *buffer = image.bytes;
         }
         if let Some(oldest) = files.first() {
             self.check_beginning(oldest, &replay.index)?;
@@ -426,8 +427,8 @@ impl Folder<'_> {
             let bytes = &image.bytes[offset..];
             let position = claimed_position(bytes).unwrap_or(u64::MAX);
             let in_place = image.file.head.is_none_or(|start| start + offset as u64 == position);
-            match parse_header(bytes, image.file.sequence, position, self.group) {
-                Ok(header) if in_place => {
+            match in_place.then(|| parse_header(bytes, image.file.sequence, position, self.group)) {
+                Some(Ok(header)) => {
                     beyond.durable = beyond.durable.max(header.durable);
                     beyond.end = beyond.end.max(offset as u64 + record_bytes(header.body_bytes as usize));
                     // A valid record's body is not searched: a client chose its bytes.

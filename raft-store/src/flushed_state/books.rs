@@ -13,7 +13,7 @@
 
 use std::{hint::black_box, mem::MaybeUninit, panic, thread};
 
-use jangbu_ledger::{Account, Books, Side};
+use jangbu_ledger::{Account, Books, IdHash, Side};
 use jangbu_raft_log::error::StoreError;
 
 use super::FlushedState;
@@ -29,9 +29,7 @@ impl FlushedState {
     /// The books as of the flush: accounts brought up to date, open expiries, the head. Reads the accounts and at most
     /// [`accounts::STRIPE_AGE_FLUSHES_MAX`] intervals of events.
     pub fn restore_books(&self) -> Result<Books, StoreError> {
-        let mut accounts = self.stored_accounts()?;
-        let mut ids = with_huge_pages(accounts.len());
-        ids.extend(accounts.iter().map(|account| account.id));
+        let (mut accounts, ids) = self.stored_accounts()?;
         let (rolled, mut books) =
             self.join(|| self.roll_forward(0, &mut accounts), move || Books::with_account_ids(&ids));
         rolled?;
@@ -60,26 +58,27 @@ impl FlushedState {
         })
     }
 
-    /// All accounts as their pages hold them.
-    fn stored_accounts(&self) -> Result<Vec<Account>, StoreError> {
-        let fill = |first: usize, places: &mut [MaybeUninit<Account>]| {
-            let mut filled = 0;
-            accounts::read(self.engine.as_ref(), &self.header, first..first + places.len(), &mut |account| {
-                places[filled].write(account);
-                filled += 1;
-            })?;
-            assert_eq!(filled, places.len(), "all accounts are read, or it is an error");
-            Ok::<_, StoreError>(())
-        };
+    /// All accounts as their pages hold them, and the hashes of their ids: taken later, each would wait for main memory.
+    fn stored_accounts(&self) -> Result<(Vec<Account>, Vec<IdHash>), StoreError> {
         let count = self.header.accounts_count as usize;
+        let fill = |first: usize, places: &mut [MaybeUninit<Account>]| {
+            let mut ids = Vec::with_capacity(count - first);
+            accounts::read(self.engine.as_ref(), &self.header, first..first + places.len(), &mut |account| {
+                places[ids.len()].write(account);
+                ids.push(IdHash::of(account.id.0));
+            })?;
+            assert_eq!(ids.len(), places.len(), "all accounts are read, or it is an error");
+            Ok::<_, StoreError>(ids)
+        };
         let half = count / 2 / ACCOUNTS_PER_PAGE * ACCOUNTS_PER_PAGE;
         let mut accounts = with_huge_pages(count);
         let (lower, upper) = accounts.spare_capacity_mut()[..count].split_at_mut(half);
         let (lower, upper) = self.join(|| fill(0, lower), || fill(half, upper));
-        lower.and(upper)?;
+        let mut ids = lower?;
+        ids.extend(upper?);
         // SAFETY: `fill` has written every place of both parts.
         unsafe { accounts.set_len(count) };
-        Ok(accounts)
+        Ok((accounts, ids))
     }
 
     /// Runs both; at the same time if there are many accounts.
