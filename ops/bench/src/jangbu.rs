@@ -197,7 +197,7 @@ fn consistency(freshness: Freshness) -> Consistency {
 }
 
 /// Zero is no account's id.
-fn account_id(number: u64) -> AccountId {
+pub fn account_id(number: u64) -> AccountId {
     AccountId(u128::from(number) + 1)
 }
 

@@ -56,7 +56,7 @@ use jangbu_ops::{
 use crate::{
     measure::{Outcome, Times},
     report::Report,
-    system::Name,
+    system::{Name, System},
     workload::{ROWS, Row},
 };
 
@@ -170,7 +170,6 @@ impl Arguments {
 
     async fn measure(&self, report: &mut Report) -> Result<()> {
         let rows = self.chosen();
-        let times = Times { warm_up: WARM_UP, measured: Duration::from_secs(self.seconds.into()) };
         let steps = u64::from(self.rounds) * self.systems.len() as u64 * (rows.len() as u64 + 1);
         let bar = progress::bar("measuring", steps);
         let began = Instant::now();
@@ -178,28 +177,22 @@ impl Arguments {
             for name in self.systems.iter().filter(|_| !rows.is_empty()) {
                 let folder = self.folder(*name)?;
                 let mut system = name.start(&folder).await?;
-                let able: Vec<_> = rows.iter().filter(|row| system.can(row)).collect();
-                let mut last: Option<(&Row, Outcome)> = None;
-                for row in able {
-                    bar.set_message(format!("{}, round {round}: {}", system.name(), row.name));
-                    system.open_accounts(row.accounts_count).await?;
-                    let seed = u64::from(round) << 8;
-                    let outcome = match last {
-                        Some((last, outcome)) if *name != Name::Jangbu && row.has_requests_of(last) => {
-                            Ok(Outcome { row: row.name, ..outcome })
-                        }
-                        _ if self.quick => measure::highest_rate(system.as_ref(), row, seed, times).await,
-                        _ => measure::row(system.as_mut(), row, seed, times).await,
+                let able: Vec<_> = rows.iter().copied().filter(|row| system.can(row)).collect();
+                for rows in able.chunk_by(|one, next| one.accounts_count == next.accounts_count) {
+                    system.open_accounts(rows[0].accounts_count).await?;
+                    // The other systems have one way to be reached, and are measured once for all of ours.
+                    let alike: Vec<_> =
+                        rows.chunk_by(|one, next| *name != Name::Jangbu && one.has_requests_of(next)).collect();
+                    let announce = |text| bar.set_message(text);
+                    let note = |outcome: &Outcome| {
+                        bar.suspend(|| output::note(format!("round {round}: {}", outcome.text())));
+                        bar.inc(1);
                     };
-                    let outcome = outcome.with_context(|| format!("{}, {}", system.name(), row.name))?;
-                    bar.suspend(|| output::note(format!("round {round}: {}", outcome.text())));
-                    report.add(outcome.clone());
-                    last = Some((row, outcome));
-                    bar.inc(1);
+                    self.measure_rows(system.as_mut(), &alike, round, report, announce, note).await?;
                 }
                 bar.set_message(format!("{}, round {round}: the leader is killed", system.name()));
                 system.open_accounts(workload::ACCOUNTS_COUNT).await?;
-                report.recovered(measure::recovery(system.as_mut(), times).await?);
+                report.recovered(measure::recovery(system.as_mut(), self.times()).await?);
                 drop(system);
                 std::fs::remove_dir_all(&folder).during(|| folder.display().to_string())?;
             }
@@ -216,6 +209,43 @@ impl Arguments {
         }
         bar.finish_and_clear();
         Ok(())
+    }
+
+    /// Measures the first row of each group, for all of it. Replicas are killed last: one that has rejoined may still repair itself.
+    async fn measure_rows(
+        &self,
+        system: &mut dyn System,
+        groups: &[&[&'static Row]],
+        round: u32,
+        report: &mut Report,
+        announce: impl Fn(String),
+        note: impl Fn(&Outcome),
+    ) -> Result<()> {
+        let (name, seed, times) = (system.name(), u64::from(round) << 8, self.times());
+        let title = |row: &Row| format!("{name}, round {round}: {}", row.name);
+        for rows in groups {
+            announce(title(rows[0]));
+            let outcome = match self.quick {
+                true => measure::highest_rate(system, rows[0], seed, times).await,
+                false => measure::rate_and_latency(system, rows[0], seed, times).await,
+            };
+            let outcome = outcome.with_context(|| title(rows[0]))?;
+            for outcome in rows.iter().map(|row| Outcome { row: row.name, ..outcome.clone() }) {
+                note(&outcome);
+                report.add(outcome);
+            }
+        }
+        for rows in groups.iter().filter(|_| !self.quick) {
+            announce(format!("{}, a follower is killed", title(rows[0])));
+            let per_second =
+                measure::while_killed(system, rows[0], seed, times).await.with_context(|| title(rows[0]))?;
+            rows.iter().for_each(|row| report.add_while_killed(name, row.name, per_second));
+        }
+        Ok(())
+    }
+
+    fn times(&self) -> Times {
+        Times { warm_up: WARM_UP, measured: Duration::from_secs(self.seconds.into()) }
     }
 
     fn chosen(&self) -> Vec<&'static Row> {

@@ -69,17 +69,15 @@ impl Times {
     }
 }
 
-/// Measures all three figures of a workload. Afterwards all replicas run again.
-pub async fn row(system: &mut dyn System, row: &'static Row, seed: u64, times: Times) -> Result<Outcome> {
+/// Measures the highest rate of a workload, and the latency below it.
+pub async fn rate_and_latency(system: &dyn System, row: &'static Row, seed: u64, times: Times) -> Result<Outcome> {
     let (per_request, closed) = (f64::from(row.per_request()), times.closed_loop());
     let outcome = highest_rate(system, row, seed, times).await?;
 
     let rate = (outcome.per_second / per_request * OPEN_LOOP_SHARE).max(1.0);
     let open = Load::begin(system.callers(row).await?, row, seed + 1, Pace { rate: Some(rate), ..closed });
     let open = Some(open.finish_due().await?.quantiles());
-
-    let killed = while_killed(system, row, seed + 2, closed).await?;
-    Ok(Outcome { open, per_second_while_killed: Some(killed.per_second() * per_request), ..outcome })
+    Ok(Outcome { open, ..outcome })
 }
 
 /// Measures a workload in a closed loop.
@@ -149,16 +147,17 @@ fn sum_of_differences(before: &[Usage], after: &[Usage]) -> Usage {
     })
 }
 
-/// The answers after a follower was killed.
-async fn while_killed(system: &mut dyn System, row: &Row, seed: u64, pace: Pace) -> Result<Answers> {
+/// The rate after a follower was killed. Afterwards all replicas run again.
+pub async fn while_killed(system: &mut dyn System, row: &Row, seed: u64, times: Times) -> Result<f64> {
+    settled(system).await;
     system.make_ready_for_a_kill().await?;
-    let load = Load::begin(system.callers(row).await?, row, seed, pace);
+    let load = Load::begin(system.callers(row).await?, row, seed + 2, times.closed_loop());
     tokio::time::sleep_until(load.measured_from.into()).await;
     system.kill_follower().await?;
     let killed = Instant::now();
     let answers = load.finish().await?;
     system.revive().await?;
-    Ok(answers.between(killed, answers.until))
+    Ok(answers.between(killed, answers.until).per_second() * f64::from(row.per_request()))
 }
 
 /// How a system recovers from the loss of its leader, and how soon a replica is ready after a crash.

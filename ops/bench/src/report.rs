@@ -117,6 +117,12 @@ impl Report {
         self.outcomes.push(outcome);
     }
 
+    /// Completes the latest outcome of a workload on a system.
+    pub fn add_while_killed(&mut self, system: &str, row: &str, per_second: f64) {
+        let latest = self.outcomes.iter_mut().rfind(|outcome| (outcome.system, outcome.row) == (system, row));
+        latest.expect("its highest rate was measured before").per_second_while_killed = Some(per_second);
+    }
+
     pub fn recovered(&mut self, recovery: Recovery) {
         self.recoveries.push(recovery);
     }

@@ -25,7 +25,7 @@ use tokio::{
 };
 
 use crate::{
-    jangbu::one_found,
+    jangbu::{account_id, one_found},
     process,
     system::{Caller, System},
     workload::{ACCOUNTS_COUNT, Freshness, LARGEST, Payment, Request, Row, Work},
@@ -119,7 +119,7 @@ impl System for TigerBeetle {
 
     fn open_accounts(&self, count: u64) -> BoxFuture<'_, Result<()>> {
         async move {
-            let account = |number| Account { id: account_id(number), ledger: 1, code: 1, ..Account::default() };
+            let account = |number| Account { id: account_id(number).0, ledger: 1, code: 1, ..Account::default() };
             let new: Vec<_> = (self.accounts_count.fetch_max(count, Ordering::Relaxed)..count).map(account).collect();
             for accounts in new.chunks(LARGEST as usize) {
                 for result in timeout(TIMEOUT, self.client.create_accounts(accounts)).await?? {
@@ -168,16 +168,11 @@ impl System for TigerBeetle {
     }
 }
 
-/// Zero is no account's id.
-fn account_id(number: u64) -> u128 {
-    u128::from(number) + 1
-}
-
 fn transfers(payments: &[Payment], flags: TransferFlags) -> Vec<Transfer> {
     let transfer = |payment: &Payment| Transfer {
         id: id(),
-        debit_account_id: account_id(payment.debit),
-        credit_account_id: account_id(payment.credit),
+        debit_account_id: account_id(payment.debit).0,
+        credit_account_id: account_id(payment.credit).0,
         amount: payment.amount.into(),
         ledger: 1,
         code: 1,
@@ -203,11 +198,12 @@ impl BeetleCaller {
                 self.sent.iter().map(|hold| Transfer { id: id(), pending_id: hold.id, flags, ..*hold }).collect()
             }
             Request::Lookup(number) => {
-                return one_found(self.client.lookup_accounts(&[account_id(*number)]).await?.len(), *number);
+                return one_found(self.client.lookup_accounts(&[account_id(*number).0]).await?.len(), *number);
             }
             Request::History(number) => {
                 let flags = AccountFilterFlags::Debits | AccountFilterFlags::Credits | AccountFilterFlags::Reversed;
-                let filter = AccountFilter { account_id: account_id(*number), limit: 10, flags, ..Default::default() };
+                let filter =
+                    AccountFilter { account_id: account_id(*number).0, limit: 10, flags, ..Default::default() };
                 return Ok(self.client.get_account_transfers(filter).await.map(drop)?);
             }
         };

@@ -51,6 +51,7 @@ impl Files {
         Files::of(dir, &format!("node-{id}-peer"))
     }
 
+    /// For its client port. Configurations name this file, so under another name a renewal would not reach them.
     pub fn node_to_clients(dir: &Path, id: u64) -> Files {
         Files::of(dir, &format!("node-{id}-client-door"))
     }

@@ -117,7 +117,8 @@ impl Tallies {
 
     /// Adds those of another thread. They began at the same time, except for some milliseconds.
     pub fn add(&mut self, other: Tallies) {
-        self.began = self.began.min(other.began);
+        // The sum is made before the threads prepare, which may take many seconds.
+        self.began = self.began.max(other.began);
         for (index, other) in other.seconds.into_iter().enumerate() {
             let second = self.second(Duration::from_secs(index as u64));
             second.classes.finish.add(&other.classes.finish);
