@@ -57,7 +57,10 @@ const CALL_ITEMS_MAX: usize = 16;
 const CALLS_MAX: usize = EVENTS_MAX / CALL_ITEMS_MAX;
 
 /// The least that a batch may be limited to: with fewer calls, a request costs more than its transfers.
-const CALLS_MIN: usize = 32;
+const CALLS_MIN: usize = 64;
+
+/// Refusing a batch of no more calls costs a node about as much as their transfers would.
+const CALLS_FEW: usize = 4;
 
 /// The part of its calls' time within which a batch should be answered. If each client sends as much as is answered within a fifth
 /// of the time, then so is everything that all of them send.
@@ -166,6 +169,8 @@ pub(crate) struct Batcher<T: Item> {
     slots: Semaphore,
     /// Whether the last answer took longer than [`LATE`].
     is_late: AtomicBool,
+    /// Whether the last batch was refused, or was late and had left calls behind.
+    has_excess: AtomicBool,
     /// The most calls of the next batch.
     calls_max: AtomicUsize,
     queue: Mutex<Queue<T>>,
@@ -206,7 +211,7 @@ impl<T: Item> Batcher<T> {
         let queue = Queue { calls: VecDeque::new(), is_attended: false, returning_count: 0 };
         let slots = Semaphore::new(SLOTS as usize);
         let (is_late, calls_max) = (AtomicBool::new(false), AtomicUsize::new(T::CALLS_MAX));
-        Arc::new(Self { kind, slots, is_late, calls_max, queue: Mutex::new(queue) })
+        Arc::new(Self { kind, slots, is_late, has_excess: false.into(), calls_max, queue: Mutex::new(queue) })
     }
 
     pub(crate) async fn call(self: &Arc<Self>, client: &Client, items: &[T]) -> Outcome<T::Reply> {
@@ -225,12 +230,12 @@ impl<T: Item> Batcher<T> {
             is_suspect: false,
             reply,
         });
-        // What is sent later would hardly be answered in time.
-        let is_hurried = self.is_late.load(Ordering::Relaxed) && self.kind != Kind::Finish;
+        // What is sent later would hardly be answered in time; and if not all can be sent, the newest are enough.
+        let is_hurried = self.has_excess.load(Ordering::Relaxed) && self.kind != Kind::Finish;
         let outcome = match timeout(client.deadline / if is_hurried { 4 } else { 2 }, &mut outcome).await {
             Ok(outcome) => outcome,
             Err(_) if is_settled.swap(true, Ordering::Relaxed) => outcome.await,
-            Err(_) => return Err(overloaded("earlier requests have no answer yet")),
+            Err(_) => return Err(overloaded("earlier requests have no answer yet, or were refused")),
         };
         outcome.unwrap_or_else(|_| Err(unknown(items, "the runtime has ended")))
     }
@@ -276,14 +281,16 @@ impl<T: Item> Batcher<T> {
         // Posts and voids are limited later, so the others give way to them. But they alone can be too many: those of old pending
         // transfers read the disk.
         self.limit_next(calls.len(), took, if self.kind == Kind::Finish { limit * 3 } else { limit });
-        // Those that call meanwhile join the next batch, and the newest of them are served first.
-        let pause = match &outcome {
-            Err(ClientError::Overloaded { retry_after, .. }) => {
-                Some(calls[0].client.retrier().random_up_to((*retry_after).min(limit)))
-            }
+        let retry_after = match &outcome {
+            Err(ClientError::Overloaded { retry_after, .. }) => Some(*retry_after),
             _ => None,
         };
+        // Those that call meanwhile join the next batch, and the newest of them are served first.
+        let pause = retry_after.map(|delay| calls[0].client.retrier().random_up_to(delay.min(limit)));
+        let are_few = calls.len() <= CALLS_FEW && self.kind != Kind::Finish;
+        let held_until = retry_after.filter(|_| are_few).map(|delay| Instant::now() + delay);
         self.is_late.store(took > LATE || pause.is_some(), Ordering::Relaxed);
+        self.has_excess.store((took > LATE && are_any_left) || pause.is_some(), Ordering::Relaxed);
         let is_refused = matches!(outcome, Err(ClientError::InvalidRequest(_) | ClientError::NotAllowed { .. }));
         self.lock().returning_count = calls.len();
         while let Some(call) = calls.pop() {
@@ -302,7 +309,18 @@ impl<T: Item> Batcher<T> {
         if let Some(pause) = pause {
             sleep(pause).await;
         }
+        if let Some(until) = held_until {
+            self.hold_back(until).await;
+        }
         drop(slots);
+    }
+
+    /// Waits for as long as a node has asked, or until enough calls have gathered. Thousands of clients with few calls each gain
+    /// nothing from batches: they can only send less.
+    async fn hold_back(&self, until: Instant) {
+        while Instant::now() < until && self.lock().calls.len() <= CALLS_FEW {
+            sleep(LATE.min(until - Instant::now())).await;
+        }
     }
 
     /// Lets the callers that were just answered run first. Many call again at once; without them, two batches of half the size would
@@ -322,7 +340,7 @@ impl<T: Item> Batcher<T> {
         let in_time = (calls_count as f64 * limit.div_duration_f64(took)) as usize;
         // A small batch that is in time says nothing against a large one.
         let calls_max = if took > limit { in_time } else { in_time.max(self.calls_max.load(Ordering::Relaxed)) };
-        self.calls_max.store(calls_max.clamp(CALLS_MIN, T::CALLS_MAX), Ordering::Relaxed);
+        self.calls_max.store(calls_max.max(CALLS_MIN).min(T::CALLS_MAX), Ordering::Relaxed);
     }
 
     /// Takes the newest calls that can be sent together, in their order. Also returns whether any are left.

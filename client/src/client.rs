@@ -46,7 +46,9 @@ pub struct ClientConfig {
     pub consistency: Consistency,
     /// Whether concurrent small calls share requests. Without it each is sent at once, however many wait: for experiments.
     pub batching: bool,
-    pub http2: Http2Settings,
+    /// `None`: the defaults. With them a silent connection is replaced after 3 s if there is one endpoint, and after 20 s if there are
+    /// others to turn to; with `attempts_max` below 3, set shorter times.
+    pub http2: Option<Http2Settings>,
     pub transport: Arc<dyn Transport>,
     pub clock: Clock,
     pub entropy: Entropy,
@@ -60,7 +62,7 @@ impl Default for ClientConfig {
             attempts_max: 4,
             consistency: Consistency::Linearizable,
             batching: true,
-            http2: Http2Settings::default(),
+            http2: None,
             transport: Arc::new(TcpTransport),
             clock: system_clock(),
             entropy: system_entropy(),
@@ -143,7 +145,7 @@ impl Client {
         endpoints: impl IntoIterator<Item = impl Into<String>>,
         config: ClientConfig,
     ) -> Result<Self, ClientError> {
-        let endpoints = Endpoints::new(endpoints.into_iter().map(Into::into), &config.transport, &config.http2)
+        let endpoints = Endpoints::new(endpoints.into_iter().map(Into::into), &config.transport, config.http2)
             .map_err(ClientError::InvalidRequest)?;
         let shared = Shared {
             retrier: Retrier::new(endpoints, config.entropy.clone()),

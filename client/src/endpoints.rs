@@ -2,7 +2,8 @@
 //!
 //! Any node accepts any request, so a client uses the first in its list. One that fails is avoided for a while; then a
 //! single call tests it, and the others follow when it has answered. If all have failed, the oldest failure is retried;
-//! but a node that is only overloaded comes before one that may be gone.
+//! but a node that is only overloaded comes before one that may be gone, and before one that has never answered: thousands of
+//! clients that all connect to further nodes would overload those, too. Only a retry tries such a node.
 
 use std::{
     sync::{Arc, Mutex, MutexGuard},
@@ -21,6 +22,10 @@ const AVOIDED_FOR_MIN: Duration = Duration::from_secs(1);
 /// How long it is avoided at most. Each test that fails doubles the time, as it may delay a call.
 const AVOIDED_FOR_MAX: Duration = Duration::from_secs(16);
 
+/// The silence before a ping, and the time for its answer, where calls can leave a silent node by themselves. With less, clients
+/// with few calls ping with each, and all reconnect when a node is behind.
+const KEEPALIVE: Duration = Duration::from_secs(10);
+
 pub(crate) struct Endpoints {
     endpoints: Vec<Endpoint>,
     health: Mutex<Vec<Health>>,
@@ -38,6 +43,11 @@ struct Health {
 }
 
 impl Health {
+    /// Whether it has neither answered nor refused a call, so that there is probably no connection.
+    fn is_unknown(&self) -> bool {
+        !self.is_overloaded && self.answered_at.iter().all(Option::is_none)
+    }
+
     fn is_avoided(&self) -> bool {
         self.avoided_until.is_some_and(|until| until > Instant::now())
     }
@@ -53,8 +63,13 @@ impl Endpoints {
     pub(crate) fn new(
         addresses: impl IntoIterator<Item = String>,
         transport: &Arc<dyn Transport>,
-        http2: &Http2Settings,
+        http2: Option<Http2Settings>,
     ) -> Result<Self, Malformed> {
+        let addresses: Vec<_> = addresses.into_iter().collect();
+        let http2 = &http2.unwrap_or_else(|| match addresses.len() {
+            1 => Http2Settings::default(),
+            _ => Http2Settings { keepalive_interval: KEEPALIVE, keepalive_timeout: KEEPALIVE, ..Default::default() },
+        });
         let endpoint = |(index, address): (usize, String)| match channel(transport.clone(), &address, http2) {
             Ok(channel) => Ok(Endpoint { address, channel }),
             Err(refusal) => Err(Malformed::new(format!("endpoints[{index}]"), refusal.reason)),
@@ -79,6 +94,10 @@ impl Endpoints {
         self.lock()[index].is_avoided()
     }
 
+    pub(crate) fn is_unknown(&self, index: usize) -> bool {
+        self.lock()[index].is_unknown()
+    }
+
     /// Whether there is a node that isn't avoided.
     pub(crate) fn has_healthy(&self) -> bool {
         !self.lock().iter().all(Health::is_avoided)
@@ -87,9 +106,11 @@ impl Endpoints {
     /// The index of the one to call now: of those with the least `cost`, the first that isn't avoided.
     pub(crate) fn pick<C: Ord>(&self, cost: impl Fn(usize) -> C) -> usize {
         let health = self.lock();
+        let is_any_overloaded = health.iter().any(|health| health.is_avoided() && health.is_overloaded);
         let rank = |index: &usize| {
             let health = &health[*index];
-            (cost(*index), health.is_avoided().then_some((!health.is_overloaded, health.avoided_until)))
+            let is_second_choice = health.is_avoided() || (is_any_overloaded && health.is_unknown());
+            (cost(*index), is_second_choice.then_some((!health.is_overloaded, health.avoided_until)))
         };
         (0..self.len()).min_by_key(rank).expect("there is at least one")
     }
@@ -149,7 +170,7 @@ mod tests {
     fn three() -> Endpoints {
         let transport: Arc<dyn Transport> = Arc::new(TcpTransport);
         let addresses = ["a:1", "b:1", "c:1"].map(String::from);
-        Endpoints::new(addresses, &transport, &Http2Settings::default()).expect("these are addresses")
+        Endpoints::new(addresses, &transport, None).expect("these are addresses")
     }
 
     #[tokio::test(start_paused = true)]
@@ -189,12 +210,22 @@ mod tests {
         assert_eq!(endpoints.pick(|_| ()), 1, "it is the only one that answers");
     }
 
+    #[tokio::test(start_paused = true)]
+    async fn calls_leave_an_overloaded_node_only_for_one_that_has_answered() {
+        let endpoints = three();
+        endpoints.mark_overloaded(0, 0.5);
+        assert_eq!(endpoints.pick(|_| ()), 0);
+        assert_eq!(endpoints.pick(|index| index == 0), 1, "a retry tries another");
+        endpoints.mark_healthy(2, Kind::Read);
+        assert_eq!(endpoints.pick(|_| ()), 2);
+    }
+
     #[tokio::test]
     async fn a_malformed_address_is_refused() {
         let transport: Arc<dyn Transport> = Arc::new(TcpTransport);
         let refused = |addresses: &[&str]| {
             let addresses: Vec<String> = addresses.iter().map(|address| address.to_string()).collect();
-            Endpoints::new(addresses, &transport, &Http2Settings::default()).err().expect("it must be refused").field
+            Endpoints::new(addresses, &transport, None).err().expect("it must be refused").field
         };
         assert_eq!(refused(&[]), "endpoints");
         assert_eq!(refused(&["a:1", "no port"]), "endpoints[1]");

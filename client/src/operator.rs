@@ -39,8 +39,12 @@ impl OperatorClient {
         endpoints: impl IntoIterator<Item = impl Into<String>>,
         config: ClientConfig,
     ) -> Result<Self, ClientError> {
-        let endpoints = Endpoints::new(endpoints.into_iter().map(Into::into), &config.transport, &config.http2)
-            .map_err(ClientError::InvalidRequest)?;
+        let endpoints = Endpoints::new(
+            endpoints.into_iter().map(Into::into),
+            &config.transport,
+            Some(config.http2.unwrap_or_default()),
+        )
+        .map_err(ClientError::InvalidRequest)?;
         let policy = RetryPolicy {
             deadline: config.deadline,
             attempts_max: config.attempts_max,

@@ -135,6 +135,8 @@ struct Call<F> {
     retry_at: Option<Instant>,
     /// Where to retry: at a node that has just learnt of a new leader. One that wasn't asked yet may be the old leader.
     retry_node: Option<usize>,
+    /// The latest refusal for overload.
+    refusal: Option<(Next, ClientError)>,
 }
 
 impl<F> Call<F> {
@@ -163,7 +165,15 @@ impl Retrier {
         F: Future<Output = Result<Response<T>, Status>>,
     {
         let deadline = Instant::now() + policy.deadline;
-        let mut call = Call { kind, policy, deadline, attempts: Attempts::default(), retry_at: None, retry_node: None };
+        let mut call = Call {
+            kind,
+            policy,
+            deadline,
+            attempts: Attempts::default(),
+            retry_at: None,
+            retry_node: None,
+            refusal: None,
+        };
         self.budget.refill();
         loop {
             let node = call.retry_node.take().unwrap_or_else(|| self.next_node(&call.attempts));
@@ -223,7 +233,7 @@ impl Retrier {
     /// no retry.
     fn note_failure<F>(&self, call: &mut Call<F>, attempt: &Attempt<F>, status: &Status) -> ClientError {
         let (address, attempts) = (self.address(attempt), &mut call.attempts);
-        let failure = classify(status);
+        let mut failure = classify(status);
         tracing::debug!(address, ?failure, "an attempt failed");
         let is_first_doubt = failure.maybe_done && !attempts.in_doubt;
         attempts.in_doubt |= failure.maybe_done;
@@ -234,13 +244,20 @@ impl Retrier {
             // The deadline has ended it, however short it was.
             _ if Instant::now() >= call.deadline => self.avoid_silent(call.kind, [(attempt.node, attempt.sent_at)]),
             Next::OtherNode => self.avoid(attempt.node),
-            Next::After(_) => self.endpoints.mark_overloaded(attempt.node, self.random()),
+            Next::After(_) => {
+                self.endpoints.mark_overloaded(attempt.node, self.random());
+                call.refusal = Some((failure.next, failure.error.clone()));
+            }
             Next::AnyNode => {}
             Next::Stop => {
                 attempts.in_doubt = attempts.maybe_done();
                 attempts.in_flight.clear();
                 call.retry_at = None;
             }
+        }
+        // Overloaded nodes close most new connections, so this counts as another refusal.
+        if let Some(refusal) = call.refusal.as_ref().filter(|_| !failure.was_sent) {
+            (failure.next, failure.error) = refusal.clone();
         }
         let retry_at = Instant::now() + self.pause(failure.next, attempts.count());
         // One node may be all that is left, and it answers balances without the others.
@@ -275,9 +292,16 @@ impl Retrier {
         let next = self.next_node(&call.attempts);
         // One attempt is left for a retry: when another leader was elected, nodes report unknown outcomes.
         call.policy.is_hedged
+            && (!self.endpoints.is_unknown(next) || self.is_worth_a_handshake(call))
             && call.attempts.received_count + u32::from(!call.attempts.in_doubt) < call.policy.attempts_max
             && self.has_alternative(&call.attempts)
             && self.may_leave(call.attempts.in_flight[0].node, next)
+    }
+
+    /// Not if the silent node is probably just busy, and a handshake and a reply at its pace would end too late.
+    fn is_worth_a_handshake<F>(&self, call: &Call<F>) -> bool {
+        let silent = call.attempts.in_flight[0].node;
+        self.endpoints.is_unknown(silent) || Instant::now() + 2 * self.response_time(call.kind).limit() < call.deadline
     }
 
     /// Whether a node is left that isn't silent, and hasn't just failed this call.

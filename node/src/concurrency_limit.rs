@@ -10,8 +10,8 @@
 //! ```
 //!
 //! Hundreds of calls are read at once, long before the first of them starts. Without reservations all of them would pass,
-//! and be refused at the higher price. The same measurements pace entries and read rounds ([`ConcurrencyLimit::pace`]), and
-//! connections whose calls are refused ([`ConcurrencyLimit::pause`]).
+//! and be refused at the higher price. The same measurements pace entries and read rounds ([`ConcurrencyLimit::pace`]),
+//! connections whose calls are refused ([`ConcurrencyLimit::pause`]), and new ones ([`ConcurrencyLimit::admit_connection`]).
 //!
 //! Invariants
 //! * Some work of each class is always admitted, however many calls arrive (`shares`).
@@ -41,7 +41,11 @@ use tokio::{
 
 pub use self::shares::Demand;
 use self::shares::Shares;
-use crate::{environment::Entropy, error::CallError, metrics::Metrics};
+use crate::{
+    environment::Entropy,
+    error::CallError,
+    metrics::{self, Metrics},
+};
 
 /// How often the limit is adjusted, …
 const TICK: Duration = Duration::from_millis(100);
@@ -93,8 +97,18 @@ const PAUSE_LONG: Duration = Duration::from_millis(700);
 /// A node closes a connection whose answer to its ping it hasn't read within ten seconds.
 const PAUSE_MAX: Duration = Duration::from_secs(8);
 
+/// Under overload, one new connection is admitted for so many that are answered: a handshake costs as much as some five.
+const CALLS_PER_HANDSHAKE: f64 = 30.0;
+/// At least so many a second.
+const HANDSHAKES_RATE_MIN: f64 = 5.0;
+/// So many may come at once, as those of an operator's commands do.
+const HANDSHAKES_BURST: f64 = 16.0;
+
 /// Under overload, entries and read rounds end a few times in this time.
 const QUORUM_AGE_MAX: Duration = Duration::from_millis(400);
+
+/// Even a node that is far behind ends one within this time.
+const QUORUM_LOST: Duration = Duration::from_secs(2);
 
 /// Of a call that waits for room.
 const WAIT_MAX: Duration = Duration::from_millis(700);
@@ -139,6 +153,8 @@ struct State {
     paused_until: Instant,
     /// See [`ConcurrencyLimit::note_quorum`].
     quorum_at: Instant,
+    /// New connections that may be admitted under overload.
+    handshakes_left: f64,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -278,6 +294,21 @@ impl ConcurrencyLimit {
         pause
     }
 
+    /// Whether a new connection gets its handshake. Thousands of clients that turn from one overloaded node to the next would
+    /// otherwise take all their time. Calls that are refused for want of a leader don't show that time is short.
+    pub fn admit_connection(&self) -> bool {
+        let Some(mut state) = self.lock() else { return true };
+        if !state.is_far_behind() || state.changed_at - state.quorum_at > QUORUM_LOST {
+            return true;
+        }
+        let is_admitted = state.handshakes_left >= 1.0;
+        match is_admitted {
+            true => state.handshakes_left -= 1.0,
+            false => self.metrics.shed(metrics::CONNECTIONS),
+        }
+        is_admitted
+    }
+
     /// The state, after a tick if one is due.
     fn lock(&self) -> Option<MutexGuard<'_, State>> {
         // Plain counters: a panic elsewhere leaves them consistent.
@@ -315,6 +346,7 @@ impl State {
             pace: Duration::ZERO,
             paused_until: now,
             quorum_at: now,
+            handshakes_left: HANDSHAKES_BURST,
         }
     }
 
@@ -327,6 +359,8 @@ impl State {
         }
         self.tick.seconds = (now - self.tick_began).as_secs_f64();
         self.tick_began = now;
+        let earned = (self.tick.calls_done as f64 / CALLS_PER_HANDSHAKE).max(self.tick.seconds * HANDSHAKES_RATE_MIN);
+        self.handshakes_left = (self.handshakes_left + earned).min(HANDSHAKES_BURST + earned);
         let is_stalled = self.tick.writes_done == 0 && self.started.has_writes();
         self.recent.push_back(std::mem::take(&mut self.tick));
         if self.recent.len() > TICKS {
@@ -388,6 +422,13 @@ impl State {
 
     fn is_refusing(&self) -> bool {
         self.refused_at.is_some_and(|at| self.changed_at - at < REFUSES_FOR)
+    }
+
+    /// Whether many calls are late, or more than a fifth is refused.
+    fn is_far_behind(&self) -> bool {
+        let recent: Tick = self.recent.iter().sum();
+        let are_many_late = self.late_ticks_count >= LATE_TICKS_MIN && !self.pace.is_zero();
+        are_many_late || (self.is_refusing() && recent.refused_count > recent.calls_done / 4)
     }
 
     /// As long as the calls of one second would take: a caller that returns too early is only refused again.

@@ -84,6 +84,9 @@ pub const CORE: &str = "core";
 /// The class of refused reads; that of a write is its priority.
 pub const READS: &str = "read";
 
+/// The class of new connections that were closed before their handshakes.
+pub const CONNECTIONS: &str = "connection";
+
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct CallLabels {
     method: &'static str,
@@ -245,7 +248,7 @@ impl Metrics {
         metrics.register(&mut registry);
         metrics.machine.register(&mut registry, &mut process_registry);
         // Counters of rare events start at 0: a series that begins with its first event hides that event.
-        for class in Priority::ALL.map(Priority::name).into_iter().chain([READS]) {
+        for class in Priority::ALL.map(Priority::name).into_iter().chain([READS, CONNECTIONS]) {
             drop(metrics.shed.get_or_create(&ClassLabels { class }));
         }
         for shown_to in [CLIENTS, PEERS] {

@@ -105,7 +105,7 @@ impl Listeners {
         ));
         let (stop, grace) = (clients.stop.clone(), process.config.limits.drain_max());
         let listener = self.client.with_early_refusal(
-            LedgerRefusal::new(process.concurrency.clone()),
+            LedgerRefusal::new(process.concurrency.clone(), process.config.tls.accepted_cluster().is_some()),
             process.config.http2_of_clients().streams_max,
         );
         clients.spawn_to_end(keep_serving(process.clone(), client, listener, Arc::default(), stop, grace));

@@ -10,8 +10,8 @@
 //! client ◄─ outbox ◄────┘                   written between two frames of hyper's
 //! ```
 //!
-//! System calls cost more than refusals. So after a refusal a connection rests, and then all that it has sent is read and
-//! answered at once. Meanwhile the client may open more streams than hyper would serve, as calls that wait for one grow stale
+//! System calls cost more than refusals. So a connection rests if it is refused again before it was asked to return, and then
+//! all that it has sent is read and answered at once. Meanwhile the client may open more streams than hyper would serve, as calls that wait for one grow stale
 //! unseen. A client that retries without waiting gets its refusals late (`tarpit`).
 //!
 //! The client and hyper compress headers with a shared table, which a dropped frame must not change (`hpack`). So while calls are
@@ -30,7 +30,7 @@ mod hpack;
 mod tarpit;
 
 use std::{
-    collections::{BTreeSet, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     io::{self, IoSlice},
     mem,
     pin::Pin,
@@ -41,10 +41,11 @@ use std::{
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures_util::StreamExt;
+use jangbu_proto::reason;
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     task::yield_now,
-    time::{Sleep, sleep},
+    time::{Instant, Sleep, sleep},
 };
 use tokio_util::io::poll_read_buf;
 use tonic::Status;
@@ -102,6 +103,9 @@ pub trait EarlyRefusal: Send + Sync + 'static {
     /// For how long a connection isn't read after calls of it were refused. Its pings wait, too.
     fn pause(&self) -> Duration;
 
+    /// Whether a new connection gets its handshake. If not, it is closed.
+    fn admits_connection(&self) -> bool;
+
     /// Not every call is asked about: the service must be able to refuse by itself.
     fn decide(&self, call: &EarlyCall<'_>) -> Verdict;
 }
@@ -131,20 +135,24 @@ type Reservation = Box<dyn Send>;
 
 /// A response without a message, ready to be sent many times.
 #[derive(Debug)]
-pub struct RefusalFrame(Bytes);
+pub struct RefusalFrame {
+    bytes: Bytes,
+    retry_after: Duration,
+}
 
 impl RefusalFrame {
     pub fn new(status: Status) -> Self {
+        let retry_after = reason::details(&status).retry_after.unwrap_or(RETRY_AFTER_MIN);
         let block = hpack::response(status.into_http::<()>().headers());
         assert!(block.len() <= RESPONSE_BYTES_MAX, "a refusal fits into one frame: {} bytes", block.len());
         let mut frame = BytesMut::new();
         frame::write(&mut frame, HEADERS, END_STREAM | END_HEADERS, 0, &block);
-        Self(frame.freeze())
+        Self { bytes: frame.freeze(), retry_after }
     }
 
     fn write(&self, out: &mut BytesMut, stream: u32) {
         let start = out.len();
-        out.extend_from_slice(&self.0);
+        out.extend_from_slice(&self.bytes);
         out[start..][HEAD_BYTES - 4..HEAD_BYTES].copy_from_slice(&stream.to_be_bytes());
     }
 }
@@ -153,9 +161,11 @@ impl Listener {
     /// Refuses calls on the listener's connections before the server reads them. `streams_max`: that of the server.
     pub fn with_early_refusal(self, refusal: Arc<dyn EarlyRefusal>, streams_max: u32) -> Self {
         let calls = Arc::new(hpack::Calls::new(refusal.paths()));
-        let incoming = self.incoming.map(move |Incoming { io, info }| {
-            let io = RefusingIo::new(io, info.clone(), refusal.clone(), calls.clone(), streams_max);
-            Incoming { io: Box::new(io), info }
+        let incoming = self.incoming.filter_map(move |Incoming { io, info }| {
+            std::future::ready(refusal.admits_connection().then(|| {
+                let io = RefusingIo::new(io, info.clone(), refusal.clone(), calls.clone(), streams_max);
+                Incoming { io: Box::new(io), info }
+            }))
         });
         Self { address: self.address, incoming: incoming.boxed() }
     }
@@ -262,7 +272,9 @@ struct Filter {
     undecided_bytes: Option<usize>,
     /// Before the next read.
     pause: Option<Pin<Box<Sleep>>>,
-    /// Whether a call was refused since the last pause.
+    /// When the client was asked to return, by path.
+    retry_at: BTreeMap<usize, Instant>,
+    /// Whether a call that came before then was refused since the last pause.
     is_pause_due: bool,
     /// From the start of a long pause until its calls are decided.
     is_late: bool,
@@ -546,7 +558,9 @@ impl RefusingIo {
             }
             Verdict::Refuse(response) => response,
         };
-        filter.is_pause_due |= !filter.is_late;
+        let now = Instant::now();
+        let is_early = filter.retry_at.insert(path, now + response.retry_after).is_some_and(|at| now < at);
+        filter.is_pause_due |= is_early && !filter.is_late;
         if let Some(message) = message.filter(|_| self.refusal.has_unique_messages(path)) {
             filter.tarpit.observe(message);
         }

@@ -477,6 +477,22 @@ async fn an_overloaded_node_gets_few_requests() {
     assert!(received_count < 60, "{received_count} requests for 2,000 calls");
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_client_with_few_calls_sends_only_posts_until_it_was_asked_to_return() {
+    let cluster = Cluster::start(1).await;
+    let client = cluster.client().with_deadline(Duration::from_secs(1));
+    cluster.nodes[0].script([Act::Fail(reason::overloaded("busy", Duration::from_secs(3)))]);
+    for id in 1..=10 {
+        let outcome = client.create_transfers(&[payment(id, 1)]).await;
+        assert!(matches!(outcome, Err(ClientError::Overloaded { .. })), "{outcome:?}");
+    }
+    let post = Transfer { flags: TransferFlags::POST_PENDING_TRANSFER, ..payment(11, 1) };
+    client.create_transfers(&[post]).await.unwrap();
+    assert_eq!(received_counts(&cluster), [2]);
+    sleep(Duration::from_secs(1)).await;
+    pay(&client, 12..=12).await;
+}
+
 /// The main invariant of this crate, over many histories: what is reported as done was done once, and what is reported as
 /// not done never is.
 #[tokio::test(start_paused = true)]

@@ -26,13 +26,15 @@ const PATHS: [&str; 5] = [CREATE_TRANSFERS, LOOKUP_ACCOUNTS, LOOKUP_TRANSFERS, A
 
 pub struct LedgerRefusal {
     limit: Arc<ConcurrencyLimit>,
+    /// Without TLS a connection is cheap, and its client couldn't tell that nothing was done if it were closed.
+    has_tls: bool,
     /// The latest refusal, encoded. It changes ten times a second.
     latest: Mutex<Option<(Refused, Arc<RefusalFrame>)>>,
 }
 
 impl LedgerRefusal {
-    pub fn new(limit: Arc<ConcurrencyLimit>) -> Arc<Self> {
-        Arc::new(Self { limit, latest: Mutex::default() })
+    pub fn new(limit: Arc<ConcurrencyLimit>, has_tls: bool) -> Arc<Self> {
+        Arc::new(Self { limit, has_tls, latest: Mutex::default() })
     }
 
     fn frame(&self, refused: Refused) -> Arc<RefusalFrame> {
@@ -57,6 +59,10 @@ impl EarlyRefusal for LedgerRefusal {
 
     fn pause(&self) -> Duration {
         self.limit.pause()
+    }
+
+    fn admits_connection(&self) -> bool {
+        !self.has_tls || self.limit.admit_connection()
     }
 
     fn decide(&self, call: &EarlyCall<'_>) -> Verdict {

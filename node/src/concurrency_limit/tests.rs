@@ -252,3 +252,17 @@ async fn inquiries_keep_a_fifth_when_posts_alone_are_too_many() {
     let [posts, inquiries] = [0, 1].map(|kind| started[kind].len() as u64 * demands[kind].work);
     assert!((posts / 4..posts / 2).contains(&inquiries), "{posts} and {inquiries}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn new_connections_are_limited_only_under_overload_and_with_a_quorum() {
+    let mut processor = Processor::new(payment(2));
+    for (load, has_quorum, expected) in [(3.0, true, 16..=100), (3.0, false, 1_000..=1_000), (0.2, true, 1_000..=1_000)]
+    {
+        processor.settled([load, 0.0]).await;
+        if has_quorum {
+            processor.limit.note_quorum();
+        }
+        let admitted = (0..1_000).filter(|_| processor.limit.admit_connection()).count();
+        assert!(expected.contains(&admitted), "{admitted} at {load} x");
+    }
+}

@@ -93,6 +93,10 @@ impl EarlyRefusal for Gate {
         Duration::from_millis(self.pause_ms.load(Relaxed) as u64)
     }
 
+    fn admits_connection(&self) -> bool {
+        true
+    }
+
     fn decide(&self, call: &EarlyCall<'_>) -> Verdict {
         assert_eq!(self.paths()[call.path], PATH);
         *self.message.lock().expect("nothing panics") = call.message.map(<[u8]>::to_vec);
@@ -251,6 +255,19 @@ async fn a_connection_rests_after_a_refusal_and_stays_open() {
     }
     // Each fresh call is followed by a pause, and that by a late call.
     assert_eq!((began.elapsed().as_secs(), gate.late.load(Relaxed)), (35, 50));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_that_waits_as_it_was_asked_to_never_rests() {
+    let gate = Gate::new(true, usize::MAX);
+    let channel = connected(Http2Settings::default(), &gate);
+    until_refused(&channel).await;
+    gate.pause_ms.store(700, Relaxed);
+    for number in 0..10 {
+        sleep(gate.response.retry_after).await;
+        assert!(is_refused(number, &call(&channel, number, 100).await));
+    }
+    assert_eq!(gate.late.load(Relaxed), 0);
 }
 
 #[tokio::test(start_paused = true)]
@@ -596,7 +613,7 @@ fn whatever_a_client_sends_its_frames_and_those_of_hyper_stay_whole() {
             let (frame, rest) = received.split_at(HEAD_BYTES + head.length);
             match head.kind {
                 6 => from_hyper.extend_from_slice(frame),
-                HEADERS => assert_eq!(frame[HEAD_BYTES..], gate.response.0[HEAD_BYTES..], "seed {seed}"),
+                HEADERS => assert_eq!(frame[HEAD_BYTES..], gate.response.bytes[HEAD_BYTES..], "seed {seed}"),
                 kind => assert!([SETTINGS, WINDOW_UPDATE].contains(&kind), "seed {seed}: {head:?}"),
             }
             received = rest;
