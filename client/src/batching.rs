@@ -57,7 +57,7 @@ const CALL_ITEMS_MAX: usize = 16;
 const CALLS_MAX: usize = EVENTS_MAX / CALL_ITEMS_MAX;
 
 /// The least that a batch may be limited to: with fewer calls, a request costs more than its transfers.
-const CALLS_MIN: usize = 64;
+const CALLS_MIN: usize = 32;
 
 /// Refusing a batch of no more calls costs a node about as much as their transfers would.
 const CALLS_FEW: usize = 4;
@@ -340,7 +340,7 @@ impl<T: Item> Batcher<T> {
         let in_time = (calls_count as f64 * limit.div_duration_f64(took)) as usize;
         // A small batch that is in time says nothing against a large one.
         let calls_max = if took > limit { in_time } else { in_time.max(self.calls_max.load(Ordering::Relaxed)) };
-        self.calls_max.store(calls_max.max(CALLS_MIN).min(T::CALLS_MAX), Ordering::Relaxed);
+        self.calls_max.store(calls_max.clamp(CALLS_MIN, T::CALLS_MAX), Ordering::Relaxed);
     }
 
     /// Takes the newest calls that can be sent together, in their order. Also returns whether any are left.

@@ -28,9 +28,9 @@ const LEADER: &str = "leader";
 /// How stale the state of a ready node may be: a few missed rounds, as after an election.
 const STALENESS_MAX: Duration = Duration::from_secs(2);
 
-/// How long [`Health::check`] may take: longer than an election on one machine or in a metropolis, shorter than the timeouts of
-/// most load balancers.
-pub const PROOF_LIMIT: Duration = Duration::from_secs(1);
+/// How long [`Health::check`] may take: longer than an election on one machine or in a metropolis and than a read under
+/// overload, shorter than the timeouts of most load balancers.
+pub const PROOF_LIMIT: Duration = Duration::from_secs(2);
 
 pub struct Health {
     pub process: Arc<Process>,
