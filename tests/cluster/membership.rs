@@ -48,6 +48,14 @@ async fn a_dead_node_is_replaced_by_a_fresh_one_under_load() {
 
     cluster.node_mut(dead).kill();
     cluster.purges_what_is_needed_by(dead).await;
+    // The leader's log stays as short as its follower's, although it now offers the dead node a snapshot.
+    let snapshots = |place: usize| cluster.node(others[place]).output().matches("taking a snapshot").count();
+    let before = [0, 1].map(snapshots);
+    let taken = until("one has taken six more snapshots", async || {
+        Some([0, 1].map(|place| snapshots(place) - before[place])).filter(|taken| taken[0].max(taken[1]) >= 6)
+    })
+    .await;
+    assert!(taken[0].min(taken[1]) >= 2, "{taken:?}");
     cluster.new_node(4).start();
     cluster.add_member(4).await;
     cluster.remove_member(dead).await;

@@ -115,7 +115,6 @@ pub async fn send(
     if link.unusable_snapshot().as_ref() == Some(&manifest) {
         return Err(Unreachable::from_string("the peer can't open this snapshot").into());
     }
-    let _sending = link.common.outgoing_snapshots.begin();
     let sent = Transfer::open(link.clone(), vote, &snapshot).await;
     let sent = match sent {
         Ok(transfer) => transfer.run(&snapshot).await,
@@ -158,6 +157,9 @@ impl Transfer {
             // It has this state already, or a newer one.
             Replied::Installed(installed) => return response(installed),
         };
+        // Not before it has answered: a dead peer is offered a snapshot again and again, and no log is kept for it.
+        let outgoing = self.link.common.outgoing_snapshots.clone();
+        let _sending = outgoing.begin();
         for file in want.files {
             self.send_file(snapshot, file).await?;
         }
