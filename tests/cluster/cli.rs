@@ -24,7 +24,7 @@ async fn by_command_alone_a_dead_node_is_found_replaced_and_the_books_proven() {
     let others: Vec<u64> = cluster.ids().into_iter().filter(|id| *id != dead).collect();
     let workload = Workload::start_at(&cluster, &others, Payments::default()).await;
     workload.until_progress(100, "before anything happens").await;
-    exits(WELL, &cluster, &["cluster", "health"]);
+    until_healthy(&cluster).await;
 
     cluster.node_mut(dead).kill();
     until("the dead node is noticed", async || {
@@ -39,7 +39,7 @@ async fn by_command_alone_a_dead_node_is_found_replaced_and_the_books_proven() {
     exits(WELL, &cluster, &["member", "add", &typed, "--promote", "--timeout", "60s"]);
     exits(WELL, &cluster, &["member", "remove", &dead.to_string()]);
     let _dead = cluster.detach(dead);
-    exits(WELL, &cluster, &["cluster", "health"]);
+    until_healthy(&cluster).await;
     exits(CONFLICT, &cluster, &["member", "promote", "99"]);
     exits(USAGE, &cluster, &["cluster", "halth"]);
 
@@ -88,7 +88,7 @@ async fn by_command_a_member_that_moved_is_found_again_and_no_stranger_at_its_ad
     workload.until_progress(100, "on the votes of the third and the one that moved").await;
     cluster.node_mut(leader).start();
     cluster.until_serving().await;
-    exits(WELL, &cluster, &["cluster", "health"]);
+    until_healthy(&cluster).await;
     check_history(&mut cluster, &workload.stop().await).await;
 }
 
@@ -167,6 +167,11 @@ async fn a_node_that_may_open_too_few_files_for_its_connections_says_so_when_it_
 
 pub(crate) fn exits(expected: i32, cluster: &Cluster, arguments: &[&str]) -> Output {
     exits_at(expected, cluster, &cluster.ids(), arguments)
+}
+
+/// A node that has just joined, or was short of processor time, isn't ready for a moment.
+pub(crate) async fn until_healthy(cluster: &Cluster) {
+    until("the cluster is healthy", async || ask(cluster, &["cluster", "health"]).status.success().then_some(())).await;
 }
 
 pub(crate) fn exits_at(expected: i32, cluster: &Cluster, nodes: &[u64], arguments: &[&str]) -> Output {

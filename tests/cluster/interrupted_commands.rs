@@ -556,8 +556,7 @@ async fn a_cluster_on_this_machine_is_started_and_stopped_by_commands_that_are_i
     let node = |nodes: Vec<u32>| *nodes.first().expect("it runs");
 
     let running = typed(&start);
-    until("its node is known", async || dir.join("node-1/pid").exists().then_some(())).await;
-    stand_still(node(nodes_in(&dir)));
+    stand_still(until("its node runs", async || nodes_in(&dir).first().copied()).await);
     let ended = interrupted(running, Signal::Interrupt).await;
     assert_eq!(ended.status.code(), Some(INTERRUPTED), "{}", ended.output);
     ended.assert_gave_up_saying(&["done: node 1 runs", "jangbu dev start --dir", "jangbu dev stop --dir"]);

@@ -12,7 +12,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::{
-    cli::{CONFLICT, DENIED, UNAVAILABLE, USAGE, WELL, ask, exits},
+    cli::{CONFLICT, DENIED, UNAVAILABLE, USAGE, WELL, ask, exits, until_healthy},
     drill,
 };
 
@@ -35,7 +35,7 @@ async fn a_cluster_is_made_of_fresh_nodes_by_hand_and_grows() {
     let made = exits(CONFLICT, &cluster, &["cluster", "init", &peers]);
     assert!(complaint(&made).contains("in a cluster already"), "{}", complaint(&made));
     cluster.until_serving().await;
-    exits(WELL, &cluster, &["cluster", "health"]);
+    until_healthy(&cluster).await;
     pay(&cluster);
 
     let fresh = cluster.new_node(4).addresses.peer.clone();
@@ -49,7 +49,7 @@ async fn a_cluster_is_made_of_fresh_nodes_by_hand_and_grows() {
     })
     .await;
     cluster.until_serving().await;
-    exits(WELL, &cluster, &["cluster", "health"]);
+    until_healthy(&cluster).await;
     replicas_agree(&cluster).await;
 }
 

@@ -1,16 +1,15 @@
 //! A node: its folder, its addresses, and its process while it runs.
 
 use std::{
-    collections::BTreeSet,
     fs,
-    net::TcpListener,
+    net::{TcpListener, UdpSocket},
+    ops::Range,
     path::{Path, PathBuf},
     process::Stdio,
     sync::{Arc, Mutex},
 };
 
 use jangbu_transport::{TcpTransport, Transport};
-use rand::RngExt as _;
 
 use crate::{
     binaries::jangbud,
@@ -194,15 +193,20 @@ pub(crate) fn transport(certs: Option<&Certs>) -> Arc<dyn Transport> {
     }
 }
 
-/// A port that no process listens on. Below the range from which the system draws ports of its own, so that a node which
-/// comes back finds its port still free; never the same twice in one program.
+/// A port that stays free while its node is away: it is below those of the system and of `jangbu dev`, and other tests skip its block for
+/// as long as this program holds the block's first UDP port.
 fn free_port() -> u16 {
-    static GIVEN: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
+    const BLOCK: u16 = 25;
+    static CLAIMED: Mutex<Range<u16>> = Mutex::new(0..0);
+    let mut claimed = CLAIMED.lock().expect("nothing here panics while it holds the lock");
     loop {
-        let port = rand::rng().random_range(10_000..32_000);
-        let free = TcpListener::bind(("127.0.0.1", port)).is_ok();
-        if free && GIVEN.lock().expect("nothing here panics while it holds the lock").insert(port) {
+        if let Some(port) = claimed.find(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok()) {
             return port;
+        }
+        let first = 10_000 + BLOCK * rand::random_range(0..10_000 / BLOCK);
+        if let Ok(claim) = UdpSocket::bind(("127.0.0.1", first)) {
+            std::mem::forget(claim);
+            *claimed = first..first + BLOCK;
         }
     }
 }

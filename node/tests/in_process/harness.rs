@@ -2,12 +2,10 @@
 
 use std::{
     collections::BTreeMap,
-    net::TcpListener,
+    net::{TcpListener, UdpSocket},
+    ops::Range,
     path::PathBuf,
-    sync::{
-        Arc, Weak,
-        atomic::{AtomicU32, Ordering},
-    },
+    sync::{Arc, Mutex, Weak},
     time::Duration,
 };
 
@@ -385,15 +383,19 @@ pub fn channel(address: &str) -> Channel {
     tonic::transport::Endpoint::from_shared(format!("http://{address}")).expect("an address").connect_lazy()
 }
 
-/// An address that no process listens on. Below the range from which the system draws ports of its own, so that a node which
-/// comes back finds its port still free; never the same twice in one program.
+/// An address that stays free while its node is away, claimed as in `tests/harness/node.rs`.
 pub fn free_address() -> String {
-    static GIVEN: AtomicU32 = AtomicU32::new(0);
+    const BLOCK: u16 = 25;
+    static CLAIMED: Mutex<Range<u16>> = Mutex::new(0..0);
+    let mut claimed = CLAIMED.lock().expect("nothing here panics while it holds the lock");
     loop {
-        let number = std::process::id().wrapping_mul(1_009).wrapping_add(GIVEN.fetch_add(1, Ordering::Relaxed));
-        let address = format!("127.0.0.1:{}", 10_000 + number % 22_000);
-        if TcpListener::bind(&address).is_ok() {
-            return address;
+        if let Some(port) = claimed.find(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok()) {
+            return format!("127.0.0.1:{port}");
+        }
+        let first = 10_000 + BLOCK * rand::random_range(0..10_000 / BLOCK);
+        if let Ok(claim) = UdpSocket::bind(("127.0.0.1", first)) {
+            std::mem::forget(claim);
+            *claimed = first..first + BLOCK;
         }
     }
 }
