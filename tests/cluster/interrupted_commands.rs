@@ -261,10 +261,17 @@ async fn what_was_asked_for_and_not_answered_is_said_to_be_done_perhaps_and_is_l
     let out = secret.display().to_string();
     let token = ["token", "create", "shop", "--role", "reader", "--ledgers", "all", "--out", &out];
 
-    pause(Signal::Pause);
-    let running = typed(&cluster, &[1], &token, &log);
-    // The file is written before the request is sent.
-    until("the token is asked for", async || secret.exists().then_some(())).await;
+    // A command that starts after the leader has noticed is refused, and removes its file.
+    let running = until("the token is asked for", async || {
+        pause(Signal::Resume);
+        cluster.client(1).status().await.ok().filter(|status| status.ready)?;
+        pause(Signal::Pause);
+        let mut running = typed(&cluster, &[1], &token, &log);
+        // The file is written before the request is sent.
+        until("it asks, or ends", async || (secret.exists() || running.exit_status().is_some()).then_some(())).await;
+        secret.exists().then_some(running)
+    })
+    .await;
     let ended = interrupted(running, Signal::Interrupt).await;
     assert_eq!(ended.status.code(), Some(INTERRUPTED), "{}", ended.output);
     ended.assert_gave_up_saying(&["perhaps done: token shop", "if `jangbu token list` has shop, the token in"]);
@@ -374,8 +381,9 @@ async fn nodes_are_drained_replaced_and_removed_by_commands_that_are_interrupted
     broken_off(watched, " -> ", Signal::Interrupt).await.assert_clean();
     let watched = typed(&cluster, &[3, 4], &["top", "-o", "json", "--interval", "100ms"], &log);
     broken_off(watched, "leader_id", Signal::Terminate).await.assert_clean();
+    let before = cluster.status(3).await.events_count;
     let load = typed(&cluster, &[3, 4], &["load", "--duration", "60s", "--ledger", "9"], &log);
-    until("it pays", async || (cluster.status(3).await.accounts_count > 1_000).then_some(())).await;
+    until("it pays", async || (cluster.status(3).await.events_count > before + 2_000).then_some(())).await;
     let ended = interrupted(load, Signal::Interrupt).await;
     ended.assert_clean();
     assert!(ended.output.contains("finishing requests in flight"), "{}", ended.output);

@@ -86,10 +86,14 @@ async fn pay_while_followers_stand_still(cluster: &mut Cluster) -> String {
     for attempt in 1..=5 {
         cluster.move_leader(1).await;
         let trace = format!("{ASKED_FOR}{attempt:02x}");
+        let before = cluster.status(1).await.last_log_index;
         for id in [2, 3] {
             cluster.node(id).signal(Signal::Pause);
         }
         let standstill = async {
+            // It counts from when the entry is in the log, which it never is if the payment is refused.
+            let proposed = async { while cluster.status(1).await.last_log_index == before {} };
+            let _ = tokio::time::timeout(Duration::from_secs(5), proposed).await;
             sleep(STANDSTILL).await;
             for id in [2, 3] {
                 cluster.node(id).signal(Signal::Resume);

@@ -18,6 +18,7 @@ use crate::{
     certs::Certs,
     node::Node,
     node_client::NodeClient,
+    process::Signal,
     wait::{until, until_ok},
 };
 
@@ -147,6 +148,8 @@ impl Cluster {
     }
 
     pub fn kill_all(&mut self) {
+        // Or the others would elect a leader while the first one ends.
+        self.nodes.values().for_each(|node| node.signal(Signal::Kill));
         self.nodes.values_mut().for_each(Node::kill);
     }
 
