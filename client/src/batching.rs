@@ -8,6 +8,7 @@
 //! With nothing in flight a call is sent at once: alone, or with those made at the same moment. With more callers or later answers,
 //! requests grow instead of their number; and a node does seven times as many transfers in batches as one by one. If even that
 //! isn't enough, they grow no further than can be answered in time, and the newest calls go first: the oldest would be too late.
+//! With too few calls to batch, a refusal holds the next ones back for as long as the node has asked; never posts and voids.
 //!
 //! Invariants
 //! * A call's results and errors are those that it would have had alone. What a node refuses because of one call is sent again

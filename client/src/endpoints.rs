@@ -3,7 +3,7 @@
 //! Any node accepts any request, so a client uses the first in its list. One that fails is avoided for a while; then a
 //! single call tests it, and the others follow when it has answered. If all have failed, the oldest failure is retried;
 //! but a node that is only overloaded comes before one that may be gone, and before one that has never answered: thousands of
-//! clients that all connect to further nodes would overload those, too. Only a retry tries such a node.
+//! clients that all connect to further nodes would overload those, too. Only a retry or a hedge tries such a node.
 
 use std::{
     sync::{Arc, Mutex, MutexGuard},
@@ -44,7 +44,7 @@ struct Health {
 
 impl Health {
     /// Whether it has neither answered nor refused a call, so that there is probably no connection.
-    fn is_unknown(&self) -> bool {
+    fn has_never_replied(&self) -> bool {
         !self.is_overloaded && self.answered_at.iter().all(Option::is_none)
     }
 
@@ -94,8 +94,8 @@ impl Endpoints {
         self.lock()[index].is_avoided()
     }
 
-    pub(crate) fn is_unknown(&self, index: usize) -> bool {
-        self.lock()[index].is_unknown()
+    pub(crate) fn has_never_replied(&self, index: usize) -> bool {
+        self.lock()[index].has_never_replied()
     }
 
     /// Whether there is a node that isn't avoided.
@@ -109,7 +109,7 @@ impl Endpoints {
         let is_any_overloaded = health.iter().any(|health| health.is_avoided() && health.is_overloaded);
         let rank = |index: &usize| {
             let health = &health[*index];
-            let is_second_choice = health.is_avoided() || (is_any_overloaded && health.is_unknown());
+            let is_second_choice = health.is_avoided() || (is_any_overloaded && health.has_never_replied());
             (cost(*index), is_second_choice.then_some((!health.is_overloaded, health.avoided_until)))
         };
         (0..self.len()).min_by_key(rank).expect("there is at least one")

@@ -11,7 +11,7 @@
 //! ```
 //!
 //! After each node was tried once, attempts are separated by exponential backoff with full jitter, so that callers that failed
-//! together don't retry together.
+//! together don't retry together. After a refusal for overload, a connection that can't be made counts as another refusal.
 //!
 //! Silence doesn't prove that a node has failed: all may be slow. So only a few calls ask another node as well (they
 //! are hedged). If that one answers first, and the silent node has answered no other call meanwhile, it is avoided, and
@@ -292,7 +292,7 @@ impl Retrier {
         let next = self.next_node(&call.attempts);
         // One attempt is left for a retry: when another leader was elected, nodes report unknown outcomes.
         call.policy.is_hedged
-            && (!self.endpoints.is_unknown(next) || self.is_worth_a_handshake(call))
+            && (!self.endpoints.has_never_replied(next) || self.is_worth_a_handshake(call))
             && call.attempts.received_count + u32::from(!call.attempts.in_doubt) < call.policy.attempts_max
             && self.has_alternative(&call.attempts)
             && self.may_leave(call.attempts.in_flight[0].node, next)
@@ -301,7 +301,8 @@ impl Retrier {
     /// Not if the silent node is probably just busy, and a handshake and a reply at its pace would end too late.
     fn is_worth_a_handshake<F>(&self, call: &Call<F>) -> bool {
         let silent = call.attempts.in_flight[0].node;
-        self.endpoints.is_unknown(silent) || Instant::now() + 2 * self.response_time(call.kind).limit() < call.deadline
+        self.endpoints.has_never_replied(silent)
+            || Instant::now() + 2 * self.response_time(call.kind).limit() < call.deadline
     }
 
     /// Whether a node is left that isn't silent, and hasn't just failed this call.

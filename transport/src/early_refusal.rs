@@ -11,8 +11,9 @@
 //! ```
 //!
 //! System calls cost more than refusals. So a connection rests if it is refused again before it was asked to return, and then
-//! all that it has sent is read and answered at once. Meanwhile the client may open more streams than hyper would serve, as calls that wait for one grow stale
-//! unseen. A client that retries without waiting gets its refusals late (`tarpit`).
+//! all that it has sent is read and answered at once. Meanwhile the client may open more streams than hyper would serve, as calls
+//! that wait for one grow stale unseen. A client that retries without waiting gets its refusals late (`tarpit`). New connections
+//! can be refused, too: they are closed before their handshakes.
 //!
 //! The client and hyper compress headers with a shared table, which a dropped frame must not change (`hpack`). So while calls are
 //! refused, the client is asked to do without it (SETTINGS_HEADER_TABLE_SIZE). Until it does, hyper answers.
