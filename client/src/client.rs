@@ -1,5 +1,8 @@
 //! A client of a cluster: the nine operations of the ledger, with retries.
 
+mod batching;
+mod packed_stream;
+
 use std::{
     sync::{
         Arc,
@@ -25,13 +28,14 @@ use tokio::time::Instant;
 use tonic::{Code, Response, Status};
 
 use crate::{
-    ClientError, IdGenerator, PackedStream, SessionToken, StreamConfig,
+    ClientError, IdGenerator, SessionToken,
     attempts::{Kind, TimeLimit},
-    batching::Batcher,
     endpoints::Endpoints,
     environment::{Clock, Entropy, system_clock, system_entropy},
     retry::{FailedCall, Reply, Retrier, RetryPolicy},
 };
+use batching::Batcher;
+pub use packed_stream::{PackedReply, PackedStream, PendingReply, StreamConfig};
 
 /// The settings of a client, and its sources of connections, time and randomness.
 #[derive(Clone)]
@@ -194,9 +198,10 @@ impl Client {
     pub fn stream(&self, config: StreamConfig) -> PackedStream {
         PackedStream::open(self.clone(), config)
     }
+}
 
-    // --- writes
-
+/// Writes.
+impl Client {
     /// Creates accounts; blocks on a quorum. An id that exists already gets `exists`, or the first field that differs.
     pub async fn create_accounts(&self, accounts: &[Account]) -> Result<Created<CreateAccountStatus>, ClientError> {
         let deadline = Instant::now() + self.deadline;
@@ -281,9 +286,10 @@ impl Client {
     pub(crate) fn until(&self, deadline: Instant) -> Self {
         Self { deadline: deadline - Instant::now(), ..self.clone() }
     }
+}
 
-    // --- reads
-
+/// Reads.
+impl Client {
     /// Looks up accounts by id, in the order of `ids`; an absent id returns nothing.
     pub async fn lookup_accounts(&self, ids: &[AccountId]) -> Result<Read<Vec<Account>>, ClientError> {
         let is_stale = Kind::of_read(self.consistency) == Kind::StaleRead;
@@ -452,9 +458,9 @@ impl Client {
         self.observe(&SessionToken { log_index: at.log_index });
         Ok(Read { at, value: value.map_err(ClientError::InvalidReply)? })
     }
+}
 
-    // --- shared with batches and the packed stream
-
+impl Client {
     pub(crate) fn retrier(&self) -> &Retrier {
         &self.shared.retrier
     }

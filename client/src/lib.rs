@@ -29,7 +29,6 @@
 //! Not here: the meaning of accounts, transfers and statuses (`docs/ledger.md`).
 
 mod attempts;
-mod batching;
 mod client;
 mod endpoints;
 mod environment;
@@ -38,12 +37,13 @@ mod error;
 mod fake;
 mod id_generator;
 mod operator;
-mod packed_stream;
 mod response_time;
 mod retry;
 mod session;
 
-pub use client::{Client, ClientConfig, Created, Page, Read, Resolution};
+pub use client::{
+    Client, ClientConfig, Created, PackedReply, PackedStream, Page, PendingReply, Read, Resolution, StreamConfig,
+};
 pub use environment::{Clock, Entropy, system_clock, system_entropy};
 pub use error::ClientError;
 pub use id_generator::{IdGenerator, id};
@@ -63,5 +63,4 @@ pub use jangbu_transport::{
     CertificateFiles, ClientAuth, Http2Settings, TcpTransport, TlsCredentials, TlsFiles, TlsTransport, Transport,
 };
 pub use operator::OperatorClient;
-pub use packed_stream::{PackedReply, PackedStream, PendingReply, StreamConfig};
 pub use session::SessionToken;

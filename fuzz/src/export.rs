@@ -11,8 +11,7 @@ use jangbu_archive::{
     Failure,
     export::{
         columns::{Expiry, Kind, Record},
-        csv,
-        table::Format,
+        table::{Format, csv},
     },
 };
 use jangbu_ledger::{Account, Transfer};

@@ -8,9 +8,9 @@
 
 use core::fmt;
 
+use crate::Amount;
 use crate::bytes::{Reader, Writer};
 use crate::flags::flags;
-use crate::{Amount, Side};
 
 /// An account's id, chosen by the client. Neither 0 nor 2^128 - 1.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -64,6 +64,14 @@ pub struct Balances {
     pub debits_posted: Amount,
     pub credits_pending: Amount,
     pub credits_posted: Amount,
+}
+
+/// One account of a change event, as it was right after the event.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Side {
+    pub slot: Slot,
+    pub flags: AccountFlags,
+    pub balances: Balances,
 }
 
 /// An account, as it is stored and returned. As an event of `create_accounts` its fields are not checked yet.

@@ -8,7 +8,7 @@
 //!
 //! Not here: where change events are stored (`recent.rs`, then the store).
 
-use crate::{AccountFlags, Balances, Slot, Transfer};
+use crate::{Side, Transfer};
 
 /// A change event's number: dense, from 0, in log order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -82,14 +82,6 @@ impl PendingState {
             _ => None,
         }
     }
-}
-
-/// One account of a change event, as it was right after the event.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Side {
-    pub slot: Slot,
-    pub flags: AccountFlags,
-    pub balances: Balances,
 }
 
 /// A change event: one transfer's effect on the balances of its two accounts. Accounts are named by their slots.

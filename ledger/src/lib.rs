@@ -43,7 +43,7 @@ mod rules;
 mod status;
 mod transfer;
 
-pub use account::{Account, AccountFlags, AccountId, Balances, Slot};
+pub use account::{Account, AccountFlags, AccountId, Balances, Side, Slot};
 pub use amount::Amount;
 pub use books::{Books, TIMESTAMP_MAX};
 pub use digest::Digest;
@@ -54,7 +54,7 @@ pub use filter::{
 pub use head::Head;
 pub use index::IdHash;
 pub use invariants::{Sum, Totals};
-pub use journal::{EventKind, EventNumber, IdState, JournalEvent, PendingState, Side};
+pub use journal::{EventKind, EventNumber, IdState, JournalEvent, PendingState};
 pub use recent::Frozen;
 pub use status::{CreateAccountStatus, CreateResult, CreateTransferStatus};
 pub use transfer::{Transfer, TransferFlags, TransferId};

@@ -10,7 +10,6 @@ pub mod ledger;
 pub mod operator;
 pub mod peer;
 pub mod status;
-pub mod submit;
 
 use std::time::Duration;
 

@@ -10,10 +10,8 @@
 
 use std::sync::Arc;
 
-use openraft::{OptionalSend, raft::responder::Responder};
+use openraft::{OptionalSend, RaftTypeConfig, raft::responder::Responder, type_config::alias::LogIdOf};
 use tokio::sync::oneshot;
-
-use crate::type_config::{LogId, TypeConfig};
 
 /// Each method is called at most once, in this order, and delays Raft for as long as it takes.
 pub trait WriteObserver: Send + Sync + 'static {
@@ -37,8 +35,8 @@ impl<T> ObservedResponder<T> {
     }
 }
 
-impl<T: OptionalSend + 'static> Responder<TypeConfig, T> for ObservedResponder<T> {
-    fn on_commit(&mut self, _: LogId) {
+impl<C: RaftTypeConfig, T: OptionalSend + 'static> Responder<C, T> for ObservedResponder<T> {
+    fn on_commit(&mut self, _: LogIdOf<C>) {
         self.observer.committed();
     }
 

@@ -16,7 +16,7 @@ use tempfile::TempDir;
 use crate::{
     binaries::scratch_dir,
     certs::Certs,
-    node::Node,
+    node::{Node, Sizes},
     node_client::NodeClient,
     process::Signal,
     wait::{until, until_ok},
@@ -38,16 +38,6 @@ impl Default for Settings {
     fn default() -> Self {
         Self { nodes_count: 3, sizes: Sizes::Small, tls: false }
     }
-}
-
-/// The sizes of flushes, log segments, snapshots and purges.
-#[derive(Debug, Clone, Copy)]
-pub enum Sizes {
-    /// The smallest that a node takes, so that flushes, new segments, snapshots and purges all happen within a test's
-    /// few seconds.
-    Small,
-    /// As shipped.
-    Shipped,
 }
 
 /// A cluster and the folder that holds it. Dropping it kills the nodes and removes the folder.

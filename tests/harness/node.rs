@@ -14,7 +14,6 @@ use jangbu_transport::{TcpTransport, Transport};
 use crate::{
     binaries::jangbud,
     certs::Certs,
-    cluster::Sizes,
     node_client::NodeClient,
     process::{Ended, Process, Signal},
 };
@@ -33,6 +32,16 @@ impl Addresses {
         let [client, peer, http, api] = [(); 4].map(|()| format!("127.0.0.1:{}", free_port()));
         Addresses { client, peer, http, api }
     }
+}
+
+/// The sizes of flushes, log segments, snapshots and purges.
+#[derive(Debug, Clone, Copy)]
+pub enum Sizes {
+    /// The smallest that a node takes, so that flushes, new segments, snapshots and purges all happen within a test's
+    /// few seconds.
+    Small,
+    /// As shipped.
+    Shipped,
 }
 
 const SMALL_STORAGE: &str = "

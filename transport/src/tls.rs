@@ -9,6 +9,7 @@
 //!
 //! Not here: what the holder of a certificate may do (`node/src/authorization.rs`).
 
+mod certificate;
 mod credentials;
 mod node_verifier;
 
@@ -174,7 +175,7 @@ fn client_certificate(stream: &TlsStream<Io>) -> Option<CertificateInfo> {
     let certificate = stream.get_ref().1.peer_certificates()?.first()?;
     let unreadable =
         |message| CertificateInfo { identity: Err(Malformed::new("certificate", message)), expires_at_s: 0 };
-    Some(credentials::certificate_info(certificate).unwrap_or_else(unreadable))
+    Some(certificate::certificate_info(certificate).unwrap_or_else(unreadable))
 }
 
 impl AsyncRead for EncryptedIo {

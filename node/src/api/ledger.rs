@@ -1,6 +1,8 @@
 //! gRPC's `jangbu.v1.Ledger`: decodes requests, calls the [`LedgerService`] and encodes its answers.
 //!
-//! Not here: what the operations do (`service.rs`), the packed stream (`submit.rs`).
+//! Not here: what the operations do (`service.rs`), the packed stream (`ledger/submit.rs`).
+
+mod submit;
 
 use std::sync::Arc;
 
@@ -12,7 +14,7 @@ use jangbu_proto::{
 };
 use tonic::{Request, Response, Status, Streaming};
 
-use super::{authentication::authorization_of, deadline, status::to_status, submit};
+use super::{authentication::authorization_of, deadline, status::to_status};
 use crate::{
     error::CallError,
     group::read_index::ReadAt,

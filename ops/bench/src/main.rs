@@ -31,6 +31,7 @@ mod postgres;
 mod process;
 mod report;
 mod system;
+mod system_name;
 mod tigerbeetle;
 mod usage;
 mod workload;
@@ -56,7 +57,8 @@ use jangbu_ops::{
 use crate::{
     measure::{Outcome, Times},
     report::Report,
-    system::{Name, System},
+    system::System,
+    system_name::Name,
     workload::{ROWS, Row},
 };
 

@@ -4,8 +4,6 @@
 //! * A request that counts as done is durable on a majority of the replicas.
 //! * A system that can't do a workload skips it; it never does something else instead.
 
-use std::path::Path;
-
 use anyhow::Result;
 use futures_util::{FutureExt as _, future::BoxFuture};
 
@@ -54,30 +52,3 @@ pub trait Caller: Send {
 
 /// The replicas by their role at the start of a workload.
 pub const PLACES: [&str; 3] = ["leader", "first follower", "second follower"];
-
-/// The systems that can be compared.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub enum Name {
-    Jangbu,
-    Postgres,
-    Etcd,
-    Tigerbeetle,
-}
-
-impl Name {
-    /// All of them; TigerBeetle only if it is installed, as distributions don't package it.
-    pub fn usual() -> Vec<Name> {
-        let installed = crate::tigerbeetle::program().map(|_| Name::Tigerbeetle);
-        [Name::Jangbu, Name::Postgres, Name::Etcd].into_iter().chain(installed).collect()
-    }
-
-    /// Starts it in its own folder.
-    pub async fn start(self, folder: &Path) -> Result<Box<dyn System>> {
-        Ok(match self {
-            Name::Jangbu => Box::new(crate::jangbu::Jangbu::start(folder).await?),
-            Name::Postgres => Box::new(crate::postgres::Postgres::start(folder).await?),
-            Name::Etcd => Box::new(crate::etcd::Etcd::start(folder).await?),
-            Name::Tigerbeetle => Box::new(crate::tigerbeetle::TigerBeetle::start(folder).await?),
-        })
-    }
-}

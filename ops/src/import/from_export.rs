@@ -24,9 +24,8 @@ use std::{
 
 use jangbu_archive::export::{
     columns::{Expiry, Record},
-    csv,
     manifest::{Manifest, Sums, Tally},
-    table::{self, Format},
+    table::{self, Format, csv},
 };
 use jangbu_client::Client;
 use jangbu_ledger::{

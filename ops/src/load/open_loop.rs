@@ -34,7 +34,7 @@ use std::{
 use clap::Args;
 use futures_util::{StreamExt as _, stream, stream::FuturesUnordered};
 use jangbu_client::id;
-use jangbu_ledger::{AccountId, EVENTS_MAX, Transfer, TransferFlags};
+use jangbu_ledger::{AccountId, CreateResult, CreateTransferStatus, EVENTS_MAX, Transfer, TransferFlags};
 use tokio::time::sleep_until;
 
 use super::{
@@ -47,7 +47,7 @@ use crate::{
     error::Failure,
     import::run::retry,
     load::open_loop::{
-        client::{Kind, LoadClient, Results, Unanswered},
+        client::{Kind, LoadClient},
         tally::{Class, Tallies},
         transport::CountingTransport,
     },
@@ -138,6 +138,17 @@ struct Sender {
 pub enum Request {
     Lookup(Vec<AccountId>),
     Create(Vec<Transfer>),
+}
+
+/// One per transfer; none for a lookup.
+pub type Results = Vec<CreateResult<CreateTransferStatus>>;
+
+/// Why a request has no answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Unanswered {
+    /// For overload, by a node or by the library itself. Nothing was done.
+    Refused,
+    Failed(&'static str),
 }
 
 struct Ended {

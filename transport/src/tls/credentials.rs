@@ -25,10 +25,11 @@ use tokio_rustls::rustls::{
 };
 use x509_parser::{
     certificate::Validity,
-    prelude::{FromDer, GeneralName, ParsedExtension, X509Certificate},
+    prelude::{FromDer, X509Certificate},
 };
 
 use super::{
+    certificate::certificate_info,
     node_verifier::{ExpectedServer, NodeVerifier},
     server_name,
 };
@@ -400,27 +401,4 @@ fn server_config(own: &Own, authority: Arc<RootCertStore>, client_auth: ClientAu
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
     Ok(config)
-}
-
-/// Parses a certificate's expiry and identity.
-pub(super) fn certificate_info(certificate: &CertificateDer<'_>) -> Result<CertificateInfo, String> {
-    let (_, certificate) = X509Certificate::from_der(certificate).map_err(|error| error.to_string())?;
-    let expires_at_s = certificate.validity().not_after.timestamp();
-    Ok(CertificateInfo { identity: identity(&certificate), expires_at_s })
-}
-
-fn identity(certificate: &X509Certificate<'_>) -> Result<Identity, Malformed> {
-    let names = certificate.extensions().iter().filter_map(|extension| match extension.parsed_extension() {
-        ParsedExtension::SubjectAlternativeName(names) => Some(&names.general_names),
-        _ => None,
-    });
-    let mut ours = names.flatten().filter_map(|name| match name {
-        GeneralName::URI(uri) if Identity::has_scheme(uri) => Some(*uri),
-        _ => None,
-    });
-    match (ours.next(), ours.next()) {
-        (Some(uri), None) => uri.parse(),
-        (None, _) => Err(Malformed::new("certificate", "names no identity: it has no URI jangbu://…")),
-        (Some(_), Some(_)) => Err(Malformed::new("certificate", "names more than one identity")),
-    }
 }

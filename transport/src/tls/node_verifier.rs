@@ -14,7 +14,7 @@ use tokio_rustls::rustls::{
     server::ParsedCertificate,
 };
 
-use super::credentials::certificate_info;
+use super::certificate::certificate_info;
 
 /// Which server a connection must reach.
 #[derive(Debug, Clone)]

@@ -1,6 +1,6 @@
 //! Columns of the exported tables: every field of a record, under its name.
 //!
-//! Not here: how a file format writes them (`csv.rs`, `parquet.rs`).
+//! Not here: how a file format writes them (`table/csv.rs`, `table/parquet.rs`).
 
 use jangbu_ledger::{Account, AccountFlags, AccountId, Amount, Transfer, TransferFlags, TransferId};
 

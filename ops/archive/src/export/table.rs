@@ -6,6 +6,9 @@
 //!
 //! Not here: what the columns are (`columns.rs`).
 
+pub mod csv;
+pub mod parquet;
+
 use std::{
     fs::File,
     io::{self, BufWriter, Read as _, Write},
@@ -15,7 +18,7 @@ use std::{
 use ring::digest::{Context, SHA256};
 use serde::{Deserialize, Serialize};
 
-use super::{columns::Record, csv, parquet};
+use super::columns::Record;
 use crate::{
     failure::{During as _, Failure, Kind},
     text,

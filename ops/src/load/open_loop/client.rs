@@ -9,7 +9,6 @@ use std::{
 use clap::ValueEnum;
 use http::Uri;
 use jangbu_client::{Client, ClientError};
-use jangbu_ledger::{CreateResult, CreateTransferStatus};
 use jangbu_proto::{
     convert,
     jangbu::v1::{AccountsReply, CreateTransfersReply, LookupAccountsRequest},
@@ -23,7 +22,7 @@ use tokio::{
 };
 use tonic::{Code, Status};
 
-use super::{Request, grpc_connection::GrpcConnection, http_client::HttpClient};
+use super::{Request, Results, Unanswered, grpc_connection::GrpcConnection, http_client::HttpClient};
 use crate::{connection, credentials::SharedTransport, error::Failure, load::worker};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
@@ -54,17 +53,6 @@ impl fmt::Display for Kind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.to_possible_value().expect("none is hidden").get_name())
     }
-}
-
-/// One per transfer; none for a lookup.
-pub type Results = Vec<CreateResult<CreateTransferStatus>>;
-
-/// Why a request has no answer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Unanswered {
-    /// For overload, by a node or by the library itself. Nothing was done.
-    Refused,
-    Failed(&'static str),
 }
 
 /// A client with its own connection.

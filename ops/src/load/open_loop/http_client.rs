@@ -8,11 +8,7 @@ use jangbu_ledger::{CreateResult, CreateTransferStatus};
 use jangbu_proto::json::TransferView;
 use serde::Deserialize;
 
-use super::{
-    Request,
-    client::{Results, Unanswered},
-    tally::Class,
-};
+use super::{Request, Results, Unanswered, tally::Class};
 use crate::{
     credentials::SharedTransport,
     http::pool::{self, Pool},

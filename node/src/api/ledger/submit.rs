@@ -18,15 +18,15 @@ use jangbu_proto::{
 use tokio::{sync::mpsc, time::Instant};
 use tonic::{Status, Streaming};
 
-use super::{
-    ledger::{LedgerApi, applied_at},
-    status::to_status,
+use super::{LedgerApi, applied_at};
+use crate::{
+    api::status::to_status, authorization::Authorization, config::Limits, error::CallError, service::CallContext,
+    traces::Parent,
 };
-use crate::{authorization::Authorization, config::Limits, error::CallError, service::CallContext, traces::Parent};
 
 type Reply = Result<v1::SubmitReply, Status>;
 
-pub fn serve(
+pub(super) fn serve(
     api: LedgerApi,
     caller: Authorization,
     parent: Parent,

@@ -27,11 +27,11 @@ use parquet::{
     schema::{parser::parse_message_type, types::Type},
 };
 
-use super::{
-    columns::{Column, Kind, Record},
-    table::{Output, Sink, Written},
+use super::{Output, Sink, Written};
+use crate::{
+    export::columns::{Column, Kind, Record},
+    failure::Failure,
 };
-use crate::failure::Failure;
 
 /// Rows of one row group: some 20 MiB while they are gathered, and enough for readers to skip by.
 const ROWS_PER_GROUP: usize = 131_072;

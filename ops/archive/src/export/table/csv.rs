@@ -10,11 +10,11 @@ use std::{
 
 use csv::{ByteRecord, ReaderBuilder};
 
-use super::{
-    columns::{Kind, Record},
-    table::{Format, Output, Sink, Written, malformed},
+use super::{Format, Output, Sink, Written, malformed};
+use crate::{
+    export::columns::{Kind, Record},
+    failure::Failure,
 };
-use crate::failure::Failure;
 
 pub struct Writer {
     output: Output,

@@ -1,0 +1,40 @@
+//! Selects a system by its name on the command line, and starts it.
+
+use std::path::Path;
+
+use anyhow::Result;
+
+use crate::{
+    etcd::Etcd,
+    jangbu::Jangbu,
+    postgres::Postgres,
+    system::System,
+    tigerbeetle::{self, TigerBeetle},
+};
+
+/// The systems that can be compared.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum Name {
+    Jangbu,
+    Postgres,
+    Etcd,
+    Tigerbeetle,
+}
+
+impl Name {
+    /// All of them; TigerBeetle only if it is installed, as distributions don't package it.
+    pub fn usual() -> Vec<Name> {
+        let installed = tigerbeetle::program().map(|_| Name::Tigerbeetle);
+        [Name::Jangbu, Name::Postgres, Name::Etcd].into_iter().chain(installed).collect()
+    }
+
+    /// Starts it in its own folder.
+    pub async fn start(self, folder: &Path) -> Result<Box<dyn System>> {
+        Ok(match self {
+            Name::Jangbu => Box::new(Jangbu::start(folder).await?),
+            Name::Postgres => Box::new(Postgres::start(folder).await?),
+            Name::Etcd => Box::new(Etcd::start(folder).await?),
+            Name::Tigerbeetle => Box::new(TigerBeetle::start(folder).await?),
+        })
+    }
+}

@@ -1,0 +1,30 @@
+//! Reads the identity and the expiry from an X.509 certificate.
+
+use jangbu_proto::{Malformed, identity::Identity};
+use tokio_rustls::rustls::pki_types::CertificateDer;
+use x509_parser::prelude::{FromDer, GeneralName, ParsedExtension, X509Certificate};
+
+use crate::CertificateInfo;
+
+/// Parses a certificate's expiry and identity.
+pub(super) fn certificate_info(certificate: &CertificateDer<'_>) -> Result<CertificateInfo, String> {
+    let (_, certificate) = X509Certificate::from_der(certificate).map_err(|error| error.to_string())?;
+    let expires_at_s = certificate.validity().not_after.timestamp();
+    Ok(CertificateInfo { identity: identity(&certificate), expires_at_s })
+}
+
+fn identity(certificate: &X509Certificate<'_>) -> Result<Identity, Malformed> {
+    let names = certificate.extensions().iter().filter_map(|extension| match extension.parsed_extension() {
+        ParsedExtension::SubjectAlternativeName(names) => Some(&names.general_names),
+        _ => None,
+    });
+    let mut ours = names.flatten().filter_map(|name| match name {
+        GeneralName::URI(uri) if Identity::has_scheme(uri) => Some(*uri),
+        _ => None,
+    });
+    match (ours.next(), ours.next()) {
+        (Some(uri), None) => uri.parse(),
+        (None, _) => Err(Malformed::new("certificate", "names no identity: it has no URI jangbu://…")),
+        (Some(_), Some(_)) => Err(Malformed::new("certificate", "names more than one identity")),
+    }
+}
