@@ -38,7 +38,7 @@ use tokio::time::Instant;
 use crate::{
     error::CallError,
     process_stats::ProcessStats,
-    traces::{CallSpan, TraceContext},
+    traces::{CallSpan, SpanError, TraceContext},
 };
 
 type FloatGauge = Gauge<f64, AtomicU64>;
@@ -507,13 +507,14 @@ impl Call {
         self.span.as_ref().map(|span| span.context()).unwrap_or_default()
     }
 
-    pub fn end<T>(self, answer: &Result<T, CallError>) {
+    /// Counts the call and ends its span, for which `span_error` translates an error.
+    pub fn end<T>(self, answer: &Result<T, CallError>, span_error: fn(&CallError) -> SpanError) {
         let code = answer.as_ref().err().map_or("Ok", CallError::kind);
         self.metrics.calls.get_or_create(&CallLabels { method: self.method, code }).inc();
         let duration = self.metrics.call_duration.get_or_create(&MethodLabels { method: self.method }).clone();
         duration.observe(self.began.elapsed().as_secs_f64());
         if let Some(span) = self.span {
-            span.end(answer);
+            span.end(answer.as_ref().err().map(span_error));
         }
     }
 }

@@ -36,9 +36,8 @@ use opentelemetry_sdk::{
     propagation::TraceContextPropagator,
     trace::{BatchConfigBuilder, BatchSpanProcessor, Sampler, SdkTracer, SdkTracerProvider, Span},
 };
-use tonic::Code;
 
-use crate::{api::status::code, config::Tracing, error::CallError};
+use crate::config::Tracing;
 
 /// Of one entry, so many calls are traced further at the leader.
 pub const FORWARDED_MAX: usize = 64;
@@ -124,13 +123,21 @@ impl CallSpan {
         TraceContext { traces: self.traces.clone(), calls: vec![self.span.span_context().clone()] }
     }
 
-    pub fn end<T>(mut self, answer: &Result<T, CallError>) {
-        let code = answer.as_ref().err().map_or(Code::Ok, code);
-        self.span.set_attribute(KeyValue::new("rpc.grpc.status_code", i64::from(code as i32)));
-        if code != Code::Ok {
-            self.span.set_status(SpanStatus::error(code.description()));
+    /// Ends the span; `None`: the call succeeded.
+    pub fn end(mut self, error: Option<SpanError>) {
+        let code = error.map_or(0, |error| error.code);
+        self.span.set_attribute(KeyValue::new("rpc.grpc.status_code", i64::from(code)));
+        if let Some(error) = error {
+            self.span.set_status(SpanStatus::error(error.description));
         }
     }
+}
+
+/// How a span records a failed call. OpenTelemetry's conventions ask for gRPC's codes, which `api/status.rs` chooses.
+#[derive(Debug, Clone, Copy)]
+pub struct SpanError {
+    pub code: i32,
+    pub description: &'static str,
 }
 
 struct Header<'a>(&'a str);

@@ -31,7 +31,7 @@ use self::{
     problem::Problem,
     routes::{Operation, Route},
 };
-use super::{authentication::bearer_token, deadline_within};
+use super::{authentication::bearer_token, deadline_within, status::span_error};
 use crate::{
     authorization::{Authorization, ClientAuthorizer},
     error::CallError,
@@ -73,7 +73,7 @@ impl HttpApi {
             CallContext { caller, deadline, trace: measured.trace(), waits_for_room: head.version < Version::HTTP_2 };
         let call = Call { operation: route.operation, context, id, parameters, body };
         let answer = operations::answer(&self.service, &self.process.clients.stop, call).await;
-        measured.end(&answer);
+        measured.end(&answer, span_error);
         Ok(answer?)
     }
 

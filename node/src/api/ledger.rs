@@ -14,7 +14,11 @@ use jangbu_proto::{
 };
 use tonic::{Request, Response, Status, Streaming};
 
-use super::{authentication::authorization_of, deadline, status::to_status};
+use super::{
+    authentication::authorization_of,
+    deadline,
+    status::{span_error, to_status},
+};
 use crate::{
     error::CallError,
     group::read_index::ReadAt,
@@ -175,7 +179,7 @@ impl LedgerApi {
             waits_for_room: false,
         };
         let answer = work(call, request.into_inner()).await;
-        measured.end(&answer);
+        measured.end(&answer, span_error);
         answer.map(Response::new).map_err(to_status)
     }
 }

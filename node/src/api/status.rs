@@ -3,7 +3,7 @@
 use jangbu_proto::{cluster::v1::Removal, reason};
 use tonic::{Code, Status};
 
-use crate::{error::CallError, peers::convert::log_id_to_wire};
+use crate::{error::CallError, peers::convert::log_id_to_wire, traces::SpanError};
 
 pub fn code(error: &CallError) -> Code {
     match error {
@@ -16,6 +16,12 @@ pub fn code(error: &CallError) -> Code {
         CallError::Precondition { .. } => Code::FailedPrecondition,
         CallError::Internal { .. } => Code::Internal,
     }
+}
+
+/// Returns what the span of a failed call records, whichever protocol the call came by.
+pub fn span_error(error: &CallError) -> SpanError {
+    let code = code(error);
+    SpanError { code: code as i32, description: code.description() }
 }
 
 pub fn to_status(error: CallError) -> Status {

@@ -20,7 +20,11 @@ use tonic::{Status, Streaming};
 
 use super::{LedgerApi, applied_at};
 use crate::{
-    api::status::to_status, authorization::Authorization, config::Limits, error::CallError, service::CallContext,
+    api::status::{span_error, to_status},
+    authorization::Authorization,
+    config::Limits,
+    error::CallError,
+    service::CallContext,
     traces::Parent,
 };
 
@@ -96,7 +100,7 @@ async fn answer(
         api.service.create(&call, convert::submitted(request)?).await
     }
     .await;
-    measured.end(&created);
+    measured.end(&created, span_error);
     let outcome = match created {
         Ok(created) => Outcome::Applied(convert::applied(applied_at(&created), &created.reply)),
         Err(error) => Outcome::Failure(reason::failure(&to_status(error))),
