@@ -15,13 +15,13 @@ use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 use crate::{
     auditor::{Books, records::*},
     client_adapter,
-    cluster::{CLIENT_PORT, PEER_PORT},
-    environment::{SimClock, SimEntropy, SimTransport, http2, now_ns},
+    environment::{CLIENT_PORT, PEER_PORT, SimClock, SimEntropy, SimTransport, http2},
     invariants::{AcknowledgedMember, Notice, Observation},
     marks,
     message_faults::MessageFaults,
     random::Rng,
     recorder::{Command, Phase, Recorder},
+    time::now_ns,
     workload::{Generator, SharedWorkload},
 };
 

@@ -35,19 +35,17 @@ use revert::ActiveFault;
 
 use crate::{
     actors::{self, CallerConfig},
-    environment::EPOCH_NS,
+    environment::relay,
     invariants::{Disks, DurableNode, Loss},
     links::Links,
     message_faults::MessageFaults,
     plan::{Engine, Plan},
     random::Rng,
     recorder::{Phase, Recorder},
-    relay, vouchers,
+    time::EPOCH_NS,
+    vouchers,
     workload::{Generator, SharedWorkload, Workload},
 };
-
-pub const CLIENT_PORT: u16 = 7400;
-pub const PEER_PORT: u16 = 7401;
 
 /// Simulated time between two checks of all disks.
 const DISKS_EVERY_MS: u64 = 2_000;

@@ -28,20 +28,11 @@ use std::{
 use changes::{File, NameChange};
 use jangbu_raft_store::vfs::Vfs;
 use mount::{ANY_LIFE, Mount};
-use serde::{Deserialize, Serialize};
 
-use crate::{plan::Step, random::Rng};
-
-/// What survives a crash of the writes that were not synced.
-#[derive(Debug, Clone, Copy, Serialize, Deserialize, PartialEq, Eq)]
-pub enum Survival {
-    /// The process crashed, the machine did not: all of it, still without being durable.
-    All,
-    /// The power failed before anything was written back.
-    Nothing,
-    /// The power failed while it was written back.
-    Some,
-}
+use crate::{
+    plan::{Step, Survival},
+    random::Rng,
+};
 
 /// The disk of one host. Clones are the same disk.
 #[derive(Clone)]

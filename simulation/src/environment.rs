@@ -12,6 +12,8 @@
 //!
 //! Not here: which faults happen, and when (`plan.rs`, `cluster.rs`).
 
+pub mod relay;
+
 use std::{
     collections::VecDeque,
     io,
@@ -27,20 +29,14 @@ use jangbu_transport::{Http2Settings, Incoming, Io, Listener, Transport};
 use tokio::sync::oneshot;
 
 use crate::{
-    cluster::CLIENT_PORT,
     message_faults::MessageFaults,
     processor::{Core, Processor},
     random::Rng,
-    relay,
+    time::{EPOCH_NS, now_ns},
 };
 
-/// 2025-03-01, the day that the vouchers stopped. Nanoseconds.
-pub const EPOCH_NS: u64 = 1_740_787_200_000_000_000;
-
-/// Simulated nanoseconds since the run began; 0 in a destructor during a crash, where there is no simulation.
-pub fn now_ns() -> u64 {
-    turmoil::sim_elapsed().map_or(0, |elapsed| elapsed.as_nanos() as u64)
-}
+pub const CLIENT_PORT: u16 = 7400;
+pub const PEER_PORT: u16 = 7401;
 
 /// h2 measures the age of reset streams with the real clock, so it must never act on it.
 pub const RESET_STREAM_DURATION: Duration = Duration::from_secs(86_400);

@@ -7,7 +7,7 @@
 //!
 //! TCP neither duplicates nor replays: a message that arrives twice stands for one that was sent over two connections.
 //!
-//! Not here: when a fault begins and ends (`plan.rs`), how messages are intercepted (`relay.rs`), and what a client may
+//! Not here: when a fault begins and ends (`plan.rs`), how messages are intercepted (`environment/relay.rs`), and what a client may
 //! conclude where messages can arrive twice (`recorder.rs`).
 
 use std::{
@@ -19,7 +19,7 @@ use bytes::Bytes;
 use http::uri::PathAndQuery;
 use tonic::metadata::MetadataMap;
 
-use crate::{environment::now_ns, plan::End, random::Rng};
+use crate::{plan::End, random::Rng, time::now_ns};
 
 /// Calls kept for a replay. A new one then replaces any of them, so that some stay for long.
 const RECORDED_MAX: usize = 400;

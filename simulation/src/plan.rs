@@ -16,7 +16,7 @@ mod faults;
 mod generate;
 
 pub use drill::{Crowd, LoadPhase, MEASURING_MS};
-pub use faults::{Act, Description, End, KINDS, Kind, Place, STEPS, Step};
+pub use faults::{Act, Description, End, KINDS, Kind, Place, STEPS, Step, Survival};
 pub use generate::ROCKS_FLUSH_EVENTS_MIN;
 use serde::{Deserialize, Serialize};
 
@@ -216,6 +216,16 @@ impl Plan {
     pub fn reaching(mut self, mark: &Mark) -> Plan {
         self.must_reach.push(mark.name.into());
         self
+    }
+
+    /// Whether all its faults are of one kind, and an election is enough to recover from that kind.
+    pub fn needs_only_an_election(&self) -> bool {
+        let is_one_kind = self.faults.windows(2).all(|pair| pair[0].kind.name() == pair[1].kind.name());
+        let loses_entries = self
+            .faults
+            .iter()
+            .any(|fault| matches!(fault.kind, Kind::LargeMessagesLost { .. } | Kind::NoNewConnections { .. }));
+        is_one_kind && !loses_entries
     }
 
     pub fn with(mut self, at_ms: u64, for_ms: u64, kind: Kind) -> Plan {

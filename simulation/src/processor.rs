@@ -19,7 +19,7 @@ use tokio::{
     time::{Sleep, sleep},
 };
 
-use crate::environment::now_ns;
+use crate::time::now_ns;
 
 /// The longest wait on each [`Core`]. So large batches cost less for each byte, as they do on real processors, and the largest
 /// message is answered before a timeout that was chosen for those.

@@ -91,7 +91,8 @@ pub fn run(plan: &Plan, verbosity: Verbosity) -> Story {
         let data = recorder.data();
         payments_go_on::longest(&history, &data.healthy, &data.faults)
     };
-    if let Some((text, at_ns)) = payments_go_on::check(&pauses, payments_go_on::bound_ms(plan)) {
+    if let Some((text, at_ns)) = payments_go_on::check(&pauses, payments_go_on::bound_ms(plan.needs_only_an_election()))
+    {
         recorder.violation_at("payments_go_on", text, at_ns, None);
     }
     let leaders = recorder.data().leaders.len();

@@ -11,9 +11,8 @@ use jangbu_ops::drill::plan::Plan as Drill;
 use jangbu_vouchers::terms::Scheme;
 
 use crate::{
-    disk::Survival,
     marks,
-    plan::{Act, Crowd, End, Engine, Habit, KINDS, Kind, LoadPhase, Place, Plan, Step, Target},
+    plan::{Act, Crowd, End, Engine, Habit, KINDS, Kind, LoadPhase, Place, Plan, Step, Survival, Target},
     random::Rng,
 };
 

@@ -27,11 +27,12 @@ use crate::{
     actors::{client_address, client_config},
     auditor::{Books, describe, records::*},
     client_adapter::{self, account_filter_in, account_in, account_out, transfer_in, transfer_out},
-    environment::{SimClock, now_ns},
+    environment::SimClock,
     marks,
     plan::Plan,
     random::Rng,
     recorder::{Phase, Recorder},
+    time::now_ns,
 };
 
 const PEOPLE: u64 = 5;

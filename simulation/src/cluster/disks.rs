@@ -2,9 +2,9 @@
 
 use super::{Cluster, revert::Revert};
 use crate::{
-    disk::{DiskFaults, Survival},
+    disk::DiskFaults,
     marks,
-    plan::{Step, Target},
+    plan::{Step, Survival, Target},
 };
 
 /// How long a node is down before it reads from a disk that returns wrong bits.

@@ -24,10 +24,12 @@ use jangbu_raft_store::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::{CLIENT_PORT, Cluster, PEER_PORT};
+use super::Cluster;
 use crate::{
     disk::SimDisk,
-    environment::{Pace, RESET_STREAM_DURATION, SimBlocking, SimClock, SimEntropy, SimTransport},
+    environment::{
+        CLIENT_PORT, PEER_PORT, Pace, RESET_STREAM_DURATION, SimBlocking, SimClock, SimEntropy, SimTransport,
+    },
     invariants::{Notice, Program},
     plan::{Engine, Plan},
     processor::Processor,

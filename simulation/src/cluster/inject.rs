@@ -7,23 +7,15 @@
 //!
 //! Each returns how to revert the fault when its time is over (`revert.rs`).
 
-use super::{Cluster, revert::Revert};
+use super::{
+    Cluster,
+    revert::{FollowUp, Revert},
+};
 use crate::{
     message_faults::SnapshotFault,
     plan::{Fault, Kind, Target},
     recorder::Command,
 };
-
-/// A later step of a fault that has several.
-pub(super) enum FollowUp {
-    TakeSnapshot,
-    Tamper(SnapshotFault),
-    RotSnapshot,
-    Clog { place: usize, for_ms: u64 },
-    Restart { place: usize },
-    Install { place: usize, knows: u32 },
-    Finalize,
-}
 
 impl Cluster<'_> {
     pub(super) fn inject(&mut self, fault: &Fault, now_ms: u64) {

@@ -4,10 +4,9 @@ use jangbu_raft_store::control::VERSION_MAX;
 
 use super::{Cluster, STOPPING_MAX_MS, hosts::NodeState, revert::Revert};
 use crate::{
-    disk::Survival,
     invariants::{Notice, Program},
     marks,
-    plan::{Engine, ROCKS_FLUSH_EVENTS_MIN},
+    plan::{Engine, ROCKS_FLUSH_EVENTS_MIN, Survival},
     recorder::Command,
 };
 

@@ -7,10 +7,13 @@ use jangbu_raft_store::control::VERSION_MAX;
 use super::{
     Cluster,
     hosts::{NodeState, OLDER},
-    inject::FollowUp,
-    revert::Revert,
+    revert::{FollowUp, Revert},
 };
-use crate::{disk::Survival, marks, plan::Target, recorder::Command};
+use crate::{
+    marks,
+    plan::{Survival, Target},
+    recorder::Command,
+};
 
 impl Cluster<'_> {
     pub(super) fn kill(&mut self, node: Target) -> Revert {

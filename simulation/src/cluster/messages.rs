@@ -1,11 +1,14 @@
 //! Message faults: duplicates, replays, and interrupted or damaged snapshot transfers.
 
-use super::{Cluster, SNAPSHOT_AHEAD_MS, STARVE_MIN_MS, hosts::NodeState, inject::FollowUp, revert::Revert};
+use super::{
+    Cluster, SNAPSHOT_AHEAD_MS, STARVE_MIN_MS,
+    hosts::NodeState,
+    revert::{FollowUp, Revert},
+};
 use crate::{
-    disk::Survival,
     marks,
     message_faults::{Incident, MessageFaults, SnapshotFault},
-    plan::{End, Target},
+    plan::{End, Survival, Target},
     recorder::Command,
 };
 

@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use super::{Cluster, inject::FollowUp, revert::Revert};
+use super::{
+    Cluster,
+    revert::{FollowUp, Revert},
+};
 use crate::{marks, plan::Target};
 
 impl Cluster<'_> {

@@ -2,12 +2,9 @@
 
 use std::time::Duration;
 
-use super::{Cluster, hosts::NodeState, inject::FollowUp};
+use super::{Cluster, hosts::NodeState};
 use crate::{
-    coverage::Lasted,
-    disk::{DiskFaults, Survival},
-    marks,
-    recorder::Phase,
+    coverage::Lasted, disk::DiskFaults, marks, message_faults::SnapshotFault, plan::Survival, recorder::Phase,
 };
 
 /// A part of a fault that lasts, and how to revert it.
@@ -46,6 +43,17 @@ pub(super) enum Revert {
     Firewall(String),
     /// Continues with the next step of the same fault.
     Then(Box<FollowUp>),
+}
+
+/// A later step of a fault that has several.
+pub(super) enum FollowUp {
+    TakeSnapshot,
+    Tamper(SnapshotFault),
+    RotSnapshot,
+    Clog { place: usize, for_ms: u64 },
+    Restart { place: usize },
+    Install { place: usize, knows: u32 },
+    Finalize,
 }
 
 impl Cluster<'_> {

@@ -5,7 +5,6 @@ use std::{io, path::Path};
 use super::{
     Inner, Survival, Trap,
     changes::{Change, File, NameChange},
-    mount::{gone, not_found},
 };
 use crate::plan::{Act, Place};
 
@@ -186,4 +185,12 @@ impl Inner {
         }
         Ok(())
     }
+}
+
+pub(super) fn not_found(path: &Path) -> io::Error {
+    io::Error::new(io::ErrorKind::NotFound, format!("{} is not there", path.display()))
+}
+
+pub(super) fn gone() -> io::Error {
+    io::Error::other("the process that had this open is gone")
 }

@@ -11,7 +11,7 @@ use jangbu_raft_store::vfs::{OpenMode, Vfs, VfsFile};
 use super::{
     Inner, SimDisk,
     changes::{Change, NameChange},
-    inner::place_of,
+    inner::{gone, not_found, place_of},
 };
 use crate::plan::{Act, Place};
 
@@ -55,14 +55,6 @@ impl Drop for LockGuard {
 fn alive(disk: &SimDisk, life: u64) -> io::Result<MutexGuard<'_, Inner>> {
     let inner = disk.lock();
     if life == ANY_LIFE || inner.life == life { Ok(inner) } else { Err(gone()) }
-}
-
-pub(super) fn not_found(path: &Path) -> io::Error {
-    io::Error::new(io::ErrorKind::NotFound, format!("{} is not there", path.display()))
-}
-
-pub(super) fn gone() -> io::Error {
-    io::Error::other("the process that had this open is gone")
 }
 
 impl Vfs for Mount {

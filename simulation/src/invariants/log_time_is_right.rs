@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use super::{Invariant, Notice, Program};
-use crate::environment::EPOCH_NS;
+use crate::time::EPOCH_NS;
 
 /// `limits.clock_skew_ms_max`, within which a clock is confirmed; a quarter of it, the error of the comparison; and
 /// what a right clock may be off here.

@@ -16,7 +16,6 @@ use std::{collections::BTreeMap, iter};
 use crate::{
     auditor::records::*,
     coverage::{Lasted, NO_FAULT},
-    plan::{Kind, Plan},
 };
 
 /// The longest pause. A leader whose entries are lost waits for up to 4.4 s before it lets another lead (`node/src/group/watchdog.rs`),
@@ -80,13 +79,8 @@ fn fault_of(pause: &Pause, faults: &[Lasted]) -> &'static str {
 }
 
 /// The longest pause that a plan's faults may cause.
-pub fn bound_ms(plan: &Plan) -> u64 {
-    let is_one_kind = plan.faults.windows(2).all(|pair| pair[0].kind.name() == pair[1].kind.name());
-    let loses_entries = plan
-        .faults
-        .iter()
-        .any(|fault| matches!(fault.kind, Kind::LargeMessagesLost { .. } | Kind::NoNewConnections { .. }));
-    if is_one_kind && !loses_entries { PAUSE_MAX_ALONE_MS } else { PAUSE_MAX_MS }
+pub fn bound_ms(needs_only_an_election: bool) -> u64 {
+    if needs_only_an_election { PAUSE_MAX_ALONE_MS } else { PAUSE_MAX_MS }
 }
 
 /// What is wrong, and when it was over.

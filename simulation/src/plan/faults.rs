@@ -3,7 +3,17 @@
 use serde::{Deserialize, Serialize};
 
 use super::Target;
-use crate::disk::Survival;
+
+/// What survives a crash of the writes that were not synced.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize, PartialEq, Eq)]
+pub enum Survival {
+    /// The process crashed, the machine did not: all of it, still without being durable.
+    All,
+    /// The power failed before anything was written back.
+    Nothing,
+    /// The power failed while it was written back.
+    Some,
+}
 
 /// One operation on a disk, at which the power can fail.
 #[derive(Debug, Clone, Serialize, Deserialize, PartialEq, Eq)]
@@ -275,7 +285,7 @@ pub struct Description {
     pub about: &'static str,
     /// 0: only in scenarios.
     pub weight: u64,
-    /// Messages must pass through a relay (`relay.rs`).
+    /// Messages must pass through a relay (`environment/relay.rs`).
     pub needs_relay: bool,
 }
 

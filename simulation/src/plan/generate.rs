@@ -1,10 +1,10 @@
 //! Generates a random plan from a seed.
 
 use super::{
-    Act, ClientPlan, Description, End, Engine, Fault, HABITS, Habit, KINDS, Kind, Place, Plan, STEPS, Step, Target,
-    Tuning,
+    Act, ClientPlan, Description, End, Engine, Fault, HABITS, Habit, KINDS, Kind, Place, Plan, STEPS, Step, Survival,
+    Target, Tuning,
 };
-use crate::{disk::Survival, random::Rng};
+use crate::random::Rng;
 
 /// Each flush of RocksDB waits for a real disk.
 pub const ROCKS_FLUSH_EVENTS_MIN: usize = 50;

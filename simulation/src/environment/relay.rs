@@ -48,12 +48,13 @@ use tonic::{
 };
 use tower::Service;
 
+use super::{SimTransport, http2};
 use crate::{
-    environment::{SimTransport, http2, now_ns},
     marks,
     message_faults::{Incident, MessageFaults, RecordedCall, SnapshotFault, host_of},
     plan::End,
     recorder::{Phase, Recorder},
+    time::now_ns,
 };
 
 /// Bytes on their way within a host.
