@@ -34,7 +34,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use model::Model;
 use real_time::Told;
-use records::*;
+use records::{Account, Answer, CREATED, Call, ChangeEvent, EXPIRED, Op, Outcome, Rows, Transfer, account_flags};
 use unacknowledged::Effect;
 
 /// The final state of the replicas.
@@ -161,8 +161,6 @@ impl Judge<'_> {
         self.verdict.violations.push(Violation { invariant, text, call });
     }
 
-    // ------------------------------------------------------------------ order
-
     fn order(&mut self) -> Vec<Step> {
         let mut writes = Vec::new();
         let mut steps = Vec::new();
@@ -215,9 +213,10 @@ impl Judge<'_> {
             _ => 0,
         }
     }
+}
 
-    // ------------------------------------------------------------------ replay
-
+/// Replaying the history.
+impl Judge<'_> {
     fn replay(&mut self, step: &Step) {
         match *step {
             Step::Write { timestamp, call } => self.replay_write(timestamp, call),
@@ -323,9 +322,10 @@ impl Judge<'_> {
             self.violate("every_read_is_right", Some(call), text);
         }
     }
+}
 
-    // ------------------------------------------------------------------ the end
-
+/// Checking the final state.
+impl Judge<'_> {
     fn compare_books(&mut self) {
         let count = self.model.events_count().max(self.books.events.len());
         for index in 0..count {

@@ -10,7 +10,9 @@ use jangbu_client::{Client, ClientError, Consistency, Page, Read, StreamConfig};
 use jangbu_ledger as product;
 use jangbu_ledger::{CreateAccountStatus, CreateResult, CreateTransferStatus};
 
-use crate::auditor::records::*;
+use crate::auditor::records::{
+    Account, AccountFilter, Answer, Balance, ChangeEvent, EventsFilter, Level, Op, Outcome, QueryFilter, Rows, Transfer,
+};
 
 /// Makes a call and returns its answer.
 pub async fn call(client: &Client, op: &Op, level: Level) -> Answer {

@@ -8,7 +8,7 @@ use std::{
     fmt::Write,
 };
 
-use crate::auditor::records::*;
+use crate::auditor::records::{Answer, Call};
 
 /// Calls by fault, operation and outcome, each by its name.
 pub type Coverage = BTreeMap<String, BTreeMap<String, BTreeMap<String, u64>>>;
@@ -98,6 +98,7 @@ pub fn table(coverage: &Coverage) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::auditor::records::{Level, Op};
 
     fn call(invoked_ns: u64, answered_ns: u64, answer: Answer) -> Call {
         let op = Op::LookupAccounts(vec![1]);

@@ -232,8 +232,6 @@ fn log_if_asked() {
     }
 }
 
-// ---------------------------------------------------------------------- run
-
 fn run_many(
     plans: impl Iterator<Item = Plan>,
     has_failed: &Cell<bool>,
@@ -332,8 +330,6 @@ fn tell_failure(outcome: &Outcome, again: &str) {
     }
     println!("  again: {again}");
 }
-
-// ---------------------------------------------------------------------- the rest
 
 fn shrink(plan: &Plan, out: Option<PathBuf>, minutes: Option<f64>) -> anyhow::Result<bool> {
     let until = minutes.map(|minutes| Instant::now() + Duration::from_secs_f64(minutes * 60.0));

@@ -82,8 +82,6 @@ fn violations(out: &mut String, story: &Story, again: &str) {
     writeln!(out, "<p class=\"again\">To repeat it: <code>{}</code></p>", escape(again)).expect(WRITES);
 }
 
-// ---------------------------------------------------------------------- the timeline
-
 /// The time axis.
 struct Axis {
     end_ns: f64,
@@ -230,8 +228,6 @@ fn item(out: &mut String, place: &str, class: &str, at_ns: u64, title: &str, tex
     )
     .expect(WRITES);
 }
-
-// ---------------------------------------------------------------------- words
 
 fn plan(out: &mut String, story: &Story) {
     let json = serde_json::to_string_pretty(&story.plan).expect("a plan can be written down");

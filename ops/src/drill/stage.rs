@@ -123,9 +123,10 @@ impl<'a> Stage<'a> {
         }
         Ok(())
     }
+}
 
-    // --- the voucher service
-
+/// The voucher service.
+impl Stage<'_> {
     /// Starts the program of the vouchers, beside the nodes.
     fn start_program(&self, name: &str, arguments: &[&str]) -> Result<ProcessHandle, Failure> {
         let mut command = self.confinement.beside_nodes(&self.setting.vouchers);
@@ -178,9 +179,10 @@ impl<'a> Stage<'a> {
             }
         }
     }
+}
 
-    // --- what happens in a drill
-
+/// The events of a drill.
+impl Stage<'_> {
     /// Imports wallets that begin with this number: first a file with errors, of which nothing may be loaded. Returns what is to be said
     /// about it.
     pub async fn import(&self, name: &str, first: u64, count: u64, has_errors: bool) -> Result<String, Failure> {

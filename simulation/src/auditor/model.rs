@@ -80,8 +80,6 @@ struct Trial {
 }
 
 impl Model {
-    // ------------------------------------------------------------------ what happens
-
     pub fn create_accounts(&mut self, time: u64, events: &[Account]) -> Vec<Outcome> {
         let imported = events.first().is_some_and(|event| event.flags & af::IMPORTED != 0);
         let codes = Codes {
@@ -653,9 +651,10 @@ impl Model {
         self.history.entry(transfer.debit_account_id).or_default().push(place);
         self.history.entry(transfer.credit_account_id).or_default().push(place);
     }
+}
 
-    // ------------------------------------------------------------------ what is asked
-
+/// Queries.
+impl Model {
     pub fn accounts(&self) -> &[Account] {
         &self.accounts
     }

@@ -147,8 +147,6 @@ fn history_answers_with_the_balance_after_each_transfer() {
     assert_eq!(model.answer(&Op::AccountBalances(other), 0), Rows::Balances(vec![]));
 }
 
-// ---------------------------------------------------------------------- whole runs
-
 /// A run in which calls follow one another, ten simulated nanoseconds apart.
 struct Run {
     history: Vec<Call>,
