@@ -55,8 +55,8 @@ awk -v title="CPU time of three nodes under $clients clients with requests of $b
         }
         depth = depth_kept
     }
-    function shortened(name, room,   text) {
-        text = length(name) > room ? substr(name, 1, room - 2) ".." : name
+    function shortened(name, length_max,   text) {
+        text = length(name) > length_max ? substr(name, 1, length_max - 2) ".." : name
         gsub(/&/, "\\&amp;", text); gsub(/</, "\\&lt;", text); gsub(/>/, "\\&gt;", text)
         return text
     }

@@ -53,7 +53,7 @@ awk '
     END { printf "\n%d passed, %d failed\n", passed, failed }
 ' "$report"
 
-# Like the tests in Rust (.config/nextest.toml), those with real processes get a second chance, and say so.
+# Like the tests in Rust (.config/nextest.toml), those with real processes are retried once, and say so.
 run() {
     "$@" && return
     say "FAILED, so it runs once more; if it passes, it is flaky: $1"

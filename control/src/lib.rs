@@ -242,7 +242,7 @@ fn check_token(token: &Token) -> Result<(), String> {
         return Err(format!("secret_hash: takes {} bytes", token::HASH_BYTES));
     }
     match token.role() {
-        Role::Unspecified => Err("role: is none".into()),
+        Role::Unspecified => Err("role: is unspecified".into()),
         _ => Ok(()),
     }
 }

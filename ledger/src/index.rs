@@ -95,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ids_that_share_a_hash_are_told_apart_by_their_records() {
+    fn ids_that_share_a_hash_are_distinguished_by_their_records() {
         let ids: Vec<u128> = (0..1_000).collect();
         let mut index = Index::default();
         let hash = IdHash(7);

@@ -110,7 +110,7 @@ const QUORUM_AGE_MAX: Duration = Duration::from_millis(400);
 /// Even a node that is far behind ends one within this time.
 const QUORUM_LOST: Duration = Duration::from_secs(2);
 
-/// Of a call that waits for room.
+/// Of a call that waits for capacity.
 const WAIT_MAX: Duration = Duration::from_millis(700);
 
 /// Tasks that wait so long for a thread show that threads are short.
@@ -136,7 +136,7 @@ struct State {
     started: Shares,
     /// … and the same with the reservations.
     admitted: Shares,
-    /// Calls that wait for room, the oldest first.
+    /// Calls that wait for capacity, the oldest first.
     waiting: VecDeque<(Demand, oneshot::Sender<Permit>)>,
     limit: f64,
     /// The limit at the last overload. 0: there was none.
@@ -205,11 +205,11 @@ impl ConcurrencyLimit {
         self.admit(demand, true)
     }
 
-    /// The same, but waits for room for a moment, in order of arrival. For callers with a connection for each call: a refusal would
+    /// The same, but waits for capacity for a moment, in order of arrival. For callers with a connection for each call: a refusal would
     /// cost half as much as an answer, and free the connection for the next call.
     pub async fn start_or_wait(self: &Arc<Self>, demand: Demand, deadline: Instant) -> Result<Permit, Refused> {
         let Some(demand) = demand.waiting() else { return self.start(demand) };
-        let turn = self.lock().filter(|state| !state.started.has_room(demand, state.limit)).map(|mut state| {
+        let turn = self.lock().filter(|state| !state.started.has_capacity(demand, state.limit)).map(|mut state| {
             let (permit, turn) = oneshot::channel();
             state.forget_gone();
             state.waiting.push_back((demand, permit));
@@ -232,7 +232,7 @@ impl ConcurrencyLimit {
     fn admit(self: &Arc<Self>, demand: Demand, is_started: bool) -> Result<Permit, Refused> {
         if let Some(mut state) = self.lock() {
             let shares = if is_started { &state.started } else { &state.admitted };
-            if !shares.has_room(demand, state.limit) {
+            if !shares.has_capacity(demand, state.limit) {
                 self.metrics.shed(demand.class_name());
                 state.refused_at = Some(state.changed_at);
                 return Err(state.refuse());
@@ -406,10 +406,10 @@ impl State {
         }
     }
 
-    /// Starts the call that has waited longest, if there is room for it.
+    /// Starts the call that has waited longest, if there is capacity for it.
     fn start_waiting(&mut self) -> Option<(Demand, oneshot::Sender<Permit>)> {
         self.forget_gone();
-        let &(demand, _) = self.waiting.front().filter(|(demand, _)| self.started.has_room(*demand, self.limit))?;
+        let &(demand, _) = self.waiting.front().filter(|(demand, _)| self.started.has_capacity(*demand, self.limit))?;
         self.admitted.add(demand);
         self.started.add(demand);
         self.waiting.pop_front()

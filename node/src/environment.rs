@@ -61,7 +61,7 @@ pub trait Clock: Send + Sync + 'static {
     /// Nanoseconds since the Unix epoch. May jump forward and back: never for measuring a duration.
     fn wall_ns(&self) -> u64;
 
-    /// Nanoseconds of a monotonic clock, which nobody can set. Unlike `tokio::time` it counts the time for which the
+    /// Nanoseconds of a monotonic clock, which can't be set. Unlike `tokio::time` it counts the time for which the
     /// machine was suspended, as the wall clock does.
     fn uptime_ns(&self) -> u64;
 }

@@ -79,7 +79,7 @@ impl Health {
         self.quick_checks().iter().filter(|(name, _)| *name != LEADER).find_map(|(_, ask)| ask(self).err())
     }
 
-    /// Conditions that an operator should mend before they stop this node.
+    /// Conditions that an operator should fix before they stop this node.
     pub fn warnings(&self) -> Vec<String> {
         let disk = self.disk_hangs_for().map(|unsynced| format!("its disk has synced nothing for {unsynced:.1?}"));
         disk.into_iter().chain(tls::expiry_warnings(&self.process.metrics, &*self.process.environment.clock)).collect()

@@ -132,7 +132,7 @@ impl Node {
     }
 
     /// Returns once the Raft core has taken a turn, for a watchdog that ends a process which hangs. Says nothing of a quorum or
-    /// of the disk: no restart mends those. A core that has stopped ends the node by itself.
+    /// of the disk: no restart fixes those. A core that has stopped ends the node by itself.
     pub fn core_answers(&self) -> impl Fn() -> BoxFuture<'static, ()> + Send + Sync + 'static {
         let raft = self.group.raft.clone();
         move || {

@@ -71,7 +71,7 @@ pub struct CallContext {
     pub deadline: Instant,
     pub trace: TraceContext,
     /// Whether it waits for a moment before it is refused for overload ([`ConcurrencyLimit::start_or_wait`]).
-    pub waits_for_room: bool,
+    pub waits_for_capacity: bool,
 }
 
 impl LedgerService {
@@ -269,7 +269,7 @@ impl LedgerService {
     }
 
     async fn start(&self, call: &CallContext, demand: Demand) -> Result<Permit, CallError> {
-        Ok(match call.waits_for_room {
+        Ok(match call.waits_for_capacity {
             true => self.concurrency.start_or_wait(demand, call.deadline).await?,
             false => self.concurrency.start(demand)?,
         })

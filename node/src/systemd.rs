@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_watchdog_is_told_twice_an_interval_while_the_core_answers() {
+    async fn the_watchdog_is_notified_twice_an_interval_while_the_core_answers() {
         let (hears, manager) = manager("alive", Duration::from_secs(10));
         let told = manager.keep_watchdog(|| async {}.boxed());
         assert!(timeout(Duration::from_secs(21), told).await.is_err(), "it never ends");
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_watchdog_is_not_told_that_a_core_which_hangs_is_well() {
+    async fn the_watchdog_is_not_notified_while_the_core_hangs() {
         let (hears, manager) = manager("hung", Duration::from_secs(10));
         let told = manager.keep_watchdog(|| std::future::pending().boxed());
         assert!(timeout(Duration::from_secs(50), told).await.is_err());
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn a_manager_that_does_not_read_keeps_nobody_waiting() {
+    fn a_manager_that_does_not_read_blocks_nothing() {
         let (_hears_nothing, manager) = manager("deaf", Duration::from_secs(10));
         for _ in 0..10_000 {
             manager.notify("WATCHDOG=1");

@@ -108,7 +108,7 @@ fn row(line: usize, text: &str) -> Result<Row, String> {
     let is_credit = match kind {
         "PRIJEM" => true,
         "VYDAJ" | "VYBER" => false,
-        _ => return Err(format!("type: `{kind}` is none of PRIJEM, VYDAJ, VYBER")),
+        _ => return Err(format!("type: `{kind}` is not one of PRIJEM, VYDAJ, VYBER")),
     };
     let symbol = SYMBOLS.iter().position(|symbol| *symbol == k_symbol);
     let (code, bank_account) = meaning(operation, k_symbol, is_credit, bank)?;
@@ -394,7 +394,7 @@ mod tests {
             ("1;7;930101;PRIJEM;VKLAD;1.005;1.00;;;", "amount: `1.005`"),
             ("1;7;930101;PRIJEM;VKLAD;-1.00;1.00;;;", "amount: `-1.00`"),
             ("1;7;930231;PRIJEM;VKLAD;1.00;1.00;;;", "date: `930231` is no YYMMDD"),
-            ("1;7;930101;DAR;VKLAD;1.00;1.00;;;", "type: `DAR` is none of PRIJEM, VYDAJ, VYBER"),
+            ("1;7;930101;DAR;VKLAD;1.00;1.00;;;", "type: `DAR` is not one of PRIJEM, VYDAJ, VYBER"),
             (
                 "1;7;930101;VYDAJ;VKLAD;1.00;1.00;;;",
                 "a debit with operation `VKLAD` and k_symbol `` has no meaning here",

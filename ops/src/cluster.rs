@@ -145,7 +145,7 @@ impl Health {
             problems.extend(status.warnings.iter().map(|warning| format!("node {}: {warning}", status.node_id)));
         }
         // A ready node has heard from a quorum under its leader, which may be out of reach from here. A leader that has
-        // lost its quorum leads no one, whether or not it knows that.
+        // lost its quorum leads no node, whether or not it knows that.
         let leaders = answers.iter().filter_map(|(_, status)| match status.role.as_str() {
             "Leader" => Some((status.term, status.node_id)).filter(|_| status.has_quorum()),
             _ => Some((status.term, status.leader_id)).filter(|(_, leader)| status.ready && *leader > 0),
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn payments_that_wait_are_told_from_balances_that_can_be_read() {
+    fn payments_that_wait_are_distinguished_from_balances_that_can_be_read() {
         let mut nodes = [node(1, "Leader", 7), node(2, "Follower", 7), node(3, "Follower", 7)];
         for status in nodes.iter_mut().filter_map(|node| node.status.as_mut()) {
             status.payments_fail_because = "entries have waited for 3 s and none was committed".into();
@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_in_no_cluster_are_told_how_to_become_one() {
+    fn nodes_in_no_cluster_get_advice_on_how_to_become_one() {
         let mut fresh = node(1, "Uninitialized", 0);
         let status = fresh.status.as_mut().unwrap();
         (status.cluster_id, status.voters, status.ready) = (String::new(), Vec::new(), false);

@@ -94,9 +94,9 @@ impl Arguments {
 
     async fn story(&self, global: &Global) -> Result<Verdict, Failure> {
         let started = dev::start(&self.cluster(), global.timeout).await?;
-        tell(format!("three nodes are ready, {} ms after they were started:", started.ready_after_ms));
+        output::note(format!("three nodes are ready, {} ms after they were started:", started.ready_after_ms));
         for node in &started.nodes {
-            tell(format!("  node {} in {:<8} {}", node.id, node.data_center, node.client));
+            output::note(format!("  node {} in {:<8} {}", node.id, node.data_center, node.client));
         }
         let cluster = LocalCluster::existing(&self.dir)?;
         let global = Global { endpoints: started.endpoints, credentials: cluster.credentials(), ..global.clone() };
@@ -135,14 +135,14 @@ impl Arguments {
             patience: Duration::from_secs(30),
         };
         let (run, workers) = load.begin(&global.endpoints, global.timeout, &cluster.transport()?).await?;
-        tell(format!("{} clients pay through all three nodes", self.clients));
+        output::note(format!("{} clients pay through all three nodes", self.clients));
 
         wait_until(run.began + self.duration / 3).await;
         let leader = dev::leader(cluster, global.timeout).await?;
         let before = run.acknowledged();
         dev::kill(cluster, leader, global.timeout).await?;
         let killed_at = Instant::now();
-        tell(format!(
+        output::note(format!(
             "{} payments acknowledged; now the leader, node {} ({}), is killed with SIGKILL",
             text::grouped(before),
             leader.id,
@@ -152,18 +152,22 @@ impl Arguments {
         wait_until(run.began + self.duration * 2 / 3).await;
         let without_it = run.acknowledged() - before;
         let new_leader = dev::leader(cluster, global.timeout).await?;
-        tell(format!(
+        output::note(format!(
             "{} more payments without it; the leader is node {} ({}) now",
             text::grouped(without_it),
             new_leader.id,
             new_leader.data_center
         ));
         dev::restart(cluster, leader, global.timeout).await?;
-        tell(format!("node {} is restarted, and ready", leader.id));
+        output::note(format!("node {} is restarted, and ready", leader.id));
 
         let report = load::finish(&run, workers).await?;
         let caught_up_after = caught_up(cluster, leader, global.timeout).await?;
-        tell(format!("node {} has caught up, {} ms after the last payment", leader.id, caught_up_after.as_millis()));
+        output::note(format!(
+            "node {} has caught up, {} ms after the last payment",
+            leader.id,
+            caught_up_after.as_millis()
+        ));
         checks.extend([
             Check {
                 what: "payments acknowledged",
@@ -195,7 +199,7 @@ impl Arguments {
     }
 
     async fn prove(&self, cluster: &LocalCluster, global: &Global, checks: &mut Vec<Check>) -> Result<(), Failure> {
-        tell("verifying: every replica recomputes its digest, and every event is checked".into());
+        output::note("verifying: every replica recomputes its digest, and every event is checked");
         let arguments =
             verify::Arguments { acknowledged: Some(self.journal()), audit: true, deep: false, allow_absent: false };
         let report = arguments.report_of(global).await?;
@@ -277,7 +281,7 @@ async fn import(folder: &Path, global: &Global) -> Result<Check, Failure> {
     }
     let loaded = report.loaded.as_ref().ok_or_else(|| Failure::general("nothing was imported"))?;
     let totals = &report.control_totals;
-    tell(format!(
+    output::note(format!(
         "{} transfers of {} accounts imported in {:.2} s",
         text::grouped(totals.transfers),
         text::grouped(totals.accounts),
@@ -320,8 +324,4 @@ async fn caught_up(cluster: &LocalCluster, node: &Node, timeout: Duration) -> Re
 
 async fn wait_until(time: Instant) {
     tokio::time::sleep_until(time.into()).await;
-}
-
-fn tell(line: String) {
-    output::note(line);
 }

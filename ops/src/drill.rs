@@ -145,11 +145,11 @@ impl Arguments {
     ) -> Result<Verdict, Failure> {
         let has_overload_control = setting.has_overload_control;
         let stage = Stage::set(setting, confinement, global).await?;
-        tell("three data centres, and two instances of the voucher service are ready");
-        tell(stage.import("people", 1, plan.people, false).await?);
+        output::note("three data centres, and two instances of the voucher service are ready");
+        output::note(stage.import("people", 1, plan.people, false).await?);
         let (capacity, mut payments) = capacity(&stage, &plan).await?;
         let whole: f64 = capacity.iter().sum();
-        tell(format!(
+        output::note(format!(
             "the service can answer {whole:.0} requests a second; {:.0} are payments",
             capacity[Ask::Payment as usize]
         ));
@@ -160,7 +160,7 @@ impl Arguments {
         let events = join_all(plan.event.iter().map(|event| happen(&stage, &plan, event, began)));
         let (experience, happened, ()) = tokio::join!(people, events, announce(&plan, began));
         let mut experience = experience?;
-        tell("the people have gone; now the books are checked");
+        output::note("the people have gone; now the books are checked");
         payments.append(&mut experience.payments);
 
         let recovered = stage.recovered().await;
@@ -251,8 +251,8 @@ async fn happen(stage: &Stage<'_>, plan: &Plan, event: &Event, began: Instant) -
     };
     let result = result.map_err(|failure| failure.message);
     let until = began.elapsed();
-    let (Ok(told) | Err(told)) = &result;
-    tell(format!("{:>4} s to {:>4} s: {told}", event.at.as_secs(), until.as_secs()));
+    let (Ok(message) | Err(message)) = &result;
+    output::note(format!("{:>4} s to {:>4} s: {message}", event.at.as_secs(), until.as_secs()));
     Happened { what: event.what, from: event.at, until, result }
 }
 
@@ -260,11 +260,7 @@ async fn announce(plan: &Plan, began: Instant) {
     let mut begins = began;
     for phase in &plan.phase {
         sleep_until(begins.into()).await;
-        tell(format!("{:>4} s: {} (load {})", (begins - began).as_secs(), phase.name, phase.load));
+        output::note(format!("{:>4} s: {} (load {})", (begins - began).as_secs(), phase.name, phase.load));
         begins += phase.lasts;
     }
-}
-
-fn tell(line: impl AsRef<str>) {
-    output::note(line);
 }

@@ -5,7 +5,7 @@ use std::{
     process::{Command, Output},
 };
 
-const NOBODY: &str = "127.0.0.1:1";
+const UNREACHABLE: &str = "127.0.0.1:1";
 
 fn jangbu(arguments: &[&str]) -> Output {
     Command::new(env!("CARGO_BIN_EXE_jangbu"))
@@ -76,9 +76,9 @@ fn without_a_cluster_it_says_how_to_get_one() {
 }
 
 #[test]
-fn where_nobody_answers_reads_end_with_4_and_nothing_is_on_standard_output() {
+fn where_no_node_answers_reads_end_with_4_and_nothing_is_on_standard_output() {
     for command in [&["account", "list"][..], &["leader", "show"], &["verify"]] {
-        let output = jangbu(&[command, &["--endpoints", NOBODY, "--timeout", "300ms"]].concat());
+        let output = jangbu(&[command, &["--endpoints", UNREACHABLE, "--timeout", "300ms"]].concat());
         assert_eq!(exit_code(&output), 4, "{command:?}: {}", stderr(&output));
         assert!(stdout(&output).is_empty(), "{command:?}");
     }
@@ -102,7 +102,7 @@ fn a_dry_run_needs_no_cluster_and_names_each_balance_that_does_not_agree() {
 #[test]
 fn a_row_that_cannot_be_understood_stops_an_import_before_it_begins() {
     let file = Sample::new("rows.csv", "id,debit_account_id,credit_account_id,amount,ledger,code\n1,2,3,0.5,1,1\n");
-    let output = jangbu(&["import", file.path(), "--format", "csv", "--endpoints", NOBODY]);
+    let output = jangbu(&["import", file.path(), "--format", "csv", "--endpoints", UNREACHABLE]);
     assert_eq!(exit_code(&output), 2);
     assert!(stdout(&output).contains("line 2: amount: `0.5` has more than 0 decimal places"), "{}", stdout(&output));
 }

@@ -15,8 +15,8 @@ use std::{
 
 use commands::commands;
 
-/// Nobody listens there.
-const NOBODY: &str = "127.0.0.1:1";
+/// Nothing listens there.
+const UNREACHABLE: &str = "127.0.0.1:1";
 
 const USAGE: i32 = 2;
 const UNAVAILABLE: i32 = 4;
@@ -140,17 +140,17 @@ fn each_command_is_tried_where_what_it_needs_is_missing() {
 }
 
 #[test]
-fn where_nobody_answers_every_command_says_at_which_address_and_does_not_wait_for_long() {
+fn where_no_node_answers_every_command_says_at_which_address_and_does_not_wait_for_long() {
     for line in ASK_A_CLUSTER {
         let began = Instant::now();
-        let output = run(&format!("{line} --endpoints {NOBODY} --timeout 1s"));
+        let output = run(&format!("{line} --endpoints {UNREACHABLE} --timeout 1s"));
         let said = complaint(&output) + &String::from_utf8_lossy(&output.stdout);
         // Of a write whose time is up while a connection is tried, the client library doesn't claim that nothing was done.
         let writes = ["transfer", "account create", "load"].iter().any(|write| line.starts_with(write));
         let codes = if writes { &[UNAVAILABLE, OUTCOME_UNKNOWN][..] } else { &[UNAVAILABLE] };
         let code = output.status.code().expect("it ends by itself");
         assert!(codes.contains(&code), "jangbu {line}: exit code {code}: {said}");
-        assert!(said.contains(NOBODY), "jangbu {line} doesn't name {NOBODY}: {said}");
+        assert!(said.contains(UNREACHABLE), "jangbu {line} doesn't name {UNREACHABLE}: {said}");
         assert!(said.contains("->"), "jangbu {line} doesn't say what to do next: {said}");
         assert!(began.elapsed() < Duration::from_secs(30), "jangbu {line} took {:?}", began.elapsed());
         assert!(!nowhere().exists(), "jangbu {line} leaves a folder behind that it has nothing to put into");

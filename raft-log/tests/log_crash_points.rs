@@ -440,7 +440,7 @@ async fn a_log_that_must_exist_is_not_begun_anew() {
 }
 
 #[tokio::test]
-async fn after_the_first_failure_nothing_is_written_and_everyone_is_told() {
+async fn after_the_first_failure_nothing_is_written_and_every_caller_gets_the_error() {
     for fail_at in 0..12 {
         let (disk, lanes, fatal) = (CrashVfs::default(), ManualLanes::default(), Fatal::default());
         let setup =

@@ -66,7 +66,7 @@ struct Trap {
 /// The current faults of a disk.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct DiskFaults {
-    /// Writes that need room fail.
+    /// Writes that need space fail.
     pub full: bool,
     /// Syncs fail.
     pub sync_fails: bool,

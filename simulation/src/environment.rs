@@ -137,7 +137,7 @@ impl SimClock {
     }
 
     /// Sets the clock right.
-    pub fn mend(&self) {
+    pub fn repair(&self) {
         *self.0.lock().expect("no holder of this lock panics") = Skew::default();
     }
 }
@@ -230,7 +230,7 @@ impl Pace {
     }
 
     /// Ends all delays.
-    pub fn mend(&self) {
+    pub fn repair(&self) {
         let mut now = self.now();
         (now.slow_ms, now.still_until_ns, now.disk_hangs_until_ns) = (0, 0, 0);
     }
@@ -326,7 +326,7 @@ mod tests {
         assert_eq!([8, 9].map(|at_ns| pace.is_usual(at_ns)), [false, true]);
         pace.stand_still_until(12);
         assert_eq!([Lane::Log, Lane::Apply].map(blocked_until), [12, 12]);
-        pace.mend();
+        pace.repair();
         assert!(pace.is_usual(0));
     }
 
@@ -335,7 +335,7 @@ mod tests {
         let clock = SimClock::default();
         clock.drift(100_000, 0);
         assert_eq!([900_000_000, 1_100_000_000].map(|at_ns| clock.is_right(at_ns)), [true, false]);
-        clock.mend();
+        clock.repair();
         clock.jump(-3_600_000_000_000);
         assert!(!clock.is_right(0));
     }

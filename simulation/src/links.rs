@@ -24,7 +24,7 @@ impl Links {
         *self.cut.entry((from.into(), to.into())).or_default() += 1;
     }
 
-    pub fn mend(&mut self, from: &str, to: &str) {
+    pub fn repair(&mut self, from: &str, to: &str) {
         if let Some(count) = self.cut.get_mut(&(from.into(), to.into())) {
             *count = count.saturating_sub(1);
         }
@@ -40,7 +40,7 @@ impl Links {
         }
     }
 
-    pub fn mend_all(&mut self) {
+    pub fn repair_all(&mut self) {
         self.cut.values_mut().chain(self.held.values_mut()).for_each(|count| *count = 0);
     }
 

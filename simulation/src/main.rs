@@ -168,7 +168,7 @@ fn act(arguments: Arguments) -> anyhow::Result<bool> {
             }
             println!("{}", printer::plan(&plan));
             let story = run::run(&plan, if everything { Verbosity::Full } else { Verbosity::Brief });
-            tell_end(&story.outcome, &which.again());
+            print_summary(&story.outcome, &which.again());
             if json {
                 println!("{}", serde_json::to_string(&story.outcome)?);
             }
@@ -261,7 +261,7 @@ fn run_many(
         if !outcome.violations.is_empty() {
             has_failed.set(true);
             clear_progress();
-            tell_failure(&outcome, &again(plan.seed, plan.scenario.as_deref(), None));
+            print_failure(&outcome, &again(plan.seed, plan.scenario.as_deref(), None));
         }
     });
     clear_progress();
@@ -294,7 +294,7 @@ fn clear_progress() {
 }
 
 /// Prints the summary at the end of a replay.
-fn tell_end(outcome: &Outcome, again: &str) {
+fn print_summary(outcome: &Outcome, again: &str) {
     println!(
         "\n{:.1} s simulated, {} calls, {} transfers checked, {} unknown outcomes resolved, trace {} over {} lines",
         outcome.simulated_ms as f64 / 1e3,
@@ -309,7 +309,7 @@ fn tell_end(outcome: &Outcome, again: &str) {
     }
     match outcome.violations.is_empty() {
         true => println!("All invariants held."),
-        false => tell_failure(outcome, again),
+        false => print_failure(outcome, again),
     }
 }
 
@@ -320,7 +320,7 @@ fn again(seed: u64, scenario: Option<&str>, plan: Option<&Path>) -> String {
     format!("jangbu-sim replay {seed}{scenario}{plan}")
 }
 
-fn tell_failure(outcome: &Outcome, again: &str) {
+fn print_failure(outcome: &Outcome, again: &str) {
     if outcome.violations.is_empty() {
         return;
     }

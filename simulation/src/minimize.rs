@@ -184,7 +184,7 @@ mod tests {
             violations.push(invariant("money_is_lost", 5_000_000_000));
         }
         if plan.clients.len() == 1 {
-            violations.push(invariant("another_law", 1));
+            violations.push(invariant("another_invariant", 1));
         }
         Outcome { violations, ..Outcome::default() }
     }
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn a_plan_that_breaks_no_law_is_not_shrunk() {
+    fn a_plan_that_breaks_no_invariant_is_not_shrunk() {
         assert!(minimize(&Plan::quiet(1, 3, 8_000), None, broken_cluster, |_, _| {}).is_none());
     }
 

@@ -122,7 +122,7 @@ mod tests {
     use crate::plan::{Kind, Target};
 
     #[test]
-    fn a_story_sums_up_what_went_well_and_tells_the_rest() {
+    fn a_story_sums_up_what_went_well_and_lists_the_rest() {
         let mut printer = Printer::new(Verbosity::Brief);
         assert_eq!(printer.line(1_000_000, "c0", "answered", "a payment"), "");
         assert_eq!(printer.line(2_000_000, "c0", "answered", "a payment"), "");

@@ -42,7 +42,7 @@ fn main() -> Result<ExitCode> {
 
 /// Runs one stage in this process; prints its cost for `measure.rs`.
 fn run(stage: &str, times: &str) -> Result<()> {
-    let known = || format!("`{stage}` is none of {:?}", Stage::ALL.map(Stage::name));
+    let known = || format!("`{stage}` is not one of {:?}", Stage::ALL.map(Stage::name));
     let stage = Stage::ALL.into_iter().find(|known| known.name() == stage).with_context(known)?;
     let times: u64 = times.parse().context("TIMES: a number of rounds")?;
     println!("{}", measure::in_this_process(stage, times));
@@ -86,7 +86,7 @@ fn check() -> Result<ExitCode> {
         true => Ok(ExitCode::SUCCESS),
         false => {
             eprintln!(
-                "  -> find out why, and mend it; if it is worth its price, `jangbu-budget --record` and say so in the commit"
+                "  -> find out why, and fix it; if it is worth its price, `jangbu-budget --record` and say so in the commit"
             );
             Ok(ExitCode::FAILURE)
         }

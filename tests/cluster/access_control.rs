@@ -78,7 +78,7 @@ fn is_for_anybody(call: &str) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_call_is_refused_to_whoever_was_not_granted_it() {
+async fn every_call_is_refused_to_a_client_that_was_not_granted_it() {
     let cluster = Cluster::start_with(ONE).await;
     let certs = cluster.certs.clone().expect("it is secured");
     let calls = calls_of(cluster.client(1)).await;
@@ -295,10 +295,10 @@ async fn an_operator_of_some_ledgers_neither_backs_up_nor_exports_the_books_of_a
     for (ledgers, expected) in [("7", DENIED), ("all", WELL)] {
         let operator = certs.client(&format!("operator-{ledgers}"), "operator", ledgers);
         let own = [operator.certificate, operator.key].map(|path| path.display().to_string());
-        let papers = ["--ca", &authority, "--cert", &own[0], "--key", &own[1]];
+        let credentials = ["--ca", &authority, "--cert", &own[0], "--key", &own[1]];
         let place = format!("{out}-backup");
         for command in [["backup", "run", &place], ["export", &out, "--timeout=10s"]] {
-            let told = exits(expected, &cluster, &[&papers[..], &command[..]].concat());
+            let told = exits(expected, &cluster, &[&credentials[..], &command[..]].concat());
             let complained = String::from_utf8_lossy(&told.stderr);
             assert!(expected == WELL || complained.contains("this reads all ledgers"), "{complained}");
             assert_eq!(
@@ -311,7 +311,7 @@ async fn an_operator_of_some_ledgers_neither_backs_up_nor_exports_the_books_of_a
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn strangers_who_knock_without_end_fill_no_log() {
+async fn endless_unauthenticated_connections_fill_no_log() {
     let mut cluster = Cluster::start_with(ONE).await;
     let attempts = (0..500).map(async |_| {
         let mut io = tokio::net::TcpStream::connect(&cluster.node(1).addresses.client).await.expect("the port is open");
@@ -395,7 +395,7 @@ fn is_let_in(answer: &Option<Status>) -> bool {
 const FOREIGN_LEDGER: u32 = 2;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn whoever_is_granted_one_ledger_neither_changes_nor_sees_another() {
+async fn a_client_granted_one_ledger_neither_changes_nor_sees_another() {
     let mut cluster = Cluster::start_with(ONE).await;
     open_accounts(&cluster, 1).await;
     let foreign =
@@ -597,7 +597,7 @@ async fn nodes_that_were_given_new_certificates_find_each_other_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_is_who_its_certificate_says_and_nobody_else() {
+async fn a_node_is_identified_by_its_certificate_alone() {
     let mut cluster = Cluster::start_with(SECURED).await;
     let certs = cluster.certs.clone().expect("it is secured");
     let status = cluster.status(1).await;
@@ -636,11 +636,11 @@ async fn a_node_is_who_its_certificate_says_and_nobody_else() {
     assert!(refused.message().contains("expected node 3 of cluster test"), "{refused:?}");
     // A client's certificate is not accepted between nodes, nor one of another authority, nor none.
     let client = certs.peer_transport(certs.files("client-everybody"));
-    told_whose_signature_is_missing(peer(Arc::new(client)), vote_as(2)).await;
+    until_refused_for_its_certificate(peer(Arc::new(client)), vote_as(2)).await;
     let elsewhere = Certs::new(&certs.dir.join("elsewhere"));
     elsewhere.node(2);
     let impostor = certs.peer_transport(elsewhere.files("node-2-peer"));
-    told_whose_signature_is_missing(peer(Arc::new(impostor)), vote_as(2)).await;
+    until_refused_for_its_certificate(peer(Arc::new(impostor)), vote_as(2)).await;
     assert!(peer(Arc::new(jangbu_transport::TcpTransport)).pre_vote(vote_as(2)).await.is_err(), "plain text");
 
     // A node with another node's certificate doesn't start, and says whose it is.
@@ -659,7 +659,7 @@ async fn a_node_is_who_its_certificate_says_and_nobody_else() {
 }
 
 /// The node's answer follows a connection that looks open, and may be overtaken by its end.
-async fn told_whose_signature_is_missing(to: PeerClient<Channel>, asked: VoteRequest) {
+async fn until_refused_for_its_certificate(to: PeerClient<Channel>, asked: VoteRequest) {
     until("a stranger is told why it is refused", async || {
         let refused = to.clone().pre_vote(asked.clone()).await.expect_err("a stranger is let in");
         refused.message().contains("doesn't accept the client certificate").then_some(())

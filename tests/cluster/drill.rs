@@ -58,7 +58,7 @@ lasts = "3s"
 }
 
 #[test]
-fn what_people_were_told_in_a_drill_is_in_the_ledger() {
+fn the_answers_given_in_a_drill_agree_with_the_ledger() {
     let folder = tempfile::Builder::new().prefix("drill-").tempdir_in(scratch_dir()).expect("there is room for tests");
     let path = |name: &str| folder.path().join(name);
     fs::write(path("plan.toml"), plan()).expect("it is written");

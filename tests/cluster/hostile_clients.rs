@@ -35,7 +35,7 @@ pub(crate) async fn cluster(limits: &str, tls: bool) -> Cluster {
 }
 
 /// Runs an attack during a workload: it must go on without errors, and the node's memory must not grow.
-async fn harms_nobody(mut cluster: Cluster, harm: impl AsyncFnOnce(&Cluster)) {
+async fn assert_harmless(mut cluster: Cluster, harm: impl AsyncFnOnce(&Cluster)) {
     let workload = Workload::start(&cluster).await;
     workload.until_progress(50, "before anything happens").await;
     let before = memory_kib(&cluster);
@@ -85,8 +85,8 @@ pub(crate) fn framed(message: &impl prost::Message) -> Bytes {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn whoever_asks_and_never_reads_is_cut_off() {
-    harms_nobody(cluster("unread_ms_max = 1000", false).await, async |cluster| {
+async fn a_client_that_asks_and_never_reads_is_cut_off() {
+    assert_harmless(cluster("unread_ms_max = 1000", false).await, async |cluster| {
         create_many_accounts(cluster).await;
         for window in [0, 100_000] {
             let (mut sender, ended) = http2(&cluster.node(1).addresses.client, window).await;
@@ -113,8 +113,8 @@ async fn whoever_asks_and_never_reads_is_cut_off() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn whoever_opens_and_resets_calls_in_a_flood_is_cut_off() {
-    harms_nobody(cluster("", false).await, async |cluster| {
+async fn a_client_that_opens_and_resets_calls_in_a_flood_is_cut_off() {
+    assert_harmless(cluster("", false).await, async |cluster| {
         for port in ports(cluster) {
             let (mut sender, ended) = http2(port, 65_535).await;
             let mut opened = 0;
@@ -137,7 +137,7 @@ async fn whoever_opens_and_resets_calls_in_a_flood_is_cut_off() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn calls_beyond_what_one_connection_may_have_open_are_refused() {
-    harms_nobody(cluster("", false).await, async |cluster| {
+    assert_harmless(cluster("", false).await, async |cluster| {
         for port in ports(cluster) {
             let mut io = TcpStream::connect(port).await.expect("the port is open");
             let (path, content_type) = match port == cluster.node(1).addresses.api {
@@ -223,7 +223,7 @@ async fn refusals(heard: &mut (impl tokio::io::AsyncRead + Unpin)) -> Seen {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_message_beyond_all_bounds_is_refused_before_it_comes() {
-    harms_nobody(cluster("", false).await, async |cluster| {
+    assert_harmless(cluster("", false).await, async |cluster| {
         for claimed in [4 * 1024 * 1024 + 1, u32::MAX] {
             let (sender, _ended) = http2(&cluster.node(1).addresses.client, 65_535).await;
             let mut sender = sender.ready().await.expect("it is open");
@@ -243,7 +243,7 @@ async fn a_message_beyond_all_bounds_is_refused_before_it_comes() {
 async fn messages_that_are_begun_and_not_ended_cost_a_bounded_amount_and_end_their_calls() {
     // Far less than the gigabyte that 256 of the largest messages are.
     const HALF_SENT_MAX_KIB: u64 = 160 * 1024;
-    harms_nobody(cluster("unread_ms_max = 1000", false).await, async |cluster| {
+    assert_harmless(cluster("unread_ms_max = 1000", false).await, async |cluster| {
         let (mut sender, _ended) = http2(&cluster.node(1).addresses.client, 65_535).await;
         let before = memory_kib(cluster);
         let almost_all = Bytes::from(vec![0; 4 * 1024 * 1024 - 100]);
@@ -275,7 +275,7 @@ async fn messages_that_are_begun_and_not_ended_cost_a_bounded_amount_and_end_the
 
 #[tokio::test(flavor = "multi_thread")]
 async fn headers_beyond_all_bounds_are_refused() {
-    harms_nobody(cluster("", false).await, async |cluster| {
+    assert_harmless(cluster("", false).await, async |cluster| {
         for port in ports(cluster) {
             for _ in 0..20 {
                 let (sender, _ended) = http2(port, 65_535).await;
@@ -296,7 +296,7 @@ async fn headers_beyond_all_bounds_are_refused() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_address_does_not_take_all_connections() {
-    harms_nobody(cluster("connections_per_address_max = 20", false).await, async |cluster| {
+    assert_harmless(cluster("connections_per_address_max = 20", false).await, async |cluster| {
         for port in ports(cluster) {
             let connect = async || -> io::Result<TcpStream> {
                 let socket = TcpSocket::new_v4()?;
@@ -316,7 +316,7 @@ async fn one_address_does_not_take_all_connections() {
             until("the log says why", told).await;
             // Closed connections free their places.
             drop(held);
-            until("there is room again", async || {
+            until("there is capacity again", async || {
                 let mut io = connect().await.ok()?;
                 io.read_u8().await.ok().map(drop)
             })
@@ -327,8 +327,8 @@ async fn one_address_does_not_take_all_connections() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_handshake_that_is_begun_and_not_ended_is_cut_off() {
-    harms_nobody(cluster("", true).await, async |cluster| {
+async fn an_unfinished_handshake_is_cut_off() {
+    assert_harmless(cluster("", true).await, async |cluster| {
         let begun = (0..200).map(async |number: usize| {
             let mut io = TcpStream::connect(ports(cluster)[number / 100]).await.expect("the port is open");
             // The head of a handshake of 512 bytes, which never come; or nothing at all.
@@ -345,7 +345,7 @@ async fn a_handshake_that_is_begun_and_not_ended_is_cut_off() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_identity_that_asks_too_much_is_told_when_to_come_back_and_others_are_served() {
+async fn one_identity_that_asks_too_much_gets_a_retry_delay_and_others_are_served() {
     let cluster = cluster("identity_calls_per_second = 100", true).await;
     let certs = cluster.certs.clone().expect("it is secured");
     let client = |own| NodeClient::new(certs.transport(Some(own)), &cluster.node(1).addresses.client);
@@ -386,8 +386,8 @@ async fn last_words(mut io: TcpStream) -> String {
 const BEGUN_PUT: &str = "PUT /v1/transfers/1 HTTP/1.1\r\nhost: x\r\ncontent-type: application/json\r\n";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn requests_over_http1_that_are_begun_and_not_ended_are_cut_off() {
-    harms_nobody(cluster("unread_ms_max = 1000", false).await, async |cluster| {
+async fn unfinished_requests_over_http1_are_cut_off() {
+    assert_harmless(cluster("unread_ms_max = 1000", false).await, async |cluster| {
         let half_a_body = format!("{BEGUN_PUT}content-length: 1000000\r\n\r\n{{\"amount\": ");
         let half_a_chunk = format!("{BEGUN_PUT}transfer-encoding: chunked\r\n\r\nfffff\r\n{{");
         let begun = (0..200).map(async |number| {
@@ -404,7 +404,7 @@ async fn requests_over_http1_that_are_begun_and_not_ended_are_cut_off() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn headers_without_end_over_http1_are_refused() {
-    harms_nobody(cluster("", false).await, async |cluster| {
+    assert_harmless(cluster("", false).await, async |cluster| {
         let many = (0..10_000).map(|number| format!("x-{number}: y\r\n")).collect::<String>();
         let long = format!("x-long: {}", "y".repeat(4 << 20));
         for headers in [many, long] {
@@ -426,8 +426,8 @@ async fn headers_without_end_over_http1_are_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn whoever_pipelines_requests_and_never_reads_is_cut_off() {
-    harms_nobody(cluster("unread_ms_max = 1000", false).await, async |cluster| {
+async fn a_client_that_pipelines_requests_and_never_reads_is_cut_off() {
+    assert_harmless(cluster("unread_ms_max = 1000", false).await, async |cluster| {
         create_many_accounts(cluster).await;
         let asked = "GET /v1/accounts?limit=8189 HTTP/1.1\r\nhost: x\r\n\r\n".repeat(100);
         let unread = [http1(cluster, asked.as_bytes()).await, http1(cluster, asked.as_bytes()).await];
@@ -447,7 +447,7 @@ async fn whoever_pipelines_requests_and_never_reads_is_cut_off() {
 /// What a proxy and a node could read as different requests ("request smuggling") is no request.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_request_whose_end_is_ambiguous_is_refused() {
-    harms_nobody(cluster("", false).await, async |cluster| {
+    assert_harmless(cluster("", false).await, async |cluster| {
         let hidden = "GET /v1/openapi.json HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n";
         let length = hidden.len();
         for lengths in [
@@ -472,7 +472,7 @@ async fn a_request_whose_end_is_ambiguous_is_refused() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn headers_and_bodies_that_arrive_byte_by_byte_get_no_more_time() {
-    harms_nobody(cluster("unread_ms_max = 1000", false).await, async |cluster| {
+    assert_harmless(cluster("unread_ms_max = 1000", false).await, async |cluster| {
         let dripping = ["x-slow: ", "content-length: 1000000\r\n\r\n"].map(async |begun| {
             let mut io = http1(cluster, format!("{BEGUN_PUT}{begun}").as_bytes()).await;
             while io.write_all(b" ").await.is_ok() {
@@ -486,7 +486,7 @@ async fn headers_and_bodies_that_arrive_byte_by_byte_get_no_more_time() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_body_beyond_all_bounds_is_refused_with_or_without_a_length() {
-    harms_nobody(cluster("", false).await, async |cluster| {
+    assert_harmless(cluster("", false).await, async |cluster| {
         let too_many = 4 * 1024 * 1024 + 1;
         for rest in [
             format!("content-length: {too_many}\r\n\r\n"),
@@ -502,7 +502,7 @@ async fn a_body_beyond_all_bounds_is_refused_with_or_without_a_length() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn large_numbers_duplicate_keys_and_deep_nesting_are_refused_briefly() {
-    harms_nobody(cluster("", false).await, async |cluster| {
+    assert_harmless(cluster("", false).await, async |cluster| {
         let long = |part: &str| part.repeat(2_000_000 / part.len());
         let objects = [
             (r#""amount": "340282366920938463463374607431768211456""#.to_owned(), "amount"),
@@ -531,7 +531,7 @@ async fn large_numbers_duplicate_keys_and_deep_nesting_are_refused_briefly() {
 #[tokio::test(flavor = "multi_thread")]
 async fn bodies_that_are_begun_on_one_connection_take_bounded_memory() {
     const BODY_BYTES: usize = 4 << 20;
-    harms_nobody(cluster("unread_ms_max = 3000", false).await, async |cluster| {
+    assert_harmless(cluster("unread_ms_max = 3000", false).await, async |cluster| {
         let api = &cluster.node(1).addresses.api;
         let (sender, _ended) = http2(api, 65_535).await;
         let before = memory_kib(cluster);
@@ -555,7 +555,7 @@ async fn bodies_that_are_begun_on_one_connection_take_bounded_memory() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_connection_with_too_many_unread_answers_gets_429() {
-    harms_nobody(cluster("unread_ms_max = 600000", false).await, async |cluster| {
+    assert_harmless(cluster("unread_ms_max = 600000", false).await, async |cluster| {
         create_many_accounts(cluster).await;
         let api = &cluster.node(1).addresses.api;
         let (sender, _ended) = http2(api, 0).await;

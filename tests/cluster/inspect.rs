@@ -19,7 +19,7 @@ use serde_json::Value;
 use crate::cli::{CONFLICT, USAGE, WELL, ask, exits};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stopped_nodes_log_vote_snapshots_and_state_are_told_and_nothing_is_changed() {
+async fn a_stopped_nodes_log_vote_snapshots_and_state_are_shown_and_nothing_is_changed() {
     let mut cluster = Cluster::start().await;
     let leader = cluster.leader().await;
     let stopped = cluster.other_than(&[leader]);

@@ -125,7 +125,7 @@ impl FakeNode {
         while let Some(Ok((request, mut respond))) = calls.accept().await {
             let call = request.uri().path().rsplit('/').next().unwrap_or_default().to_owned();
             match self.answer(&call) {
-                Some(answer) => answered(&mut respond, answer).expect("whoever asked waits for it"),
+                Some(answer) => answered(&mut respond, answer).expect("the caller waits for it"),
                 None => drop(self.asked.send(call)), // the test may have ended
             }
             held.push((request, respond));

@@ -213,7 +213,7 @@ async fn a_command_that_is_too_busy_to_be_left_is_left_all_the_same() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_terminal_that_goes_ends_a_command_but_not_one_that_was_told_to_ignore_it() {
+async fn a_hangup_ends_a_command_unless_it_was_started_to_ignore_it() {
     let silent = TcpListener::bind("127.0.0.1:0").await.expect("there are ports");
     let address = silent.local_addr().expect("it is bound").to_string();
     let folder = TempDir::new().expect("a temporary folder");
@@ -309,7 +309,7 @@ fn listens(pid: u32) -> bool {
 }
 
 /// Whether SIGTERM is pending for it while it is paused.
-fn is_told_to_end(pid: u32) -> bool {
+fn has_sigterm_pending(pid: u32) -> bool {
     has_signal(pid, &["ShdPnd:", "SigPnd:"], libc::SIGTERM)
 }
 
@@ -578,7 +578,7 @@ async fn a_cluster_on_this_machine_is_started_and_stopped_by_commands_that_are_i
         let which = if command == "restart" { &["1"][..] } else { &[] };
         let line = [&["dev", command], which, &["--dir", &named, "--timeout", "60s"]].concat();
         let running = typed(&line);
-        until("its node is told to end", async || is_told_to_end(node(nodes_in(&dir))).then_some(())).await;
+        until("its node is told to end", async || has_sigterm_pending(node(nodes_in(&dir))).then_some(())).await;
         let signal = if code == INTERRUPTED { Signal::Interrupt } else { Signal::Terminate };
         let ended = interrupted(running, signal).await;
         assert_eq!(ended.status.code(), Some(code), "{}", ended.output);
@@ -605,7 +605,7 @@ async fn a_cluster_on_this_machine_is_started_and_stopped_by_commands_that_are_i
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_comparison_that_is_interrupted_tells_what_it_measured_and_leaves_nothing() {
+async fn a_comparison_that_is_interrupted_reports_what_it_measured_and_leaves_nothing() {
     let folder = TempDir::new().expect("a temporary folder");
     let dir: PathBuf = folder.path().join("bench");
     let named = dir.display().to_string();

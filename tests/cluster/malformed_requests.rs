@@ -251,7 +251,7 @@ async fn a_message_beyond_all_bounds_is_refused_and_the_node_goes_on() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn garbage_on_any_port_harms_nobody() {
+async fn garbage_on_any_port_is_harmless() {
     let mut cluster = Cluster::start().await;
     let workload = Workload::start(&cluster).await;
     workload.until_progress(50, "before anything happens").await;

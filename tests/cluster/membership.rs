@@ -122,7 +122,7 @@ async fn a_node_id_is_never_used_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_removed_while_it_was_away_is_told_so_and_ends() {
+async fn a_node_removed_while_it_was_away_is_notified_and_ends() {
     let mut cluster = Cluster::start_patient().await;
     let leader = cluster.leader().await;
     let gone = cluster.other_than(&[leader]);
@@ -145,7 +145,7 @@ async fn a_node_removed_while_it_was_away_is_told_so_and_ends() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nodes_removed_while_they_run_end_and_a_leader_answers_whoever_removed_it_first() {
+async fn nodes_removed_while_they_run_end_and_a_leader_first_answers_the_call_that_removed_it() {
     let mut cluster = Cluster::start_with(Settings { nodes_count: 4, ..Settings::default() }).await;
     let leader = cluster.leader().await;
     let follower = cluster.other_than(&[leader]);

@@ -54,7 +54,7 @@ async fn a_cluster_is_made_of_fresh_nodes_by_hand_and_grows() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_hold_is_voided_by_command_once_and_load_keeps_to_the_node_it_was_told() {
+async fn a_hold_is_voided_by_command_once_and_load_keeps_to_the_given_node() {
     let cluster = Cluster::start().await;
     open_two_accounts(&cluster);
     let hold = ["transfer", "create", "--id", "77", "--from", "1", "--to", "2", "--amount", "50", "--ledger", "1"];
@@ -185,7 +185,7 @@ async fn a_demo_that_is_interrupted_leaves_nothing_behind_and_one_that_makes_no_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_dev_cluster_opens_to_a_token_alone_and_not_to_whoever_shows_nothing() {
+async fn a_dev_cluster_accepts_a_token_alone_and_refuses_a_client_without_credentials() {
     let folder = TempDir::new().expect("a temporary folder");
     let jangbu = |arguments: &[&str]| {
         let mut command = Command::new(jangbu());

@@ -30,7 +30,7 @@ async fn the_service_manager_hears_that_the_node_is_ready_lives_and_stops() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_log_that_nobody_reads_keeps_no_payment_waiting_and_what_is_lost_is_counted() {
+async fn an_unread_log_keeps_no_payment_waiting_and_what_is_lost_is_counted() {
     let mut cluster = Cluster::not_started(Settings::default());
     // Pipes hold 64 KiB; no process ever reads these.
     let mut unread = Vec::new();

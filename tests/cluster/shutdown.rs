@@ -5,7 +5,7 @@ use std::time::Duration;
 use jangbu_tests::{Cluster, Payments, Signal, Workload, check_history};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_told_to_stop_is_not_noticed_by_callers_of_the_other_nodes() {
+async fn a_leaders_graceful_stop_is_not_noticed_by_callers_of_the_other_nodes() {
     let mut cluster = Cluster::start().await;
     let leader = cluster.leader().await;
     let others: Vec<u64> = cluster.ids().into_iter().filter(|id| *id != leader).collect();

@@ -242,8 +242,8 @@ impl<'a> FaultyCluster<'a> {
     }
 
     /// Ends every fault.
-    pub(crate) fn mend(&mut self) {
-        self.network.mend();
+    pub(crate) fn repair(&mut self) {
+        self.network.repair();
         (self.frozen, self.stopped) = (None, None);
         if let Some(id) = self.killed.take() {
             self.restart(&[id]);

@@ -9,7 +9,7 @@
 //! ```
 //!
 //! For each fault: the time until a payment that was sent after it is acknowledged, to a plain client at each healthy
-//! node, and to three clients with the client library, each of which began with another node. Then the fault is mended,
+//! node, and to three clients with the client library, each of which began with another node. Then the fault is repaired,
 //! and the next begins. At the end every transfer is checked on every replica (`check_history`). A linearizable read
 //! that misses an acknowledged transfer ends the run.
 //!
@@ -121,7 +121,7 @@ impl Plan {
                 "--network" => {
                     let wanted = value()?;
                     distances.retain(|distance| *distance == wanted);
-                    ensure!(!distances.is_empty(), "--network: `{wanted}` is none of {DISTANCES:?}");
+                    ensure!(!distances.is_empty(), "--network: `{wanted}` is not one of {DISTANCES:?}");
                 }
                 option if option.starts_with('-') => bail!("there is no option {option}"),
                 _ => words.push(argument),
@@ -181,15 +181,15 @@ async fn measure_once(
         let ended = |pause: Duration| Some(pause).filter(|pause| *pause < lasts.min(FAULT_MAX));
         Waits { plain: ended(plain.longest_pause(&healthy, since)), library: ended(library.longest_pause(since)) }
     } else {
-        // An error: some wait until it is mended.
+        // An error: some wait until it is repaired.
         let _ = timeout(FAULT_MAX, until("each client is served again", async || all_served(&healthy, since))).await;
         Waits { plain: plain.resumed_after(&healthy, since), library: library.resumed_after(since) }
     };
     waits.library = waits.library.map(|wait| wait.saturating_sub(plan.library.pause - LIBRARY_CLIENTS.pause));
 
-    cluster.mend();
-    let mended_at = Instant::now();
-    until("each client is served by a healthy cluster", async || all_served(&ids, mended_at)).await;
+    cluster.repair();
+    let repaired_at = Instant::now();
+    until("each client is served by a healthy cluster", async || all_served(&ids, repaired_at)).await;
     cluster.nodes.until_serving().await;
     plain.stop().await;
     (waits, library.stop().await)

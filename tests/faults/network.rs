@@ -103,7 +103,7 @@ impl Network {
     }
 
     /// Loses and delays nothing any more.
-    pub(crate) fn mend(&self) {
+    pub(crate) fn repair(&self) {
         nft("");
         for id in 1..=self.namespaces.len() {
             ip(&format!("link set node-{id} master near"));

@@ -27,7 +27,7 @@ async fn main() -> Result<()> {
     let chosen: Vec<String> = std::env::args().skip(1).collect();
     let all = ["failover", "reconnect", "throughput", "history"];
     if let Some(unknown) = chosen.iter().find(|name| !all.contains(&name.as_str())) {
-        bail!("`{unknown}` is none of {all:?}");
+        bail!("`{unknown}` is not one of {all:?}");
     }
     let wanted = |name: &str| chosen.is_empty() || chosen.iter().any(|chosen| chosen == name);
     let mut report = Report::new();

@@ -42,7 +42,7 @@ pub const MARKS: AccountId = Kind::Own.account(4);
 /// How far recovery has come (`recovery.rs`).
 pub const CURSOR: AccountId = Kind::Own.account(5);
 /// Never created. A transfer from it is refused, and its id can't be used any more.
-pub const NOBODY: AccountId = Kind::Own.account(6);
+pub const NONEXISTENT: AccountId = Kind::Own.account(6);
 
 /// Codes of transfers. A mark has the code of what it marks.
 pub mod code {

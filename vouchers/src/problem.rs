@@ -63,7 +63,7 @@ impl From<Failure> for Problem {
             Failure::Conflict(reason) => new(StatusCode::CONFLICT, reason, "not_by_this_call"),
             Failure::NotFound => new(StatusCode::NOT_FOUND, "NOT_FOUND", "no"),
             Failure::Contended => unavailable("CONTENDED"),
-            Failure::Bank(_) | Failure::Begun(_) => unknown(),
+            Failure::Bank(_) | Failure::PartlyDone(_) => unknown(),
             Failure::Ledger(error) => match error {
                 ClientError::InvalidRequest(_) => new(StatusCode::BAD_REQUEST, reason::MALFORMED, "no"),
                 ClientError::Overloaded { retry_after, .. } => {

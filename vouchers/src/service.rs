@@ -29,7 +29,7 @@ use jangbu_client::{
 
 use crate::{
     bank::{Bank, NoAnswer},
-    chart::{CURSOR, Kind, MARKS, NOBODY, PAYABLE, SUBSIDY, TRUST, account, code, computed_id, transfer},
+    chart::{CURSOR, Kind, MARKS, NONEXISTENT, PAYABLE, SUBSIDY, TRUST, account, code, computed_id, transfer},
     ledger::Ledger,
     rules::{Credits, Refusal, Wallet},
     terms::{Day, Scheme},
@@ -67,16 +67,16 @@ pub enum Failure {
     Bank(#[from] NoAnswer),
     /// A part of it is done. A repetition or recovery will finish it.
     #[error("it has begun, and the next step failed: {0}")]
-    Begun(String),
+    PartlyDone(String),
 }
 
 impl Failure {
     /// The same failure after a step that had an effect.
-    fn begun(self) -> Failure {
+    fn partly_done(self) -> Failure {
         match self {
-            Failure::Ledger(error) => Failure::Begun(error.to_string()),
-            Failure::Bank(error) => Failure::Begun(error.to_string()),
-            Failure::Contended => Failure::Begun(self.to_string()),
+            Failure::Ledger(error) => Failure::PartlyDone(error.to_string()),
+            Failure::Bank(error) => Failure::PartlyDone(error.to_string()),
+            Failure::Contended => Failure::PartlyDone(self.to_string()),
             final_one => final_one,
         }
     }
@@ -171,7 +171,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
 
     /// Makes an id unusable. Returns the transfer that stands under it, if there is one.
     async fn burn(&self, id: TransferId) -> Result<Option<Transfer>, Failure> {
-        match self.create(self.transfer(id, NOBODY, TRUST, 0, code::ONCE)).await? {
+        match self.create(self.transfer(id, NONEXISTENT, TRUST, 0, code::ONCE)).await? {
             Status::DebitAccountNotFound => Ok(None),
             Status::IdAlreadyFailed => Err(Failure::Conflict(Status::IdAlreadyFailed.name())),
             _ => Ok(self.ledger.transfers(&[id]).await?.first().copied()),

@@ -243,7 +243,7 @@ impl<T: Item> Batcher<T> {
 
     fn enqueue(self: &Arc<Self>, call: Call<T>) {
         let mut queue = self.lock();
-        // While the newest go first, those that nobody waits for any more would remain.
+        // While the newest go first, those whose callers have given up would remain.
         while queue.calls.front().is_some_and(|oldest| oldest.reply.is_closed()) {
             queue.calls.pop_front();
         }

@@ -69,8 +69,12 @@ impl HttpApi {
         let traces = &self.process.environment.traces;
         let span = traces.call(route.name, &traces.parent(&head.headers));
         let measured = self.process.metrics.call(route.name, span);
-        let context =
-            CallContext { caller, deadline, trace: measured.trace(), waits_for_room: head.version < Version::HTTP_2 };
+        let context = CallContext {
+            caller,
+            deadline,
+            trace: measured.trace(),
+            waits_for_capacity: head.version < Version::HTTP_2,
+        };
         let call = Call { operation: route.operation, context, id, parameters, body };
         let answer = operations::answer(&self.service, &self.process.clients.stop, call).await;
         measured.end(&answer, span_error);

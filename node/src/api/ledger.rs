@@ -176,7 +176,7 @@ impl LedgerApi {
             caller: authorization_of(&request),
             deadline,
             trace: measured.trace(),
-            waits_for_room: false,
+            waits_for_capacity: false,
         };
         let answer = work(call, request.into_inner()).await;
         measured.end(&answer, span_error);

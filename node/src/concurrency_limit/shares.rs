@@ -3,7 +3,7 @@
 //! Invariants
 //! * A class may use its share whatever the others do, and beyond it what they leave: inquiries and payments never stop each
 //!   other.
-//! * So may a ledger within a class: a rush on one doesn't starve another. Calls that wait for room count as another ledger's,
+//! * So may a ledger within a class: a rush on one doesn't starve another. Calls that wait for capacity count as another ledger's,
 //!   or they would get every place that becomes free.
 
 use std::collections::BTreeMap;
@@ -66,7 +66,7 @@ impl Demand {
         Self { class, ledger, waits: false, work: 7 + items_count as u64 / 2 }
     }
 
-    /// The same for a call that waits for room. `None`: it is an import, which would hold up the others, or too large: no limit on memory
+    /// The same for a call that waits for capacity. `None`: it is an import, which would hold up the others, or too large: no limit on memory
     /// covers it meanwhile.
     pub(super) fn waiting(self) -> Option<Self> {
         (self.work <= WAITING_WORK_MAX && self.class != Class::Import).then_some(Self { waits: true, ..self })
@@ -118,7 +118,7 @@ impl Usage {
 }
 
 impl Shares {
-    pub(super) fn has_room(&self, demand: Demand, limit: f64) -> bool {
+    pub(super) fn has_capacity(&self, demand: Demand, limit: f64) -> bool {
         if self.total.part_of(limit) < 1.0 {
             return true;
         }

@@ -20,7 +20,7 @@ fn limit() -> Arc<ConcurrencyLimit> {
     ConcurrencyLimit::new(Some(TARGET), Arc::new(NoRandomness), Metrics::new(1))
 }
 
-/// With room for a hundred payments.
+/// With capacity for a hundred payments.
 fn learned_limit() -> Arc<ConcurrencyLimit> {
     let limit = limit();
     limit.lock().expect("it is on").limit = 100.0 * payment(1).work as f64;
@@ -233,13 +233,13 @@ async fn calls_that_may_wait_start_in_order_or_are_refused_in_time() {
     let like_them = payment(1).waiting().expect("it is small");
     let mut started: Vec<_> = std::iter::from_fn(|| limit.start(like_them).ok()).collect();
     let wait = |ms| limit.start_or_wait(payment(1), began + Duration::from_millis(ms));
-    let make_room = async {
+    let free_capacity = async {
         tokio::time::sleep(Duration::from_millis(50)).await;
         started.pop();
         assert!(limit.start(like_them).is_err(), "a newer call doesn't take the place");
         assert!(limit.start(payment(1)).is_ok(), "calls that don't wait have a share");
     };
-    let (hurried, first, second, ()) = tokio::join!(biased; wait(40), wait(5_000), wait(100), make_room);
+    let (hurried, first, second, ()) = tokio::join!(biased; wait(40), wait(5_000), wait(100), free_capacity);
     assert_eq!([hurried.is_ok(), first.is_ok(), second.is_ok()], [false, true, false]);
     assert_eq!(began.elapsed().as_millis(), 75);
 }

@@ -150,7 +150,7 @@ async fn the_clock_of_a_peer_that_does_not_answer_is_not_shown() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn where_all_clocks_differ_nobody_is_wrong_and_all_go_on() {
+async fn where_all_clocks_differ_no_node_is_wrong_and_all_go_on() {
     let (cluster, clocks) = cluster().await;
     for (clock, ns) in clocks.iter().zip([-HOUR, 0, HOUR]) {
         clock.set(ns);

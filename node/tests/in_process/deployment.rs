@@ -92,7 +92,7 @@ fn in_kubernetes_the_ports_are_where_the_node_listens_and_its_data_where_the_vol
 }
 
 #[test]
-fn in_kubernetes_only_readiness_asks_other_nodes_and_nobody_is_cut_off_while_draining() {
+fn in_kubernetes_only_readiness_asks_other_nodes_and_no_client_is_cut_off_while_draining() {
     let manifests = Manifests::read();
     let (config, container) = (manifests.config(1), manifests.container());
     for (probe, path) in [("startupProbe", "/startupz"), ("livenessProbe", "/livez"), ("readinessProbe", "/readyz")] {
@@ -123,7 +123,7 @@ fn systemd_hears_of_the_node_and_waits_for_its_drain() {
         line.unwrap_or_else(|| panic!("{name} is missing"))
     };
     assert_eq!(setting("Type"), "notify");
-    assert_eq!(setting("RestartPreventExitStatus"), "2", "a wrong configuration doesn't mend itself");
+    assert_eq!(setting("RestartPreventExitStatus"), "2", "a wrong configuration doesn't fix itself");
     assert!(setting("WatchdogSec").parse::<u64>().expect("seconds") >= 10);
     let config = NodeConfig::read(include_str!("../../jangbud.example.toml"), [], []).expect("the example is good");
     let patience = Duration::from_secs(setting("TimeoutStopSec").parse().expect("seconds"));

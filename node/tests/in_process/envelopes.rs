@@ -38,7 +38,7 @@ impl Cluster {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn whoever_is_not_who_it_says_is_refused_by_name() {
+async fn a_false_identity_is_refused_by_name() {
     let cluster = Cluster::of(3).await;
     let right = cluster.envelope(1, 2).await;
     cluster.digests(2, Some(right.clone())).await.expect("a member is let in");

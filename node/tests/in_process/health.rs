@@ -90,7 +90,7 @@ async fn without_a_quorum_a_node_lives_and_is_not_ready_within_the_bound() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn balancers_are_told_by_grpc_health_what_can_be_asked_here() {
+async fn grpc_health_reports_to_balancers_which_services_are_available() {
     let cluster = Cluster::fresh(1, |_| {}).await;
     let mut health = HealthClient::new(channel(&cluster.nodes[&1].client_address));
     let mut is_serving = async |service: &str| {

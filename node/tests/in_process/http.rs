@@ -72,7 +72,7 @@ fn with(mut object: Value, field: &str, value: Value) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_payment_by_put_is_made_once_and_told_apart_from_another_one() {
+async fn a_payment_by_put_is_made_once_and_distinguished_from_another_one() {
     let cluster = Cluster::of(1).await;
     cluster.open_two_accounts().await;
     let (path, payment) = ("/v1/transfers/0x7", transfer(1, 2, 50));
@@ -171,7 +171,7 @@ fn small_flushes(config: &mut NodeConfig) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_became_of_a_hold_is_told_from_memory_and_from_the_disk() {
+async fn what_became_of_a_hold_is_read_from_memory_and_from_the_disk() {
     for adjust in [as_shipped as fn(&mut NodeConfig), small_flushes] {
         let cluster = Cluster::adjusted(1, adjust).await;
         cluster.open_two_accounts().await;

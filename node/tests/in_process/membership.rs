@@ -70,7 +70,7 @@ async fn an_id_is_never_used_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nobody_is_removed_if_the_rest_could_not_go_on() {
+async fn no_member_is_removed_if_the_rest_could_not_go_on() {
     let mut cluster = Cluster::of(3).await;
     let leader = cluster.leader(1).await;
     let others: Vec<u64> = (1..=3).filter(|id| *id != leader).collect();
@@ -103,7 +103,7 @@ async fn a_removal_whose_caller_gave_up_half_way_is_finished() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_leadership_moves_where_it_is_told_to() {
+async fn the_leadership_moves_to_the_requested_node() {
     let cluster = Cluster::adjusted(3, slow_elections).await;
     cluster.open_accounts().await;
     let leader = cluster.leader(1).await;

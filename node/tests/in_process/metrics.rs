@@ -32,7 +32,7 @@ async fn exported(cluster: &Cluster) -> BTreeMap<String, String> {
 
 /// What a cluster tells once it has been at work for a moment: some metrics begin with the first call or the first answer of a
 /// peer.
-async fn told_at_work() -> BTreeMap<String, String> {
+async fn exported_under_load() -> BTreeMap<String, String> {
     let cluster = Cluster::of(3).await;
     cluster.open_accounts().await;
     cluster.pay(1, 1, 10).await;
@@ -49,17 +49,17 @@ async fn told_at_work() -> BTreeMap<String, String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_table_of_metrics_is_what_a_running_cluster_tells() {
+async fn the_table_of_metrics_is_what_a_running_cluster_exports() {
     let table = fs::read_to_string(repository().join("docs/metrics.md")).expect("the table is there");
     let cells = table.lines().filter_map(|line| line.strip_prefix("| `")?.split_once("` | "));
     let described: BTreeMap<String, String> =
         cells.map(|(name, rest)| (name.to_owned(), rest.split(" |").next().expect("a type").to_owned())).collect();
-    assert_eq!(told_at_work().await, described);
+    assert_eq!(exported_under_load().await, described);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_metric_in_an_alert_or_on_a_dashboard_is_told_by_a_running_cluster() {
-    let exported = told_at_work().await;
+async fn every_metric_in_an_alert_or_on_a_dashboard_is_exported_by_a_running_cluster() {
+    let exported = exported_under_load().await;
     let mut asked = BTreeSet::new();
     for file in [&files("ops/deploy/prometheus", "yaml")[..], &files("ops/deploy/grafana", "json")].concat() {
         let text = fs::read_to_string(&file).expect("it can be read");

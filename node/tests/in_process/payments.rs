@@ -128,7 +128,7 @@ async fn a_packed_stream_answers_each_request_by_its_tag() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_waits_for_a_dead_leader_holds_up_nobody_after_it() {
+async fn what_waits_for_a_dead_leader_holds_up_no_later_call() {
     let mut cluster = Cluster::of(3).await;
     cluster.open_accounts().await;
     let leader = cluster.leader(1).await;

@@ -98,7 +98,7 @@ async fn too_many_events_are_refused_and_as_many_as_allowed_are_not() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn more_load_than_room_is_told_when_to_come_back() {
+async fn load_beyond_capacity_is_refused_with_a_retry_delay() {
     let cluster = Cluster::adjusted(3, |config| config.limits.requests_max = 4).await;
     cluster.open_accounts().await;
     let ledger = cluster.ledger(1).await;
@@ -119,7 +119,7 @@ async fn more_load_than_room_is_told_when_to_come_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn callers_that_gave_up_make_room_although_no_leader_is_known() {
+async fn callers_that_gave_up_free_capacity_although_no_leader_is_known() {
     let cluster = Cluster::fresh(1, |config| config.limits.requests_max = 10).await;
     let ledger = cluster.ledger(1).await;
     for round in 0..5_u128 {

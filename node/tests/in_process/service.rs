@@ -67,7 +67,12 @@ async fn create<S: CreateStatus>(service: &LedgerService, operation: Operation, 
 
 fn call() -> CallContext {
     let deadline = Instant::now() + Duration::from_secs(60);
-    CallContext { caller: Authorization::default(), deadline, trace: TraceContext::default(), waits_for_room: false }
+    CallContext {
+        caller: Authorization::default(),
+        deadline,
+        trace: TraceContext::default(),
+        waits_for_capacity: false,
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_process_ends_when_it_is_told_to() {
+    async fn a_process_ends_on_request() {
         let process = start("sleep", &["1000"]);
         end(process, libc::SIGTERM, Duration::from_secs(10)).await.unwrap();
         assert!(!process.is_running());

@@ -205,7 +205,7 @@ groups:
           summary: "node {{ $labels.peer }} of {{ $labels.job }} is {{ $value }} entries behind"
           runbook_url: docs/runbook/JangbuReplicaBehind.md
 
-  - name: jangbu-room
+  - name: jangbu-capacity
     rules:
       - alert: JangbuDiskFilling
         expr: |

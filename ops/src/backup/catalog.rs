@@ -3,7 +3,7 @@
 //! Invariants
 //! * A full backup exists once its record does, which is written last.
 //! * After a full backup, the log can be restored up to the first gap between segments.
-//! * Field names are JSON keys: whoever renames one keeps the key with `#[serde(rename)]`.
+//! * Field names are JSON keys: a renamed field keeps its key with `#[serde(rename)]`.
 //!
 //! Not here: the format of a segment (`archive/src/backup/segment.rs`).
 

@@ -329,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn what_only_metrics_tell_is_found() {
+    fn what_only_metrics_show_is_found() {
         let found = three(|nodes| {
             nodes[0].1 = metrics(
                 "jangbu_backup_newest_timestamp_seconds 0\n\

@@ -177,7 +177,7 @@ impl Console {
         let text = |name| head.headers.get(name).and_then(|value: &HeaderValue| value.to_str().ok());
         let authority = head.uri.authority().map(|authority| authority.as_str());
         let Some(host) = text(HOST).or(authority) else { return refused("the request names no host") };
-        // Whoever sends a token has been given it; on this machine's own credentials, any name could lead here.
+        // A browser that sends a token has been given it; on this machine's own credentials, any name could lead here.
         if matches!(self.viewers, Viewers::Own(_)) && !is_this_machine(host) {
             return refused("this console answers at 127.0.0.1 and localhost only");
         }

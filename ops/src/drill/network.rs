@@ -97,7 +97,7 @@ impl Network {
         ))
     }
 
-    pub fn mend(&self) -> Result<(), Failure> {
+    pub fn repair(&self) -> Result<(), Failure> {
         nft("delete table bridge silence")
     }
 }

@@ -1,7 +1,7 @@
 //! The people of a drill: what they ask of the voucher service, and what becomes of it.
 //!
 //! An open loop: each request is sent when it is due, however late earlier ones are answered. A phone turns to the other instance of the
-//! service if one can't be reached, with the same id. Whoever is told to come back later has been refused.
+//! service if one can't be reached, with the same id. A request that is answered with "retry later" counts as refused.
 //!
 //! Invariants
 //! * Latency counts from when a request was due.

@@ -164,7 +164,7 @@ impl Plan {
             return Err(format!("people: {} isn't between 100 and 10,000,000", self.people));
         }
         if self.phase.is_empty() {
-            return Err("phase: there is none".into());
+            return Err("phase: the plan needs at least one".into());
         }
         for (number, phase) in (1..).zip(&self.phase) {
             let wrong = |field: &str, why: &str| Err(format!("phase {number} (`{}`), {field}: {why}", phase.name));

@@ -90,22 +90,22 @@ fn figures(outcome: &Outcome) -> String {
 /// How people fared in some seconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fared {
-    NobodyCame,
+    NoRequests,
     All,
     /// As many as possible.
     AsPossible,
     Fewer,
-    Nobody,
+    NoneServed,
 }
 
 impl Fared {
-    const SHOWN: [Fared; 4] = [Fared::All, Fared::AsPossible, Fared::Fewer, Fared::Nobody];
+    const SHOWN: [Fared; 4] = [Fared::All, Fared::AsPossible, Fared::Fewer, Fared::NoneServed];
 
     /// `possible`: how many can be served in that time.
     fn of(offered: u64, answered: u64, possible: f64) -> Fared {
         match answered {
-            _ if offered == 0 => Fared::NobodyCame,
-            0 => Fared::Nobody,
+            _ if offered == 0 => Fared::NoRequests,
+            0 => Fared::NoneServed,
             answered if answered as f64 >= 0.98 * offered as f64 => Fared::All,
             answered if answered as f64 >= 0.8 * possible.min(offered as f64) => Fared::AsPossible,
             _ => Fared::Fewer,
@@ -114,21 +114,21 @@ impl Fared {
 
     fn colour(self) -> &'static str {
         match self {
-            Fared::NobodyCame => "#f2f2f2",
+            Fared::NoRequests => "#f2f2f2",
             Fared::All => "#1a7f64",
             Fared::AsPossible => "#8cc7b2",
             Fared::Fewer => "#e2a33d",
-            Fared::Nobody => "#b3403a",
+            Fared::NoneServed => "#b3403a",
         }
     }
 
     fn meaning(self) -> &'static str {
         match self {
-            Fared::NobodyCame => "nobody came",
+            Fared::NoRequests => "nobody came",
             Fared::All => "everybody was served",
             Fared::AsPossible => "as many as the service can serve; the others were asked to come back",
             Fared::Fewer => "fewer than that",
-            Fared::Nobody => "nobody was served",
+            Fared::NoneServed => "nobody was served",
         }
     }
 }
@@ -150,7 +150,7 @@ fn named(ask: Ask) -> &'static str {
     }
 }
 
-/// So many people should be served in a cell, so that chance doesn't colour it.
+/// So many people should be served in a cell, so that random variation doesn't colour it.
 const CELL_MIN: f64 = 20.0;
 
 fn moments(outcome: &Outcome) -> String {
@@ -227,7 +227,7 @@ fn payments(outcome: &Outcome) -> String {
 
 fn events(outcome: &Outcome) -> String {
     let row = |happened: &Happened| {
-        let (Ok(told) | Err(told)) = &happened.result;
+        let (Ok(message) | Err(message)) = &happened.result;
         let failed = if happened.result.is_err() { "<b>Failed:</b> " } else { "" };
         let felt = |ask| format!("{:.1} s", outcome.felt(ask, happened).as_secs_f64());
         let at = happened.from.as_secs();
@@ -235,7 +235,7 @@ fn events(outcome: &Outcome) -> String {
             "<tr><td>{}:{:02}<td>{failed}{}<td class=\"number\">{}<td class=\"number\">{}\n",
             at / 60,
             at % 60,
-            escaped(&sentence(told)),
+            escaped(&sentence(message)),
             felt(Ask::Payment),
             felt(Ask::Balance)
         )
@@ -282,11 +282,11 @@ fn rules(outcome: &Outcome) -> String {
 /// The drill beside the day that it replays.
 fn beside(outcome: &Outcome, day: &RealDay) -> String {
     let served = |ask| {
-        let nobody = |second: &usize| {
+        let none_served = |second: &usize| {
             let summary = outcome.summary(ask, *second..second + 1);
             summary.offered > 0 && summary.answered == 0
         };
-        match (0..outcome.seconds()).filter(nobody).count() {
+        match (0..outcome.seconds()).filter(none_served).count() {
             _ if outcome.summary(ask, 0..outcome.seconds()).offered == 0 => "Not part of this drill".into(),
             0 => "Possible in every second".into(),
             seconds => format!("Impossible in {seconds} of {} seconds", outcome.seconds()),
@@ -388,6 +388,6 @@ mod tests {
     fn a_moment_is_judged_by_what_is_possible() {
         let fared = [(0, 0), (50, 50), (1_000, 90), (1_000, 40), (1_000, 0)];
         let fared = fared.map(|(offered, answered)| Fared::of(offered, answered, 100.0));
-        assert_eq!(fared, [Fared::NobodyCame, Fared::All, Fared::AsPossible, Fared::Fewer, Fared::Nobody]);
+        assert_eq!(fared, [Fared::NoRequests, Fared::All, Fared::AsPossible, Fared::Fewer, Fared::NoneServed]);
     }
 }

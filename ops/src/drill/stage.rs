@@ -252,7 +252,7 @@ impl Stage<'_> {
         }
         sleep(lasts).await;
         if self.network.is_own() {
-            self.network.mend()?
+            self.network.repair()?
         } else {
             signal(libc::SIGCONT)?
         }

@@ -266,9 +266,9 @@ fn of_zero() -> v1::Transfer {
     v1::Transfer { amount: Some(v1::Uint128::default()), ..Default::default() }
 }
 
-fn three_transfers(mend: impl Fn(&mut v1::Transfer)) -> v1::CreateTransfersRequest {
+fn three_transfers(alter: impl Fn(&mut v1::Transfer)) -> v1::CreateTransfersRequest {
     let mut transfers = vec![of_zero(); 3];
-    mend(&mut transfers[2]);
+    alter(&mut transfers[2]);
     v1::CreateTransfersRequest { transfers }
 }
 
@@ -295,9 +295,9 @@ fn a_request_of_8190_events_is_refused_and_one_of_8189_is_not() {
 fn a_code_or_flags_above_16_bits_are_refused() {
     assert_eq!(refused(pack_transfers(&three_transfers(|transfer| transfer.code = 65_536))), "transfers[2].code");
     assert_eq!(refused(pack_transfers(&three_transfers(|transfer| transfer.flags = 65_536))), "transfers[2].flags");
-    let account = |mend: fn(&mut v1::Account)| {
+    let account = |alter: fn(&mut v1::Account)| {
         let mut accounts = vec![v1::Account::default(); 2];
-        mend(&mut accounts[1]);
+        alter(&mut accounts[1]);
         v1::CreateAccountsRequest { accounts }
     };
     assert_eq!(refused(pack_accounts(&account(|account| account.code = u32::MAX))), "accounts[1].code");
@@ -339,10 +339,10 @@ fn a_missing_filter_is_refused() {
 
 #[test]
 fn each_field_of_an_account_filter_is_checked() {
-    let check = |mend: fn(&mut v1::AccountFilter)| {
+    let check = |alter: fn(&mut v1::AccountFilter)| {
         let mut filter = v1::AccountFilter { account_id: u128_to_wire(1), limit: 10, flags: 3, ..Default::default() };
         assert!(account_filter(Some(&filter)).is_ok());
-        mend(&mut filter);
+        alter(&mut filter);
         refused(account_filter(Some(&filter)))
     };
     assert_eq!(check(|filter| filter.account_id = None), "filter.account_id");
@@ -359,10 +359,10 @@ fn each_field_of_an_account_filter_is_checked() {
 
 #[test]
 fn each_field_of_a_query_filter_is_checked() {
-    let check = |mend: fn(&mut v1::QueryFilter)| {
+    let check = |alter: fn(&mut v1::QueryFilter)| {
         let mut filter = v1::QueryFilter { limit: 10, ..Default::default() };
         assert!(query_filter(Some(&filter)).is_ok());
-        mend(&mut filter);
+        alter(&mut filter);
         refused(query_filter(Some(&filter)))
     };
     assert_eq!(check(|filter| filter.code = 65_536), "filter.code");
@@ -453,10 +453,10 @@ fn a_change_event_that_is_not_whole_is_refused() {
         credit_account: Some(v1::Account::default()),
         ..Default::default()
     };
-    let check = |mend: fn(&mut v1::ChangeEvent)| {
+    let check = |alter: fn(&mut v1::ChangeEvent)| {
         let mut event = whole;
         assert!(change_events(&[event]).is_ok());
-        mend(&mut event);
+        alter(&mut event);
         refused(change_events(&[event]))
     };
     assert_eq!(check(|event| event.r#type = 5), "events[0].type");

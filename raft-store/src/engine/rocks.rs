@@ -172,7 +172,7 @@ fn clear_staged(dir: &Path) -> Result<(), StoreError> {
 }
 
 /// The options are ours to give, and the write-ahead log is empty.
-fn remove_what_nobody_needs(checkpoint: &Path) -> std::io::Result<()> {
+fn remove_unneeded_files(checkpoint: &Path) -> std::io::Result<()> {
     for entry in std::fs::read_dir(checkpoint)? {
         let path = entry?.path();
         let name = path.file_name().unwrap_or_default().to_string_lossy();
@@ -339,7 +339,7 @@ impl Engine for RocksEngine {
         Checkpoint::new(&self.db)
             .and_then(|checkpoint| checkpoint.create_checkpoint(dir))
             .map_err(|error| failed("making a checkpoint in", dir, error))?;
-        remove_what_nobody_needs(dir).map_err(|error| StoreError::io("clearing a checkpoint in", dir, error))
+        remove_unneeded_files(dir).map_err(|error| StoreError::io("clearing a checkpoint in", dir, error))
     }
 
     fn scrub(&self) -> Result<(), StoreError> {

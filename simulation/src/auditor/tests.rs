@@ -215,7 +215,7 @@ fn a_lost_acknowledged_payment_is_found() {
 }
 
 #[test]
-fn a_payment_nobody_asked_for_is_found() {
+fn an_unrequested_payment_is_found() {
     let mut run = good_run();
     let mut phantom = run.books.events[0];
     phantom.transfer.id = 99;

@@ -53,7 +53,7 @@ impl Cluster<'_> {
 
     fn is_healthy(&self, place: usize, now_ns: u64) -> bool {
         let node = &self.nodes[place];
-        let runs = node.state == NodeState::Up && node.told_to_stop_ms.is_none() && !node.lost;
+        let runs = node.state == NodeState::Up && node.stop_requested_ms.is_none() && !node.lost;
         // The load of a crowd is made for its processors: payments must go on.
         let keeps_up = !node.processor.is_slow() || self.plan.crowd.is_some();
         runs && keeps_up

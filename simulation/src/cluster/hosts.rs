@@ -67,7 +67,7 @@ pub(super) struct Node {
     /// Stops the running process.
     pub(super) stop: Rc<RefCell<CancellationToken>>,
     /// When it was told to stop.
-    pub(super) told_to_stop_ms: Option<u64>,
+    pub(super) stop_requested_ms: Option<u64>,
     /// How often another state folder came into use.
     pub(super) switched: u64,
 }
@@ -125,7 +125,7 @@ impl Cluster<'_> {
             ended: Rc::default(),
             starts_failed: 0,
             stop: Rc::default(),
-            told_to_stop_ms: None,
+            stop_requested_ms: None,
             switched: 0,
         };
         let relayed = self.message_faults.clone().map(|message_faults| (name.clone(), message_faults));

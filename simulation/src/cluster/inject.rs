@@ -135,7 +135,7 @@ impl Cluster<'_> {
             FollowUp::Tamper(fault) => self.message_faults().tamper(fault),
             FollowUp::RotSnapshot => self.rot_snapshot(),
             FollowUp::Clog { place, for_ms } => self.clog(place, now_ms + for_ms),
-            FollowUp::Restart { place } => self.tell_to_stop(place, now_ms),
+            FollowUp::Restart { place } => self.request_stop(place, now_ms),
             FollowUp::Install { place, knows } => self.install(place, knows, now_ms),
             FollowUp::Finalize => drop(self.finalize()),
         }

@@ -26,9 +26,9 @@ impl Cluster<'_> {
             }
             self.note_installations(place);
             self.note_clock(place, now_ms);
-            let told = self.nodes[place].told_to_stop_ms;
+            let told = self.nodes[place].stop_requested_ms;
             if told.is_some_and(|told_ms| told_ms + STOPPING_MAX_MS < now_ms) {
-                self.nodes[place].told_to_stop_ms = None;
+                self.nodes[place].stop_requested_ms = None;
                 let text =
                     format!("{} was told to stop and still runs after {STOPPING_MAX_MS} ms", self.nodes[place].name);
                 self.recorder.violation("a_node_stops_when_it_is_told_to", text);
@@ -93,7 +93,7 @@ impl Cluster<'_> {
         if why.contains(TOO_OLD) {
             return self.bring_newer_back(place, now_ms);
         }
-        if node.told_to_stop_ms.take().is_some() {
+        if node.stop_requested_ms.take().is_some() {
             return self.come_back_changed(place, now_ms);
         }
         let reason = node.disk_suffered || node.lost || node.replaced;
@@ -173,7 +173,7 @@ impl Cluster<'_> {
         let lost_before = node.disk.stats().writes_lost;
         node.disk.crash(survival);
         let tore = node.disk.stats().writes_lost > lost_before;
-        node.told_to_stop_ms = None;
+        node.stop_requested_ms = None;
         self.recorder.data().stopping.remove(&place);
         self.note_program(place, None);
         if tore {

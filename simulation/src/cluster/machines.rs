@@ -131,7 +131,7 @@ impl Cluster<'_> {
     pub(super) fn install(&mut self, place: usize, knows: u32, now_ms: u64) {
         if !self.nodes[place].replaced && !self.nodes[place].lost {
             self.nodes[place].install_program(knows);
-            self.tell_to_stop(place, now_ms);
+            self.request_stop(place, now_ms);
         }
     }
 
@@ -140,10 +140,10 @@ impl Cluster<'_> {
         Revert::Nothing
     }
 
-    pub(super) fn tell_to_stop(&mut self, place: usize, now_ms: u64) {
+    pub(super) fn request_stop(&mut self, place: usize, now_ms: u64) {
         let node = &mut self.nodes[place];
         if node.state == NodeState::Up && !node.replaced && !node.lost {
-            node.told_to_stop_ms = Some(now_ms);
+            node.stop_requested_ms = Some(now_ms);
             self.recorder.data().stopping.insert(place);
             node.stop.borrow().cancel();
             let name = node.name.clone();

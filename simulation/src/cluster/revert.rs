@@ -84,7 +84,7 @@ impl Cluster<'_> {
             self.current_fault = fault;
             match revert {
                 Revert::Nothing => {}
-                Revert::Links(links) => links.iter().for_each(|(from, to)| self.links.mend(from, to)),
+                Revert::Links(links) => links.iter().for_each(|(from, to)| self.links.repair(from, to)),
                 Revert::Held(links) => links.iter().for_each(|(a, b)| self.links.release(a, b)),
                 Revert::Up(places) => {
                     for place in places {
@@ -151,16 +151,16 @@ impl Cluster<'_> {
         if let Some(message_faults) = &self.message_faults {
             message_faults.clear();
         }
-        self.links.mend_all();
+        self.links.repair_all();
         self.links.apply(&self.sim);
         self.workload.borrow_mut().storm = false;
         for place in 0..self.nodes.len() {
             let node = &mut self.nodes[place];
             node.disk.set_faults(DiskFaults::default());
             node.disk.remove_trap();
-            node.pace.mend();
+            node.pace.repair();
             node.processor.set_speed(None);
-            node.clock.mend();
+            node.clock.repair();
             node.down = 0;
             if node.state == NodeState::Down {
                 node.up_at_ms = Some(now_ms);

@@ -155,7 +155,7 @@ fn a_certificate_with_a_fault_is_opened_and_named_and_its_successor_may_have_the
 }
 
 #[tokio::test]
-async fn whoever_speaks_tls_to_plain_text_or_the_reverse_is_told() {
+async fn tls_against_plain_text_or_the_reverse_is_reported_as_such() {
     let root = authority("root");
     let files = Files::new(&root.pem(), &certificate(&root, "127.0.0.1", 2020..2100));
     let tls: Arc<dyn Transport> = Arc::new(TlsTransport::to_hosts(Arc::new(TcpTransport), files.open()));

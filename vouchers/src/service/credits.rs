@@ -11,7 +11,7 @@ use crate::{
     rules::{Credit, Refusal},
 };
 
-/// Keeps the ledger busy, and leaves room for payments.
+/// Keeps the ledger busy, and leaves capacity for payments.
 const COMPENSATIONS_AT_ONCE: usize = 64;
 
 impl<L: Ledger, B: Bank> Vouchers<L, B> {
@@ -29,7 +29,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
                 Ok(()) => Ok(None),
                 Err(Failure::Refused(refusal)) => Ok(Some((wallet, refusal))),
                 // Others may be paid.
-                Err(error) => Err(error.begun()),
+                Err(error) => Err(error.partly_done()),
             }
         });
         paid.buffer_unordered(COMPENSATIONS_AT_ONCE).try_filter_map(async |refused| Ok(refused)).try_collect().await

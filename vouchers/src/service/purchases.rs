@@ -43,7 +43,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
             };
             match self.create_chain(&transfers).await? {
                 Ok(()) => {
-                    self.finish_purchase(&transfers[1]).await.map_err(Failure::begun)?;
+                    self.finish_purchase(&transfers[1]).await.map_err(Failure::partly_done)?;
                     return Ok((Made::Now, transfers[1]));
                 }
                 // Another chain took the mark.
@@ -70,8 +70,8 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
             return Err(Failure::Conflict("exists_with_different_fields"));
         }
         let is_posted = self.ledger.transfers(&[posted(id)]).await.map(|found| !found.is_empty());
-        if !is_posted.map_err(|error| Failure::from(error).begun())? {
-            self.finish_purchase(&found).await.map_err(Failure::begun)?;
+        if !is_posted.map_err(|error| Failure::from(error).partly_done())? {
+            self.finish_purchase(&found).await.map_err(Failure::partly_done)?;
         }
         Ok((Made::Before, found))
     }
@@ -110,13 +110,13 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
             let found = self.ledger.transfers(&[purchase, refund_of(purchase)]).await?;
             let bought = match found[..] {
                 [bought] if bought.code == code::PURCHASE => bought,
-                [_, refund] => return self.pay_out(&refund).await.map_err(Failure::begun),
+                [_, refund] => return self.pay_out(&refund).await.map_err(Failure::partly_done),
                 _ => return Err(Failure::NotFound),
             };
             let past = self.read(bought.credit_account_id).await?;
             let refund = past.refund(purchase, &self.scheme, self.today(), self.new_id())?;
             if self.create_chain(&refund).await?.is_ok() {
-                return self.pay_out(&refund[2]).await.map_err(Failure::begun);
+                return self.pay_out(&refund[2]).await.map_err(Failure::partly_done);
             }
             // A payment or another chain came in between.
         }

@@ -138,7 +138,7 @@ async fn a_bank_that_says_yes_after_we_gave_up_gives_the_money_back() {
     // Each answer is lost: the bank's as well.
     world.behave(Manners { bank_is_silent: true, ..Manners::default() });
     let bought = service.purchase(PURCHASE, wallet, 50_000).await;
-    assert!(matches!(bought, Err(Failure::Begun(_))), "{bought:?}");
+    assert!(matches!(bought, Err(Failure::PartlyDone(_))), "{bought:?}");
     world.wait(Duration::from_secs(60));
     let waiting = service.recover(0).await.expect("the ledger answers");
     assert_eq!((waiting.given_up, waiting.waiting), (0, 1));

@@ -23,7 +23,7 @@ fn simulate(test: impl Future<Output = ()>) {
 async fn settle<T>(operation: impl AsyncFn() -> Result<T, Failure>) -> Result<T, Failure> {
     loop {
         match operation().await {
-            Err(Failure::Ledger(_) | Failure::Bank(_) | Failure::Begun(_) | Failure::Contended) => {}
+            Err(Failure::Ledger(_) | Failure::Bank(_) | Failure::PartlyDone(_) | Failure::Contended) => {}
             known => return known,
         }
     }

@@ -90,7 +90,7 @@ impl Parameters {
         Ok(Window { since, until, limit: self.limit()?, reversed: reversed.unwrap_or_default() })
     }
 
-    /// Refuses what no one has read: an unknown parameter would silently have no effect.
+    /// Refuses parameters that weren't read: an unknown parameter would silently have no effect.
     pub fn end(&self) -> Result<(), Malformed> {
         let Some((name, _)) = self.unread.first() else { return Ok(()) };
         let known: Vec<&str> =

@@ -94,7 +94,7 @@ async fn answer(
     let measured = api.process.metrics.call("submit", api.process.environment.traces.call("submit", parent));
     let tag = request.tag;
     let deadline = Instant::now() + limit(&api.process.config.limits, request.deadline_ms);
-    let call = CallContext { caller: caller.clone(), deadline, trace: measured.trace(), waits_for_room: false };
+    let call = CallContext { caller: caller.clone(), deadline, trace: measured.trace(), waits_for_capacity: false };
     let created: Result<_, CallError> = async {
         call.caller.renew()?;
         api.service.create(&call, convert::submitted(request)?).await

@@ -362,7 +362,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn storage_that_goes_on_failing_is_told_with_the_objects_name() {
+    async fn storage_that_goes_on_failing_is_reported_with_the_objects_name() {
         let (repository, store) = testing::repository();
         store.fail.store(u32::MAX, Ordering::SeqCst);
         let failure = repository.put("log/1", b"money").await.unwrap_err();
@@ -396,7 +396,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_listing_tells_names_and_payload_sizes_and_nothing_of_other_folders() {
+    async fn a_listing_returns_names_and_payload_sizes_and_nothing_of_other_folders() {
         let (repository, store) = testing::repository();
         for (name, payload) in [("log/1-2", "abc"), ("log/3-4", ""), ("full/9", "x"), ("logs/5", "no")] {
             repository.put(name, payload.as_bytes()).await.unwrap();

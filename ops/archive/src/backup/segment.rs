@@ -10,7 +10,7 @@
 //! Invariants
 //! * Entries are consecutive; any other is refused when it is added.
 //! * A segment that was read has as many entries as were written, and ends with the same log id.
-//! * Field names are JSON keys: whoever renames one keeps the key with `#[serde(rename)]`.
+//! * Field names are JSON keys: a renamed field keeps its key with `#[serde(rename)]`.
 //!
 //! Not here: the object that contains it (`repository.rs`).
 

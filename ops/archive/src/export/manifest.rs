@@ -3,7 +3,7 @@
 //! Invariants
 //! * The sums can be recomputed from the tables; an import does so before it creates anything.
 //! * The digest of balances can be computed by anyone who has the accounts: it contains no internal field.
-//! * Field names are JSON keys: whoever renames one keeps the key with `#[serde(rename)]`.
+//! * Field names are JSON keys: a renamed field keeps its key with `#[serde(rename)]`.
 //!
 //! Not here: the files (`table.rs`).
 

@@ -105,7 +105,7 @@ export default {
   "problem.clock_wrong.do": "Repair the time synchronisation of its machine.",
   "problem.disk_filling.title": "The disk of node {node} is filling up: {detail} % are free",
   "problem.disk_filling.effect": "A full disk stops the node.",
-  "problem.disk_filling.do": "Make room, or enlarge the disk.",
+  "problem.disk_filling.do": "Free some space, or enlarge the disk.",
   "problem.log_time_ahead.title": "The ledger's time is {detail} s ahead",
   "problem.log_time_ahead.effect": "Holds last a little longer than they should. It is made up without help.",
   "problem.log_time_ahead.do": "Check the clocks of all nodes.",

@@ -208,7 +208,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_client_that_backs_off_waits_as_long_as_it_is_told_and_retries_nothing_else() {
+    fn a_client_that_backs_off_waits_for_the_retry_delay_and_retries_nothing_else() {
         let refused = reason::overloaded("full", Duration::from_millis(200));
         let pause = |status: &Status, random| pause(Kind::Backoff, status, 50, random);
         assert_eq!(pause(&refused, 0.0), Some(Duration::from_millis(200)));
