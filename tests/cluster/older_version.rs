@@ -12,7 +12,7 @@ use jangbu_tests::{Cluster, Settings, Sizes};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::cli::{UNHEALTHY, WELL, exits};
+use crate::cli::{UNHEALTHY, USAGE, WELL, exits};
 
 const ONE: Settings = Settings { nodes_count: 1, sizes: Sizes::Small, tls: false };
 
@@ -64,6 +64,10 @@ async fn the_export_of_an_older_program_is_imported() {
     let export = old.path().join("export-csv");
     let imported = told(&cluster, &["import", &export.display().to_string(), "--format", "export"]);
     assert_eq!(imported["balances_digest"], json(&export.join("manifest.json"))["balances_digest"], "{imported}");
+
+    let parquet = old.path().join("export-parquet").display().to_string();
+    let refused = exits(USAGE, &cluster, &["import", &parquet, "--format", "export"]);
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("export again as CSV"), "{refused:?}");
 }
 
 fn unpacked() -> TempDir {
