@@ -154,7 +154,7 @@ async fn the_version_rises_when_all_nodes_know_it_and_until_then_there_is_a_way_
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_is_drained_without_an_error_and_leads_again_when_the_drain_is_taken_back() {
-    let cluster = Cluster::of(3).await;
+    let cluster = Cluster::adjusted(3, slow_elections).await;
     cluster.open_accounts().await;
     let leader = cluster.leader(1).await;
     // Callers that never retry, one at the leader itself.

@@ -30,6 +30,9 @@ use crate::harness::{Cluster, long_leases, pay_once, payment, reason as reason_o
 /// A path with a smaller MTU than the machines assume loses larger packets.
 const PACKET_BYTES_MAX: usize = 1_400;
 
+/// A commit then takes 0.4 s, and an election twice as long: well within the timeouts of `long_leases`.
+const SLOW_DISK_PAUSE: Duration = Duration::from_millis(200);
+
 /// What is wrong with a node.
 #[derive(Default)]
 struct Faults {
@@ -43,6 +46,8 @@ struct Faults {
     delayed: watch::Sender<Vec<String>>,
     disk_hangs: Mutex<bool>,
     disk_changed: Condvar,
+    /// Each write of its log, and each sync, takes [`SLOW_DISK_PAUSE`] longer.
+    is_disk_slow: AtomicBool,
 }
 
 impl Faults {
@@ -103,7 +108,7 @@ impl Transport for Network {
     }
 }
 
-/// A disk whose log hangs while the fault lasts.
+/// A disk whose log hangs, or is slow, while the fault lasts.
 struct Disk {
     faults: Arc<Faults>,
     blocking: Arc<dyn Blocking>,
@@ -115,6 +120,10 @@ impl Blocking for Disk {
         let work = move || {
             if lane == Lane::Log {
                 drop(faults.disk_changed.wait_while(faults.disk_hangs.lock().unwrap(), |hangs| *hangs));
+                if faults.is_disk_slow.load(Ordering::Relaxed) {
+                    #[expect(clippy::disallowed_methods, reason = "this is the thread of the disk")]
+                    std::thread::sleep(SLOW_DISK_PAUSE);
+                }
             }
             work();
         };
@@ -222,6 +231,25 @@ async fn a_leader_whose_disk_hangs_says_so_and_hands_over() {
     cluster.until(sick, "its disk syncs again", |status| status.ready && status.warnings.is_empty()).await;
     assert_eq!(cluster.paid(sick, None).await.expect("a read"), 2);
     cluster.until_equal().await;
+}
+
+/// What is forwarded to the old leader during the election must go back to its node, which waits for that leader only briefly.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_is_moved_without_an_unknown_outcome_although_the_disks_are_slow() {
+    let (cluster, faults) = adjusted(long_leases).await;
+    let leader = cluster.leader(1).await;
+    let (successor, follower) = (others(leader)[0], others(leader)[1]);
+    cluster.until_equal().await;
+    faults.iter().for_each(|faults| faults.is_disk_slow.store(true, Ordering::Relaxed));
+    let (mut ledger, mut operator) = (cluster.ledger(follower).await, cluster.operator(leader).await);
+    let moving = tokio::spawn(async move { operator.move_leader(MoveLeaderRequest { node_id: successor }).await });
+    let mut paid = 0;
+    while !moving.is_finished() {
+        paid += 1;
+        pay_once(&mut ledger, paid, 1).await.expect("the move is not noticed");
+    }
+    assert_eq!(moving.await.unwrap().expect("it is moved").into_inner().leader_id, successor);
+    assert_eq!(cluster.paid(follower, None).await.expect("a read"), paid);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -27,11 +27,13 @@
 //! * A submission is proposed only if its caller still waits: either the caller gives up or the batcher claims it, never both
 //!   ([`Ticket`]). So `NOT_PROPOSED` is true.
 //! * Requests keep their boundaries, and those of one submission stay together in one entry.
+//! * What another node has forwarded is proposed here or returned to that node, never forwarded again.
 //!
 //! Not here: which requests are admitted (`admission.rs`), timestamps (`proposer.rs`).
 
 use std::{
     collections::VecDeque,
+    mem,
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicU8, Ordering},
@@ -117,6 +119,7 @@ impl Batcher {
             swept_at: Instant::now(),
             launched_at: Instant::now(),
             has_forwarded: false,
+            may_hold_forwarded: false,
             gather_max: config.limits.gather_max(),
             entry_takes: Duration::ZERO,
             linger: Linger::default(),
@@ -368,6 +371,8 @@ struct Gatherer {
     launched_at: Instant,
     /// Whether another node has forwarded requests since then.
     has_forwarded: bool,
+    /// False if the queues hold no forwarded submission.
+    may_hold_forwarded: bool,
     gather_max: Duration,
     /// Moving average of the time from sending an entry to its answer.
     entry_takes: Duration,
@@ -422,6 +427,7 @@ impl Gatherer {
 
     fn enqueue(&mut self, work: Submission) {
         self.has_forwarded |= work.permit.is_forwarded;
+        self.may_hold_forwarded |= work.permit.is_forwarded;
         self.waiting = self.waiting.plus(work.size);
         self.queues[work.permit.priority as usize].push_back(work);
     }
@@ -463,6 +469,9 @@ impl Gatherer {
     /// Sends the entries that are due. Returns when to check again, if nothing happens before.
     fn launch_what_is_due(&mut self) -> Option<Instant> {
         let route = self.leadership.borrow().route();
+        if !matches!(route, Route::Here) && mem::take(&mut self.may_hold_forwarded) {
+            self.refuse_forwarded();
+        }
         let wake = self.launch_by(&route);
         // Otherwise waiting says nothing of the load.
         let known = !matches!(route, Route::Unknown) && !self.is_silent(Instant::now());
@@ -561,6 +570,21 @@ impl Gatherer {
         self.silence.as_ref().is_some_and(|silence| now - silence.since > self.silence_max)
     }
 
+    /// Returns forwarded submissions to their nodes, which look for the leader themselves. They wait for a replaced leader only
+    /// for a moment ([`Dispatcher::replaced`]), and would report unknown outcomes while this node went on trying.
+    fn refuse_forwarded(&mut self) {
+        for queue in &mut self.queues {
+            let forwarded: VecDeque<_>;
+            (forwarded, *queue) = queue.drain(..).partition(|work| work.permit.is_forwarded);
+            for work in forwarded {
+                self.waiting = self.waiting.minus(work.size);
+                if work.ticket.claim() {
+                    let _ = work.reply.send(Err(not_leader()));
+                }
+            }
+        }
+    }
+
     fn refuse_all(&mut self, error: fn() -> CallError) {
         for work in self.queues.iter_mut().flat_map(|queue| queue.drain(..)) {
             if work.ticket.claim() {
@@ -597,6 +621,8 @@ impl Gatherer {
     }
 
     fn launch(&mut self, route: Route, entry: Vec<Submission>) {
+        let is_first_hop = matches!(route, Route::Here) || entry.iter().all(|work| !work.permit.is_forwarded);
+        assert!(is_first_hop, "a request is forwarded at most once");
         self.in_flight += 1;
         let now = Instant::now();
         (self.launched_at, self.has_forwarded) = (now, false);
@@ -635,6 +661,8 @@ async fn settle(dispatcher: &Dispatcher, route: Route, mut entry: Vec<Submission
     match outcome {
         ProposalOutcome::Applied(replies) => answer_each(entry, replies),
         ProposalOutcome::NotProposed => {
+            let forwarded = entry.extract_if(.., |work| work.permit.is_forwarded);
+            answer_all(forwarded.collect(), &not_leader());
             entry.iter().for_each(|work| work.ticket.give_back());
             return (false, entry);
         }
@@ -645,6 +673,10 @@ async fn settle(dispatcher: &Dispatcher, route: Route, mut entry: Vec<Submission
         }
     }
     (true, Vec::new())
+}
+
+fn not_leader() -> CallError {
+    CallError::unavailable(reason::NOT_LEADER, "this node doesn't lead any more; nothing was done")
 }
 
 fn no_leader() -> CallError {
