@@ -121,7 +121,7 @@ impl Books {
     /// can bring those up to date meanwhile. Call `restore_accounts` next.
     pub fn with_account_ids(ids: &[IdHash]) -> Books {
         let slots = Index::of(ids);
-        Books { slots, last_events: alloc::vec![Link::NONE; ids.len()], ..Books::new() }
+        Books { slots, last_events: Link::none(ids.len()), ..Books::new() }
     }
 
     /// Adds the accounts of those ids.
@@ -298,7 +298,7 @@ impl Books {
             let number = link.number()?;
             let (event, links) =
                 self.recent_event_and_links(number).or_else(|| self.flushed.as_ref()?.event(number))?;
-            link = if event.debit.slot == slot { links.debit } else { links.credit };
+            link = if links.debit_slot == slot { links.debit } else { links.credit };
             Some((number, event))
         })
     }
@@ -465,7 +465,7 @@ impl Books {
         self.update_head(&event);
         self.head.digest.add_event(number, &event);
         self.head.next_event = EventNumber(number.0 + 1);
-        self.recent.push(event, Links { debit: debit_link, credit: credit_link });
+        self.recent.push(event, Links { debit_slot: debit.slot, debit: debit_link, credit: credit_link });
     }
 
     fn change_account(&mut self, slot: Slot, number: EventNumber, change: impl FnOnce(&mut Account)) -> (Side, Link) {

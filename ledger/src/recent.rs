@@ -18,7 +18,7 @@ use alloc::vec::Vec;
 use foldhash::fast::FixedState;
 
 use crate::index::{IdHash, Index};
-use crate::{EventNumber, Head, IdState, JournalEvent, PendingState, TransferId};
+use crate::{EventNumber, Head, IdState, JournalEvent, PendingState, Slot, TransferId};
 
 /// The previous event of the same account: its number plus one, or 0 for none. So "before n" is one comparison.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,6 +26,11 @@ pub(crate) struct Link(u64);
 
 impl Link {
     pub(crate) const NONE: Link = Link(0);
+
+    /// So many of `NONE`, in zeroed memory: the system provides its pages when they are used.
+    pub(crate) fn none(count: usize) -> Vec<Link> {
+        alloc::vec![0; count].into_iter().map(Link).collect()
+    }
 
     pub(crate) fn to(number: EventNumber) -> Link {
         Link(number.0 + 1)
@@ -43,6 +48,8 @@ impl Link {
 /// The previous events of an event's debit and credit account.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Links {
+    /// As in the event, so that following the links never waits for an event to be loaded from main memory.
+    pub(crate) debit_slot: Slot,
     pub(crate) debit: Link,
     pub(crate) credit: Link,
 }

@@ -28,6 +28,9 @@ pub const ACCOUNTS_PER_STRIPE: usize = 131_072;
 /// Bounds what a restart replays: this many flush intervals of events.
 pub const STRIPE_AGE_FLUSHES_MAX: usize = 32;
 
+/// An encoded account.
+type Record = [u8; Account::BYTES];
+
 /// Which accounts a flush writes, and how new the stripes are after it.
 pub struct Plan {
     /// Ranges of slots, each beginning with a page.
@@ -89,12 +92,12 @@ pub fn pages(first: usize, accounts: &[Account]) -> impl Iterator<Item = (u32, V
     })
 }
 
-/// Visits the accounts of a range of slots in order, as they are on disk. The range begins with a page.
+/// Visits the records of a range of slots in order, a page at a time, as they are on disk. The range begins with a page.
 pub fn read(
     engine: &dyn Engine,
     header: &StateHeader,
     slots: Range<usize>,
-    visit: &mut impl FnMut(Account),
+    visit: &mut dyn FnMut(&[Record]),
 ) -> Result<(), StoreError> {
     assert_eq!(slots.start % ACCOUNTS_PER_PAGE, 0, "what is read begins with a page");
     let end = slots.end.min(header.accounts_count as usize);
@@ -107,10 +110,9 @@ pub fn read(
         if key != schema::accounts_page((seen / ACCOUNTS_PER_PAGE) as u32) || !rest.is_empty() {
             return Err(codec::corrupt(Family::Accounts, key, "is not the next page"));
         }
-        for record in records.iter().take(end - seen) {
-            visit(Account::decode(record));
-            seen += 1;
-        }
+        let records = &records[..records.len().min(end - seen)];
+        visit(records);
+        seen += records.len();
         Ok(())
     })?;
     if seen < end {

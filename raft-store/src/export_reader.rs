@@ -75,7 +75,9 @@ impl ExportReader {
         let first = first as usize;
         let range = first..(first + ACCOUNTS_AT_ONCE).min(header.accounts_count as usize);
         let mut found = Vec::with_capacity(range.len());
-        accounts::read(self.flushed.engine.as_ref(), header, range, &mut |account| found.push(account))?;
+        accounts::read(self.flushed.engine.as_ref(), header, range, &mut |records| {
+            found.extend(records.iter().map(Account::decode))
+        })?;
         self.flushed.roll_forward(first, &mut found)?;
         Ok(found)
     }

@@ -59,6 +59,9 @@ use crate::{
     vfs::{OpenMode, Vfs, create_dir_durable, replace_file},
 };
 
+/// How much of a tail is read again at a time: it stays in the processor's cache.
+const COMPARED_BYTES: usize = 256 << 10;
+
 /// Blocks on a disk.
 pub(super) fn open(
     setup: LogSetup,
@@ -260,7 +263,8 @@ impl Folder<'_> {
     fn scan_and_confirm(&self, listing: &Listing, must_exist: bool) -> Result<Scan, StoreError> {
         let mut buffer = Vec::new();
         let scan = self.scan(listing, must_exist, &mut buffer)?;
-        if scan.headless.is_none() && !scan.torn {
+        // A reused segment always has old records behind its end, so most starts need no more than this.
+        if scan.headless.is_none() && (!scan.torn || self.has_tail(&scan, &buffer)?) {
             return Ok(scan);
         }
         let again = self.scan(listing, must_exist, &mut buffer)?;
@@ -271,7 +275,26 @@ impl Folder<'_> {
         Err(StoreError::io("read the log's tail", self.dir, error))
     }
 
-    /// Reads and verifies everything, and changes nothing.
+    /// Whether a second read finds the same behind the end of the log. `newest`: the newest segment as it was scanned.
+    fn has_tail(&self, scan: &Scan, newest: &[u8]) -> Result<bool, StoreError> {
+        let file = scan.files.last().expect("a torn tail lies in a segment");
+        let read = || {
+            let (opened, mut again) = (self.vfs.open(&file.path, OpenMode::Read)?, vec![0; COMPARED_BYTES]);
+            let first = scan.end - file.start();
+            for (expected, offset) in
+                newest[first as usize..].chunks(COMPARED_BYTES).zip((first..).step_by(COMPARED_BYTES))
+            {
+                let count = opened.read_at(&mut again, offset)?;
+                if again[..count] != *expected {
+                    return Ok(false);
+                }
+            }
+            Ok(true)
+        };
+        read().map_err(|error| StoreError::io("read", &file.path, error))
+    }
+
+    /// Reads and verifies everything, and changes nothing. Leaves the newest segment in `buffer`.
     fn scan(&self, listing: &Listing, must_exist: bool, buffer: &mut Vec<u8>) -> Result<Scan, StoreError> {
         let mut files = self.newest_run(&listing.segments)?;
         let headless = self.split_headless(&mut files, must_exist)?;

@@ -63,9 +63,9 @@ impl FlushedState {
         let count = self.header.accounts_count as usize;
         let fill = |first: usize, places: &mut [MaybeUninit<Account>]| {
             let mut ids = Vec::with_capacity(count - first);
-            accounts::read(self.engine.as_ref(), &self.header, first..first + places.len(), &mut |account| {
-                places[ids.len()].write(account);
-                ids.push(IdHash::of(account.id.0));
+            accounts::read(self.engine.as_ref(), &self.header, first..first + places.len(), &mut |records| {
+                let places = places[ids.len()..][..records.len()].iter_mut().zip(records);
+                ids.extend(places.map(|(place, record)| IdHash::of(place.write(Account::decode(record)).id.0)));
             })?;
             assert_eq!(ids.len(), places.len(), "all accounts are read, or it is an error");
             Ok::<_, StoreError>(ids)

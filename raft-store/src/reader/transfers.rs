@@ -1,6 +1,6 @@
 //! Finds transfers by their ids, and those of an account.
 
-use std::{collections::BTreeMap, iter};
+use std::{collections::BTreeMap, hint::black_box, iter};
 
 use jangbu_ledger::{
     AccountBalance, AccountFilter, AccountFilterFlags, AccountFlags, Balances, EventKind, EventNumber, IdState,
@@ -81,8 +81,7 @@ impl StateReader {
     }
 
     pub async fn get_account_transfers(&self, filter: AccountFilter) -> Result<Read<Page<Transfer>>, StoreError> {
-        let read = self.account_events(filter, AccountFlags::NONE).await?;
-        Ok(Read { at: read.at, value: read.value.map(|(_, event)| event.transfer) })
+        self.account_events(filter, AccountFlags::NONE, |_, event| event.transfer).await
     }
 
     /// The transfers of an account, each with the account's balances right after it, whatever its flags.
@@ -90,12 +89,11 @@ impl StateReader {
         &self,
         filter: AccountFilter,
     ) -> Result<Read<Page<(Transfer, Balances)>>, StoreError> {
-        let read = self.account_events(filter, AccountFlags::NONE).await?;
-        let row = |(slot, event): (Slot, JournalEvent)| {
+        let row = |slot, event: &JournalEvent| {
             let side = if event.debit.slot == slot { event.debit } else { event.credit };
             (event.transfer, side.balances)
         };
-        Ok(Read { at: read.at, value: read.value.map(row) })
+        self.account_events(filter, AccountFlags::NONE, row).await
     }
 
     /// What became of a pending transfer. `None`: the id is not that of one.
@@ -140,19 +138,18 @@ impl StateReader {
 
     /// Empty unless the account keeps its history.
     pub async fn get_account_balances(&self, filter: AccountFilter) -> Result<Read<Page<AccountBalance>>, StoreError> {
-        let read = self.account_events(filter, AccountFlags::HISTORY).await?;
-        let balance = |(slot, event): (Slot, JournalEvent)| {
-            AccountBalance::after(&event, slot).expect("the event is one of this account")
-        };
-        Ok(Read { at: read.at, value: read.value.map(balance) })
+        let balance =
+            |slot, event: &JournalEvent| AccountBalance::after(event, slot).expect("the event is one of this account");
+        self.account_events(filter, AccountFlags::HISTORY, balance).await
     }
 
-    /// The matching transfers of an account, if it has the required flags.
-    async fn account_events(
+    /// A row for each matching transfer of an account, if it has the required flags.
+    async fn account_events<T>(
         &self,
         filter: AccountFilter,
         required: AccountFlags,
-    ) -> Result<Read<Page<(Slot, JournalEvent)>>, StoreError> {
+        row: impl Fn(Slot, &JournalEvent) -> T,
+    ) -> Result<Read<Page<T>>, StoreError> {
         let limit = filter.limit as usize;
         let (at, slot, recent, before, flushed) = {
             let state = self.shared.read();
@@ -164,6 +161,7 @@ impl StateReader {
                 return Ok(Read { at: state.point(), value: Page::whole(Vec::new()) });
             };
             let recent = recent_account_events(&state, slot, &filter);
+            let recent: Vec<T> = recent.into_iter().map(|event| row(slot, event)).collect();
             (state.point(), slot, recent, state.books.history_first(), state.flushed.clone())
         };
         let is_all_in_memory = before == EventNumber(0) || slot.0 >= flushed.header.accounts_count;
@@ -175,19 +173,20 @@ impl StateReader {
                 let wanted = limit - page.items.len();
                 let older =
                     self.on_disk(move || account_events_on_disk(&flushed, before, slot, &filter, wanted)).await?;
-                page.items.extend(older.items);
+                page.items.extend(older.items.iter().map(|event| row(slot, event)));
                 page.scanned_to = older.scanned_to;
             }
             page
         } else {
-            let mut page = self.on_disk(move || account_events_on_disk(&flushed, before, slot, &filter, limit)).await?;
+            let older = self.on_disk(move || account_events_on_disk(&flushed, before, slot, &filter, limit)).await?;
+            let mut page = older.map(|event| row(slot, &event));
             if page.scanned_to == 0 {
                 page.items.extend(recent);
                 page.items.truncate(limit);
             }
             page
         };
-        Ok(Read { at, value: value.map(|event| (slot, event)) })
+        Ok(Read { at, value })
     }
 }
 
@@ -240,19 +239,25 @@ fn resolution_on_disk(flushed: &FlushedState, pending: EventNumber, debit: Slot)
 }
 
 /// The account's matching transfers in memory, in the filter's order, up to its limit.
-fn recent_account_events(state: &ReplicaState, slot: Slot, filter: &AccountFilter) -> Vec<JournalEvent> {
+fn recent_account_events<'a>(state: &'a ReplicaState, slot: Slot, filter: &AccountFilter) -> Vec<&'a JournalEvent> {
+    let limit = filter.limit as usize;
+    // Loads the first ones into the processor's cache in a short loop, so that the misses overlap.
+    let first = state.books.history(slot).take(limit.min(EVENTS_AT_ONCE));
+    black_box(
+        first
+            .fold(0, |bits, (_, event)| bits ^ event.timestamp ^ event.transfer.id.0 as u64 ^ event.transfer.timestamp),
+    );
     let newest_first = state
         .books
         .history(slot)
         .map(|(_, event)| event)
         .take_while(|event| event.timestamp >= filter.timestamp_min)
         .filter(|event| event.kind.records_transfer() && filter.matches(&event.transfer));
-    let limit = filter.limit as usize;
     if filter.is_reversed() {
-        return newest_first.take(limit).copied().collect();
+        return newest_first.take(limit).collect();
     }
     let all: Vec<&JournalEvent> = newest_first.collect();
-    all.into_iter().rev().take(limit).copied().collect()
+    all.into_iter().rev().take(limit).collect()
 }
 
 /// The same before an event, on disk, by the index runs.
