@@ -166,8 +166,10 @@ pub struct Recovery {
     pub system: &'static str,
     /// The longest time without an answer to any of sixteen callers; `None` without automatic failover.
     pub leader_killed_pause_ms: Option<f64>,
-    /// From the start of a killed replica until it has caught up.
+    /// From the start of a replica that was killed three seconds before, under load, until it has caught up.
     pub start_after_crash_ms: f64,
+    /// The same of one that is started right after it was killed, with the same data.
+    pub immediate_restart_ms: f64,
 }
 
 pub async fn recovery(system: &mut dyn System, times: Times) -> Result<Recovery> {
@@ -186,13 +188,21 @@ pub async fn recovery(system: &mut dyn System, times: Times) -> Result<Recovery>
     if !is_replaced {
         system.kill_follower().await?;
     }
-    let began = Instant::now();
-    system.revive().await?;
+    let start_after_crash_ms = revival_ms(system).await?;
+    settled(system).await;
+    system.kill_follower().await?;
     Ok(Recovery {
         system: system.name(),
         leader_killed_pause_ms: is_replaced.then_some(pause.as_secs_f64() * 1e3),
-        start_after_crash_ms: began.elapsed().as_secs_f64() * 1e3,
+        start_after_crash_ms,
+        immediate_restart_ms: revival_ms(system).await?,
     })
+}
+
+async fn revival_ms(system: &mut dyn System) -> Result<f64> {
+    let began = Instant::now();
+    system.revive().await?;
+    Ok(began.elapsed().as_secs_f64() * 1e3)
 }
 
 /// A tenth of a long run.

@@ -294,9 +294,13 @@ impl Report {
                 system.to_string(),
                 text(recoveries.iter().filter_map(|recovery| recovery.leader_killed_pause_ms).collect()),
                 text(recoveries.iter().map(|recovery| recovery.start_after_crash_ms).collect()),
+                text(recoveries.iter().map(|recovery| recovery.immediate_restart_ms).collect()),
             ]
         });
-        output::table(&["system", "pause when the leader is killed", "start after a crash"], lines)
+        output::table(
+            &["system", "pause when the leader is killed", "start 3 s after a crash", "right after one"],
+            lines,
+        )
     }
 
     fn long_text(&self) -> String {
@@ -331,7 +335,12 @@ pub mod tests {
                 bytes_written_per_transfer_and_replica: 0.0,
                 memory_mib_largest_replica: 0.0,
             });
-            report.recovered(Recovery { system, leader_killed_pause_ms: None, start_after_crash_ms: 1.0 });
+            report.recovered(Recovery {
+                system,
+                leader_killed_pause_ms: None,
+                start_after_crash_ms: 1.0,
+                immediate_restart_ms: 1.0,
+            });
         }
         report
     }
