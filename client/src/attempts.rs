@@ -8,6 +8,9 @@ use jangbu_proto::convert::Consistency;
 use tokio::time::Instant;
 use tonic::Request;
 
+/// As a node subtracts from the time of a unary call.
+const ANSWER_MARGIN_MAX: Duration = Duration::from_millis(20);
+
 /// What a call does. It decides whether a call in doubt is retried, and which other calls show that a node still answers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
@@ -39,6 +42,12 @@ impl TimeLimit {
         let mut request = Request::new(message);
         request.set_timeout(self.0);
         request
+    }
+
+    /// For a request on a stream, where the node takes it literally: less the time that its answer needs to get here.
+    pub(crate) fn deadline_ms(self) -> u32 {
+        let left = self.0 - ANSWER_MARGIN_MAX.min(self.0 / 10);
+        left.as_millis().clamp(1, u32::MAX.into()) as u32
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod batching;
 mod packed_stream;
+mod streamed;
 
 use std::{
     sync::{
@@ -30,12 +31,13 @@ use tonic::{Code, Response, Status};
 use crate::{
     ClientError, IdGenerator, SessionToken,
     attempts::{Kind, TimeLimit},
-    endpoints::Endpoints,
+    endpoints::{Endpoint, Endpoints},
     environment::{Clock, Entropy, system_clock, system_entropy},
     retry::{FailedCall, Reply, Retrier, RetryPolicy},
 };
 use batching::Batcher;
 pub use packed_stream::{PackedReply, PackedStream, PendingReply, StreamConfig};
+use streamed::ReceivedPage;
 
 /// The settings of a client, and its sources of connections, time and randomness.
 #[derive(Clone)]
@@ -205,9 +207,9 @@ impl Client {
     /// Creates accounts; blocks on a quorum. An id that exists already gets `exists`, or the first field that differs.
     pub async fn create_accounts(&self, accounts: &[Account]) -> Result<Created<CreateAccountStatus>, ClientError> {
         let deadline = Instant::now() + self.deadline;
-        let send = |mut stub: Stub, limit: TimeLimit| {
+        let send = |node: Arc<Endpoint>, limit: TimeLimit| {
             let request = limit.request(convert::accounts_to_wire(accounts));
-            async move { stub.create_accounts(request).await }
+            async move { stub(&node).create_accounts(request).await }
         };
         let reply = self.write(Kind::Write, accounts, send).await?;
         let mut created = self.created(reply.value.applied_at, &reply.value.results, accounts.len())?;
@@ -240,10 +242,7 @@ impl Client {
         transfers: &[Transfer],
     ) -> Result<Created<CreateTransferStatus>, ClientError> {
         let deadline = Instant::now() + self.deadline;
-        let send = |mut stub: Stub, limit: TimeLimit| {
-            let request = limit.request(convert::transfers_to_wire(transfers));
-            async move { stub.create_transfers(request).await }
-        };
+        let send = |node, limit| streamed::create_transfers(node, limit, transfers);
         let reply = self.write(kind, transfers, send).await?;
         let mut created = self.created(reply.value.applied_at, &reply.value.results, transfers.len())?;
         let unresolved = unresolved(transfers, &created.results, reply.in_doubt);
@@ -260,13 +259,12 @@ impl Client {
         &self,
         kind: Kind,
         events: &[R],
-        mut send: impl FnMut(Stub, TimeLimit) -> F,
+        send: impl FnMut(Arc<Endpoint>, TimeLimit) -> F,
     ) -> Result<Reply<T>, ClientError>
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        let attempt = |channel, limit| send(stub(channel), limit);
-        let reply = self.shared.retrier.call(self.retry_policy(), kind, attempt).await;
+        let reply = self.shared.retrier.call(self.retry_policy(), kind, send).await;
         reply.map_err(|failed| failed.write_error(|| events.iter().map(Record::id).collect()))
     }
 
@@ -299,30 +297,30 @@ impl Client {
 
     /// Looks up accounts with one request, and its retries.
     pub(crate) async fn lookup_accounts_now(&self, ids: &[AccountId]) -> Result<Read<Vec<Account>>, ClientError> {
-        let send = |mut stub: Stub, limit: TimeLimit, read| {
+        let send = |node: Arc<Endpoint>, limit: TimeLimit, read| {
             let ids = convert::ids_to_wire(ids.iter().map(|id| id.0));
             let request = limit.request(v1::LookupAccountsRequest { ids, read });
-            async move { stub.lookup_accounts(request).await }
+            async move { stub(&node).lookup_accounts(request).await }
         };
         self.read(send, |reply| (reply.read_at, convert::accounts(&reply.accounts))).await
     }
 
     /// Looks up transfers by id, in the order of `ids`; an absent id returns nothing.
     pub async fn lookup_transfers(&self, ids: &[TransferId]) -> Result<Read<Vec<Transfer>>, ClientError> {
-        let send = |mut stub: Stub, limit: TimeLimit, read| {
+        let send = |node: Arc<Endpoint>, limit: TimeLimit, read| {
             let ids = convert::ids_to_wire(ids.iter().map(|id| id.0));
             let request = limit.request(v1::LookupTransfersRequest { ids, read, refused: false });
-            async move { stub.lookup_transfers(request).await }
+            async move { stub(&node).lookup_transfers(request).await }
         };
         self.read(send, |reply| (reply.read_at, convert::transfers(&reply.transfers))).await
     }
 
     /// Why transfers were refused, as far as the answering node remembers. For people: it resolves no unknown outcome.
     pub async fn lookup_refusals(&self, ids: &[TransferId]) -> Result<Read<Vec<convert::Refusal>>, ClientError> {
-        let send = |mut stub: Stub, limit: TimeLimit, read| {
+        let send = |node: Arc<Endpoint>, limit: TimeLimit, read| {
             let ids = convert::ids_to_wire(ids.iter().map(|id| id.0));
             let request = limit.request(v1::LookupTransfersRequest { ids, read, refused: true });
-            async move { stub.lookup_transfers(request).await }
+            async move { stub(&node).lookup_transfers(request).await }
         };
         self.read(send, |reply| (reply.read_at, convert::refusals(&reply.refusals))).await
     }
@@ -349,17 +347,9 @@ impl Client {
 
     /// The pages of the first filters, at least one.
     async fn account_pages(&self, filters: &[AccountFilter]) -> Result<Vec<Read<Page<Transfer>>>, ClientError> {
-        let send = |mut stub: Stub, limit: TimeLimit, read| {
-            let mut filters = filters.iter().map(convert::account_filter_to_wire);
-            let (filter, further_filters) = (filters.next(), filters.collect());
-            let request = limit.request(v1::GetAccountTransfersRequest { filter, read, further_filters });
-            async move { stub.get_account_transfers(request).await }
-        };
+        let send = |node, limit, read| streamed::get_account_transfers(node, limit, read, filters);
         // The first page is of the oldest state.
-        let decode = |first: &v1::TransfersReply| {
-            let replies = std::iter::once(first).chain(&first.further_replies).take(filters.len());
-            (first.read_at, Ok(replies.map(transfers_page).collect::<Vec<_>>()))
-        };
+        let decode = |pages: Vec<ReceivedPage>| (pages.first().and_then(|(at, _)| *at), Ok(pages));
         self.read(send, decode).await?.value.into_iter().map(|(at, page)| self.seen(at, page)).collect()
     }
 
@@ -369,11 +359,11 @@ impl Client {
         filter: &AccountFilter,
     ) -> Result<Read<Page<AccountBalance>>, ClientError> {
         let filter = Some(convert::account_filter_to_wire(filter));
-        let send = |mut stub: Stub, limit: TimeLimit, read| {
+        let send = |node: Arc<Endpoint>, limit: TimeLimit, read| {
             let request = limit.request(v1::GetAccountBalancesRequest { filter, read });
-            async move { stub.get_account_balances(request).await }
+            async move { stub(&node).get_account_balances(request).await }
         };
-        let page = |reply: &v1::AccountBalancesReply| {
+        let page = |reply: v1::AccountBalancesReply| {
             (reply.read_at, Ok(Page { items: convert::balances(&reply.balances), scanned_to: reply.scanned_to }))
         };
         self.read(send, page).await
@@ -382,9 +372,9 @@ impl Client {
     /// Accounts by their attributes.
     pub async fn query_accounts(&self, filter: &QueryFilter) -> Result<Read<Vec<Account>>, ClientError> {
         let filter = Some(convert::query_filter_to_wire(filter));
-        let send = |mut stub: Stub, limit: TimeLimit, read| {
+        let send = |node: Arc<Endpoint>, limit: TimeLimit, read| {
             let request = limit.request(v1::QueryAccountsRequest { filter, read });
-            async move { stub.query_accounts(request).await }
+            async move { stub(&node).query_accounts(request).await }
         };
         self.read(send, |reply| (reply.read_at, convert::accounts(&reply.accounts))).await
     }
@@ -392,20 +382,20 @@ impl Client {
     /// Transfers by their attributes.
     pub async fn query_transfers(&self, filter: &QueryFilter) -> Result<Read<Page<Transfer>>, ClientError> {
         let filter = Some(convert::query_filter_to_wire(filter));
-        let send = |mut stub: Stub, limit: TimeLimit, read| {
+        let send = |node: Arc<Endpoint>, limit: TimeLimit, read| {
             let request = limit.request(v1::QueryTransfersRequest { filter, read });
-            async move { stub.query_transfers(request).await }
+            async move { stub(&node).query_transfers(request).await }
         };
-        self.read(send, transfers_page).await
+        self.read(send, |reply| transfers_page(&reply)).await
     }
 
     /// All changes of balances, gap-free and in the order in which they happened. To follow them, continue from the last
     /// timestamp + 1.
     pub async fn get_change_events(&self, filter: &ChangeEventsFilter) -> Result<Read<Vec<ChangeEvent>>, ClientError> {
         let filter = Some(convert::change_events_filter_to_wire(filter));
-        let send = |mut stub: Stub, limit: TimeLimit, read| {
+        let send = |node: Arc<Endpoint>, limit: TimeLimit, read| {
             let request = limit.request(v1::GetChangeEventsRequest { filter, read });
-            async move { stub.get_change_events(request).await }
+            async move { stub(&node).get_change_events(request).await }
         };
         self.read(send, |reply| (reply.read_at, convert::change_events(&reply.events))).await
     }
@@ -428,8 +418,8 @@ impl Client {
     /// `decode`: takes a reply apart into its position and its value.
     async fn read<W, T, F>(
         &self,
-        mut send: impl FnMut(Stub, TimeLimit, Option<v1::ReadOptions>) -> F,
-        decode: impl Fn(&W) -> (Option<ReadAt>, Result<T, Malformed>) + Sync,
+        mut send: impl FnMut(Arc<Endpoint>, TimeLimit, Option<v1::ReadOptions>) -> F,
+        decode: impl Fn(W) -> (Option<ReadAt>, Result<T, Malformed>) + Sync,
     ) -> Result<Read<T>, ClientError>
     where
         F: Future<Output = Result<Response<W>, Status>>,
@@ -440,10 +430,10 @@ impl Client {
             Consistency::Linearizable | Consistency::Local => SessionToken::default(),
         };
         let (floor, decode) = (&floor, &decode);
-        let attempt = |channel, limit| {
-            let reply = send(stub(channel), limit, read);
+        let attempt = |node, limit| {
+            let reply = send(node, limit, read);
             async move {
-                let reply = reply.await?.map(|reply| decode(&reply));
+                let reply = reply.await?.map(decode);
                 not_before(floor, reply.get_ref().0)?;
                 Ok(reply)
             }
@@ -474,13 +464,11 @@ impl Client {
     }
 }
 
-pub(crate) type Stub = LedgerClient<Channel>;
-
-pub(crate) fn stub(channel: Channel) -> Stub {
-    LedgerClient::new(channel).max_decoding_message_size(CLIENT_REPLY_BYTES_MAX)
+fn stub(node: &Endpoint) -> LedgerClient<Channel> {
+    LedgerClient::new(node.channel.clone()).max_decoding_message_size(CLIENT_REPLY_BYTES_MAX)
 }
 
-fn transfers_page(reply: &v1::TransfersReply) -> (Option<ReadAt>, Result<Page<Transfer>, Malformed>) {
+fn transfers_page(reply: &v1::TransfersReply) -> ReceivedPage {
     let page = |items| Page { items, scanned_to: reply.scanned_to };
     (reply.read_at, convert::transfers(&reply.transfers).map(page))
 }

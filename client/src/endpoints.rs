@@ -10,8 +10,11 @@ use std::{
     time::Duration,
 };
 
-use jangbu_proto::Malformed;
-use jangbu_transport::{Channel, Http2Settings, Transport, channel};
+use jangbu_proto::{
+    Malformed,
+    jangbu::v1::{HistoriesReply, HistoriesRequest, SubmitReply, SubmitRequest},
+};
+use jangbu_transport::{CallStream, Channel, Http2Settings, Transport, channel};
 use tokio::time::Instant;
 
 use crate::attempts::Kind;
@@ -27,7 +30,7 @@ const AVOIDED_FOR_MAX: Duration = Duration::from_secs(16);
 const KEEPALIVE: Duration = Duration::from_secs(10);
 
 pub(crate) struct Endpoints {
-    endpoints: Vec<Endpoint>,
+    endpoints: Vec<Arc<Endpoint>>,
     health: Mutex<Vec<Health>>,
 }
 
@@ -56,6 +59,8 @@ impl Health {
 pub(crate) struct Endpoint {
     pub(crate) address: String,
     pub(crate) channel: Channel,
+    pub(crate) submits: CallStream<SubmitRequest, SubmitReply>,
+    pub(crate) histories: CallStream<HistoriesRequest, HistoriesReply>,
 }
 
 impl Endpoints {
@@ -71,7 +76,12 @@ impl Endpoints {
             _ => Http2Settings { keepalive_interval: KEEPALIVE, keepalive_timeout: KEEPALIVE, ..Default::default() },
         });
         let endpoint = |(index, address): (usize, String)| match channel(transport.clone(), &address, http2) {
-            Ok(channel) => Ok(Endpoint { address, channel }),
+            Ok(channel) => Ok(Arc::new(Endpoint {
+                address,
+                channel,
+                submits: CallStream::default(),
+                histories: CallStream::default(),
+            })),
             Err(refusal) => Err(Malformed::new(format!("endpoints[{index}]"), refusal.reason)),
         };
         let endpoints = addresses.into_iter().enumerate().map(endpoint).collect::<Result<Vec<_>, _>>()?;
@@ -86,7 +96,7 @@ impl Endpoints {
         self.endpoints.len()
     }
 
-    pub(crate) fn get(&self, index: usize) -> &Endpoint {
+    pub(crate) fn get(&self, index: usize) -> &Arc<Endpoint> {
         &self.endpoints[index]
     }
 

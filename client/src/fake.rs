@@ -273,6 +273,11 @@ impl Node {
 
     async fn create(&self, operation: Operation, received: Received) -> Result<(v1::AppliedAt, ReplyView), Status> {
         let records = received.records.clone();
+        if operation == Operation::CreateTransfers
+            && received.transfers().iter().any(|it| it.ledger == LEDGER_NOT_GRANTED)
+        {
+            return Err(reason::status(Code::PermissionDenied, reason::LEDGER_NOT_GRANTED, "not your ledger"));
+        }
         let act = {
             let mut state = self.lock();
             state.received.push(received);
@@ -360,9 +365,6 @@ impl Ledger for Node {
         &self,
         request: Request<v1::CreateTransfersRequest>,
     ) -> Result<Response<v1::CreateTransfersReply>, Status> {
-        if request.get_ref().transfers.iter().any(|transfer| transfer.ledger == LEDGER_NOT_GRANTED) {
-            return Err(reason::status(Code::PermissionDenied, reason::LEDGER_NOT_GRANTED, "not your ledger"));
-        }
         let packed = convert::pack_transfers(request.get_ref()).map_err(|malformed| reason::malformed(&malformed))?;
         let (at, reply) = self.create(packed.operation, received(&request, packed.records)).await?;
         Ok(Response::new(convert::create_transfers_reply(at, &reply)))
@@ -450,6 +452,16 @@ impl Ledger for Node {
         });
         // In flight side by side, answered in whatever order.
         Ok(Response::new(replies.buffer_unordered(64).boxed()))
+    }
+
+    type HistoriesStream = BoxStream<'static, Result<v1::HistoriesReply, Status>>;
+
+    /// Like an older node.
+    async fn histories(
+        &self,
+        _: Request<Streaming<v1::HistoriesRequest>>,
+    ) -> Result<Response<Self::HistoriesStream>, Status> {
+        Err(Status::unimplemented(""))
     }
 }
 

@@ -16,7 +16,7 @@ use tonic::{Request, Response, Status};
 use crate::{
     ClientConfig, ClientError,
     attempts::{Kind, TimeLimit},
-    endpoints::Endpoints,
+    endpoints::{Endpoint, Endpoints},
     retry::{Retrier, RetryPolicy},
 };
 
@@ -128,7 +128,9 @@ impl OperatorClient {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        let attempt = |channel, limit: TimeLimit| send(Stub::new(channel), limit.request(message.clone()));
+        let attempt = |node: Arc<Endpoint>, limit: TimeLimit| {
+            send(Stub::new(node.channel.clone()), limit.request(message.clone()))
+        };
         match self.retrier.call(self.policy, kind, attempt).await {
             Ok(reply) => Ok(reply.value),
             Err(failed) if kind == Kind::Read => Err(failed.read_error()),

@@ -33,17 +33,22 @@
 //! Not here: requests (`client`), the choice of the node (`endpoints`), and how long is longer than usual
 //! (`response_time`).
 
-use std::{error::Error, ops::ControlFlow, sync::Mutex, time::Duration};
+use std::{
+    error::Error,
+    ops::ControlFlow,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
 use jangbu_proto::{Malformed, reason};
-use jangbu_transport::{Channel, HandshakeRefused};
+use jangbu_transport::HandshakeRefused;
 use tokio::time::{Instant, timeout_at};
 use tonic::{Code, ConnectError, Response, Status};
 
 use crate::{
     ClientError,
     attempts::{Attempt, Attempts, Kind, TimeLimit},
-    endpoints::Endpoints,
+    endpoints::{Endpoint, Endpoints},
     environment::Entropy,
     response_time::ResponseTime,
 };
@@ -154,12 +159,12 @@ impl Retrier {
         &self.response_times[usize::from(kind == Kind::StaleRead)]
     }
 
-    /// Calls `attempt` until it succeeds, with a channel and the time that it has. Waits for nodes, up to the deadline.
+    /// Calls `attempt` until it succeeds, with a node and the time that it has. Waits for nodes, up to the deadline.
     pub(crate) async fn call<T, F>(
         &self,
         policy: RetryPolicy,
         kind: Kind,
-        mut attempt: impl FnMut(Channel, TimeLimit) -> F,
+        mut attempt: impl FnMut(Arc<Endpoint>, TimeLimit) -> F,
     ) -> Result<Reply<T>, FailedCall>
     where
         F: Future<Output = Result<Response<T>, Status>>,
@@ -180,7 +185,7 @@ impl Retrier {
             let endpoint = self.endpoints.get(node);
             let time_limit = TimeLimit(deadline.saturating_duration_since(Instant::now()));
             self.endpoints.mark_tried(node);
-            let reply = attempt(endpoint.channel.clone(), time_limit);
+            let reply = attempt(endpoint.clone(), time_limit);
             call.attempts.begin(node, reply);
             if let ControlFlow::Break(outcome) = self.follow(&mut call).await {
                 return outcome;

@@ -219,6 +219,11 @@ impl Timings {
         4 * self.election_max
     }
 
+    /// A leader that returns no read index within this time may be dead.
+    pub fn read_index_max(&self) -> Duration {
+        2 * self.election_max
+    }
+
     /// A disk that syncs nothing for so long hangs. A slow one has pauses of a second.
     pub fn disk_hang(&self) -> Duration {
         2 * self.progress_timeout

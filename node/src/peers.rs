@@ -40,12 +40,15 @@ use std::{
 use bytes::Bytes;
 use jangbu_proto::{
     Malformed, PEER_MESSAGE_BYTES_MAX,
-    cluster::v1::{Envelope, Removal, operator_client::OperatorClient, peer_client::PeerClient},
+    cluster::v1::{
+        Envelope, ForwardReply, ForwardRequest, ReadIndexReply, ReadIndexRequest, Removal,
+        operator_client::OperatorClient, peer_client::PeerClient,
+    },
     entry::NodeInfo,
     reason,
 };
 use jangbu_raft_store::Raft;
-use jangbu_transport::{Channel, Http2Settings, Io, TlsTransport, Transport, channel};
+use jangbu_transport::{CallStream, Channel, Http2Settings, Io, TlsTransport, Transport, channel};
 use openraft::async_runtime::WatchReceiver;
 use tokio::{
     sync::{Notify, mpsc},
@@ -226,6 +229,8 @@ impl Peers {
 pub struct Link {
     pub common: Arc<Common>,
     pub id: u64,
+    forwards: CallStream<ForwardRequest, ForwardReply>,
+    read_indexes: CallStream<ReadIndexRequest, ReadIndexReply>,
     node: Mutex<NodeInfo>,
     /// With the expiry of the certificate that was in use when it was made.
     channel: Mutex<Option<(Channel, Option<i64>)>>,
@@ -243,6 +248,8 @@ impl Link {
         Self {
             common,
             id,
+            forwards: CallStream::default(),
+            read_indexes: CallStream::default(),
             node: Mutex::new(node),
             channel: Mutex::default(),
             commit_wanted: Arc::default(),
@@ -287,6 +294,40 @@ impl Link {
         Ok(PeerClient::new(channel)
             .max_decoding_message_size(PEER_MESSAGE_BYTES_MAX)
             .max_encoding_message_size(PEER_MESSAGE_BYTES_MAX))
+    }
+
+    /// Calls `Forward` with `client`, or sends the request on its stream. Blocks on the peer and its quorum.
+    pub async fn forward(
+        &self,
+        mut client: PeerClient<Channel>,
+        request: ForwardRequest,
+    ) -> Result<ForwardReply, Status> {
+        let mut call = self.forwards.begin(|requests| {
+            let mut client = client.clone();
+            async move { client.forward_stream(requests).await }
+        });
+        let reply = match &mut call.stream {
+            Some(stream) => stream.call(request).await?,
+            // Boxed, so that the usual call doesn't carry kilobytes of its state.
+            None => Box::pin(client.forward(request)).await?.into_inner(),
+        };
+        call.succeeded();
+        Ok(reply)
+    }
+
+    /// The same for `ReadIndex`.
+    pub async fn read_index(&self, request: ReadIndexRequest) -> Result<ReadIndexReply, Status> {
+        let mut client = self.client()?;
+        let mut call = self.read_indexes.begin(|requests| {
+            let mut client = client.clone();
+            async move { client.read_index_stream(requests).await }
+        });
+        let reply = match &mut call.stream {
+            Some(stream) => stream.call(request).await?,
+            None => Box::pin(client.read_index(request)).await?.into_inner(),
+        };
+        call.succeeded();
+        Ok(reply)
     }
 
     /// Makes the next call reconnect. For a connection on which nothing arrives although the kernel considers it alive.

@@ -44,6 +44,7 @@ fn promised(call: &str) -> Option<&'static [&'static str]> {
         "jangbu.v1.Ledger/LookupAccounts"
         | "jangbu.v1.Ledger/LookupTransfers"
         | "jangbu.v1.Ledger/GetAccountTransfers"
+        | "jangbu.v1.Ledger/Histories"
         | "jangbu.v1.Ledger/GetAccountBalances"
         | "jangbu.v1.Ledger/QueryAccounts"
         | "jangbu.v1.Ledger/QueryTransfers"

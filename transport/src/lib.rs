@@ -6,6 +6,7 @@
 //!               serve_http                HTTP/1.1 and HTTP/2, for messages that aren't gRPC
 //!               with_early_refusal           calls refused for overload before HTTP/2 reads them
 //!    connect -> channel                      a client's or a peer's connection to a node
+//!               CallStream                   its calls as messages of an open stream, while it is busy
 //! ```
 //!
 //! One set of settings holds for both ends. Both send pings, because a connection whose other end was unplugged looks like
@@ -23,6 +24,7 @@
 
 mod accept_queue;
 mod auth;
+mod call_stream;
 mod channel;
 mod connection_info;
 mod connection_limit;
@@ -43,6 +45,7 @@ use jangbu_proto::Secret;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 pub use auth::Authorizer;
+pub use call_stream::{Call, CallStream, OpenStream, Requests};
 pub use channel::{Channel, channel};
 pub use connection_info::{CertificateInfo, ConnectionInfo, Incoming};
 pub use early_refusal::{EarlyCall, EarlyRefusal, RETRY_AFTER_MIN, RefusalFrame, Verdict};

@@ -25,7 +25,7 @@ use std::{
     time::Duration,
 };
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use jangbu_ledger::{Account, CreateResult, Transfer};
 use jangbu_proto::{
     batch::{self, Operation, ReplyView},
@@ -117,21 +117,13 @@ impl PackedStream {
 
     /// Submits 1 to 8,189 accounts. Waits for a slot in the window.
     pub async fn submit_accounts(&self, accounts: &[Account]) -> Result<PendingReply, ClientError> {
-        self.submit(Operation::CreateAccounts, packed(accounts, Account::encode)).await
+        self.submit(Operation::CreateAccounts, convert::packed(accounts, Account::encode)).await
     }
 
     /// Submits 1 to 8,189 transfers. Waits for a slot in the window.
     pub async fn submit_transfers(&self, transfers: &[Transfer]) -> Result<PendingReply, ClientError> {
-        self.submit(Operation::CreateTransfers, packed(transfers, Transfer::encode)).await
+        self.submit(Operation::CreateTransfers, convert::packed(transfers, Transfer::encode)).await
     }
-}
-
-fn packed<R>(records: &[R], encode: impl Fn(&R, &mut [u8; batch::RECORD_BYTES])) -> Bytes {
-    let mut bytes = BytesMut::zeroed(records.len() * batch::RECORD_BYTES);
-    for (record, place) in records.iter().zip(bytes.as_chunks_mut().0) {
-        encode(record, place);
-    }
-    bytes.freeze()
 }
 
 impl Future for PendingReply {
@@ -262,7 +254,7 @@ impl Driver {
 
     async fn connect(&mut self, index: usize) -> Option<(mpsc::Sender<v1::SubmitRequest>, Streaming<v1::SubmitReply>)> {
         let (requests, outgoing) = mpsc::channel(self.window);
-        let mut stub = stub(self.client.retrier().endpoints.get(index).channel.clone());
+        let mut stub = stub(self.client.retrier().endpoints.get(index));
         let limit = self.next_deadline().min(Instant::now() + self.silence_max());
         let opened = timeout_at(limit, stub.submit(ReceiverStream::new(outgoing))).await;
         match opened {

@@ -1,10 +1,11 @@
 //! gRPC's `jangbu.v1.Ledger`: decodes requests, calls the [`LedgerService`] and encodes its answers.
 //!
-//! Not here: what the operations do (`service.rs`), the packed stream (`ledger/submit.rs`).
+//! Not here: what the operations do (`service.rs`), the packed streams (`ledger/`).
 
+mod histories;
 mod submit;
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use futures_util::stream::BoxStream;
 use jangbu_ledger::{AccountId, TransferId};
@@ -12,6 +13,7 @@ use jangbu_proto::{
     convert::{self, consistency},
     jangbu::v1::{self, ledger_server::Ledger},
 };
+use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{
@@ -20,10 +22,12 @@ use super::{
     status::{span_error, to_status},
 };
 use crate::{
+    authorization::Authorization,
     error::CallError,
     group::read_index::ReadAt,
     process::Process,
     service::{CallContext, Created, LedgerService},
+    traces::Parent,
 };
 
 #[derive(Clone)]
@@ -32,9 +36,16 @@ pub struct LedgerApi {
     pub service: LedgerService,
 }
 
+/// What the headers of a stream say about all its requests.
+struct StreamCaller {
+    authorization: Authorization,
+    parent: Parent,
+}
+
 #[tonic::async_trait]
 impl Ledger for LedgerApi {
     type SubmitStream = BoxStream<'static, Result<v1::SubmitReply, Status>>;
+    type HistoriesStream = BoxStream<'static, Result<v1::HistoriesReply, Status>>;
 
     async fn create_accounts(
         &self,
@@ -155,8 +166,14 @@ impl Ledger for LedgerApi {
         &self,
         request: Request<Streaming<v1::SubmitRequest>>,
     ) -> Result<Response<Self::SubmitStream>, Status> {
-        let parent = self.process.environment.traces.parent(request.metadata().as_ref());
-        Ok(Response::new(submit::serve(self.clone(), authorization_of(&request), parent, request.into_inner())))
+        Ok(Response::new(submit::serve(self.clone(), self.stream_caller(&request), request.into_inner())))
+    }
+
+    async fn histories(
+        &self,
+        request: Request<Streaming<v1::HistoriesRequest>>,
+    ) -> Result<Response<Self::HistoriesStream>, Status> {
+        Ok(Response::new(histories::serve(self.clone(), self.stream_caller(&request), request.into_inner())))
     }
 }
 
@@ -181,6 +198,39 @@ impl LedgerApi {
         let answer = work(call, request.into_inner()).await;
         measured.end(&answer, span_error);
         answer.map(Response::new).map_err(to_status)
+    }
+
+    fn stream_caller<T>(&self, request: &Request<T>) -> StreamCaller {
+        let parent = self.process.environment.traces.parent(request.metadata().as_ref());
+        StreamCaller { authorization: authorization_of(request), parent }
+    }
+
+    /// Runs one request of a stream as a call of its own, in the trace that the stream belongs to.
+    async fn answer_message<A>(
+        &self,
+        method: &'static str,
+        caller: &StreamCaller,
+        deadline_ms: u32,
+        work: impl AsyncFnOnce(CallContext) -> Result<A, CallError>,
+    ) -> Result<A, CallError> {
+        let Process { config, environment, metrics, .. } = &*self.process;
+        let measured = metrics.call(method, environment.traces.call(method, &caller.parent));
+        let limit = match deadline_ms {
+            0 => config.limits.deadline_default(),
+            ms => Duration::from_millis(ms.into()).min(config.limits.deadline_max()),
+        };
+        let call = CallContext {
+            caller: caller.authorization.clone(),
+            deadline: Instant::now() + limit,
+            trace: measured.trace(),
+            waits_for_capacity: false,
+        };
+        let answer = match call.caller.renew() {
+            Ok(()) => work(call).await,
+            Err(error) => Err(error),
+        };
+        measured.end(&answer, span_error);
+        answer
     }
 }
 

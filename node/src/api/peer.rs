@@ -10,7 +10,7 @@ use std::{
     sync::{Arc, atomic::Ordering},
 };
 
-use futures_util::{StreamExt, stream, stream::BoxStream};
+use futures_util::{StreamExt, TryStreamExt as _, stream, stream::BoxStream};
 use jangbu_proto::{
     batch::{Batch, RepliesBuilder},
     cluster::v1::{
@@ -33,10 +33,11 @@ use super::{authentication::peer_identity_of, status::to_status, time_left};
 use crate::{
     error::CallError,
     group::Group,
-    peers::{append, convert},
+    peers::{append, convert, envelope::PeerIdentity},
     process::Process,
 };
 
+#[derive(Clone)]
 pub struct PeerApi {
     pub process: Arc<Process>,
     pub group: Arc<Group>,
@@ -46,6 +47,8 @@ pub struct PeerApi {
 impl Peer for PeerApi {
     type AppendStream = BoxStream<'static, Result<AppendReply, Status>>;
     type InstallSnapshotStream = BoxStream<'static, Result<SnapshotReply, Status>>;
+    type ReadIndexStreamStream = BoxStream<'static, Result<ReadIndexReply, Status>>;
+    type ForwardStreamStream = BoxStream<'static, Result<ForwardReply, Status>>;
 
     async fn append(&self, request: Request<Streaming<AppendRequest>>) -> Result<Response<Self::AppendStream>, Status> {
         let caller = peer_identity_of(&request);
@@ -124,37 +127,29 @@ impl Peer for PeerApi {
     }
 
     async fn read_index(&self, request: Request<ReadIndexRequest>) -> Result<Response<ReadIndexReply>, Status> {
-        let deadline = self.deadline(&request);
-        let (caller, request) = (peer_identity_of(&request), request.into_inner());
-        let from = self.group.envelope_check.check(caller, request.envelope.as_ref()).await.map_err(to_status)?;
-        self.must_lead()?;
-        // Older programs send none.
-        let vote = convert::vote_from_wire(request.vote).ok();
-        let confirmed = self.group.reader.confirm(from, vote, deadline).await.map_err(to_status)?;
-        self.process.peers.send_commit(from);
-        let commits_stalled_ms = self.process.peers.common.commits_stalled_ms.load(Ordering::Relaxed);
-        Ok(Response::new(ReadIndexReply { read_log_id: Some(convert::log_id_to_wire(&confirmed)), commits_stalled_ms }))
+        self.clone().confirm_read(peer_identity_of(&request), request.into_inner()).await.map(Response::new)
     }
 
     async fn forward(&self, request: Request<ForwardRequest>) -> Result<Response<ForwardReply>, Status> {
-        let arrived = Instant::now();
-        let (caller, request) = (peer_identity_of(&request), request.into_inner());
-        let from = self.group.envelope_check.check(caller, request.envelope.as_ref()).await.map_err(to_status)?;
-        let batch = Batch::parse(request.requests).map_err(malformed)?;
-        // Not forwarded a second time: the node that forwarded it looks for the leader itself.
-        self.must_lead()?;
-        let limit = Duration::from_millis(request.deadline_ms.into()).min(self.process.config.limits.deadline_max());
-        let requests: Vec<_> = batch.requests().cloned().map(PackedRequest::from).collect();
-        let permit = self.process.admission.admit_forwarded(&requests).map_err(to_status)?;
-        let trace = self.process.environment.traces.forwarded(&request.traceparents);
-        let applied = self.group.batcher.submit(requests, permit, arrived + limit, trace).await.map_err(to_status)?;
-        // Its clients may read there next.
-        self.process.peers.send_commit(from);
-        let mut replies = RepliesBuilder::new();
-        for reply in &applied.replies {
-            replies.push(reply.timestamp, reply.results());
-        }
-        Ok(Response::new(ForwardReply { replies: replies.finish(), log_index: applied.log_index, term: applied.term }))
+        self.clone().propose_forwarded(peer_identity_of(&request), request.into_inner()).await.map(Response::new)
+    }
+
+    async fn read_index_stream(
+        &self,
+        request: Request<Streaming<ReadIndexRequest>>,
+    ) -> Result<Response<Self::ReadIndexStreamStream>, Status> {
+        let (api, caller) = (self.clone(), peer_identity_of(&request));
+        Ok(Response::new(Box::pin(request.into_inner().and_then(move |asked| api.clone().confirm_read(caller, asked)))))
+    }
+
+    async fn forward_stream(
+        &self,
+        request: Request<Streaming<ForwardRequest>>,
+    ) -> Result<Response<Self::ForwardStreamStream>, Status> {
+        let (api, caller) = (self.clone(), peer_identity_of(&request));
+        Ok(Response::new(Box::pin(
+            request.into_inner().and_then(move |asked| api.clone().propose_forwarded(caller, asked)),
+        )))
     }
 
     async fn digests(&self, request: Request<DigestsRequest>) -> Result<Response<DigestsReply>, Status> {
@@ -180,6 +175,38 @@ impl Peer for PeerApi {
 }
 
 impl PeerApi {
+    async fn confirm_read(self, caller: PeerIdentity, request: ReadIndexRequest) -> Result<ReadIndexReply, Status> {
+        let deadline = Instant::now() + self.process.peers.common.timings.read_index_max();
+        let from = self.group.envelope_check.check(caller, request.envelope.as_ref()).await.map_err(to_status)?;
+        self.must_lead()?;
+        // Older programs send none.
+        let vote = convert::vote_from_wire(request.vote).ok();
+        let confirmed = self.group.reader.confirm(from, vote, deadline).await.map_err(to_status)?;
+        self.process.peers.send_commit(from);
+        let commits_stalled_ms = self.process.peers.common.commits_stalled_ms.load(Ordering::Relaxed);
+        Ok(ReadIndexReply { read_log_id: Some(convert::log_id_to_wire(&confirmed)), commits_stalled_ms })
+    }
+
+    async fn propose_forwarded(self, caller: PeerIdentity, request: ForwardRequest) -> Result<ForwardReply, Status> {
+        let arrived = Instant::now();
+        let from = self.group.envelope_check.check(caller, request.envelope.as_ref()).await.map_err(to_status)?;
+        let batch = Batch::parse(request.requests).map_err(malformed)?;
+        // Not forwarded a second time: the node that forwarded it looks for the leader itself.
+        self.must_lead()?;
+        let limit = Duration::from_millis(request.deadline_ms.into()).min(self.process.config.limits.deadline_max());
+        let requests: Vec<_> = batch.requests().cloned().map(PackedRequest::from).collect();
+        let permit = self.process.admission.admit_forwarded(&requests).map_err(to_status)?;
+        let trace = self.process.environment.traces.forwarded(&request.traceparents);
+        let applied = self.group.batcher.submit(requests, permit, arrived + limit, trace).await.map_err(to_status)?;
+        // Its clients may read there next.
+        self.process.peers.send_commit(from);
+        let mut replies = RepliesBuilder::new();
+        for reply in &applied.replies {
+            replies.push(reply.timestamp, reply.results());
+        }
+        Ok(ForwardReply { replies: replies.finish(), log_index: applied.log_index, term: applied.term })
+    }
+
     fn must_lead(&self) -> Result<(), Status> {
         if self.group.leadership.borrow().is_here() {
             return Ok(());

@@ -37,7 +37,6 @@ use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch},
     time::{Instant, MissedTickBehavior, interval, sleep, sleep_until, timeout_at},
 };
-use tonic::Request;
 
 use crate::{
     concurrency_limit::ConcurrencyLimit,
@@ -409,13 +408,11 @@ impl ReadIndexClient {
     async fn ask_there(&self, id: u64, node: &NodeInfo, deadline: Instant) -> Option<(LogId, Duration)> {
         let link = self.peers.link(id, node, Purpose::Control);
         // A leader that doesn't answer may be dead: look for another before the deadline has passed.
-        let limit = deadline.saturating_duration_since(Instant::now()).min(self.peers.common.timings.election_max * 2);
+        let limit = deadline.saturating_duration_since(Instant::now()).min(self.peers.common.timings.read_index_max());
         // Not from the metrics, which may lag behind a vote that was granted.
         let vote = self.raft.with_raft_state(|state| convert::vote_to_wire(state.vote_ref())).await.ok();
-        let mut request = Request::new(ReadIndexRequest { envelope: Some(link.envelope()), vote });
-        request.set_timeout(limit);
-        let reply = tokio::time::timeout(limit, link.client().ok()?.read_index(request)).await.ok()?;
-        let reply = reply.ok()?.into_inner();
+        let request = ReadIndexRequest { envelope: Some(link.envelope()), vote };
+        let reply = tokio::time::timeout(limit, link.read_index(request)).await.ok()?.ok()?;
         Some((convert::log_id_from_wire(reply.read_log_id?), Duration::from_millis(reply.commits_stalled_ms)))
     }
 }
@@ -428,7 +425,7 @@ mod tests {
 
     /// Found by seed 20948: the read had seen entry 2555; while its answer was on its way a round confirmed entry 2562.
     #[test]
-    fn a_read_tells_the_age_of_what_it_saw_and_not_of_what_was_applied_since() {
+    fn a_read_reports_the_age_of_what_it_saw_and_not_of_what_was_applied_since() {
         let now = Instant::now();
         let confirmed = |ago_ms, index| Confirmed {
             asked: now - Duration::from_millis(ago_ms),

@@ -10,18 +10,12 @@
 //! Invariants
 //! * An answer is that to the heartbeat which was just sent, never a late one to an earlier heartbeat: it confirms reads.
 
-use std::time::Duration;
-
-use futures_util::{FutureExt as _, future::BoxFuture, stream};
-use jangbu_proto::cluster::v1::{AppendReply, AppendRequest, peer_client::PeerClient};
+use futures_util::future::BoxFuture;
+use jangbu_proto::cluster::v1::{AppendReply, AppendRequest};
 use jangbu_raft_store::TypeConfig;
-use jangbu_transport::Channel;
+use jangbu_transport::OpenStream;
 use openraft::raft::AppendEntriesRequest;
-use tokio::{
-    sync::mpsc,
-    time::{Instant, timeout},
-};
-use tonic::{Status, Streaming};
+use tonic::Status;
 
 use super::{
     Link,
@@ -30,20 +24,13 @@ use super::{
     errors::{network_error, rpc_error, silent},
 };
 
-/// Address, certificate and membership are checked when a stream begins.
-const STREAM_AGE_MAX: Duration = Duration::from_secs(1);
+type Stream = OpenStream<AppendRequest, AppendReply>;
 
 #[derive(Default)]
 pub struct Heartbeats {
     /// All of its heartbeats were accepted.
-    idle: Option<OpenStream>,
-    opening: Option<BoxFuture<'static, Result<OpenStream, Status>>>,
-}
-
-struct OpenStream {
-    requests: mpsc::UnboundedSender<AppendRequest>,
-    replies: Streaming<AppendReply>,
-    opened_at: Instant,
+    idle: Option<Stream>,
+    opening: Option<BoxFuture<'static, Result<Stream, Status>>>,
 }
 
 impl Heartbeats {
@@ -51,7 +38,7 @@ impl Heartbeats {
     pub async fn send(&mut self, link: &Link, heartbeat: AppendEntriesRequest<TypeConfig>) -> Answer {
         let (limit, failed) = (link.common.timings.takeover_max(), |status| rpc_error(link, status));
         if let Some(earlier) = &mut self.opening {
-            let _too_late = earlier.await.map(|stream| stream.end(limit));
+            let _too_late = earlier.await.map(Stream::end);
             self.opening = None;
         }
         if link.common.is_silent() {
@@ -59,41 +46,25 @@ impl Heartbeats {
         }
         let sent = link.common.acknowledgements.sending(&heartbeat.vote);
         let request = to_wire(heartbeat, None, link.common.clock.wall_ns());
-        let mut stream = match self.idle.take() {
-            Some(stream) if stream.requests.send(request.clone()).is_ok() => stream,
-            _ => {
+        let (reply, stream) = match self.idle.take().and_then(Stream::reusable) {
+            Some(mut stream) => (stream.call(request).await, stream),
+            None => {
                 let first = AppendRequest { envelope: Some(link.envelope()), ..request };
-                let opening = OpenStream::begin(link.client().map_err(failed)?, first, limit);
-                let opened = self.opening.insert(opening.boxed()).await;
+                let mut peer = link.client().map_err(failed)?;
+                let opening = Stream::open(Some(first), |requests| async move { peer.append(requests).await }, limit);
+                let opened = self.opening.insert(opening).await;
                 self.opening = None;
-                opened.map_err(failed)?
+                let mut stream = opened.map_err(failed)?;
+                (stream.reply().await, stream)
             }
         };
-        let reply = stream.replies.message().await.map_err(failed)?;
-        let reply = reply.ok_or_else(|| network_error("the peer has ended the stream".into()))?;
-        let result = convert::append_result_from_wire(reply).map_err(|error| network_error(error.to_string()))?;
+        let result = convert::append_result_from_wire(reply.map_err(failed)?);
+        let result = result.map_err(|error| network_error(error.to_string()))?;
         link.common.acknowledgements.answered(link.id, sent, &result);
-        if result.is_ok() && stream.opened_at.elapsed() < STREAM_AGE_MAX {
-            self.idle = Some(stream);
-        } else {
-            stream.end(limit);
+        match result {
+            Ok(_) => self.idle = Some(stream),
+            Err(_) => stream.end(),
         }
         Ok(result)
-    }
-}
-
-impl OpenStream {
-    async fn begin(mut peer: PeerClient<Channel>, first: AppendRequest, limit: Duration) -> Result<Self, Status> {
-        let (requests, mut queue) = mpsc::unbounded_channel();
-        requests.send(first).expect("the receiver is here");
-        let opened = timeout(limit, peer.append(stream::poll_fn(move |cx| queue.poll_recv(cx)))).await;
-        let replies = opened.map_err(|_| Status::deadline_exceeded("the peer accepts no stream"))??.into_inner();
-        Ok(Self { requests, replies, opened_at: Instant::now() })
-    }
-
-    /// Lets the peer end it, too: HTTP/2 closes a connection on which many streams were reset.
-    fn end(self, limit: Duration) {
-        let mut replies = self.replies;
-        tokio::spawn(timeout(limit, async move { while let Ok(Some(_)) = replies.message().await {} }));
     }
 }

@@ -1,8 +1,12 @@
 use std::time::Duration;
 
-use jangbu_proto::jangbu::v1::{
-    AccountFilter, BoundedStaleness, GetAccountTransfersRequest, LookupAccountsRequest, ReadOptions, TransfersReply,
-    read_options::Consistency,
+use futures_util::stream;
+use jangbu_proto::{
+    convert,
+    jangbu::v1::{
+        AccountFilter, BoundedStaleness, GetAccountTransfersRequest, HistoriesRequest, LookupAccountsRequest,
+        ReadOptions, TransfersReply, read_options::Consistency,
+    },
 };
 use tonic::{Code, Request};
 
@@ -98,4 +102,31 @@ async fn one_call_reads_several_histories() {
     let reply = cluster.ledger(1).await.get_account_transfers(request).await.unwrap().into_inner();
     let count = |reply: &TransfersReply| reply.transfers.len();
     assert_eq!((count(&reply), reply.further_replies.iter().map(count).collect()), (2, vec![0, 3, 1]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_stream_of_histories_answers_as_calls_do_and_ends_with_its_first_error() {
+    let cluster = Cluster::of(1).await;
+    cluster.open_accounts().await;
+    for id in 1..=3 {
+        cluster.pay(1, id, 10).await;
+    }
+    let filter = |id, limit| AccountFilter { account_id: uint(id), limit, flags: 7, ..AccountFilter::default() };
+    let further_filters = vec![filter(9, 5), filter(2, 5)];
+    let query = GetAccountTransfersRequest { filter: Some(filter(1, 2)), read: None, further_filters };
+    let mut ledger = cluster.ledger(1).await;
+    let first = ledger.get_account_transfers(query.clone()).await.unwrap().into_inner();
+    let typed = [&first].into_iter().chain(&first.further_replies);
+    let expected: Vec<_> = typed.map(|reply| convert::transfers(&reply.transfers).unwrap()).collect();
+    assert_eq!(expected.iter().map(Vec::len).collect::<Vec<_>>(), [2, 0, 3]);
+
+    let requests = [Some(query.clone()), Some(query.clone()), None, Some(query)];
+    let requests = requests.map(|query| HistoriesRequest { query, deadline_ms: 0 });
+    let mut replies = ledger.histories(stream::iter(requests)).await.unwrap().into_inner();
+    for _ in 0..2 {
+        let pages = replies.message().await.unwrap().unwrap().pages;
+        assert_eq!(pages.iter().map(|page| convert::transfers_of_packed(page).unwrap()).collect::<Vec<_>>(), expected);
+    }
+    let error = replies.message().await.unwrap_err();
+    assert!(error.code() == Code::InvalidArgument && error.message().contains("filter"), "{error:?}");
 }

@@ -8,10 +8,11 @@ use jangbu_ledger::{
 use super::{
     number::{u128_from_wire, u128_to_wire},
     record::{account_from_wire, account_to_wire, transfer_from_wire, transfer_to_wire},
+    request::{packed, unpack_transfers},
 };
 use crate::{
     Malformed,
-    batch::{EventResult, ReplyView},
+    batch::{EventResult, RECORD_BYTES, ReplyView},
     jangbu::v1,
 };
 
@@ -107,6 +108,17 @@ pub fn transfers_reply(read_at: v1::ReadAt, transfers: &[Transfer], scanned_to: 
         transfers: transfers.iter().map(transfer_to_wire).collect(),
         scanned_to,
         ..v1::TransfersReply::default()
+    }
+}
+
+pub fn packed_transfers(read_at: v1::ReadAt, transfers: &[Transfer], scanned_to: u64) -> v1::PackedTransfers {
+    v1::PackedTransfers { read_at: Some(read_at), records: packed(transfers, Transfer::encode), scanned_to }
+}
+
+pub fn transfers_of_packed(page: &v1::PackedTransfers) -> Result<Vec<Transfer>, Malformed> {
+    match page.records.len() % RECORD_BYTES {
+        0 => Ok(unpack_transfers(&page.records).collect()),
+        _ => Err(Malformed::new("records", format!("{} bytes are no multiple of {RECORD_BYTES}", page.records.len()))),
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! A typed request is packed when it arrives, without a list of structs in between; from then on it is bytes.
 
-use bytes::{BufMut, BytesMut};
+use bytes::{BufMut, Bytes, BytesMut};
 use jangbu_ledger::{Account, Transfer, TransferFlags};
 
 use super::record::{account_from_wire, account_to_wire, transfer_from_wire, transfer_to_wire};
@@ -70,6 +70,15 @@ pub fn submitted(request: v1::SubmitRequest) -> Result<PackedRequest, Malformed>
         }
     };
     PackedRequest::new(operation, request.records)
+}
+
+/// Packs accounts or transfers.
+pub fn packed<R>(records: &[R], encode: impl Fn(&R, &mut [u8; RECORD_BYTES])) -> Bytes {
+    let mut bytes = BytesMut::zeroed(records.len() * RECORD_BYTES);
+    for (record, place) in records.iter().zip(bytes.as_chunks_mut().0) {
+        encode(record, place);
+    }
+    bytes.freeze()
 }
 
 /// The ids in packed records.

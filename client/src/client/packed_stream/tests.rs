@@ -62,7 +62,7 @@ async fn requests_without_a_reply_when_a_node_dies_are_submitted_to_another() {
     assert!(replies.iter().all(|reply| reply.resubmitted));
     assert_eq!(cluster.moved(), Amount(4), "each payment moved money once");
     let resubmitted: Vec<_> = cluster.nodes[1].received().iter().map(|received| received.records.clone()).collect();
-    let in_order: Vec<_> = (1..=4).map(|id| packed(&[payment(id, 1)], Transfer::encode)).collect();
+    let in_order: Vec<_> = (1..=4).map(|id| convert::packed(&[payment(id, 1)], Transfer::encode)).collect();
     assert_eq!(resubmitted, in_order, "byte for byte, in the same order");
 }
 

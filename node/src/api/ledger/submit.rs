@@ -7,47 +7,36 @@
 //!
 //! Not here: batching (`group/write/batcher.rs`), how a stream carries a failure (`proto::reason::failure`).
 
-use std::time::Duration;
-
 use futures_util::{StreamExt, stream, stream::BoxStream};
 use jangbu_proto::{
     convert,
     jangbu::v1::{self, submit_reply::Outcome},
     reason,
 };
-use tokio::{sync::mpsc, time::Instant};
+use tokio::sync::mpsc;
 use tonic::{Status, Streaming};
 
-use super::{LedgerApi, applied_at};
-use crate::{
-    api::status::{span_error, to_status},
-    authorization::Authorization,
-    config::Limits,
-    error::CallError,
-    service::CallContext,
-    traces::Parent,
-};
+use super::{LedgerApi, StreamCaller, applied_at};
+use crate::{api::status::to_status, service::CallContext};
 
 type Reply = Result<v1::SubmitReply, Status>;
 
 pub(super) fn serve(
     api: LedgerApi,
-    caller: Authorization,
-    parent: Parent,
+    caller: StreamCaller,
     requests: Streaming<v1::SubmitRequest>,
 ) -> BoxStream<'static, Reply> {
     let window = api.process.config.limits.stream_window_max;
     // One slot per request in flight: an answer never waits for space.
     let (replies, outgoing) = mpsc::channel(window);
     let tasks = api.process.clients.tracker.clone();
-    tasks.spawn(run(api, caller, parent, requests, replies, window));
+    tasks.spawn(run(api, caller, requests, replies, window));
     Box::pin(stream::unfold(outgoing, |mut outgoing| async { Some((outgoing.recv().await?, outgoing)) }))
 }
 
 async fn run(
     api: LedgerApi,
-    caller: Authorization,
-    parent: Parent,
+    caller: StreamCaller,
     requests: Streaming<v1::SubmitRequest>,
     replies: mpsc::Sender<Reply>,
     window: usize,
@@ -74,7 +63,7 @@ async fn run(
         });
     requests
         .for_each_concurrent(window, |request| async {
-            let reply = answer(&api, &caller, &parent, request).await;
+            let reply = answer(&api, &caller, request).await;
             // A client that disconnected will retry with the same ids.
             let _ = replies.send(Ok(reply)).await;
         })
@@ -84,33 +73,13 @@ async fn run(
     }
 }
 
-/// Each request is a call of its own in the trace that the stream belongs to.
-async fn answer(
-    api: &LedgerApi,
-    caller: &Authorization,
-    parent: &Parent,
-    request: v1::SubmitRequest,
-) -> v1::SubmitReply {
-    let measured = api.process.metrics.call("submit", api.process.environment.traces.call("submit", parent));
-    let tag = request.tag;
-    let deadline = Instant::now() + limit(&api.process.config.limits, request.deadline_ms);
-    let call = CallContext { caller: caller.clone(), deadline, trace: measured.trace(), waits_for_capacity: false };
-    let created: Result<_, CallError> = async {
-        call.caller.renew()?;
-        api.service.create(&call, convert::submitted(request)?).await
-    }
-    .await;
-    measured.end(&created, span_error);
+async fn answer(api: &LedgerApi, caller: &StreamCaller, request: v1::SubmitRequest) -> v1::SubmitReply {
+    let (tag, deadline_ms) = (request.tag, request.deadline_ms);
+    let work = async |call: CallContext| api.service.create(&call, convert::submitted(request)?).await;
+    let created = api.answer_message("submit", caller, deadline_ms, work).await;
     let outcome = match created {
         Ok(created) => Outcome::Applied(convert::applied(applied_at(&created), &created.reply)),
         Err(error) => Outcome::Failure(reason::failure(&to_status(error))),
     };
     v1::SubmitReply { tag, outcome: Some(outcome) }
-}
-
-fn limit(limits: &Limits, deadline_ms: u32) -> Duration {
-    match deadline_ms {
-        0 => limits.deadline_default(),
-        ms => Duration::from_millis(ms.into()).min(limits.deadline_max()),
-    }
 }

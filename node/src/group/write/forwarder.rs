@@ -55,12 +55,12 @@ impl Forwarder {
             deadline_ms: left.as_millis() as u32,
             traceparents,
         };
-        let mut client = match link.client() {
+        let client = match link.client() {
             Ok(client) => client,
             Err(_) => return ProposalOutcome::NotProposed,
         };
-        match client.forward(request).await {
-            Ok(reply) => applied(reply.into_inner(), requests_count),
+        match link.forward(client, request).await {
+            Ok(reply) => applied(reply, requests_count),
             Err(status) => failed(&status),
         }
     }

@@ -1,0 +1,93 @@
+//! One attempt of the operations that have a packed stream: on that while calls follow each other closely, else as a unary call.
+//!
+//! Invariants
+//! * Results and errors are the same either way.
+//!
+//! Not here: when a stream is open (`transport/src/call_stream.rs`), retries (`retry`).
+
+use std::{iter, sync::Arc};
+
+use jangbu_ledger::{AccountFilter, Transfer};
+use jangbu_proto::{
+    Malformed,
+    batch::EVENTS_MAX,
+    convert,
+    jangbu::v1::{self, ReadAt, submit_reply::Outcome},
+    reason,
+};
+use tonic::{Response, Status};
+
+use super::{Page, stub, transfers_page};
+use crate::{attempts::TimeLimit, endpoints::Endpoint};
+
+/// A page as a node has sent it, and the state that it was read from.
+pub(super) type ReceivedPage = (Option<ReadAt>, Result<Page<Transfer>, Malformed>);
+
+pub(super) async fn create_transfers(
+    node: Arc<Endpoint>,
+    limit: TimeLimit,
+    transfers: &[Transfer],
+) -> Result<Response<v1::CreateTransfersReply>, Status> {
+    let mut call = node.submits.begin(|requests| {
+        let mut stub = stub(&node);
+        async move { stub.submit(requests).await }
+    });
+    // Only the error of a unary call names the field.
+    let reply = match call.stream.as_mut().filter(|_| (1..=EVENTS_MAX).contains(&transfers.len())) {
+        Some(stream) => {
+            let (operation, records) =
+                (v1::Operation::CreateTransfers.into(), convert::packed(transfers, Transfer::encode));
+            let request = v1::SubmitRequest { tag: 0, operation, records, deadline_ms: limit.deadline_ms() };
+            Response::new(created(stream.call(request).await?, transfers.len())?)
+        }
+        None => Box::pin(stub(&node).create_transfers(limit.request(convert::transfers_to_wire(transfers)))).await?,
+    };
+    call.succeeded();
+    Ok(reply)
+}
+
+/// A reply that can't be decoded leaves the outcome unknown.
+fn created(reply: v1::SubmitReply, events_count: usize) -> Result<v1::CreateTransfersReply, Status> {
+    let applied = match reply.outcome {
+        Some(Outcome::Applied(applied)) => convert::view_of_applied(&applied, events_count),
+        Some(Outcome::Failure(failure)) => return Err(reason::status_of_failure(&failure)),
+        None => Err(Malformed::new("outcome", "is missing")),
+    };
+    let (at, reply) = applied.map_err(|malformed| Status::internal(malformed.to_string()))?;
+    Ok(convert::create_transfers_reply(at, &reply))
+}
+
+/// Returns the pages of the first filters, at least one: an older node answers only the first.
+pub(super) async fn get_account_transfers(
+    node: Arc<Endpoint>,
+    limit: TimeLimit,
+    read: Option<v1::ReadOptions>,
+    filters: &[AccountFilter],
+) -> Result<Response<Vec<ReceivedPage>>, Status> {
+    let mut call = node.histories.begin(|requests| {
+        let mut stub = stub(&node);
+        async move { stub.histories(requests).await }
+    });
+    let mut on_wire = filters.iter().map(convert::account_filter_to_wire);
+    let query = v1::GetAccountTransfersRequest { filter: on_wire.next(), read, further_filters: on_wire.collect() };
+    let mut pages: Vec<_> = match &mut call.stream {
+        Some(stream) => {
+            let request = v1::HistoriesRequest { query: Some(query), deadline_ms: limit.deadline_ms() };
+            stream.call(request).await?.pages.iter().map(unpacked_page).collect()
+        }
+        None => {
+            let first = Box::pin(stub(&node).get_account_transfers(limit.request(query))).await?.into_inner();
+            iter::once(&first).chain(&first.further_replies).map(transfers_page).collect()
+        }
+    };
+    call.succeeded();
+    pages.truncate(filters.len());
+    Ok(Response::new(pages))
+}
+
+fn unpacked_page(page: &v1::PackedTransfers) -> ReceivedPage {
+    (page.read_at, convert::transfers_of_packed(page).map(|items| Page { items, scanned_to: page.scanned_to }))
+}
+
+#[cfg(test)]
+mod tests;

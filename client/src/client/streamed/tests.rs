@@ -1,0 +1,115 @@
+//! A busy client against in-memory nodes with scripted faults.
+
+use std::time::Duration;
+
+use jangbu_ledger::{AccountFilterFlags, AccountId, Amount, CreateTransferStatus};
+use tokio::time::{sleep, timeout};
+
+use super::*;
+use crate::{
+    Client, ClientConfig, ClientError,
+    fake::{Act, Cluster, payment},
+};
+
+const MOMENT: Duration = Duration::from_millis(1);
+
+/// Makes a payment, and returns whether the first node got it on a stream.
+async fn is_streamed(cluster: &Cluster, client: &Client) -> bool {
+    let created = client.create_transfers(&[payment(client.next_id(), 1)]).await.unwrap();
+    assert_eq!(created.results[0].status, CreateTransferStatus::Created);
+    sleep(MOMENT).await;
+    cluster.nodes[0].received().last().unwrap().header("grpc-timeout").is_none()
+}
+
+/// A client with an open stream, after three payments of 1.
+async fn busy_client(cluster: &Cluster, attempts_max: u32) -> Client {
+    let client = Client::connect(cluster.addresses(), ClientConfig { attempts_max, ..cluster.config() }).unwrap();
+    for expected in [false, false, true] {
+        assert_eq!(is_streamed(cluster, &client).await, expected);
+    }
+    client
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_busy_client_makes_one_unary_call_a_second_and_an_idle_one_opens_no_stream() {
+    let cluster = Cluster::start(1).await;
+    let client = busy_client(&cluster, 1).await;
+    let mut unary_count = 0;
+    for _ in 0..3_500 {
+        unary_count += u32::from(!is_streamed(&cluster, &client).await);
+    }
+    assert_eq!(unary_count, 3);
+    sleep(Duration::from_secs(3)).await;
+    for _ in 0..30 {
+        assert!(!is_streamed(&cluster, &client).await);
+        sleep(Duration::from_millis(100)).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_is_late_or_refuses_gets_unary_calls() {
+    for act in [Act::Slow(Duration::from_millis(150)), Act::Fail(reason::overloaded("full", MOMENT))] {
+        let cluster = Cluster::start(1).await;
+        let client = busy_client(&cluster, 1).await;
+        let is_refusal = matches!(act, Act::Fail(_));
+        cluster.nodes[0].script([act]);
+        let outcome = client.create_transfers(&[payment(1, 1)]).await;
+        assert_eq!(matches!(outcome, Err(ClientError::Overloaded { retry_after: MOMENT, .. })), is_refusal);
+        for _ in 0..100 {
+            assert!(!is_streamed(&cluster, &client).await);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stream_that_breaks_leaves_its_request_in_doubt() {
+    let cluster = Cluster::start(1).await;
+    let client = busy_client(&cluster, 1).await;
+    cluster.nodes[0].script([Act::DoAndDie]);
+    let outcome = client.create_transfers(&[payment(1, 10)]).await;
+    assert!(matches!(&outcome, Err(ClientError::OutcomeUnknown { ids, .. }) if *ids == [1]), "{outcome:?}");
+    assert_eq!(cluster.moved(), Amount(13));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stream_that_broke_while_it_was_idle_leaves_nothing_in_doubt() {
+    let cluster = Cluster::start(1).await;
+    let client = busy_client(&cluster, 1).await;
+    cluster.nodes[0].die();
+    sleep(MOMENT).await;
+    let error = client.create_transfers(&[payment(1, 10)]).await.unwrap_err();
+    assert!(error.nothing_was_done(), "{error:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_late_reply_to_an_abandoned_request_is_given_to_no_other() {
+    let cluster = Cluster::start(1).await;
+    let client = busy_client(&cluster, 1).await;
+    cluster.nodes[0].script([Act::Slow(10 * MOMENT), Act::Slow(20 * MOMENT)]);
+    let node = client.retrier().endpoints.get(0);
+    let limit = TimeLimit(Duration::from_secs(1));
+    timeout(MOMENT, create_transfers(node.clone(), limit, &[payment(1, 1)])).await.unwrap_err();
+    let to_nowhere = Transfer { credit_account_id: AccountId(9), ..payment(2, 1) };
+    let reply = create_transfers(node.clone(), limit, &[to_nowhere]).await.unwrap().into_inner();
+    assert_eq!(reply.results[0].status, CreateTransferStatus::CreditAccountNotFound.code());
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_empty_request_of_a_busy_client_is_refused_by_its_field() {
+    let cluster = Cluster::start(1).await;
+    let outcome = busy_client(&cluster, 1).await.create_transfers(&[]).await;
+    assert!(matches!(&outcome, Err(ClientError::InvalidRequest(it)) if it.field == "transfers"), "{outcome:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_without_the_stream_answers_every_query_of_a_busy_client() {
+    let cluster = Cluster::start(1).await;
+    let client = busy_client(&cluster, 1).await;
+    let filter =
+        AccountFilter { account_id: AccountId(1), limit: 5, flags: AccountFilterFlags::DEBITS, ..Default::default() };
+    for _ in 0..10 {
+        client.get_account_transfers(&filter).await.unwrap();
+        sleep(MOMENT).await;
+    }
+    assert_eq!(cluster.nodes[0].lookups_count(), 10);
+}
