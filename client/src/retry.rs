@@ -1,4 +1,4 @@
-//! Makes a call: on one node after another, until there is a reply, a final error, or no time left.
+//! Retries a call within a retry budget: on one node after another, until there is a reply, a final error, or no time left.
 //!
 //! ```text
 //! attempt ─► reply                                      ─► return it

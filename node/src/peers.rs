@@ -333,6 +333,8 @@ impl Link {
     /// Makes the next call reconnect. For a connection on which nothing arrives although the kernel considers it alive.
     pub fn drop_channel(&self) {
         self.channel.lock().unwrap_or_else(PoisonError::into_inner).take();
+        self.forwards.close();
+        self.read_indexes.close();
     }
 
     /// Logs that the peer refused this node's envelope, and acts on a notice of removal.

@@ -1,4 +1,4 @@
-//! Temporary folders that are removed with the value that stands for them, also when a command is interrupted.
+//! Temporary folders that are removed on drop, also when a command is interrupted.
 
 use std::{
     fs, io,

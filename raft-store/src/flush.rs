@@ -1,4 +1,4 @@
-//! Decides when to flush the state, and starts and finishes it: what memory gathered becomes durable in one atomic batch, beside the entries that are applied meanwhile.
+//! Schedules flushes: what was applied in memory becomes durable in one atomic batch, while further entries are applied.
 //!
 //! ```text
 //! apply:       … freeze ─┬─ continues; lookups still see what is frozen … ── adopts the new FlushedState, drops the frozen part

@@ -1,4 +1,4 @@
-//! The folder of a Raft group: its paths, the pointer to the state in use, and the fence.
+//! The folder of a Raft group: its paths, the pointer to the state in use, and the file that bars a damaged state (fence).
 //!
 //! ```text
 //! group-0/CURRENT          names the state in use, with a checksum: "state-3 8bca2f31"

@@ -1,4 +1,4 @@
-//! The replica's state under its lock: the books in memory and the flushed state beneath them, always of one log index.
+//! The replica's state under its lock: the in-memory `Books` and the flushed state beneath them, always of one log index.
 //!
 //! Invariants
 //! * Only the state machine's task changes anything; so what it looked up before a decision still holds at the decision.

@@ -1,4 +1,4 @@
-//! Applies committed entries to the state: loads what memory lacks, decides, and replies.
+//! Applies committed entries to the state: loads what they need from disk, runs the ledger's rules, and replies.
 //!
 //! ```text
 //! entry -> decode -> what can't memory answer? -> (Apply lane: the disk) -> write lock { load, decide, unload } -> replies

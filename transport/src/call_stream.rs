@@ -81,6 +81,11 @@ impl<Q: Send + 'static, A: Send + 'static> CallStream<Q, A> {
         Call { stream, owner: self, began: now }
     }
 
+    /// Closes the idle stream, whose connection is given up.
+    pub fn close(&self) {
+        self.lock().idle = None;
+    }
+
     fn lock(&self) -> MutexGuard<'_, Slot<Q, A>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }

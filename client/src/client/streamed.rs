@@ -1,4 +1,4 @@
-//! One attempt of the operations that have a packed stream: on that while calls follow each other closely, else as a unary call.
+//! Sends one attempt of a payment or a history: on an open stream if calls follow each other closely, else as a unary call.
 //!
 //! Invariants
 //! * Results and errors are the same either way.

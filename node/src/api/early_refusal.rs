@@ -1,4 +1,4 @@
-//! Admits or refuses gRPC calls by their frames under overload: decodes a call's message and asks the concurrency limit.
+//! Sheds load before HTTP/2 and gRPC handle a call: decodes its message from the raw frames and asks the concurrency limit.
 //!
 //! Not here: the frames (`transport/src/early_refusal.rs`), the limit (`concurrency_limit.rs`).
 

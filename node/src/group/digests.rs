@@ -1,4 +1,4 @@
-//! Compares this replica's state with the others', and fences it if a majority disagrees.
+//! Compares this replica's state digests with the others', and fences it if a majority disagrees.
 //!
 //! Each replica records a digest of its state at fixed log indexes. Every few seconds this node asks the others for theirs and
 //! compares the newest index that they have in common. It reads their clocks on the way.

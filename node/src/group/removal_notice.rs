@@ -1,4 +1,4 @@
-//! Ends this node when it was removed from the cluster, and verifies what else peers report about it.
+//! Handles notices from peers: ends this node when it was removed, and verifies its files when its snapshot was refused.
 //!
 //! A removed node is the last to learn of its removal, because the others stop sending it entries once that is committed. It
 //! continues to request votes, and the nodes that refuse them send the membership that it isn't in. A peer that can't open this

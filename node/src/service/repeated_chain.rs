@@ -1,4 +1,4 @@
-//! Answers a linked chain that is sent again as what it is: `exists`, event by event.
+//! Recognises the retry of a linked chain that was created before, and answers `exists` for each of its events.
 //!
 //! The ledger answers `exists` to the first event of such a chain and `linked_event_failed` to the others, which reads
 //! as if the chain had failed. So the others are looked up, and compared with what was sent as the ledger itself

@@ -1,6 +1,8 @@
+use futures_util::stream;
+use jangbu_proto::reason::SHUTTING_DOWN;
 use tokio_util::sync::CancellationToken;
 
-use crate::harness::{CREATED, Cluster, pay_once};
+use crate::harness::{CREATED, Cluster, pay_once, reason};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_that_is_asked_to_stop_hands_over_and_loses_nothing() {
@@ -37,4 +39,13 @@ async fn a_node_that_stops_is_not_ready_and_one_that_serves_is() {
     assert!(cluster.status(1).await.is_none());
     cluster.start(1).await;
     cluster.until_ready(1).await;
+}
+
+/// Otherwise a request that is on its way would have an unknown outcome.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_stops_ends_an_open_stream_with_the_reason() {
+    let mut cluster = Cluster::of(1).await;
+    let mut replies = cluster.ledger(1).await.submit(stream::pending()).await.unwrap().into_inner();
+    cluster.stop(1).await;
+    assert_eq!(reason(&replies.message().await.unwrap_err()), SHUTTING_DOWN);
 }

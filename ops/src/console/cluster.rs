@@ -1,4 +1,4 @@
-//! How is it: the cluster's state now and in the last ten minutes, and what is wrong, each with its page in the runbook.
+//! The status screen: the cluster's state now and in the last ten minutes, and its problems, each with its runbook page.
 //!
 //! Invariants
 //! * The nodes are asked when a browser asks, and not more often than every two seconds for one credential.

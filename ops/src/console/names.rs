@@ -1,4 +1,4 @@
-//! The names file: what a ledger counts, and what codes and well-known accounts are called.
+//! The names file: the unit of each ledger, and what codes and well-known accounts are called.
 //!
 //! Invariants
 //! * A file that can't be meant as it is written is refused at the start, with the name of the field.

@@ -1,4 +1,4 @@
-//! The RocksDB engine, without RocksDB's write-ahead log: the Raft log is the state's.
+//! The RocksDB engine and its options. Its write-ahead log is off: the Raft log restores what wasn't flushed.
 //!
 //! Every option here either keeps an invariant of [`super::Engine`] (atomic flush, no flush on close), bounds memory, or keeps RocksDB from
 //! work that this layout doesn't need: rows arrive rarely, large and in ascending order, from one thread.

@@ -1,4 +1,4 @@
-//! Reads a run: all of it for a merge, or the pairs between two bounds for a query.
+//! Reads an index run: all of it for a merge, or the key-value pairs between two bounds for a query.
 
 use jangbu_raft_log::error::StoreError;
 

@@ -1,4 +1,4 @@
-//! Encodes a page of a run: up to 512 sorted pairs, packed by their differences.
+//! Encodes a page of an index run: up to 512 sorted key-value pairs, delta-encoded.
 //!
 //! ```text
 //! count, base value, then per pair: key minus the key before; value minus the value before (same key) or minus the base

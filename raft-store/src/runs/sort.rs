@@ -1,4 +1,4 @@
-//! Sorts the pairs of a flush in linear time (radix sort), before they become runs.
+//! Sorts the key-value pairs of a flush in linear time (radix sort), before they become index runs.
 //!
 //! Two stable passes sort by the highest 22 bits in which the keys differ. Pairs that share those, a few hashes or all pairs of one account, are
 //! mostly in order already, and are sorted by comparison.

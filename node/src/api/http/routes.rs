@@ -1,4 +1,4 @@
-//! The routes of the HTTP API, each with the gRPC call whose row in `REQUIRED_ROLES` holds for it.
+//! The routes of the HTTP API; each requires the roles of a gRPC call (`REQUIRED_ROLES`).
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Operation {

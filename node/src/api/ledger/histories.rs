@@ -1,23 +1,27 @@
-//! The packed stream of queries (`Histories`): `GetAccountTransfers`, request after request, without the cost of a call for each.
+//! The `Histories` stream: `GetAccountTransfers`, request after request, with replies of packed (128-byte) records.
 //!
 //! Not here: the queries (`service.rs`), when a client opens such a stream (`transport/src/call_stream.rs`).
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use futures_util::{StreamExt, stream::BoxStream};
 use jangbu_proto::{convert, jangbu::v1};
+use tokio::time::timeout;
 use tonic::{Status, Streaming};
 
 use super::{LedgerApi, StreamCaller};
 use crate::{api::status::to_status, service::CallContext};
 
-/// Ends with the first error, or when the node stops.
+/// A stream keeps the buffers of its largest messages, which no limit of the connection counts; so it mustn't stay for ever.
+const AGE_MAX: Duration = Duration::from_secs(5);
+
+/// Ends with the first error, when it is old, or when the node stops.
 pub(super) fn serve(
     api: LedgerApi,
     caller: StreamCaller,
     requests: Streaming<v1::HistoriesRequest>,
 ) -> BoxStream<'static, Result<v1::HistoriesReply, Status>> {
-    let requests = requests.take_until(api.process.clients.stop.clone().cancelled_owned());
+    let requests = requests.take_until(timeout(AGE_MAX, api.process.clients.stop.clone().cancelled_owned()));
     let shared = Arc::new((api, caller));
     Box::pin(requests.then(move |request| {
         let shared = shared.clone();

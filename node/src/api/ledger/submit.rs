@@ -1,9 +1,9 @@
-//! The packed stream (`Submit`): several requests in flight, each answered by its tag, in any order.
+//! The `Submit` stream of packed (128-byte) records: several requests in flight, each answered by its tag, in any order.
 //!
 //! Invariants
 //! * A window bounds the requests in flight; while it is full nothing more is read, so HTTP/2's flow control stops the sender.
-//! * A refused request leaves the stream open. A message that can't be decoded ends it with the reason, after all requests
-//!   before it have been answered.
+//! * A refused request leaves the stream open. A message that can't be decoded ends it with the reason, and so does a node
+//!   that stops: after all requests that were read have been answered. So nothing was done for the others.
 //!
 //! Not here: batching (`group/write/batcher.rs`), how a stream carries a failure (`proto::reason::failure`).
 
@@ -17,7 +17,7 @@ use tokio::sync::mpsc;
 use tonic::{Status, Streaming};
 
 use super::{LedgerApi, StreamCaller, applied_at};
-use crate::{api::status::to_status, service::CallContext};
+use crate::{admission::shutting_down, api::status::to_status, service::CallContext};
 
 type Reply = Result<v1::SubmitReply, Status>;
 
@@ -41,34 +41,21 @@ async fn run(
     replies: mpsc::Sender<Reply>,
     window: usize,
 ) {
-    let closing = api.process.clients.stop.clone();
-    let gone = replies.clone();
+    let closing = &api.process.clients.stop;
     let mut unreadable = None;
     let requests = requests
-        .scan((), |(), request| {
-            std::future::ready(match request {
-                Ok(request) => Some(request),
-                Err(status) => {
-                    unreadable = Some(status);
-                    None
-                }
-            })
-        })
-        .take_until(async move {
-            tokio::select! {
-                biased;
-                () = closing.cancelled() => {}
-                () = gone.closed() => {}
-            }
-        });
-    requests
-        .for_each_concurrent(window, |request| async {
-            let reply = answer(&api, &caller, request).await;
-            // A client that disconnected will retry with the same ids.
-            let _ = replies.send(Ok(reply)).await;
-        })
-        .await;
-    if let Some(status) = unreadable {
+        .scan((), |(), request| std::future::ready(request.map_err(|status| unreadable = Some(status)).ok()))
+        .take_until(closing.cancelled());
+    let answering = requests.for_each_concurrent(window, |request| async {
+        let _ = replies.send(Ok(answer(&api, &caller, request).await)).await;
+    });
+    tokio::select! {
+        biased;
+        // As with a cancelled call, what isn't proposed yet never is. The client will retry with the same ids.
+        () = replies.closed() => return,
+        () = answering => {}
+    }
+    if let Some(status) = unreadable.or_else(|| closing.is_cancelled().then(|| to_status(shutting_down()))) {
         let _ = replies.send(Err(status)).await;
     }
 }
