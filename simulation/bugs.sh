@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Measures what the simulation finds: switches on one known bug after the other, and counts the seeds until an invariant breaks.
 #
-#   simulation/bugs.sh            every bug of simulation/bugs/, for at most 100 seeds each
+#   simulation/bugs.sh            every bug of simulation/bugs/, for at most 100 seeds each, then the scenarios
 #   simulation/bugs.sh NAME…      only these
 #   simulation/bugs.sh --check    only whether every patch still fits the sources (a second; no build)
 #
@@ -45,14 +45,20 @@ mv "$copy" "$tree"
 cd "$tree"
 CARGO_TARGET_DIR=$target cargo build --release --locked --workspace --bin jangbu-sim-bugs
 
+# The seeds that these runs of $bug take until an invariant breaks, and its name; nothing if none does.
+first_failure() {
+    { JANGBU_BUG=$bug "$target/release/jangbu-sim-bugs" run "$@" --until-failure --twice-percent 0 || true; } |
+        awk '/^FAILED/ && (!seeds || $3 < seeds) { seeds = $3 + 1; getline; invariant = $1 }
+            END { if (seeds) printf "%5d  %s", seeds, invariant }'
+}
+
 [ $# -gt 0 ] || set -- simulation/bugs/*.patch
 printf '%-26s %5s  %s\n' bug seeds invariant
 for bug in "$@"; do
     bug=$(basename "$bug" .patch)
     [ -f "simulation/bugs/$bug.patch" ] || { echo "there is no simulation/bugs/$bug.patch" >&2; exit 2; }
-    found=$(JANGBU_BUG=$bug "$target/release/jangbu-sim-bugs" run --seeds 0..100 --until-failure --twice-percent 0 |
-        awk '/^FAILED/ && (!seeds || $3 < seeds) { seeds = $3 + 1; getline; invariant = $1 }
-            END { if (seeds) printf "%5d  %s", seeds, invariant }') || true
+    found=$(first_failure --seeds 0..100)
+    [ -n "$found" ] || found=$(first_failure --scenario all --seeds 0..1 | sed 's/$/, in a scenario/')
     printf '%-26s %s\n' "$bug" "${found:-    -  NOT FOUND}"
     [ -n "$found" ] || status=1
 done
