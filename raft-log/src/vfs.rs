@@ -22,6 +22,9 @@ use std::{
 use direct::Direct;
 use rustix::fs::{FallocateFlags, FlockOperation};
 
+/// The unit of the page cache. Direct writes are aligned to it, in memory and in the file, which is enough for every device.
+pub(crate) const PAGE_BYTES: usize = 4 << 10;
+
 /// Linux takes at most this many slices in one call.
 const SLICES_MAX: usize = 1024;
 

@@ -34,7 +34,7 @@ use super::{
     record::{ALIGNMENT, Body, HEADER_BYTES, Header, Kind, LogIdOrVote, SegmentHeader, record_bytes},
     segment::{self, Segment, Spares},
 };
-use crate::{blocking::Lane, error::StoreError, type_config::TypeConfig};
+use crate::{blocking::Lane, error::StoreError, type_config::TypeConfig, vfs::PAGE_BYTES};
 
 /// The next segment is prepared once a quarter of the current one is used: early enough not to wait for it, late enough
 /// that a node with little load never spends the space.
@@ -193,10 +193,16 @@ impl SegmentWriter {
         self.gather.push(&header.encode(), record.position, &record.body);
     }
 
-    /// Writes everything that was staged, in one call.
-    fn write_staged(&mut self) -> Result<(), StoreError> {
-        let Some(position) = self.gather.start else { return Ok(()) };
-        let offset = position - self.current.start;
+    /// Writes everything that was staged, in one call. A page that it begins is filled up with zeros: to write a part of one that isn't
+    /// cached, the kernel would first read it from the disk.
+    fn write_staged(&mut self, segment_bytes: u64) -> Result<(), StoreError> {
+        let Some(positions) = self.gather.positions.clone() else { return Ok(()) };
+        let (offset, end) = (positions.start - self.current.start, positions.end - self.current.start);
+        let page = PAGE_BYTES as u64;
+        if offset <= end / page * page {
+            let zeros = end.next_multiple_of(page).min(segment_bytes).saturating_sub(end);
+            self.gather.copy(&[0; PAGE_BYTES][..zeros as usize]);
+        }
         let written = self.current.file.write_vectored_at(&self.gather.slices(), offset);
         self.gather.clear();
         written.map_err(|error| StoreError::io("write", &self.current.path, error))
@@ -300,12 +306,12 @@ impl Log {
             writer.spare_wanted = true;
             self.replenish();
         }
-        writer.write_staged()
+        writer.write_staged(self.config.segment_bytes)
     }
 
     /// Completes and syncs the current segment, and begins the next one.
     fn roll(self: &Arc<Self>, writer: &mut SegmentWriter, head: &QueuedRecord) -> Result<(), StoreError> {
-        writer.write_staged()?;
+        writer.write_staged(self.config.segment_bytes)?;
         writer.sync(head.position)?;
         let spare = self.spares().take();
         let bytes = self.config.segment_bytes;
@@ -341,8 +347,8 @@ impl Log {
 /// Gathers records for one write: small pieces are copied into one buffer, large bodies are not copied.
 #[derive(Default)]
 struct Gather {
-    /// The position of the first piece.
-    start: Option<u64>,
+    /// Of its records.
+    positions: Option<Range<u64>>,
     copied: Vec<u8>,
     pieces: Vec<Piece>,
 }
@@ -354,7 +360,7 @@ enum Piece {
 
 impl Gather {
     fn push(&mut self, header: &[u8; HEADER_BYTES], position: u64, body: &Body) {
-        self.start.get_or_insert(position);
+        self.positions.get_or_insert(position..position).end = position + record_bytes(body.len());
         self.copy(header);
         self.copy(body.header());
         if body.payload.len() <= COPIED_BODY_BYTES_MAX {
@@ -386,7 +392,7 @@ impl Gather {
     }
 
     fn clear(&mut self) {
-        self.start = None;
+        self.positions = None;
         self.copied.clear();
         self.pieces.clear();
     }

@@ -25,8 +25,7 @@ use std::{
 
 use rustix::fs::OFlags;
 
-/// File systems and devices require direct writes to be aligned, in memory and in the file, to 512 bytes or to a page.
-const PAGE_BYTES: usize = 4 << 10;
+use super::PAGE_BYTES;
 
 /// A direct write waits for the device, and the sync behind it waits once more for the ends that went through the page cache. Below this
 /// that is longer than its copy takes; the largest entry lies above.
@@ -64,7 +63,8 @@ impl Direct {
         let mut offset = offset;
         while rest.bytes > 0 {
             let to_border = (offset.next_multiple_of(PAGE_BYTES as u64) - offset) as usize;
-            let whole_pages = rest.bytes.min(PIECE_BYTES) / PAGE_BYTES * PAGE_BYTES;
+            // The last page is cached even if it is whole: the next write is likely to change it.
+            let whole_pages = (rest.bytes - 1).min(PIECE_BYTES) / PAGE_BYTES * PAGE_BYTES;
             let (file, count) = match (to_border, whole_pages) {
                 (0, 0) => (cached, rest.bytes),
                 (0, whole_pages) => (&self.file, whole_pages),
