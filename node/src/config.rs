@@ -401,6 +401,8 @@ pub struct Storage {
     pub log_segment_bytes: Option<u64>,
     /// Bytes of the newest log entries that stay in memory; what lies further back is read from the disk when a replica lacks it. 4 KiB to 64 GiB.
     pub log_cache_bytes: Option<u64>,
+    /// A node with at least so many accounts opens its ports before it has loaded them; one with fewer, afterwards. 0 to 4,294,967,295.
+    pub background_load_accounts_min: u32,
 }
 
 impl Default for Storage {
@@ -413,6 +415,7 @@ impl Default for Storage {
             flush_events: None,
             log_segment_bytes: None,
             log_cache_bytes: None,
+            background_load_accounts_min: 250_000,
         }
     }
 }
@@ -599,7 +602,11 @@ impl NodeConfig {
     }
 
     pub fn state(&self) -> StateConfig {
-        let mut state = StateConfig { version_max: self.limits.cluster_version_max, ..StateConfig::default() };
+        let mut state = StateConfig {
+            version_max: self.limits.cluster_version_max,
+            background_load_accounts_min: Some(self.storage.background_load_accounts_min),
+            ..StateConfig::default()
+        };
         if let Some(events) = self.storage.flush_events {
             state.flush_events = events;
         }

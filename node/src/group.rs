@@ -8,6 +8,7 @@ pub mod digests;
 pub mod expiry;
 pub mod fast_failover;
 pub mod leadership;
+pub mod loading;
 pub mod membership;
 pub mod read_index;
 pub mod removal_notice;
@@ -52,6 +53,9 @@ const WRITE_ENTRIES_MAX: u64 = 64;
 /// A follower further behind than this gets a snapshot although the log is still there.
 const LAG_FOR_SNAPSHOT: u64 = 1_000_000;
 
+/// Commits that may wait to be applied before Raft waits, too: those of a minute in which the state is loaded.
+const COMMITS_UNAPPLIED_MAX: u64 = 1 << 17;
+
 pub struct Group {
     pub raft: Raft,
     pub log: LogStore,
@@ -84,8 +88,9 @@ impl Group {
         let raft = Raft::build(config.node_id, raft_config, network, log.clone(), state_machine).await;
         let raft = raft.map_err(|fatal| NodeError::RaftStopped(fatal.to_string()))?;
 
+        loading::defer_elections(&raft, &state, background);
         let leadership = leadership::watch(&raft, metrics.clone(), environment.term.clone(), background);
-        let applied = AppliedIndex::watch(&raft, background);
+        let applied = AppliedIndex::watch(&raft, state.clone(), background);
         let proposer = Arc::new(Proposer::new(raft.clone(), process.clock_skew.clone()));
         let batcher = Batcher::start(process, leadership.clone(), proposer.clone());
         let reader = Reader::start(process, raft.clone(), applied.clone(), leadership.clone());
@@ -181,7 +186,7 @@ impl Group {
         background.spawn(self.membership.clone().finish_interrupted_changes());
         background.spawn(peers.clone().follow(self.raft.clone()));
         background.spawn(self.snapshots.clone().run());
-        background.spawn(fast_failover::watch(self.raft.clone(), peers.clone()));
+        background.spawn(fast_failover::watch(self.raft.clone(), peers.clone(), self.state.clone()));
     }
 }
 
@@ -196,6 +201,7 @@ fn raft_config(timings: &Timings) -> Result<Config, NodeError> {
         install_snapshot_timeout: 24 * 3_600 * 1_000,
         max_payload_entries: APPEND_ENTRIES_MAX,
         max_append_entries: Some(WRITE_ENTRIES_MAX),
+        state_machine_channel_size: Some(COMMITS_UNAPPLIED_MAX),
         replication_lag_threshold: LAG_FOR_SNAPSHOT,
         // Snapshots are taken by bytes, and the log behind them is purged by bytes (`snapshot_schedule.rs`).
         snapshot_policy: SnapshotPolicy::Never,

@@ -7,7 +7,7 @@
 //! Clients are served until the leadership has moved: their requests are forwarded to the new leader.
 //!
 //! Invariants
-//! * Ports open when the state is there, and Raft campaigns when the ports are open.
+//! * Ports open when the state is there, or is loaded in the background (`group/loading.rs`); Raft campaigns when the ports are open.
 //! * When Raft or the store can't be trusted any more, [`Node::serve`] ends with the cause, at once and with all ports: a
 //!   node that listens but can't commit is worse than one that is gone.
 //!

@@ -35,6 +35,7 @@ use crate::{
     error::CallError,
     group::{
         Group,
+        loading::{LeaderLookup, check_loaded},
         read_index::{ReadAt, ReadPermit, Reader},
         write::batcher::Batcher,
     },
@@ -55,6 +56,7 @@ pub struct LedgerService {
     batcher: Batcher,
     reader: Arc<Reader>,
     state: StateReader,
+    at_leader: LeaderLookup,
 }
 
 /// The answer to a request that was applied. Refused events are in the reply, too.
@@ -82,6 +84,7 @@ impl LedgerService {
             batcher: group.batcher.clone(),
             reader: group.reader.clone(),
             state: group.state.clone(),
+            at_leader: LeaderLookup { peers: process.peers.clone(), leadership: group.leadership.clone() },
         }
     }
 
@@ -112,7 +115,13 @@ impl LedgerService {
         ids: Vec<AccountId>,
     ) -> Result<(ReadAt, Vec<Account>), CallError> {
         let count = ids.len();
-        let (at, mut accounts) = self.read(call, consistency, count, self.state.lookup_accounts(ids)).await?;
+        let (at, mut accounts) = if self.state.is_loading() {
+            let _started = self.start(call, Demand::read(consistency, call.caller.own_ledger(), count)).await?;
+            // Boxed, so that the usual lookup doesn't carry its state.
+            Box::pin(self.at_leader.accounts(&ids, consistency, call.deadline)).await?
+        } else {
+            self.read(call, consistency, count, self.state.lookup_accounts(ids)).await?
+        };
         accounts.retain(|account| call.caller.includes(account.ledger));
         Ok((at, accounts))
     }
@@ -282,6 +291,7 @@ impl LedgerService {
         consistency: Consistency,
         items_count: usize,
     ) -> Result<(Permit, ReadPermit), CallError> {
+        check_loaded(&self.state)?;
         let started = self.start(call, Demand::read(consistency, call.caller.own_ledger(), items_count)).await?;
         if consistency != Consistency::Linearizable {
             started.take_turn().await;

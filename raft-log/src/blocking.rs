@@ -41,17 +41,19 @@ pub enum Lane {
     Read,
     /// Reads of everything, to verify that it is still what was written. Nothing waits behind them.
     Scrub,
+    /// The accounts of a large state, at the start.
+    Load,
 }
 
 /// All lanes, in the order of their numbers.
-pub const LANES: [Lane; 7] =
-    [Lane::Log, Lane::Spare, Lane::Flush, Lane::Snapshot, Lane::Apply, Lane::Read, Lane::Scrub];
+pub const LANES: [Lane; 8] =
+    [Lane::Log, Lane::Spare, Lane::Flush, Lane::Snapshot, Lane::Apply, Lane::Read, Lane::Scrub, Lane::Load];
 
 impl Lane {
     /// Whether payments don't wait for this lane. One waits for a flush only if the next is due before it has ended, and by then the node
     /// has nothing else to do.
     fn can_wait(self) -> bool {
-        matches!(self, Lane::Spare | Lane::Flush | Lane::Snapshot | Lane::Scrub)
+        matches!(self, Lane::Spare | Lane::Flush | Lane::Snapshot | Lane::Scrub | Lane::Load)
     }
 }
 

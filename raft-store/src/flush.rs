@@ -43,11 +43,11 @@ pub(crate) type Flushing = Shared<BoxFuture<'static, Result<Arc<FlushedState>, A
 
 /// Starts and finishes the flushes of a state machine, one at a time.
 pub(crate) struct Flushes {
-    shared: SharedState,
+    pub(crate) shared: SharedState,
     log: LogStore,
     blocking: Arc<dyn Blocking>,
     fatal: Fatal,
-    flusher: Arc<Mutex<Flusher>>,
+    pub(crate) flusher: Arc<Mutex<Flusher>>,
     in_progress: Option<Flushing>,
     /// Of the entries applied since the last freeze.
     log_bytes: u64,
@@ -57,14 +57,13 @@ pub(crate) struct Flushes {
 
 impl Flushes {
     pub(crate) fn new(
-        flusher: Flusher,
+        flusher: Arc<Mutex<Flusher>>,
         shared: SharedState,
         log: LogStore,
         blocking: Arc<dyn Blocking>,
         fatal: Fatal,
     ) -> Flushes {
         let accounts_frozen = shared.read().books.accounts_count();
-        let flusher = Arc::new(Mutex::new(flusher));
         Flushes { shared, log, blocking, fatal, flusher, in_progress: None, log_bytes: 0, accounts_frozen }
     }
 

@@ -24,6 +24,7 @@ pub mod flushed_state;
 pub mod group_folder;
 pub mod inspect;
 pub mod journal;
+mod loading;
 pub mod reader;
 pub mod recover;
 pub mod refusals;
@@ -37,15 +38,21 @@ pub mod state_header;
 pub mod state_machine;
 pub mod testing;
 
-use std::{path::PathBuf, sync::Arc};
+use std::{
+    path::PathBuf,
+    sync::{Arc, Mutex},
+};
 
-use futures_util::future::join;
+use futures_util::{FutureExt as _, future::join};
+use jangbu_ledger::Books;
 use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
+use tokio::sync::watch;
 
 use blocking::{Blocking, Lane, Lanes, run_blocking};
 use engine::{EngineFactory, rocks::RocksEngines};
 use group_folder::GroupFolder;
 use snapshot::Snapshots;
+use state::ReplicaState;
 use vfs::{StdVfs, Vfs};
 
 pub use engine::Scrubbed;
@@ -133,8 +140,8 @@ impl Store {
     }
 }
 
-/// Opens a group's log and state, or creates them in an empty folder. Blocks on the disk for as long as it takes to read the accounts and
-/// the tail of the log, which doesn't grow with history.
+/// Opens a group's log and state, or creates them in an empty folder. Blocks on the disk for as long as it takes to read the tail of the
+/// log, which doesn't grow with history, and the accounts, unless they are loaded in the background.
 pub async fn open(config: StoreConfig, env: StoreEnv) -> Result<Store, StoreError> {
     let fatal = Fatal::default();
     let (vfs, data_dir) = (env.log_vfs.clone(), config.data_dir.clone());
@@ -149,16 +156,25 @@ pub async fn open(config: StoreConfig, env: StoreEnv) -> Result<Store, StoreErro
     let log = LogStore::open(log_setup, env.log_vfs, env.blocking.clone(), fatal.clone());
 
     let group_folder = GroupFolder::new(env.state_vfs, env.engines, group_dir);
-    let filter_bytes = config.state.filter_bytes;
+    let StateConfig { filter_bytes, background_load_accounts_min, .. } = config.state;
     let open_state = move || {
         let number = group_folder.prepare(founded)?;
-        let opened = snapshot::install::open_state(&group_folder, number, filter_bytes)?;
-        Ok::<_, StoreError>((group_folder, number, opened))
+        let (flusher, flushed) = snapshot::install::open_flushed(&group_folder, number, filter_bytes)?;
+        let is_large = founded && background_load_accounts_min.is_some_and(|min| flushed.header.accounts_count >= min);
+        let books = if is_large { Books::stand_in(flushed.header.head.clone()) } else { flushed.restore_books()? };
+        let state = ReplicaState::new(books, flushed.control()?, flushed);
+        Ok::<_, StoreError>((group_folder, number, state, flusher, is_large))
     };
-    let state = async { run_blocking(&*env.blocking, Lane::Snapshot, open_state).await };
+    let state = async {
+        let (group_folder, number, state, flusher, is_large) =
+            run_blocking(&*env.blocking, Lane::Snapshot, open_state).await?;
+        let flushed = state.flushed.clone();
+        let books = is_large.then(|| run_blocking(&*env.blocking, Lane::Load, move || flushed.restore_books()).boxed());
+        Ok::<_, StoreError>((group_folder, number, state, flusher, books))
+    };
     // Both at once; but a state is created only beside a log.
     let (log, state) = if founded { join(log, state).await } else { (Ok(log.await?), state.await) };
-    let (log, (group_folder, number, (state, flusher))) = (log?, state?);
+    let (log, (group_folder, number, state, flusher, loading_books)) = (log?, state?);
 
     let (data_folder, blocking, applied_index) = (folder.clone(), env.blocking.clone(), state.point().log_index);
     let opening = run_blocking(&*env.blocking, Lane::Snapshot, move || {
@@ -175,16 +191,20 @@ pub async fn open(config: StoreConfig, env: StoreEnv) -> Result<Store, StoreErro
         return Err(StoreError::TooNew { version, version_max });
     }
 
-    let state = StateMachine::new(
+    let mut state = StateMachine::new(
         state,
-        flusher,
+        Arc::new(Mutex::new(flusher)),
         snapshots.clone(),
         log.clone(),
         config.state,
         env.blocking.clone(),
         fatal.clone(),
     );
-    let reader = StateReader::new(state.shared.clone(), env.blocking, snapshots.clone(), fatal.clone());
+    let (loader, is_loading) = watch::channel(loading_books.is_some());
+    if let Some(books) = loading_books {
+        state.start_loading(books, loader).await?;
+    }
+    let reader = StateReader::new(state.shared.clone(), is_loading, env.blocking, snapshots.clone(), fatal.clone());
     let incoming = SnapshotReceiver::new(snapshots, state.shared.clone(), log.stats(), version_max, fatal.clone());
     Ok(Store { folder, log_stats: log.stats(), log, state, reader, incoming, fatal })
 }

@@ -19,7 +19,7 @@ mod scan;
 mod transfers;
 mod verify;
 
-use std::sync::Arc;
+use std::sync::{Arc, RwLockReadGuard};
 
 use jangbu_ledger::{Account, AccountId, EventNumber, Head, JournalEvent, QueryFilter, Slot};
 use jangbu_proto::cluster::v1::{AuditRecord, Token};
@@ -29,6 +29,7 @@ use jangbu_raft_log::{
     type_config::LogId,
 };
 pub use scan::EXAMINED_MAX;
+use tokio::sync::watch;
 pub use transfers::Resolution;
 pub use verify::VerifyReport;
 
@@ -70,6 +71,7 @@ impl<T> Page<T> {
 #[derive(Clone)]
 pub struct StateReader {
     shared: SharedState,
+    is_loading: watch::Receiver<bool>,
     blocking: Arc<dyn Blocking>,
     snapshots: Snapshots,
     fatal: Fatal,
@@ -78,11 +80,29 @@ pub struct StateReader {
 impl StateReader {
     pub(crate) fn new(
         shared: SharedState,
+        is_loading: watch::Receiver<bool>,
         blocking: Arc<dyn Blocking>,
         snapshots: Snapshots,
         fatal: Fatal,
     ) -> StateReader {
-        StateReader { shared, blocking, snapshots, fatal }
+        StateReader { shared, is_loading, blocking, snapshots, fatal }
+    }
+
+    /// Whether the accounts are still being loaded in the background. Until they are, no query may be made.
+    pub fn is_loading(&self) -> bool {
+        *self.is_loading.borrow()
+    }
+
+    /// Waits until the accounts are loaded; for ever, if that fails.
+    pub async fn loaded(&self) {
+        if self.is_loading.clone().wait_for(|is_loading| !is_loading).await.is_err() {
+            std::future::pending().await
+        }
+    }
+
+    fn loaded_state(&self) -> RwLockReadGuard<'_, ReplicaState> {
+        assert!(!self.is_loading(), "a stand-in answers no query");
+        self.shared.read()
     }
 
     pub fn applied(&self) -> AppliedPoint {
@@ -90,7 +110,7 @@ impl StateReader {
     }
 
     pub fn mark(&self) -> StateMark {
-        self.shared.read().mark()
+        self.loaded_state().mark()
     }
 
     pub fn head(&self) -> Head {
@@ -98,7 +118,9 @@ impl StateReader {
     }
 
     pub fn accounts_count(&self) -> u64 {
-        self.shared.read().books.accounts_count() as u64
+        let state = self.shared.read();
+        // A stand-in has only the header.
+        (state.books.accounts_count() as u64).max(state.flushed.header.accounts_count.into())
     }
 
     /// Transfers that the rules have refused since this state was opened.
@@ -134,7 +156,7 @@ impl StateReader {
     /// Records of the audit trail from `number` (from 1) on, at most `limit`; and how many there are, with the last one's hash.
     pub async fn audit(&self, number: u64, limit: usize) -> Result<(Vec<AuditRecord>, u64, [u8; 32]), StoreError> {
         let (flushed, recent, count, last_hash) = {
-            let state = self.shared.read();
+            let state = self.loaded_state();
             let recent: Vec<AuditRecord> = state.control.recent_from(number).cloned().collect();
             (state.flushed.clone(), recent, state.control.records_count(), state.control.last_hash())
         };
@@ -195,7 +217,7 @@ impl StateReader {
 
     /// Those that exist, in the order of `ids`.
     pub async fn lookup_accounts(&self, ids: Vec<AccountId>) -> Result<Read<Vec<Account>>, StoreError> {
-        let state = self.shared.read();
+        let state = self.loaded_state();
         let value = ids.iter().filter_map(|id| state.books.account(*id).copied()).collect();
         Ok(Read { at: state.point(), value })
     }
@@ -204,12 +226,12 @@ impl StateReader {
     /// one moment.
     pub async fn query_accounts(&self, filter: QueryFilter) -> Result<Read<Vec<Account>>, StoreError> {
         let limit = filter.limit as usize;
-        let count = self.shared.read().books.accounts_count();
+        let count = self.loaded_state().books.accounts_count();
         let mut found: Vec<Slot> = Vec::new();
         let mut examined = 0;
         while examined < count && found.len() < limit {
             let end = (examined + ACCOUNTS_CHUNK).min(count);
-            let state = self.shared.read();
+            let state = self.loaded_state();
             let matching = (examined..end)
                 .map(|place| if filter.is_reversed() { count - 1 - place } else { place })
                 .filter(|slot| filter.matches_account(&state.books.accounts()[*slot]))
@@ -217,7 +239,7 @@ impl StateReader {
             found.extend(matching.take(limit - found.len()));
             examined = end;
         }
-        let state = self.shared.read();
+        let state = self.loaded_state();
         let value = found.into_iter().map(|slot| *state.books.account_at(slot)).collect();
         Ok(Read { at: state.point(), value })
     }

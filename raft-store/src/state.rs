@@ -35,6 +35,8 @@ pub struct StateConfig {
     pub filter_bytes: usize,
     /// The newest cluster version that this replica takes part in; lower than [`VERSION_MAX`] only where an upgrade is rehearsed.
     pub version_max: u32,
+    /// A state with at least so many accounts is loaded in the background (`loading.rs`); `None`: before `open` returns.
+    pub background_load_accounts_min: Option<u32>,
 }
 
 impl Default for StateConfig {
@@ -44,6 +46,7 @@ impl Default for StateConfig {
             flush_log_bytes: 256 << 20,
             filter_bytes: 64 << 20,
             version_max: VERSION_MAX,
+            background_load_accounts_min: None,
         }
     }
 }

@@ -10,9 +10,12 @@
 //! * Every responder is called, after its entry was applied.
 //! * An entry that this program can't read, and any error of the disk, stops the replica.
 //!
-//! Not here: the rules (`ledger`), when to flush (`flush.rs`), snapshots (`snapshot.rs`).
+//! Not here: the rules (`ledger`), when to flush (`flush.rs`), snapshots (`snapshot.rs`), a start with many accounts (`loading.rs`).
 
-use std::{io, sync::Arc};
+use std::{
+    io,
+    sync::{Arc, Mutex},
+};
 
 use bytes::Bytes;
 use futures_util::{Stream, TryStreamExt};
@@ -39,6 +42,7 @@ use prost::Message as _;
 use crate::{
     flush::{Flusher, Flushes},
     flushed_state::{FlushedState, FoundId},
+    loading::Loading,
     snapshot::{Snapshot, SnapshotBuilder, SnapshotData, Snapshots, install},
     state::{ReplicaState, SharedState, StateConfig},
 };
@@ -58,6 +62,8 @@ pub struct StateMachine {
     pub(crate) config: StateConfig,
     pub(crate) blocking: Arc<dyn Blocking>,
     pub(crate) fatal: Fatal,
+    /// While this is a stand-in (`loading.rs`).
+    pub(crate) loading: Option<Loading>,
     scratch: Scratch,
 }
 
@@ -92,7 +98,7 @@ struct DiskLookupResults {
 impl StateMachine {
     pub(crate) fn new(
         state: ReplicaState,
-        flusher: Flusher,
+        flusher: Arc<Mutex<Flusher>>,
         snapshots: Snapshots,
         log: LogStore,
         config: StateConfig,
@@ -108,6 +114,7 @@ impl StateMachine {
             config,
             blocking,
             fatal,
+            loading: None,
             scratch: Scratch::default(),
         }
     }
@@ -311,6 +318,7 @@ impl StateMachine {
 
     async fn apply_or_fail(&mut self, entry: Entry) -> io::Result<AppliedEntry> {
         self.fatal.check()?;
+        self.finish_loading().await.map_err(io::Error::other)?;
         self.apply_entry(entry).await.map_err(|error| self.fail(error))
     }
 
@@ -341,15 +349,25 @@ fn execute_admin(
     version_max: u32,
 ) -> Result<Bytes, StoreError> {
     let now = time.max(state.books.head().last_timestamp + 1);
-    let record = state.control.apply(id.index, now, command, version_max);
-    let record = record.map_err(|error| match error {
-        ControlError::TooNew { version, version_max } => StoreError::TooNew { version, version_max },
-        ControlError::Unreadable(_) => StoreError::unreadable_entry(id.index, &error.to_string()),
-    })?;
-    let reply = record.encode_to_vec();
+    let record = apply_to_control(state, id, now, command, version_max)?;
     state.books.advance(now);
     state.advance(id);
-    Ok(reply.into())
+    Ok(record)
+}
+
+/// The part of that which changes the control state.
+pub(crate) fn apply_to_control(
+    state: &mut ReplicaState,
+    id: LogId,
+    now: u64,
+    command: &[u8],
+    version_max: u32,
+) -> Result<Bytes, StoreError> {
+    match state.control.apply(id.index, now, command, version_max) {
+        Ok(record) => Ok(record.encode_to_vec().into()),
+        Err(ControlError::TooNew { version, version_max }) => Err(StoreError::TooNew { version, version_max }),
+        Err(error @ ControlError::Unreadable(_)) => Err(StoreError::unreadable_entry(id.index, &error.to_string())),
+    }
 }
 
 /// Splits off the events of the next request.
@@ -415,7 +433,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), io::Error> {
         let state = self.shared.read();
-        Ok((state.applied, state.membership.clone()))
+        Ok((self.loading.as_ref().map_or(state.applied, |loading| loading.until), state.membership.clone()))
     }
 
     async fn apply<S>(&mut self, entries: S) -> Result<(), io::Error>
@@ -427,9 +445,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 
     /// Freezes here, between two entries; the flush and the checkpoint run beside the entries that follow.
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
-        let flushing = match self.flushes.start().await {
-            Ok(flushing) => Ok(flushing),
-            Err(error) => Err(self.fatal.raise(error)),
+        let flushing = match self.finish_loading().await {
+            Ok(()) => self.flushes.start().await.map_err(|error| self.fatal.raise(error)),
+            Err(cause) => Err(cause),
         };
         SnapshotBuilder::new(self.snapshots.clone(), flushing, self.fatal.clone())
     }
@@ -439,6 +457,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         meta: &jangbu_raft_log::type_config::SnapshotMeta,
         snapshot: SnapshotData,
     ) -> Result<(), io::Error> {
+        self.finish_loading().await.map_err(io::Error::other)?;
         match self.install(meta, snapshot).await {
             Ok(()) => Ok(()),
             Err(error) => Err(self.fail(error)),

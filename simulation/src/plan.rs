@@ -72,6 +72,9 @@ pub struct Tuning {
     pub latency_ms: u64,
     /// Accounts with a small balance, from which clients pay.
     pub wallets: u64,
+    /// Whether nodes start as they do with many accounts: serving before these are loaded.
+    #[serde(default)]
+    pub loads_in_background: bool,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize, PartialEq)]
@@ -169,6 +172,7 @@ impl Plan {
                 deadline_ms: 2_000,
                 latency_ms: 2,
                 wallets: 12,
+                loads_in_background: false,
             },
             clients: vec![
                 client(&[Habit::Pay, Habit::Repeat]),

@@ -28,7 +28,7 @@ use super::{
 use crate::{
     authorization::Authorization,
     error::CallError,
-    group::{Group, administration::Actor, leadership::Route},
+    group::{Group, administration::Actor, leadership::Route, loading::check_loaded},
     health::Health,
     process::Process,
 };
@@ -290,6 +290,7 @@ impl Operator for OperatorApi {
     ) -> Result<Response<v1::TakeSnapshotReply>, Status> {
         let deadline = deadline(request.metadata(), &self.process.config.limits);
         let caller = actor(&authorization_of(&request));
+        check_loaded(&self.group.state).map_err(to_status)?;
         let taken = self
             .group
             .administration
@@ -403,6 +404,7 @@ impl OperatorApi {
         if !(1..=RECORDS_MAX).contains(&limit) {
             return Err(Malformed::new("limit", format!("{limit} is not within 1 to {RECORDS_MAX}")).into());
         }
+        check_loaded(&self.group.state)?;
         let (records, records_count, last_hash) = self.group.state.audit(asked.from_number.max(1), limit).await?;
         Ok(v1::AuditReply { records, records_count, last_hash: last_hash.to_vec().into() })
     }

@@ -211,7 +211,7 @@ impl Membership {
         let metrics = self.metrics();
         let this = self.identity.node_id;
         let to = match to {
-            0 => furthest_voter(&metrics)
+            0 => furthest_voter(&metrics, &self.peers)
                 .ok_or_else(|| CallError::precondition(reason::UNKNOWN_NODE, "no other voter answers"))?,
             to if metrics.membership_config.voter_ids().any(|id| id == to) => to,
             to => return Err(CallError::precondition(reason::UNKNOWN_NODE, format!("node {to} isn't a voter"))),
@@ -221,6 +221,9 @@ impl Membership {
         }
         if lag_entries(&metrics, to).is_none_or(|lag| lag > LAG_ENTRIES_MAX) {
             return Err(CallError::precondition(reason::LAGGING, format!("node {to} has yet to catch up")));
+        }
+        if self.peers.common.is_loading(to) {
+            return Err(CallError::precondition(reason::LAGGING, format!("node {to} is loading its accounts")));
         }
         self.raft.trigger().transfer_leader(to).await.map_err(stopped)?;
         let mut leadership = self.leadership.clone();
@@ -440,10 +443,10 @@ pub fn lag_entries(metrics: &RaftMetrics<TypeConfig>, id: u64) -> Option<u64> {
     Some(last.saturating_sub(matched))
 }
 
-/// The most up-to-date voter other than this node.
-pub fn furthest_voter(metrics: &RaftMetrics<TypeConfig>) -> Option<u64> {
+/// The most up-to-date voter other than this node; one that is loading its accounts only if all are.
+fn furthest_voter(metrics: &RaftMetrics<TypeConfig>, peers: &Peers) -> Option<u64> {
     let others = metrics.membership_config.voter_ids().filter(|id| *id != metrics.id);
-    others.filter_map(|id| Some((lag_entries(metrics, id)?, id))).min().map(|(_, id)| id)
+    others.filter_map(|id| Some((peers.common.is_loading(id), lag_entries(metrics, id)?, id))).min().map(|(.., id)| id)
 }
 
 type Changed = Result<Result<(), RaftError<TypeConfig, ClientWriteError<TypeConfig>>>, tokio::time::error::Elapsed>;

@@ -279,7 +279,7 @@ fn in_ns(staleness: Option<Duration>) -> u64 {
     staleness.map_or(STALENESS_UNKNOWN, |staleness| staleness.as_nanos() as u64)
 }
 
-fn check_staleness(staleness: Option<Duration>, max: Duration) -> Result<(), CallError> {
+pub fn check_staleness(staleness: Option<Duration>, max: Duration) -> Result<(), CallError> {
     match staleness {
         Some(staleness) if staleness <= max => Ok(()),
         staleness => {

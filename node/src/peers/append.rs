@@ -163,6 +163,7 @@ fn answers_of<'s>(
         };
         match answer {
             Ok(Some(reply)) => {
+                link.note_loading(reply.is_loading);
                 let answer = convert::append_result_from_wire(reply).map_err(|error| network_error(error.to_string()));
                 if let (Some(sent), Ok(result)) = (progress.answered(), &answer) {
                     link.common.acknowledgements.answered(link.id, sent, result);

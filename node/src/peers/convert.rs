@@ -57,14 +57,14 @@ pub fn vote_reply_from_wire(reply: wire::VoteReply) -> Result<VoteResponse<TypeC
     Ok(VoteResponse::new(vote, reply.last_log_id.map(log_id_from_wire), reply.granted))
 }
 
-pub fn append_result_to_wire(result: StreamAppendResult<TypeConfig>) -> wire::AppendReply {
+pub fn append_result_to_wire(result: StreamAppendResult<TypeConfig>, is_loading: bool) -> wire::AppendReply {
     use wire::append_reply::Outcome;
     let outcome = match result {
         Ok(matched) => Outcome::Matched(wire::Matched { log_id: matched.as_ref().map(log_id_to_wire) }),
         Err(StreamAppendError::Conflict(id)) => Outcome::Conflict(log_id_to_wire(&id)),
         Err(StreamAppendError::HigherVote(vote)) => Outcome::HigherVote(vote_to_wire(&vote)),
     };
-    wire::AppendReply { outcome: Some(outcome) }
+    wire::AppendReply { outcome: Some(outcome), is_loading }
 }
 
 pub fn append_result_from_wire(reply: wire::AppendReply) -> Result<StreamAppendResult<TypeConfig>, Malformed> {

@@ -58,8 +58,9 @@ impl Heartbeats {
                 (stream.reply().await, stream)
             }
         };
-        let result = convert::append_result_from_wire(reply.map_err(failed)?);
-        let result = result.map_err(|error| network_error(error.to_string()))?;
+        let reply = reply.map_err(failed)?;
+        link.note_loading(reply.is_loading);
+        let result = convert::append_result_from_wire(reply).map_err(|error| network_error(error.to_string()))?;
         link.common.acknowledgements.answered(link.id, sent, &result);
         match result {
             Ok(_) => self.idle = Some(stream),

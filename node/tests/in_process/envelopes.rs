@@ -3,7 +3,7 @@ use std::fs;
 use jangbu_node::NodeError;
 use jangbu_proto::{
     cluster::v1::{
-        AppendRequest, DigestsRequest, Envelope, ForwardRequest, IdentifyRequest, ReadIndexRequest,
+        AppendRequest, DigestsRequest, Envelope, ForwardRequest, LookupRequest, IdentifyRequest, ReadIndexRequest,
         TransferLeaderRequest, Vote, VoteRequest, operator_client::OperatorClient, peer_client::PeerClient,
     },
     reason::details,
@@ -33,6 +33,7 @@ impl Cluster {
 
     async fn digests(&self, to: u64, envelope: Option<Envelope>) -> Result<(), Status> {
         let mut peer = PeerClient::new(channel(&self.nodes[&to].peer_address));
+        peer.lookup(LookupRequest { envelope: envelope.clone(), ..LookupRequest::default() }).await.map(|_| ()),
         peer.digests(DigestsRequest { envelope }).await.map(|_| ())
     }
 }

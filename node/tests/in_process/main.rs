@@ -15,6 +15,7 @@ mod gray_failures;
 mod harness;
 mod health;
 mod http;
+mod loading;
 mod membership;
 mod metrics;
 mod payments;

@@ -21,7 +21,7 @@ const DISK_CHUNK: usize = 4_096;
 impl StateReader {
     pub async fn query_transfers(&self, filter: QueryFilter) -> Result<Read<Page<Transfer>>, StoreError> {
         let (at, end) = {
-            let state = self.shared.read();
+            let state = self.loaded_state();
             (state.point(), state.books.head().next_event)
         };
         let (min, max) = (filter.timestamp_min, filter.timestamp_max);
@@ -46,7 +46,7 @@ impl StateReader {
         ledgers: Option<Vec<u32>>,
     ) -> Result<Read<Page<ChangeEvent>>, StoreError> {
         let (at, end) = {
-            let state = self.shared.read();
+            let state = self.loaded_state();
             (state.point(), state.books.head().next_event)
         };
         let first = self.first_event_at(filter.timestamp_min, end).await?;
@@ -57,7 +57,7 @@ impl StateReader {
         };
         let scan = self.run_scan(first, end, false, filter.limit as usize, matches).await?;
         let scanned_to = if scan.has_stopped_early() { scan.last_event_timestamp } else { 0 };
-        let state = self.shared.read();
+        let state = self.loaded_state();
         let items = scan.items.into_iter().map(|event| change_event(&state, event)).collect();
         Ok(Read { at, value: Page { items, scanned_to } })
     }
@@ -89,7 +89,7 @@ impl StateReader {
         let mut scan = Scan { first, end, reversed, limit, examined: 0, items, last_timestamp, last_event_timestamp };
         while !scan.is_done() {
             let flushed = {
-                let state = self.shared.read();
+                let state = self.loaded_state();
                 if scan.next() >= state.books.recent_first() {
                     scan.step_in_memory(&state, &matches);
                     continue;
@@ -105,7 +105,7 @@ impl StateReader {
     /// The first event at or after a log time, below `end`.
     async fn first_event_at(&self, timestamp: u64, end: EventNumber) -> Result<EventNumber, StoreError> {
         let flushed = {
-            let state = self.shared.read();
+            let state = self.loaded_state();
             let first = state.books.recent_first();
             if first < end && event_in_memory(&state, first).timestamp < timestamp {
                 return Ok(first_where(first, end, |number| event_in_memory(&state, number).timestamp >= timestamp));
@@ -117,7 +117,7 @@ impl StateReader {
 
     /// A number at or below `end` such that no transfer from it on has a timestamp up to `timestamp`.
     async fn first_transfer_after(&self, timestamp: u64, end: EventNumber) -> Result<EventNumber, StoreError> {
-        let flushed = self.shared.read().flushed.clone();
+        let flushed = self.loaded_state().flushed.clone();
         if flushed.header.head.last_transfer_timestamp <= timestamp {
             return Ok(end);
         }

@@ -35,7 +35,7 @@ impl StateReader {
     /// Those that exist, in the order of `ids`.
     pub async fn lookup_transfers(&self, ids: Vec<TransferId>) -> Result<Read<Vec<Transfer>>, StoreError> {
         let (at, mut found, suspects, flushed) = {
-            let state = self.shared.read();
+            let state = self.loaded_state();
             let (found, unknown) = recent_transfers(&state, &ids);
             (state.point(), found, state.flushed.suspects(&unknown), state.flushed.clone())
         };
@@ -58,7 +58,7 @@ impl StateReader {
     /// What is known of those that were refused and haven't been created since, in the order of `ids`.
     pub async fn lookup_refusals(&self, ids: Vec<TransferId>) -> Result<Read<Vec<Refusal>>, StoreError> {
         let (at, known, flushed) = {
-            let state = self.shared.read();
+            let state = self.loaded_state();
             let known = ids.into_iter().map(|id| (id, state.books.recent_id(id), state.refusals.get(id)));
             (state.point(), known.collect::<Vec<_>>(), state.flushed.clone())
         };
@@ -99,7 +99,7 @@ impl StateReader {
     /// What became of a pending transfer. `None`: the id is not that of one.
     pub async fn resolution(&self, id: TransferId) -> Result<Read<Option<Resolution>>, StoreError> {
         let (at, recent, flushed) = {
-            let state = self.shared.read();
+            let state = self.loaded_state();
             let event = match state.books.recent_id(id) {
                 Some(IdState::Event(number)) => Some((number, *event_in_memory(&state, number))),
                 Some(IdState::Burnt) | None => None,
@@ -122,7 +122,7 @@ impl StateReader {
     /// `debit`: the account that `pending` debits.
     async fn resolution_of(&self, pending: EventNumber, debit: Slot) -> Result<Read<Option<Resolution>>, StoreError> {
         let (at, recent, flushed) = {
-            let state = self.shared.read();
+            let state = self.loaded_state();
             let recent = state
                 .books
                 .recent_pending_state(pending)
@@ -152,7 +152,7 @@ impl StateReader {
     ) -> Result<Read<Page<T>>, StoreError> {
         let limit = filter.limit as usize;
         let (at, slot, recent, before, flushed) = {
-            let state = self.shared.read();
+            let state = self.loaded_state();
             let account = state
                 .books
                 .slot(filter.account_id)

@@ -64,7 +64,8 @@ impl Snapshots {
         let number = self.state_number() + 1;
         let dir = folder.make_state(number)?;
         self.link_files(snapshot, &dir)?;
-        let (state, flusher) = open_state(folder, number, filter_bytes)?;
+        let (flusher, flushed) = open_flushed(folder, number, filter_bytes)?;
+        let state = ReplicaState::new(flushed.restore_books()?, flushed.control()?, flushed);
         check_is_described(&state, snapshot.description(), &dir)?;
         // Kept before the switch: then the log is purged up to the state, and a follower that lacks that part needs the snapshot. If a crash comes
         // between the two, the kept one is ahead of the state and the next start removes it.
@@ -137,14 +138,11 @@ pub(crate) fn try_open(folder: &GroupFolder, dir: &Path, manifest: &Manifest) ->
     check_is_described(&ReplicaState::new(flushed.restore_books()?, flushed.control()?, flushed), manifest, dir)
 }
 
-/// Opens the state in a folder and loads its accounts. Blocks on the disk.
-pub(crate) fn open_state(
+/// Opens the state in a folder, without its accounts. Blocks on the disk.
+pub(crate) fn open_flushed(
     folder: &GroupFolder,
     number: u64,
     filter_bytes: usize,
-) -> Result<(ReplicaState, Flusher), StoreError> {
-    let flushed = FlushedState::open(folder.engines.open(&folder.state(number))?, filter_bytes)?;
-    let (flusher, flushed) = Flusher::new(flushed, filter_bytes)?;
-    let books = flushed.restore_books()?;
-    Ok((ReplicaState::new(books, flushed.control()?, flushed), flusher))
+) -> Result<(Flusher, Arc<FlushedState>), StoreError> {
+    Flusher::new(FlushedState::open(folder.engines.open(&folder.state(number))?, filter_bytes)?, filter_bytes)
 }

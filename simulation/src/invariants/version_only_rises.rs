@@ -16,7 +16,11 @@ impl Invariant for VersionOnlyRises {
         "version_only_rises"
     }
 
-    fn check(&mut self, Observation { node, status, .. }: &Observation) -> Option<String> {
+    fn check(&mut self, now @ Observation { node, status, .. }: &Observation) -> Option<String> {
+        // It knows the version of an entry that it has yet to apply again.
+        if now.is_loading() {
+            return None;
+        }
         let (version, applied) = (status.cluster_version, status.applied_index);
         let (first, last) = self.seen.entry(version).or_insert((applied, applied));
         (*first, *last) = (applied.min(*first), applied.max(*last));

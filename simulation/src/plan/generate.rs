@@ -24,6 +24,7 @@ impl Plan {
             deadline_ms: *rng.pick(&[500, 2_000, 5_000]),
             latency_ms: *rng.pick(&[1, 2, 5]),
             wallets: *rng.pick(&[3, 12, 60]),
+            loads_in_background: Rng::new(seed, "loading").percent(40),
         };
         let clients = clients(&mut rng);
         let mut faults = faults(nodes, duration_ms, &mut rng);

@@ -1,0 +1,164 @@
+//! A node that starts with many accounts: what it does before it has loaded them.
+
+use std::{
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use futures_util::future::BoxFuture;
+use jangbu_node::{Environment, NodeConfig};
+use jangbu_proto::{
+    cluster::v1::{CreateTokenRequest, ListTokensRequest, MoveLeaderRequest, RevokeTokenRequest, Role, Token},
+    jangbu::v1::LookupTransfersRequest,
+};
+use jangbu_raft_store::blocking::{Blocking, Lane, Work};
+use tokio::time::sleep;
+use tonic::Status;
+
+use crate::harness::{Cluster, local, number, reason, slow_elections};
+
+/// Loaders that wait until the test lets them go on.
+#[derive(Default)]
+struct Gate(Mutex<Vec<Work>>);
+
+impl Gate {
+    fn open(&self) {
+        self.0.lock().unwrap().drain(..).for_each(|work| work());
+    }
+}
+
+struct GatedLoading {
+    gate: Arc<Gate>,
+    blocking: Arc<dyn Blocking>,
+}
+
+impl Blocking for GatedLoading {
+    fn run(&self, lane: Lane, work: Work) -> BoxFuture<'static, ()> {
+        if lane != Lane::Load {
+            return self.blocking.run(lane, work);
+        }
+        self.gate.0.lock().unwrap().push(work);
+        // `run_blocking` waits for the result itself.
+        Box::pin(async {})
+    }
+}
+
+fn loads_in_background(config: &mut NodeConfig) {
+    slow_elections(config);
+    config.storage.background_load_accounts_min = 0;
+    // The accounts and one payment are flushed; the next payment is only in the log.
+    config.storage.flush_events = Some(3);
+}
+
+/// A cluster in which account 1 has paid 20.
+async fn cluster() -> (Cluster, Arc<Gate>) {
+    let gate = Arc::new(Gate::default());
+    let kept = gate.clone();
+    let world = move |_| {
+        let mut environment = Environment::production();
+        let blocking = environment.store.blocking;
+        environment.store.blocking = Arc::new(GatedLoading { gate: kept.clone(), blocking });
+        environment
+    };
+    let cluster = Cluster::in_world(3, loads_in_background, world).await;
+    cluster.open_accounts().await;
+    cluster.pay(1, 1, 10).await;
+    cluster.pay(1, 2, 10).await;
+    (cluster, gate)
+}
+
+/// Restarts a follower whose log says that all so far is committed, and returns it.
+async fn restart_a_follower(cluster: &mut Cluster) -> u64 {
+    let follower = cluster.a_follower().await;
+    cluster.until_equal().await;
+    // The commit index is written with the next record: that of a repeated payment.
+    cluster.pay(1, 2, 10).await;
+    cluster.until_equal().await;
+    cluster.stop(follower).await;
+    cluster.start(follower).await;
+    cluster.leader(follower).await;
+    follower
+}
+
+async fn transfers_found(cluster: &Cluster, id: u64) -> Result<usize, Status> {
+    let request = LookupTransfersRequest { ids: (1..=3).map(number).collect(), ..Default::default() };
+    Ok(cluster.ledger(id).await.lookup_transfers(request).await?.into_inner().transfers.len())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn it_is_part_of_the_quorum_and_serves_payments_and_balances() {
+    let (mut cluster, gate) = cluster().await;
+    let loading = restart_a_follower(&mut cluster).await;
+    let leader = cluster.leader(loading).await;
+    cluster.kill(6 - leader - loading).await;
+
+    cluster.pay(loading, 3, 10).await;
+    assert_eq!(cluster.paid(loading, None).await.unwrap(), 30);
+    assert_eq!(cluster.paid(loading, local()).await.unwrap(), 30);
+    assert_eq!(reason(&transfers_found(&cluster, loading).await.unwrap_err()), "NOT_READY");
+    let status = cluster.status(loading).await.unwrap();
+    assert_eq!((status.ready, status.not_ready_because.as_str()), (false, "it is loading its accounts"));
+
+    gate.open();
+    cluster.until_ready(loading).await;
+    assert_eq!(transfers_found(&cluster, loading).await.unwrap(), 3);
+    cluster.until_equal().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn alone_it_answers_no_balance_before_it_has_applied_its_log() {
+    let (mut cluster, gate) = cluster().await;
+    let loading = restart_a_follower(&mut cluster).await;
+    for other in (1..=3).filter(|id| *id != loading) {
+        cluster.kill(other).await;
+    }
+    assert_eq!(reason(&cluster.paid(loading, local()).await.unwrap_err()), "NOT_READY");
+
+    gate.open();
+    cluster.until(loading, "it has loaded", |status| !status.not_ready_because.contains("loading")).await;
+    assert_eq!(cluster.paid(loading, local()).await.unwrap(), 20);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn it_knows_of_a_revocation_since_its_last_flush() {
+    let (mut cluster, gate) = cluster().await;
+    let token = Token {
+        token_id: "shop".into(),
+        secret_hash: vec![7; 32].into(),
+        role: Role::Writer.into(),
+        ..Token::default()
+    };
+    let mut operator = cluster.operator(1).await;
+    operator.create_token(CreateTokenRequest { token: Some(token) }).await.unwrap();
+    operator.revoke_token(RevokeTokenRequest { token_id: "shop".into() }).await.unwrap();
+    let loading = restart_a_follower(&mut cluster).await;
+
+    let tokens = cluster.operator(loading).await.list_tokens(ListTokensRequest {}).await.unwrap().into_inner().tokens;
+    assert!(matches!(&tokens[..], [token] if token.revoked_at > 0), "{tokens:?}");
+    gate.open();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn it_is_not_given_the_leadership_and_does_not_take_it() {
+    let (mut cluster, gate) = cluster().await;
+    let loading = restart_a_follower(&mut cluster).await;
+    let leader = cluster.leader(loading).await;
+    let other = 6 - leader - loading;
+    // With its acknowledgement alone, so the leader has heard that it loads.
+    cluster.kill(other).await;
+    cluster.pay(leader, 3, 10).await;
+    let refused = cluster.operator(leader).await.move_leader(MoveLeaderRequest { node_id: loading }).await.unwrap_err();
+    assert!(refused.message().contains("loading"), "{refused:?}");
+
+    // Only the loading node has all entries: no other can be elected.
+    cluster.kill(leader).await;
+    cluster.start(other).await;
+    gate.0.lock().unwrap().pop().expect("the other loads, too")();
+    // Several election timeouts.
+    sleep(Duration::from_secs(3)).await;
+    assert_eq!(cluster.status(loading).await.unwrap().role, "Follower");
+
+    gate.open();
+    cluster.pay(other, 4, 10).await;
+    assert_eq!(cluster.paid(other, None).await.unwrap(), 40);
+}
