@@ -4,12 +4,9 @@
 
 use std::{future::poll_fn, pin::Pin, task::Poll, time::Duration};
 
-use jangbu_proto::convert::Consistency;
+use jangbu_proto::{convert::Consistency, less_answer_margin};
 use tokio::time::Instant;
 use tonic::Request;
-
-/// As a node subtracts from the time of a unary call.
-const ANSWER_MARGIN_MAX: Duration = Duration::from_millis(20);
 
 /// What a call does. It decides whether a call in doubt is retried, and which other calls show that a node still answers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,8 +43,7 @@ impl TimeLimit {
 
     /// For a request on a stream, where the node takes it literally: less the time that its answer needs to get here.
     pub(crate) fn deadline_ms(self) -> u32 {
-        let left = self.0 - ANSWER_MARGIN_MAX.min(self.0 / 10);
-        left.as_millis().clamp(1, u32::MAX.into()) as u32
+        less_answer_margin(self.0).as_millis().clamp(1, u32::MAX.into()) as u32
     }
 }
 

@@ -13,14 +13,11 @@ pub mod status;
 
 use std::time::Duration;
 
+use jangbu_proto::less_answer_margin;
 use tokio::time::Instant;
 use tonic::metadata::MetadataMap;
 
 use crate::config::Limits;
-
-/// Subtracted from a caller's deadline, so that the answer still reaches it: otherwise the call ends at the caller first, which
-/// then never learns whether anything was done.
-const ANSWER_MARGIN_MAX: Duration = Duration::from_millis(20);
 
 /// When a call must be answered that has just arrived: the caller's deadline or the default, up to the maximum.
 pub fn deadline(metadata: &MetadataMap, limits: &Limits) -> Instant {
@@ -29,10 +26,7 @@ pub fn deadline(metadata: &MetadataMap, limits: &Limits) -> Instant {
 
 /// The same by the time that the caller waits; `None`: it doesn't say.
 fn deadline_within(arrived: Instant, left: Option<Duration>, limits: &Limits) -> Instant {
-    let left = match left {
-        Some(left) => left - ANSWER_MARGIN_MAX.min(left / 10),
-        None => limits.deadline_default(),
-    };
+    let left = left.map_or(limits.deadline_default(), less_answer_margin);
     arrived + left.min(limits.deadline_max())
 }
 
