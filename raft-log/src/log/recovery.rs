@@ -264,7 +264,7 @@ impl Folder<'_> {
         let mut buffer = Vec::new();
         let scan = self.scan(listing, must_exist, &mut buffer)?;
         // A reused segment always has old records behind its end, so most starts need no more than this.
-        if scan.headless.is_none() && (!scan.torn || self.has_tail(&scan, &buffer)?) {
+        if scan.headless.is_none() && (!scan.torn || self.is_tail_unchanged(&scan, &buffer)?) {
             return Ok(scan);
         }
         let again = self.scan(listing, must_exist, &mut buffer)?;
@@ -276,7 +276,7 @@ impl Folder<'_> {
     }
 
     /// Whether a second read finds the same behind the end of the log. `newest`: the newest segment as it was scanned.
-    fn has_tail(&self, scan: &Scan, newest: &[u8]) -> Result<bool, StoreError> {
+    fn is_tail_unchanged(&self, scan: &Scan, newest: &[u8]) -> Result<bool, StoreError> {
         let file = scan.files.last().expect("a torn tail lies in a segment");
         let read = || {
             let (opened, mut again) = (self.vfs.open(&file.path, OpenMode::Read)?, vec![0; COMPARED_BYTES]);
