@@ -8,9 +8,10 @@ use jangbu_proto::{
         ReadOptions, TransfersReply, read_options::Consistency,
     },
 };
+use tokio::time::{Instant, timeout};
 use tonic::{Code, Request};
 
-use crate::harness::{Cluster, local, long_leases, number, reason, uint};
+use crate::harness::{Cluster, PATIENCE, local, long_leases, number, reason, uint};
 
 fn bounded(max_ms: u32) -> Option<Consistency> {
     Some(Consistency::BoundedStaleness(BoundedStaleness { max_ms }))
@@ -85,7 +86,7 @@ async fn a_follower_and_its_leader_are_no_quorum_of_four() {
     for id in (1..=4).filter(|id| ![leader, follower].contains(id)) {
         cluster.kill(id).await;
     }
-    let read = tokio::time::timeout(Duration::from_millis(500), cluster.paid(follower, None)).await;
+    let read = timeout(Duration::from_millis(500), cluster.paid(follower, None)).await;
     assert!(!matches!(read, Ok(Ok(_))), "{read:?}");
 }
 
@@ -129,4 +130,15 @@ async fn the_stream_of_histories_answers_as_calls_do_and_ends_with_its_first_err
     }
     let error = replies.message().await.unwrap_err();
     assert!(error.code() == Code::InvalidArgument && error.message().contains("filter"), "{error:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_node_ends_a_stream_of_histories_when_it_is_old() {
+    let cluster = Cluster::of(1).await;
+    let mut ledger = cluster.ledger(1).await;
+    let began = Instant::now();
+    let mut replies = ledger.histories(stream::pending::<HistoriesRequest>()).await.unwrap().into_inner();
+    let end = timeout(PATIENCE, replies.message()).await.expect("the node ends it");
+    assert!(matches!(end, Ok(None)), "{end:?}");
+    assert!(began.elapsed() >= Duration::from_secs(5), "not before the age that the API promises");
 }
