@@ -117,7 +117,8 @@ impl Cluster {
         Self::fresh_in(count, adjust, Box::new(world)).await.initialized().await
     }
 
-    async fn initialized(self) -> Self {
+    /// Makes fresh nodes into a cluster.
+    pub async fn initialized(self) -> Self {
         let cluster = self;
         let count = cluster.nodes.len() as u64;
         let addresses = cluster.nodes.values().map(|node| node.peer_address.clone()).collect();

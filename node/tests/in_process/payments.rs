@@ -2,15 +2,16 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, future::join_all, stream};
 use jangbu_proto::{
-    convert::pack_transfers,
+    convert::{pack_accounts, pack_transfers},
     jangbu::v1::{
-        CreateTransfersRequest, Operation, SubmitRequest, ledger_client::LedgerClient, submit_reply::Outcome,
+        Account, CreateAccountsRequest, CreateTransfersRequest, Operation, SubmitRequest, ledger_client::LedgerClient,
+        submit_reply::Outcome,
     },
 };
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tonic::transport::Channel;
 
-use crate::harness::{CREATED, Cluster, EXISTS, PATIENCE, pay_once, payment};
+use crate::harness::{CREATED, Cluster, EXISTS, PATIENCE, pay_once, payment, uint};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_payment_through_each_node_is_seen_on_all() {
@@ -125,6 +126,29 @@ async fn a_packed_stream_answers_each_request_by_its_tag() {
     seen.sort_unstable();
     assert_eq!(seen, (0..50).chain([99]).collect::<Vec<_>>());
     assert_eq!(cluster.paid(follower, None).await.unwrap(), 500);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_request_that_waits_for_a_leader_is_withdrawn_when_its_stream_is_dropped() {
+    // Neither the batcher nor the deadline ends the request while this test waits.
+    let cluster = Cluster::fresh(1, |config| config.limits.queue_wait_ms_max = 60_000).await;
+    let deadline = Instant::now() + Duration::from_secs(40);
+    let until_queued = async |count: u64| {
+        while cluster.metric(1, "jangbu_queue_requests").await != count {
+            assert!(Instant::now() < deadline, "waited in vain for {count} queued requests");
+            sleep(Duration::from_millis(20)).await;
+        }
+    };
+    let accounts = vec![Account { id: uint(1), ledger: 1, code: 1, ..Account::default() }];
+    let records = pack_accounts(&CreateAccountsRequest { accounts }).expect("a good account").records;
+    let request = SubmitRequest { tag: 1, operation: Operation::CreateAccounts as i32, records, deadline_ms: 60_000 };
+    let mut ledger = cluster.ledger(1).await;
+    let replies = ledger.submit(stream::iter([request])).await.unwrap();
+    until_queued(1).await;
+    drop(replies);
+    until_queued(0).await;
+    // Fails if account 1 exists.
+    cluster.initialized().await.open_accounts().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
