@@ -1,5 +1,7 @@
 //! Jangbu: a cluster of `jangbu dev`, with default settings.
 
+mod unbatched;
+
 use std::{
     path::{Path, PathBuf},
     time::{Duration, Instant},
@@ -20,11 +22,6 @@ use jangbu_ops::{
         process::ProcessHandle,
     },
 };
-use jangbu_proto::{
-    convert,
-    jangbu::v1::{LookupAccountsRequest, ReadOptions, ledger_client::LedgerClient},
-};
-use tonic::transport::Channel;
 
 use crate::{
     system::{Caller, PLACES, System},
@@ -63,21 +60,6 @@ impl Jangbu {
         let count = endpoints.len();
         endpoints.rotate_left(number % count);
         Ok(connection::client(&endpoints, TIMEOUT, &self.cluster.transport()?)?)
-    }
-
-    /// Callers with a connection to each node, the leader's first.
-    async fn unbatched_callers(&self, row: &Row, leader: usize) -> Result<Vec<Box<dyn Caller>>> {
-        let Work::Lookup(freshness) = row.work else { bail!("only lookups are sent without the library") };
-        let read = convert::consistency_to_wire(consistency(freshness));
-        let mut nodes = Vec::new();
-        for address in self.cluster.client_addresses() {
-            nodes.push(LedgerClient::new(Channel::from_shared(format!("http://{address}"))?.connect().await?));
-        }
-        nodes.rotate_left(leader);
-        let caller = |number: usize| {
-            Box::new(UnbatchedCaller { nodes: nodes.clone(), place: number % nodes.len(), read }) as Box<dyn Caller>
-        };
-        Ok((0..row.callers_count as usize).map(caller).collect())
     }
 
     async fn kill(&mut self, leads: bool) -> Result<()> {
@@ -146,7 +128,11 @@ impl System for Jangbu {
             let clients_count = match row.access {
                 Access::ClientPerNode => PLACES.len(),
                 Access::OneClient | Access::Stream => 1,
-                Access::Unbatched => return self.unbatched_callers(row, leader).await,
+                Access::Unbatched | Access::Http => {
+                    let mut nodes = self.cluster.nodes.clone();
+                    nodes.rotate_left(leader);
+                    return unbatched::callers(row, &nodes).await;
+                }
             };
             // The leader's first. All callers of a client share its connection, and it batches their calls.
             let clients: Vec<Client> = (0..clients_count)
@@ -302,38 +288,6 @@ impl Caller for JangbuCaller {
                     };
                     Ok(self.client.get_account_transfers(&filter).await.map(drop).map_err(connection::failure)?)
                 }
-            }
-        }
-        .boxed()
-    }
-
-    fn place(&self) -> usize {
-        self.place
-    }
-}
-
-/// Looks accounts up with the code that gRPC generates, and nothing else.
-struct UnbatchedCaller {
-    nodes: Vec<LedgerClient<Channel>>,
-    place: usize,
-    read: ReadOptions,
-}
-
-impl Caller for UnbatchedCaller {
-    fn ask<'a>(&'a mut self, request: &'a Request) -> BoxFuture<'a, Result<()>> {
-        async move {
-            let Request::Lookup(number) = *request else { bail!("only lookups are sent without the library") };
-            let began = Instant::now();
-            loop {
-                let ids = convert::ids_to_wire([account_id(number).0]);
-                let request = LookupAccountsRequest { ids, read: Some(self.read) };
-                match self.nodes[self.place].lookup_accounts(request).await {
-                    Ok(reply) => return one_found(reply.get_ref().accounts.len(), number),
-                    Err(status) if began.elapsed() > TIMEOUT => return Err(status.into()),
-                    // The node was killed, or is overloaded.
-                    Err(_) => self.place = (self.place + 1) % self.nodes.len(),
-                }
-                tokio::time::sleep(RETRY_PAUSE).await;
             }
         }
         .boxed()

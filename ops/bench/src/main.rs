@@ -145,6 +145,8 @@ fn failure(error: anyhow::Error) -> Failure {
 
 impl Arguments {
     async fn run(self) -> Result<(), Failure> {
+        // Each HTTP caller has a connection.
+        jangbu_ops::drill::people::allow_connections();
         let folder = new_folder(&self.dir)?;
         let began = Instant::now();
         let mut report = Report::new(self.rounds, self.seconds);

@@ -33,6 +33,8 @@ pub enum Access {
     Stream,
     /// Without the library: each lookup is a gRPC call, on one connection per node.
     Unbatched,
+    /// Without the library: each lookup is an HTTP/1.1 request, on one connection per caller.
+    Http,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -100,12 +102,15 @@ pub const ROWS: &[Row] = &[
     row("lookup, linearizable, 100 callers", 100, LINEARIZABLE).quick(),
     row("lookup, linearizable, 100 callers, one client", 100, LINEARIZABLE).by(Access::OneClient).quick(),
     row("lookup, linearizable, 100 callers, unbatched", 100, LINEARIZABLE).by(Access::Unbatched).quick(),
+    row("lookup, linearizable, 100 callers, HTTP", 100, LINEARIZABLE).by(Access::Http).quick(),
     row("lookup, linearizable, 1,000 callers", 1_000, LINEARIZABLE).quick(),
     row("lookup, linearizable, 1,000 callers, one client", 1_000, LINEARIZABLE).by(Access::OneClient).quick(),
     row("lookup, linearizable, 1,000 callers, unbatched", 1_000, LINEARIZABLE).by(Access::Unbatched).quick(),
+    row("lookup, linearizable, 1,000 callers, HTTP", 1_000, LINEARIZABLE).by(Access::Http),
     row("lookup, bounded staleness, 1,000 callers", 1_000, Work::Lookup(Freshness::BoundedStaleness)),
     row("lookup, local, 1,000 callers", 1_000, LOCAL).quick(),
     row("lookup, local, 1,000 callers, unbatched", 1_000, LOCAL).by(Access::Unbatched).quick(),
+    row("lookup, local, 1,000 callers, HTTP", 1_000, LOCAL).by(Access::Http),
     row("history of an account, 16 callers", 16, Work::History).quick(),
     row("history of an account, 16 callers, one client", 16, Work::History).by(Access::OneClient).quick(),
     Row {
