@@ -223,11 +223,12 @@ impl System for Etcd {
         Some(self.kill(true).boxed())
     }
 
-    fn revive(&mut self) -> BoxFuture<'_, Result<()>> {
+    fn revive(&mut self) -> BoxFuture<'_, Result<Option<Duration>>> {
         async move {
-            let Some(replica) = self.killed.take() else { return Ok(()) };
+            let Some(replica) = self.killed.take() else { return Ok(None) };
             self.spawn(replica)?;
-            self.until_it_serves(replica).await
+            self.until_it_serves(replica).await?;
+            Ok(None)
         }
         .boxed()
     }

@@ -7,7 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use anyhow::{Result, anyhow, bail};
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use futures_util::{FutureExt as _, future::BoxFuture};
 use jangbu_client::{Client, ClientError, Consistency, PackedStream, StreamConfig};
 use jangbu_ledger::{
@@ -22,6 +22,7 @@ use jangbu_ops::{
         process::ProcessHandle,
     },
 };
+use jangbu_proto::convert;
 
 use crate::{
     system::{Caller, PLACES, System},
@@ -163,15 +164,46 @@ impl System for Jangbu {
         Some(self.kill(true).boxed())
     }
 
-    fn revive(&mut self) -> BoxFuture<'_, Result<()>> {
+    fn revive(&mut self) -> BoxFuture<'_, Result<Option<Duration>>> {
         async move {
-            match self.killed.take() {
-                Some(node) => Ok(dev::restart(&self.cluster, &node, TIMEOUT).await?),
-                None => Ok(()),
-            }
+            let Some(node) = self.killed.take() else { return Ok(None) };
+            let began = Instant::now();
+            let ready = async { dev::restart(&self.cluster, &node, TIMEOUT).await.map_err(anyhow::Error::from) };
+            let ((), serving) = tokio::try_join!(ready, until_it_serves(&node, began))?;
+            Ok(Some(serving))
         }
         .boxed()
     }
+}
+
+/// Polls one node until it has answered a payment and a lookup. Returns the time since `began`.
+async fn until_it_serves(node: &Node, began: Instant) -> Result<Duration> {
+    let transfer = Transfer {
+        id: jangbu_client::id(),
+        debit_account_id: account_id(0),
+        credit_account_id: account_id(1),
+        amount: Amount(1),
+        ledger: LEDGER,
+        code: CODE,
+        ..Transfer::default()
+    };
+    while let Err(error) = pay_and_look_up(node, transfer).await {
+        if began.elapsed() > TIMEOUT {
+            return Err(error).with_context(|| format!("node {} does not serve", node.id));
+        }
+        tokio::time::sleep(RETRY_PAUSE).await;
+    }
+    Ok(began.elapsed())
+}
+
+/// On a new connection and without the library, whose backoff and failover would distort the time.
+async fn pay_and_look_up(node: &Node, transfer: Transfer) -> Result<()> {
+    let mut client = unbatched::connect_grpc(node).await?;
+    let reply = client.create_transfers(convert::transfers_to_wire(&[transfer])).await?.into_inner();
+    let status = convert::results::<CreateTransferStatus>(&reply.results, 1)?[0].status;
+    let stands = matches!(status, CreateTransferStatus::Created | CreateTransferStatus::Exists);
+    ensure!(stands, "a transfer is refused: {}", status.name());
+    unbatched::lookup_grpc(&mut client, 0, Freshness::Linearizable).await?
 }
 
 fn consistency(freshness: Freshness) -> Consistency {

@@ -23,6 +23,11 @@ const IDLE_SHARE: f64 = 0.15;
 /// … and write less between two checks.
 const IDLE_BYTES: u64 = 1 << 20;
 
+/// The load before a replica is killed to measure recovery, …
+const BEFORE_CRASH: Duration = Duration::from_secs(1);
+/// … and from then until its start: long enough for a slow election. The report's columns name it.
+const DOWNTIME: Duration = Duration::from_secs(3);
+
 #[derive(Clone, Copy, Debug)]
 pub struct Times {
     pub warm_up: Duration,
@@ -166,43 +171,56 @@ pub struct Recovery {
     pub system: &'static str,
     /// The longest time without an answer to any of sixteen callers; `None` without automatic failover.
     pub leader_killed_pause_ms: Option<f64>,
-    /// From the start of a replica that was killed three seconds before, under load, until it has caught up.
+    /// From the start of a replica that was killed [`DOWNTIME`] before, under load, until it has caught up.
     pub start_after_crash_ms: f64,
-    /// The same of one that is started right after it was killed, with the same data.
+    /// From that start until the replica has answered a payment and a linearizable lookup; `None`: not measured.
+    pub start_after_crash_serving_ms: Option<f64>,
+    /// The same two of one that is started right after it was killed, with the same data.
     pub immediate_restart_ms: f64,
+    pub immediate_restart_serving_ms: Option<f64>,
 }
 
 pub async fn recovery(system: &mut dyn System, times: Times) -> Result<Recovery> {
     let sixteen = ROWS.iter().find(|row| row.name == "16 callers").expect("it exists");
     system.make_ready_for_a_kill().await?;
-    // Long enough for a slow election.
-    let measured = times.measured.max(Duration::from_secs(4));
-    let pace = Pace { warm_up: times.warm_up, measured, rate: None, requests_max: None };
+    let pace = Pace { measured: BEFORE_CRASH + DOWNTIME, ..times.closed_loop() };
     let load = Load::begin(system.callers(sixteen).await?, sixteen, 77, pace);
-    tokio::time::sleep_until((load.measured_from + measured / 4).into()).await;
+    tokio::time::sleep_until((load.measured_from + BEFORE_CRASH).into()).await;
     let is_replaced = match system.kill_leader() {
         Some(kill) => kill.await.map(|()| true)?,
         None => false,
     };
-    let pause = load.finish().await?.longest_pause();
     if !is_replaced {
         system.kill_follower().await?;
     }
-    let start_after_crash_ms = revival_ms(system).await?;
+    let restart = async {
+        tokio::time::sleep(DOWNTIME).await;
+        revival_ms(system).await
+    };
+    // A pause that outlasts the load counts in full, and doesn't delay the restart.
+    let (answers, (start_after_crash_ms, start_after_crash_serving_ms)) = tokio::try_join!(load.finish_due(), restart)?;
     settled(system).await;
     system.kill_follower().await?;
+    let (immediate_restart_ms, immediate_restart_serving_ms) = revival_ms(system).await?;
     Ok(Recovery {
         system: system.name(),
-        leader_killed_pause_ms: is_replaced.then_some(pause.as_secs_f64() * 1e3),
+        leader_killed_pause_ms: is_replaced.then_some(ms(answers.longest_pause())),
         start_after_crash_ms,
-        immediate_restart_ms: revival_ms(system).await?,
+        start_after_crash_serving_ms,
+        immediate_restart_ms,
+        immediate_restart_serving_ms,
     })
 }
 
-async fn revival_ms(system: &mut dyn System) -> Result<f64> {
+/// The times until the killed replica has caught up, and until it serves.
+async fn revival_ms(system: &mut dyn System) -> Result<(f64, Option<f64>)> {
     let began = Instant::now();
-    system.revive().await?;
-    Ok(began.elapsed().as_secs_f64() * 1e3)
+    let serving = system.revive().await?;
+    Ok((ms(began.elapsed()), serving.map(ms)))
+}
+
+fn ms(duration: Duration) -> f64 {
+    duration.as_secs_f64() * 1e3
 }
 
 /// A tenth of a long run.

@@ -276,12 +276,13 @@ impl System for Postgres {
         None
     }
 
-    fn revive(&mut self) -> BoxFuture<'_, Result<()>> {
+    fn revive(&mut self) -> BoxFuture<'_, Result<Option<Duration>>> {
         async move {
-            let Some(replica) = self.killed.take() else { return Ok(()) };
+            let Some(replica) = self.killed.take() else { return Ok(None) };
             self.spawn(replica, &[])?;
             self.until_it_serves(replica).await?;
-            self.until_standbys_follow().await
+            self.until_standbys_follow().await?;
+            Ok(None)
         }
         .boxed()
     }

@@ -191,7 +191,7 @@ impl Report {
             ));
         }
         if !self.recoveries.is_empty() {
-            parts.push(format!("Recovery, in ms\n{}", self.recovery_text()));
+            parts.push(format!("Recovery, in ms. From its start, a killed replica serves (a payment and a balance), and has caught up\n{}", self.recovery_text()));
         }
         if !self.long.is_empty() {
             parts.push(format!("A long run, tenth by tenth\n{}", self.long_text()));
@@ -293,14 +293,21 @@ impl Report {
             [
                 system.to_string(),
                 text(recoveries.iter().filter_map(|recovery| recovery.leader_killed_pause_ms).collect()),
+                text(recoveries.iter().filter_map(|recovery| recovery.start_after_crash_serving_ms).collect()),
                 text(recoveries.iter().map(|recovery| recovery.start_after_crash_ms).collect()),
+                text(recoveries.iter().filter_map(|recovery| recovery.immediate_restart_serving_ms).collect()),
                 text(recoveries.iter().map(|recovery| recovery.immediate_restart_ms).collect()),
             ]
         });
-        output::table(
-            &["system", "pause when the leader is killed", "start 3 s after a crash", "right after one"],
-            lines,
-        )
+        let heading = [
+            "system",
+            "pause when the leader is killed",
+            "down 3 s: serves",
+            "down 3 s: caught up",
+            "restarted at once: serves",
+            "restarted at once: caught up",
+        ];
+        output::table(&heading, lines)
     }
 
     fn long_text(&self) -> String {
@@ -339,7 +346,9 @@ pub mod tests {
                 system,
                 leader_killed_pause_ms: None,
                 start_after_crash_ms: 1.0,
+                start_after_crash_serving_ms: None,
                 immediate_restart_ms: 1.0,
+                immediate_restart_serving_ms: None,
             });
         }
         report

@@ -4,6 +4,8 @@
 //! * A request that counts as done is durable on a majority of the replicas.
 //! * A system that can't do a workload skips it; it never does something else instead.
 
+use std::time::Duration;
+
 use anyhow::Result;
 use futures_util::{FutureExt as _, future::BoxFuture};
 
@@ -35,8 +37,9 @@ pub trait System: Send + Sync {
     /// Kills the leader with SIGKILL. `None`: there is no automatic failover.
     fn kill_leader(&mut self) -> Option<BoxFuture<'_, Result<()>>>;
 
-    /// Starts the killed replica, and waits until it has caught up.
-    fn revive(&mut self) -> BoxFuture<'_, Result<()>>;
+    /// Starts the killed replica, and waits until it has caught up. Returns how long after its start it had answered
+    /// a payment and a linearizable lookup, if that is measured.
+    fn revive(&mut self) -> BoxFuture<'_, Result<Option<Duration>>>;
 }
 
 /// A caller with one request in flight.

@@ -144,7 +144,7 @@ impl System for TigerBeetle {
         Some(self.kill(0).boxed())
     }
 
-    fn revive(&mut self) -> BoxFuture<'_, Result<()>> {
+    fn revive(&mut self) -> BoxFuture<'_, Result<Option<Duration>>> {
         async move {
             for replica in 0..3 {
                 if self.processes[replica].is_none() {
@@ -162,7 +162,7 @@ impl System for TigerBeetle {
                 }
                 sleep(Duration::from_millis(20)).await;
             }
-            Ok(())
+            Ok(None)
         }
         .boxed()
     }
