@@ -16,6 +16,7 @@
 //!
 //! Invariants
 //! * An interrupted or failed run still reports what it has measured.
+//! * A system other than Jangbu that fails or hangs ends only its own round. The run then exits with an error.
 //!
 //! Not here: proofs that nothing is lost (`jangbu verify`, `jangbu demo`, the simulation).
 
@@ -42,7 +43,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, anyhow};
 use clap::{Args, Parser, Subcommand};
 use jangbu_ops::{
     atomic_file,
@@ -56,7 +57,7 @@ use jangbu_ops::{
 
 use crate::{
     measure::{Outcome, Times},
-    report::Report,
+    report::{FailedRound, Report},
     system::System,
     system_name::Name,
     workload::{ROWS, Row},
@@ -67,6 +68,9 @@ const WARM_UP: Duration = Duration::from_millis(500);
 
 /// `--quick` begins no round that would end later at the pace so far: five minutes, less a margin for a slower round.
 const QUICK_TIME: Duration = Duration::from_secs(270);
+
+/// A phase hangs if it takes this long, beyond a multiple of the measured time. Above the systems' own timeouts, which say more.
+const PHASE_PATIENCE: Duration = Duration::from_secs(180);
 
 /// Runs the same workloads on Jangbu, PostgreSQL, etcd and TigerBeetle, three replicas each.
 #[derive(Debug, Parser)]
@@ -163,7 +167,11 @@ impl Arguments {
         report.seconds_taken = began.elapsed().as_secs();
         report.cut_short = ended.as_ref().err().map(|failure| failure.message.clone());
         self.show(&report)?;
-        ended
+        ended?;
+        match report.failed_rounds.len() {
+            0 => Ok(()),
+            count => Err(Failure::general(format!("rounds of other systems failed: {count}; the report says why"))),
+        }
     }
 
     fn show(&self, report: &Report) -> Result<(), Failure> {
@@ -176,28 +184,24 @@ impl Arguments {
         let rows = self.chosen();
         let steps = u64::from(self.rounds) * self.systems.len() as u64 * (rows.len() as u64 + 1);
         let bar = progress::bar("measuring", steps);
+        let announce = |text: String| bar.set_message(text);
         let began = Instant::now();
         for round in 1..=self.rounds {
-            for name in self.systems.iter().filter(|_| !rows.is_empty()) {
-                let folder = self.folder(*name)?;
-                let mut system = name.start(&folder).await?;
-                let able: Vec<_> = rows.iter().copied().filter(|row| system.can(row)).collect();
-                for rows in able.chunk_by(|one, next| one.accounts_count == next.accounts_count) {
-                    system.open_accounts(rows[0].accounts_count).await?;
-                    // The other systems have one way to be reached, and are measured once for all of ours.
-                    let alike: Vec<_> =
-                        rows.chunk_by(|one, next| *name != Name::Jangbu && one.has_requests_of(next)).collect();
-                    let announce = |text| bar.set_message(text);
-                    let note = |outcome: &Outcome| {
-                        bar.suspend(|| output::note(format!("round {round}: {}", outcome.text())));
-                        bar.inc(1);
-                    };
-                    self.measure_rows(system.as_mut(), &alike, round, report, announce, note).await?;
+            let note = |outcome: &Outcome| {
+                bar.suspend(|| output::note(format!("round {round}: {}", outcome.text())));
+                bar.inc(1);
+            };
+            for &name in self.systems.iter().filter(|_| !rows.is_empty()) {
+                let folder = self.folder(name)?;
+                match self.measure_round(name, &folder, round, report, &announce, &note).await {
+                    Ok(()) => {}
+                    Err(error) if name == Name::Jangbu => return Err(error.context(format!("jangbu, round {round}"))),
+                    Err(error) => {
+                        let failed = FailedRound { system: name.text(), round, cause: format!("{error:#}") };
+                        bar.suspend(|| output::note(failed.text()));
+                        report.failed_rounds.push(failed);
+                    }
                 }
-                bar.set_message(format!("{}, round {round}: the leader is killed", system.name()));
-                system.open_accounts(workload::ACCOUNTS_COUNT).await?;
-                report.recovered(measure::recovery(system.as_mut(), self.times()).await?);
-                drop(system);
                 std::fs::remove_dir_all(&folder).during(|| folder.display().to_string())?;
             }
             if self.quick && began.elapsed() / round * (round + 1) > QUICK_TIME {
@@ -215,6 +219,31 @@ impl Arguments {
         Ok(())
     }
 
+    /// Starts a system, measures all its workloads and its recovery, and stops it.
+    async fn measure_round(
+        &self,
+        name: Name,
+        folder: &Path,
+        round: u32,
+        report: &mut Report,
+        announce: &dyn Fn(String),
+        note: &dyn Fn(&Outcome),
+    ) -> Result<()> {
+        let announce = |phase: &str| announce(format!("{}, round {round}: {phase}", name.text()));
+        let mut system = self.phase("starting", &announce, name.start(folder)).await?;
+        let able: Vec<_> = self.chosen().into_iter().filter(|row| system.can(row)).collect();
+        for rows in able.chunk_by(|one, next| one.accounts_count == next.accounts_count) {
+            self.phase("opening accounts", &announce, system.open_accounts(rows[0].accounts_count)).await?;
+            // The other systems have one way to be reached, and are measured once for all of ours.
+            let alike: Vec<_> = rows.chunk_by(|one, next| name != Name::Jangbu && one.has_requests_of(next)).collect();
+            self.measure_rows(system.as_mut(), &alike, round, report, &announce, note).await?;
+        }
+        self.phase("opening accounts", &announce, system.open_accounts(workload::ACCOUNTS_COUNT)).await?;
+        let recovery = self.phase("recovery", &announce, measure::recovery(system.as_mut(), self.times())).await?;
+        report.recovered(recovery);
+        Ok(())
+    }
+
     /// Measures the first row of each group, for all of it. Replicas are killed last: one that has rejoined may still repair itself.
     async fn measure_rows(
         &self,
@@ -222,30 +251,35 @@ impl Arguments {
         groups: &[&[&'static Row]],
         round: u32,
         report: &mut Report,
-        announce: impl Fn(String),
-        note: impl Fn(&Outcome),
+        announce: &dyn Fn(&str),
+        note: &dyn Fn(&Outcome),
     ) -> Result<()> {
         let (name, seed, times) = (system.name(), u64::from(round) << 8, self.times());
-        let title = |row: &Row| format!("{name}, round {round}: {}", row.name);
         for rows in groups {
-            announce(title(rows[0]));
+            let row = rows[0];
             let outcome = match self.quick {
-                true => measure::highest_rate(system, rows[0], seed, times).await,
-                false => measure::rate_and_latency(system, rows[0], seed, times).await,
+                true => self.phase(row.name, announce, measure::highest_rate(system, row, seed, times)).await?,
+                false => self.phase(row.name, announce, measure::rate_and_latency(system, row, seed, times)).await?,
             };
-            let outcome = outcome.with_context(|| title(rows[0]))?;
             for outcome in rows.iter().map(|row| Outcome { row: row.name, ..outcome.clone() }) {
                 note(&outcome);
                 report.add(outcome);
             }
         }
         for rows in groups.iter().filter(|_| !self.quick) {
-            announce(format!("{}, a follower is killed", title(rows[0])));
-            let per_second =
-                measure::while_killed(system, rows[0], seed, times).await.with_context(|| title(rows[0]))?;
+            let title = format!("{}, a follower is killed", rows[0].name);
+            let per_second = self.phase(&title, announce, measure::while_killed(system, rows[0], seed, times)).await?;
             rows.iter().for_each(|row| report.add_while_killed(name, row.name, per_second));
         }
         Ok(())
+    }
+
+    /// Runs one phase of a round within a time limit. An error names the phase.
+    async fn phase<T>(&self, title: &str, announce: &dyn Fn(&str), work: impl Future<Output = Result<T>>) -> Result<T> {
+        announce(title);
+        let limit = PHASE_PATIENCE + self.times().measured * 10;
+        let ended = tokio::time::timeout(limit, work).await;
+        ended.unwrap_or_else(|_| Err(anyhow!("not finished after {} s", limit.as_secs()))).context(title.to_owned())
     }
 
     fn times(&self) -> Times {
@@ -258,7 +292,7 @@ impl Arguments {
     }
 
     fn folder(&self, name: Name) -> Result<PathBuf> {
-        let folder = std::fs::canonicalize(&self.dir)?.join(format!("{name:?}").to_lowercase());
+        let folder = std::fs::canonicalize(&self.dir)?.join(name.text());
         std::fs::create_dir_all(&folder).during(|| folder.display().to_string())?;
         readable(&self.dir)?;
         Ok(folder)

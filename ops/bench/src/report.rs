@@ -27,9 +27,24 @@ pub struct Report {
     pub seconds_taken: u64,
     /// Why the run is incomplete.
     pub cut_short: Option<String>,
+    pub failed_rounds: Vec<FailedRound>,
     outcomes: Vec<Outcome>,
     recoveries: Vec<Recovery>,
     pub long: Vec<Tenth>,
+}
+
+/// A round of another system that ended early. What was measured before the failure counts.
+#[derive(Debug, Serialize)]
+pub struct FailedRound {
+    pub system: String,
+    pub round: u32,
+    pub cause: String,
+}
+
+impl FailedRound {
+    pub fn text(&self) -> String {
+        format!("Failed: {}, round {}: {}", self.system, self.round, self.cause)
+    }
 }
 
 #[derive(Debug, Serialize)]
@@ -107,6 +122,7 @@ impl Report {
             seconds,
             seconds_taken: 0,
             cut_short: None,
+            failed_rounds: Vec::new(),
             outcomes: Vec::new(),
             recoveries: Vec::new(),
             long: Vec::new(),
@@ -176,6 +192,7 @@ impl Report {
         if let Some(cause) = &self.cut_short {
             parts.push(format!("Incomplete: {cause}"));
         }
+        parts.extend(self.failed_rounds.iter().map(FailedRound::text));
         if !self.outcomes.is_empty() {
             parts.push(format!("Transfers or reads a second\n{}", self.rates_text()));
             if self.outcomes.iter().all(|outcome| outcome.open.is_some()) {
@@ -225,7 +242,8 @@ impl Report {
 
     fn killed_text(&self) -> String {
         let cell = |row: &str, system: &str| {
-            Some(self.figure(row, system, |outcome| outcome.per_second_while_killed.unwrap_or_default())?.text())
+            let outcomes = self.outcomes.iter().filter(|outcome| outcome.row == row && outcome.system == system);
+            Some(Spread::of(outcomes.filter_map(|outcome| outcome.per_second_while_killed))?.text())
         };
         self.table(&[], cell, |_| vec![])
     }
@@ -364,6 +382,15 @@ pub mod tests {
         ]);
         assert_eq!(report.ratio("1 caller"), Some(2.0));
         assert_eq!(report.ratio("16 callers"), None, "no other system was measured");
+    }
+
+    #[test]
+    fn a_failed_round_is_named_and_what_it_left_out_is_no_rate_of_zero() {
+        let mut report = report(&[("1 caller", "etcd", 5.0), ("1 caller", "etcd", 5.0)]);
+        report.add_while_killed("etcd", "1 caller", 4.0);
+        report.failed_rounds.push(FailedRound { system: "etcd".into(), round: 1, cause: "no answer".into() });
+        assert!(report.text().contains("Failed: etcd, round 1: no answer"));
+        assert!(report.killed_text().contains("4.00 (4.00–4.00)"));
     }
 
     #[test]

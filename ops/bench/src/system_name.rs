@@ -28,6 +28,11 @@ impl Name {
         [Name::Jangbu, Name::Postgres, Name::Etcd].into_iter().chain(installed).collect()
     }
 
+    /// As on the command line.
+    pub fn text(self) -> String {
+        format!("{self:?}").to_lowercase()
+    }
+
     /// Starts it in its own folder.
     pub async fn start(self, folder: &Path) -> Result<Box<dyn System>> {
         Ok(match self {
