@@ -3,7 +3,7 @@ use std::fs;
 use jangbu_node::NodeError;
 use jangbu_proto::{
     cluster::v1::{
-        AppendRequest, DigestsRequest, Envelope, ForwardRequest, LookupRequest, IdentifyRequest, ReadIndexRequest,
+        AppendRequest, DigestsRequest, Envelope, ForwardRequest, IdentifyRequest, LookupRequest, ReadIndexRequest,
         TransferLeaderRequest, Vote, VoteRequest, operator_client::OperatorClient, peer_client::PeerClient,
     },
     reason::details,
@@ -33,7 +33,6 @@ impl Cluster {
 
     async fn digests(&self, to: u64, envelope: Option<Envelope>) -> Result<(), Status> {
         let mut peer = PeerClient::new(channel(&self.nodes[&to].peer_address));
-        peer.lookup(LookupRequest { envelope: envelope.clone(), ..LookupRequest::default() }).await.map(|_| ()),
         peer.digests(DigestsRequest { envelope }).await.map(|_| ())
     }
 }
@@ -81,6 +80,7 @@ async fn no_call_between_replicas_is_answered_without_the_right_envelope() {
         peer.transfer_leader(transfer).await.map(|_| ()),
         peer.read_index(ReadIndexRequest { envelope: envelope.clone(), vote: None }).await.map(|_| ()),
         peer.forward(ForwardRequest { envelope: envelope.clone(), ..ForwardRequest::default() }).await.map(|_| ()),
+        peer.lookup(LookupRequest { envelope: envelope.clone(), ..LookupRequest::default() }).await.map(|_| ()),
         peer.digests(DigestsRequest { envelope }).await.map(|_| ()),
     ];
     for (call, answer) in answers.into_iter().enumerate() {
