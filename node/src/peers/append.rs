@@ -39,7 +39,7 @@ use openraft::{
 };
 use tokio::{
     sync::Notify,
-    time::{Instant, sleep_until},
+    time::{Instant, sleep, sleep_until},
 };
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::Streaming;
@@ -184,10 +184,7 @@ fn stalled(link: &Link, limit: Duration) -> RPCError<TypeConfig> {
 
 /// Requests that were sent and not answered yet.
 #[derive(Default)]
-struct Progress {
-    state: Mutex<Unanswered>,
-    asked: Notify,
-}
+struct Progress(Mutex<Unanswered>);
 
 #[derive(Default)]
 struct Unanswered {
@@ -202,7 +199,6 @@ impl Progress {
         state.requests.push_back(sent);
         if state.requests.len() == 1 {
             state.since = Some(Instant::now());
-            self.asked.notify_one();
         }
     }
 
@@ -218,7 +214,8 @@ impl Progress {
         loop {
             let since = self.state().since;
             match since {
-                None => self.asked.notified().await,
+                // A request that is sent meanwhile has no less time than that.
+                None => sleep(limit).await,
                 Some(since) if since.elapsed() >= limit => return,
                 Some(since) => sleep_until(since + limit).await,
             }
@@ -226,7 +223,7 @@ impl Progress {
     }
 
     fn state(&self) -> std::sync::MutexGuard<'_, Unanswered> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
