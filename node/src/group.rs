@@ -93,7 +93,7 @@ impl Group {
         let applied = AppliedIndex::watch(&raft, state.clone(), background);
         let proposer = Arc::new(Proposer::new(raft.clone(), process.clock_skew.clone()));
         let batcher = Batcher::start(process, leadership.clone(), proposer.clone());
-        let reader = Reader::start(process, raft.clone(), applied.clone(), leadership.clone());
+        let reader = Reader::start(process, raft.clone(), log_stats.clone(), applied.clone(), leadership.clone());
         let membership = Arc::new(Membership {
             raft: raft.clone(),
             peers: peers.clone(),

@@ -341,6 +341,11 @@ impl LogStats {
         memory.index.last_before(memory.queue.durable())
     }
 
+    /// The newest vote, durable or not: a node acts on none before it is here.
+    pub fn vote(&self) -> Option<Vote> {
+        self.0.memory().vote
+    }
+
     /// The last entry that was purged.
     pub fn purged_index(&self) -> Option<u64> {
         self.0.memory().index.purged().map(|id| id.index)

@@ -8,7 +8,8 @@
 //! reads ─► waiting ─► round: leader confirms with a quorum ─► commit index ─► applied here? ─► answer
 //! ```
 //!
-//! A follower sends its vote with the question. Of three voters, it and the leader are a quorum, so the leader asks no other.
+//! A follower sends its vote with the question. Of three voters, it and the leader are a quorum, so the leader asks no other. For its
+//! own reads the leader asks one follower (`witness.rs`).
 //!
 //! The same rounds measure staleness. A round that started at this node's time t and returned index R proves that everything
 //! committed before t is within R. So once R is applied, this state was the newest at t or later. A read reports the age of the
@@ -23,6 +24,8 @@
 //!
 //! Not here: the state itself (`raft_store::StateReader`).
 
+mod witness;
+
 use std::{
     collections::BTreeSet,
     iter,
@@ -31,13 +34,14 @@ use std::{
 };
 
 use jangbu_proto::{cluster::v1::ReadIndexRequest, convert::Consistency, entry::NodeInfo, reason};
-use jangbu_raft_store::{AppliedPoint, LeaderId, LogId, Raft, Vote};
+use jangbu_raft_store::{AppliedPoint, LeaderId, LogId, LogStats, Raft, Vote};
 use openraft::{ReadPolicy, async_runtime::WatchReceiver as _, errors::RaftError};
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch},
     time::{Instant, MissedTickBehavior, interval, sleep, sleep_until, timeout_at},
 };
 
+use self::witness::Witness;
 use crate::{
     concurrency_limit::ConcurrencyLimit,
     error::CallError,
@@ -119,6 +123,7 @@ impl Reader {
     pub fn start(
         process: &Process,
         raft: Raft,
+        log: LogStats,
         applied: AppliedIndex,
         leadership: watch::Receiver<Leadership>,
     ) -> Arc<Self> {
@@ -126,7 +131,8 @@ impl Reader {
         let timings = peers.common.timings.clone();
         let freshness_interval = timings.freshness_interval;
         let (rounds, waiters) = mpsc::unbounded_channel();
-        let client = Arc::new(ReadIndexClient { raft, peers, leadership: leadership.clone() });
+        let client =
+            Arc::new(ReadIndexClient { raft, log, peers, leadership: leadership.clone(), witness: Default::default() });
         tasks.spawn(run_rounds(client.clone(), waiters, tasks.clone(), process.concurrency.clone()));
         let reader = Arc::new(Self {
             client,
@@ -323,9 +329,10 @@ async fn run_rounds(
             (started_at, due, for_peer) = (now, None, false);
             in_flight += 1;
             let (client, waiters, ended) = (client.clone(), std::mem::take(&mut waiting), ended.clone());
-            tasks.spawn(async move {
+            // Boxed, or its kilobytes would be copied into each wrapper of the task.
+            tasks.spawn(Box::pin(async move {
                 let _ = ended.send(client.round(waiters).await);
-            });
+            }));
         }
     }
 }
@@ -333,8 +340,11 @@ async fn run_rounds(
 /// Asks the leader for its commit index, here or over the network.
 struct ReadIndexClient {
     raft: Raft,
+    log: LogStats,
     peers: Arc<Peers>,
     leadership: watch::Receiver<Leadership>,
+    /// Locked by the round that asks it; other rounds ask all followers.
+    witness: tokio::sync::Mutex<Witness>,
 }
 
 impl ReadIndexClient {
@@ -371,14 +381,37 @@ impl ReadIndexClient {
     async fn ask_here(&self) -> Option<LogId> {
         let acknowledgements = &self.peers.common.acknowledgements;
         let asked = acknowledgements.now();
-        // Twice, as openraft may return before the answers to its heartbeats have arrived.
-        for _ in 0..2 {
-            let id = self.read_log_id(ReadPolicy::ReadIndex).await?;
+        if let Some(mut witness) = self.witness.try_lock().ok().filter(|witness| witness.is_present())
+            // The lease proves nothing here: it only spares openraft its heartbeats.
+            && let Some(id) = self.read_log_id(ReadPolicy::LeaseRead).await
+        {
+            witness.ask(id.leader_id).await;
             if self.is_quorum(id.leader_id, &acknowledgements.followers(id.leader_id, asked)) {
                 return Some(id);
             }
         }
+        let began = Instant::now();
+        // Twice, as openraft may return before the answers to its heartbeats have arrived.
+        for _ in 0..2 {
+            let id = self.read_log_id(ReadPolicy::ReadIndex).await?;
+            let followers = acknowledgements.followers(id.leader_id, asked);
+            if self.is_quorum(id.leader_id, &followers) {
+                self.choose_witness(id.leader_id, followers, began.elapsed());
+                return Some(id);
+            }
+        }
         None
+    }
+
+    /// Chooses, if that is due, one of the followers that were the first to answer, if it suffices.
+    fn choose_witness(&self, leader: LeaderId, followers: BTreeSet<u64>, took: Duration) {
+        let Some(mut witness) = self.witness.try_lock().ok().filter(|witness| witness.is_due()) else { return };
+        let members = self.raft.server_metrics().borrow_watched().membership_config.clone();
+        if let Some(id) = followers.into_iter().find(|id| self.is_quorum(leader, &BTreeSet::from([*id])))
+            && let Some(node) = members.membership().get_node(&id)
+        {
+            witness.choose(self.peers.link(id, node, Purpose::Control), took);
+        }
     }
 
     /// Whether this node, as that leader, and these followers are a majority of the voters; during a change, of the old and the new.
@@ -410,7 +443,7 @@ impl ReadIndexClient {
         // A leader that doesn't answer may be dead: look for another before the deadline has passed.
         let limit = deadline.saturating_duration_since(Instant::now()).min(self.peers.common.timings.read_index_max());
         // Not from the metrics, which may lag behind a vote that was granted.
-        let vote = self.raft.with_raft_state(|state| convert::vote_to_wire(state.vote_ref())).await.ok();
+        let vote = self.log.vote().as_ref().map(convert::vote_to_wire);
         let request = ReadIndexRequest { envelope: Some(link.envelope()), vote };
         let reply = tokio::time::timeout(limit, link.read_index(request)).await.ok()?.ok()?;
         Some((convert::log_id_from_wire(reply.read_log_id?), Duration::from_millis(reply.commits_stalled_ms)))

@@ -34,6 +34,11 @@ pub struct Heartbeats {
 }
 
 impl Heartbeats {
+    /// Ends the idle stream gracefully.
+    pub fn end(self) {
+        self.idle.into_iter().for_each(Stream::end);
+    }
+
     /// Waits for the peer. openraft drops this future after the interval between heartbeats, and with it an unanswered stream.
     pub async fn send(&mut self, link: &Link, heartbeat: AppendEntriesRequest<TypeConfig>) -> Answer {
         let (limit, failed) = (link.common.timings.takeover_max(), |status| rpc_error(link, status));

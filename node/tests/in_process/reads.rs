@@ -142,3 +142,24 @@ async fn the_node_ends_a_stream_of_histories_when_it_is_old() {
     assert!(matches!(end, Ok(None)), "{end:?}");
     assert!(began.elapsed() >= Duration::from_secs(5), "not before the age that the API promises");
 }
+
+/// The leader asks only one of them, which of the two isn't known here.
+#[tokio::test(flavor = "multi_thread")]
+async fn reads_at_the_leader_go_on_without_either_follower_and_end_without_both() {
+    let mut cluster = Cluster::adjusted(3, long_leases).await;
+    cluster.open_accounts().await;
+    let leader = cluster.leader(1).await;
+    let followers: Vec<u64> = (1..=3).filter(|id| *id != leader).collect();
+    for follower in followers.iter().copied() {
+        cluster.paid(leader, None).await.unwrap();
+        cluster.kill(follower).await;
+        cluster.paid(leader, None).await.expect("the other follower confirms it");
+        cluster.start(follower).await;
+        cluster.until_ready(follower).await;
+    }
+    cluster.paid(leader, None).await.unwrap();
+    for follower in followers {
+        cluster.kill(follower).await;
+    }
+    cluster.paid(leader, None).await.expect_err("its lease confirms nothing");
+}
