@@ -3,7 +3,7 @@
 //! ```text
 //! /metrics            Prometheus text
 //! /livez              200 while the process runs; depends on no other node
-//! /startupz           200 once the state is open and the log behind it applied; until then the port is closed
+//! /startupz           200 once the state is open, though its accounts may be loading; until then the port is closed
 //! /readyz[?verbose]   200 if a balance can be read here: a linearizable read succeeds within two seconds; otherwise 503 and the reason.
 //!                     Verbose: each check on its line, with its time in milliseconds
 //! /readyz/payments    200 if payments get through from here; otherwise 503 and the reason
