@@ -53,9 +53,6 @@ const WRITE_ENTRIES_MAX: u64 = 64;
 /// A follower further behind than this gets a snapshot although the log is still there.
 const LAG_FOR_SNAPSHOT: u64 = 1_000_000;
 
-/// Commits that may wait to be applied before Raft waits, too: those of a minute in which the state is loaded.
-const COMMITS_UNAPPLIED_MAX: u64 = 1 << 17;
-
 pub struct Group {
     pub raft: Raft,
     pub log: LogStore,
@@ -201,7 +198,6 @@ fn raft_config(timings: &Timings) -> Result<Config, NodeError> {
         install_snapshot_timeout: 24 * 3_600 * 1_000,
         max_payload_entries: APPEND_ENTRIES_MAX,
         max_append_entries: Some(WRITE_ENTRIES_MAX),
-        state_machine_channel_size: Some(COMMITS_UNAPPLIED_MAX),
         replication_lag_threshold: LAG_FOR_SNAPSHOT,
         // Snapshots are taken by bytes, and the log behind them is purged by bytes (`snapshot_schedule.rs`).
         snapshot_policy: SnapshotPolicy::Never,

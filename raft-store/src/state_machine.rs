@@ -302,12 +302,15 @@ impl StateMachine {
             if let EntryPayload::Normal(Command(body)) = &entry.payload {
                 turn_bytes += body.len();
             }
-            let applied = self.apply_or_fail(entry).await?;
-            // Before waiting for the disk: the answer doesn't depend on it.
-            if let Some(responder) = responder {
-                responder.send(applied);
+            let is_left = responder.is_none() && self.leave_to_loader(&entry).map_err(|error| self.fail(error))?;
+            if !is_left {
+                let applied = self.apply_or_fail(entry).await?;
+                // Before waiting for the disk: the answer doesn't depend on it.
+                if let Some(responder) = responder {
+                    responder.send(applied);
+                }
+                self.flush_or_fail().await?;
             }
-            self.flush_or_fail().await?;
             if turn_bytes >= TURN_BYTES {
                 turn_bytes = 0;
                 tokio::task::yield_now().await;
@@ -433,7 +436,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), io::Error> {
         let state = self.shared.read();
-        Ok((self.loading.as_ref().map_or(state.applied, |loading| loading.until), state.membership.clone()))
+        Ok((self.loading.as_ref().map_or(state.applied, Loading::last), state.membership.clone()))
     }
 
     async fn apply<S>(&mut self, entries: S) -> Result<(), io::Error>

@@ -34,7 +34,11 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
 use super::status::to_status;
-use crate::{error::CallError, group::Group, process::Process};
+use crate::{
+    error::CallError,
+    group::{Group, loading::check_loaded},
+    process::Process,
+};
 
 /// One piece of a file: a few of them fit the stream's window.
 const PIECE_BYTES: usize = 1 << 20;
@@ -73,6 +77,7 @@ impl BackupApi {
         &self,
         requests: Streaming<ReadSnapshotRequest>,
     ) -> Result<(u64, ReceiverStream<Result<ReadSnapshotReply, Status>>), CallError> {
+        check_loaded(&self.group.state)?;
         let permit = self.admit()?;
         let newest = self.group.raft.get_snapshot().await.map_err(|fatal| CallError::internal(fatal.to_string()))?;
         let newest = newest.ok_or_else(|| {

@@ -1,6 +1,7 @@
 //! A node that starts with many accounts: what it does before it has loaded them.
 
 use std::{
+    fmt::Debug,
     sync::{Arc, Mutex},
     time::Duration,
 };
@@ -12,10 +13,10 @@ use jangbu_proto::{
     jangbu::v1::LookupTransfersRequest,
 };
 use jangbu_raft_store::blocking::{Blocking, Lane, Work};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tonic::Status;
 
-use crate::harness::{Cluster, local, number, reason, slow_elections};
+use crate::harness::{Cluster, PATIENCE, local, number, reason, slow_elections};
 
 /// Loaders that wait until the test lets them go on.
 #[derive(Default)]
@@ -67,8 +68,8 @@ async fn cluster() -> (Cluster, Arc<Gate>) {
     (cluster, gate)
 }
 
-/// Restarts a follower whose log says that all so far is committed, and returns it.
-async fn restart_a_follower(cluster: &mut Cluster) -> u64 {
+/// Restarts a follower whose log says that all so far is committed. Returns it, and the leader that it has heard from since.
+async fn restart_a_follower(cluster: &mut Cluster) -> (u64, u64) {
     let follower = cluster.a_follower().await;
     cluster.until_equal().await;
     // The commit index is written with the next record: that of a repeated payment.
@@ -76,8 +77,21 @@ async fn restart_a_follower(cluster: &mut Cluster) -> u64 {
     cluster.until_equal().await;
     cluster.stop(follower).await;
     cluster.start(follower).await;
-    cluster.leader(follower).await;
-    follower
+    cluster.pay(follower, 2, 10).await;
+    (follower, cluster.leader(follower).await)
+}
+
+/// Waits until a node gives an answer that `is_expected`.
+async fn until<T: Debug>(ask: impl AsyncFn() -> T, is_expected: impl Fn(&T) -> bool) {
+    let deadline = Instant::now() + PATIENCE;
+    loop {
+        let answer = ask().await;
+        if is_expected(&answer) {
+            return;
+        }
+        assert!(Instant::now() < deadline, "{answer:?}");
+        sleep(Duration::from_millis(20)).await;
+    }
 }
 
 async fn transfers_found(cluster: &Cluster, id: u64) -> Result<usize, Status> {
@@ -88,19 +102,28 @@ async fn transfers_found(cluster: &Cluster, id: u64) -> Result<usize, Status> {
 #[tokio::test(flavor = "multi_thread")]
 async fn it_is_part_of_the_quorum_and_serves_payments_and_balances() {
     let (mut cluster, gate) = cluster().await;
-    let loading = restart_a_follower(&mut cluster).await;
-    let leader = cluster.leader(loading).await;
+    let (loading, leader) = restart_a_follower(&mut cluster).await;
     cluster.kill(6 - leader - loading).await;
 
     cluster.pay(loading, 3, 10).await;
-    assert_eq!(cluster.paid(loading, None).await.unwrap(), 30);
-    assert_eq!(cluster.paid(loading, local()).await.unwrap(), 30);
+    for consistency in [None, local()] {
+        let is_answered = |paid: &Result<u128, Status>| paid.as_ref().inspect(|paid| assert_eq!(**paid, 30)).is_ok();
+        until(async || cluster.paid(loading, consistency).await, is_answered).await;
+    }
     assert_eq!(reason(&transfers_found(&cluster, loading).await.unwrap_err()), "NOT_READY");
     let status = cluster.status(loading).await.unwrap();
     assert_eq!((status.ready, status.not_ready_because.as_str()), (false, "it is loading its accounts"));
 
+    // More than the loader leaves for its last turn.
+    for id in 10..50 {
+        cluster.pay(loading, id, 1).await;
+    }
     gate.open();
+    for id in 50..60 {
+        cluster.pay(loading, id, 1).await;
+    }
     cluster.until_ready(loading).await;
+    assert_eq!(cluster.paid(loading, None).await.unwrap(), 80);
     assert_eq!(transfers_found(&cluster, loading).await.unwrap(), 3);
     cluster.until_equal().await;
 }
@@ -108,7 +131,7 @@ async fn it_is_part_of_the_quorum_and_serves_payments_and_balances() {
 #[tokio::test(flavor = "multi_thread")]
 async fn alone_it_answers_no_balance_before_it_has_applied_its_log() {
     let (mut cluster, gate) = cluster().await;
-    let loading = restart_a_follower(&mut cluster).await;
+    let (loading, _) = restart_a_follower(&mut cluster).await;
     for other in (1..=3).filter(|id| *id != loading) {
         cluster.kill(other).await;
     }
@@ -120,29 +143,25 @@ async fn alone_it_answers_no_balance_before_it_has_applied_its_log() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn it_knows_of_a_revocation_since_its_last_flush() {
+async fn it_knows_of_tokens_from_before_its_start_and_of_revocations_since() {
     let (mut cluster, gate) = cluster().await;
-    let token = Token {
-        token_id: "shop".into(),
-        secret_hash: vec![7; 32].into(),
-        role: Role::Writer.into(),
-        ..Token::default()
-    };
-    let mut operator = cluster.operator(1).await;
-    operator.create_token(CreateTokenRequest { token: Some(token) }).await.unwrap();
-    operator.revoke_token(RevokeTokenRequest { token_id: "shop".into() }).await.unwrap();
-    let loading = restart_a_follower(&mut cluster).await;
+    let secret_hash = vec![7; 32].into();
+    let token = Token { token_id: "shop".into(), secret_hash, role: Role::Writer.into(), ..Token::default() };
+    cluster.operator(1).await.create_token(CreateTokenRequest { token: Some(token) }).await.unwrap();
+    let (loading, leader) = restart_a_follower(&mut cluster).await;
+    let listed = async || cluster.operator(loading).await.list_tokens(ListTokensRequest {}).await.unwrap().into_inner();
+    assert!(matches!(&listed().await.tokens[..], [token] if token.revoked_at == 0));
 
-    let tokens = cluster.operator(loading).await.list_tokens(ListTokensRequest {}).await.unwrap().into_inner().tokens;
-    assert!(matches!(&tokens[..], [token] if token.revoked_at > 0), "{tokens:?}");
+    cluster.operator(leader).await.revoke_token(RevokeTokenRequest { token_id: "shop".into() }).await.unwrap();
+    until(listed, |listed| listed.tokens[0].revoked_at > 0).await;
     gate.open();
+    cluster.until_equal().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn it_is_not_given_the_leadership_and_does_not_take_it() {
     let (mut cluster, gate) = cluster().await;
-    let loading = restart_a_follower(&mut cluster).await;
-    let leader = cluster.leader(loading).await;
+    let (loading, leader) = restart_a_follower(&mut cluster).await;
     let other = 6 - leader - loading;
     // With its acknowledgement alone, so the leader has heard that it loads.
     cluster.kill(other).await;
