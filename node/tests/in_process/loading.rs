@@ -148,6 +148,14 @@ async fn it_knows_of_tokens_from_before_its_start_and_of_revocations_since() {
     let secret_hash = vec![7; 32].into();
     let token = Token { token_id: "shop".into(), secret_hash, role: Role::Writer.into(), ..Token::default() };
     cluster.operator(1).await.create_token(CreateTokenRequest { token: Some(token) }).await.unwrap();
+    // So that a snapshot is due at the start.
+    for _ in 0..20 {
+        cluster.pay(1, 2, 10).await;
+    }
+    cluster.adjust = |config| {
+        loads_in_background(config);
+        config.storage.snapshot_after_log_bytes = 4 << 10;
+    };
     let (loading, leader) = restart_a_follower(&mut cluster).await;
     let listed = async || cluster.operator(loading).await.list_tokens(ListTokensRequest {}).await.unwrap().into_inner();
     assert!(matches!(&listed().await.tokens[..], [token] if token.revoked_at == 0));
