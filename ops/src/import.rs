@@ -81,6 +81,9 @@ pub struct Arguments {
     /// csv: decimal places between the file's unit and the ledger's; at 2, 12.50 is 1250.
     #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u32).range(0..=18))]
     pub scale: u32,
+    /// csv: confirms that quoted cells may span lines. Without it they are refused, as stray quotes would hide the rows between them.
+    #[arg(long)]
+    pub multiline: bool,
     /// Events per request, 1 to 8189.
     #[arg(long, default_value_t = 8_189, value_parser = clap::value_parser!(u32).range(1..=8_189))]
     pub batch: u32,
@@ -131,6 +134,7 @@ impl Arguments {
             id_from: Vec::new(),
             amounts: None,
             scale: 0,
+            multiline: false,
             batch: 8_189,
             patience: Duration::from_secs(60),
         }
@@ -173,6 +177,7 @@ impl Arguments {
             set: self.set.iter().cloned().collect(),
             id_from: self.id_from.clone(),
             notation: self.amounts,
+            multiline: self.multiline,
             scale: self.scale,
         };
         let transfers = read(&self.file)?;

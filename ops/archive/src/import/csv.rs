@@ -16,6 +16,9 @@
 //! Invariants
 //! * What can be read in two ways is refused: an amount, two columns of one name, a value both in the file and on the command
 //!   line, an account's id in two notations.
+//! * No row is lost in a quoted cell: see `csv/quoting.rs`.
+
+mod quoting;
 
 use std::collections::BTreeMap;
 
@@ -40,6 +43,8 @@ pub struct Reading {
     pub notation: Option<Notation>,
     /// Decimal places between the file's unit and the ledger's.
     pub scale: u32,
+    /// Whether a quoted cell may span lines.
+    pub multiline: bool,
 }
 
 pub const TRANSFER_FIELDS: &[&str] = &[
@@ -68,7 +73,12 @@ pub fn plan(transfers: &str, accounts: Option<&str>, reading: &Reading) -> Plan 
     let mut plan = Plan { scale: reading.scale, ..Plan::default() };
     let mut notations = BTreeMap::new();
     if let Some(accounts) = accounts {
-        let reading = Reading { notation: reading.notation, scale: reading.scale, ..Reading::default() };
+        let reading = Reading {
+            notation: reading.notation,
+            scale: reading.scale,
+            multiline: reading.multiline,
+            ..Reading::default()
+        };
         let mut lines = BTreeMap::new();
         each_row(File::Accounts, accounts, &reading, &mut plan, |plan, line, row| {
             let (account, recorded) = account(row)?;
@@ -237,29 +247,26 @@ fn each_row(
     plan: &mut Plan,
     mut take: impl FnMut(&mut Plan, u64, &Row) -> Result<(), String>,
 ) {
-    let (mut reader, columns) = match open(file, content, reading) {
+    let (mut reader, separator, columns) = match open(file, content, reading) {
         Ok(opened) => opened,
         Err(reason) => return plan.refused.push(RefusedRow { file, line: 1, reason }),
     };
-    for record in reader.records() {
-        let (line, taken) = match record {
+    let mut source = quoting::Source::new(content, separator, reading.multiline);
+    if let (line, Err(reason)) = source.check_to(reader.position().byte()) {
+        return plan.refused.push(RefusedRow { file, line, reason });
+    }
+    let mut record = csv::StringRecord::new();
+    while let Some(read) = reader.read_record(&mut record).map(|is_there| is_there.then_some(())).transpose() {
+        let (line, quoting) = source.check_to(reader.position().byte());
+        let taken = read.map_err(|error| error.to_string()).and(quoting).and_then(|()| match record.len() {
             // Spreadsheets leave such rows at the end.
-            Ok(record) if record.iter().all(str::is_empty) => continue,
-            Ok(record) => {
-                let line = record.position().map_or(0, csv::Position::line);
-                let row = Row { record: &record, columns: &columns, reading };
-                let taken = match record.len() == columns.count {
-                    true => take(plan, line, &row),
-                    false => Err(format!(
-                        "{} cells under {} columns; a cell that contains the separator needs quotes: \"12,500\"",
-                        record.len(),
-                        columns.count
-                    )),
-                };
-                (line, taken)
-            }
-            Err(error) => (error.position().map_or(0, csv::Position::line), Err(error.to_string())),
-        };
+            _ if record.iter().all(str::is_empty) => Ok(()),
+            count if count == columns.count => take(plan, line, &Row { record: &record, columns: &columns, reading }),
+            count => Err(format!(
+                "{count} cells under {} columns; a cell that contains the separator needs quotes: \"12,500\"",
+                columns.count
+            )),
+        });
         if let Err(reason) = taken {
             plan.refused.push(RefusedRow { file, line, reason });
         }
@@ -268,7 +275,7 @@ fn each_row(
 }
 
 /// Finds the separator by which the header has the columns that are needed. No header has them by two.
-fn open<'a>(file: File, content: &'a str, reading: &Reading) -> Result<(csv::Reader<&'a [u8]>, Columns), String> {
+fn open<'a>(file: File, content: &'a str, reading: &Reading) -> Result<(csv::Reader<&'a [u8]>, u8, Columns), String> {
     let (mut most, mut refused) = (0, "the file is empty".to_string());
     for separator in *b",;\t|" {
         let mut builder = csv::ReaderBuilder::new();
@@ -276,7 +283,7 @@ fn open<'a>(file: File, content: &'a str, reading: &Reading) -> Result<(csv::Rea
         let mut reader = builder.from_reader(content.as_bytes());
         let header = reader.headers().map_err(|error| error.to_string())?;
         match Columns::find(file, header, reading) {
-            Ok(columns) => return Ok((reader, columns)),
+            Ok(columns) => return Ok((reader, separator, columns)),
             Err(reason) if header.len() > most => (most, refused) = (header.len(), reason),
             Err(_) => {}
         }
@@ -524,7 +531,7 @@ mod tests {
             set: of(&[("debit_account_id", "41"), ("credit_account_id", "9000"), ("ledger", "410"), ("code", "1")]),
             id_from: ["debit_account_id", "거래일자", "잔액"].map(String::from).to_vec(),
             notation: Some("1,234.56".parse().unwrap()),
-            scale: 0,
+            ..Reading::default()
         }
     }
 
@@ -550,6 +557,31 @@ mod tests {
         assert_eq!(reasons(&both), [(2, "amount: this row has more than one")]);
         let twice = plan_of(&STATEMENT.replace(";;;;", "2026-12-01;fee;10;;\"12,500\""));
         assert_eq!(reasons(&twice), [(4, "the columns of --id-from are as on line 3: name one more that differs")]);
+    }
+
+    #[test]
+    fn a_stray_quote_hides_no_rows() {
+        let read = |texts: [&str; 3], end: &str, multiline| {
+            let rows = texts.iter().zip(1..).map(|(text, id)| format!("{id},10,20,5,1,{text}{end}"));
+            let file: String = [HEADER.replace("code\n", "text") + end].into_iter().chain(rows).collect();
+            let plan = plan(&file, None, &Reading { set: of(&[("code", "1")]), multiline, ..Reading::default() });
+            (plan.transfers.len(), plan.refused.first().map(|row| (row.line, row.reason.clone())).unwrap_or_default())
+        };
+        for end in ["\n", "\r\n", "\r"] {
+            for (texts, multiline, why) in [
+                (["pay", "\"pizza 12 inch", "fuel"], false, "is never closed"),
+                (["pay", "\"pizza 12 inch", "fuel"], true, "is never closed"),
+                (["pay", "\"pizza", "12\""], false, "spans lines 3 to 4"),
+                (["pay", "\"pizza", "\"big\" fee"], true, "spans lines 3 to 4"),
+            ] {
+                let (_, (line, reason)) = read(texts, end, multiline);
+                assert!(line == 3 && reason.contains(why), "{texts:?} {end:?}: line {line}: {reason}");
+            }
+            assert_eq!(read(["\"two\nlines\"", "12\" pizza", "\"a \"\"b\"\"\""], end, true), (3, Default::default()));
+        }
+        let header = format!("{},\"text\n1,10,20,5,1,1,a\"\n2,10,20,5,1,1,b\n", HEADER.trim_end());
+        let refused = plan(&header, None, &Reading { set: of(&[("timeout", "0")]), ..Reading::default() });
+        assert!(refused.refused[0].reason.contains("spans lines 1 to 2"), "{:?}", refused.refused);
     }
 
     #[test]
