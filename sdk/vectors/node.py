@@ -191,7 +191,7 @@ class Script:
         for call in self.script["calls"]:
             call = {key: value for key, value in call.items() if key != "result"}
             if call["call"] == "create_transfer":
-                call["transfer"] = {"id": call.pop("id"), **TRANSFER}
+                call["transfer"] = {"id": call.pop("id"), **TRANSFER, **call.get("transfer", {})}
             if call["call"] == "create_transfers":
                 call["transfers"] = [{**transfer, **TRANSFER} for transfer in call["transfers"]]
             yield call

@@ -13,9 +13,9 @@
 
 import { Connections } from "#platform";
 
-import { InvalidRequest, NotAllowed, OutcomeUnknown, Overloaded, Refused, Unavailable } from "./errors.js";
+import { AT_LIMIT, InvalidRequest, NotAllowed, OutcomeUnknown, Overloaded, Refused, Unavailable } from "./errors.js";
 import { IdGenerator } from "./ids.js";
-import { fromJson, toField, toJson } from "./records.js";
+import { fromJson, refuseUnknown, toField, toJson } from "./records.js";
 
 // The most attempts of a call that reach a node: one for each of a small cluster.
 const ATTEMPTS_MAX = 3;
@@ -50,12 +50,14 @@ export class Client {
   #ids = new IdGenerator();
 
   constructor(nodes, settings = {}) {
-    const { ca, certificate, key, timeoutMs = 10_000, attemptTimeoutMs = 2_000, read = "linearizable" } = settings;
+    const { ca, certificate, key, token: tokenText, ...others } = settings;
+    const { timeoutMs = 10_000, attemptTimeoutMs = 2_000, read = "linearizable", ...unknown } = others;
+    refuseUnknown(unknown);
     for (const [name, limit] of Object.entries({ timeoutMs, attemptTimeoutMs })) {
       if (!(Number.isFinite(limit) && limit > 0)) throw new InvalidRequest(name, "must be a number above 0");
     }
     this.#settings = { timeoutMs, attemptTimeoutMs, read };
-    const token = settings.token?.trim(); // its file ends with a newline
+    const token = tokenText?.trim(); // its file ends with a newline
     if (token && /[^!-~]/.test(token)) throw new InvalidRequest("token", "has characters that no token has");
     this.#nodes = [nodes].flat().map((address) => ({ url: urlOf(address), avoidedUntil: 0 }));
     if (this.#nodes.length === 0) throw new InvalidRequest("nodes", "is empty");
@@ -93,13 +95,14 @@ export class Client {
   }
 
   async #create(path, record, options) {
-    const { id, ...body } = toJson(record);
+    const { id: idText, ...body } = toJson(record);
+    const { id } = record; // now: the caller may change its record while the call is under way
     const parse = (answer) => {
-      const created = { id: record.id, ...answer };
-      if (created.id !== record.id || !stands(created)) throw new TypeError(`the status is ${created.status}`);
+      const created = { id, ...answer };
+      if (created.id !== id || !stands(created)) throw new TypeError(`the status is ${created.status}`);
       return created;
     };
-    return this.#call("PUT", `${path}/${id}`, parse, { ...options, body, ids: [record.id] });
+    return this.#call("PUT", `${path}/${idText}`, parse, { ...options, body, ids: [id] });
   }
 
   async #createAll(name, records, options) {
@@ -202,7 +205,8 @@ export class Client {
   // --- attempts
 
   // `ids`: those that a write creates. `waitMs`: how long the node may wait for news before it answers.
-  async #call(method, path, parse, { body, ids = [], waitMs = 0, signal } = {}) {
+  async #call(method, path, parse, { body, ids = [], waitMs = 0, signal, ...unknown } = {}) {
+    refuseUnknown(unknown);
     signal?.throwIfAborted();
     const endsAt = performance.now() + this.#settings.timeoutMs + waitMs;
     // A retry without the time for an answer could only put the call in doubt.
@@ -215,6 +219,10 @@ export class Client {
       tries.set(node, tries.get(node) + 1);
       const outcome = await this.#attempt(node, method, path, data, { limitMs, waitMs, signal, parse });
       if (!(outcome instanceof Failed)) {
+        // A limit burns no id, so the earlier attempt may still create what this one wasn't admitted for.
+        if (inDoubt && Array.isArray(outcome) && outcome.some(({ status }) => AT_LIMIT.includes(status))) {
+          throw new OutcomeUnknown(ids, "the cluster has reached a limit");
+        }
         if (!(outcome instanceof Error)) return outcome;
         if (inDoubt && ids.length > 0 && !(outcome instanceof Refused)) {
           throw new OutcomeUnknown(ids, outcome.message, { cause: outcome });

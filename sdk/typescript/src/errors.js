@@ -29,7 +29,11 @@ export class Refused extends JangbuError {
   }
 }
 
+/** The statuses of events that a node didn't admit at a limit of the cluster. */
+export const AT_LIMIT = ["quota_exceeded", "low_disk_space"];
+
 function advice(status) {
+  if (AT_LIMIT.includes(status)) return "when an operator has made room, repeat it with the same id";
   if (status === "id_already_failed") {
     return "an earlier attempt with this id, perhaps the first one of this call, was refused and moved nothing: "
       + "to try again on purpose, use a new id";

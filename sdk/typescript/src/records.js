@@ -8,7 +8,7 @@ const WIDE = new Set([
   "expires_at", "next_after", "since", "until", "log_index",
 ]);
 
-// What the ledger sets isn't sent.
+// What the ledger sets. A request with one of them is refused.
 const ANSWERED = new Set([
   "debits_pending", "debits_posted", "credits_pending", "credits_posted", "balance", "balance_after", "timestamp",
   "pending",
@@ -17,10 +17,40 @@ const ANSWERED = new Set([
 const snakeCase = (name) => name.replace(/[A-Z]|\d+/g, (part) => `_${part.toLowerCase()}`);
 const camelCase = (name) => name.replace(/_([a-z0-9])/g, (_, letter) => letter.toUpperCase());
 
-/** The fields of a request, without those that aren't set. */
+/** The fields of a request, without those that are `undefined`. */
 export function toJson(record) {
-  const fields = Object.entries(record).map(([name, value]) => [snakeCase(name), value]);
-  return Object.fromEntries(fields.filter(([name, value]) => value !== undefined && !ANSWERED.has(name)).map(toField));
+  const fields = new Map();
+  for (const key of keysOf(record)) {
+    const [name, value] = [snakeCase(key), record[key]];
+    if (value === undefined) continue;
+    if (fields.has(name)) throw new InvalidRequest(name, "is given in two spellings");
+    if (ANSWERED.has(name)) {
+      const advice = name === "pending" ? '; to hold money, pass flags: ["pending"]' : "";
+      throw new InvalidRequest(name, `is set by the ledger, not in a request${advice}`);
+    }
+    // JSON would leave the first two out, and make `{}` of a Set.
+    if (["function", "symbol"].includes(typeof value) || (name === "flags" && !Array.isArray(value))) {
+      throw new InvalidRequest(name, name === "flags" ? "must be an array" : `must not be a ${typeof value}`);
+    }
+    fields.set(name, value);
+  }
+  return Object.fromEntries([...fields].map(toField));
+}
+
+/** Refuses options that nothing reads. */
+export function refuseUnknown(options) {
+  for (const name of Object.keys(options)) throw new InvalidRequest(name, "is no option");
+}
+
+// Own and inherited properties, getters of a class among them, without its methods.
+function keysOf(record) {
+  const keys = new Set();
+  for (let owner = record; owner && Object.getPrototypeOf(owner) !== null; owner = Object.getPrototypeOf(owner)) {
+    for (const [key, { value }] of Object.entries(Object.getOwnPropertyDescriptors(owner))) {
+      if (owner === record || typeof value !== "function") keys.add(key);
+    }
+  }
+  return new Set([...Object.keys(record), ...keys]);
 }
 
 export function toField([name, value]) {

@@ -5,6 +5,7 @@ import { createServer } from "node:http";
 import { test } from "node:test";
 
 import { Client, OutcomeUnknown } from "../src/index.js";
+import { toJson } from "../src/records.js";
 
 test("an aborted write that was sent is in doubt; anything else ends with the signal's reason", async (t) => {
   let abort;
@@ -33,4 +34,21 @@ test("a number is no amount: it may have been rounded", async () => {
 
 test("a time limit that is no number would never end a call", () => {
   assert.throws(() => new Client("127.0.0.1:1", { timeoutMs: NaN }), { name: "InvalidRequest", field: "timeoutMs" });
+});
+
+test("nothing of a request is dropped: a hold must not become a payment", async () => {
+  const client = new Client("127.0.0.1:1", { timeoutMs: 50 });
+  const transfer = { id: 7n, debitAccountId: 1n, creditAccountId: 2n, amount: 5n, ledger: 410, code: 1 };
+  const refused = (field, ...call) => assert.rejects(client.createTransfer(...call), { name: "InvalidRequest", field });
+  await refused("pending", { ...transfer, pending: true });
+  await refused("pending", transfer, { pending: true });
+  await refused("flags", { ...transfer, flags: () => ["pending"] });
+  await refused("debit_account_id", { ...transfer, debit_account_id: 3n });
+  class Hold {
+    get flags() {
+      return ["pending"];
+    }
+  }
+  assert.deepEqual(toJson(Object.assign(new Hold(), transfer)).flags, ["pending"]);
+  assert.throws(() => new Client("127.0.0.1:1", { timeout: 5 }), { name: "InvalidRequest", field: "timeout" });
 });

@@ -24,7 +24,7 @@ from itertools import islice
 from typing import Any, Callable, TypeVar, Union
 from urllib.parse import urlencode
 
-from ._errors import InvalidRequest, NotAllowed, OutcomeUnknown, Overloaded, Refused, Unavailable
+from ._errors import AT_LIMIT, InvalidRequest, NotAllowed, OutcomeUnknown, Overloaded, Refused, Unavailable
 from ._ids import IdGenerator
 from ._node import Node, NotSent
 from ._records import Account, Created, Events, Transfer
@@ -285,7 +285,11 @@ class Client:
             limit = min(self._attempt_timeout + wait, ends_at - time.monotonic())
             tries[node] += 1
             try:
-                return self._attempt(node, method, path, data, limit, wait, parse)
+                value = self._attempt(node, method, path, data, limit, wait, parse)
+                # A limit burns no id, so the earlier attempt may still create what this one wasn't admitted for.
+                if in_doubt and ids and isinstance(value, list) and any(each.status in AT_LIMIT for each in value):
+                    raise OutcomeUnknown(ids, "the cluster has reached a limit")
+                return value
             except (InvalidRequest, NotAllowed) as error:
                 if in_doubt and ids:
                     raise OutcomeUnknown(ids, str(error)) from error

@@ -8,6 +8,9 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from ._records import Created
 
+#: The statuses of events that a node didn't admit at a limit of the cluster.
+AT_LIMIT = ("quota_exceeded", "low_disk_space")
+
 
 class Error(Exception):
     """The base of all errors of a call."""
@@ -27,7 +30,7 @@ class InvalidRequest(Error):
 
 
 class NotAllowed(Error):
-    """The credentials don't allow the call, and nothing was done. `reason` is one of docs/security.md."""
+    """The credentials or a limit of the cluster don't allow the call, and nothing was done. `reason` is one of docs/security.md."""
 
     def __init__(self, reason: str, message: str):
         super().__init__(f"not allowed ({reason}): {message}")
@@ -47,6 +50,8 @@ class Refused(Error):
 
 
 def _advice(status: str) -> str:
+    if status in AT_LIMIT:
+        return "when an operator has made room, repeat it with the same id"
     if status == "id_already_failed":
         return (
             "an earlier attempt with this id, perhaps the first one of this call, was refused and moved nothing: "

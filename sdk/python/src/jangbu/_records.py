@@ -12,7 +12,7 @@ R = TypeVar("R", bound="_Record")
 
 
 class _Record:
-    #: The fields that the ledger sets. They aren't sent.
+    #: The fields that the ledger sets. A request with one of them is refused.
     _ANSWERED: Sequence[str] = ()
     #: The fields of at most 32 bits, which are numbers in JSON. The others are strings.
     _NARROW = ("ledger", "code", "user_data_32", "timeout")
@@ -22,8 +22,11 @@ class _Record:
         body: dict[str, Any] = {}
         for field in fields(self):  # type: ignore[arg-type]
             value = getattr(self, field.name)
-            if field.name in self._ANSWERED or (field.default is not MISSING and value == field.default):
+            if field.default is not MISSING and value == field.default:
                 continue
+            if field.name in self._ANSWERED:
+                advice = '; to hold money, pass flags=["pending"]' if field.name == "pending" else ""
+                raise InvalidRequest(field.name, f"is set by the ledger, not in a request{advice}")
             if field.name == "flags":
                 body["flags"] = value if isinstance(value, str) else list(value)
             elif type(value) is not int:  # 0.1 + 0.2 is no amount, and neither is True
@@ -51,7 +54,7 @@ def _value(name: str, value: Any) -> Any:
 
 @dataclass(frozen=True)
 class Account(_Record):
-    """An account. The fields from `debits_pending` on are the ledger's, and ignored in a request."""
+    """An account. The fields from `debits_pending` on are the ledger's, and refused in a request."""
 
     id: int
     #: Money never moves between ledgers.

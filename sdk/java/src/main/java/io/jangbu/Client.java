@@ -424,7 +424,12 @@ public final class Client implements AutoCloseable {
             tries.merge(node, 1, Integer::sum);
             double pause;
             try {
-                return attempt(node, method, path, data, limit, !wait.isZero(), parse);
+                T value = attempt(node, method, path, data, limit, !wait.isZero(), parse);
+                // A limit burns no id, so the earlier attempt may still create what this one wasn't admitted for.
+                if (inDoubt && isAnyAtLimit(value)) {
+                    throw new OutcomeUnknown(ids, new NotAllowed("", "the cluster has reached a limit"));
+                }
+                return value;
             } catch (InvalidRequest | NotAllowed error) {
                 throw inDoubt && !ids.isEmpty() ? new OutcomeUnknown(ids, error) : error;
             } catch (Failed failed) {
@@ -448,6 +453,11 @@ public final class Client implements AutoCloseable {
                 }
             }
         }
+    }
+
+    private static boolean isAnyAtLimit(Object answer) {
+        return answer instanceof List<?> results && results.stream()
+                .anyMatch(each -> each instanceof Created created && Refused.isAtLimit(created.status()));
     }
 
     /** Of those that this call has tried least often, the first that isn't avoided. */

@@ -71,7 +71,15 @@ public abstract sealed class JangbuException extends RuntimeException {
             return results;
         }
 
+        /** Whether a node didn't admit the event at a limit of the cluster. */
+        static boolean isAtLimit(String status) {
+            return "quota_exceeded".equals(status) || "low_disk_space".equals(status);
+        }
+
         private static String advice(String status) {
+            if (isAtLimit(status)) {
+                return "when an operator has made room, repeat it with the same id";
+            }
             if (status.equals("id_already_failed")) {
                 return "an earlier attempt with this id, perhaps the first one of this call, was refused and moved "
                         + "nothing: to try again on purpose, use a new id";

@@ -16,7 +16,7 @@ final class Records {
     /** At most 32 bits: numbers in JSON. */
     private static final Set<String> NARROW = Set.of("ledger", "code", "user_data_32", "timeout");
 
-    /** What the ledger sets isn't sent. */
+    /** What the ledger sets. A request with one of them is refused. */
     private static final Set<String> ANSWERED = Set.of(
             "debits_pending", "debits_posted", "credits_pending", "credits_posted", "balance", "balance_after",
             "timestamp", "pending");
@@ -30,7 +30,10 @@ final class Records {
             String name = snakeCase(component.getName());
             Object value = read(component, record);
             boolean isSet = value != null && !value.equals(0L) && !value.equals(0) && !value.equals(List.of());
-            if (isSet && !ANSWERED.contains(name)) {
+            if (isSet && ANSWERED.contains(name)) {
+                throw new JangbuException.InvalidRequest(name, "is set by the ledger, not in a request");
+            }
+            if (isSet) {
                 fields.put(name, value instanceof BigInteger && !NARROW.contains(name) ? value.toString() : value);
             }
         }
