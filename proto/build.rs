@@ -18,6 +18,6 @@ fn main() -> Result<(), Box<dyn Error>> {
     fs::write(out.join("client_api.bin"), protox::compile(CLIENT_API, ["."])?.encode_to_vec())?;
 
     let all = protox::compile(CLIENT_API.iter().chain(PEER_API), ["."])?;
-    tonic_prost_build::configure().bytes(".").compile_fds(all)?;
+    tonic_prost_build::configure().bytes(".").codec_path("crate::codec::CheckedCodec").compile_fds(all)?;
     Ok(())
 }

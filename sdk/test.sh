@@ -73,7 +73,8 @@ start_cluster() {
         jangbu dev start --timeout 60s | sed -n 's/^  curl /curl -sS --fail --retry 5 /p' | sh -e >paid
         grep -q '"amount":"50000"' paid || fail "the curl lines of jangbu dev start don't pay: $(cat paid)"
         jangbu upgrade finalize --timeout 60s >/dev/null # a slow start may leave the first version, without tokens
-        jangbu token create shop --role writer --ledgers all --out token --timeout 60s >/dev/null
+        jangbu token create shop --role writer --ledgers 410 --out token --timeout 60s >/dev/null
+        jangbu token create contract --role writer --ledgers all --out token-of-all --timeout 60s >/dev/null
     )
     export CLUSTER=$work/jangbu-dev JANGBU_CA=$work/jangbu-dev/certs/client-authority.crt JANGBU_TOKEN
     JANGBU_TOKEN=$(cat "$work/token")
@@ -145,7 +146,8 @@ test_packages() {
 test_contract() {
     say "the OpenAPI document against a node"
     start_cluster
-    (cd "$work" && "$sdk/vectors/contract.py")
+    # Its generated requests name any ledger.
+    (cd "$work" && JANGBU_TOKEN=$(cat token-of-all) "$sdk/vectors/contract.py")
 }
 
 [ $# -gt 0 ] || set -- --scripts --contract --payments --packages

@@ -1,11 +1,18 @@
 // Holds an amount for an hour, then posts part of it; the rest is released. Run `pay` before: it opens the accounts.
+use std::{env, sync::Arc};
+
 use jangbu_client::{
-    AccountId, Amount, Client, ClientConfig, CreateTransferStatus, Transfer, TransferFlags, TransferId,
+    AccountId, Amount, CertificateFiles, Client, ClientAuth, ClientConfig, CreateTransferStatus, TcpTransport,
+    TlsCredentials, TlsFiles, TlsTransport, Transfer, TransferFlags, TransferId,
 };
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let client = Client::connect(std::env::args().skip(1), ClientConfig::default())?;
+    let own = CertificateFiles { certificate: env::var("JANGBU_CERT")?.into(), key: env::var("JANGBU_KEY")?.into() };
+    let files = TlsFiles { authority: env::var("JANGBU_CA")?.into(), own: Some(own) };
+    let tls = TlsTransport::to_hosts(Arc::new(TcpTransport), TlsCredentials::open(files, ClientAuth::Optional, None)?);
+    let config = ClientConfig { transport: Arc::new(tls), ..ClientConfig::default() };
+    let client = Client::connect(env::args().skip(1), config)?;
 
     let hold = Transfer {
         id: TransferId(client.next_id()),
@@ -22,8 +29,9 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         id: TransferId(client.next_id()),
         pending_id: hold.id,
         amount: Amount(30_000),
+        ledger: 410, // a client that is granted some ledgers must name it
         flags: TransferFlags::POST_PENDING_TRANSFER,
-        ..Transfer::default() // accounts, ledger and code are those of the hold
+        ..Transfer::default() // accounts and code are those of the hold
     };
     for (name, transfer) in [("hold", hold), ("post", post)] {
         match client.create_transfers(&[transfer]).await?.results[0].status {

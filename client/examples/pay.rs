@@ -1,12 +1,24 @@
 // Opens two accounts and pays from one to the other.
 //
-//     jangbu dev start --plain
+//     jangbu dev start
+//     jangbu cert client shop --roles writer --ledgers 410 --dir jangbu-dev/certs
+//     export JANGBU_CA=jangbu-dev/certs/client-authority.crt
+//     export JANGBU_CERT=jangbu-dev/certs/client-shop.crt JANGBU_KEY=jangbu-dev/certs/client-shop.key
 //     cargo run --release -p jangbu-client --example pay -- HOST:PORT…        (client ports, as in `jangbu cluster status`)
-use jangbu_client::{Account, AccountId, Amount, Client, ClientConfig, CreateTransferStatus, Transfer, TransferId};
+use std::{env, sync::Arc};
+
+use jangbu_client::{
+    Account, AccountId, Amount, CertificateFiles, Client, ClientAuth, ClientConfig, CreateTransferStatus, TcpTransport,
+    TlsCredentials, TlsFiles, TlsTransport, Transfer, TransferId,
+};
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let client = Client::connect(std::env::args().skip(1), ClientConfig::default())?;
+    let own = CertificateFiles { certificate: env::var("JANGBU_CERT")?.into(), key: env::var("JANGBU_KEY")?.into() };
+    let files = TlsFiles { authority: env::var("JANGBU_CA")?.into(), own: Some(own) };
+    let tls = TlsTransport::to_hosts(Arc::new(TcpTransport), TlsCredentials::open(files, ClientAuth::Optional, None)?);
+    let config = ClientConfig { transport: Arc::new(tls), ..ClientConfig::default() };
+    let client = Client::connect(env::args().skip(1), config)?;
 
     let account = |id| Account { id: AccountId(id), ledger: 410, code: 1, ..Account::default() };
     client.create_accounts(&[account(1), account(2)]).await?;

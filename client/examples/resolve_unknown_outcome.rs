@@ -1,12 +1,19 @@
 // Pays, and resolves an unknown outcome: the reply was lost, and the money may have moved or not. Run `pay` before: it opens the
 // accounts. To see an unknown outcome, kill all nodes while this runs, and restart them.
-use std::time::Duration;
+use std::{env, sync::Arc, time::Duration};
 
-use jangbu_client::{AccountId, Amount, Client, ClientConfig, ClientError, CreateTransferStatus, Transfer, TransferId};
+use jangbu_client::{
+    AccountId, Amount, CertificateFiles, Client, ClientAuth, ClientConfig, ClientError, CreateTransferStatus,
+    TcpTransport, TlsCredentials, TlsFiles, TlsTransport, Transfer, TransferId,
+};
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let client = Client::connect(std::env::args().skip(1), ClientConfig::default())?;
+    let own = CertificateFiles { certificate: env::var("JANGBU_CERT")?.into(), key: env::var("JANGBU_KEY")?.into() };
+    let files = TlsFiles { authority: env::var("JANGBU_CA")?.into(), own: Some(own) };
+    let tls = TlsTransport::to_hosts(Arc::new(TcpTransport), TlsCredentials::open(files, ClientAuth::Optional, None)?);
+    let config = ClientConfig { transport: Arc::new(tls), ..ClientConfig::default() };
+    let client = Client::connect(env::args().skip(1), config)?;
     let payment = Transfer {
         id: TransferId(client.next_id()),
         debit_account_id: AccountId(1),

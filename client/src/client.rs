@@ -220,7 +220,7 @@ impl Client {
             let found = reader.lookup_accounts_now(&ids).await.map_err(|error| outcome_unknown(accounts, error))?;
             retried_chain::resolve(accounts, &unresolved, &found.value, &mut created.results);
         }
-        Ok(created)
+        admitted(accounts, Reply { value: created, in_doubt: reply.in_doubt })
     }
 
     /// Creates transfers; blocks on a quorum. An id that exists already gets `exists`, or the first field that differs; one
@@ -232,7 +232,7 @@ impl Client {
         };
         let all_finish = !transfers.is_empty() && transfers.iter().all(finishes);
         let batcher = if all_finish { &self.shared.finishing_transfers } else { &self.shared.other_transfers };
-        batcher.call(self, transfers).await
+        admitted(transfers, batcher.call(self, transfers).await?)
     }
 
     /// Creates transfers with one request, and its retries.
@@ -240,7 +240,7 @@ impl Client {
         &self,
         kind: Kind,
         transfers: &[Transfer],
-    ) -> Result<Created<CreateTransferStatus>, ClientError> {
+    ) -> Result<Reply<Created<CreateTransferStatus>>, ClientError> {
         let deadline = Instant::now() + self.deadline;
         let send = |node, limit| streamed::create_transfers(node, limit, transfers);
         let reply = self.write(kind, transfers, send).await?;
@@ -249,10 +249,22 @@ impl Client {
         if !unresolved.is_empty() {
             let ids: Vec<_> = unresolved.iter().map(|index| transfers[*index].id).collect();
             let reader = self.until(deadline).with_consistency(Consistency::Linearizable);
-            let found = reader.lookup_transfers(&ids).await.map_err(|error| outcome_unknown(transfers, error))?;
-            retried_chain::resolve(transfers, &unresolved, &found.value, &mut created.results);
+            let found = reader.lookup_with_pending(&ids).await.map_err(|error| outcome_unknown(transfers, error))?;
+            retried_chain::resolve(transfers, &unresolved, &found, &mut created.results);
         }
-        Ok(created)
+        Ok(Reply { value: created, in_doubt: reply.in_doubt })
+    }
+
+    /// Looks up transfers, and the pending ones that they post or void: with a second request, as both may not fit into one.
+    async fn lookup_with_pending(&self, ids: &[TransferId]) -> Result<Vec<Transfer>, ClientError> {
+        let deadline = Instant::now() + self.deadline;
+        let mut found = self.lookup_transfers(ids).await?.value;
+        let pending_ids: Vec<_> =
+            found.iter().map(|transfer| transfer.pending_id).filter(|id| *id != TransferId::ZERO).collect();
+        if !pending_ids.is_empty() {
+            found.extend(self.until(deadline).lookup_transfers(&pending_ids).await?.value);
+        }
+        Ok(found)
     }
 
     async fn write<R: Record, T, F>(
@@ -492,6 +504,20 @@ fn not_before(floor: &SessionToken, at: Option<ReadAt>) -> Result<(), Status> {
 /// Only a request in doubt can have created its own chain before.
 fn unresolved<R: Record>(events: &[R], results: &[CreateResult<R::Status>], in_doubt: bool) -> Vec<usize> {
     if in_doubt { retried_chain::unresolved(events, results) } else { Vec::new() }
+}
+
+/// Handles events that the node didn't admit at a limit. Their ids aren't burnt, so after an attempt in doubt they may still be
+/// created. If they are the whole call, which a batch has hidden from the node, it gets the error that it would have had alone.
+fn admitted<R: Record>(events: &[R], reply: Reply<Created<R::Status>>) -> Result<Created<R::Status>, ClientError> {
+    let results = &reply.value.results;
+    let limit_of = |result: &CreateResult<R::Status>| reason::of_not_admitted(result.status.code());
+    let Some(limit) = results.iter().find_map(limit_of) else { return Ok(reply.value) };
+    let error = ClientError::at_limit(limit);
+    if reply.in_doubt {
+        return Err(outcome_unknown(events, error));
+    }
+    let is_refused = |result: &CreateResult<_>| limit_of(result).is_some() || result.status == R::LINKED_EVENT_FAILED;
+    if results.iter().all(is_refused) { Err(error) } else { Ok(reply.value) }
 }
 
 /// The lookup that would have resolved a retried chain has failed.

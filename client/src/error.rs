@@ -26,7 +26,7 @@ pub enum ClientError {
     #[error("the outcome is unknown ({message}): retry with the same id{}", if ids.len() == 1 { "" } else { "s" })]
     OutcomeUnknown { ids: Vec<u128>, message: String },
 
-    /// The state of the cluster or the client's roles don't allow it, and nothing was done. `reason` is one of [`crate::reason`],
+    /// The state of the cluster, a quota or the client's roles don't allow it, and nothing was done. `reason` is one of [`crate::reason`],
     /// or empty.
     #[error("not allowed: {message}")]
     NotAllowed { reason: String, message: String },
@@ -39,6 +39,12 @@ pub enum ClientError {
 impl ClientError {
     pub(crate) fn unavailable(message: impl Into<String>) -> Self {
         Self::Unavailable { reason: String::new(), message: message.into() }
+    }
+
+    /// The error for events that a node didn't admit, for this reason.
+    pub fn at_limit(reason: &str) -> Self {
+        let message = format!("the cluster has reached a limit ({reason}); an operator must make room");
+        Self::NotAllowed { reason: reason.to_owned(), message }
     }
 
     /// Adds the address of the last node that was tried.

@@ -16,7 +16,7 @@ use futures_util::{
     future::BoxFuture,
     stream::{self, BoxStream},
 };
-use jangbu_ledger::{Account, AccountId, Amount, Books, Transfer, TransferId};
+use jangbu_ledger::{Account, AccountId, Amount, Books, HashKey, Transfer, TransferId};
 use jangbu_proto::{
     batch::{Operation, Replies, RepliesBuilder, ReplyView},
     cluster::v1 as cluster,
@@ -65,6 +65,9 @@ impl Transport for Network {
 /// Nodes refuse requests with transfers in it.
 pub(crate) const LEDGER_NOT_GRANTED: u32 = 9;
 
+/// Transfers of this ledger get the status `quota_exceeded`.
+pub(crate) const LEDGER_AT_ITS_QUOTA: u32 = 8;
+
 /// What a node does with a request.
 #[derive(Clone)]
 pub(crate) enum Act {
@@ -78,6 +81,8 @@ pub(crate) enum Act {
     Slow(Duration),
     /// Fails after this time, and does nothing.
     FailLate(Duration, Status),
+    /// Ends the packed stream with this error, as if the request had not arrived yet.
+    EndStream(Status),
     /// Does nothing, ever.
     Hang,
     /// Carries it out after this time, when the client has given up, and never answers.
@@ -164,7 +169,7 @@ impl Received {
 
 impl Cluster {
     pub(crate) async fn start(nodes_count: usize) -> Self {
-        let mut books = Books::new();
+        let mut books = Books::new(HashKey::new([1; 16]));
         let account = |id| Account { id: AccountId(id), ledger: 1, code: 1, ..Account::default() };
         books.create_accounts(1_000, &[account(1), account(2)], &mut Vec::new());
         let books = Arc::new(Mutex::new(Ledgerbook { books, log_index: 100 }));
@@ -286,7 +291,7 @@ impl Node {
         self.until_not_silent().await;
         match act {
             None => Ok(self.carry_out(operation, &records)),
-            Some(Act::Fail(status)) => Err(status),
+            Some(Act::Fail(status) | Act::EndStream(status)) => Err(status),
             Some(Act::DoAndFail(status)) => {
                 self.carry_out(operation, &records);
                 Err(status)
@@ -333,6 +338,9 @@ impl Node {
                 let events: Vec<_> = convert::unpack_transfers(records).collect();
                 let mut results = Vec::new();
                 books.create_transfers(time, &events, &mut results);
+                for (_, result) in events.iter().zip(&mut results).filter(|(it, _)| it.ledger == LEDGER_AT_ITS_QUOTA) {
+                    result.status = jangbu_ledger::CreateTransferStatus::QuotaExceeded;
+                }
                 replies.push(time, results.iter().map(convert::event_result));
             }
         }
@@ -470,8 +478,10 @@ impl Node {
         let tag = request.tag;
         let packed = convert::submitted(request).expect("the client checks first");
         let received = Received { records: packed.records, headers: MetadataMap::new() };
+        let ends_stream = matches!(self.lock().acts.front(), Some(Act::EndStream(_)));
         let outcome = match self.create(packed.operation, received).await {
             Ok((at, reply)) => Outcome::Applied(convert::applied(at, &reply)),
+            Err(status) if ends_stream => return Err(status),
             Err(status) => Outcome::Failure(reason::failure(&status)),
         };
         Ok(v1::SubmitReply { tag, outcome: Some(outcome) })
@@ -520,6 +530,8 @@ impl cluster::operator_server::Operator for Node {
         create_token(CreateTokenRequest) -> AuditRecord,
         revoke_token(RevokeTokenRequest) -> AuditRecord,
         list_tokens(ListTokensRequest) -> ListTokensReply,
+        set_quota(SetQuotaRequest) -> AuditRecord,
+        list_quotas(ListQuotasRequest) -> ListQuotasReply,
         audit(AuditRequest) -> AuditReply,
     }
 
@@ -552,7 +564,9 @@ impl Node {
         };
         match act {
             None | Some(Act::Slow(_)) => Ok(Response::new(R::default())),
-            Some(Act::Fail(status) | Act::DoAndFail(status) | Act::FailLate(_, status)) => Err(status),
+            Some(Act::Fail(status) | Act::DoAndFail(status) | Act::FailLate(_, status) | Act::EndStream(status)) => {
+                Err(status)
+            }
             Some(Act::DoAndDie) => {
                 self.die();
                 std::future::pending().await

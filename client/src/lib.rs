@@ -4,8 +4,8 @@
 #![doc = include_str!("../examples/pay.rs")]
 //! ```
 //!
-//! More in `examples/`: `hold_and_post.rs`, `resolve_unknown_outcome.rs`. For TLS, set [`ClientConfig::transport`] to a
-//! [`TlsTransport`].
+//! More in `examples/`: `hold_and_post.rs`, `resolve_unknown_outcome.rs`. Without a [`TlsTransport`] in
+//! [`ClientConfig::transport`], a client uses plain text.
 //!
 //! | | |
 //! |---|---|

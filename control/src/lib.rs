@@ -1,4 +1,4 @@
-//! The replicated control state of a cluster: its version, the API tokens and the audit trail. Pure rules, without I/O.
+//! The replicated control state of a cluster: its version, the API tokens, the quotas and the audit trail. Pure rules, without I/O.
 //!
 //! ```text
 //! entry `admin` -> apply -> change, and one more record of the audit trail -> reply: that record
@@ -9,9 +9,11 @@
 //! * Each audit record carries the hash of the one before (`proto::audit_chain`).
 //! * The texts of refusals are under that hash, so they are part of the format: nodes of two program versions must write the same.
 //! * The version only rises. A command of a version that this program doesn't know stops the replica.
-//! * Memory holds the tokens and the records since the last flush; the audit trail itself is on disk.
+//! * Memory holds the tokens, the quotas and the records since the last flush; the audit trail itself is on disk.
 //!
 //! Not here: who may send a command (`node`), and the rules of money (`ledger`).
+
+mod quotas;
 
 use std::collections::BTreeMap;
 
@@ -21,6 +23,7 @@ use jangbu_proto::{
     token,
 };
 use prost::Message;
+pub use quotas::{EACH_LEDGER, Quotas};
 
 /// The version of a new cluster, and of programs that don't know versions.
 pub const VERSION_MIN: u32 = 1;
@@ -43,13 +46,23 @@ pub const NOTE_SKIPPED: &str = "skip-entry";
 /// The number of tokens, revoked ones included.
 pub const TOKENS_MAX: usize = 10_000;
 
+/// The audit note on a backup in `place` that reaches to entry `log_index`.
+pub fn backup_note(log_index: u64, place: &str) -> Note {
+    Note { action: NOTE_BACKUP.into(), detail: format!("to entry {log_index}, in {place}"), outcome: NOTE_DONE.into() }
+}
+
+/// The log index and the place of a [`backup_note`]; `None` for other notes.
+pub fn backup_of(note: &Note) -> Option<(u64, &str)> {
+    let (log_index, place) = note.detail.strip_prefix("to entry ")?.split_once(", in ")?;
+    (note.action == NOTE_BACKUP).then_some((log_index.parse().ok()?, place))
+}
+
 /// The command that records skipped requests in the audit trail. Every replica makes it itself, so its bytes are part of the format, as the
 /// texts of refusals are.
 pub fn skipped_note(requests_count: usize, events_count: usize) -> Vec<u8> {
     let detail = format!("not executed: {events_count} events in {requests_count} requests");
     let note = Note { action: NOTE_SKIPPED.into(), detail, outcome: NOTE_DONE.into() };
-    AdminCommand { actor: "-".into(), address: String::new(), node_id: 0, command: Some(Command::Note(note)) }
-        .encode_to_vec()
+    AdminCommand { actor: "-".into(), command: Some(Command::Note(note)), ..AdminCommand::default() }.encode_to_vec()
 }
 
 /// Why a replica can't go on with a command that was agreed on.
@@ -68,6 +81,7 @@ pub struct ControlState {
     records_count: u64,
     last_hash: [u8; audit_chain::HASH_BYTES],
     tokens: BTreeMap<String, Token>,
+    quotas: Quotas,
     backed_up_at: u64,
     /// Records that are not flushed yet, oldest first.
     recent: Vec<AuditRecord>,
@@ -82,6 +96,7 @@ impl Default for ControlState {
             records_count: 0,
             last_hash: [0; audit_chain::HASH_BYTES],
             tokens: BTreeMap::new(),
+            quotas: Quotas::default(),
             backed_up_at: 0,
             recent: Vec::new(),
             frozen: 0,
@@ -110,6 +125,10 @@ impl ControlState {
 
     pub fn token(&self, id: &str) -> Option<&Token> {
         self.tokens.get(id)
+    }
+
+    pub fn quotas(&self) -> &Quotas {
+        &self.quotas
     }
 
     /// When the last backup was completed, in log time; 0: never. For the metrics only.
@@ -145,6 +164,7 @@ impl ControlState {
             Command::RaiseVersion(raise) => self.raise_version(raise.version),
             Command::CreateToken(create) => self.create_token(create.token.unwrap_or_default(), timestamp),
             Command::RevokeToken(revoke) => self.revoke_token(&revoke.token_id, timestamp),
+            Command::SetQuota(quota) => self.quotas.set(quota),
         };
         self.record(log_index, timestamp, command, refused.err().unwrap_or_default());
         Ok(self.recent.last().expect("it was recorded a moment ago"))
@@ -216,6 +236,7 @@ impl ControlState {
             records_count: self.records_count,
             last_hash: self.last_hash.to_vec().into(),
             tokens: self.tokens.values().cloned().collect(),
+            quotas: self.quotas.iter().collect(),
             backed_up_at: self.backed_up_at,
         }
         .encode_to_vec()
@@ -228,6 +249,7 @@ impl ControlState {
             records_count: state.records_count,
             last_hash: state.last_hash[..].try_into().ok()?,
             tokens: state.tokens.into_iter().map(|token| (token.token_id.clone(), token)).collect(),
+            quotas: Quotas::of(state.quotas),
             // Also 0 if it was flushed by an earlier program, which didn't record it.
             backed_up_at: state.backed_up_at,
             recent: Vec::new(),
@@ -254,8 +276,8 @@ mod tests {
     use super::*;
 
     fn command(command: Command) -> Vec<u8> {
-        AdminCommand { actor: "kim".into(), address: "127.0.0.1:9".into(), node_id: 1, command: Some(command) }
-            .encode_to_vec()
+        let (actor, address) = ("kim".into(), "127.0.0.1:9".into());
+        AdminCommand { actor, address, node_id: 1, forwarded_by: 0, command: Some(command) }.encode_to_vec()
     }
 
     fn note(action: &str) -> Vec<u8> {

@@ -4,9 +4,12 @@
 //! identity            identities in certificates, bearer tokens
 //! client_message      requests of clients: typed messages to records, filters, ids
 //! packed_stream       packed requests, and their replies
+//! http_json           bodies of the HTTP API
+//! early_refusal       calls that are refused by their HTTP/2 frames, between a client and a server
 //! peer_message        messages of peers
 //! log_entry           an entry, as on disk and on the wire
 //! log_record          a record of the log's files
+//! log_recovery        recovery after a crash, from reused segments with chosen bodies
 //! snapshot_manifest   the manifest of a snapshot
 //! import_csv          files that users import
 //! exported            tables of an export, taken back
@@ -14,14 +17,18 @@
 //!
 //! Not here: what is only reached through a running node (`node/src/peers/envelope.rs`, HTTP/2 itself): `tests/cluster/malformed_requests.rs`.
 
+mod early_refusal;
 mod export;
 mod import;
+mod json;
 mod log;
 mod snapshot;
 mod wire;
 
+pub use early_refusal::early_refusal;
 pub use export::exported;
 pub use import::import_csv;
-pub use log::{log_entry, log_record};
+pub use json::http_json;
+pub use log::{log_entry, log_record, log_recovery};
 pub use snapshot::snapshot_manifest;
 pub use wire::{client_message, identity, packed_stream, peer_message};

@@ -1,4 +1,4 @@
-//! Log entries, and the records of the log's files.
+//! Log entries, the records of the log's files, and recovery from those.
 
 use bytes::Bytes;
 use jangbu_control::{ControlState, VERSION_MAX};
@@ -7,7 +7,9 @@ use jangbu_proto::{
     entry::Entry,
 };
 use jangbu_raft_log::{
-    log::record::{HEADER_BYTES, Kind, SegmentHeader, parse, parse_header, record_bytes},
+    ChecksumKey,
+    log::record::{HEADER_BYTES, HEADER_CHECKSUM, Kind, SegmentHeader, parse, parse_header, record_bytes},
+    testing::recover_hostile_bodies,
     type_config,
 };
 
@@ -15,6 +17,8 @@ use jangbu_raft_log::{
 const SEGMENT: u64 = 7;
 const POSITION: u64 = 4_096;
 const GROUP: u32 = 0;
+
+const KEY: ChecksumKey = ChecksumKey::new([1; 16]);
 
 pub fn log_entry(bytes: &[u8]) {
     let Ok(entry) = Entry::parse(Bytes::copy_from_slice(bytes)) else { return };
@@ -41,28 +45,32 @@ pub fn log_record(bytes: &[u8]) {
         return;
     }
     bytes[..4].copy_from_slice(b"JBLR");
-    bytes[8..16].copy_from_slice(&SEGMENT.to_le_bytes());
+    bytes[4..8].copy_from_slice(&GROUP.to_le_bytes());
     bytes[16..24].copy_from_slice(&POSITION.to_le_bytes());
-    bytes[32..36].copy_from_slice(&GROUP.to_le_bytes());
     // A body that may lie within what there is.
-    let claimed = u32::from_le_bytes(bytes[40..44].try_into().expect("four bytes"));
+    let claimed = u32::from_le_bytes(bytes[32..36].try_into().expect("four bytes"));
     if claimed as usize <= bytes.len() - HEADER_BYTES {
         let body = &bytes[HEADER_BYTES..HEADER_BYTES + claimed as usize];
-        let checksum = crc32c::crc32c(body);
-        bytes[44..48].copy_from_slice(&checksum.to_le_bytes());
+        let checksum = KEY.of_body(&[body]);
+        bytes[40..48].copy_from_slice(&checksum.to_le_bytes());
         bytes.resize(bytes.len().max(record_bytes(claimed as usize) as usize), 0);
     }
-    let checksum = crc32c::crc32c(&bytes[8..HEADER_BYTES]);
-    bytes[4..8].copy_from_slice(&checksum.to_le_bytes());
+    let checksum = KEY.of_header(SEGMENT, bytes.first_chunk().expect("there is a header"));
+    bytes[HEADER_CHECKSUM].copy_from_slice(&checksum.to_le_bytes());
     check(&bytes);
 }
 
+/// Recovers a log of reused segments after a crash; the bytes choose the crash and the bodies, forged headers among them.
+pub fn log_recovery(bytes: &[u8]) {
+    assert_eq!(recover_hostile_bodies(KEY, bytes), Ok(()));
+}
+
 fn check(bytes: &[u8]) {
-    if let Ok(header) = parse_header(bytes, SEGMENT, POSITION, GROUP) {
-        assert_eq!(header.encode(), bytes[..HEADER_BYTES], "one header, one encoding");
+    if let Ok(header) = parse_header(bytes, KEY, SEGMENT, POSITION, GROUP) {
+        assert_eq!(header.encode(KEY), bytes[..HEADER_BYTES], "one header, one encoding");
         assert!(header.end() > POSITION);
     }
-    let Ok(found) = parse(bytes, SEGMENT, POSITION, GROUP) else { return };
+    let Ok(found) = parse(bytes, KEY, SEGMENT, POSITION, GROUP) else { return };
     assert!(found.body_range().end <= bytes.len());
     let body = found.body();
     match found.header.kind {

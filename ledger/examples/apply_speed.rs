@@ -10,7 +10,9 @@
 
 use std::time::{Duration, Instant};
 
-use jangbu_ledger::{Account, AccountId, Amount, Books, CreateTransferStatus, EVENTS_MAX, Transfer, TransferId};
+use jangbu_ledger::{
+    Account, AccountId, Amount, Books, CreateTransferStatus, EVENTS_MAX, HashKey, Transfer, TransferId,
+};
 
 const FLUSH_EVENTS: usize = 256 * 1_024;
 
@@ -21,7 +23,7 @@ fn main() {
 
     let clock = Clock(Instant::now());
     let mut random = Random(42);
-    let mut books = Books::new();
+    let mut books = Books::new(HashKey::new([1; 16]));
     books.advance(1_700_000_000_000_000_000);
     open_accounts(&mut books, accounts);
 

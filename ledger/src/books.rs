@@ -16,7 +16,7 @@
 //!   that, the store loads everything that was returned as unresolved, freezes and forgets nothing between that call and the
 //!   decision, and unloads before the next request.
 //! * A failed chain leaves no trace (`Savepoint`), except one burnt id.
-//! * `head` and `next_expiry` are exact after each request.
+//! * `head`, `next_expiry` and `usage` are exact after each request.
 //!
 //! Not here: whether an event is accepted (`rules.rs`, with `create_accounts`, `create_transfers` and `expire`); anything that
 //! blocks.
@@ -26,14 +26,13 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::{hint::black_box, mem};
 
-use foldhash::fast::FixedState;
 use hashbrown::{HashMap, HashSet};
 
-use crate::index::{IdHash, Index};
+use crate::index::Index;
 use crate::recent::{Buffers, Link, Links, Mark, Recent};
 use crate::{
-    Account, AccountFlags, AccountId, EventKind, EventNumber, Frozen, Head, IdState, JournalEvent, PendingState, Side,
-    Slot, Transfer, TransferFlags, TransferId,
+    Account, AccountFlags, AccountId, EventKind, EventNumber, Frozen, HashKey, Head, IdHash, IdState, JournalEvent,
+    PendingState, Side, Slot, Transfer, TransferFlags, TransferId, Usage,
 };
 
 /// How many accounts are prefetched before the first of them is used: enough that their cache misses overlap, and few enough
@@ -45,6 +44,7 @@ pub const TIMESTAMP_MAX: u64 = (1 << 63) - 1;
 
 /// The ledger's state in memory. The head of this file shows the order of calls.
 pub struct Books {
+    key: HashKey,
     /// By slot, and so by timestamp as well.
     accounts: Vec<Account>,
     /// By slot: the last event that changed the account, in memory or on disk.
@@ -58,6 +58,7 @@ pub struct Books {
     loaded: Loaded,
     /// The open pending transfers with a timeout, by the time at which they expire.
     expiries: BTreeSet<(u64, EventNumber)>,
+    usage: Usage,
     /// The first change event of the current request.
     request_first: EventNumber,
     /// The accounts that the current request changed: the digest lacks their hashes until the request ends.
@@ -70,11 +71,10 @@ pub struct Books {
 }
 
 /// What the store loaded for the current request.
-#[derive(Default)]
 struct Loaded {
-    ids: HashMap<TransferId, IdState, FixedState>,
-    transfers: HashMap<EventNumber, (Transfer, Option<PendingState>), FixedState>,
-    transfer_timestamps: HashSet<u64, FixedState>,
+    ids: HashMap<TransferId, IdState, HashKey>,
+    transfers: HashMap<EventNumber, (Transfer, Option<PendingState>), HashKey>,
+    transfer_timestamps: HashSet<u64, HashKey>,
 }
 
 /// The state to return to when a chain fails.
@@ -85,30 +85,32 @@ pub(crate) struct Savepoint {
     request_touched: usize,
 }
 
+/// With the ledger of the pending transfer.
 enum ExpiryChange {
-    Added((u64, EventNumber)),
-    Removed((u64, EventNumber)),
-}
-
-impl Default for Books {
-    fn default() -> Books {
-        Books::new()
-    }
+    Added((u64, EventNumber), u32),
+    Removed((u64, EventNumber), u32),
 }
 
 /// Restores the state at start-up.
 impl Books {
-    pub fn new() -> Books {
+    /// Empty books. No result depends on `key`.
+    pub fn new(key: HashKey) -> Books {
         Books {
+            key,
             accounts: Vec::new(),
             last_events: Vec::new(),
             slots: Index::default(),
             head: Head::START,
-            recent: Recent::new(EventNumber(0), Buffers::default()),
+            recent: Recent::new(EventNumber(0), Buffers::default(), key),
             frozen: None,
             flushed: None,
-            loaded: Loaded::default(),
+            loaded: Loaded {
+                ids: HashMap::with_hasher(key),
+                transfers: HashMap::with_hasher(key),
+                transfer_timestamps: HashSet::with_hasher(key),
+            },
             expiries: BTreeSet::new(),
+            usage: Usage::default(),
             request_first: EventNumber(0),
             request_touched: Vec::new(),
             undo_accounts: Vec::new(),
@@ -118,26 +120,28 @@ impl Books {
     }
 
     /// Books with nothing but a head, to be shown while the real ones are restored. No request may be made to them.
-    pub fn stand_in(head: Head) -> Books {
-        Books { head, ..Books::new() }
+    pub fn stand_in(key: HashKey, head: Head) -> Books {
+        Books { head, ..Books::new(key) }
     }
 
     /// Begins to restore books by indexing the hashes of their accounts' ids, in the order of slots. Needs no balances, so the store
     /// can bring those up to date meanwhile. Call `restore_accounts` next.
-    pub fn with_account_ids(ids: &[IdHash]) -> Books {
+    pub fn with_account_ids(key: HashKey, ids: &[IdHash]) -> Books {
         let slots = Index::of(ids);
-        Books { slots, last_events: Link::none(ids.len()), ..Books::new() }
+        Books { slots, last_events: Link::none(ids.len()), ..Books::new(key) }
     }
 
     /// Adds the accounts of those ids.
     pub fn restore_accounts(&mut self, accounts: Vec<Account>) {
         assert_eq!(accounts.len(), self.last_events.len(), "the accounts restored are those that were indexed");
+        for run in accounts.chunk_by(|one, next| one.ledger == next.ledger) {
+            self.usage.change(run[0].ledger, |counts| counts.accounts += run.len() as u64);
+        }
         self.accounts = accounts;
     }
 
-    pub fn restore_expiry(&mut self, expires_at: u64, pending: EventNumber) {
-        let new = self.expiries.insert((expires_at, pending));
-        assert!(new, "a pending transfer expires once");
+    pub fn restore_expiry(&mut self, expires_at: u64, pending: EventNumber, ledger: u32) {
+        self.index_expiry((expires_at, pending), ledger);
     }
 
     /// Sets the head. Call it last.
@@ -145,7 +149,7 @@ impl Books {
         assert!(self.recent.events.is_empty() && self.frozen.is_none(), "books are restored before anything happens");
         let last_account = self.accounts.last().map_or(0, |account| account.timestamp);
         assert_eq!(head.last_account_timestamp, last_account, "the accounts restored are those of the head");
-        self.recent = Recent::new(head.next_event, Buffers::default());
+        self.recent = Recent::new(head.next_event, Buffers::default(), self.key);
         self.head = head;
     }
 
@@ -156,8 +160,8 @@ impl Books {
 
 /// Loads what a request needs and memory doesn't hold.
 impl Books {
-    /// Adds the transfer ids that memory doesn't hold: those of the events, and of the pending transfers that they name.
-    pub fn unresolved_ids(&self, events: &[Transfer], out: &mut Vec<TransferId>) {
+    /// Adds the transfer ids that memory doesn't hold, with their hashes: those of the events, and of the pending transfers that they name.
+    pub fn unresolved_ids(&self, events: &[Transfer], out: &mut Vec<(TransferId, IdHash)>) {
         for event in events {
             self.push_unresolved(event.id, out);
             if event.flags.intersects(RESOLVING) {
@@ -166,9 +170,10 @@ impl Books {
         }
     }
 
-    fn push_unresolved(&self, id: TransferId, out: &mut Vec<TransferId>) {
-        if id != TransferId::ZERO && id != TransferId::MAX && self.recent_id(id).is_none() {
-            out.push(id);
+    fn push_unresolved(&self, id: TransferId, out: &mut Vec<(TransferId, IdHash)>) {
+        let hash = self.hash(id);
+        if id != TransferId::ZERO && id != TransferId::MAX && self.find_recent(id, hash).is_none() {
+            out.push((id, hash));
         }
     }
 
@@ -254,7 +259,7 @@ impl Books {
 
     #[inline]
     pub fn slot(&self, id: AccountId) -> Option<Slot> {
-        let found = self.slots.find(IdHash::of(id.0), |slot| self.accounts[slot as usize].id == id);
+        let found = self.slots.find(self.key.hash(id.0), |slot| self.accounts[slot as usize].id == id);
         found.map(Slot)
     }
 
@@ -266,6 +271,10 @@ impl Books {
         self.accounts.len()
     }
 
+    pub fn usage(&self) -> &Usage {
+        &self.usage
+    }
+
     /// In the order of slots, which is that of timestamps.
     pub fn accounts(&self) -> &[Account] {
         &self.accounts
@@ -273,7 +282,10 @@ impl Books {
 
     /// Looks an id up in memory.
     pub fn recent_id(&self, id: TransferId) -> Option<IdState> {
-        let hash = IdHash::of(id.0);
+        self.find_recent(id, self.hash(id))
+    }
+
+    fn find_recent(&self, id: TransferId, hash: IdHash) -> Option<IdState> {
         self.recent.find(id, hash).or_else(|| self.frozen.as_ref()?.find(id, hash))
     }
 
@@ -326,12 +338,17 @@ impl Books {
         self.recent.events.len()
     }
 
+    /// Returns how many burnt ids the next freeze would hand over.
+    pub fn recent_burnt_count(&self) -> usize {
+        self.recent.burnt.len()
+    }
+
     /// Returns everything since the last freeze. Lookups still find it until `forget_frozen`.
     pub fn freeze(&mut self) -> Arc<Frozen> {
         assert!(self.frozen.is_none(), "one flush after the other");
         // New lists, if the store still holds a reference.
         let spare = self.flushed.take().and_then(Arc::into_inner).map(Frozen::into_buffers);
-        let next = Recent::new(self.head.next_event, spare.unwrap_or_default());
+        let next = Recent::new(self.head.next_event, spare.unwrap_or_default(), self.key);
         let frozen = Arc::new(mem::replace(&mut self.recent, next).freeze(self.head.clone()));
         self.frozen = Some(Arc::clone(&frozen));
         frozen
@@ -350,6 +367,8 @@ pub(crate) struct Decision {
     pub(crate) timestamp: u64,
     pub(crate) kind: EventKind,
     pub(crate) transfer: Transfer,
+    /// Of the transfer's id; `None` for an expiry, which records no transfer.
+    pub(crate) id_hash: Option<IdHash>,
     pub(crate) pending: Option<EventNumber>,
     pub(crate) debit: Slot,
     pub(crate) credit: Slot,
@@ -371,8 +390,17 @@ impl Books {
         black_box((account.id, account.timestamp));
     }
 
+    #[inline]
+    pub(crate) fn hash(&self, id: TransferId) -> IdHash {
+        self.key.hash(id.0)
+    }
+
     pub(crate) fn find_transfer_id(&self, id: TransferId) -> Option<IdState> {
-        let found = self.recent_id(id);
+        self.find_hashed_id(id, self.hash(id))
+    }
+
+    pub(crate) fn find_hashed_id(&self, id: TransferId, hash: IdHash) -> Option<IdState> {
+        let found = self.find_recent(id, hash);
         if found.is_some() || self.loaded.ids.is_empty() {
             return found;
         }
@@ -451,7 +479,8 @@ impl Books {
         let slot = self.next_slot();
         self.accounts.push(account);
         self.last_events.push(Link::NONE);
-        self.slots.insert(IdHash::of(account.id.0), slot.0);
+        self.usage.change(account.ledger, |counts| counts.accounts += 1);
+        self.slots.insert(self.key.hash(account.id.0), slot.0);
     }
 
     /// Changes the two accounts of `decision` and adds the change event to the journal.
@@ -465,12 +494,12 @@ impl Books {
         let number = self.head.next_event;
         let (debit, debit_link) = self.change_account(decision.debit, number, change_debit);
         let (credit, credit_link) = self.change_account(decision.credit, number, change_credit);
-        let Decision { timestamp, kind, transfer, pending, .. } = decision;
+        let Decision { timestamp, kind, transfer, id_hash, pending, .. } = decision;
         let event = JournalEvent { timestamp, kind, transfer, pending, debit, credit };
         self.update_head(&event);
         self.head.digest.add_event(number, &event);
         self.head.next_event = EventNumber(number.0 + 1);
-        self.recent.push(event, Links { debit_slot: debit.slot, debit: debit_link, credit: credit_link });
+        self.recent.push(event, id_hash, Links { debit_slot: debit.slot, debit: debit_link, credit: credit_link });
     }
 
     fn change_account(&mut self, slot: Slot, number: EventNumber, change: impl FnOnce(&mut Account)) -> (Side, Link) {
@@ -494,37 +523,49 @@ impl Books {
         if event.kind == EventKind::Pending {
             self.head.pendings_open += 1;
             if let Some(expires_at) = event.transfer.expires_at() {
-                self.add_expiry((expires_at, self.head.next_event));
+                self.add_expiry((expires_at, self.head.next_event), event.transfer.ledger);
             }
         }
         if let Some(pending) = event.pending {
             self.head.pendings_open -= 1;
-            if let Some(expires_at) = self.transfer_at(pending).expires_at() {
-                self.remove_expiry((expires_at, pending));
+            let transfer = self.transfer_at(pending);
+            if let Some(expires_at) = transfer.expires_at() {
+                self.remove_expiry((expires_at, pending), transfer.ledger);
             }
         }
     }
 
-    fn add_expiry(&mut self, expiry: (u64, EventNumber)) {
-        self.expiries.insert(expiry);
+    fn add_expiry(&mut self, expiry: (u64, EventNumber), ledger: u32) {
+        self.index_expiry(expiry, ledger);
         self.recent.expiries_added.push(expiry);
         if self.undo_is_on {
-            self.undo_expiries.push(ExpiryChange::Added(expiry));
+            self.undo_expiries.push(ExpiryChange::Added(expiry, ledger));
         }
     }
 
-    fn remove_expiry(&mut self, expiry: (u64, EventNumber)) {
-        let found = self.expiries.remove(&expiry);
-        assert!(found, "an open pending transfer with a timeout is in the index of expiries");
+    fn remove_expiry(&mut self, expiry: (u64, EventNumber), ledger: u32) {
+        self.unindex_expiry(expiry, ledger);
         self.recent.expiries_removed.push(expiry);
         if self.undo_is_on {
-            self.undo_expiries.push(ExpiryChange::Removed(expiry));
+            self.undo_expiries.push(ExpiryChange::Removed(expiry, ledger));
         }
+    }
+
+    fn index_expiry(&mut self, expiry: (u64, EventNumber), ledger: u32) {
+        let new = self.expiries.insert(expiry);
+        assert!(new, "a pending transfer expires once");
+        self.usage.change(ledger, |counts| counts.expiries += 1);
+    }
+
+    fn unindex_expiry(&mut self, expiry: (u64, EventNumber), ledger: u32) {
+        let found = self.expiries.remove(&expiry);
+        assert!(found, "an open pending transfer with a timeout is in the index of expiries");
+        self.usage.change(ledger, |counts| counts.expiries -= 1);
     }
 
     /// Burns an id: from now on it answers `id_already_failed`.
     pub(crate) fn burn(&mut self, id: TransferId) {
-        self.recent.burn(id);
+        self.recent.burn(id, self.hash(id));
         self.head.digest.add_burnt(id);
     }
 }
@@ -556,9 +597,9 @@ impl Books {
         self.undo_account_creations(savepoint.accounts);
         while let Some(change) = self.undo_expiries.pop() {
             match change {
-                ExpiryChange::Added(expiry) => self.expiries.remove(&expiry),
-                ExpiryChange::Removed(expiry) => self.expiries.insert(expiry),
-            };
+                ExpiryChange::Added(expiry, ledger) => self.unindex_expiry(expiry, ledger),
+                ExpiryChange::Removed(expiry, ledger) => self.index_expiry(expiry, ledger),
+            }
         }
         self.request_touched.truncate(savepoint.request_touched);
         self.head = savepoint.head;
@@ -579,7 +620,8 @@ impl Books {
 
     fn undo_account_creations(&mut self, count: usize) {
         for slot in count..self.accounts.len() {
-            self.slots.remove(IdHash::of(self.accounts[slot].id.0), slot as u32);
+            self.usage.change(self.accounts[slot].ledger, |counts| counts.accounts -= 1);
+            self.slots.remove(self.key.hash(self.accounts[slot].id.0), slot as u32);
         }
         self.accounts.truncate(count);
         self.last_events.truncate(count);

@@ -7,7 +7,8 @@
 //! Invariants
 //! * The running digest equals the recomputed one (tests/invariants.rs).
 //!
-//! Not here: protection against forgery. The hash is fast, not cryptographic: it finds faults, not fraud.
+//! Not here: protection against forgery. The hash is fast, not cryptographic: it finds faults, not fraud. It chooses no bucket, and all
+//! replicas hash the same bytes, so no input makes it slow or raises a false alarm.
 
 use xxhash_rust::xxh3::{xxh3_128, xxh3_128_with_seed};
 

@@ -18,7 +18,8 @@ pub struct Head {
 }
 
 impl Head {
-    pub(crate) const START: Head = Head {
+    /// The head of empty books.
+    pub const START: Head = Head {
         next_event: EventNumber(0),
         last_timestamp: 0,
         last_account_timestamp: 0,

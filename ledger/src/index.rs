@@ -7,13 +7,13 @@
 //! Invariants
 //! * It is never iterated: no result depends on the order of a hash table.
 //!
-//! Not here: a defence against ids chosen so that their hashes collide. Only authenticated clients choose ids.
+//! Not here: the keyed hash, which keeps clients from choosing buckets (`hash.rs`).
 
 use alloc::vec::Vec;
-use core::hash::BuildHasher;
 
-use foldhash::fast::FixedState;
 use hashbrown::HashTable;
+
+use crate::IdHash;
 
 /// The part of a table that is filled at a time, when all ids are known: 288 KiB, which stay in the processor's cache.
 const REGION_BUCKETS: usize = 1 << 15;
@@ -29,21 +29,10 @@ struct Entry {
     place: u32,
 }
 
-/// The 32 bits of an id's hash. Computed once where several indexes are searched.
-#[derive(Clone, Copy)]
-pub struct IdHash(u32);
-
-impl IdHash {
-    #[inline]
-    pub fn of(id: u128) -> IdHash {
-        IdHash(FixedState::default().hash_one(id) as u32)
-    }
-
-    /// Spreads the hash over 64 bits: the table takes its buckets from the low bits and its tags from the high ones.
-    #[inline]
-    fn spread(self) -> u64 {
-        u64::from(self.0).wrapping_mul(0x9e37_79b9_7f4a_7c15)
-    }
+/// Spreads an entry's hash over 64 bits: the table takes its buckets from the low bits and its tags from the high ones.
+#[inline]
+fn spread(hash: u32) -> u64 {
+    u64::from(hash).wrapping_mul(0x9e37_79b9_7f4a_7c15)
 }
 
 impl Index {
@@ -58,30 +47,36 @@ impl Index {
         let mut regions: Vec<Vec<Entry>> =
             (0..regions_count).map(|_| Vec::with_capacity(expected + expected / 16)).collect();
         for (hash, place) in ids.iter().zip(0..) {
-            let region = (hash.spread() as usize / REGION_BUCKETS) & (regions_count - 1);
-            regions[region].push(Entry { hash: hash.0, place });
+            let entry = Entry { hash: hash.0 as u32, place };
+            let region = (spread(entry.hash) as usize / REGION_BUCKETS) & (regions_count - 1);
+            regions[region].push(entry);
         }
-        regions.into_iter().flatten().for_each(|entry| index.insert(IdHash(entry.hash), entry.place));
+        regions.into_iter().flatten().for_each(|entry| index.insert_entry(entry));
         index
     }
 
     /// Returns the place whose record has the id; `is_it` compares the record at a place.
     #[inline]
     pub(crate) fn find(&self, hash: IdHash, is_it: impl Fn(u32) -> bool) -> Option<u32> {
-        let found = self.table.find(hash.spread(), |entry| entry.hash == hash.0 && is_it(entry.place));
+        let hash = hash.0 as u32;
+        let found = self.table.find(spread(hash), |entry| entry.hash == hash && is_it(entry.place));
         found.map(|entry| entry.place)
     }
 
     /// Adds an id that is not in the index yet.
     #[inline]
     pub(crate) fn insert(&mut self, hash: IdHash, place: u32) {
-        let entry = Entry { hash: hash.0, place };
-        self.table.insert_unique(hash.spread(), entry, |entry| IdHash(entry.hash).spread());
+        self.insert_entry(Entry { hash: hash.0 as u32, place });
+    }
+
+    #[inline]
+    fn insert_entry(&mut self, entry: Entry) {
+        self.table.insert_unique(spread(entry.hash), entry, |entry| spread(entry.hash));
     }
 
     /// Removes a place that is in the index.
     pub(crate) fn remove(&mut self, hash: IdHash, place: u32) {
-        let entry = self.table.find_entry(hash.spread(), |entry| entry.place == place);
+        let entry = self.table.find_entry(spread(hash.0 as u32), |entry| entry.place == place);
         entry.expect("what is removed from the index is in it").remove();
     }
 

@@ -136,7 +136,8 @@ mod tests {
             ..Account::default()
         };
         let accounts = [account(1, 7), account(2, 7), account(3, 8)];
-        let mut books = Books::with_account_ids(&accounts.map(|account| crate::IdHash::of(account.id.0)));
+        let key = crate::HashKey::new([1; 16]);
+        let mut books = Books::with_account_ids(key, &accounts.map(|account| key.hash(account.id.0)));
         books.restore_accounts(accounts.into());
         let totals = books.totals();
         assert_eq!(totals.keys().copied().collect::<alloc::vec::Vec<_>>(), [7, 8]);

@@ -19,7 +19,7 @@
 //! * A pending transfer is posted, voided or expired: exactly one of them, and expiry depends on log time alone.
 //! * Amounts neither wrap nor round: no input makes a sum overflow, and none makes this crate panic.
 //! * The same requests at the same times give the same results, balances, change events and digest, on every machine and
-//!   whatever part of the history is in memory.
+//!   whatever part of the history is in memory, and whatever the key of the hash tables (`hash.rs`).
 //!
 //! Not here: clocks, disks, networks, threads, randomness. The compiler keeps most of them out (`no_std`); time is an argument.
 #![no_std]
@@ -34,6 +34,7 @@ mod bytes;
 mod digest;
 mod filter;
 mod flags;
+mod hash;
 mod head;
 mod index;
 mod invariants;
@@ -42,6 +43,7 @@ mod recent;
 mod rules;
 mod status;
 mod transfer;
+mod usage;
 
 pub use account::{Account, AccountFlags, AccountId, Balances, Side, Slot};
 pub use amount::Amount;
@@ -51,10 +53,11 @@ pub use filter::{
     AccountBalance, AccountFilter, AccountFilterFlags, ChangeEventsFilter, EVENTS_MAX, Invalid, QueryFilter,
     QueryFilterFlags,
 };
+pub use hash::{HashKey, IdHash};
 pub use head::Head;
-pub use index::IdHash;
 pub use invariants::{Sum, Totals};
 pub use journal::{EventKind, EventNumber, IdState, JournalEvent, PendingState};
 pub use recent::Frozen;
 pub use status::{CreateAccountStatus, CreateResult, CreateTransferStatus};
 pub use transfer::{Transfer, TransferFlags, TransferId};
+pub use usage::{Counts, Usage};

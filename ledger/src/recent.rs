@@ -15,10 +15,9 @@
 //! Not here: whether an event is accepted (`rules.rs`); the format on disk (the store).
 
 use alloc::vec::Vec;
-use foldhash::fast::FixedState;
 
-use crate::index::{IdHash, Index};
-use crate::{EventNumber, Head, IdState, JournalEvent, PendingState, Slot, TransferId};
+use crate::index::Index;
+use crate::{EventNumber, HashKey, Head, IdHash, IdState, JournalEvent, PendingState, Slot, TransferId};
 
 /// The previous event of the same account: its number plus one, or 0 for none. So "before n" is one comparison.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,10 +78,12 @@ pub(crate) struct Recent {
     ids: Index,
     /// The timestamps of the recorded transfers, ascending.
     transfer_timestamps: Vec<u64>,
+    /// The hashes of their ids, in the same order.
+    id_hashes: Vec<IdHash>,
     pub(crate) burnt: Vec<TransferId>,
     /// In log order; each pending transfer at most once.
     resolutions: Vec<(EventNumber, PendingState)>,
-    resolved: hashbrown::HashMap<EventNumber, PendingState, FixedState>,
+    resolved: hashbrown::HashMap<EventNumber, PendingState, HashKey>,
     pub(crate) expiries_added: Vec<(u64, EventNumber)>,
     pub(crate) expiries_removed: Vec<(u64, EventNumber)>,
 }
@@ -94,13 +95,14 @@ pub(crate) struct Buffers {
     links: Vec<Links>,
     ids: Index,
     transfer_timestamps: Vec<u64>,
+    id_hashes: Vec<IdHash>,
 }
 
 /// The lengths of the lists of `Recent` at a savepoint.
 #[derive(Clone, Copy)]
 pub(crate) struct Mark {
     events: usize,
-    transfer_timestamps: usize,
+    transfers: usize,
     burnt: usize,
     resolutions: usize,
     expiries_added: usize,
@@ -108,17 +110,18 @@ pub(crate) struct Mark {
 }
 
 impl Recent {
-    pub(crate) fn new(first: EventNumber, buffers: Buffers) -> Recent {
-        let Buffers { events, links, ids, transfer_timestamps } = buffers;
+    pub(crate) fn new(first: EventNumber, buffers: Buffers, key: HashKey) -> Recent {
+        let Buffers { events, links, ids, transfer_timestamps, id_hashes } = buffers;
         Recent {
             first,
             events,
             links,
             ids,
             transfer_timestamps,
+            id_hashes,
             burnt: Vec::new(),
             resolutions: Vec::new(),
-            resolved: hashbrown::HashMap::default(),
+            resolved: hashbrown::HashMap::with_hasher(key),
             expiries_added: Vec::new(),
             expiries_removed: Vec::new(),
         }
@@ -145,12 +148,15 @@ impl Recent {
         self.resolved.get(&pending).copied()
     }
 
-    pub(crate) fn push(&mut self, event: JournalEvent, links: Links) {
+    /// `id_hash` is that of the transfer, if the event records one.
+    pub(crate) fn push(&mut self, event: JournalEvent, id_hash: Option<IdHash>, links: Links) {
         let place = self.events.len();
         assert!(place < BURNT as usize, "the store flushes long before two thousand million events");
         if event.kind.records_transfer() {
             self.transfer_timestamps.push(event.transfer.timestamp);
-            self.ids.insert(IdHash::of(event.transfer.id.0), place as u32);
+            let hash = id_hash.expect("the id of a recorded transfer was looked up");
+            self.id_hashes.push(hash);
+            self.ids.insert(hash, place as u32);
         }
         if let Some(state) = event.kind.resolves_to() {
             let pending = event.pending.expect("an event that resolves names what it resolves");
@@ -162,17 +168,17 @@ impl Recent {
         self.links.push(links);
     }
 
-    pub(crate) fn burn(&mut self, id: TransferId) {
+    pub(crate) fn burn(&mut self, id: TransferId, hash: IdHash) {
         let place = self.burnt.len();
         assert!(place < BURNT as usize, "the store flushes long before two thousand million ids are burnt");
         self.burnt.push(id);
-        self.ids.insert(IdHash::of(id.0), place as u32 | BURNT);
+        self.ids.insert(hash, place as u32 | BURNT);
     }
 
     pub(crate) fn mark(&self) -> Mark {
         Mark {
             events: self.events.len(),
-            transfer_timestamps: self.transfer_timestamps.len(),
+            transfers: self.transfer_timestamps.len(),
             burnt: self.burnt.len(),
             resolutions: self.resolutions.len(),
             expiries_added: self.expiries_added.len(),
@@ -183,18 +189,16 @@ impl Recent {
     /// Undoes everything since `mark`.
     pub(crate) fn truncate(&mut self, mark: Mark) {
         assert_eq!(self.burnt.len(), mark.burnt, "a chain ends before an id of it is burnt");
-        for place in mark.events..self.events.len() {
-            let event = &self.events[place];
-            if event.kind.records_transfer() {
-                self.ids.remove(IdHash::of(event.transfer.id.0), place as u32);
-            }
+        let places = (mark.events..self.events.len()).filter(|place| self.events[*place].kind.records_transfer());
+        for (place, hash) in places.zip(self.id_hashes.drain(mark.transfers..)) {
+            self.ids.remove(hash, place as u32);
         }
         for (pending, _) in self.resolutions.drain(mark.resolutions..) {
             self.resolved.remove(&pending);
         }
         self.events.truncate(mark.events);
         self.links.truncate(mark.events);
-        self.transfer_timestamps.truncate(mark.transfer_timestamps);
+        self.transfer_timestamps.truncate(mark.transfers);
         self.expiries_added.truncate(mark.expiries_added);
         self.expiries_removed.truncate(mark.expiries_removed);
     }
@@ -211,6 +215,7 @@ impl Recent {
             head,
             first,
             events: self.events,
+            id_hashes: self.id_hashes,
             resolutions,
             burnt: self.burnt,
             expiries_added,
@@ -229,6 +234,8 @@ pub struct Frozen {
     /// The number of `events[0]`.
     pub first: EventNumber,
     pub events: Vec<JournalEvent>,
+    /// One for each event that records a transfer: the hash of its id.
+    pub id_hashes: Vec<IdHash>,
     /// Ascending by pending event.
     pub resolutions: Vec<(EventNumber, PendingState)>,
     /// In log order.
@@ -243,12 +250,13 @@ pub struct Frozen {
 
 impl Frozen {
     pub(crate) fn into_buffers(self) -> Buffers {
-        let Frozen { mut events, mut links, mut ids, mut transfer_timestamps, .. } = self;
+        let Frozen { mut events, mut links, mut ids, mut transfer_timestamps, mut id_hashes, .. } = self;
         events.clear();
         links.clear();
         ids.clear();
         transfer_timestamps.clear();
-        Buffers { events, links, ids, transfer_timestamps }
+        id_hashes.clear();
+        Buffers { events, links, ids, transfer_timestamps, id_hashes }
     }
 
     #[inline]

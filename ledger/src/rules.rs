@@ -13,6 +13,7 @@
 //!
 //! Invariants
 //! * The result is the first status in the list of `status.rs` that applies: the checks in these files are in that order.
+//! * The ledger of an existing record is compared before its other fields: an event of another ledger learns only that the id is used.
 //!
 //! Not here: balances, ids and how a chain is undone (`books.rs`).
 

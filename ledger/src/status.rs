@@ -5,7 +5,8 @@
 //!
 //! Invariants
 //! * A number never changes its meaning and is never reused (18 of the transfers' is retired).
-//! * A status depends on the ledger's state and the request alone, never on the machine.
+//! * A status of the rules depends on the ledger's state and the request alone, never on the machine. No rule returns
+//!   `quota_exceeded` or `low_disk_space`: a node sets them for events that it didn't admit, and they are in no log.
 //!
 //! Not here: where each of them arises (`rules.rs`).
 
@@ -27,12 +28,16 @@ macro_rules! statuses {
         #[repr(u32)]
         pub enum $type {
             $($status = $code,)+
+            /// Not admitted: it would exceed a quota. This attempt did nothing, and the id remains usable.
+            QuotaExceeded = 1_000,
+            /// Not admitted: no quorum has disk space. This attempt did nothing, and the id remains usable.
+            LowDiskSpace = 1_001,
             /// The event took effect.
             Created = u32::MAX,
         }
 
         impl $type {
-            /// In order of precedence; `Created` last.
+            /// Those of the rules, in order of precedence; `Created` last.
             pub const ALL: &'static [$type] = &[$($type::$status,)+ $type::Created];
 
             pub const fn code(self) -> u32 {
@@ -42,6 +47,8 @@ macro_rules! statuses {
             pub const fn from_code(code: u32) -> Option<$type> {
                 match code {
                     $($code => Some($type::$status),)+
+                    1_000 => Some($type::QuotaExceeded),
+                    1_001 => Some($type::LowDiskSpace),
                     u32::MAX => Some($type::Created),
                     _ => None,
                 }
@@ -50,6 +57,8 @@ macro_rules! statuses {
             pub const fn name(self) -> &'static str {
                 match self {
                     $($type::$status => $name,)+
+                    $type::QuotaExceeded => "quota_exceeded",
+                    $type::LowDiskSpace => "low_disk_space",
                     $type::Created => "created",
                 }
             }
@@ -77,11 +86,11 @@ statuses! {
         ReservedFlag = 5 "reserved_flag",
         IdMustNotBeZero = 6 "id_must_not_be_zero",
         IdMustNotBeIntMax = 7 "id_must_not_be_int_max",
+        ExistsWithDifferentLedger = 19 "exists_with_different_ledger",
         ExistsWithDifferentFlags = 15 "exists_with_different_flags",
         ExistsWithDifferentUserData128 = 16 "exists_with_different_user_data_128",
         ExistsWithDifferentUserData64 = 17 "exists_with_different_user_data_64",
         ExistsWithDifferentUserData32 = 18 "exists_with_different_user_data_32",
-        ExistsWithDifferentLedger = 19 "exists_with_different_ledger",
         ExistsWithDifferentCode = 20 "exists_with_different_code",
         Exists = 21 "exists",
         FlagsAreMutuallyExclusive = 8 "flags_are_mutually_exclusive",
@@ -108,6 +117,7 @@ statuses! {
         ReservedFlag = 4 "reserved_flag",
         IdMustNotBeZero = 5 "id_must_not_be_zero",
         IdMustNotBeIntMax = 6 "id_must_not_be_int_max",
+        ExistsWithDifferentLedger = 67 "exists_with_different_ledger",
         ExistsWithDifferentFlags = 36 "exists_with_different_flags",
         ExistsWithDifferentPendingId = 40 "exists_with_different_pending_id",
         ExistsWithDifferentTimeout = 44 "exists_with_different_timeout",
@@ -117,7 +127,6 @@ statuses! {
         ExistsWithDifferentUserData128 = 41 "exists_with_different_user_data_128",
         ExistsWithDifferentUserData64 = 42 "exists_with_different_user_data_64",
         ExistsWithDifferentUserData32 = 43 "exists_with_different_user_data_32",
-        ExistsWithDifferentLedger = 67 "exists_with_different_ledger",
         ExistsWithDifferentCode = 45 "exists_with_different_code",
         Exists = 46 "exists",
         IdAlreadyFailed = 68 "id_already_failed",
@@ -137,13 +146,13 @@ statuses! {
         CodeMustNotBeZero = 20 "code_must_not_be_zero",
         DebitAccountNotFound = 21 "debit_account_not_found",
         CreditAccountNotFound = 22 "credit_account_not_found",
-        AccountsMustHaveTheSameLedger = 23 "accounts_must_have_the_same_ledger",
         TransferMustHaveTheSameLedgerAsAccounts = 24 "transfer_must_have_the_same_ledger_as_accounts",
+        AccountsMustHaveTheSameLedger = 23 "accounts_must_have_the_same_ledger",
         PendingTransferNotFound = 25 "pending_transfer_not_found",
+        PendingTransferHasDifferentLedger = 29 "pending_transfer_has_different_ledger",
         PendingTransferNotPending = 26 "pending_transfer_not_pending",
         PendingTransferHasDifferentDebitAccountId = 27 "pending_transfer_has_different_debit_account_id",
         PendingTransferHasDifferentCreditAccountId = 28 "pending_transfer_has_different_credit_account_id",
-        PendingTransferHasDifferentLedger = 29 "pending_transfer_has_different_ledger",
         PendingTransferHasDifferentCode = 30 "pending_transfer_has_different_code",
         ExceedsPendingTransferAmount = 31 "exceeds_pending_transfer_amount",
         PendingTransferHasDifferentAmount = 32 "pending_transfer_has_different_amount",

@@ -130,6 +130,11 @@ impl Transfer {
         Some(expires_at.expect("a pending transfer whose expiry does not fit is refused"))
     }
 
+    /// Whether it takes memory for as long as it is open: the index of expiries holds it.
+    pub fn is_pending_with_timeout(&self) -> bool {
+        self.timeout != 0 && self.flags.contains(TransferFlags::PENDING)
+    }
+
     /// Returns `None` if the sum does not fit into 64 bits.
     pub(crate) fn expires_at_if_recorded_at(&self, timestamp: u64) -> Option<u64> {
         // 2^32 seconds are 4.3e18 nanoseconds: the product always fits in 64 bits, the sum need not.

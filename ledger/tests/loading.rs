@@ -1,8 +1,8 @@
 //! Tests what the store is asked to load: only what memory doesn't hold, as each lookup may read the disk.
 
 use jangbu_ledger::{
-    Account, AccountFlags, AccountId, Amount, Books, EventNumber, IdState, PendingState, Transfer, TransferFlags,
-    TransferId,
+    Account, AccountFlags, AccountId, Amount, Books, EventNumber, HashKey, IdState, PendingState, Transfer,
+    TransferFlags, TransferId,
 };
 
 fn account(id: u128) -> Account {
@@ -37,7 +37,7 @@ fn post(id: u128, pending: u128) -> Transfer {
 
 /// Books with the accounts 1 and 2 at 100 and 200, and transfers 11 at 300, 12 at 400, all imported at 1,000 and 2,000.
 fn books() -> Books {
-    let mut books = Books::new();
+    let mut books = Books::new(HashKey::new([1; 16]));
     books.create_accounts(1_000, &[imported(1, 100), imported(2, 200)], &mut Vec::new());
     let transfers = [(11, 300), (12, 400)];
     let transfers =
@@ -56,7 +56,7 @@ fn flushed(mut books: Books) -> Books {
 fn ids(books: &Books, events: &[Transfer]) -> Vec<u128> {
     let mut unresolved = Vec::new();
     books.unresolved_ids(events, &mut unresolved);
-    unresolved.iter().map(|id| id.0).collect()
+    unresolved.iter().map(|(id, _)| id.0).collect()
 }
 
 fn timestamps(books: &Books, events: &[Account]) -> Vec<u64> {

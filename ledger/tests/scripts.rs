@@ -19,8 +19,8 @@ use std::path::{Path, PathBuf};
 use goldenscript::{Argument, Command, Context};
 use jangbu_ledger::{
     Account, AccountBalance, AccountFilter, AccountFilterFlags, AccountFlags, AccountId, Amount, Books,
-    CreateAccountStatus, CreateTransferStatus, EventKind, EventNumber, IdState, JournalEvent, Transfer, TransferFlags,
-    TransferId,
+    CreateAccountStatus, CreateTransferStatus, EventKind, EventNumber, HashKey, IdState, JournalEvent, Transfer,
+    TransferFlags, TransferId,
 };
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
@@ -120,7 +120,7 @@ impl goldenscript::Runner for Script {
 
 impl Script {
     fn new() -> Script {
-        let mut books = Books::new();
+        let mut books = Books::new(HashKey::new([1; 16]));
         books.advance(SECOND);
         Script { books, request: Request::None, next_time: None, events_shown: 0 }
     }

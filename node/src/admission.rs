@@ -11,7 +11,7 @@
 //! Not here: the order of what was admitted (`group/write/batcher.rs`), limits on connections (`transport`).
 
 use std::{
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
     time::Duration,
 };
 
@@ -20,6 +20,7 @@ use jangbu_proto::{
     reason,
     request::{PackedRequest, Priority},
 };
+use jangbu_raft_store::panics::poisoned;
 use tokio::{sync::Notify, time::Instant};
 
 use crate::{config::Limits, environment::Entropy, error::CallError, metrics::Metrics};
@@ -181,8 +182,7 @@ impl Admission {
     }
 
     fn usage(&self) -> std::sync::MutexGuard<'_, Usage> {
-        // Plain counters: a panic elsewhere leaves them consistent.
-        self.usage.lock().unwrap_or_else(PoisonError::into_inner)
+        self.usage.lock().unwrap_or_else(poisoned)
     }
 }
 

@@ -14,16 +14,18 @@
 use std::{
     collections::BTreeMap,
     net::IpAddr,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
     time::Duration,
 };
 
 use jangbu_proto::{
+    cluster::v1::Token,
     identity::{Grant, Ledgers, Role, Roles},
     reason,
     request::RequestLedgers,
     token::BearerToken,
 };
+use jangbu_raft_store::panics::poisoned;
 use jangbu_transport::ConnectionInfo;
 use tokio::time::Instant;
 
@@ -37,24 +39,29 @@ pub enum RequiredRoles {
     /// Also for unauthenticated callers: load balancers ask whether a node serves.
     None,
     AnyOf(Roles),
+    /// Also needs a grant of all ledgers: the call changes or reveals what all of them share.
+    OfAllLedgers(Roles),
 }
 
 const READ: RequiredRoles = RequiredRoles::AnyOf(Roles::of([Role::Reader, Role::Writer, Role::Auditor]));
 const WRITE: RequiredRoles = RequiredRoles::AnyOf(Roles::of([Role::Writer]));
 const INSPECT: RequiredRoles = RequiredRoles::AnyOf(Roles::of([Role::Operator, Role::Auditor, Role::Admin]));
-const OPERATE: RequiredRoles = RequiredRoles::AnyOf(Roles::of([Role::Operator, Role::Admin]));
+/// The audit trail names the tokens of all ledgers, and a hash chain with records left out can't be verified.
+const AUDIT: RequiredRoles = RequiredRoles::OfAllLedgers(Roles::of([Role::Operator, Role::Auditor, Role::Admin]));
+const OPERATE: RequiredRoles = RequiredRoles::OfAllLedgers(Roles::of([Role::Operator, Role::Admin]));
 const GRANT: RequiredRoles = RequiredRoles::AnyOf(Roles::of([Role::Admin]));
 const AUTHENTICATED: RequiredRoles = RequiredRoles::AnyOf(Roles::of(Role::ALL));
 
 /// Every RPC of the client port, in order of its path.
 const REQUIRED_ROLES: &[(&str, RequiredRoles)] = &[
     ("/cluster.v1.Operator/AddMember", OPERATE),
-    ("/cluster.v1.Operator/Audit", INSPECT),
+    ("/cluster.v1.Operator/Audit", AUDIT),
     ("/cluster.v1.Operator/CreateToken", GRANT),
     ("/cluster.v1.Operator/Drain", OPERATE),
     ("/cluster.v1.Operator/FinalizeUpgrade", OPERATE),
     ("/cluster.v1.Operator/Identify", INSPECT),
     ("/cluster.v1.Operator/Initialize", OPERATE),
+    ("/cluster.v1.Operator/ListQuotas", INSPECT),
     ("/cluster.v1.Operator/ListTokens", INSPECT),
     ("/cluster.v1.Operator/LocateMembers", OPERATE),
     ("/cluster.v1.Operator/MoveLeader", OPERATE),
@@ -64,6 +71,7 @@ const REQUIRED_ROLES: &[(&str, RequiredRoles)] = &[
     ("/cluster.v1.Operator/RecordBackup", OPERATE),
     ("/cluster.v1.Operator/RemoveMember", OPERATE),
     ("/cluster.v1.Operator/RevokeToken", GRANT),
+    ("/cluster.v1.Operator/SetQuota", OPERATE),
     ("/cluster.v1.Operator/Status", INSPECT),
     ("/cluster.v1.Operator/TakeSnapshot", OPERATE),
     ("/cluster.v1.Operator/UpdateMember", OPERATE),
@@ -100,8 +108,8 @@ pub struct Authorization {
     grant: Option<Arc<Grant>>,
     /// What proved the grant.
     credential: Option<Arc<VerifiedCredential>>,
-    /// The caller's name, as reported by the node that forwards its call.
-    forwarded_name: Option<String>,
+    /// The node that forwards the call, and the caller's name as that node reports it.
+    forwarded: Option<(u64, String)>,
     /// Where the caller's connection came from.
     address: Option<IpAddr>,
     rate_limit: Option<Arc<RateLimit>>,
@@ -109,14 +117,19 @@ pub struct Authorization {
 
 impl Authorization {
     /// Of a call that another node has authorized and forwards.
-    pub fn forwarded(name: Option<String>, address: Option<IpAddr>) -> Self {
-        Self { forwarded_name: name, address, ..Self::default() }
+    pub fn forwarded(by: u64, name: String, address: Option<IpAddr>) -> Self {
+        Self { forwarded: Some((by, name)), address, ..Self::default() }
+    }
+
+    /// The node that forwards the call; `None`: the caller is connected to this one.
+    pub fn forwarded_by(&self) -> Option<u64> {
+        self.forwarded.as_ref().map(|(by, _)| *by)
     }
 
     /// The caller's name; `-` if it isn't authenticated.
     pub fn name(&self) -> &str {
         let own = self.grant.as_ref().map(|grant| grant.name.as_str());
-        self.forwarded_name.as_deref().or(own).unwrap_or("-")
+        self.forwarded.as_ref().map(|(_, name)| name.as_str()).or(own).unwrap_or("-")
     }
 
     /// Where the caller's connection came from; of a forwarded call, as the forwarding node reports. `None`: not known.
@@ -141,6 +154,20 @@ impl Authorization {
         self.grant.as_ref().is_none_or(|grant| grant.ledgers.include(ledger))
     }
 
+    /// Whether the caller was granted all ledgers of a token, which has all if it names none.
+    pub fn includes_token(&self, token: &Token) -> bool {
+        let named: &[u32] = if token.ledgers.is_empty() { &[0] } else { &token.ledgers };
+        named.iter().all(|ledger| self.includes(*ledger))
+    }
+
+    /// Refuses to create or revoke a token of ledgers that weren't granted. `None`: the token isn't known here, so it may be of any.
+    pub fn check_token(&self, token: Option<&Token>) -> Result<(), CallError> {
+        match self.includes_token(token.unwrap_or(&Token::default())) {
+            true => Ok(()),
+            false => Err(self.not_granted("the token has other ledgers, or isn't known here")),
+        }
+    }
+
     /// Refuses a request with events of ledgers that weren't granted. Ledger 0, of a post or void that leaves its ledger to the
     /// pending transfer, is one of them: which ledger it is shows only when it is applied.
     pub fn check_request(&self, ledgers: &RequestLedgers) -> Result<(), CallError> {
@@ -163,7 +190,7 @@ impl Authorization {
     pub fn check_all_ledgers(&self) -> Result<(), CallError> {
         match self.ledgers() {
             None => Ok(()),
-            Some(_) => Err(self.not_granted("this reads all ledgers")),
+            Some(_) => Err(self.not_granted("this needs a grant of all ledgers")),
         }
     }
 
@@ -180,8 +207,17 @@ impl Authorization {
 
     /// Authorizes one more request of a stream: the credential shown when the stream began must still be valid.
     pub fn renew(&self) -> Result<(), CallError> {
-        self.credential.as_ref().map_or(Ok(()), |credential| credential.verify_again())?;
+        self.check_credential()?;
         self.count_call()
+    }
+
+    /// Refuses a caller whose credential has expired or was revoked since its call began. Called after every wait.
+    pub fn check_credential(&self) -> Result<(), CallError> {
+        self.credential.as_ref().map_or(Ok(()), |credential| credential.verify_again())
+    }
+
+    pub fn is_authenticated(&self) -> bool {
+        self.credential.is_some()
     }
 }
 
@@ -200,7 +236,7 @@ impl RateLimit {
 
     fn take(&self) -> Result<(), CallError> {
         let now = Instant::now();
-        let mut due = self.due.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut due = self.due.lock().unwrap_or_else(poisoned);
         let next = (*due).max(now) + self.interval;
         let ahead = next.saturating_duration_since(now);
         if ahead > Duration::from_secs(1) {
@@ -237,7 +273,8 @@ impl ClientAuthorizer {
         token: impl FnOnce() -> Result<Option<BearerToken>, CallError>,
     ) -> Result<Authorization, CallError> {
         let address = client.address();
-        let RequiredRoles::AnyOf(roles) = required_roles(path) else {
+        let required = required_roles(path);
+        let (RequiredRoles::AnyOf(roles) | RequiredRoles::OfAllLedgers(roles)) = required else {
             let nothing = Grant { name: "-".into(), roles: Roles::NONE, ledgers: Ledgers::Only(Vec::new()) };
             return Ok(Authorization { grant: Some(Arc::new(nothing)), address, ..Authorization::default() });
         };
@@ -247,23 +284,30 @@ impl ClientAuthorizer {
                 let message = "a token was sent in plain text, where others can read it: revoke it, and use TLS (--ca)";
                 return Err(CallError::unauthenticated(reason::NO_IDENTITY, message));
             }
-            let rate_limit = self.rate_limit(&address.map(|address| address.to_string()).unwrap_or_default());
+            let name = address.map(|address| address.to_string()).unwrap_or_default();
+            client.set_identity(&name);
+            let rate_limit = self.rate_limit(&name);
             return Ok(Authorization { address, rate_limit, ..Authorization::default() });
         };
         let (grant, credential) = credentials.authenticate(client, token)?;
         if !grant.roles.has_any_of(roles) {
             return Err(role_missing(&grant, path, roles));
         }
+        client.set_identity(&grant.name);
         let rate_limit = self.rate_limit(&grant.name);
         let credential = Some(Arc::new(credential));
-        Ok(Authorization { grant: Some(grant), credential, forwarded_name: None, address, rate_limit })
+        let authorization = Authorization { grant: Some(grant), credential, forwarded: None, address, rate_limit };
+        if let RequiredRoles::OfAllLedgers(_) = required {
+            authorization.check_all_ledgers()?;
+        }
+        Ok(authorization)
     }
 
     fn rate_limit(&self, name: &str) -> Option<Arc<RateLimit>> {
         if self.calls_per_second == 0 {
             return None;
         }
-        let mut rate_limits = self.rate_limits.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut rate_limits = self.rate_limits.lock().unwrap_or_else(poisoned);
         if let Some(rate_limit) = rate_limits.get(name) {
             return Some(rate_limit.clone());
         }

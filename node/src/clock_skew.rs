@@ -17,10 +17,11 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
 
+use jangbu_raft_store::panics::poisoned;
 use tokio::sync::watch;
 
 use crate::{
@@ -105,7 +106,7 @@ impl ClockSkew {
     }
 
     fn log_time(&self) -> MutexGuard<'_, LogTime> {
-        self.log_time.lock().unwrap_or_else(PoisonError::into_inner)
+        self.log_time.lock().unwrap_or_else(poisoned)
     }
 }
 

@@ -26,12 +26,13 @@ use std::{
     collections::VecDeque,
     iter::Sum,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc, Mutex, MutexGuard,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
 };
 
+use jangbu_raft_store::panics::poisoned;
 use jangbu_transport::RETRY_AFTER_MIN;
 use tokio::{
     sync::oneshot,
@@ -311,8 +312,7 @@ impl ConcurrencyLimit {
 
     /// The state, after a tick if one is due.
     fn lock(&self) -> Option<MutexGuard<'_, State>> {
-        // Plain counters: a panic elsewhere leaves them consistent.
-        let mut state = self.state.as_ref()?.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.as_ref()?.lock().unwrap_or_else(poisoned);
         if state.advance(Instant::now()) {
             self.is_refusing.store(state.is_refusing(), Ordering::Relaxed);
             self.takes_turns.store(true, Ordering::Relaxed);

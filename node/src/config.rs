@@ -9,11 +9,21 @@ use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 
 use jangbu_proto::identity::Identity;
 use jangbu_raft_store::{LogConfig, StateConfig, control::VERSION_MAX};
-use jangbu_transport::{ClientAuth, Http2Settings, is_loopback};
+use jangbu_transport::{ClientAuth, Http2Settings, descriptors_max, is_loopback};
 use serde::Deserialize;
 
 /// The prefix of environment variables.
 pub const ENVIRONMENT_PREFIX: &str = "JANGBU__";
+
+/// Connections of the peer port, and of the monitoring port: many times what a cluster and its monitoring use.
+const INTERNAL_CONNECTIONS_MAX: usize = 256;
+
+/// Connections of a port that have yet to authenticate. An honest client does so with its first call.
+const ANONYMOUS_CONNECTIONS_MAX: usize = 1_000;
+
+/// File descriptors that no port may take: 512 tables of the state, twice while a snapshot is installed; segments of the log;
+/// connections to other nodes.
+const RESERVED_DESCRIPTORS: usize = 1_500;
 
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -313,12 +323,15 @@ pub struct Limits {
     /// Milliseconds that this node's clock may differ from what a majority agrees on before it transfers its leadership away.
     /// 100 to 3,600,000.
     pub clock_skew_ms_max: u64,
-    /// Open connections of each port. 1 to 1,000,000.
+    /// Open connections of each port for clients; fewer if the process may not open as many files. 1 to 1,000,000.
     pub connections_max: usize,
     /// Open connections of each port from one address. 1 to 1,000,000.
     pub connections_per_address_max: usize,
-    /// Milliseconds that a client may leave an answer unread before its connection is cut, or a message half sent before its call
-    /// is ended. 100 to 3,600,000.
+    /// Bytes that all connections of a port for clients hold together: requests being received, buffers of streams, unread
+    /// responses. Beyond it, connections of the identity that holds the most are closed. 64 MiB to 1 TiB.
+    pub connections_bytes_max: usize,
+    /// Milliseconds that a client may leave an answer unread before its connection is cut, or a request unfinished or a stream
+    /// idle before its call is ended. 100 to 3,600,000.
     pub unread_ms_max: u64,
     /// Calls and packed requests that one caller (a certificate's name; without TLS, an address) may make in a second, and as
     /// many at once. 0: no bound; up to 1,000,000.
@@ -353,6 +366,8 @@ impl Default for Limits {
             connections_max: 10_000,
             // A fifth of them: several services often share an address, but no address needs all connections.
             connections_per_address_max: 2_000,
+            // A hundred full batches on their way in, and as many of the largest answers on their way out.
+            connections_bytes_max: 256 << 20,
             // As long as the slowest honest link takes for the largest answer: 16 MiB at 5 Mbit/s.
             unread_ms_max: 30_000,
             // A useful limit depends on the callers; admission limits the total.
@@ -393,7 +408,7 @@ pub struct Storage {
     pub log_bytes_kept: u64,
     /// As many entries at most are kept behind a snapshot. 0 to 10,000,000.
     pub log_entries_kept: u64,
-    /// Milliseconds between comparisons of the replicas' digests. 100 to 3,600,000.
+    /// Milliseconds between comparisons of the replicas' digests, clocks and disk space. 100 to 3,600,000.
     pub digest_interval_ms: u64,
     /// Events after which the working set is written to the state's disk. 1 to 10,000,000.
     pub flush_events: Option<usize>,
@@ -403,6 +418,9 @@ pub struct Storage {
     pub log_cache_bytes: Option<u64>,
     /// A node with at least so many accounts opens its ports before it has loaded them; one with fewer, afterwards. 0 to 4,294,967,295.
     pub background_load_accounts_min: u32,
+    /// With fewer bytes free this node's disk is low; once no quorum has space, new accounts and transfers are refused. 0: never. If
+    /// it isn't set, 2 GiB or 4 % of the disk, whichever is less.
+    pub disk_free_bytes_min: Option<u64>,
 }
 
 impl Default for Storage {
@@ -416,6 +434,7 @@ impl Default for Storage {
             log_segment_bytes: None,
             log_cache_bytes: None,
             background_load_accounts_min: 250_000,
+            disk_free_bytes_min: None,
         }
     }
 }
@@ -483,6 +502,11 @@ pub struct Http2Overrides {
     pub fixed_date: bool,
 }
 
+/// At most half of a port's connections, so that strangers can't lock out authenticated clients.
+fn anonymous_max(connections_max: usize) -> usize {
+    (connections_max / 2).clamp(1, ANONYMOUS_CONNECTIONS_MAX)
+}
+
 impl NodeConfig {
     /// Reads the settings from TOML, overlaid with `environment` (name and value) and `overrides` (dotted key and value).
     pub fn read(
@@ -535,6 +559,7 @@ impl NodeConfig {
         within("limits.entries_in_flight_max", limits.entries_in_flight_max as u64, 1, 256)?;
         within("limits.reads_max", limits.reads_max as u64, 1, 100_000)?;
         within("limits.stream_window_max", limits.stream_window_max as u64, 1, 4_096)?;
+        within("limits.connections_bytes_max", limits.connections_bytes_max as u64, 64 << 20, 1 << 40)?;
         within("limits.connections_max", limits.connections_max as u64, 1, 1_000_000)?;
         let per_address = limits.connections_per_address_max as u64;
         within("limits.connections_per_address_max", per_address, 1, 1_000_000)?;
@@ -565,8 +590,10 @@ impl NodeConfig {
         self.tracing.check()
     }
 
+    /// The settings of connections between nodes.
     pub fn http2(&self) -> Http2Settings {
         let timings = self.network.timings();
+        let connections_max = self.limits.connections_max.min(INTERNAL_CONNECTIONS_MAX);
         Http2Settings {
             keepalive_interval: timings.keepalive_interval,
             keepalive_timeout: timings.keepalive_timeout,
@@ -576,7 +603,10 @@ impl NodeConfig {
             fixed_date: self.http2.fixed_date,
             // What waits for a connection to a dead leader can't be sent to the next one.
             connect_backoff_max: timings.heartbeat,
-            connections_max: self.limits.connections_max,
+            connections_max,
+            anonymous_connections_max: Some(anonymous_max(connections_max)),
+            // Nodes are trusted, and no other caller gets past the TLS handshake.
+            connections_bytes_max: usize::MAX,
             connections_per_address_max: self.limits.connections_per_address_max,
             stall_timeout: Duration::from_millis(self.limits.unread_ms_max),
             ..Http2Settings::default()
@@ -586,8 +616,31 @@ impl NodeConfig {
     /// The same for the ports of clients. A ping takes a write and a read, there may be thousands of clients, and one that has
     /// gone only takes memory.
     pub fn http2_of_clients(&self) -> Http2Settings {
-        let (keepalive_interval, keepalive_timeout) = (Duration::from_secs(20), Duration::from_secs(10));
-        Http2Settings { keepalive_interval, keepalive_timeout, ..self.http2() }
+        Http2Settings {
+            keepalive_interval: Duration::from_secs(20),
+            keepalive_timeout: Duration::from_secs(10),
+            connections_max: self.limits.connections_max,
+            anonymous_connections_max: Some(anonymous_max(self.limits.connections_max)),
+            connections_bytes_max: self.limits.connections_bytes_max,
+            ..self.http2()
+        }
+    }
+
+    /// The same for the monitoring port, whose connections all stay anonymous.
+    pub fn http2_of_monitoring(&self) -> Http2Settings {
+        let stall_timeout = Duration::from_secs(10);
+        Http2Settings { connections_bytes_max: 16 << 20, stall_timeout, streams_max: 4, ..self.http2() }
+    }
+
+    /// The highest `limits.connections_max`, up to the configured one, with which all ports together leave the store its file
+    /// descriptors. `allowed`: those of the process; the store gets half of them if there are few.
+    pub fn connections_that_fit(&self, allowed: usize) -> usize {
+        let available = allowed - RESERVED_DESCRIPTORS.min(allowed / 2);
+        let [for_clients, internal] = [&self.listen.api, &self.listen.http].map(|port| 1 + usize::from(port.is_some()));
+        let needed = |max: usize| {
+            for_clients * descriptors_max(max) + internal * descriptors_max(max.min(INTERNAL_CONNECTIONS_MAX))
+        };
+        (1..=self.limits.connections_max).rfind(|max| needed(*max) <= available).unwrap_or(1)
     }
 
     pub fn log(&self) -> LogConfig {
@@ -680,6 +733,20 @@ mod tests {
         let config = read(SMALLEST).unwrap();
         assert_eq!(config.network, Network::Loopback);
         assert_eq!(config.limits, Limits::default());
+    }
+
+    #[test]
+    fn the_ports_leave_the_store_its_file_descriptors() {
+        let config = read(include_str!("../jangbud.example.toml")).unwrap();
+        assert_eq!(config.connections_that_fit(65_536), config.limits.connections_max);
+        for (allowed, reserved) in [(500, 250), (4_096, RESERVED_DESCRIPTORS), (20_000, RESERVED_DESCRIPTORS)] {
+            let mut fitted = config.clone();
+            fitted.limits.connections_max = config.connections_that_fit(allowed);
+            let ports =
+                [fitted.http2_of_clients(), fitted.http2_of_clients(), fitted.http2(), fitted.http2_of_monitoring()];
+            let taken: usize = ports.iter().map(|port| descriptors_max(port.connections_max)).sum();
+            assert!((reserved..reserved + 10).contains(&(allowed - taken)), "{taken} of {allowed}");
+        }
     }
 
     #[test]

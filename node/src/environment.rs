@@ -66,12 +66,12 @@ pub trait Clock: Send + Sync + 'static {
     fn uptime_ns(&self) -> u64;
 }
 
-/// Randomness: for ids and jitter.
+/// Randomness: for ids, jitter and secret keys. Outside a simulation it must be cryptographically secure.
 pub trait Entropy: Send + Sync + 'static {
     fn next_u64(&self) -> u64;
 }
 
-/// Sixteen random bytes: unique.
+/// Sixteen random bytes: a unique id, or a secret key.
 pub fn draw_id(entropy: &dyn Entropy) -> [u8; 16] {
     let mut id = [0; 16];
     id[..8].copy_from_slice(&entropy.next_u64().to_le_bytes());

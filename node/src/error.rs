@@ -37,7 +37,7 @@ pub enum CallError {
     /// The calling node was removed from the cluster, by this entry.
     #[error("node {node} was removed from the cluster")]
     Removed { node: u64, cluster_id: [u8; 16], by: LogId },
-    /// The cluster's state doesn't allow it (operators only). Nothing was done.
+    /// The cluster's state doesn't allow it: an operator's action, or a write at a limit of the state. Nothing was done.
     #[error("{message}")]
     Precondition { reason: Reason, message: String },
     /// The store or the Raft core has failed. If they can't be trusted any more, the process ends for the same reason (node.rs); a

@@ -5,15 +5,18 @@
 pub mod administration;
 pub mod applied_index;
 pub mod digests;
+pub mod disk_space;
 pub mod expiry;
 pub mod fast_failover;
 pub mod leadership;
 pub mod loading;
 pub mod membership;
+pub mod quotas;
 pub mod read_index;
 pub mod removal_notice;
 pub mod snapshot_schedule;
 pub mod step_down;
+pub mod verification;
 pub mod watchdog;
 pub mod write;
 
@@ -30,9 +33,11 @@ use crate::{
         administration::Administration,
         applied_index::AppliedIndex,
         digests::Digests,
+        disk_space::DiskSpace,
         expiry::Expiry,
         leadership::Leadership,
         membership::Membership,
+        quotas::QuotaCheck,
         read_index::Reader,
         removal_notice::NoticeHandler,
         snapshot_schedule::SnapshotSchedule,
@@ -64,6 +69,8 @@ pub struct Group {
     pub applied: AppliedIndex,
     pub batcher: Batcher,
     pub reader: Arc<Reader>,
+    pub quotas: Arc<QuotaCheck>,
+    pub disk_space: Arc<DiskSpace>,
     pub membership: Arc<Membership>,
     pub administration: Arc<Administration>,
     pub snapshots: Arc<SnapshotSchedule>,
@@ -91,6 +98,8 @@ impl Group {
         let proposer = Arc::new(Proposer::new(raft.clone(), process.clock_skew.clone()));
         let batcher = Batcher::start(process, leadership.clone(), proposer.clone());
         let reader = Reader::start(process, raft.clone(), log_stats.clone(), applied.clone(), leadership.clone());
+        let disk_space = Arc::new(DiskSpace::new(process));
+        let quotas = Arc::new(QuotaCheck::new(state.clone(), reader.clone(), disk_space.clone(), metrics.clone()));
         let membership = Arc::new(Membership {
             raft: raft.clone(),
             peers: peers.clone(),
@@ -124,6 +133,8 @@ impl Group {
             applied,
             batcher,
             reader,
+            quotas,
+            disk_space,
             membership,
             administration: Arc::new(administration),
             snapshots: Arc::new(snapshots),
@@ -151,6 +162,7 @@ impl Group {
             state: self.state.clone(),
             clock_skew: process.clock_skew.clone(),
             metrics: metrics.clone(),
+            disk_space: self.disk_space.clone(),
             every: Duration::from_millis(config.storage.digest_interval_ms),
         };
         let notice_handler = NoticeHandler {
@@ -182,6 +194,7 @@ impl Group {
         background.spawn(watchdog.run());
         background.spawn(self.membership.clone().finish_interrupted_changes());
         background.spawn(peers.clone().follow(self.raft.clone()));
+        background.spawn(self.envelope_check.newcomers.clone().run(self.raft.clone(), peers.clone()));
         background.spawn(self.snapshots.clone().run());
         background.spawn(fast_failover::watch(self.raft.clone(), peers.clone(), self.state.clone()));
     }

@@ -27,7 +27,7 @@ use crate::{
 const LEADER: &str = "leader";
 
 /// How stale the state of a ready node may be: a few missed rounds, as after an election.
-const STALENESS_MAX: Duration = Duration::from_secs(2);
+pub const STALENESS_MAX: Duration = Duration::from_secs(2);
 
 /// How long [`Health::check`] may take: longer than an election on one machine or in a metropolis and than a read under
 /// overload, shorter than the timeouts of most load balancers.
@@ -83,7 +83,9 @@ impl Health {
     /// Conditions that an operator should fix before they stop this node.
     pub fn warnings(&self) -> Vec<String> {
         let disk = self.disk_hangs_for().map(|unsynced| format!("its disk has synced nothing for {unsynced:.1?}"));
-        disk.into_iter().chain(tls::expiry_warnings(&self.process.metrics, &*self.process.environment.clock)).collect()
+        let space = self.group.disk_space.is_low_here().then(|| "its disk is almost full".to_owned());
+        let certificates = tls::expiry_warnings(&self.process.metrics, &*self.process.environment.clock);
+        disk.into_iter().chain(space).chain(certificates).collect()
     }
 
     fn disk_hangs_for(&self) -> Option<Duration> {
@@ -188,6 +190,7 @@ impl Health {
             events: head.next_event.0,
             transfers_refused: self.group.state.refusals_count(),
             pendings_open: head.pendings_open,
+            quota_ratios: self.group.quotas.ratios(),
             log_bytes: self.group.log_stats.bytes_unpurged(),
             log_syncs: self.group.log_stats.sync_times(),
             log_unsynced: self.group.log_stats.unsynced_for(),

@@ -25,6 +25,7 @@ pub mod error;
 pub mod group;
 pub mod health;
 pub mod identity;
+pub mod identity_limit;
 pub mod log_time;
 pub mod metrics;
 pub mod monitoring;

@@ -1,9 +1,16 @@
-//! `jangbud`: the command line, the log, signals and exit codes of the node process.
+//! `jangbud`: the command line, the log, signals, panics and exit codes of the node process.
 //!
 //! Not here: the node itself (`node.rs`).
 
 use std::{
-    fmt, fs, path::PathBuf, process::ExitCode, sync::Arc, sync::atomic::Ordering, sync::mpsc, thread, time::Duration,
+    backtrace::{Backtrace, BacktraceStatus},
+    fmt, fs,
+    panic::{self, PanicHookInfo},
+    path::PathBuf,
+    process::ExitCode,
+    sync::{Arc, Mutex, atomic::Ordering, mpsc},
+    thread,
+    time::Duration,
 };
 
 use clap::Parser;
@@ -15,6 +22,7 @@ use jangbu_node::{
     systemd::ServiceManager,
     traces::Exporter,
 };
+use jangbu_raft_store::panics::{critical_task, is_critical};
 use tokio::{
     runtime::Runtime,
     signal::unix::{SignalKind, signal},
@@ -34,9 +42,8 @@ use tracing_subscriber::{
 /// Log lines that may wait to be written: a few seconds of a busy node, and a few megabytes.
 const LOG_LINES_MAX: usize = 16_384;
 
-/// Open files besides the connections of clients: tables of the state, segments of the log, connections of nodes and
-/// monitoring.
-const OTHER_FILES_MAX: u64 = 1_000;
+/// Dropping it writes the log lines that are still buffered.
+static LOG_WRITER: Mutex<Option<WorkerGuard>> = Mutex::new(None);
 
 /// One node of a Jangbu cluster.
 #[derive(Parser)]
@@ -70,8 +77,11 @@ fn setting(text: &str) -> Result<(String, String), String> {
 /// Exit codes: 0 stopped as asked, 1 the node can't go on, 2 the configuration is wrong.
 fn main() -> ExitCode {
     keep_large_blocks();
+    // The data folder holds every transfer: only the node's user may read it.
+    // SAFETY: umask only sets a number of this process.
+    unsafe { libc::umask(0o077) };
     let arguments = Arguments::parse();
-    let config = match read_config(&arguments) {
+    let mut config = match read_config(&arguments) {
         Ok(config) => config,
         Err(message) => {
             eprintln!("jangbud: {}: {message}", arguments.config.display());
@@ -82,10 +92,11 @@ fn main() -> ExitCode {
         println!("{}: this configuration is good", arguments.config.display());
         return ExitCode::SUCCESS;
     }
-    // Dropping it writes what is still buffered.
     let term = Term::default();
     let (writer, lines_lost) = log_to_stderr(&config.logging, config.node_id, term.clone());
-    check_open_files(config.limits.connections_max as u64);
+    *LOG_WRITER.lock().expect("no other thread has used it") = Some(writer);
+    panic::set_hook(Box::new(on_panic));
+    fit_connections_to_open_files(&mut config);
     let threads = worker_threads(&config);
     let runtimes = runtime("jangbud", threads.div_ceil(CLIENT_THREADS_PER_RAFT_THREAD), || {})
         .and_then(|core| Ok((core, runtime("clients", threads, give_way)?)));
@@ -103,14 +114,36 @@ fn main() -> ExitCode {
         ..Environment::production()
     };
     // As a task: this thread isn't one of the runtime's, and waking it costs more than the work to be done.
-    let ended = core
-        .block_on(core.spawn(serve(config, environment)))
-        .unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()));
-    drop(writer);
-    if let Err(error) = &ended {
-        print_error(format!("jangbud: {error}"));
+    let ended = core.block_on(core.spawn(critical_task(serve(config, environment))));
+    end(ended.expect("its panic ends the process").map_err(|error| error.to_string()))
+}
+
+/// Logs every panic, and ends the process at a critical one, before any lock is released (`raft-log/src/panics.rs`).
+fn on_panic(panic: &PanicHookInfo<'_>) {
+    let backtrace = Backtrace::capture();
+    let cause = match backtrace.status() {
+        BacktraceStatus::Captured => format!("{panic}\n{backtrace}"),
+        _ => panic.to_string(),
+    };
+    if is_critical() {
+        tracing::error!(cause, "this node can't go on");
+        end(Err(cause));
     }
-    exit(if ended.is_ok() { 0 } else { 1 })
+    tracing::error!(cause, "a panic has ended one call or connection; this is a bug, please report it");
+}
+
+/// Flushes the log, prints the error if there is one, and ends the process.
+fn end(ended: Result<(), String>) -> ! {
+    // Held to the end: a second thread that panics must not exit while the first one writes.
+    let mut writer = LOG_WRITER.lock();
+    drop(writer.as_mut().map(|writer| writer.take()));
+    match ended {
+        Ok(()) => exit(0),
+        Err(cause) => {
+            print_error(format!("jangbud: {cause}"));
+            exit(1)
+        }
+    }
 }
 
 fn runtime(name: &str, threads: usize, on_start: fn()) -> std::io::Result<Runtime> {
@@ -130,16 +163,18 @@ fn give_way() {
     unsafe { libc::nice(CLIENTS_NICENESS) };
 }
 
-/// Warns if clients can't open as many connections as the configuration allows.
-fn check_open_files(connections_max: u64) {
-    let (allowed, needed) = (raise_max_fds(), connections_max + OTHER_FILES_MAX);
-    if allowed < needed {
+/// Lowers the limit on connections if they could take the file descriptors that the store needs.
+fn fit_connections_to_open_files(config: &mut NodeConfig) {
+    let allowed = raise_max_fds() as usize;
+    let connections_max = config.connections_that_fit(allowed);
+    if connections_max < config.limits.connections_max {
         tracing::warn!(
             allowed,
-            needed,
-            "too few open files are allowed for limits.connections_max: raise the limit (LimitNOFILE, ulimit -n), or \
-             lower connections_max"
+            connections_max,
+            "too few open files are allowed for limits.connections_max, which is lowered: raise the limit \
+             (LimitNOFILE, ulimit -n), or set a lower connections_max"
         );
+        config.limits.connections_max = connections_max;
     }
 }
 

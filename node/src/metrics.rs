@@ -13,14 +13,14 @@ use std::{
     collections::BTreeMap,
     fmt,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc, Mutex,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
 };
 
-use jangbu_proto::request::Priority;
-use jangbu_raft_store::SyncHistogram;
+use jangbu_proto::{reason, request::Priority};
+use jangbu_raft_store::{SyncHistogram, panics::poisoned};
 use prometheus_client::{
     encoding::{EncodeLabelSet, EncodeMetric, MetricEncoder, NoLabelSet, text},
     metrics::{
@@ -51,6 +51,7 @@ pub struct Metrics {
     calls: Family<CallLabels, Counter>,
     call_duration: Family<MethodLabels, Histogram, fn() -> Histogram>,
     shed: Family<ClassLabels, Counter>,
+    not_admitted: Family<ReasonLabels, Counter>,
     queue_requests: Gauge,
     queue_bytes: Gauge,
     /// From a request's arrival until its entry is sent.
@@ -104,6 +105,17 @@ struct ClassLabels {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct ReasonLabels {
+    reason: &'static str,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct QuotaLabels {
+    resource: &'static str,
+    scope: &'static str,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct PeerLabels {
     peer: u64,
 }
@@ -139,6 +151,7 @@ struct RaftGauges {
     events: Counter,
     transfers_refused: Counter,
     pendings_open: Gauge,
+    quota_ratios: Family<QuotaLabels, FloatGauge>,
     log_bytes: Gauge,
     log_syncs: LogSyncs,
     log_unsynced: FloatGauge,
@@ -153,6 +166,7 @@ struct RaftGauges {
 struct ProcessGauges {
     cpu: FloatCounter,
     resident: Gauge,
+    memory_limit: Gauge,
     open_fds: Gauge,
     max_fds: Gauge,
     started: FloatGauge,
@@ -183,6 +197,8 @@ pub struct Readings {
     pub events: u64,
     pub transfers_refused: u64,
     pub pendings_open: u64,
+    /// The used part of each quota, by resource and scope.
+    pub quota_ratios: BTreeMap<(&'static str, &'static str), f64>,
     pub log_bytes: u64,
     pub log_syncs: SyncHistogram,
     /// For how long the disk has synced nothing although something waits.
@@ -203,13 +219,13 @@ struct LogSyncs(Arc<Mutex<SyncHistogram>>);
 
 impl LogSyncs {
     fn set(&self, now: SyncHistogram) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = now;
+        *self.0.lock().unwrap_or_else(poisoned) = now;
     }
 }
 
 impl EncodeMetric for LogSyncs {
     fn encode(&self, mut encoder: MetricEncoder) -> fmt::Result {
-        let SyncHistogram { sum, count, buckets } = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let SyncHistogram { sum, count, buckets } = self.0.lock().unwrap_or_else(poisoned).clone();
         encoder.encode_histogram::<NoLabelSet>(sum.as_secs_f64(), count, &buckets, None)
     }
 
@@ -227,6 +243,7 @@ impl Metrics {
             calls: Family::default(),
             call_duration: Family::new_with_constructor(latencies),
             shed: Family::default(),
+            not_admitted: Family::default(),
             queue_requests: Gauge::default(),
             queue_bytes: Gauge::default(),
             queue_wait: latencies(),
@@ -251,6 +268,9 @@ impl Metrics {
         for class in Priority::ALL.map(Priority::name).into_iter().chain([READS, CONNECTIONS]) {
             drop(metrics.shed.get_or_create(&ClassLabels { class }));
         }
+        for reason in [reason::QUOTA_EXCEEDED, reason::LOW_DISK_SPACE] {
+            drop(metrics.not_admitted.get_or_create(&ReasonLabels { reason }));
+        }
         for shown_to in [CLIENTS, PEERS] {
             metrics.certificate_expires_at(shown_to, 0);
         }
@@ -268,6 +288,11 @@ impl Metrics {
             self.call_duration.clone(),
         );
         registry.register("shed", "Requests refused before any work, by class", self.shed.clone());
+        registry.register(
+            "limit_refusals",
+            "Requests with events that a quota or low disk space refused, by reason",
+            self.not_admitted.clone(),
+        );
         registry.register("queue_requests", "Write requests waiting or in flight", self.queue_requests.clone());
         registry.register_with_unit("queue", "Their records", Unit::Bytes, self.queue_bytes.clone());
         registry.register_with_unit(
@@ -340,6 +365,10 @@ impl Metrics {
         self.shed.get_or_create(&ClassLabels { class }).inc();
     }
 
+    pub fn not_admitted(&self, reason: &'static str) {
+        self.not_admitted.get_or_create(&ReasonLabels { reason }).inc();
+    }
+
     pub fn queue(&self, requests: usize, bytes: usize) {
         self.queue_requests.set(requests as i64);
         self.queue_bytes.set(bytes as i64);
@@ -406,6 +435,11 @@ impl RaftGauges {
             "Pending transfers neither posted, voided nor expired",
             self.pendings_open.clone(),
         );
+        registry.register(
+            "quota_usage_ratio",
+            "The used part of a quota: of the cluster, or of the fullest ledger",
+            self.quota_ratios.clone(),
+        );
         registry.register_with_unit("log_unpurged", "The replicated log on disk", Unit::Bytes, self.log_bytes.clone());
         registry.register_with_unit(
             "log_sync_duration",
@@ -455,6 +489,9 @@ impl RaftGauges {
         self.events.inner().store(now.events, Ordering::Relaxed);
         self.transfers_refused.inner().store(now.transfers_refused, Ordering::Relaxed);
         self.pendings_open.set(now.pendings_open as i64);
+        for ((resource, scope), ratio) in now.quota_ratios {
+            self.quota_ratios.get_or_create(&QuotaLabels { resource, scope }).set(ratio);
+        }
         self.log_bytes.set(now.log_bytes as i64);
         self.log_syncs.set(now.log_syncs);
         self.log_unsynced.set(now.log_unsynced.as_secs_f64());
@@ -471,6 +508,13 @@ impl ProcessGauges {
         let (free, size) = (self.disk_free.clone(), self.disk_size.clone());
         registry.register_with_unit("disk_free", "Free space on the disk that holds the data", Unit::Bytes, free);
         registry.register_with_unit("disk_size", "Size of the disk that holds the data", Unit::Bytes, size);
+        let limit = self.memory_limit.clone();
+        registry.register_with_unit(
+            "memory_limit",
+            "Memory of the control group, or of the machine",
+            Unit::Bytes,
+            limit,
+        );
         process.register_with_unit("cpu", "CPU used, by all threads", Unit::Seconds, self.cpu.clone());
         process.register_with_unit("resident_memory", "Memory in use", Unit::Bytes, self.resident.clone());
         process.register("open_fds", "Open files and connections", self.open_fds.clone());
@@ -486,6 +530,7 @@ impl ProcessGauges {
     fn set(&self, now: &ProcessStats) {
         self.cpu.inner().store(now.cpu_seconds.to_bits(), Ordering::Relaxed);
         self.resident.set(now.resident_bytes as i64);
+        self.memory_limit.set(now.memory_limit_bytes as i64);
         self.open_fds.set(now.open_fds as i64);
         self.max_fds.set(now.max_fds as i64);
         self.started.set(now.start_seconds);

@@ -12,99 +12,92 @@
 //!
 //! Invariants
 //! * Liveness and start-up never depend on other nodes: restarting nodes because a quorum is lost makes it worse.
+//! * Callers aren't authenticated, so connections are few and short, and a new one replaces an old one (`config.rs`).
 
-use std::{fmt::Display, future::pending, io, sync::Arc};
+use std::{fmt::Display, future::pending, sync::Arc, time::Duration};
 
-use axum::{
-    Router,
-    extract::{Query, State},
-    http::{StatusCode, header::CONTENT_TYPE},
-    response::IntoResponse,
-    routing::get,
+use bytes::Bytes;
+use futures_util::{FutureExt, future::BoxFuture};
+use http::{HeaderValue, Method, Request, Response, StatusCode, header::CONTENT_TYPE};
+use jangbu_transport::{Handler, Http2Settings, Listener, RequestBody, serve_http};
+use tokio::{
+    sync::Mutex,
+    time::{Instant, sleep_until},
 };
-use futures_util::StreamExt;
-use jangbu_transport::{Io, Listener};
-use serde::Deserialize;
 
-use crate::{
-    health::{Check, Health},
-    metrics::Metrics,
-};
+use crate::health::{Check, Health};
 
 const METRICS_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+const TEXT_TYPE: &str = "text/plain; charset=utf-8";
 
-#[derive(Clone)]
-struct Sources {
+/// Between two scrapes: metrics are encoded on the threads of Raft, which a flood of scrapes must not keep busy.
+const SCRAPE_PAUSE: Duration = Duration::from_millis(10);
+
+struct Monitoring {
     health: Arc<Health>,
-    metrics: Arc<Metrics>,
+    next_scrape_at: Mutex<Instant>,
 }
 
-#[derive(Deserialize)]
-struct Verbose {
-    verbose: Option<String>,
+pub async fn serve(listener: Listener, settings: Http2Settings, health: Arc<Health>) {
+    let monitoring = Arc::new(Monitoring { health, next_scrape_at: Mutex::new(Instant::now()) });
+    serve_http(monitoring, listener, &settings, pending(), Duration::ZERO).await;
 }
 
-pub async fn serve(listener: Listener, health: Arc<Health>, metrics: Arc<Metrics>) {
-    let router = Router::new()
-        .route("/metrics", get(show_metrics))
-        .route("/livez", get(|| async { "ok\n" }))
-        .route("/startupz", get(|| async { "ok\n" }))
-        .route("/readyz", get(ready))
-        .route("/readyz/payments", get(payments))
-        .route("/readyz/stale", get(stale_reads))
-        .with_state(Sources { health, metrics });
-    let ended = axum::serve(HttpListener(listener), router).await;
-    ended.unwrap_or_else(|error| tracing::error!(%error, "the HTTP port is closed"));
-}
-
-/// Adapts our listener to axum.
-struct HttpListener(Listener);
-
-impl axum::serve::Listener for HttpListener {
-    type Io = Io;
-    type Addr = String;
-
-    async fn accept(&mut self) -> (Io, String) {
-        match self.0.incoming.next().await {
-            Some(arrival) => (arrival.io, String::new()),
-            // The address is lost: no connection will arrive any more.
-            None => pending().await,
-        }
-    }
-
-    fn local_addr(&self) -> io::Result<String> {
-        Ok(self.0.address.clone())
+impl Handler for Monitoring {
+    fn answer(self: Arc<Self>, request: Request<RequestBody>) -> BoxFuture<'static, Response<Bytes>> {
+        let (head, _) = request.into_parts();
+        async move { self.respond(&head.method, head.uri.path(), head.uri.query().unwrap_or_default()).await }.boxed()
     }
 }
 
-async fn show_metrics(State(sources): State<Sources>) -> impl IntoResponse {
-    ([(CONTENT_TYPE, METRICS_TYPE)], sources.metrics.encode(sources.health.readings()))
+impl Monitoring {
+    async fn respond(&self, method: &Method, path: &str, query: &str) -> Response<Bytes> {
+        let is_verbose = query.split('&').any(|parameter| parameter.split('=').next() == Some("verbose"));
+        let (status, text) = match path {
+            // Not 405: a gRPC client takes 404 as UNIMPLEMENTED, and then tells its user that the port is wrong.
+            _ if !matches!(*method, Method::GET | Method::HEAD) => (StatusCode::NOT_FOUND, String::new()),
+            "/metrics" => return response(StatusCode::OK, METRICS_TYPE, self.scrape().await),
+            "/livez" | "/startupz" => (StatusCode::OK, "ok\n".to_owned()),
+            "/readyz" => ready(&self.health, is_verbose).await,
+            "/readyz/payments" => verdict("payments fail", self.health.payments_fail_because()),
+            "/readyz/stale" => verdict("not ready", self.health.stale_reads_fail_because()),
+            _ => (StatusCode::NOT_FOUND, String::new()),
+        };
+        response(status, TEXT_TYPE, text)
+    }
+
+    async fn scrape(&self) -> String {
+        let mut next_scrape_at = self.next_scrape_at.lock().await;
+        sleep_until(*next_scrape_at).await;
+        let text = self.health.process.metrics.encode(self.health.readings());
+        *next_scrape_at = Instant::now() + SCRAPE_PAUSE;
+        text
+    }
 }
 
-async fn ready(State(sources): State<Sources>, Query(query): Query<Verbose>) -> (StatusCode, String) {
-    let checks = sources.health.check().await;
+fn response(status: StatusCode, content_type: &'static str, text: String) -> Response<Bytes> {
+    let mut response = Response::new(Bytes::from(text));
+    *response.status_mut() = status;
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
+    response
+}
+
+async fn ready(health: &Health, is_verbose: bool) -> (StatusCode, String) {
+    let checks = health.check().await;
     let because = checks.iter().find_map(|check| check.outcome.as_ref().err());
     let (status, mut text) = verdict("not ready", because);
-    if query.verbose.is_some() {
+    if is_verbose {
         text.extend(checks.iter().map(line));
-        let because = sources.health.payments_fail_because();
+        let because = health.payments_fail_because();
         text += &because.map_or("[+] payments\n".to_owned(), |because| format!("[-] payments: {because}\n"));
-        text.extend(sources.health.warnings().iter().map(|warning| format!("[!] {warning}\n")));
-        let now = sources.health.readings();
-        text += &format!("role: {}\n", sources.health.role());
+        text.extend(health.warnings().iter().map(|warning| format!("[!] {warning}\n")));
+        let now = health.readings();
+        text += &format!("role: {}\n", health.role());
         text += &format!("term: {}\napplied: {}\nlast log: {}\n", now.term, now.applied_index, now.last_log_index);
         text += &format!("log time ahead of the clocks: {:.1?}\n", now.log_time_ahead);
         text += &now.staleness.map_or("staleness: unknown\n".into(), |staleness| format!("staleness: {staleness:?}\n"));
     }
     (status, text)
-}
-
-async fn stale_reads(State(sources): State<Sources>) -> (StatusCode, String) {
-    verdict("not ready", sources.health.stale_reads_fail_because())
-}
-
-async fn payments(State(sources): State<Sources>) -> (StatusCode, String) {
-    verdict("payments fail", sources.health.payments_fail_because())
 }
 
 fn verdict(failure: &str, because: Option<impl Display>) -> (StatusCode, String) {

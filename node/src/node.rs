@@ -17,7 +17,7 @@ use std::{sync::Arc, time::Duration};
 
 use futures_util::{FutureExt, TryFutureExt, future::BoxFuture};
 use jangbu_proto::entry::NodeInfo;
-use jangbu_raft_store::{Store, StoreConfig};
+use jangbu_raft_store::{Keys, Store, StoreConfig};
 use openraft::async_runtime::WatchReceiver;
 use tokio::{
     sync::mpsc,
@@ -243,6 +243,7 @@ fn store_config(config: &NodeConfig, environment: &Environment) -> StoreConfig {
         group: GROUP,
         node_id: config.node_id,
         new_incarnation: draw_id(&*environment.entropy),
+        new_keys: Keys::new(draw_id(&*environment.entropy), draw_id(&*environment.entropy)),
         log: config.log(),
         state: config.state(),
     }

@@ -4,6 +4,7 @@
 //! network    openraft's network                     append, heartbeat            entries and heartbeats
 //! envelope   checks both ends of each call          snapshot_sender, _receiver   for a replica too far behind for entries
 //! convert    openraft's types to messages and back  acknowledgements             which peers follow this leader
+//! newcomers  whether an unknown caller may be a member
 //! ```
 //!
 //! There are three connections per peer, so that a vote or a heartbeat never waits behind megabytes: `append` for entries and for
@@ -23,6 +24,7 @@ pub mod envelope;
 pub mod errors;
 pub mod heartbeat;
 pub mod network;
+pub mod newcomers;
 pub mod snapshot_receiver;
 pub mod snapshot_sender;
 
@@ -31,7 +33,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     io,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc, Mutex, MutexGuard,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
@@ -47,7 +49,7 @@ use jangbu_proto::{
     entry::NodeInfo,
     reason,
 };
-use jangbu_raft_store::Raft;
+use jangbu_raft_store::{Raft, panics::poisoned};
 use jangbu_transport::{CallStream, Channel, Http2Settings, Io, TlsTransport, Transport, channel};
 use openraft::async_runtime::WatchReceiver;
 use tokio::{
@@ -129,7 +131,7 @@ impl Common {
     }
 
     pub fn is_loading(&self, peer: u64) -> bool {
-        self.loading.lock().unwrap_or_else(PoisonError::into_inner).contains(&peer)
+        self.loading.lock().unwrap_or_else(poisoned).contains(&peer)
     }
 
     /// The transport to a node; with an id, only to that node.
@@ -171,7 +173,7 @@ impl Peers {
 
     /// The shared connection to a peer for one purpose. Connects on first use.
     pub fn link(&self, id: u64, node: &NodeInfo, purpose: Purpose) -> Arc<Link> {
-        let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut links = self.links.lock().unwrap_or_else(poisoned);
         let node = self.present(id, node);
         let link = links.entry((id, purpose)).and_modify(|link| link.follow(&node));
         link.or_insert_with(|| Arc::new(Link::new(self.common.clone(), id, node.into_owned()))).clone()
@@ -179,14 +181,14 @@ impl Peers {
 
     /// Tells a peer the commit index without delay, as its clients wait for it (`append.rs`).
     pub fn send_commit(&self, id: u64) {
-        if let Some(link) = self.links.lock().unwrap_or_else(PoisonError::into_inner).get(&(id, Purpose::Append)) {
+        if let Some(link) = self.links.lock().unwrap_or_else(poisoned).get(&(id, Purpose::Append)) {
             link.commit_wanted.notify_one();
         }
     }
 
     /// A member's present addresses. `node`: those in the membership.
     pub fn present<'a>(&self, id: u64, node: &'a NodeInfo) -> Cow<'a, NodeInfo> {
-        match self.located.lock().unwrap_or_else(PoisonError::into_inner).get(&id) {
+        match self.located.lock().unwrap_or_else(poisoned).get(&id) {
             Some(located) if located.outdated_address == node.peer_address => Cow::Owned(located.node.clone()),
             _ => Cow::Borrowed(node),
         }
@@ -194,9 +196,9 @@ impl Peers {
 
     /// Connects to `node` where the membership has `outdated_address` for it, until the membership changes that address. In memory only.
     pub fn locate(&self, id: u64, outdated_address: String, node: NodeInfo) {
-        let links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
+        let links = self.links.lock().unwrap_or_else(poisoned);
         links.iter().filter(|((to, _), _)| *to == id).for_each(|(_, link)| link.follow(&node));
-        self.located.lock().unwrap_or_else(PoisonError::into_inner).insert(id, Located { outdated_address, node });
+        self.located.lock().unwrap_or_else(poisoned).insert(id, Located { outdated_address, node });
     }
 
     /// A plain TCP connection, to find out whether any process listens.
@@ -213,9 +215,9 @@ impl Peers {
             let known = |id: &u64| membership.membership().get_node(id);
             self.located
                 .lock()
-                .unwrap_or_else(PoisonError::into_inner)
+                .unwrap_or_else(poisoned)
                 .retain(|id, located| known(id).is_some_and(|node| node.peer_address == located.outdated_address));
-            for ((id, _), link) in self.links.lock().unwrap_or_else(PoisonError::into_inner).iter() {
+            for ((id, _), link) in self.links.lock().unwrap_or_else(poisoned).iter() {
                 if let Some(node) = known(id) {
                     link.follow(&self.present(*id, node));
                 }
@@ -266,7 +268,7 @@ impl Link {
     }
 
     fn known(&self) -> MutexGuard<'_, NodeInfo> {
-        self.node.lock().unwrap_or_else(PoisonError::into_inner)
+        self.node.lock().unwrap_or_else(poisoned)
     }
 
     /// The peer may have moved.
@@ -286,7 +288,18 @@ impl Link {
     }
 
     pub fn client(&self) -> Result<PeerClient<Channel>, Status> {
-        let mut kept = self.channel.lock().unwrap_or_else(PoisonError::into_inner);
+        Ok(PeerClient::new(self.channel()?)
+            .max_decoding_message_size(PEER_MESSAGE_BYTES_MAX)
+            .max_encoding_message_size(PEER_MESSAGE_BYTES_MAX))
+    }
+
+    /// For the operator's calls that are forwarded to the leader.
+    pub fn operator(&self) -> Result<OperatorClient<Channel>, Status> {
+        self.channel().map(OperatorClient::new)
+    }
+
+    fn channel(&self) -> Result<Channel, Status> {
+        let mut kept = self.channel.lock().unwrap_or_else(poisoned);
         // A connection keeps the certificate of its handshake, and the peer refuses its calls once that has expired.
         let expiry = self.common.to_nodes.as_ref().and_then(TlsTransport::expires_at_s);
         let channel = match &*kept {
@@ -298,9 +311,7 @@ impl Link {
                 kept.insert((made, expiry)).0.clone()
             }
         };
-        Ok(PeerClient::new(channel)
-            .max_decoding_message_size(PEER_MESSAGE_BYTES_MAX)
-            .max_encoding_message_size(PEER_MESSAGE_BYTES_MAX))
+        Ok(channel)
     }
 
     /// Calls `Forward` with `client`, or sends the request on its stream. Blocks on the peer and its quorum.
@@ -339,7 +350,7 @@ impl Link {
 
     /// Makes the next call reconnect. For a connection on which nothing arrives although the kernel considers it alive.
     pub fn drop_channel(&self) {
-        self.channel.lock().unwrap_or_else(PoisonError::into_inner).take();
+        self.channel.lock().unwrap_or_else(poisoned).take();
         self.forwards.close();
         self.read_indexes.close();
     }
@@ -353,7 +364,7 @@ impl Link {
         if let Some(removal) = details.removal {
             self.notify(PeerNotice::Removed { by: self.id, removal });
         }
-        let mut refused_at = self.refused_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut refused_at = self.refused_at.lock().unwrap_or_else(poisoned);
         if refused_at.is_none_or(|at| at.elapsed() >= REFUSAL_EVERY) {
             *refused_at = Some(Instant::now());
             tracing::warn!(peer = self.id, reason = details.reason, "a peer refuses this node: {}", status.message());
@@ -361,20 +372,19 @@ impl Link {
     }
 
     pub fn note_loading(&self, is_loading: bool) {
-        let mut loading = self.common.loading.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut loading = self.common.loading.lock().unwrap_or_else(poisoned);
         let _changed = if is_loading { loading.insert(self.id) } else { loading.remove(&self.id) };
     }
 
     pub fn note_unusable_snapshot(&self, manifest: Bytes, for_now: Duration) {
         tracing::error!(peer = self.id, "a peer can't open the snapshot that this node sent, and keeps its old state");
-        *self.unusable_snapshot.lock().unwrap_or_else(PoisonError::into_inner) =
-            Some((manifest, Instant::now() + for_now));
+        *self.unusable_snapshot.lock().unwrap_or_else(poisoned) = Some((manifest, Instant::now() + for_now));
         self.notify(PeerNotice::SnapshotUnusable { by: self.id });
     }
 
     /// The manifest of the snapshot that isn't offered for now.
     pub fn unusable_snapshot(&self) -> Option<Bytes> {
-        let noted = self.unusable_snapshot.lock().unwrap_or_else(PoisonError::into_inner);
+        let noted = self.unusable_snapshot.lock().unwrap_or_else(poisoned);
         noted.as_ref().filter(|(_, until)| Instant::now() < *until).map(|(manifest, _)| manifest.clone())
     }
 
@@ -384,14 +394,7 @@ impl Link {
     }
 
     pub fn envelope(&self) -> Envelope {
-        let identity = &self.common.identity;
-        Envelope {
-            cluster_id: identity.cluster_id().map(|id| id.to_vec()).unwrap_or_default().into(),
-            from_node: identity.node_id,
-            from_incarnation: identity.info.incarnation.to_vec().into(),
-            to_node: self.id,
-            group: GROUP,
-            to_incarnation: self.known().incarnation.to_vec().into(),
-        }
+        let to_incarnation = self.known().incarnation.to_vec().into();
+        Envelope { to_node: self.id, to_incarnation, ..envelope::from(&self.common.identity) }
     }
 }

@@ -9,7 +9,7 @@ use jangbu_proto::{
     cluster::v1::{operator_server::OperatorServer, peer_server::PeerServer},
     jangbu::v1::ledger_server::LedgerServer,
 };
-use jangbu_transport::{Listener, Server, Transport, serve, serve_http, server_with_auth};
+use jangbu_transport::{Http2Settings, Listener, Server, Transport, serve, serve_http, server_with_auth};
 use tokio::{
     sync::Notify,
     time::{MissedTickBehavior, interval},
@@ -30,7 +30,7 @@ use crate::{
     credentials::Credentials,
     environment::Environment,
     error::NodeError,
-    group::Group,
+    group::{Group, verification::Verifier},
     health::Health,
     monitoring,
     process::Process,
@@ -40,6 +40,9 @@ use crate::{
 
 /// How often gRPC's health service is updated from [`Health`].
 const HEALTH_EVERY: Duration = Duration::from_millis(100);
+
+/// The largest request of an operator, of health and of reflection: names, addresses, the ledgers of a token.
+const SMALL_MESSAGE_BYTES_MAX: usize = 16 * 1024;
 
 pub struct Listeners {
     pub client: Listener,
@@ -86,6 +89,7 @@ impl Listeners {
             group: group.clone(),
             health: health.clone(),
             backup: BackupApi::new(process.clone(), group.clone()),
+            verifier: Arc::new(Verifier::new(group.state.clone())),
             http_port: self.http.as_ref().map_or(0, |listener| port_of(&listener.address)),
         });
         // One for both ports of clients: a caller's rate is that of all its calls.
@@ -95,8 +99,8 @@ impl Listeners {
         let connection_ended = process.peers.common.connection_ended.clone();
         let (background, clients) = (&process.background, &process.clients);
         let stop = background.stop.clone();
-        background.tracker.spawn(keep_serving(
-            process.clone(),
+        background.spawn_to_end(keep_serving(
+            process.config.http2(),
             peer,
             self.peer,
             connection_ended,
@@ -104,11 +108,12 @@ impl Listeners {
             Duration::ZERO,
         ));
         let (stop, grace) = (clients.stop.clone(), process.config.limits.drain_max());
+        let settings = process.config.http2_of_clients();
         let listener = self.client.with_early_refusal(
             LedgerRefusal::new(process.concurrency.clone(), process.config.tls.accepted_cluster().is_some()),
-            process.config.http2_of_clients().streams_max,
+            settings.streams_max,
         );
-        clients.spawn_to_end(keep_serving(process.clone(), client, listener, Arc::default(), stop, grace));
+        clients.spawn_to_end(keep_serving(settings, client, listener, Arc::default(), stop, grace));
         if let Some(listener) = self.api {
             let (process, service) = (process.clone(), LedgerService::new(process, group));
             let api = Arc::new(HttpApi { process: process.clone(), service, authorizer });
@@ -119,7 +124,7 @@ impl Listeners {
             });
         }
         if let Some(listener) = self.http {
-            background.spawn(monitoring::serve(listener, health, process.metrics.clone()));
+            background.spawn(monitoring::serve(listener, process.config.http2_of_monitoring(), health));
         }
         Ok(())
     }
@@ -164,31 +169,30 @@ async fn client_server(
     let ledger = LedgerServer::new(LedgerApi { process: process.clone(), service });
     Ok(server_with_auth(&process.config.http2_of_clients(), authorizer)
         .add_service(ledger.max_decoding_message_size(limits.message_bytes_max))
-        .add_service(operator)
-        .add_service(health_service)
-        .add_service(reflection))
+        .add_service(operator.max_decoding_message_size(SMALL_MESSAGE_BYTES_MAX))
+        .add_service(health_service.max_decoding_message_size(SMALL_MESSAGE_BYTES_MAX))
+        .add_service(reflection.max_decoding_message_size(SMALL_MESSAGE_BYTES_MAX)))
 }
 
 fn peer_server(process: &Arc<Process>, group: &Arc<Group>, operator: OperatorServer<OperatorApi>) -> Server {
     let (cluster, clock) = (process.config.tls.accepted_cluster(), process.environment.clock.clone());
+    let authorizer = PeerAuthorizer { cluster, clock, envelope_check: group.envelope_check.clone() };
     let peer = PeerServer::new(PeerApi { process: process.clone(), group: group.clone() })
         .max_decoding_message_size(PEER_MESSAGE_BYTES_MAX)
         .max_encoding_message_size(PEER_MESSAGE_BYTES_MAX);
-    server_with_auth(&process.config.http2(), Arc::new(PeerAuthorizer { cluster, clock }))
-        .add_service(peer)
-        .add_service(operator)
+    server_with_auth(&process.config.http2(), Arc::new(authorizer)).add_service(peer).add_service(operator)
 }
 
 /// Serves a port until `stop`; its calls then have the time of `grace` to end.
 async fn keep_serving(
-    process: Arc<Process>,
+    settings: Http2Settings,
     server: Server,
     listener: Listener,
     connection_ended: Arc<Notify>,
     stop: CancellationToken,
     grace: Duration,
 ) {
-    let (address, settings) = (listener.address.clone(), process.config.http2());
+    let address = listener.address.clone();
     if let Err(error) = serve(server, listener, &settings, connection_ended, stop.cancelled_owned(), grace).await {
         tracing::error!(address, %error, "a port is closed");
     }

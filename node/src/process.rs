@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 
+use jangbu_raft_store::panics::critical_task;
 use tokio::{
     runtime::Handle,
     sync::{mpsc, watch},
@@ -93,8 +94,9 @@ impl Tasks {
         self.runtime.clone()
     }
 
-    /// Runs a task until it ends.
+    /// Runs a task until it ends. Its panic ends the process, so the task of a call is spawned on `tracker` instead.
     pub fn spawn_to_end(&self, task: impl Future<Output = ()> + Send + 'static) {
+        let task = critical_task(task);
         match &self.runtime {
             Some(runtime) => self.tracker.spawn_on(task, runtime),
             None => self.tracker.spawn(task),

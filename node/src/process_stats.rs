@@ -5,7 +5,9 @@
 //!
 //! Not here: the node's own figures (`health.rs`).
 
-use std::{ffi::CString, fs, mem::MaybeUninit, os::unix::ffi::OsStrExt as _, path::Path};
+use std::{fs, path::Path};
+
+use jangbu_raft_store::vfs::{StdVfs, Vfs as _};
 
 /// The figures at one moment.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -13,6 +15,8 @@ pub struct ProcessStats {
     /// Of all threads, in user and kernel mode.
     pub cpu_seconds: f64,
     pub resident_bytes: u64,
+    /// The lowest limit of its control groups, or the machine's memory.
+    pub memory_limit_bytes: u64,
     pub open_fds: u64,
     pub max_fds: u64,
     /// Since the Unix epoch.
@@ -28,7 +32,9 @@ impl ProcessStats {
         machine.read_proc_stat();
         machine.open_fds = open_fds();
         machine.max_fds = max_fds();
-        (machine.disk_free_bytes, machine.disk_size_bytes) = disk(data_dir).unwrap_or_default();
+        machine.memory_limit_bytes = memory_limit_bytes().unwrap_or(0);
+        let space = StdVfs.space(data_dir).unwrap_or_default();
+        (machine.disk_free_bytes, machine.disk_size_bytes) = (space.free_bytes, space.size_bytes);
         machine
     }
 
@@ -85,13 +91,17 @@ pub fn raise_max_fds() -> u64 {
     max_fds()
 }
 
-/// Bytes free for this process, and bytes in all.
-fn disk(path: &Path) -> Option<(u64, u64)> {
-    let path = CString::new(path.as_os_str().as_bytes()).ok()?;
-    let mut stats = MaybeUninit::<libc::statvfs>::zeroed();
-    // SAFETY: the path ends with a zero byte; statvfs fills the struct it is given, for which zeros are valid.
-    let stats = unsafe { (libc::statvfs(path.as_ptr(), stats.as_mut_ptr()) == 0).then(|| stats.assume_init())? };
-    Some((stats.f_bavail * stats.f_frsize, stats.f_blocks * stats.f_frsize))
+/// Control groups of version 2. One without a limit has `max` in its file.
+fn memory_limit_bytes() -> Option<u64> {
+    let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+    let group = Path::new(groups.lines().find_map(|line| line.strip_prefix("0::/")).unwrap_or_default());
+    let limit_of = |group: &Path| {
+        fs::read_to_string(Path::new("/sys/fs/cgroup").join(group).join("memory.max")).ok()?.trim().parse::<u64>().ok()
+    };
+    let memory = fs::read_to_string("/proc/meminfo").unwrap_or_default();
+    let total = memory.lines().find_map(|line| line.strip_prefix("MemTotal:")?.strip_suffix("kB"));
+    let total_kib = total.and_then(|total| total.trim().parse::<u64>().ok());
+    group.ancestors().filter_map(limit_of).chain(total_kib.map(|kib| kib << 10)).min()
 }
 
 #[cfg(test)]
@@ -110,6 +120,7 @@ mod tests {
         let now = now.duration_since(std::time::UNIX_EPOCH).expect("after 1970").as_secs_f64();
         assert!((now - 86_400.0..now + 2.0).contains(&machine.start_seconds), "{} at {now}", machine.start_seconds);
         assert!((1 << 20..64 << 30).contains(&machine.resident_bytes), "{machine:?}");
+        assert!(machine.resident_bytes < machine.memory_limit_bytes, "{machine:?}");
         assert!(machine.open_fds >= 3 && machine.open_fds <= machine.max_fds, "{machine:?}");
         assert!(machine.disk_free_bytes > 0 && machine.disk_free_bytes <= machine.disk_size_bytes, "{machine:?}");
     }

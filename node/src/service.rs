@@ -5,6 +5,7 @@
 //!
 //! Invariants
 //! * A caller changes nothing in a ledger that it wasn't granted, and sees its records as if they didn't exist.
+//! * A read is answered only if its credential is still valid after the state was read.
 //!
 //! Not here: what a caller may do (`authorization.rs`), what the accounting rules refuse, which is in the replies.
 
@@ -36,9 +37,11 @@ use crate::{
     group::{
         Group,
         loading::{LeaderLookup, check_loaded},
+        quotas::QuotaCheck,
         read_index::{ReadAt, ReadPermit, Reader},
         write::batcher::Batcher,
     },
+    identity_limit::{IdentityLimit, IdentityPermit},
     process::Process,
     traces::TraceContext,
 };
@@ -49,14 +52,19 @@ pub const QUERY_ITEMS: usize = 16;
 /// Of one call, as many as threads read the disk: a query that waits for one is run even if its caller has gone.
 const QUERIES_AT_ONCE: usize = 4;
 
+/// Of one identity. Each reads again whenever entries were applied, and a consumer needs one.
+const LONG_POLLS_MAX: usize = 16;
+
 #[derive(Clone)]
 pub struct LedgerService {
     admission: Arc<Admission>,
     concurrency: Arc<ConcurrencyLimit>,
     batcher: Batcher,
+    quotas: Arc<QuotaCheck>,
     reader: Arc<Reader>,
     state: StateReader,
     at_leader: LeaderLookup,
+    long_polls: Arc<IdentityLimit>,
 }
 
 /// The answer to a request that was applied. Refused events are in the reply, too.
@@ -82,9 +90,11 @@ impl LedgerService {
             admission: process.admission.clone(),
             concurrency: process.concurrency.clone(),
             batcher: group.batcher.clone(),
+            quotas: group.quotas.clone(),
             reader: group.reader.clone(),
             state: group.state.clone(),
             at_leader: LeaderLookup { peers: process.peers.clone(), leadership: group.leadership.clone() },
+            long_polls: Arc::new(IdentityLimit::new(LONG_POLLS_MAX, "long polls of this identity")),
         }
     }
 
@@ -94,17 +104,18 @@ impl LedgerService {
     }
 
     /// Creates accounts or transfers. Blocks on a quorum.
-    pub async fn create(&self, call: &CallContext, request: PackedRequest) -> Result<Created, CallError> {
+    pub async fn create(&self, call: &CallContext, mut request: PackedRequest) -> Result<Created, CallError> {
         call.caller.check_request(&request.ledgers)?;
         let _started = self.start(call, Demand::write(&request)).await?;
         let permit = self.admission.admit_requests(slice::from_ref(&request))?;
         let records = request.records.clone();
+        let refused = self.quotas.admit(&mut request, call.deadline).await?;
         let applied = self.batcher.submit(vec![request], permit, call.deadline, call.trace.clone()).await;
         let applied = applied.map_err(|error| match error {
             CallError::OutcomeUnknown { .. } => CallError::OutcomeUnknown { ids: record_ids(&records).collect() },
             error => error,
         })?;
-        let reply = applied.replies.into_iter().next().expect("one request, one reply");
+        let reply = refused.mark(applied.replies.into_iter().next().expect("one request, one reply"));
         Ok(Created { log_index: applied.log_index, term: applied.term, reply })
     }
 
@@ -118,7 +129,9 @@ impl LedgerService {
         let (at, mut accounts) = if self.state.is_loading() {
             let _started = self.start(call, Demand::read(consistency, call.caller.own_ledger(), count)).await?;
             // Boxed, so that the usual lookup doesn't carry its state.
-            Box::pin(self.at_leader.accounts(&ids, consistency, call.deadline)).await?
+            let found = Box::pin(self.at_leader.accounts(&ids, consistency, call.deadline)).await?;
+            call.caller.check_credential()?;
+            found
         } else {
             self.read(call, consistency, count, self.state.lookup_accounts(ids)).await?
         };
@@ -161,14 +174,13 @@ impl LedgerService {
         let (_started, permit) = self.start_read(call, consistency, QUERY_ITEMS * filters.len()).await?;
         let mut reads = Vec::with_capacity(filters.len());
         for filters in filters.chunks(QUERIES_AT_ONCE) {
-            let queries = try_join_all(filters.iter().map(|filter| self.state.get_account_transfers(*filter)));
+            let queries = try_join_all(filters.iter().map(|filter| {
+                self.of_granted_account(&call.caller, filter.account_id, self.state.get_account_transfers(*filter))
+            }));
             reads.extend(timeout_at(call.deadline, queries).await.map_err(|_| slow())??);
         }
-        let granted = |Read { at, value: mut page }: Read<Page<Transfer>>| {
-            page.items.retain(|transfer| call.caller.includes(transfer.ledger));
-            Ok((self.reader.read_at(&permit, &at)?, page))
-        };
-        reads.into_iter().map(granted).collect()
+        call.caller.check_credential()?;
+        reads.into_iter().map(|Read { at, value }| Ok((self.reader.read_at(&permit, &at)?, value))).collect()
     }
 
     /// The transfers of an account, each with the account's balances right after it.
@@ -179,9 +191,7 @@ impl LedgerService {
         filter: AccountFilter,
     ) -> Result<(ReadAt, Page<(Transfer, Balances)>), CallError> {
         let query = self.state.get_account_statement(filter);
-        let (at, mut page) = self.read(call, consistency, QUERY_ITEMS, query).await?;
-        page.items.retain(|(transfer, _)| call.caller.includes(transfer.ledger));
-        Ok((at, page))
+        self.read(call, consistency, QUERY_ITEMS, self.of_granted_account(&call.caller, filter.account_id, query)).await
     }
 
     /// A transfer and, if it is a pending one, what became of it.
@@ -212,7 +222,8 @@ impl LedgerService {
         consistency: Consistency,
         filter: AccountFilter,
     ) -> Result<(ReadAt, Page<AccountBalance>), CallError> {
-        self.read(call, consistency, QUERY_ITEMS, self.balances(&call.caller, filter)).await
+        let query = self.state.get_account_balances(filter);
+        self.read(call, consistency, QUERY_ITEMS, self.of_granted_account(&call.caller, filter.account_id, query)).await
     }
 
     pub async fn query_accounts(
@@ -256,25 +267,30 @@ impl LedgerService {
         self.read(call, consistency, QUERY_ITEMS, self.state.change_events_of(filter, ledgers)).await
     }
 
+    /// Admits a call that waits for change events.
+    pub fn start_long_poll(&self, caller: &Authorization) -> Result<IdentityPermit<'_>, CallError> {
+        self.long_polls.acquire(caller)
+    }
+
     /// Waits until an entry after `log_index` is applied here.
     pub async fn applied_past(&self, log_index: u64) {
         self.reader.applied_past(log_index).await;
     }
 
-    /// Balances don't name their ledger; their account does, and never changes it.
-    async fn balances(
+    /// Runs a query of one account only if the caller was granted its ledger: even an empty page has a cursor.
+    async fn of_granted_account<T>(
         &self,
         caller: &Authorization,
-        filter: AccountFilter,
-    ) -> Result<Read<Page<AccountBalance>>, StoreError> {
-        let mut read = self.state.get_account_balances(filter).await?;
+        id: AccountId,
+        query: impl Future<Output = Result<Read<Page<T>>, StoreError>>,
+    ) -> Result<Read<Page<T>>, StoreError> {
         if caller.ledgers().is_some() {
-            let account = self.state.lookup_accounts(vec![filter.account_id]).await?.value;
-            if !account.first().is_some_and(|account| caller.includes(account.ledger)) {
-                read.value = Page { items: Vec::new(), scanned_to: 0 };
+            let Read { at, value: found } = self.state.lookup_accounts(vec![id]).await?;
+            if !found.first().is_some_and(|account| caller.includes(account.ledger)) {
+                return Ok(Read { at, value: Page { items: Vec::new(), scanned_to: 0 } });
             }
         }
-        Ok(read)
+        query.await
     }
 
     async fn start(&self, call: &CallContext, demand: Demand) -> Result<Permit, CallError> {
@@ -309,6 +325,7 @@ impl LedgerService {
     ) -> Result<(ReadAt, T), CallError> {
         let (_started, permit) = self.start_read(call, consistency, items_count).await?;
         let Read { at, value } = timeout_at(call.deadline, query).await.map_err(|_| slow())??;
+        call.caller.check_credential()?;
         Ok((self.reader.read_at(&permit, &at)?, value))
     }
 }

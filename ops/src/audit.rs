@@ -49,6 +49,8 @@ struct Record {
     who: String,
     from: String,
     node_id: u64,
+    /// The node that authenticated the caller, if that is another one.
+    forwarded_by: Option<u64>,
     action: String,
     detail: String,
     outcome: String,
@@ -68,6 +70,7 @@ impl From<AuditRecord> for Record {
             who: command.actor,
             from: command.address,
             node_id: command.node_id,
+            forwarded_by: (command.forwarded_by > 0).then_some(command.forwarded_by),
             action,
             detail,
             outcome,
@@ -78,7 +81,7 @@ impl From<AuditRecord> for Record {
 
 /// Action, detail, outcome.
 fn describe(command: &AdminCommand) -> (String, String, String) {
-    use admin_command::Command::{CreateToken, Note, RaiseVersion, RevokeToken};
+    use admin_command::Command::{CreateToken, Note, RaiseVersion, RevokeToken, SetQuota};
     match &command.command {
         Some(Note(note)) => {
             let outcome = if note.outcome.is_empty() { "requested" } else { &note.outcome };
@@ -96,6 +99,7 @@ fn describe(command: &AdminCommand) -> (String, String, String) {
             ("token create".into(), detail, "done".into())
         }
         Some(RevokeToken(revoke)) => ("token revoke".into(), revoke.token_id.clone(), "done".into()),
+        Some(SetQuota(quota)) => ("quota set".into(), crate::quota::describe(quota), "done".into()),
         None => ("?".into(), "unknown to this version".into(), String::new()),
     }
 }
@@ -153,12 +157,16 @@ fn show(output: Output, records: &[Record]) -> Result<(), Failure> {
                 record.time.clone(),
                 record.who.clone(),
                 record.from.clone(),
+                match record.forwarded_by {
+                    Some(peer) => format!("{} via {peer}", record.node_id),
+                    None => record.node_id.to_string(),
+                },
                 record.action.clone(),
                 record.detail.clone(),
                 record.outcome.clone(),
             ]
         });
-        output::table(&["number", "time", "who", "from", "action", "on", "outcome"], rows)
+        output::table(&["number", "time", "who", "from", "node", "action", "on", "outcome"], rows)
     })
 }
 

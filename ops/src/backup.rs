@@ -6,6 +6,7 @@
 //!                             │         │  └─ list · verify · restore_drill · prune
 //!     snapshot_reader   reads the snapshot of a running node
 //!     catalog           full backups, and how far the archived log continues each of them
+//!     recorded_end      how far the cluster says that a repository reaches
 //!     archive/src/backup   the repository, encryption and log segments
 //! ```
 //!
@@ -18,6 +19,7 @@
 
 pub mod catalog;
 pub mod prune;
+pub mod recorded_end;
 pub mod restore;
 pub mod restore_drill;
 pub mod run;
@@ -27,7 +29,7 @@ pub mod verify;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use jangbu_archive::backup::repository::Repository;
+use jangbu_archive::backup::repository::{Place, Repository};
 use serde::Serialize;
 
 use crate::{backup::catalog::Catalog, connection::Global, error::Failure, output, text};
@@ -48,7 +50,8 @@ A place belongs to one cluster. S3: AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AW
     /// Read a whole backup, and report what is missing or damaged.
     #[command(
         after_help = "Exit code 3: something is missing or damaged. `jangbu backup drill` proves more: it restores the newest backup and starts a
-node with it."
+node with it. With --endpoints, both also compare the end of the backup with what the cluster has recorded of this place: without, a
+backup whose newest objects were deleted looks complete."
     )]
     Verify(PlaceArguments),
     /// Remove old full backups, and everything that only they need.
@@ -86,17 +89,17 @@ pub struct PlaceArguments {
 }
 
 impl PlaceArguments {
-    pub fn repository(&self) -> Result<Repository, Failure> {
-        Repository::at(&self.place, self.key_file.as_deref())
+    pub fn place(&self) -> Result<Place, Failure> {
+        Place::at(&self.place, self.key_file.as_deref())
     }
 
     /// A repository that must exist.
-    pub fn existing(&self) -> Result<Repository, Failure> {
+    pub async fn existing(&self) -> Result<Repository, Failure> {
         if !self.place.contains("://") && !std::path::Path::new(&self.place).is_dir() {
             return Err(Failure::usage(format!("{}: there is no such folder", self.place))
                 .advise("name the same place as for `jangbu backup run`"));
         }
-        self.repository()
+        self.place()?.existing().await
     }
 }
 
@@ -118,6 +121,8 @@ struct Listed {
     place: String,
     cluster_id: String,
     backups: Vec<Backup>,
+    /// Damaged records of full backups, and missing log segments.
+    faults: Vec<String>,
 }
 
 /// A full backup and the log after it.
@@ -135,8 +140,7 @@ struct Backup {
 }
 
 async fn list(arguments: &PlaceArguments, global: &Global) -> Result<(), Failure> {
-    let repository = arguments.existing()?;
-    let marker = repository.existing().await?;
+    let repository = arguments.existing().await?;
     let catalog = Catalog::read(&repository).await?;
     let backup = |full: &catalog::FullBackup| Backup {
         log_index: full.last.index,
@@ -149,8 +153,9 @@ async fn list(arguments: &PlaceArguments, global: &Global) -> Result<(), Failure
     };
     let listed = Listed {
         place: repository.place().to_owned(),
-        cluster_id: marker.cluster_id,
+        cluster_id: repository.cluster_id().to_owned(),
         backups: catalog.fulls.iter().map(backup).collect(),
+        faults: catalog.faults(),
     };
     output::show(global.output, &listed, list_text)
 }
@@ -167,7 +172,8 @@ fn list_text(listed: &Listed) -> String {
         ]
     });
     let table = output::table(&["entry", "log to", "log time", "size", "of node", "digest"], rows);
-    format!("{}: backups of cluster {}\n\n{table}", listed.place, listed.cluster_id)
+    let faults: String = listed.faults.iter().map(|fault| format!("\n- {fault}")).collect();
+    format!("{}: backups of cluster {}\n\n{table}{faults}", listed.place, listed.cluster_id)
 }
 
 pub fn megabytes(bytes: u64) -> String {

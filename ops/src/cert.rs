@@ -213,12 +213,18 @@ fn seen(file: &Path) -> Result<Shown, Failure> {
 }
 
 /// Creates everything that a local cluster needs: authorities, nodes' certificates, and a client with all roles.
-pub fn for_local_cluster(dir: &Path, cluster: &str, nodes: impl Iterator<Item = u64>) -> Result<(), Failure> {
+/// `nodes`: the id of each, and the host on which it listens.
+pub fn for_local_cluster<'a>(
+    dir: &Path,
+    cluster: &str,
+    nodes: impl Iterator<Item = (u64, &'a str)>,
+) -> Result<(), Failure> {
     std::fs::create_dir_all(dir).during(|| dir.display().to_string())?;
     let term = issue::Validity { days: 365, renew: false };
     issue::authorities(dir, cluster, 3_650)?;
-    let hosts = ["127.0.0.1".to_string(), "::1".into(), "localhost".into()];
-    for id in nodes {
+    for (id, host) in nodes {
+        let mut hosts = [host, "127.0.0.1", "::1", "localhost"].map(String::from).to_vec();
+        hosts.dedup();
         issue::node(dir, id, &hosts, term)?;
     }
     let roles = jangbu_proto::identity::Role::ALL.into_iter().collect();

@@ -10,8 +10,8 @@ use crate::{
     connection::Global,
     console, demo, dev, drill,
     error::{EXIT_CODES, Failure},
-    events, export, import, inspect, leader, load, member, node, output, recover, skip_entry, support_bundle, token,
-    top, transfer, upgrade, verify,
+    events, export, import, inspect, leader, load, member, node, output, quota, recover, skip_entry, support_bundle,
+    token, top, transfer, upgrade, verify,
 };
 
 /// Operates Jangbu, a high-availability ledger cluster.
@@ -43,6 +43,9 @@ pub enum Command {
     /// Manage bearer tokens, for clients without a certificate: create, list, revoke.
     #[command(subcommand)]
     Token(token::Command),
+    /// Limit what clients can make the nodes hold in memory: show, set.
+    #[command(subcommand)]
+    Quota(quota::Command),
     /// Manage the members of a cluster: list, add, update, promote, remove.
     #[command(subcommand)]
     Member(member::Command),
@@ -112,6 +115,7 @@ impl Cli {
             Command::Cluster(command) => command.run(&global).await,
             Command::Cert(command) => command.run(global.output),
             Command::Token(command) => command.run(&global).await,
+            Command::Quota(command) => command.run(&global).await,
             Command::Member(command) => command.run(&global).await,
             Command::Node(command) => command.run(&global).await,
             Command::Upgrade(command) => command.run(&global).await,

@@ -56,8 +56,7 @@ impl Command {
 }
 
 fn status_text(nodes: &[Node]) -> String {
-    let newest =
-        nodes.iter().filter_map(|node| node.status.as_ref()).max_by_key(|status| (status.term, status.applied_index));
+    let newest = nodes.iter().filter_map(|node| node.status.as_ref()).max_by_key(|status| status.recency());
     let role = |status: &NodeStatus| match newest {
         _ if status.cluster_id.is_empty() => "in no cluster".into(),
         // It was removed, and doesn't know it yet.
@@ -157,7 +156,7 @@ impl Health {
         let voters: BTreeSet<u64> = answers
             .iter()
             .map(|(_, status)| *status)
-            .max_by_key(|status| (status.term, status.applied_index))
+            .max_by_key(|status| status.recency())
             .map(|status| status.voters.iter().copied().collect())
             .unwrap_or_default();
         let serving = answers.iter().filter(|(_, status)| status.serves() && voters.contains(&status.node_id)).count();
@@ -296,6 +295,16 @@ mod tests {
         assert!(text.contains("not known") && !text.contains("leader"), "{text}");
         assert_eq!(nodes::check_any_answer(&nodes).unwrap_err().kind, Kind::Denied, "it runs, so it isn't down");
         assert_eq!(nodes::check_any_answer(&nodes[..1]).unwrap_err().kind, Kind::Unavailable);
+    }
+
+    #[test]
+    fn of_two_leaders_of_one_term_the_one_with_the_higher_id_knows_the_voters() {
+        let (mut earlier, mut later) = (node(1, "Leader", 7), node(2, "Leader", 7));
+        earlier.status.as_mut().unwrap().leader_id = 1;
+        let status = later.status.as_mut().unwrap();
+        (status.leader_id, status.voters) = (2, vec![2]);
+        let health = Health::of(&[later, earlier]);
+        assert_eq!((health.leader_id, health.voters_serving), (Some(2), 1));
     }
 
     #[test]

@@ -103,6 +103,9 @@ pub fn failure(error: ClientError) -> Failure {
         ClientError::OutcomeUnknown { .. } => Failure::new(Kind::OutcomeUnknown, message)
             .advise("it may have been done: repeat it with the same ids, which is always safe"),
         ClientError::NotAllowed { reason, .. } if is_denial(&reason) => credentials::denied(message),
+        ClientError::NotAllowed { reason, .. } if reason == jangbu_client::reason::QUOTA_EXCEEDED => {
+            Failure::new(Kind::Conflict, message).advise("see `jangbu quota show`; raise the quota, and repeat this")
+        }
         ClientError::NotAllowed { .. } => Failure::new(Kind::Conflict, message),
         ClientError::InvalidReply(_) => Failure::general(message)
             .advise("this program doesn't understand the node's reply: compare their versions (jangbu version)"),

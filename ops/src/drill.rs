@@ -10,6 +10,7 @@
 //!
 //! Invariants
 //! * Everything that people get, they get through the voucher service.
+//! * The cluster uses TLS, and each of its clients has the least privilege that its job needs.
 //! * It succeeds only if every check in its table passed.
 //! * It leaves nothing behind except the report, unless a check failed.
 
@@ -35,6 +36,7 @@ use crate::{
     connection::Global,
     dev::{self, confinement::Confinement},
     drill::{
+        balances::Wallet,
         books::Books,
         outcome::{Happened, Outcome},
         people::{Ask, ByAsk, Experience, People},
@@ -146,7 +148,10 @@ impl Arguments {
         let has_overload_control = setting.has_overload_control;
         let stage = Stage::set(setting, confinement, global).await?;
         output::note("three data centres, and two instances of the voucher service are ready");
-        output::note(stage.import("people", 1, plan.people, false).await?);
+        let imported_max = plan.event.iter().filter_map(|event| event.accounts).max().unwrap_or_default();
+        let wallets = stage.wallets(plan.people + imported_max).await?;
+        let (of_people, of_other_operator) = wallets.split_at(plan.people as usize);
+        output::note(stage.import("people", of_people, false).await?);
         let (capacity, mut payments) = capacity(&stage, &plan).await?;
         let whole: f64 = capacity.iter().sum();
         output::note(format!(
@@ -157,7 +162,7 @@ impl Arguments {
         let steps = plan.phase.iter().map(|phase| Step { per_second: phase.load * whole, lasts: phase.lasts });
         let (steps, began): (Vec<Step>, _) = (steps.collect(), Instant::now());
         let people = crowd(&stage, &plan, move |people| async move { people.come(&steps, began).await });
-        let events = join_all(plan.event.iter().map(|event| happen(&stage, &plan, event, began)));
+        let events = join_all(plan.event.iter().map(|event| happen(&stage, of_other_operator, event, began)));
         let (experience, happened, ()) = tokio::join!(people, events, announce(&plan, began));
         let mut experience = experience?;
         output::note("the people have gone; now the books are checked");
@@ -231,20 +236,23 @@ async fn crowd<F: Future<Output = Experience> + 'static>(
     plan: &Plan,
     act: impl FnOnce(People) -> F + Send + 'static,
 ) -> Result<Experience, Failure> {
-    let (services, requests, count) = (stage.services(), plan.requests, plan.people);
+    let (services, token, requests, count) = (stage.services(), stage.gateway_token()?, plan.requests, plan.people);
     let thread = tokio::task::spawn_blocking(move || {
         // One task polls all requests: it would use up its budget with a few of them, and poll the others in vain.
-        let act = tokio::task::coop::unconstrained(act(People::new(&services, requests, count)));
+        let act = tokio::task::coop::unconstrained(act(People::new(&services, token, requests, count)));
         Ok::<_, std::io::Error>(tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(act))
     });
     Ok(thread.await.map_err(|error| Failure::general(format!("a thread failed: {error}")))??)
 }
 
-async fn happen(stage: &Stage<'_>, plan: &Plan, event: &Event, began: Instant) -> Happened {
+/// `wallets`: those that an import takes from.
+async fn happen(stage: &Stage<'_>, wallets: &[Wallet], event: &Event, began: Instant) -> Happened {
     sleep_until((began + event.at).into()).await;
     let lasts = event.lasts.unwrap_or_default();
     let result = match event.what {
-        What::Import => stage.import("other-operator", plan.people + 1, event.accounts.unwrap_or_default(), true).await,
+        What::Import => {
+            stage.import("other-operator", &wallets[..event.accounts.unwrap_or_default() as usize], true).await
+        }
         What::Grow => stage.grow().await,
         What::SilenceLeader => stage.silence_leader(lasts).await,
         What::KillService => stage.kill_service(lasts).await,

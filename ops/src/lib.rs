@@ -3,7 +3,7 @@
 //! ```text
 //!     cli           the tree of commands, and every --help
 //!     one file per command: account · audit · backup · cert · cluster · console · demo · dev · drill · events · export · import ·
-//!                   inspect · leader · load · member · node · recover · support_bundle · token · top · transfer · upgrade · verify
+//!                   inspect · leader · load · member · node · quota · recover · support_bundle · token · top · transfer · upgrade · verify
 //!     connection    global options: which cluster, with which credentials;  operator: client of one node's operator API
 //!     nodes         asks all nodes, any node, or the leader
 //!     output        table or JSON;  progress: progress bars;  query: shared options and views of accounts and transfers
@@ -48,6 +48,7 @@ pub mod operator;
 pub mod output;
 pub mod progress;
 pub mod query;
+pub mod quota;
 pub mod recover;
 pub mod skip_entry;
 pub mod support_bundle;

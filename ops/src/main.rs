@@ -5,5 +5,8 @@ use std::process::ExitCode;
 use jangbu_ops::cli::Cli;
 
 fn main() -> ExitCode {
+    // Exports, backups and data folders hold every transfer: only their owner may read what this command creates.
+    // SAFETY: umask only sets a number of this process.
+    unsafe { libc::umask(0o077) };
     jangbu_ops::main(Cli::run)
 }

@@ -279,7 +279,7 @@ async fn remove(global: &Global, node: u64, force: bool) -> Result<(), Failure> 
 /// The status with the latest information.
 fn newest(nodes: &[Node]) -> &NodeStatus {
     let answers = nodes.iter().filter_map(|node| node.status.as_ref());
-    answers.max_by_key(|status| (status.term, status.applied_index)).expect("some node has answered")
+    answers.max_by_key(|status| status.recency()).expect("some node has answered")
 }
 
 #[derive(Serialize)]

@@ -136,6 +136,11 @@ impl NodeStatus {
         self.staleness_ns.parse().is_ok_and(|staleness: u64| staleness <= QUORUM_SILENCE_NS_MAX)
     }
 
+    /// Orders statuses from the oldest to the newest: by leader id, as one term can have several leaders, then by applied index.
+    pub fn recency(&self) -> (u64, u64, u64) {
+        (self.term, self.leader_id, self.applied_index)
+    }
+
     /// Whether it counts for a quorum: a drained node votes and replicates.
     pub fn serves(&self) -> bool {
         self.ready || self.draining

@@ -1,4 +1,4 @@
-//! Client of one node's operator API: membership, leadership, verification, snapshots, tokens.
+//! Client of one node's operator API: membership, leadership, verification, snapshots, tokens, quotas.
 //!
 //! Unlike the ledger's client, which falls back to any node that answers, it addresses one node.
 //!
@@ -21,6 +21,9 @@ use crate::{
     interruption,
 };
 
+/// Holds the list of all tokens, and a page of the largest audit records.
+const REPLY_BYTES_MAX: usize = 32 << 20;
+
 /// Client of the operator API of one node.
 #[derive(Clone)]
 pub struct Operator {
@@ -36,7 +39,8 @@ impl Operator {
         let settings = Http2Settings { connect_backoff_max: Duration::from_millis(50), ..Http2Settings::default() };
         let channel = jangbu_transport::channel(transport.clone(), address, &settings)
             .map_err(|malformed| Failure::usage(malformed.to_string()))?;
-        Ok(Operator { address: address.to_string(), client: OperatorClient::new(channel), timeout })
+        let client = OperatorClient::new(channel).max_decoding_message_size(REPLY_BYTES_MAX);
+        Ok(Operator { address: address.to_string(), client, timeout })
     }
 
     pub async fn status(&self) -> Result<StatusReply, Failure> {
@@ -138,6 +142,15 @@ impl Operator {
 
     pub async fn list_tokens(&self) -> Result<ListTokensReply, Failure> {
         self.answer(self.client.clone().list_tokens(self.request(ListTokensRequest {})).await)
+    }
+
+    pub async fn set_quota(&self, quota: Quota) -> Result<AuditRecord, Failure> {
+        let request = self.request(SetQuotaRequest { quota: Some(quota) });
+        self.change("the quota", self.client.clone().set_quota(request)).await
+    }
+
+    pub async fn list_quotas(&self) -> Result<ListQuotasReply, Failure> {
+        self.answer(self.client.clone().list_quotas(self.request(ListQuotasRequest {})).await)
     }
 
     /// Records in the cluster that a backup has everything up to an entry.

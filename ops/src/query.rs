@@ -132,8 +132,9 @@ impl Window {
                 return Ok(items);
             }
             match self.reversed {
+                false if reached == until => return Ok(items),
                 false => since = reached + 1,
-                true if reached <= 1 => return Ok(items),
+                true if reached <= since.max(1) => return Ok(items),
                 true => until = reached - 1,
             }
         }
@@ -226,6 +227,18 @@ mod tests {
         assert_eq!(pages(window(100, false)).await, (vec![2, 4, 6, 8, 10], None));
         assert_eq!(pages(window(100, true)).await, (vec![10, 8, 6, 4, 2], None));
         assert_eq!(pages(window(5, false)).await.1, None, "the limit, and nothing behind it");
+    }
+
+    #[tokio::test]
+    async fn a_scan_that_stops_at_the_end_of_the_range_ends_the_list() {
+        for (reversed, scanned_to) in [(false, 7), (true, 3)] {
+            let page = async |since: u64, until: u64, _: u32| {
+                assert!(since <= until, "a node refuses the range {since} to {until}");
+                Ok((vec![5], scanned_to))
+            };
+            let window = Window { since: 3, until: 7, ..window(100, reversed) };
+            assert_eq!(window.collect(|item: &u64| *item, page).await.unwrap().items, [5]);
+        }
     }
 
     #[tokio::test]

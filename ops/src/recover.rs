@@ -136,12 +136,10 @@ impl Arguments {
             if (other.last.leader_id, other.last.index) > (survivor.last.leader_id, survivor.last.index) {
                 return refuse(
                     format!(
-                        "{} has more: entry {} of term {}, against entry {} of term {}",
+                        "{} has more: entry {}, against entry {}",
                         dir.display(),
-                        other.last_index,
-                        other.last_term,
-                        survivor.last_index,
-                        survivor.last_term
+                        other.last_entry(),
+                        survivor.last_entry()
                     ),
                     "recover that one instead",
                 );
@@ -188,6 +186,11 @@ pub async fn is_running(peer_address: &str) -> bool {
 }
 
 impl Survivor {
+    /// With the whole leader id, by which logs are compared: one term can have several leaders.
+    fn last_entry(&self) -> String {
+        format!("{} (term {}, proposed by node {})", self.last_index, self.last_term, self.last.leader_id.node_id)
+    }
+
     fn look(folder: PathBuf) -> Result<Survivor, Failure> {
         let inspector = inspect::open(&DataDir { dir: folder.clone() })?;
         let unreadable = |error: StoreError| {
@@ -260,12 +263,12 @@ fn text_of(report: &Report) -> String {
     let pairs = output::pairs([
         ("survivor", format!("node {} of cluster {}", survivor.node_id, survivor.cluster_id)),
         ("voters", voters.join(", ")),
-        ("last entry", format!("{} (term {})", survivor.last_index, survivor.last_term)),
+        ("last entry", survivor.last_entry()),
         ("its time", survivor.last_time.clone().unwrap_or_else(|| "-".into())),
         ("known committed", survivor.committed_index.to_string()),
     ]);
     let what = if report.recovered {
-        "Node {id} is the only member now. Start it; then jangbu verify --deep, jangbu audit list, and\n  jangbu member add PEER --promote      for each further node, with a new id and an empty folder\n\nDestroy the folders of the lost nodes: two of them, started again, would be the old cluster."
+        "Node {id} is the only member now. Start it; then jangbu verify --deep, jangbu audit list, and\n  jangbu member add PEER --promote      for each further node, with a new id and an empty folder\n  jangbu token list                     tokens that were revoked after that entry are valid again: revoke them\n\nDestroy the folders of the lost nodes: two of them, started again, would be the old cluster."
     } else {
         "May be lost: payments that the other nodes acknowledged after that entry. Their number is unknown.\nKept: all entries up to it, also those that this node didn't know to be committed."
     };

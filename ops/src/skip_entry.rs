@@ -4,7 +4,8 @@
 //! machine. The second call, typed on each of them with the codes of all, marks the entry in that node's log.
 //!
 //! Invariants
-//! * A code covers the entry, the state before it and the node: a member's code proves here that it holds the same and hasn't applied the entry.
+//! * A code covers the entry, the state before it and the node: a member's code proves here that it holds the same, and that its flushed
+//!   state lacks the entry. It doesn't prove that no other version of the program has applied it.
 //! * It is refused unless a majority of the voters holds the entry, every member is accounted for, and no other member runs.
 //!
 //! Not here: how the entry is found and marked (`raft-store/src/skip.rs`).
@@ -25,6 +26,7 @@ use crate::{
     inspect::{self, DataDir},
     interruption,
     output::{self, Output},
+    query::transfers_text,
     recover::is_running,
     text,
 };
@@ -34,7 +36,7 @@ use crate::{
   jangbu skip-entry /var/lib/jangbu                                           on each member's machine: shows the entry and a code
   jangbu skip-entry /var/lib/jangbu --codes 1:8f3a12cd,2:0b77e1f0,3:5cc2a94e  then on each: marks it
 
-If there is a program that can apply the entry, install that instead: then nothing is skipped.")]
+If a version can apply the entry, install that instead: then nothing is skipped. After an upgrade, try the previous one first.")]
 pub struct Arguments {
     #[command(flatten)]
     pub folder: DataDir,
@@ -83,6 +85,8 @@ struct Report {
     /// What isn't executed.
     accounts_count: usize,
     transfers: Vec<TransferView>,
+    /// Retries of transfers that were made before the entry, as the ledger has them: they must not be made again.
+    transfers_existing: Vec<TransferView>,
     /// False: nothing was changed.
     marked: bool,
 }
@@ -214,6 +218,7 @@ impl Report {
             code: format!("{}:{}", identity.node_id, code_of(examined, identity.node_id)),
             accounts_count: faulty.map_or(0, |faulty| faulty.accounts_count),
             transfers: faulty.map_or_else(Vec::new, |faulty| faulty.transfers.iter().map(TransferView::from).collect()),
+            transfers_existing: faulty.iter().flat_map(|faulty| &faulty.existing).map(TransferView::from).collect(),
             marked,
         }
     }
@@ -238,14 +243,22 @@ fn text_of(report: &Report) -> String {
         ("faulty entry", format!("{index} (term {})", report.term.unwrap_or(0))),
         ("because", failure),
         ("requests", format!("{} transfers, {} accounts", report.transfers.len(), report.accounts_count)),
+        (
+            "retries",
+            format!("{} more transfers were made before this entry, and stand", report.transfers_existing.len()),
+        ),
         ("code", report.code.clone()),
     ]);
     let pairs = output::pairs(pairs);
     if report.marked {
         return format!(
             "{pairs}\n\nThe entry is marked on this node. When it is marked on every member, start them all; then jangbu verify --deep.\n\
-             Its transfers are not executed, and their ids can't be used again. Their list: -o json"
+             With -o json, `transfers` lists what isn't executed and needs new ids. `transfers_existing` stand: don't make them again."
         );
     }
-    format!("{pairs}\n\n{}", crate::query::transfers_text(&report.transfers))
+    let mut text = format!("{pairs}\n\nNot executed if the entry is skipped:\n{}", transfers_text(&report.transfers));
+    if !report.transfers_existing.is_empty() {
+        text += &format!("\n\nMade before, and not affected:\n{}", transfers_text(&report.transfers_existing));
+    }
+    text + "\n\nWere the nodes upgraded? Then start the previous version first: it may have applied and acknowledged this entry."
 }

@@ -45,7 +45,7 @@ pub struct Arguments {
     #[arg(long)]
     pub audit: bool,
     /// Make each node read everything that it has stored, one after the other. A node that finds damage reports it and stops, as
-    /// always; the others continue.
+    /// always; the others continue. Needs a credential for all ledgers.
     #[arg(long)]
     pub deep: bool,
     /// Succeed if a majority of the voters answers.

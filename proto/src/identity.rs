@@ -129,10 +129,11 @@ pub enum Ledgers {
 }
 
 impl Ledgers {
+    /// Ledger 0 stands for any, so only `All` includes it.
     pub fn include(&self, ledger: u32) -> bool {
         match self {
             Ledgers::All => true,
-            Ledgers::Only(ledgers) => ledgers.binary_search(&ledger).is_ok(),
+            Ledgers::Only(ledgers) => ledger != 0 && ledgers.binary_search(&ledger).is_ok(),
         }
     }
 }

@@ -3,6 +3,7 @@
 //! ```text
 //! jangbu/v1/*.proto    the API for clients                      -> jangbu::v1
 //! cluster/v1/*.proto   the APIs for operators and between nodes -> cluster::v1
+//! codec                decodes gRPC messages, after counting their lists
 //! convert              messages to ledger types and back
 //! json                 the same records in JSON
 //! request              a client's request, packed and summarised
@@ -23,11 +24,13 @@
 
 pub mod audit_chain;
 pub mod batch;
+mod codec;
 pub mod convert;
 pub mod entry;
 pub mod identity;
 pub mod json;
 mod malformed;
+mod quota;
 mod reader;
 pub mod reason;
 pub mod request;

@@ -20,6 +20,7 @@
 //! |                     | UNKNOWN_NODE, MEMBERSHIP_BUSY, LAGGING, NO_QUORUM_LEFT,|              |                           |
 //! |                     | GONE_BY, HISTORY_DIFFERS, SNAPSHOT_UNUSABLE,           |              |                           |
 //! |                     | WRONG_VERSION, REFUSED                                 |              |                           |
+//! | FAILED_PRECONDITION | QUOTA_EXCEEDED, LOW_DISK_SPACE                         | no           | an operator must make room|
 //! | INTERNAL            | INTERNAL                                               | maybe        | an operator must look     |
 //! | any                 | none: from a gRPC library or a proxy                   | maybe        | retry with the same ids   |
 //!
@@ -32,6 +33,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
+use jangbu_ledger::CreateTransferStatus;
 use prost::Message;
 use prost_types::Any;
 use tonic::{Code, Status};
@@ -44,6 +46,11 @@ pub const MALFORMED: &str = "MALFORMED";
 
 /// The node has more load than capacity.
 pub const OVERLOADED: &str = "OVERLOADED";
+
+/// The request would create more accounts, or pending transfers with a timeout, than a quota allows.
+pub const QUOTA_EXCEEDED: &str = "QUOTA_EXCEEDED";
+/// No quorum has the disk space for new accounts and transfers.
+pub const LOW_DISK_SPACE: &str = "LOW_DISK_SPACE";
 
 /// No leader is known.
 pub const NO_LEADER: &str = "NO_LEADER";
@@ -121,6 +128,16 @@ pub const DOMAIN: &str = "jangbu";
 
 /// How many ids an OUTCOME_UNKNOWN lists: about 4 KB, well within the limit on headers.
 pub const IDS_MAX: usize = 100;
+
+/// The reason that corresponds to an event's status code, if the node didn't admit the event. The codes are the same for accounts
+/// and transfers.
+pub fn of_not_admitted(status: u32) -> Option<&'static str> {
+    match CreateTransferStatus::from_code(status)? {
+        CreateTransferStatus::QuotaExceeded => Some(QUOTA_EXCEEDED),
+        CreateTransferStatus::LowDiskSpace => Some(LOW_DISK_SPACE),
+        _ => None,
+    }
+}
 
 /// A status with a reason and a message.
 pub fn status(code: Code, reason: &str, message: impl Into<String>) -> Status {

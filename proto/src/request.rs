@@ -22,6 +22,8 @@ pub struct PackedRequest {
     /// The last of its events' priorities.
     pub priority: Priority,
     pub ledgers: RequestLedgers,
+    /// The events that count against a quota: accounts, and pending transfers with a timeout.
+    pub counted_count: u32,
 }
 
 /// Which requests are admitted first under overload. Lower is sooner.
@@ -74,6 +76,11 @@ impl RequestLedgers {
         self.first
     }
 
+    /// Each of them once.
+    pub fn iter(&self) -> impl Iterator<Item = u32> {
+        std::iter::once(self.first).chain(self.others.keys().copied())
+    }
+
     /// The first event, by index, whose ledger isn't `allowed`; and that ledger. Ledger 0 is of a post or void that leaves its
     /// ledger to the pending transfer.
     pub fn first_outside(&self, allowed: impl Fn(u32) -> bool) -> Option<(u32, u32)> {
@@ -93,30 +100,32 @@ impl PackedRequest {
 impl From<RequestView> for PackedRequest {
     fn from(RequestView { operation, events_count, records }: RequestView) -> Self {
         let events = records.as_chunks::<RECORD_BYTES>().0.iter();
-        let (priority, ledgers) = match operation {
+        let (priority, ledgers, counted_count) = match operation {
             Operation::CreateAccounts => summarize(events.map(|record| {
                 let account = Account::decode(record);
-                (Priority::of_account(&account), account.ledger)
+                (Priority::of_account(&account), account.ledger, true)
             })),
             Operation::CreateTransfers => summarize(events.map(|record| {
                 let transfer = Transfer::decode(record);
-                (Priority::of_transfer(&transfer), transfer.ledger)
+                (Priority::of_transfer(&transfer), transfer.ledger, transfer.is_pending_with_timeout())
             })),
         };
-        Self { operation, events_count, records, priority, ledgers }
+        Self { operation, events_count, records, priority, ledgers, counted_count }
     }
 }
 
-fn summarize(mut events: impl Iterator<Item = (Priority, u32)>) -> (Priority, RequestLedgers) {
-    let (mut priority, first) = events.next().expect("a request has at least one event");
+fn summarize(mut events: impl Iterator<Item = (Priority, u32, bool)>) -> (Priority, RequestLedgers, u32) {
+    let (mut priority, first, is_counted) = events.next().expect("a request has at least one event");
+    let mut counted_count = u32::from(is_counted);
     let mut others = BTreeMap::new();
-    for (index, (event_priority, ledger)) in (1..).zip(events) {
+    for (index, (event_priority, ledger, is_counted)) in (1..).zip(events) {
+        counted_count += u32::from(is_counted);
         priority = priority.max(event_priority);
         if ledger != first {
             others.entry(ledger).or_insert(index);
         }
     }
-    (priority, RequestLedgers { first, others })
+    (priority, RequestLedgers { first, others }, counted_count)
 }
 
 #[cfg(test)]

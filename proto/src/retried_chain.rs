@@ -19,8 +19,8 @@ pub trait Record: Copy {
     fn timestamp(&self) -> u64;
     fn is_linked(&self) -> bool;
 
-    /// Whether `found` was created from this event: compares the fields that creation leaves unchanged.
-    fn has_become(&self, found: &Self) -> bool;
+    /// Whether `existing` was created from this event, as the ledger compares them. `found` has the pending transfer of a post or void.
+    fn has_become(&self, existing: &Self, found: &[Self]) -> bool;
 }
 
 impl Record for Account {
@@ -40,10 +40,10 @@ impl Record for Account {
         self.flags.contains(AccountFlags::LINKED)
     }
 
-    fn has_become(&self, found: &Self) -> bool {
+    fn has_become(&self, existing: &Self, _: &[Self]) -> bool {
         // It may have been closed since.
-        let flags = self.flags.without(AccountFlags::CLOSED) == found.flags.without(AccountFlags::CLOSED);
-        flags && (self.id, self.ledger, self.code) == (found.id, found.ledger, found.code)
+        let open = |account: &Self| Self { flags: account.flags.without(AccountFlags::CLOSED), ..*account };
+        open(self).status_of_repetition(&open(existing)) == Self::EXISTS
     }
 }
 
@@ -64,12 +64,14 @@ impl Record for Transfer {
         self.flags.contains(TransferFlags::LINKED)
     }
 
-    fn has_become(&self, found: &Self) -> bool {
-        // A post or void inherits the other fields if they are unset.
-        let inherits = TransferFlags::POST_PENDING_TRANSFER.with(TransferFlags::VOID_PENDING_TRANSFER);
-        let sides = |transfer: &Self| (transfer.debit_account_id, transfer.credit_account_id, transfer.code);
-        (self.id, self.flags, self.pending_id) == (found.id, found.flags, found.pending_id)
-            && (self.flags.intersects(inherits) || sides(self) == sides(found))
+    fn has_become(&self, existing: &Self, found: &[Self]) -> bool {
+        // A post or void inherits its unset fields; any other transfer is compared without a pending one.
+        let resolves = TransferFlags::POST_PENDING_TRANSFER.with(TransferFlags::VOID_PENDING_TRANSFER);
+        let pending = match self.flags.intersects(resolves) {
+            true => found.iter().find(|pending| pending.id == self.pending_id),
+            false => Some(existing),
+        };
+        pending.is_some_and(|pending| self.status_of_repetition(existing, || pending) == Self::EXISTS)
     }
 }
 
@@ -84,11 +86,14 @@ pub fn unresolved<R: Record>(events: &[R], results: &[CreateResult<R::Status>]) 
     unresolved
 }
 
-/// Sets the result `exists` for the unresolved events that were found.
+/// Sets the result `exists` for the unresolved events that were found with the same body. `found` also has the pending transfers that
+/// they post or void.
 pub fn resolve<R: Record>(events: &[R], unresolved: &[usize], found: &[R], results: &mut [CreateResult<R::Status>]) {
     for index in unresolved {
-        if let Some(found) = found.iter().find(|found| events[*index].has_become(found)) {
-            results[*index] = CreateResult { status: R::EXISTS, timestamp: found.timestamp() };
+        let event = &events[*index];
+        let existing = found.iter().find(|existing| existing.id() == event.id());
+        if let Some(existing) = existing.filter(|existing| event.has_become(existing, found)) {
+            results[*index] = CreateResult { status: R::EXISTS, timestamp: existing.timestamp() };
         }
     }
 }
@@ -106,7 +111,7 @@ fn chains<R: Record>(events: &[R]) -> impl Iterator<Item = std::ops::Range<usize
 
 #[cfg(test)]
 mod tests {
-    use jangbu_ledger::TransferId;
+    use jangbu_ledger::{Amount, TransferId};
 
     use super::*;
 
@@ -150,10 +155,21 @@ mod tests {
 
     #[test]
     fn a_found_transfer_must_match_the_event() {
-        let mut results = results(&[CreateTransferStatus::Exists, CreateTransferStatus::LinkedEventFailed]);
-        let events = [transfer(1, true), transfer(2, false)];
-        let other = Transfer { code: 9, ..events[1] };
-        resolve(&events, &[1], &[other], &mut results);
-        assert_eq!(results[1].status, CreateTransferStatus::LinkedEventFailed);
+        let exists = |event: Transfer, found: &[Transfer]| {
+            let mut results = results(&[CreateTransferStatus::Exists, CreateTransferStatus::LinkedEventFailed]);
+            resolve(&[transfer(1, true), event], &[1], found, &mut results);
+            results[1].status == CreateTransferStatus::Exists
+        };
+        let event = transfer(2, false);
+        assert!(exists(event, &[event]));
+        assert!(!exists(event, &[Transfer { code: 9, ..event }]));
+        assert!(!exists(event, &[Transfer { amount: Amount(9), ..event }]));
+        assert!(!exists(event, &[Transfer { user_data_64: 9, ..event }]));
+
+        let pending = Transfer { amount: Amount(9), flags: TransferFlags::PENDING, ..transfer(3, false) };
+        let flags = TransferFlags::POST_PENDING_TRANSFER;
+        let post = |amount| Transfer { pending_id: pending.id, flags, amount, ..event };
+        assert!(exists(post(Amount::MAX), &[post(Amount(9)), pending]));
+        assert!(!exists(post(Amount::MAX), &[post(Amount(4)), pending]), "only a part was posted");
     }
 }

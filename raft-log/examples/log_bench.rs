@@ -19,7 +19,7 @@ use std::{
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use jangbu_raft_log::{
-    Command, Entry, Fatal, LogConfig, LogSetup, LogStore, TypeConfig,
+    ChecksumKey, Command, Entry, Fatal, LogConfig, LogSetup, LogStore, TypeConfig,
     blocking::Lanes,
     type_config::log_id,
     vfs::{OpenMode, StdVfs, Vfs},
@@ -74,7 +74,8 @@ fn raw(folder: &Path, bytes: usize, count: usize) -> Times {
 
 async fn open(dir: &Path, segment_bytes: u64) -> LogStore {
     let config = LogConfig { segment_bytes, ..LogConfig::default() };
-    let setup = LogSetup { dir: dir.join("log"), group: 0, config, must_exist: false };
+    let setup =
+        LogSetup { dir: dir.join("log"), group: 0, config, must_exist: false, new_key: ChecksumKey::new([1; 16]) };
     let lanes = Arc::new(Lanes::new("bench"));
     LogStore::open(setup, Arc::new(StdVfs), lanes, Fatal::default()).await.expect("a log")
 }

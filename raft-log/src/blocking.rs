@@ -6,7 +6,8 @@
 //! Invariants
 //! * Work is queued when `run` is called, and is done even if its future is dropped.
 //! * A lane does its work in the order in which it was queued, one piece at a time; only [`Lane::Read`] is a pool without order.
-//! * A panic in a lane ends the process: half-done disk work can't be trusted, and no caller is left to report it.
+//! * A panic in a lane ends the process: half-done disk work can't be trusted. [`Lane::Read`] changes nothing and runs clients' queries, so
+//!   its panic is passed on to the task that waits for the work.
 //!
 //! Not here: what the work is.
 
@@ -21,6 +22,8 @@ use std::{
 
 use futures_util::future::BoxFuture;
 use tokio::sync::oneshot;
+
+use crate::panics::critical;
 
 /// Disk reads of a log or state that is not in memory. A few, so that one slow scan does not hold up all others.
 const READ_THREADS: usize = 4;
@@ -121,7 +124,7 @@ impl Lanes {
                         if lane.can_wait() {
                             lower_priority();
                         }
-                        queue.work();
+                        queue.work(lane);
                     })
                     .expect("a node that cannot start a handful of threads cannot start at all");
             }
@@ -138,7 +141,7 @@ impl Blocking for Lanes {
             work();
             let _receiver_may_be_gone = sender.send(());
         }));
-        Box::pin(async move { receiver.await.expect("a lane does all work that was queued") })
+        Box::pin(async move { receiver.await.expect("the work has panicked in its lane") })
     }
 }
 
@@ -165,9 +168,11 @@ impl Queue {
         self.changed.notify_all();
     }
 
-    fn work(&self) {
+    fn work(&self, lane: Lane) {
         while let Some(work) = self.pop() {
-            if catch_unwind(AssertUnwindSafe(work)).is_err() {
+            if lane == Lane::Read {
+                let _reported_by_its_task = catch_unwind(AssertUnwindSafe(work));
+            } else if catch_unwind(AssertUnwindSafe(|| critical(work))).is_err() {
                 process::abort();
             }
         }
@@ -208,6 +213,24 @@ mod tests {
             .collect();
         assert_eq!(futures_util::future::join_all(answers).await, (0..100).map(|n| n * 2).collect::<Vec<_>>());
         assert_eq!(*seen.lock().unwrap(), (0..100).collect::<Vec<_>>());
+    }
+
+    #[tokio::test]
+    async fn every_lane_but_that_of_queries_is_critical() {
+        let lanes = Lanes::new("test");
+        for lane in LANES {
+            assert_eq!(run_blocking(&lanes, lane, crate::panics::is_critical).await, lane != Lane::Read, "{lane:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_panic_of_a_query_ends_its_task_and_no_thread() {
+        let lanes = Lanes::new("test");
+        for _ in 0..=READ_THREADS {
+            let query = tokio::spawn(run_blocking::<()>(&lanes, Lane::Read, || panic!("a bug in a query")));
+            assert!(query.await.unwrap_err().is_panic());
+        }
+        assert_eq!(run_blocking(&lanes, Lane::Read, || 7).await, 7);
     }
 
     #[tokio::test]

@@ -30,7 +30,8 @@ use crate::{
 };
 
 const MAGIC: u32 = u32::from_le_bytes(*b"JBID");
-const FORMAT_VERSION: u32 = 1;
+/// The format of the whole folder: raised with that of the log or the state, so that an older folder is refused before they are read.
+const FORMAT_VERSION: u32 = 2;
 const BYTES: usize = 60;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -160,7 +161,11 @@ fn read(vfs: &dyn Vfs, path: &Path) -> Result<Identity, StoreError> {
     }
     let version = rest.get_u32_le();
     if version != FORMAT_VERSION {
-        return Err(refused(path, format!("unknown format {version}; run the version that wrote it, or a newer one")));
+        let reason = format!(
+            "this data folder has format {version}, and this program reads only format {FORMAT_VERSION}. Run the program \
+             that wrote it; `jangbu export` and `jangbu import` move its ledgers to a new cluster"
+        );
+        return Err(refused(path, reason));
     }
     let node_id = rest.get_u64_le();
     let incarnation = rest.get_u128().to_be_bytes();
@@ -210,6 +215,17 @@ mod tests {
         assert!(open(dir.path(), 7).err().unwrap().to_string().contains("another process"));
         drop(folder);
         assert!(open(dir.path(), 8).err().unwrap().to_string().contains("belongs to node 7"));
+    }
+
+    #[test]
+    fn a_folder_of_another_format_is_refused() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut bytes = encode(&Identity { node_id: 7, incarnation: [1; 16], cluster_id: None });
+        bytes[4] = 1;
+        bytes.truncate(BYTES - 4);
+        bytes.put_u32_le(crc32c::crc32c(&bytes));
+        replace_file(&StdVfs, &dir.path().join("identity"), &bytes).unwrap();
+        assert!(open(dir.path(), 7).err().unwrap().to_string().contains("has format 1, and this program reads only"));
     }
 
     #[test]

@@ -25,11 +25,12 @@ pub mod type_config;
 
 pub mod blocking;
 pub mod error;
+pub mod panics;
 pub mod testing;
 pub mod vfs;
 
 pub use error::{Fatal, StoreError};
 pub use identity::{DataFolder, Identity};
-pub use log::{LogConfig, LogSetup, LogStats, SyncHistogram};
+pub use log::{ChecksumKey, LogConfig, LogSetup, LogStats, SyncHistogram};
 pub use log_store::LogStore;
 pub use type_config::{AppliedEntry, Command, Entry, LeaderId, LogId, TypeConfig, Vote, log_id};

@@ -46,6 +46,7 @@ use std::{
 use bytes::Bytes;
 use cache::Cache;
 use index::{EntryLocation, Index};
+pub use record::ChecksumKey;
 use record::{Body, Kind, LogIdOrVote};
 pub use recovery::{Inspection, inspect, inspect_part, replace_entry};
 use segment::Segment;
@@ -89,6 +90,8 @@ pub struct LogSetup {
     pub config: LogConfig,
     /// This node had a log before: an empty folder is a loss, not a first start.
     pub must_exist: bool,
+    /// The key of the checksums, if the log is created now.
+    pub new_key: ChecksumKey,
 }
 
 pub(crate) struct Log {
@@ -135,7 +138,7 @@ impl Log {
     }
 
     pub(crate) fn memory(&self) -> MutexGuard<'_, LogMemory> {
-        self.memory.lock().expect("only a bug panics under this lock, and that ends the process")
+        self.memory.lock().unwrap_or_else(crate::panics::poisoned)
     }
 
     /// Queues `entries`; `done` is called once they are durable. They are readable when this returns.
@@ -289,7 +292,8 @@ impl Log {
 impl LogMemory {
     /// The next segment's header: with it, older segments can be removed.
     fn head(&self) -> record::SegmentHeader {
-        record::SegmentHeader { vote: self.vote, purged: self.index.purged(), next: self.index.next() }
+        let key = self.segments.last().expect("there is a segment to write to").key;
+        record::SegmentHeader { key, vote: self.vote, purged: self.index.purged(), next: self.index.next() }
     }
 
     fn segment_of(&self, position: u64) -> Arc<Segment> {
@@ -303,8 +307,8 @@ fn read_entry(segment: &Segment, group: u32, index: u64, location: EntryLocation
     let damaged = |reason: String| StoreError::damaged(&segment.path, offset, reason);
     let mut bytes = vec![0; location.bytes() as usize];
     segment.file.read_at(&mut bytes, offset).map_err(|error| StoreError::io("read", &segment.path, error))?;
-    let record =
-        record::parse(&bytes, segment.sequence, location.position, group).map_err(|bad| damaged(bad.to_string()))?;
+    let record = record::parse(&bytes, segment.key, segment.sequence, location.position, group)
+        .map_err(|bad| damaged(bad.to_string()))?;
     if record.header.kind != Kind::Entry || record.header.subject.index != index {
         return Err(damaged(format!("this is not entry {index}, which was written here")));
     }

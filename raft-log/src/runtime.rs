@@ -6,6 +6,7 @@
 //!
 //! Invariants
 //! * There is one runtime type, so the code that was simulated is the code that ships.
+//! * Every task of openraft is critical, that of the state machine included: its panic ends the process (`panics.rs`).
 //!
 //! Not here: our own jitter and ids, which come from the node's `Entropy`.
 
@@ -14,6 +15,8 @@ use std::{cell::Cell, future::Future, time::Duration};
 use openraft_rt::{AsyncRuntime, OptionalSend};
 use openraft_rt_tokio::{TokioMpsc, TokioMutex, TokioOneshot, TokioRuntime, TokioWatch};
 use rand::{SeedableRng, rngs::SmallRng};
+
+use crate::panics::critical_task;
 
 thread_local! {
     static SEED: Cell<Option<u64>> = const { Cell::new(None) };
@@ -54,7 +57,7 @@ impl AsyncRuntime for Runtime {
         T: Future + OptionalSend + 'static,
         T::Output: OptionalSend + 'static,
     {
-        TokioRuntime::spawn(future)
+        TokioRuntime::spawn(critical_task(future))
     }
 
     fn sleep(duration: Duration) -> Self::Sleep {

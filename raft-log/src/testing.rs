@@ -1,11 +1,13 @@
 //! Test doubles for a store's disk and threads: a disk that crashes at a chosen operation, and lanes that work step by step.
 //!
-//! Public because the tests of the state and of the simulator use them too. The product doesn't.
+//! Public because the tests of the state, the simulator and the fuzzer use them too. The product doesn't.
 
 mod crash_vfs;
+mod hostile_bodies;
 mod manual_lanes;
 
 pub use crash_vfs::{CrashVfs, Survival};
+pub use hostile_bodies::{GUESSED_KEY, recover_hostile_bodies};
 pub use manual_lanes::ManualLanes;
 
 /// SplitMix64: a small generator for choices in tests, the same everywhere from the same seed.

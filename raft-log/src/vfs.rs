@@ -56,6 +56,19 @@ pub trait Vfs: Send + Sync + 'static {
     fn len(&self, path: &Path) -> io::Result<u64>;
     /// Locks the file at `path` against other processes until the guard is dropped; `WouldBlock` if one holds it.
     fn lock(&self, path: &Path) -> io::Result<Box<dyn Send + Sync>>;
+
+    /// The space of the file system that holds `path`; `None`: not known.
+    fn space(&self, _path: &Path) -> Option<Space> {
+        None
+    }
+}
+
+/// The space of a file system.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Space {
+    /// What this process can still write.
+    pub free_bytes: u64,
+    pub size_bytes: u64,
 }
 
 /// An open file. Each call may block on a disk.
@@ -183,6 +196,11 @@ impl Vfs for StdVfs {
         // The kernel releases it when the process ends, however it ends.
         rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive)?;
         Ok(Box::new(file))
+    }
+
+    fn space(&self, path: &Path) -> Option<Space> {
+        let stats = rustix::fs::statvfs(path).ok()?;
+        Some(Space { free_bytes: stats.f_bavail * stats.f_frsize, size_bytes: stats.f_blocks * stats.f_frsize })
     }
 }
 

@@ -15,10 +15,10 @@ use std::{
 use bytes::Bytes;
 use futures_util::{FutureExt, StreamExt};
 use jangbu_raft_log::{
-    Command, Entry, Fatal, LogConfig, LogId, LogSetup, LogStore, StoreError, TypeConfig, Vote,
+    ChecksumKey, Command, Entry, Fatal, LogConfig, LogId, LogSetup, LogStore, StoreError, TypeConfig, Vote,
     blocking::Lane,
     log::inspect,
-    testing::{CrashVfs, Dice, ManualLanes, Survival},
+    testing::{CrashVfs, Dice, GUESSED_KEY, ManualLanes, Survival, recover_hostile_bodies},
     type_config::log_id,
 };
 use openraft::{
@@ -109,7 +109,7 @@ async fn open(disk: &CrashVfs, lanes: &ManualLanes) -> Result<LogStore, StoreErr
 }
 
 async fn open_with(config: LogConfig, disk: &CrashVfs, lanes: &ManualLanes) -> Result<LogStore, StoreError> {
-    let setup = LogSetup { dir: DIR.into(), group: 0, config, must_exist: false };
+    let setup = LogSetup { dir: DIR.into(), group: 0, config, must_exist: false, new_key: ChecksumKey::new([1; 16]) };
     let opening = LogStore::open(setup, Arc::new(disk.clone()), Arc::new(lanes.clone()), Fatal::default());
     lanes.finish(opening).await
 }
@@ -357,6 +357,18 @@ async fn nothing_acknowledged_is_lost_wherever_the_disk_dies() {
     }
 }
 
+#[test]
+fn forged_headers_in_bodies_do_not_change_what_is_recovered() {
+    let mut fooled_count = 0;
+    for seed in 0..300 {
+        let mut dice = Dice(seed);
+        let input: Vec<u8> = (0..64).map(|_| dice.roll() as u8).collect();
+        assert_eq!(recover_hostile_bodies(ChecksumKey::new([1; 16]), &input), Ok(()), "seed {seed}");
+        fooled_count += usize::from(recover_hostile_bodies(GUESSED_KEY, &input).is_err());
+    }
+    assert!(fooled_count > 30, "the forgeries work if the key is known, but did only {fooled_count} times");
+}
+
 /// A few segments of entries and votes; all acknowledged, and the lanes at rest.
 async fn small_log() -> (CrashVfs, Contents) {
     let (disk, lanes) = (CrashVfs::default(), ManualLanes::default());
@@ -433,7 +445,8 @@ async fn a_missing_segment_is_refused() {
 #[tokio::test]
 async fn a_log_that_must_exist_is_not_begun_anew() {
     let lanes = ManualLanes::default();
-    let setup = LogSetup { dir: DIR.into(), group: 0, config: config(), must_exist: true };
+    let setup =
+        LogSetup { dir: DIR.into(), group: 0, config: config(), must_exist: true, new_key: ChecksumKey::new([1; 16]) };
     let vfs = Arc::new(CrashVfs::default());
     let opened = lanes.finish(LogStore::open(setup, vfs, Arc::new(lanes.clone()), Fatal::default())).await;
     assert!(matches!(opened.err(), Some(StoreError::Damaged { .. })));
@@ -443,8 +456,13 @@ async fn a_log_that_must_exist_is_not_begun_anew() {
 async fn after_the_first_failure_nothing_is_written_and_every_caller_gets_the_error() {
     for fail_at in 0..12 {
         let (disk, lanes, fatal) = (CrashVfs::default(), ManualLanes::default(), Fatal::default());
-        let setup =
-            LogSetup { dir: DIR.into(), group: 0, config: LogConfig { spares_max: 0, ..config() }, must_exist: false };
+        let setup = LogSetup {
+            dir: DIR.into(),
+            group: 0,
+            config: LogConfig { spares_max: 0, ..config() },
+            must_exist: false,
+            new_key: ChecksumKey::new([1; 16]),
+        };
         let opening = LogStore::open(setup, Arc::new(disk.clone()), Arc::new(lanes.clone()), fatal.clone());
         let mut log = lanes.finish(opening).await.unwrap();
         disk.fail_at(disk.operations() + fail_at);

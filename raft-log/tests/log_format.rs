@@ -1,7 +1,7 @@
 //! Fixtures of the log's format: old files open, and the same calls write the same bytes.
 //!
-//! `fixtures/log-v1` was written by the first version of the format. It must open for ever. As long as the format is version 1, the same
-//! calls must also write the same bytes: an unintended change shows here.
+//! `fixtures/log-v2` was written by version 2 of the format. As long as that is the version, the same
+//! calls must write the same bytes: an unintended change shows here.
 //!
 //! A new version gets a folder of its own, written by `UPDATE_FIXTURES=1 cargo test -p jangbu-raft-log --test log_format`.
 
@@ -10,7 +10,7 @@ use std::{collections::BTreeMap, path::PathBuf, sync::Arc};
 use bytes::Bytes;
 use jangbu_proto::entry::NodeInfo;
 use jangbu_raft_log::{
-    Command, Entry, Fatal, LogConfig, LogSetup, LogStore, Vote,
+    ChecksumKey, Command, Entry, Fatal, LogConfig, LogSetup, LogStore, Vote,
     log::{Inspection, inspect},
     testing::{CrashVfs, ManualLanes},
     type_config::log_id,
@@ -26,7 +26,7 @@ const GROUP: u32 = 3;
 const DIR: &str = "/log";
 
 fn fixture() -> PathBuf {
-    PathBuf::from("tests/fixtures/log-v1")
+    PathBuf::from("tests/fixtures/log-v2")
 }
 
 fn command(term: u64, index: u64, bytes: usize) -> Entry {
@@ -50,7 +50,8 @@ fn membership(term: u64, index: u64) -> Entry {
 async fn write() -> CrashVfs {
     let (disk, lanes) = (CrashVfs::default(), ManualLanes::default());
     let config = LogConfig { segment_bytes: 1024, cache_bytes: 0, append_bytes_max: 1, spares_max: 0 };
-    let setup = LogSetup { dir: DIR.into(), group: GROUP, config, must_exist: false };
+    let setup =
+        LogSetup { dir: DIR.into(), group: GROUP, config, must_exist: false, new_key: ChecksumKey::new([1; 16]) };
     let opening = LogStore::open(setup, Arc::new(disk.clone()), Arc::new(lanes.clone()), Fatal::default());
     let mut log = lanes.finish(opening).await.unwrap();
     lanes.finish(log.clone().save_vote(&Vote::new_committed(1, 2))).await.unwrap();
@@ -78,12 +79,12 @@ fn expected() -> Inspection {
 }
 
 #[tokio::test]
-async fn a_log_of_version_1_opens_and_says_what_was_written() {
+async fn a_log_of_version_2_opens_and_says_what_was_written() {
     assert_eq!(inspect(&StdVfs, &fixture(), GROUP).unwrap(), expected());
 }
 
 #[tokio::test]
-async fn the_same_calls_write_the_bytes_of_version_1() {
+async fn the_same_calls_write_the_bytes_of_version_2() {
     let disk = write().await;
     assert_eq!(inspect(&disk, DIR.as_ref(), GROUP).unwrap(), expected());
     let written = disk.list(DIR.as_ref()).unwrap();

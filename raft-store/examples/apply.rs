@@ -18,7 +18,7 @@ use std::{
 
 use jangbu_ledger::{Account, AccountFilter, AccountFilterFlags, AccountId, Amount, Transfer, TransferId};
 use jangbu_proto::batch::{BatchBuilder, Operation};
-use jangbu_raft_store::{Command, Entry, Store, StoreConfig, StoreEnv, blocking::Lanes, log_id};
+use jangbu_raft_store::{Command, Entry, Keys, Store, StoreConfig, StoreEnv, blocking::Lanes, log_id};
 use openraft::{
     EntryPayload,
     storage::{RaftSnapshotBuilder, RaftStateMachine},
@@ -135,6 +135,7 @@ async fn open(dir: &Path) -> Result<Store, Box<dyn std::error::Error>> {
         node_id: 1,
         data_dir: dir.to_owned(),
         new_incarnation: [1; 16],
+        new_keys: Keys::new([2; 16], [3; 16]),
         group: 0,
         log: Default::default(),
         state: Default::default(),

@@ -62,7 +62,7 @@ impl ExportReader {
     /// Those of them that would expire.
     pub fn pendings_expiring(&self) -> Result<u64, StoreError> {
         let mut count = 0;
-        self.flushed.expiries(&mut |_, _| count += 1)?;
+        self.flushed.expiries(&mut |_, _, _| count += 1)?;
         Ok(count)
     }
 

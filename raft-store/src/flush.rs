@@ -75,8 +75,8 @@ impl Flushes {
     /// Freezes if enough has gathered. Waits for the flush before, if that is still in progress.
     pub(crate) async fn start_if_due(&mut self, config: &StateConfig) -> Result<(), StoreError> {
         let gathered = {
-            let state = self.shared.read();
-            state.books.recent_events_count() + state.books.accounts_count() - self.accounts_frozen
+            let books = &self.shared.read().books;
+            books.recent_events_count() + books.recent_burnt_count() + books.accounts_count() - self.accounts_frozen
         };
         if gathered >= config.flush_events || self.log_bytes >= config.flush_log_bytes {
             let _in_progress = self.start().await?;

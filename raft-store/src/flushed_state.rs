@@ -14,7 +14,7 @@ mod open_pendings;
 use std::sync::Arc;
 
 use jangbu_control::ControlState;
-use jangbu_ledger::{EventNumber, JournalEvent, PendingState, TransferId};
+use jangbu_ledger::{EventNumber, HashKey, IdHash, JournalEvent, PendingState, TransferId};
 use jangbu_proto::cluster::v1::AuditRecord;
 use jangbu_raft_log::error::StoreError;
 use prost::Message as _;
@@ -24,8 +24,8 @@ use crate::{
     codec,
     engine::{Engine, get_sealed},
     journal::{self, JournalPage},
-    runs::{BURNT, Catalogue, RunKind, id_key},
-    schema::{self, ADMIN, CATALOGUE, EVENTS_PER_PAGE, Family, TAIL},
+    runs::{BURNT, Catalogue, RunKind},
+    schema::{self, ADMIN, CATALOGUE, EVENTS_PER_PAGE, Family, HASH_KEY, TAIL},
     state_header::StateHeader,
 };
 
@@ -33,6 +33,8 @@ pub struct FlushedState {
     pub engine: Arc<dyn Engine>,
     pub header: StateHeader,
     pub catalogue: Catalogue,
+    /// Of the runs of ids, and of the books above this state.
+    pub hash_key: HashKey,
     /// The last events, fewer than a page.
     pub tail: Vec<JournalEvent>,
     /// The highest timestamp of a transfer before the tail.
@@ -48,9 +50,15 @@ pub enum FoundId {
 }
 
 impl FlushedState {
-    /// Opens what the last flush wrote. Reads the catalogue, and filters up to the budget.
-    pub fn open(engine: Arc<dyn Engine>, filter_budget_bytes: usize) -> Result<FlushedState, StoreError> {
+    /// Opens what the last flush wrote. Reads the catalogue, and filters up to the budget. `new_key` is used if nothing was
+    /// flushed yet; `None` for a snapshot, which always was.
+    pub fn open(
+        engine: Arc<dyn Engine>,
+        filter_budget_bytes: usize,
+        new_key: Option<HashKey>,
+    ) -> Result<FlushedState, StoreError> {
         let header = StateHeader::read(engine.as_ref())?;
+        let hash_key = read_hash_key(engine.as_ref(), new_key.filter(|_| header.applied.is_none()))?;
         let catalogue = match get_sealed(engine.as_ref(), Family::Meta, CATALOGUE)? {
             None => Catalogue::default(),
             Some(payload) => {
@@ -60,7 +68,15 @@ impl FlushedState {
             }
         };
         let (tail, tail_floor) = read_tail(engine.as_ref(), &header)?;
-        Ok(FlushedState { engine, header, catalogue, tail, tail_floor, open_pendings: OpenPendings::default() })
+        Ok(FlushedState {
+            engine,
+            header,
+            catalogue,
+            hash_key,
+            tail,
+            tail_floor,
+            open_pendings: OpenPendings::default(),
+        })
     }
 
     /// The first event that is not in the journal's pages.
@@ -153,6 +169,23 @@ impl FlushedState {
         self.first_from(page, |event| event.kind.records_transfer() && event.transfer.timestamp >= timestamp)
     }
 
+    /// The number behind the last transfer below `end`; 0 if there is none.
+    pub fn end_of_transfers(&self, mut end: EventNumber) -> Result<EventNumber, StoreError> {
+        while let Some(last) = end.0.checked_sub(1) {
+            let (page, index) = journal::place(EventNumber(last));
+            let first = journal::first_of_page(page);
+            let events = self.events_from(first)?;
+            if let Some(index) = events[..=index].iter().rposition(|event| event.kind.records_transfer()) {
+                return Ok(EventNumber(first.0 + index as u64 + 1));
+            }
+            if first < self.tail_first() {
+                return Ok(EventNumber(self.first_transfer_at(self.page(page)?.transfer_floor)?.0 + 1));
+            }
+            end = first;
+        }
+        Ok(end)
+    }
+
     pub fn has_transfer_at(&self, timestamp: u64) -> Result<bool, StoreError> {
         let number = self.first_transfer_at(timestamp)?;
         Ok(number < self.header.head.next_event && self.event(number)?.transfer.timestamp == timestamp)
@@ -186,20 +219,19 @@ impl FlushedState {
     }
 
     /// Returns those ids that the filters in memory can't rule out. Run by run, so that the processor fetches many filters' lines at once.
-    pub fn suspects(&self, ids: &[TransferId]) -> Vec<TransferId> {
-        let keyed: Vec<(TransferId, u64)> = ids.iter().map(|id| (*id, id_key(*id))).collect();
+    pub fn suspects(&self, ids: &[(TransferId, IdHash)]) -> Vec<TransferId> {
         let mut suspected = vec![false; ids.len()];
         for run in self.catalogue.of(RunKind::Ids) {
-            for ((id, key), suspected) in keyed.iter().zip(&mut suspected) {
+            for ((id, IdHash(key)), suspected) in ids.iter().zip(&mut suspected) {
                 *suspected |= !run.rules_out(*id, *key);
             }
         }
-        ids.iter().zip(suspected).filter(|(_, suspected)| *suspected).map(|(id, _)| *id).collect()
+        ids.iter().zip(suspected).filter(|(_, suspected)| *suspected).map(|((id, _), _)| *id).collect()
     }
 
     /// What the id was used for. Reads the disk.
     pub fn find_id(&self, id: TransferId) -> Result<Option<FoundId>, StoreError> {
-        let key = id_key(id);
+        let IdHash(key) = self.hash_key.hash(id.0);
         let mut values = Vec::new();
         for run in self.catalogue.of(RunKind::Ids).iter().rev() {
             if run.rules_out(id, key) {
@@ -265,14 +297,15 @@ impl FlushedState {
         Ok(PendingState::Open)
     }
 
-    /// Visits the pending transfers that expire, with their time.
-    pub fn expiries(&self, visit: &mut dyn FnMut(u64, EventNumber)) -> Result<(), StoreError> {
+    /// Visits the pending transfers that expire, with their time and their ledger.
+    pub fn expiries(&self, visit: &mut dyn FnMut(u64, EventNumber, u32)) -> Result<(), StoreError> {
         let (from, to) = schema::expiry_rows();
         self.engine.scan(Family::Rows, &from, &to, &mut |key, value| {
-            codec::unseal(Family::Rows, key, value)?;
-            let (at, pending) = schema::parse_expiry_row(key)
-                .ok_or_else(|| codec::corrupt(Family::Rows, key, "doesn't have the key of an expiry"))?;
-            visit(at, pending);
+            let payload = codec::unseal(Family::Rows, key, value)?;
+            let row = schema::parse_expiry_row(key).zip(codec::Take::new(payload).u32());
+            let ((at, pending), ledger) =
+                row.ok_or_else(|| codec::corrupt(Family::Rows, key, "is not the row of an expiry"))?;
+            visit(at, pending, ledger);
             Ok(())
         })
     }
@@ -291,6 +324,15 @@ impl FlushedState {
             Ok(())
         })
     }
+}
+
+/// The stored key; `new_key` if there is none. Under any other key the runs would miss ids that exist.
+fn read_hash_key(engine: &dyn Engine, new_key: Option<HashKey>) -> Result<HashKey, StoreError> {
+    let key = match get_sealed(engine, Family::Meta, HASH_KEY)? {
+        Some(payload) => payload[..].try_into().ok().map(HashKey::new),
+        None => new_key,
+    };
+    key.ok_or_else(|| codec::corrupt(Family::Meta, HASH_KEY, "is missing, or is not a key"))
 }
 
 fn tail_first(header: &StateHeader) -> EventNumber {

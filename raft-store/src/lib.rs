@@ -44,7 +44,7 @@ use std::{
 };
 
 use futures_util::{FutureExt as _, future::join};
-use jangbu_ledger::Books;
+use jangbu_ledger::{Books, HashKey};
 use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
 use tokio::sync::watch;
 
@@ -58,9 +58,9 @@ use vfs::{StdVfs, Vfs};
 pub use engine::Scrubbed;
 pub use jangbu_control as control;
 pub use jangbu_raft_log::{
-    AppliedEntry, Command, DataFolder, Entry, Fatal, Identity, LeaderId, LogConfig, LogId, LogSetup, LogStats,
-    LogStore, StoreError, SyncHistogram, TypeConfig, Vote, blocking, log, log_id, manifest, responder, runtime,
-    type_config, vfs,
+    AppliedEntry, ChecksumKey, Command, DataFolder, Entry, Fatal, Identity, LeaderId, LogConfig, LogId, LogSetup,
+    LogStats, LogStore, StoreError, SyncHistogram, TypeConfig, Vote, blocking, log, log_id, manifest, panics,
+    responder, runtime, type_config, vfs,
 };
 pub use reader::{Page, Read, Resolution, StateReader, VerifyReport};
 pub use snapshot::{
@@ -82,9 +82,30 @@ pub struct StoreConfig {
     pub data_dir: PathBuf,
     /// The folder's incarnation, if it is initialized now.
     pub new_incarnation: [u8; 16],
+    /// The keys of a log and a state that have none yet.
+    pub new_keys: Keys,
     pub group: u32,
     pub log: LogConfig,
     pub state: StateConfig,
+}
+
+/// The secret keys of a store's hashes. They are two, because the state leaves the node in snapshots and backups, and the log doesn't.
+#[derive(Clone, Copy, Debug)]
+pub struct Keys {
+    log: ChecksumKey,
+    state: HashKey,
+}
+
+impl Keys {
+    /// Where clients are served, both must be random.
+    pub fn new(log: [u8; 16], state: [u8; 16]) -> Keys {
+        Keys { log: ChecksumKey::new(log), state: HashKey::new(state) }
+    }
+
+    #[expect(clippy::disallowed_methods, reason = "for the tools that work on a stopped node, which are not simulated")]
+    fn random() -> Keys {
+        Keys::new(rand::random(), rand::random())
+    }
 }
 
 /// The disk, engine and threads of a store: real, or simulated.
@@ -151,17 +172,27 @@ pub async fn open(config: StoreConfig, env: StoreEnv) -> Result<Store, StoreErro
     let founded = folder.is_initialized();
 
     let group_dir = config.data_dir.join(format!("group-{}", config.group));
-    let log_setup =
-        LogSetup { dir: group_dir.join("log"), group: config.group, config: config.log, must_exist: founded };
+    let log_setup = LogSetup {
+        dir: group_dir.join("log"),
+        group: config.group,
+        config: config.log,
+        must_exist: founded,
+        new_key: config.new_keys.log,
+    };
     let log = LogStore::open(log_setup, env.log_vfs, env.blocking.clone(), fatal.clone());
 
     let group_folder = GroupFolder::new(env.state_vfs, env.engines, group_dir);
     let StateConfig { filter_bytes, background_load_accounts_min, .. } = config.state;
+    let new_key = Some(config.new_keys.state);
     let open_state = move || {
         let number = group_folder.prepare(founded)?;
-        let (flusher, flushed) = snapshot::install::open_flushed(&group_folder, number, filter_bytes)?;
+        let (flusher, flushed) = snapshot::install::open_flushed(&group_folder, number, filter_bytes, new_key)?;
         let is_large = founded && background_load_accounts_min.is_some_and(|min| flushed.header.accounts_count >= min);
-        let books = if is_large { Books::stand_in(flushed.header.head.clone()) } else { flushed.restore_books()? };
+        let books = if is_large {
+            Books::stand_in(flushed.hash_key, flushed.header.head.clone())
+        } else {
+            flushed.restore_books()?
+        };
         let state = ReplicaState::new(books, flushed.control()?, flushed);
         Ok::<_, StoreError>((group_folder, number, state, flusher, is_large))
     };

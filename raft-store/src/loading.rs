@@ -20,7 +20,7 @@ use std::{
     io, mem,
     panic::AssertUnwindSafe,
     pin::pin,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
 };
 
 use futures_util::{FutureExt as _, TryStreamExt as _, future::BoxFuture};
@@ -34,6 +34,7 @@ use openraft::{
 use tokio::{sync::watch, task::JoinHandle};
 
 use crate::{
+    panics::{critical_task, poisoned},
     state::ReplicaState,
     state_machine::{StateMachine, apply_to_control},
 };
@@ -87,7 +88,7 @@ impl StateMachine {
             is_loading.send_replace(false);
             Ok(machine)
         };
-        let loader = tokio::spawn(AssertUnwindSafe(load).catch_unwind().map(move |loaded| {
+        let loader = tokio::spawn(AssertUnwindSafe(critical_task(load)).catch_unwind().map(move |loaded| {
             let panicked = |_| Err(StoreError::Fenced("a panic while the log was applied again".into()));
             loaded.unwrap_or_else(panicked).map_err(|error| fatal.raise(error))
         }));
@@ -178,7 +179,7 @@ impl StateMachine {
 }
 
 fn lock(backlog: &Mutex<Backlog>) -> MutexGuard<'_, Backlog> {
-    backlog.lock().unwrap_or_else(PoisonError::into_inner)
+    backlog.lock().unwrap_or_else(poisoned)
 }
 
 /// Damage has been raised with its own cause by then.

@@ -11,7 +11,8 @@
 //! * Events never change once written, so an answer put together from memory and disk is that of the moment the lock was held.
 //! * The lock is held for at most a few thousand events of a scan, or for one account's events in memory: at most those of two flush
 //!   intervals, some tens of nanoseconds each.
-//! * A query examines at most [`EXAMINED_MAX`] events; a result that ends there says how far it got (`scanned_to`).
+//! * A query examines at most [`EXAMINED_MAX`] events; a result that ends there says how far it got (`scanned_to`), which lies within
+//!   the range that was asked for: a caller that continues from there makes progress.
 //!
 //! Not here: whether this replica is fresh enough to answer (`node`'s reader), and the encoding of answers (`proto`).
 
@@ -21,6 +22,7 @@ mod verify;
 
 use std::sync::{Arc, RwLockReadGuard};
 
+use jangbu_control::Quotas;
 use jangbu_ledger::{Account, AccountId, EventNumber, Head, JournalEvent, QueryFilter, Slot};
 use jangbu_proto::cluster::v1::{AuditRecord, Token};
 use jangbu_raft_log::{
@@ -29,7 +31,7 @@ use jangbu_raft_log::{
     type_config::LogId,
 };
 pub use scan::EXAMINED_MAX;
-use tokio::sync::watch;
+use tokio::sync::{Mutex, watch};
 pub use transfers::Resolution;
 pub use verify::VerifyReport;
 
@@ -75,6 +77,10 @@ pub struct StateReader {
     blocking: Arc<dyn Blocking>,
     snapshots: Snapshots,
     fatal: Fatal,
+    /// Held by the verification that reads a piece of the journal, …
+    recounting: Arc<Mutex<()>>,
+    /// … and by the one that reads everything.
+    scrubbing: Arc<Mutex<()>>,
 }
 
 impl StateReader {
@@ -85,7 +91,8 @@ impl StateReader {
         snapshots: Snapshots,
         fatal: Fatal,
     ) -> StateReader {
-        StateReader { shared, is_loading, blocking, snapshots, fatal }
+        let (recounting, scrubbing) = Default::default();
+        StateReader { shared, is_loading, blocking, snapshots, fatal, recounting, scrubbing }
     }
 
     /// Whether the accounts are still being loaded in the background. Until they are, no query may be made.
@@ -143,9 +150,15 @@ impl StateReader {
         self.shared.read().control.token(id).cloned()
     }
 
-    /// All tokens, by id.
-    pub fn tokens(&self) -> Vec<Token> {
-        self.shared.read().control.tokens().cloned().collect()
+    /// The tokens that match, by id.
+    pub fn tokens(&self, matches: impl Fn(&Token) -> bool) -> Vec<Token> {
+        self.shared.read().control.tokens().filter(|token| matches(token)).cloned().collect()
+    }
+
+    /// Reads the quotas and what is used of them, at one log index. A stand-in has the quotas, and no usage.
+    pub fn read_quotas<T>(&self, read: impl FnOnce(&Quotas, &jangbu_ledger::Usage) -> T) -> T {
+        let state = self.shared.read();
+        read(state.control.quotas(), state.books.usage())
     }
 
     /// When the last backup was completed, in log time; 0: never.
@@ -157,7 +170,7 @@ impl StateReader {
     pub async fn audit(&self, number: u64, limit: usize) -> Result<(Vec<AuditRecord>, u64, [u8; 32]), StoreError> {
         let (flushed, recent, count, last_hash) = {
             let state = self.loaded_state();
-            let recent: Vec<AuditRecord> = state.control.recent_from(number).cloned().collect();
+            let recent: Vec<AuditRecord> = state.control.recent_from(number).take(limit).cloned().collect();
             (state.flushed.clone(), recent, state.control.records_count(), state.control.last_hash())
         };
         let mut records = self.on_disk(move || flushed.audit(number, limit)).await?;

@@ -30,7 +30,7 @@ use openraft::{EntryPayload, RaftLogReader as _, storage::RaftLogStorage as _};
 use prost::Message as _;
 
 use crate::{
-    Fatal, LogConfig, StoreError,
+    Fatal, Keys, LogConfig, StoreError,
     inspect::Inspector,
     restore::{AuditNote, GROUP, RestoreError, append_single_member},
     state_header::StateHeader,
@@ -51,6 +51,7 @@ pub async fn make_only_member(data_dir: &Path, note: &AuditNote) -> Result<LogId
         group: GROUP,
         config: LogConfig::default(),
         must_exist: true,
+        new_key: Keys::random().log,
     };
     let mut log = LogStore::open(setup, Arc::new(StdVfs), Arc::new(Lanes::new("recover")), Fatal::default()).await?;
     let last = log.get_log_state().await?.last_log_id;

@@ -42,7 +42,7 @@ use openraft::{
 use prost::Message as _;
 
 use crate::{
-    Identity, LogConfig, StateConfig, Store, StoreConfig, StoreEnv, StoreError,
+    Identity, Keys, LogConfig, StateConfig, Store, StoreConfig, StoreEnv, StoreError,
     export_reader::ExportReader,
     snapshot::receive::{Incoming, Offered, ReceiveError},
     state::StateMark,
@@ -109,6 +109,7 @@ impl Restoring {
             node_id,
             data_dir: dir.to_owned(),
             new_incarnation,
+            new_keys: Keys::random(),
             group: GROUP,
             log: LogConfig::default(),
             state: StateConfig::default(),
@@ -288,7 +289,7 @@ pub(crate) async fn append_single_member(
         let done = Note { action: note.action.clone(), detail: note.detail.clone(), outcome: "done".into() };
         let command = admin_command::Command::Note(done);
         let command =
-            AdminCommand { actor: note.actor.clone(), address: String::new(), node_id, command: Some(command) };
+            AdminCommand { actor: note.actor.clone(), node_id, command: Some(command), ..AdminCommand::default() };
         payloads.push(EntryPayload::Normal(Command(batch::admin(&command.encode_to_vec(), note.time))));
     }
     let entry = |(index, payload)| Entry::new(log_id(term, node_id, index), payload);

@@ -2,7 +2,7 @@
 //!
 //! | kind        | key                             | value                      |
 //! |-------------|---------------------------------|----------------------------|
-//! | ids         | hash of the transfer id         | event number, or [`BURNT`] |
+//! | ids         | keyed hash of the transfer id   | event number, or [`BURNT`] |
 //! | history     | account slot, 0 debit, 1 credit | event number               |
 //! | resolutions | event number of a pending       | its final state            |
 //!
@@ -12,6 +12,7 @@
 //! Invariants
 //! * The pairs of a run ascend by key, then value, and are written once.
 //! * A hash only narrows the search: the full id is compared before an event is used.
+//! * Clients can't choose ids that share a hash or a block of a filter: the hash has a secret key, which is stored with the runs.
 //! * Memory holds a few bytes per run, and Bloom filters up to a budget; the other filters are read from disk.
 //!
 //! Not here: what is written into runs (`flush/flusher.rs`), and the lookups (`flushed_state.rs`).
@@ -32,7 +33,6 @@ use filter::Filter;
 use jangbu_ledger::{Slot, TransferId};
 use jangbu_raft_log::error::StoreError;
 pub use writer::{RunRows, RunWriter};
-use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
     codec,
@@ -72,11 +72,6 @@ pub struct Pair {
 
 pub fn pair(key: u64, value: u64) -> Pair {
     Pair { key, value }
-}
-
-/// The key of a transfer id.
-pub fn id_key(id: TransferId) -> u64 {
-    xxh3_64(&id.0.to_le_bytes())
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -238,6 +233,10 @@ mod tests {
 
     use super::*;
     use crate::engine::{EngineFactory, WriteBatch, memory::MemoryEngines};
+
+    fn id_key(id: TransferId) -> u64 {
+        jangbu_ledger::HashKey::new([1; 16]).hash(id.0).0
+    }
 
     fn engine() -> Arc<dyn Engine> {
         MemoryEngines::new(Arc::new(StdVfs)).open(Path::new("/nowhere/that/exists")).unwrap()

@@ -4,13 +4,14 @@
 //! |------------|------------------------------------------------|--------------------------------------------------------------|
 //! | `meta`     | `stamp`                                        | applied log id, membership, head ([`crate::state_header`])   |
 //! | `meta`     | `catalogue`                                    | the runs that are valid ([`crate::runs`])                    |
+//! | `meta`     | `hash_key`                                     | the secret key of the ids' hashes in those runs              |
 //! | `meta`     | `admin`                                        | the cluster's version, tokens, last audit hash (`control/`)  |
 //! | `meta`     | `tail`                                         | the last events, fewer than a page ([`crate::journal`])      |
 //! | `accounts` | page u32 = slot / 32                           | up to 32 accounts of 128 bytes, in slot order                |
 //! | `journal`  | page u64 = event number / 32                   | exactly 32 events                                            |
 //! | `runs`     | run u64, 0 u8, key u64, value u64 (first pair) | up to 512 sorted pairs                                       |
 //! | `runs`     | run u64, 1 u8, key u64 (first key), 0 u64      | the filter of up to 32,768 pairs                             |
-//! | `rows`     | `e`, expires_at u64, event number u64          | (empty) an open pending transfer that expires                |
+//! | `rows`     | `e`, expires_at u64, event number u64          | ledger u32: an open pending transfer that expires            |
 //! | `rows`     | `b`, transfer id u128                          | applied log index u64 of its flush: an id that is burnt      |
 //! | `rows`     | `a`, number u64                                | a record of the audit trail                                  |
 //!
@@ -25,7 +26,7 @@
 use jangbu_ledger::{EventNumber, TransferId};
 
 /// The version of everything in this table. Values of another version are refused.
-pub const FORMAT: u8 = 1;
+pub const FORMAT: u8 = 2;
 
 /// Accounts in one page: 4 KiB.
 pub const ACCOUNTS_PER_PAGE: usize = 32;
@@ -63,6 +64,7 @@ impl Family {
 
 pub const STATE_HEADER: &[u8] = b"stamp";
 pub const CATALOGUE: &[u8] = b"catalogue";
+pub const HASH_KEY: &[u8] = b"hash_key";
 pub const TAIL: &[u8] = b"tail";
 pub const ADMIN: &[u8] = b"admin";
 

@@ -18,6 +18,7 @@
 
 use std::{
     any::Any,
+    collections::BTreeSet,
     panic::AssertUnwindSafe,
     path::{Path, PathBuf},
     pin::pin,
@@ -37,7 +38,7 @@ use openraft::{EntryPayload, RaftLogReader as _, entry::RaftEntry as _, storage:
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::{
-    DataFolder, Identity, LogConfig, StateConfig, StateMark, Store, StoreConfig, StoreEnv, StoreError,
+    DataFolder, Identity, Keys, LogConfig, StateConfig, StateMark, Store, StoreConfig, StoreEnv, StoreError,
     inspect::Inspector,
     recover::as_of_the_log,
     restore::{GROUP, RestoreError},
@@ -63,7 +64,10 @@ pub struct FaultyEntry {
     pub failure: Option<String>,
     /// Accounts that it would create.
     pub accounts_count: usize,
+    /// Its transfers whose ids aren't in the ledger: skipping it refuses them for good.
     pub transfers: Vec<Transfer>,
+    /// Transfers of earlier entries, as the ledger has them, whose ids it repeats. They stand.
+    pub existing: Vec<Transfer>,
     /// Its requests, not marked.
     body: Bytes,
     /// The state before it.
@@ -80,6 +84,7 @@ pub async fn examine(data_dir: &Path) -> Result<Examination, RestoreError> {
         node_id: identity.node_id,
         data_dir: data_dir.to_owned(),
         new_incarnation: identity.incarnation,
+        new_keys: Keys::random(),
         group: GROUP,
         log: LogConfig::default(),
         state: StateConfig::default(),
@@ -97,25 +102,45 @@ pub async fn examine(data_dir: &Path) -> Result<Examination, RestoreError> {
     Ok(Examination { identity, membership, last, faulty, data_dir: data_dir.to_owned(), _folder: folder })
 }
 
-/// An entry, the state before it, and the assertion that fails, if any does.
-type Failing = (Entry, StateMark, Option<String>);
+/// An entry, with what the state held before it.
+struct Failing {
+    entry: Entry,
+    before: StateMark,
+    existing: Vec<Transfer>,
+    /// The assertion that fails, if any does.
+    failure: Option<String>,
+}
 
 async fn first_failing(store: &mut Store, first: u64) -> Result<Option<Failing>, RestoreError> {
     let mut log = store.log.clone();
     let mut entries = pin!(log.entries_stream(first..).await);
     let mut marked = None;
     while let Some(entry) = entries.try_next().await? {
-        let before = store.reader.mark();
+        let (before, existing) = (store.reader.mark(), existing_transfers(store, &entry).await?);
         // The state is left half changed by a panic, and never used again.
         match AssertUnwindSafe(store.state.apply_in_memory(entry.clone())).catch_unwind().await {
             Ok(applied) => drop(applied?),
-            Err(panic) => return Ok(Some((entry, before, Some(message_of(&*panic))))),
+            Err(panic) => return Ok(Some(Failing { entry, before, existing, failure: Some(message_of(&*panic)) })),
         }
         if matches!(&entry.payload, EntryPayload::Normal(Command(body)) if batch::unskipped(body).is_some()) {
-            marked = Some((entry, before, None));
+            marked = Some(Failing { entry, before, existing, failure: None });
         }
     }
     Ok(marked)
+}
+
+/// The transfers in the ledger that have an id of this entry, each once.
+async fn existing_transfers(store: &Store, entry: &Entry) -> Result<Vec<Transfer>, StoreError> {
+    let EntryPayload::Normal(Command(body)) = &entry.payload else { return Ok(Vec::new()) };
+    let batch = Batch::parse(batch::unskipped(body).unwrap_or_else(|| body.clone()));
+    let Some(batch) = batch.ok().filter(|batch| batch.kind() == Kind::Batch) else { return Ok(Vec::new()) };
+    let ids: BTreeSet<_> = transfers_of(&batch).iter().map(|transfer| transfer.id).collect();
+    Ok(store.reader.lookup_transfers(ids.into_iter().collect()).await?.value)
+}
+
+fn transfers_of(batch: &Batch) -> Vec<Transfer> {
+    let requests = batch.requests().filter(|request| request.operation == Operation::CreateTransfers);
+    requests.flat_map(|request| request.events().map(Transfer::decode)).collect()
 }
 
 fn message_of(panic: &(dyn Any + Send)) -> String {
@@ -125,7 +150,7 @@ fn message_of(panic: &(dyn Any + Send)) -> String {
 
 impl FaultyEntry {
     /// Fails with the reason if the entry can't be skipped.
-    fn of((entry, before, failure): Failing) -> Result<FaultyEntry, String> {
+    fn of(Failing { entry, before, existing, failure }: Failing) -> Result<FaultyEntry, String> {
         let log_id = entry.log_id;
         let cause = failure.as_deref().unwrap_or("it is marked");
         let not_skippable = |what: &str| {
@@ -139,14 +164,13 @@ impl FaultyEntry {
         if batch.kind() != Kind::Batch {
             return Err(not_skippable("no request of clients"));
         }
-        let (mut accounts_count, mut transfers) = (0, Vec::new());
-        for request in batch.requests() {
-            match request.operation {
-                Operation::CreateAccounts => accounts_count += request.events_count as usize,
-                Operation::CreateTransfers => transfers.extend(request.events().map(Transfer::decode)),
-            }
-        }
-        Ok(FaultyEntry { log_id, failure, accounts_count, transfers, body, before })
+        let accounts = batch.requests().filter(|request| request.operation == Operation::CreateAccounts);
+        let accounts_count = accounts.map(|request| request.events_count as usize).sum();
+        // A retry may be in the same entry as its first attempt: listed twice, it would be paid twice under new ids.
+        let mut listed: BTreeSet<_> = existing.iter().map(|transfer| transfer.id).collect();
+        let mut transfers = transfers_of(&batch);
+        transfers.retain(|transfer| listed.insert(transfer.id));
+        Ok(FaultyEntry { log_id, failure, accounts_count, transfers, existing, body, before })
     }
 }
 

@@ -17,7 +17,7 @@ use jangbu_ledger::{Books, Digest, EventNumber, Head, Totals};
 use jangbu_raft_log::type_config::{LogId, StoredMembership};
 use tokio::sync::oneshot;
 
-use crate::{flushed_state::FlushedState, refusals::Refusals};
+use crate::{flushed_state::FlushedState, panics::poisoned, refusals::Refusals};
 
 /// The digest is recorded at every index that is a multiple of this, for replicas to compare. A power of two.
 pub const DIGEST_INTERVAL: u64 = 1_024;
@@ -27,7 +27,7 @@ pub const DIGESTS_MAX: usize = 1_024;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StateConfig {
-    /// A flush is due after this many events and new accounts. At the default they take about 50 MiB of memory, and twice that during a flush.
+    /// A flush is due after this many events, burnt ids and new accounts. At the default they take about 50 MiB of memory, and twice that during a flush.
     pub flush_events: usize,
     /// A flush is due after this many bytes of applied log, which a restart has to replay.
     pub flush_log_bytes: u64,
@@ -79,7 +79,7 @@ pub struct ReplicaState {
     pub refusals: Refusals,
     digests: VecDeque<(u64, [u8; 16])>,
     /// Callers that wait for the state at an index that is not applied yet.
-    recounts_waiting: BTreeMap<u64, Vec<oneshot::Sender<RecountInput>>>,
+    recounts_waiting: BTreeMap<u64, Vec<oneshot::Sender<Arc<RecountInput>>>>,
 }
 
 /// What recomputing the digest needs of the state at one index.
@@ -139,8 +139,9 @@ impl ReplicaState {
         // Callers that wait for an index that a snapshot skipped get none.
         while let Some(waiting) = self.recounts_waiting.first_entry().filter(|waiting| *waiting.key() <= id.index) {
             let (index, callers) = waiting.remove_entry();
-            if index == id.index {
-                callers.into_iter().for_each(|caller| drop(caller.send(self.recount_input())));
+            if index == id.index && callers.iter().any(|caller| !caller.is_closed()) {
+                let input = self.recount_input();
+                callers.into_iter().for_each(|caller| drop(caller.send(input.clone())));
             }
         }
     }
@@ -154,7 +155,7 @@ impl ReplicaState {
     }
 
     /// Recomputes the digests of the accounts and events in memory: a few tens of nanoseconds for each.
-    fn recount_input(&self) -> RecountInput {
+    fn recount_input(&self) -> Arc<RecountInput> {
         let head = self.books.head();
         let accounts = self.books.accounts().iter().map(Digest::of_account);
         let recent = (self.books.recent_first().0..head.next_event.0).map(EventNumber);
@@ -162,7 +163,7 @@ impl ReplicaState {
             let event = self.books.recent_event(number).expect("events since the last flush are in memory");
             Digest::of_event(number, event)
         });
-        RecountInput {
+        Arc::new(RecountInput {
             at: self.point(),
             accounts_digest: accounts.fold(0, u128::wrapping_add),
             recent_digest: recent.fold(0, u128::wrapping_add),
@@ -171,11 +172,20 @@ impl ReplicaState {
             accounts_count: self.books.accounts_count() as u64,
             flushed: self.flushed.clone(),
             head,
-        }
+        })
+    }
+
+    /// The accounts and events that a recount reads under the lock.
+    pub fn recount_records_count(&self) -> u64 {
+        self.books.accounts_count() as u64 + (self.books.head().next_event.0 - self.books.recent_first().0)
     }
 
     /// Returns the input at an index, now or once it is applied; the sender is dropped if the index is past.
-    pub fn recount_input_at(&mut self, index: Option<u64>) -> oneshot::Receiver<RecountInput> {
+    pub fn recount_input_at(&mut self, index: Option<u64>) -> oneshot::Receiver<Arc<RecountInput>> {
+        self.recounts_waiting.retain(|_, callers| {
+            callers.retain(|caller| !caller.is_closed());
+            !callers.is_empty()
+        });
         let (caller, answer) = oneshot::channel();
         let applied = self.applied.map_or(0, |id| id.index);
         match index {
@@ -198,7 +208,7 @@ impl ReplicaState {
     }
 }
 
-/// The state under its lock.
+/// The state under its lock. A panic in a decision may leave the books half changed: no other task may use them then.
 #[derive(Clone)]
 pub struct SharedState(Arc<RwLock<ReplicaState>>);
 
@@ -208,13 +218,40 @@ impl SharedState {
     }
 
     pub fn read(&self) -> RwLockReadGuard<'_, ReplicaState> {
-        self.0.read().expect(POISONED)
+        self.0.read().unwrap_or_else(poisoned)
     }
 
     pub fn write(&self) -> RwLockWriteGuard<'_, ReplicaState> {
-        self.0.write().expect(POISONED)
+        self.0.write().unwrap_or_else(poisoned)
     }
 }
 
-/// A panic in a decision may leave the books half changed: no other task may use them.
-const POISONED: &str = "a panic has left the state inconsistent";
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Keys, LogConfig, StoreConfig, StoreEnv, engine::memory::MemoryEngines, log_id, vfs::StdVfs};
+
+    #[tokio::test]
+    async fn callers_of_one_index_share_a_recount_and_cancelled_ones_are_forgotten() {
+        let dir = tempfile::tempdir().unwrap();
+        let config = StoreConfig {
+            node_id: 1,
+            data_dir: dir.path().to_owned(),
+            new_incarnation: [1; 16],
+            new_keys: Keys::new([1; 16], [2; 16]),
+            group: 0,
+            log: LogConfig { segment_bytes: 64 << 10, ..LogConfig::default() },
+            state: StateConfig::default(),
+        };
+        let env = StoreEnv { engines: Arc::new(MemoryEngines::new(Arc::new(StdVfs))), ..StoreEnv::production() };
+        let store = crate::open(config, env).await.unwrap();
+        let mut state = store.state.shared.write();
+        for index in 1..100 {
+            drop(state.recount_input_at(Some(index)));
+        }
+        let [mut one, mut other] = [(); 2].map(|()| state.recount_input_at(Some(1)));
+        assert_eq!(state.recounts_waiting.values().flatten().count(), 2);
+        state.advance(log_id(1, 1, 1));
+        assert!(Arc::ptr_eq(&one.try_recv().unwrap(), &other.try_recv().unwrap()));
+    }
+}

@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 use jangbu_control::{VERSION_MAX, VERSION_MIN};
-use jangbu_ledger::{Books, Digest, EventNumber, Head};
+use jangbu_ledger::{Digest, EventNumber, Head};
 use jangbu_proto::entry;
 use jangbu_raft_log::{
     error::StoreError,
@@ -41,7 +41,7 @@ impl StateHeader {
             applied: None,
             membership: StoredMembership::default(),
             highest_node_id: 0,
-            head: Books::new().head(),
+            head: Head::START,
             accounts_count: 0,
             stripes: Vec::new(),
             version: VERSION_MIN,
@@ -167,7 +167,7 @@ mod tests {
             applied: Some(log_id(3, 7, 99)),
             membership: StoredMembership::new(Some(log_id(1, 7, 5)), membership),
             highest_node_id: 9,
-            head: Head { next_event: EventNumber(12), last_timestamp: 34, pendings_open: 5, ..Books::new().head() },
+            head: Head { next_event: EventNumber(12), last_timestamp: 34, pendings_open: 5, ..Head::START },
             accounts_count: 6,
             stripes: vec![EventNumber(1), EventNumber(12)],
             version: 2,

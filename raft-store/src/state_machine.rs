@@ -236,9 +236,10 @@ impl StateMachine {
         let mut lookup = DiskLookup::default();
         let state = self.shared.read();
         state.books.unresolved_timestamps(&self.scratch.accounts, &mut lookup.timestamps);
-        state.books.unresolved_ids(&self.scratch.transfers, &mut lookup.ids);
+        let mut unresolved = Vec::with_capacity(self.scratch.transfers.len());
+        state.books.unresolved_ids(&self.scratch.transfers, &mut unresolved);
         // Most ids are new, and the filters in memory rule them out.
-        lookup.ids = state.flushed.suspects(&lookup.ids);
+        lookup.ids = state.flushed.suspects(&unresolved);
         lookup.ids.retain(|id| {
             let cached = state.flushed.open_pendings.get(*id);
             lookup.cached.extend(cached);

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use jangbu_raft_store::{
-    LogConfig, LogStore, StateConfig, StateMachine, StoreConfig, StoreEnv, TypeConfig,
+    Keys, LogConfig, LogStore, StateConfig, StateMachine, StoreConfig, StoreEnv, TypeConfig,
     blocking::Lanes,
     engine::{EngineFactory, memory::MemoryEngines, rocks::RocksEngines},
     vfs::StdVfs,
@@ -34,6 +34,7 @@ where
             node_id: 1,
             data_dir: dir.path().join("node"),
             new_incarnation: [1; 16],
+            new_keys: Keys::new([2; 16], [3; 16]),
             group: 0,
             log: self.log.clone(),
             state: self.state.clone(),

@@ -4,6 +4,10 @@
 //!
 //! Not here: which requests clients send (`workload.rs`), which faults there are (`cluster.rs`).
 
+pub mod deposition;
+pub mod repeated_chains;
+pub mod shared_client;
+
 use std::{cell::RefCell, rc::Rc, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
@@ -86,7 +90,8 @@ pub async fn founder(recorder: Recorder, seed: u64, nodes: usize, founding: Vec<
 async fn ask(recorder: &Recorder, client: &Client, number: u32, op: Op, level: Level, retried: bool) -> Answer {
     let invoked_ns = now_ns();
     let answer = client_adapter::call(client, &op, level).await;
-    let call = Call { client: number, op, level, invoked_ns, answered_ns: now_ns(), answer: answer.clone(), retried };
+    let (client, answered_ns, resolves_chains) = (number, now_ns(), false);
+    let call = Call { client, op, level, invoked_ns, answered_ns, answer: answer.clone(), retried, resolves_chains };
     recorder.call(call);
     answer
 }
@@ -107,22 +112,38 @@ pub struct CallerConfig {
     pub message_faults: Option<MessageFaults>,
 }
 
+impl CallerConfig {
+    /// The name of its simulated host.
+    pub fn host(&self) -> String {
+        format!("c{}", self.number)
+    }
+
+    fn client_config(&self) -> ClientConfig {
+        let relayed = self.message_faults.clone().map(|faults| (self.host(), faults));
+        ClientConfig {
+            transport: Arc::new(SimTransport { relayed, ..SimTransport::default() }),
+            ..client_config(self.seed, &format!("caller {}", self.number), self.deadline, self.attempts_max)
+        }
+    }
+
+    fn connect(&self, config: ClientConfig) -> Client {
+        Client::connect(self.nodes.iter().copied().map(client_address), config).expect("the addresses are some")
+    }
+}
+
 /// Sends requests until the load ends.
 pub async fn caller(recorder: Recorder, config: CallerConfig, mut generator: Generator, workload: SharedWorkload) {
-    let name = format!("caller {}", config.number);
-    let relayed = config.message_faults.clone().map(|faults| (format!("c{}", config.number), faults));
-    let transport = SimTransport { relayed, ..SimTransport::default() };
-    let client_config = ClientConfig {
-        transport: Arc::new(transport),
-        ..client_config(config.seed, &name, config.deadline, config.attempts_max)
-    };
-    let client = Client::connect(config.nodes.iter().copied().map(client_address), client_config).expect("addresses");
-    let mut rng = Rng::new(config.seed, &name);
+    let client = config.connect(config.client_config());
+    let mut rng = Rng::new(config.seed, &format!("caller {}", config.number));
     recorder.data().callers_running += 1;
     while recorder.phase() == Phase::Founding {
         sleep(Duration::from_millis(20)).await;
     }
     while recorder.phase() == Phase::Load {
+        if !recorder.is_under_load() {
+            sleep(Duration::from_millis(20)).await;
+            continue;
+        }
         sleep(Duration::from_millis(generator.think_ms())).await;
         if config.packed && rng.percent(30) {
             burst(&recorder, &client, &config, &mut generator, &workload).await;
@@ -153,9 +174,8 @@ async fn burst(
     let answers = client_adapter::call_packed(client, &ops, config.deadline).await;
     for (op, (answer, retried)) in ops.into_iter().zip(answers) {
         workload.borrow_mut().learn(&op, &answer);
-        let number = config.number;
-        let level = Level::Linearizable;
-        recorder.call(Call { client: number, op, level, invoked_ns, answered_ns: now_ns(), answer, retried });
+        let (client, level, answered_ns) = (config.number, Level::Linearizable, now_ns());
+        recorder.call(Call { client, op, level, invoked_ns, answered_ns, answer, retried, resolves_chains: false });
     }
 }
 
@@ -253,7 +273,7 @@ pub async fn operator(recorder: Recorder, seed: u64, ids: Rc<RefCell<Vec<u64>>>,
         let members = members.borrow().clone();
         let is_new = |place: &usize| match &command {
             Command::Replace { new, .. } => new == place,
-            Command::Grow { new } => new.contains(place),
+            Command::Grow { new, .. } => new.contains(place),
             _ => false,
         };
         let serving = members.iter().copied().filter(|place| !is_new(place));
@@ -269,7 +289,10 @@ pub async fn operator(recorder: Recorder, seed: u64, ids: Rc<RefCell<Vec<u64>>>,
                 let (old_id, new_id) = (ids.borrow()[old], ids.borrow()[new]);
                 replace(&recorder, &everyone, old_id, new_id, new).await
             }
-            Command::Grow { new } => {
+            Command::Grow { new, deposition } => {
+                if let Some(deposition) = deposition {
+                    deposition::interrupt_growth(&recorder, seed, &everyone, &members, new, deposition).await;
+                }
                 let new_ids = new.map(|place| ids.borrow()[place]);
                 grow(&recorder, &everyone, &new_ids, &new.map(peer_address)).await
             }

@@ -65,6 +65,10 @@ pub struct Verdict {
     pub silent: usize,
     /// Ids that an unacknowledged attempt must have burnt.
     pub assumed_burnt: usize,
+    /// Events of repeated chains that were looked up and found.
+    pub chain_events_found: usize,
+    /// Those that a node looked up, and that had another body or id.
+    pub chain_events_changed: usize,
     /// Answers by status, transfers only.
     pub statuses: BTreeMap<u32, u64>,
 }
@@ -241,7 +245,7 @@ impl Judge<'_> {
                 format!("{} events were sent, {} results returned", history[call].op.events_count(), results.len());
             return self.violate("one_result_per_event", Some(call), text);
         }
-        let expected = match &history[call].op {
+        let mut expected = match &history[call].op {
             Op::CreateAccounts(events) => self.model.create_accounts(timestamp, events),
             Op::CreateTransfers(events) => {
                 self.believe_burnt(call, events, results);
@@ -252,8 +256,8 @@ impl Judge<'_> {
             }
             _ => unreachable!("only writes are written"),
         };
-        let settled = |index: usize| self.is_settled_by_lookup(call, index, results[index], expected[index]);
-        if let Some(index) = (0..results.len()).find(|&index| results[index] != expected[index] && !settled(index)) {
+        self.resolve_chains(call, results, &mut expected);
+        if let Some(index) = (0..results.len()).find(|&index| results[index] != expected[index]) {
             let text = format!(
                 "event {index} of {}: answered {} at {}, should be {} at {}; {}",
                 results.len(),
@@ -267,23 +271,26 @@ impl Judge<'_> {
         }
     }
 
-    /// A chain that an earlier attempt applied answers `linked_event_failed` when it is sent again. The client looks such events
-    /// up, and reports those that exist as `exists`.
-    fn is_settled_by_lookup(&self, call: usize, index: usize, told: Outcome, expected: Outcome) -> bool {
-        let Call { op, retried, .. } = &self.history[call];
-        let existing = match op {
-            Op::CreateTransfers(events) => {
-                self.model.transfer(events[index].id).map(|it| (codes::transfer::EXISTS, it.timestamp))
-            }
-            Op::CreateAccounts(events) => {
-                self.model.account(events[index].id).map(|it| (codes::account::EXISTS, it.timestamp))
-            }
-            _ => None,
-        };
+    /// A chain that is sent again gets `exists` for one event and `linked_event_failed` for the others. The HTTP API looks these up,
+    /// and the library may have: those that are in the ledger with the same body get `exists`, too.
+    fn resolve_chains(&mut self, call: usize, told: &[Outcome], expected: &mut [Outcome]) {
+        let Call { op, retried, resolves_chains, .. } = &self.history[call];
+        let exists = if matches!(op, Op::CreateAccounts(_)) { codes::account::EXISTS } else { codes::transfer::EXISTS };
         // The code is the same for accounts and transfers.
-        *retried
-            && expected.status == codes::transfer::LINKED_EVENT_FAILED
-            && existing == Some((told.status, told.timestamp))
+        let is_unresolved = |index: &usize| {
+            expected[*index].status == codes::transfer::LINKED_EVENT_FAILED
+                && expected[op.chain_of(*index)].iter().any(|outcome| outcome.status == exists)
+        };
+        for index in (0..expected.len()).filter(is_unresolved).collect::<Vec<_>>() {
+            match self.model.repetition(op, index) {
+                Some(found) if *resolves_chains || *retried && found == told[index] => {
+                    expected[index] = found;
+                    self.verdict.chain_events_found += 1;
+                }
+                None if *resolves_chains => self.verdict.chain_events_changed += 1,
+                _ => {}
+            }
+        }
     }
 
     /// Accepts `id_already_failed` for an id that no answer shows as failed, if an attempt of the same call may have burnt it.

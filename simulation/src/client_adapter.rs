@@ -16,12 +16,17 @@ use crate::auditor::records::{
 
 /// Makes a call and returns its answer.
 pub async fn call(client: &Client, op: &Op, level: Level) -> Answer {
+    try_call(client, op, level).await.unwrap_or_else(failed)
+}
+
+/// Makes a call, and returns the library's error as it is.
+pub async fn try_call(client: &Client, op: &Op, level: Level) -> Result<Answer, ClientError> {
     let client = client.with_consistency(match level {
         Level::Linearizable => Consistency::Linearizable,
         Level::Bounded { max_ms } => Consistency::BoundedStaleness(Duration::from_millis(max_ms.into())),
         Level::Local => Consistency::Local,
     });
-    let answered = match op {
+    match op {
         Op::CreateAccounts(events) => {
             let events: Vec<_> = events.iter().map(account_out).collect();
             client.create_accounts(&events).await.map(|created| {
@@ -62,8 +67,7 @@ pub async fn call(client: &Client, op: &Op, level: Level) -> Answer {
         Op::ChangeEvents(filter) => {
             client.get_change_events(&events_filter(filter)).await.map(|answer| read(answer, events))
         }
-    };
-    answered.unwrap_or_else(failed)
+    }
 }
 
 /// Sends several requests over one packed stream, all in flight together. Returns one answer each, in the same order.
@@ -107,7 +111,8 @@ pub async fn call_packed(client: &Client, ops: &[Op], deadline: Duration) -> Vec
     answers
 }
 
-fn failed(error: ClientError) -> Answer {
+/// The answer that an error stands for.
+pub fn failed(error: ClientError) -> Answer {
     match error {
         ClientError::InvalidRequest(malformed) => Answer::Malformed(malformed.to_string()),
         error if error.nothing_was_done() => Answer::Unavailable(error.to_string()),

@@ -32,14 +32,19 @@ use std::{
 
 use hosts::{Node, durable_log};
 use revert::ActiveFault;
+use tokio::sync::mpsc;
 
 use crate::{
-    actors::{self, CallerConfig},
+    actors::{
+        self, CallerConfig,
+        deposition::{self, Split},
+        repeated_chains, shared_client,
+    },
     environment::relay,
     invariants::{Disks, DurableNode, Loss},
     links::Links,
     message_faults::MessageFaults,
-    plan::{Engine, Plan},
+    plan::{Engine, Fault, Kind, Plan},
     random::Rng,
     recorder::{Phase, Recorder},
     time::EPOCH_NS,
@@ -59,6 +64,10 @@ const STOPPING_MAX_MS: u64 = 60_000;
 /// How long a node that is to need a snapshot is down at least, and how long before its return the others take theirs.
 const STARVE_MIN_MS: u64 = 1_500;
 const SNAPSHOT_AHEAD_MS: u64 = 700;
+
+/// The first numbers of the callers that share a client, and of those that repeat chains. Their ids derive from these.
+const SHARING_CALLERS: u32 = 6_000;
+const CHAIN_CALLERS: u32 = 7_000;
 
 /// A step of the simulation. Everything happens at multiples of it.
 const TICK: Duration = Duration::from_millis(1);
@@ -86,6 +95,8 @@ pub struct Cluster<'a> {
     faults_injected: BTreeMap<&'static str, u64>,
     /// Only if the plan has such faults.
     message_faults: Option<MessageFaults>,
+    /// To the prober, if the plan deposes a leader.
+    splits: Option<mpsc::UnboundedSender<Split>>,
 }
 
 /// Statistics of a run.
@@ -133,6 +144,7 @@ impl<'a> Cluster<'a> {
             root,
             faults_injected: Default::default(),
             message_faults: plan.needs_relay().then(|| MessageFaults::new(Rng::new(plan.seed, "wiretap"))),
+            splits: None,
         };
         for _ in 0..plan.nodes {
             cluster.add_node();
@@ -148,23 +160,26 @@ impl<'a> Cluster<'a> {
         let (recorder, workload) = (self.recorder.clone(), self.workload.clone());
         self.actor("founder", actors::founder(recorder, seed, nodes, founding, workload));
         let mut rng = Rng::new(seed, "callers");
-        for (index, plan) in self.plan.clients.clone().into_iter().enumerate() {
-            let mut order: Vec<usize> = (0..nodes).collect();
-            rng.shuffle(&mut order);
-            let config = CallerConfig {
-                number: index as u32,
-                seed,
-                nodes: order,
-                deadline: Duration::from_millis(self.plan.tuning.deadline_ms),
-                attempts_max: if rng.percent(50) { 1 } else { 6 },
-                packed: rng.percent(30),
-                message_faults: self.message_faults.clone(),
-            };
-            let generator = Generator::new(index as u32, plan, seed, self.workload.clone());
-            let caller = actors::caller(self.recorder.clone(), config, generator, self.workload.clone());
-            let name = format!("c{index}");
-            self.actor(&name, caller);
-            self.callers.push(name);
+        for (plan, number) in self.plan.clients.clone().into_iter().zip(0..) {
+            let config = self.caller_config(number, &mut rng);
+            let generator = Generator::new(number, plan, seed, self.workload.clone());
+            self.caller(config.host(), actors::caller(self.recorder.clone(), config, generator, self.workload.clone()));
+        }
+        if self.plan.callers_sharing > 0 {
+            let (config, count) = (self.caller_config(SHARING_CALLERS, &mut rng), self.plan.callers_sharing);
+            let (recorder, workload) = (self.recorder.clone(), self.workload.clone());
+            self.caller(config.host(), shared_client::callers(recorder, config, count, workload));
+        }
+        if self.plan.repeats_chains {
+            // Only a retry makes the library look a chain up.
+            let config = CallerConfig { attempts_max: 6, ..self.caller_config(CHAIN_CALLERS, &mut rng) };
+            self.caller(config.host(), repeated_chains::callers(self.recorder.clone(), config));
+        }
+        let deposes = |fault: &Fault| matches!(fault.kind, Kind::LeaderDeposed | Kind::LeaderDeposedGrowing { .. });
+        if self.plan.faults.iter().any(deposes) {
+            let (sender, splits) = mpsc::unbounded_channel();
+            self.splits = Some(sender);
+            self.caller("prober".into(), deposition::prober(self.recorder.clone(), seed, splits));
         }
         self.actor("customers", actors::customers(self.recorder.clone(), seed, nodes));
         self.callers.push("customers".into());
@@ -180,6 +195,26 @@ impl<'a> Cluster<'a> {
         }
         let finisher = actors::finisher(self.recorder.clone(), seed, self.members.clone(), self.workload.clone());
         self.actor("finisher", finisher);
+    }
+
+    fn caller_config(&self, number: u32, rng: &mut Rng) -> CallerConfig {
+        let mut nodes: Vec<usize> = (0..self.plan.nodes).collect();
+        rng.shuffle(&mut nodes);
+        CallerConfig {
+            number,
+            seed: self.plan.seed,
+            nodes,
+            deadline: Duration::from_millis(self.plan.tuning.deadline_ms),
+            attempts_max: if rng.percent(50) { 1 } else { 6 },
+            packed: rng.percent(30),
+            message_faults: self.message_faults.clone(),
+        }
+    }
+
+    /// Adds an actor whose links to the nodes suffer faults.
+    fn caller(&mut self, name: String, acts: impl Future<Output = ()> + 'static) {
+        self.actor(&name, acts);
+        self.callers.push(name);
     }
 
     fn actor(&mut self, name: &str, acts: impl Future<Output = ()> + 'static) {
@@ -213,6 +248,7 @@ impl<'a> Cluster<'a> {
                         next_fault += 1;
                         self.inject(&fault, now_ms);
                     }
+                    self.depose_on_request(now_ms);
                     if load_ms >= self.plan.duration_ms {
                         self.heal(now_ms);
                     }

@@ -37,6 +37,7 @@ use crate::{
 
 pub const CLIENT_PORT: u16 = 7400;
 pub const PEER_PORT: u16 = 7401;
+pub const API_PORT: u16 = 7403;
 
 /// h2 measures the age of reset streams with the real clock, so it must never act on it.
 pub const RESET_STREAM_DURATION: Duration = Duration::from_secs(86_400);
@@ -74,7 +75,7 @@ impl Transport for SimTransport {
                     }
                 }
             });
-            let core = if port == CLIENT_PORT { Core::Clients } else { Core::Peers };
+            let core = if port == PEER_PORT { Core::Peers } else { Core::Clients };
             let incoming =
                 incoming.map(move |connection| Incoming::from(processor.throttle(core, Box::new(connection))));
             Ok(Listener { address, incoming: Box::pin(incoming) })

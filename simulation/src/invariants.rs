@@ -190,11 +190,29 @@ pub const TABLE: &[Entry] = &[
     Entry { name: "a_linearizable_read_sees_what_was_answered", about: "whatever node answers" },
     Entry { name: "a_stale_read_is_no_staler_than_it_says", about: "its stated staleness is an upper bound" },
     Entry { name: "a_stale_read_is_within_its_bound", about: "a read that can't keep its bound is refused" },
+    Entry { name: "a_session_is_monotone", about: "a read with bounded staleness shows all that its client had seen" },
+    Entry { name: "a_call_has_its_own_deadline", about: "a batched call ends by its deadline, and not long before" },
+    Entry {
+        name: "a_call_has_its_own_errors",
+        about: "a batched call gets neither the refusal nor the ids of another",
+    },
     Entry { name: "the_digest_is_what_is_stored", about: "a recount of all that is stored gives the running digest" },
     Entry { name: "payments_go_on", about: "while a majority is healthy and connected, the longest pause has a bound" },
     Entry {
         name: "vouchers_keep_their_terms",
         about: "holding cap, monthly limit, discounts, lots, refunds; the trust account covers all that is owed, and the bank agrees",
+    },
+    Entry {
+        name: "the_bank_pays_only_what_is_due",
+        about: "a person gets back at most what the bank took for the unspent part of refunded purchases",
+    },
+    Entry {
+        name: "the_bank_agrees_with_the_ledger",
+        about: "each withdrawal is a posted purchase and the reverse; each payout is a recorded refund",
+    },
+    Entry {
+        name: "voucher_responses_are_true",
+        about: "only authorized requests move money, once; confirmations, cancels and refusals agree with the ledger",
     },
     Entry {
         name: "open_under_overload",

@@ -6,6 +6,7 @@ pub mod coverage;
 pub mod determinism;
 pub mod disk;
 pub mod environment;
+pub mod http_adapter;
 pub mod invariants;
 pub mod links;
 pub mod marks;

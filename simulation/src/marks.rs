@@ -36,6 +36,11 @@ marks! {
     LEADER_ALONE = "a leader was cut off from its peers" within 60;
     LEADER_DEPOSED = "a leader was deposed with a write in flight" within 30;
     TWO_LEADERS = "two nodes believed that they were leader" within 60;
+    DEPOSED_ALONE = "a deposed leader without followers was read within its lease" within 100;
+    DEPOSED_WITH_VOTER = "a deposed leader and its follower were read within its lease" within 100;
+    DEPOSED_WITH_JOINING = "a deposed leader and two joining nodes were read within its lease" within 200;
+    DEPOSED_JOINT = "a leader was cut off in a joint configuration, with the new voters" within 200;
+    DEPOSED_PROMOTING = "a deposed leader with a majority of the old voters was read within its lease" within 200;
     POWER_CUT = "all machines lost power" within 100;
     DIED_RECOVERING = "a node died while it recovered" within 100;
     FOLLOWED_LOADING = "a node took entries while it loaded its accounts" within 100;
@@ -72,14 +77,26 @@ marks! {
     STALE_READ = "a stale read was answered" within 60;
     POOR = "a transfer was refused for insufficient balance" within 30;
     CHAIN_UNDONE = "a chain was rolled back" within 30;
+    CHAIN_FOUND = "an event of a repeated chain was looked up and found" within 30;
+    CHAIN_CHANGED = "a chain was repeated over HTTP with another body" within 30;
+    CALLS_BATCHED = "callers of one client were answered together" within 30;
+    CALL_CANCELLED = "a caller of a shared client cancelled its call" within 30;
+    CALL_NOT_SENT = "a shared client refused a call for overload" within 30;
+    CALL_MALFORMED = "a caller of a shared client made a malformed call" within 30;
     EXPIRY_LATE = "a post came after its expiry" within 60;
     UNDECIDED = "a run ended undecided, at a mistaken assertion of openraft" within NEVER;
     OVERLOADED = "a call was refused for overload, by a node or the library" within NEVER;
     LIMITED = "a node refused more calls than it can answer in time" within NEVER;
     ACKNOWLEDGED_LATE = "a write was acknowledged after more than half a second" within 30;
     GROWN = "two nodes were promoted in one change" within NEVER;
-    BOUGHT = "vouchers were bought" within NEVER;
-    REFUNDED = "vouchers were refunded" within NEVER;
+    BOUGHT = "vouchers were bought" within 30;
+    REFUNDED = "vouchers were refunded" within 30;
+    RACE_AT_CAP = "a credit lost the race for a wallet's last room" within 30;
+    CANCEL_RACED = "a wallet changed between a cancel's read and its chain" within 60;
+    CANCEL_ABOVE_CAP = "a cancel lifted a wallet above the holding cap" within 60;
+    REFUND_RACED = "a wallet changed between a refund's read and its chain" within 200;
+    PAID_DURING_REFUND = "a payment took the money between a refund's read and its chain" within 60;
+    PAID_UNDER_LEDGER_ID = "a hostile customer paid under an id of the ledger" within 30;
     EXPIRY_CLOSE = "a post came less than a second before its expiry" within 60;
 }
 

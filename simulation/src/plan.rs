@@ -16,7 +16,7 @@ mod faults;
 mod generate;
 
 pub use drill::{Crowd, LoadPhase, MEASURING_MS};
-pub use faults::{Act, Description, End, KINDS, Kind, Place, STEPS, Step, Survival};
+pub use faults::{Act, Description, End, GrowthStage, KINDS, Kind, Place, STEPS, Step, Survival};
 pub use generate::ROCKS_FLUSH_EVENTS_MIN;
 use serde::{Deserialize, Serialize};
 
@@ -35,6 +35,12 @@ pub struct Plan {
     pub engine: Engine,
     pub tuning: Tuning,
     pub clients: Vec<ClientPlan>,
+    /// How many further callers share one client.
+    #[serde(default)]
+    pub callers_sharing: u32,
+    /// Whether further callers repeat linked chains, over HTTP and through the library.
+    #[serde(default)]
+    pub repeats_chains: bool,
     pub faults: Vec<Fault>,
     /// Bit i is set: node i begins as an older program, which does not know the newest version of the cluster.
     #[serde(default)]
@@ -45,7 +51,7 @@ pub struct Plan {
     /// The terms of the vouchers as TOML, if people use that service as well.
     #[serde(default)]
     pub vouchers: Option<String>,
-    /// How they use it; `None`: a few people, one request after the other.
+    /// How they use it; `None`: a few people whose requests race, and a hostile customer.
     #[serde(default)]
     pub crowd: Option<Crowd>,
     /// The marks without which the run hasn't tested what it is for.
@@ -179,6 +185,8 @@ impl Plan {
                 client(&[Habit::TwoPhase, Habit::Expire, Habit::Chain]),
                 client(&[Habit::Lookup, Habit::Query, Habit::Stale, Habit::Pay]),
             ],
+            callers_sharing: 0,
+            repeats_chains: false,
             faults: Vec::new(),
             older: 0,
             leaders_max: None,
@@ -192,7 +200,7 @@ impl Plan {
     pub fn alone(seed: u64, name: &str) -> Plan {
         let mut rng = Rng::new(seed, "alone");
         // A bridge needs two nodes on either side, and a ring of three is fully connected.
-        let nodes = if matches!(name, "bridge" | "ring" | "data-center-lost") { 5 } else { 3 };
+        let nodes = if matches!(name, "bridge" | "ring" | "data-center-lost" | "leader-deposed") { 5 } else { 3 };
         let mut plan = Plan::quiet(seed, nodes, 12_000);
         plan.tuning.log_entries_kept = 0;
         plan.tuning.segment_bytes = 32 << 10;
@@ -200,7 +208,7 @@ impl Plan {
         plan.tuning.cache_bytes = 8 << 10;
         for at_ms in [1_000, 4_500, 8_000] {
             let kind = Kind::draw(name, nodes, &mut rng);
-            let again = !(kind.loses_memory() || matches!(kind, Kind::Replace { .. } | Kind::Grow));
+            let again = !(kind.loses_memory() || matches!(kind, Kind::Replace { .. }) || kind.grows());
             plan = plan.with(at_ms, 2_000, kind);
             if !again {
                 break;

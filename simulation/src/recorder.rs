@@ -16,10 +16,12 @@ use jangbu_proto::cluster::v1::StatusReply;
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    actors::deposition::Deposition,
     auditor::{Books, describe, records::*},
     coverage::{self, Lasted},
     invariants::{self, AcknowledgedMember, Invariant, Notice, Observation, payments_go_on::Healthy},
     marks::{self, Mark},
+    plan::GrowthStage,
     printer::{Printer, Verbosity},
 };
 
@@ -60,10 +62,19 @@ pub struct Violation {
 /// A command for the operator; see `actors::operator`.
 #[derive(Debug, Clone)]
 pub enum Command {
-    Snapshot { node: usize },
+    Snapshot {
+        node: usize,
+    },
     MoveLeader,
-    Replace { old: usize, new: usize },
-    Grow { new: [usize; 2] },
+    Replace {
+        old: usize,
+        new: usize,
+    },
+    /// `deposition`: at which stage the leader is deposed, and for how many milliseconds it is cut off.
+    Grow {
+        new: [usize; 2],
+        deposition: Option<(GrowthStage, u64)>,
+    },
     Finalize,
 }
 
@@ -76,6 +87,8 @@ pub struct RunData {
     pub observations: BTreeMap<usize, Observation>,
     pub commands: VecDeque<Command>,
     pub command_running: Option<Command>,
+    /// A cut that the operator's command has timed, until the cluster makes it.
+    pub deposition: Option<Deposition>,
     /// Membership changes that were acknowledged to an operator, until the disks were checked for them.
     pub acknowledged_members: Vec<AcknowledgedMember>,
     /// A new leader was seen: the votes for it must be durable already, so the disks are checked at once.
@@ -86,8 +99,8 @@ pub struct RunData {
     /// A program was refused as too old for the cluster's version.
     pub older_refused: bool,
     pub books: Option<Books>,
-    /// What the bank of the vouchers has moved, if people used them.
-    pub bank: Option<jangbu_vouchers::bank::Statement>,
+    /// The bank's books and the responses of the voucher service, if people used it.
+    pub vouchers: Option<crate::vouchers::Record>,
     /// Requests with an unknown outcome, as indexes of `history`.
     pub unknown: Vec<usize>,
     pub unknown_resolved: usize,
@@ -142,6 +155,13 @@ impl Recorder {
 
     pub fn phase(&self) -> Phase {
         self.phase.get()
+    }
+
+    /// Whether clients send requests. They pause while a growing cluster's leader is deposed: their reads would dismiss its witness
+    /// before the majority has elected another.
+    pub fn is_under_load(&self) -> bool {
+        let is_paused = matches!(self.data().command_running, Some(Command::Grow { deposition: Some(_), .. }));
+        self.phase() == Phase::Load && !is_paused
     }
 
     pub fn enter(&self, phase: Phase) {

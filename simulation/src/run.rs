@@ -18,7 +18,6 @@ use crate::{
     plan::Plan,
     printer::Verbosity,
     recorder::{Line, Recorder, Violation},
-    vouchers,
 };
 
 /// The outcome of a run, which the child process reports to its parent.
@@ -69,9 +68,9 @@ pub fn run(plan: &Plan, verbosity: Verbosity) -> Story {
     let recorder = Recorder::new(verbosity, plan.needs_relay());
     let mut cluster = Cluster::new(plan, recorder.clone());
     let ran = cluster.run();
-    let (history, books, bank) = {
+    let (history, books, vouchers) = {
         let mut data = recorder.data();
-        (std::mem::take(&mut data.history), data.books.take(), data.bank)
+        (std::mem::take(&mut data.history), data.books.take(), data.vouchers.take())
     };
     let verdict = auditor::judge(&history, books.as_ref().unwrap_or(&auditor::Books::default()));
     if books.is_some() {
@@ -83,9 +82,8 @@ pub fn run(plan: &Plan, verbosity: Verbosity) -> Story {
     } else if recorder.data().violations.is_empty() {
         recorder.violation("the_cluster_heals", "the books could not be read in the end".into());
     }
-    if let (Some(books), Some(bank), Some(scheme)) = (&books, bank, vouchers::scheme(plan)) {
-        let breaches = vouchers::breaches(&scheme, books, bank);
-        breaches.into_iter().for_each(|breach| recorder.violation("vouchers_keep_their_terms", breach));
+    if let (Some(books), Some(vouchers)) = (&books, vouchers) {
+        vouchers.check(books, &recorder);
     }
     let pauses = {
         let data = recorder.data();
@@ -103,6 +101,8 @@ pub fn run(plan: &Plan, verbosity: Verbosity) -> Story {
     let mut data = recorder.data();
     let mut shown = marks::look_back(&history, books.as_ref().unwrap_or(&auditor::Books::default()), &data.leaders);
     shown.push((&marks::SILENT, verdict.silent as u64));
+    shown.push((&marks::CHAIN_FOUND, verdict.chain_events_found as u64));
+    shown.push((&marks::CHAIN_CHANGED, verdict.chain_events_changed as u64));
     for (mark, count) in shown.into_iter().filter(|(_, count)| *count > 0) {
         *data.marks.entry(mark.name).or_default() += count;
     }

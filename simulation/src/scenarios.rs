@@ -14,6 +14,7 @@ use crate::{
     marks,
     plan::{Act, Crowd, End, Engine, Habit, KINDS, Kind, LoadPhase, Place, Plan, Step, Survival, Target},
     random::Rng,
+    vouchers::TERMS,
 };
 
 pub struct Scenario {
@@ -28,8 +29,6 @@ struct Story {
     story: &'static str,
     plan: fn(seed: u64) -> Plan,
 }
-
-const TERMS: &str = include_str!("../../vouchers/terms.toml");
 
 /// The shipped plans of `jangbu drill`, which name [`TERMS`].
 const DRILLS: &[(&str, &str)] = &[
@@ -47,15 +46,15 @@ const STORIES: &[Story] = &[
         name: "vouchers",
         story: "People buy vouchers, pay, and give back, several from one wallet at once, while leaders die, a data \
                 centre is cut off and all power fails; instances of the service end in the middle, and some answers of \
-                the bank never arrive. Each purchase and refund is finished or reversed, no rule is broken, and bank \
-                and ledger agree.",
+                the bank never arrive. A hostile customer reuses every id. Each purchase and refund is finished or \
+                reversed, no rule is broken, and bank and ledger agree.",
         plan: |seed| {
             let plan = Plan::quiet(seed, 3, 16_000)
                 .with(3_000, 700, Kind::Kill { node: Target::Leader })
                 .with(6_000, 2_000, Kind::LeaderAlone)
                 .with(10_000, 500, Kind::PowerCut)
                 .with(13_000, 1_000, Kind::SlowDisk { node: Target::Leader, ms: 100 });
-            Plan { vouchers: Some(TERMS.into()), ..plan }
+            Plan { vouchers: Some(TERMS.into()), ..plan }.reaching(&marks::BOUGHT).reaching(&marks::REFUNDED)
         },
     },
     Story {
@@ -503,6 +502,18 @@ const STORIES: &[Story] = &[
                 .with(1_700, 2_500, Kind::LeaderAlone)
                 .with(5_000, 1_500, Kind::Partition { first: 0b00011 })
                 .with(7_500, 800, Kind::PowerOff { node: Target::Leader })
+        },
+    },
+    Story {
+        name: "batches-and-chains",
+        story: "Callers share one client, and others repeat chains, while a leader is deposed and the next one dies. Each \
+                call is answered as if it had been sent alone, and an event exists only with the same body.",
+        plan: |seed| {
+            Plan { callers_sharing: 12, repeats_chains: true, ..Plan::quiet(seed, 3, 6_000) }
+                .with(1_000, 1_000, Kind::LeaderDeposed)
+                .with(4_000, 500, Kind::Kill { node: Target::Leader })
+                .reaching(&marks::CALLS_BATCHED)
+                .reaching(&marks::CHAIN_FOUND)
         },
     },
     Story {

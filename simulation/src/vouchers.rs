@@ -1,48 +1,73 @@
-//! The voucher service on the simulated cluster: people buy, pay and give back, and instances of the service end in the middle of
-//! it, as does a part of what the bank should answer.
+//! The voucher service on the simulated cluster: its workloads, and the checks of what they did.
 //!
-//! All its calls are in the history like those of other clients, so the auditor checks the ledger's answers to them. The rules of
-//! the vouchers are checked at the end, over all change events, and against the bank's own books.
+//! ```text
+//!     races, attacker ─► requests ─► instances of the service ─► ledger ─► the cluster      responses: checked against the ledger
+//!     crowd ───────────────────────►           └───────────────► bank                       payouts:   the bank's books
+//! ```
+//!
+//! All its calls to the ledger are in the history like those of other clients, so the auditor checks them. The rest is checked at
+//! the end, over all change events: by `payouts` and `responses`, which share no logic with the service, and by the service's audit.
 
+mod attacker;
+mod bank;
 mod crowd;
+mod ledger;
+mod payouts;
+mod races;
+mod requests;
+mod responses;
 
 use std::{cell::RefCell, rc::Rc, sync::Arc, time::Duration};
 
-use futures_util::future::join_all;
-use jangbu_client::{Client, ClientConfig, ClientError, Page, Read, ReadAt};
-use jangbu_ledger as product;
-use jangbu_ledger::{CreateTransferStatus, EventKind, TransferId};
+use futures_util::future::join3;
+use jangbu_client::{Client, ClientConfig};
 use jangbu_node::environment::Clock;
 use jangbu_vouchers::{
     audit::Audit,
-    bank::{Bank, NoAnswer, SimulatedBank, Statement},
-    chart::Kind,
-    ledger::Ledger,
-    service::{Failure, Payment, Vouchers},
-    terms::Scheme,
+    chart::{Chart, Kind},
+    recovery::Recovered,
+    secret::Secret,
+    service::{Failure, Vouchers},
+    terms::{Day, Scheme},
 };
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
+use self::{
+    bank::{BankBooks, ForgetfulBank},
+    ledger::Recorded,
+    requests::Exchange,
+};
 use crate::{
     actors::{client_address, client_config},
-    auditor::{Books, describe, records::*},
-    client_adapter::{self, account_filter_in, account_in, account_out, transfer_in, transfer_out},
+    auditor::{
+        Books,
+        records::{Account, EXPIRED},
+    },
+    client_adapter::transfer_out,
     environment::SimClock,
-    marks,
     plan::Plan,
     random::Rng,
     recorder::{Phase, Recorder},
-    time::now_ns,
+    time::EPOCH_NS,
 };
 
-const PEOPLE: u64 = 5;
-/// They share these, so that they get in each other's way; then others, before all limits are reached.
-const WALLETS: u64 = 2;
-const TURNS_WITH_WALLETS: u64 = 8;
-/// Of the bank's answers.
-const LOST_PERCENT: u64 = 10;
-/// How often an instance ends while it works on an operation.
-const KILLED_PERCENT: u64 = 20;
+/// The shipped terms.
+pub const TERMS: &str = include_str!("../../vouchers/terms.toml");
+
+/// The merchants: one is honest, the other in league with the attacker.
+const MERCHANT: u128 = 1;
+const ACCOMPLICE: u128 = 2;
+
+/// Numbers of the service's instances; those from 1 on serve honest people.
+const OPERATOR_INSTANCE: u64 = 0;
+const ATTACKER_INSTANCE: u64 = 100;
+const RECOVERY_INSTANCE: u64 = 101;
+
+/// More than faults of the nodes' clocks can move log time ahead.
+const WEEK_NS: u64 = 7 * 24 * 3_600 * 1_000_000_000;
+
+/// A pass leaves an operation open only if the bank loses a message, or by a bug.
+const RECOVERY_PASSES_MAX: usize = 30;
 
 type Service = Vouchers<Recorded, ForgetfulBank>;
 
@@ -51,44 +76,84 @@ pub fn scheme(plan: &Plan) -> Option<Scheme> {
     plan.vouchers.as_ref().map(|terms| Scheme::parse(terms).expect("the terms were checked when they were read"))
 }
 
+/// What happened outside the ledger.
+pub struct Record {
+    scheme: Scheme,
+    chart: Chart,
+    bank: BankBooks,
+    /// `None`: a crowd's requests aren't recorded.
+    exchanges: Option<Vec<Exchange>>,
+}
+
 /// What all instances of the service share.
-#[derive(Clone)]
 struct Platform {
     recorder: Recorder,
     seed: u64,
     nodes: usize,
     scheme: Scheme,
+    secret: Secret,
     bank: ForgetfulBank,
-    deadline: Duration,
-    attempts_max: u32,
+    is_crowded: bool,
+    has_duplicates: bool,
+    exchanges: RefCell<Vec<Exchange>>,
 }
 
 impl Platform {
-    fn service(&self, number: u64) -> Service {
-        let (clock, entropy) = (SimClock::default(), self.config(&format!("ids {number}")).entropy);
-        Vouchers::new(
-            self.ledger(number),
-            self.bank.clone(),
-            self.scheme.clone(),
-            Arc::new(move || clock.wall_ns()),
-            entropy,
-        )
-    }
-
-    fn ledger(&self, number: u64) -> Recorded {
-        let first = number as usize % self.nodes;
-        let addresses = (first..self.nodes).chain(0..first).map(client_address);
-        let client = Client::connect(addresses, self.config(&format!("vouchers {number}"))).expect("addresses");
-        Recorded {
-            recorder: self.recorder.clone(),
-            client,
-            number: 6_000 + number as u32,
-            retries: self.attempts_max > 1,
+    fn new(recorder: Recorder, plan: &Plan, scheme: Scheme) -> Platform {
+        let mut rng = Rng::new(plan.seed, "secret of the vouchers");
+        Platform {
+            recorder,
+            seed: plan.seed,
+            nodes: plan.nodes,
+            scheme,
+            secret: Secret::new(std::array::from_fn(|_| rng.next_u64() as u8)),
+            bank: ForgetfulBank::new(Rng::new(plan.seed, "bank")),
+            is_crowded: plan.crowd.is_some(),
+            has_duplicates: plan.needs_relay(),
+            exchanges: RefCell::default(),
         }
     }
 
-    fn config(&self, name: &str) -> ClientConfig {
-        client_config(self.seed, name, self.deadline, self.attempts_max)
+    fn chart(&self) -> Chart {
+        Chart::new(self.scheme.ledger, &self.secret)
+    }
+
+    fn service(&self, instance: u64) -> Service {
+        self.service_with_clock_ahead(instance, 0)
+    }
+
+    fn service_with_clock_ahead(&self, instance: u64, ahead_ns: u64) -> Service {
+        let (clock, entropy) = (SimClock::default(), self.config(instance, "ids").entropy);
+        let clock = Arc::new(move || clock.wall_ns() + ahead_ns);
+        Vouchers::new(self.ledger(instance), self.bank.clone(), self.scheme.clone(), &self.secret, clock, entropy)
+    }
+
+    fn ledger(&self, instance: u64) -> Recorded {
+        let first = instance as usize % self.nodes;
+        let addresses = (first..self.nodes).chain(0..first).map(client_address);
+        Recorded {
+            recorder: self.recorder.clone(),
+            client: Client::connect(addresses, self.config(instance, "vouchers")).expect("addresses"),
+            number: ledger::client_number(instance),
+            retries: self.retries(instance),
+            stalls: (!self.is_crowded).then(|| RefCell::new(Rng::new(self.seed, &format!("stalls {instance}")))),
+        }
+    }
+
+    fn config(&self, instance: u64, name: &str) -> ClientConfig {
+        let deadline = Duration::from_secs(if self.is_crowded { 2 } else { 1 });
+        let attempts_max = if self.retries(instance) { ClientConfig::default().attempts_max } else { 1 };
+        client_config(self.seed, &format!("{name} {instance}"), deadline, attempts_max)
+    }
+
+    /// Whether an instance's client retries, as in production. Without retries the auditor knows each attempt's outcome.
+    fn retries(&self, instance: u64) -> bool {
+        self.is_crowded || instance % 2 == 1
+    }
+
+    /// Whether the load has yet to end.
+    fn is_running(&self) -> bool {
+        self.recorder.phase() == Phase::Load
     }
 }
 
@@ -98,244 +163,86 @@ pub async fn people(recorder: Recorder, plan: Plan, scheme: Scheme) {
     while recorder.phase() == Phase::Founding {
         sleep(Duration::from_millis(20)).await;
     }
-    let (began, Plan { seed, nodes, crowd, .. }) = (Instant::now(), plan);
-    let bank = ForgetfulBank { books: Rc::default(), rng: Rc::new(RefCell::new(Rng::new(seed, "bank"))) };
-    let (deadline, attempts_max) = match crowd {
-        Some(_) => (Duration::from_secs(2), ClientConfig::default().attempts_max),
-        // One attempt, so that each call's outcome is known exactly.
-        None => (Duration::from_secs(1), 1),
-    };
-    let platform =
-        Platform { recorder: recorder.clone(), seed, nodes, scheme, bank: bank.clone(), deadline, attempts_max };
-    let first = platform.service(0);
-    settle(async || first.set_up(&[1]).await).await;
-    match crowd {
-        Some(crowd) => crowd::run(platform, crowd, began).await,
-        None => {
-            drop(join_all((1..=PEOPLE).map(|number| person(&recorder, platform.service(number), seed, number))).await)
+    let (began, platform) = (Instant::now(), Rc::new(Platform::new(recorder.clone(), &plan, scheme)));
+    // Its clock is ahead of log time, so that the last recovery takes every operation for abandoned.
+    let operator = platform.service_with_clock_ahead(OPERATOR_INSTANCE, WEEK_NS);
+    if let Err(failure) = repeat(async || operator.set_up(&[MERCHANT, ACCOMPLICE]).await).await {
+        recorder.violation("the_cluster_heals", format!("the vouchers could not be set up: {failure}"));
+    } else if let Some(crowd) = plan.crowd {
+        crowd::run(platform.clone(), crowd, began).await;
+    } else {
+        join3(races::run(&platform), attacker::run(&platform), recover_under_load(&platform)).await;
+    }
+    for _ in 0..RECOVERY_PASSES_MAX {
+        if !repeat(async || operator.recover(0).await).await.is_ok_and(|done| done != Recovered::default()) {
+            break;
         }
     }
-    // Nothing disturbs it any more.
-    while settle(async || first.recover(0).await).await.is_some_and(|recovered| recovered != Default::default()) {}
-    recorder.data().bank = Some(bank.books.statement());
+    let exchanges = (!platform.is_crowded).then(|| platform.exchanges.take());
+    let (scheme, chart, bank) = (platform.scheme.clone(), platform.chart(), platform.bank.books());
+    recorder.data().vouchers = Some(Record { scheme, chart, bank, exchanges });
     recorder.data().callers_running -= 1;
 }
 
-async fn person(recorder: &Recorder, service: Service, seed: u64, number: u64) {
-    let mut rng = Rng::new(seed, &format!("person {number}"));
-    let id = |person: u64, turn: u64| TransferId(0x70 << 120 | u128::from(person) << 64 | u128::from(turn));
-    let merchant = Kind::Merchant.account(1);
-    for turn in 1.. {
-        sleep(Duration::from_millis(rng.below(100))).await;
-        if recorder.phase() != Phase::Load {
-            return;
-        }
-        let wallet = turn / TURNS_WITH_WALLETS * WALLETS + rng.below(WALLETS);
-        let wallet = Kind::Wallet.account(wallet.into());
-        let amount = u128::from(rng.range(1, 9)) * 50_000;
-        let (mine, some) = (id(number, turn), id(rng.range(1, PEOPLE), rng.range(turn.saturating_sub(3).max(1), turn)));
-        let payment = Payment { id: mine, wallet, merchant, amount, is_by_card: rng.percent(20) };
-        let operation = rng.below(10);
-        let once = async || match operation {
-            0..4 => service.purchase(mine, wallet, amount).await.map(drop),
-            4..7 => service.pay(&payment).await.map(drop),
-            7 => service.cancel_payment(some).await,
-            8 => service.refund(some).await.map(drop),
-            _ => service.compensate(some.0, &[wallet], amount / 10).await.map(drop),
-        };
-        if rng.percent(KILLED_PERCENT) {
-            // Dropped in the middle: nothing of it is left but what is in the ledger and at the bank.
-            let _ = timeout(Duration::from_millis(rng.below(60)), once()).await;
-        } else {
-            let is_done = settle(once).await.is_some();
-            if is_done && operation < 4 {
-                recorder.mark(&marks::BOUGHT);
-            }
-            if is_done && operation == 8 {
-                recorder.mark(&marks::REFUNDED);
-            }
-        }
+/// Runs recovery far earlier than the service does, so that it also meets operations that are still in progress.
+async fn recover_under_load(platform: &Platform) {
+    let (service, mut rng) = (platform.service(RECOVERY_INSTANCE), Rng::new(platform.seed, "recovery"));
+    while platform.is_running() {
+        sleep(Duration::from_millis(rng.range(100, 1_000))).await;
+        // The next pass does what this one fails to do.
+        let _ = service.recover(*rng.pick(&[0, 50_000_000, 1_000_000_000])).await;
     }
 }
 
-/// Repeats an operation until its outcome is known, within a bound. `None`: it is refused, or never got an answer.
-async fn settle<T>(operation: impl AsyncFn() -> Result<T, Failure>) -> Option<T> {
-    for _ in 0..300 {
+/// Repeats an operation until its outcome is known, within a bound.
+async fn repeat<T>(operation: impl AsyncFn() -> Result<T, Failure>) -> Result<T, Failure> {
+    for _ in 0..600 {
         match operation().await {
-            Ok(done) => return Some(done),
-            Err(Failure::Refused(_) | Failure::Conflict(_) | Failure::NotFound) => return None,
-            Err(_) => sleep(Duration::from_millis(100)).await,
+            Err(failure) if is_transient(&failure) => sleep(Duration::from_millis(100)).await,
+            outcome => return outcome,
         }
     }
-    None
+    operation().await
 }
 
-/// Checks the rules of the vouchers over all that happened.
-pub fn breaches(scheme: &Scheme, books: &Books, bank: Statement) -> Vec<String> {
-    let mut audit = Audit::new(scheme);
-    for event in &books.events {
-        audit.event(&jangbu_client::ChangeEvent {
-            timestamp: event.timestamp,
-            kind: EventKind::from_code(event.kind).expect("a kind"),
-            transfer: transfer_out(&event.transfer),
-            debit_account: account_out(&event.debit_account),
-            credit_account: account_out(&event.credit_account),
-        });
-    }
-    audit.finish(Some(bank)).breaches
+fn is_transient(failure: &Failure) -> bool {
+    matches!(failure, Failure::Ledger(_) | Failure::Bank(_) | Failure::PartlyDone(_))
 }
 
-/// A bank of which some answers never arrive, and some orders neither.
-#[derive(Clone)]
-struct ForgetfulBank {
-    books: Rc<SimulatedBank>,
-    rng: Rc<RefCell<Rng>>,
-}
-
-impl ForgetfulBank {
-    async fn ask<T>(&self, act: impl FnOnce(&SimulatedBank) -> T) -> Result<T, NoAnswer> {
-        let (delay, is_lost, is_late) = {
-            let mut rng = self.rng.borrow_mut();
-            (rng.below(30), rng.percent(LOST_PERCENT), rng.percent(LOST_PERCENT))
-        };
-        sleep(Duration::from_millis(delay)).await;
-        if is_lost {
-            return Err(NoAnswer);
+impl Record {
+    /// Checks the invariants of the vouchers against the final state of the ledger.
+    pub fn check(&self, books: &Books, recorder: &Recorder) {
+        let events: Vec<_> =
+            books.events.iter().filter(|event| event.transfer.ledger == self.scheme.ledger).copied().collect();
+        let mut audit = Audit::new(&self.scheme, &self.chart);
+        for event in events.iter().filter(|event| event.kind != EXPIRED) {
+            audit.transfer(&transfer_out(&event.transfer));
         }
-        let answer = act(&self.books);
-        if is_late { Err(NoAnswer) } else { Ok(answer) }
-    }
-}
-
-impl Bank for ForgetfulBank {
-    async fn take(&self, id: u128, _wallet: u128, amount: u128) -> Result<bool, NoAnswer> {
-        self.ask(|books| books.take(id, amount, id.is_multiple_of(7))).await
-    }
-
-    async fn give_back(&self, id: u128) -> Result<(), NoAnswer> {
-        self.ask(|books| books.give_back(id)).await
-    }
-
-    async fn pay_out(&self, id: u128, _wallet: u128, amount: u128) -> Result<(), NoAnswer> {
-        self.ask(|books| books.pay_out(id, amount)).await
-    }
-}
-
-/// A client whose calls are recorded for the auditor.
-struct Recorded {
-    recorder: Recorder,
-    client: Client,
-    number: u32,
-    retries: bool,
-}
-
-/// Records a call when it has ended, or when the service has.
-struct OpenCall<'a> {
-    recorder: &'a Recorder,
-    call: Call,
-}
-
-impl Drop for OpenCall<'_> {
-    fn drop(&mut self) {
-        self.recorder.call(Call { answered_ns: now_ns(), ..self.call.clone() });
-    }
-}
-
-impl Recorded {
-    async fn ask(&self, op: Op, level: Level) -> Result<Answer, ClientError> {
-        let answer = Answer::Unknown("the service has ended".into());
-        let call = Call {
-            client: self.number,
-            op,
-            level,
-            invoked_ns: now_ns(),
-            answered_ns: 0,
-            answer,
-            retried: self.retries,
-        };
-        let mut open = OpenCall { recorder: &self.recorder, call };
-        open.call.answer = client_adapter::call(&self.client, &open.call.op, level).await;
-        match open.call.answer.clone() {
-            answer @ (Answer::Written { .. } | Answer::Read { .. }) => Ok(answer),
-            Answer::Unavailable(message) => Err(ClientError::Unavailable { reason: String::new(), message }),
-            answer => Err(ClientError::OutcomeUnknown { ids: Vec::new(), message: describe(&answer) }),
+        let false_responses = |exchanges| responses::check(exchanges, &events, &self.bank, &self.scheme);
+        let found = [
+            ("the_bank_pays_only_what_is_due", payouts::overpaid(&self.bank, &events)),
+            ("the_bank_agrees_with_the_ledger", payouts::differences(&self.bank, &events)),
+            ("vouchers_keep_their_terms", audit.finish(Some(self.bank.statement())).breaches),
+            ("voucher_responses_are_true", self.exchanges.as_deref().map(false_responses).unwrap_or_default()),
+        ];
+        for (invariant, texts) in found {
+            // More say nothing new.
+            texts.into_iter().take(5).for_each(|text| recorder.violation(invariant, text));
         }
-    }
-
-    async fn read<T>(&self, op: Op, level: Level, rows: impl FnOnce(Rows, u64) -> T) -> Result<Read<T>, ClientError> {
-        match self.ask(op, level).await? {
-            Answer::Read { log_index, timestamp, staleness_ns, rows: found, scanned_to } => {
-                Ok(Read { at: ReadAt { log_index, term: 0, timestamp, staleness_ns }, value: rows(found, scanned_to) })
-            }
-            answer => panic!("a read was answered with {answer:?}"),
-        }
-    }
-
-    async fn page(
-        &self,
-        filter: &product::AccountFilter,
-        level: Level,
-    ) -> Result<Read<Page<product::Transfer>>, ClientError> {
-        let page = |rows, scanned_to| Page { items: transfers(rows), scanned_to };
-        self.read(Op::AccountTransfers(account_filter_in(filter)), level, page).await
+        races::mark_cancels_above_cap(&events, &self.scheme, recorder);
     }
 }
 
-impl Ledger for Recorded {
-    async fn open_accounts(&self, accounts: &[product::Account]) -> Result<(), ClientError> {
-        let op = Op::CreateAccounts(accounts.iter().map(account_in).collect());
-        self.ask(op, Level::Linearizable).await.map(drop)
-    }
-
-    async fn create_transfers(
-        &self,
-        transfers: &[product::Transfer],
-    ) -> Result<Vec<CreateTransferStatus>, ClientError> {
-        let op = Op::CreateTransfers(transfers.iter().map(transfer_in).collect());
-        let Answer::Written { results, .. } = self.ask(op, Level::Linearizable).await? else {
-            panic!("a write is answered with its results");
-        };
-        let status = |result: &Outcome| CreateTransferStatus::from_code(result.status).expect("a status");
-        Ok(results.iter().map(status).collect())
-    }
-
-    async fn accounts(&self, ids: &[product::AccountId]) -> Result<Vec<product::Account>, ClientError> {
-        let op = Op::LookupAccounts(ids.iter().map(|id| id.0).collect());
-        Ok(self.read(op, Level::Linearizable, |rows, _| accounts(rows)).await?.value)
-    }
-
-    async fn balances(&self, ids: &[product::AccountId]) -> Result<Read<Vec<product::Account>>, ClientError> {
-        let op = Op::LookupAccounts(ids.iter().map(|id| id.0).collect());
-        self.read(op, Level::Local, |rows, _| accounts(rows)).await
-    }
-
-    async fn transfers(&self, ids: &[TransferId]) -> Result<Vec<product::Transfer>, ClientError> {
-        let op = Op::LookupTransfers(ids.iter().map(|id| id.0).collect());
-        Ok(self.read(op, Level::Linearizable, |rows, _| transfers(rows)).await?.value)
-    }
-
-    async fn account_transfers(
-        &self,
-        filter: &product::AccountFilter,
-    ) -> Result<Read<Page<product::Transfer>>, ClientError> {
-        self.page(filter, Level::Linearizable).await
-    }
-
-    async fn statement(&self, filter: &product::AccountFilter) -> Result<Read<Page<product::Transfer>>, ClientError> {
-        self.page(filter, Level::Local).await
-    }
+/// The holding cap on the day of every run.
+fn holding_cap(scheme: &Scheme) -> u128 {
+    scheme.on(Day::at(EPOCH_NS)).holding_cap.into()
 }
 
-fn accounts(rows: Rows) -> Vec<product::Account> {
-    match rows {
-        Rows::Accounts(rows) => rows.iter().map(account_out).collect(),
-        rows => panic!("accounts were asked for, not {rows:?}"),
-    }
+/// What a wallet holds, open purchases and card payments included.
+fn holding(wallet: &Account) -> u128 {
+    wallet.credits_posted + wallet.credits_pending - wallet.debits_posted
 }
 
-fn transfers(rows: Rows) -> Vec<product::Transfer> {
-    match rows {
-        Rows::Transfers(rows) => rows.iter().map(transfer_out).collect(),
-        rows => panic!("transfers were asked for, not {rows:?}"),
-    }
+fn is_wallet(account: &Account) -> bool {
+    account.code == Kind::Wallet as u16
 }

@@ -190,7 +190,35 @@ impl Generator {
         (op, level)
     }
 
-    fn id(&mut self) -> u128 {
+    /// The next request of a caller that shares its client: mostly of a shape that is batched, or just not.
+    pub fn small_request(&mut self) -> (Op, Level) {
+        let level = match self.rng.below(4) {
+            0 => Level::Local,
+            1 => Level::Bounded { max_ms: *self.rng.pick(&[50, 5_000]) },
+            _ => Level::Linearizable,
+        };
+        match self.rng.below(20) {
+            0 => {
+                let open_chain = Transfer { flags: tf::LINKED, ..self.payment() };
+                (Op::CreateTransfers(vec![self.payment(), open_chain]), Level::Linearizable)
+            }
+            1..6 => {
+                let count = self.rng.range(1, 3);
+                let known_or_absent = |_| if self.rng.percent(80) { self.anyone() } else { self.id() };
+                (Op::LookupAccounts((0..count).map(known_or_absent).collect()), level)
+            }
+            6..11 => {
+                // A node refuses the account 0, and with it the whole request.
+                let account_id = if self.rng.percent(8) { 0 } else { self.anyone() };
+                let both = AccountFilter { debits: true, credits: true, reversed: true, ..AccountFilter::default() };
+                (Op::AccountTransfers(AccountFilter { account_id, limit: self.rng.range(1, 4) as u32, ..both }), level)
+            }
+            _ => self.request(),
+        }
+    }
+
+    /// An id that no request has had.
+    pub fn id(&mut self) -> u128 {
         self.ids += 1;
         (u128::from(self.client) + 1) << 64 | self.ids
     }
@@ -525,7 +553,7 @@ mod tests {
         let plan = ClientPlan { habits: HABITS.into(), think_ms: 1, events_max: 12 };
         let mut generator = Generator::new(0, plan, seed, workload.clone());
         let mut rng = Rng::new(seed, "times");
-        let (mut books, mut model) = (product::Books::new(), Model::default());
+        let (mut books, mut model) = (product::Books::new(product::HashKey::new([1; 16])), Model::default());
         let mut time = 1_000_000_000_000u64;
         let founding = workload.borrow().initial_requests();
         for index in 0..requests {

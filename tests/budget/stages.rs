@@ -14,13 +14,13 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use jangbu_ledger::{Account, AccountId, Amount, Books, CreateTransferStatus, Transfer, TransferId};
+use jangbu_ledger::{Account, AccountId, Amount, Books, CreateTransferStatus, HashKey, Transfer, TransferId};
 use jangbu_proto::batch::{Batch, BatchBuilder, EventResult, Operation, Replies, RepliesBuilder};
 use jangbu_proto::convert;
 use jangbu_proto::jangbu::v1;
 use jangbu_raft_store::{
-    Command, Entry, Fatal, LogConfig, LogSetup, LogStore, StateConfig, Store, StoreConfig, StoreEnv, TypeConfig,
-    blocking::Lanes, log_id, vfs::StdVfs,
+    ChecksumKey, Command, Entry, Fatal, Keys, LogConfig, LogSetup, LogStore, StateConfig, Store, StoreConfig, StoreEnv,
+    TypeConfig, blocking::Lanes, log_id, vfs::StdVfs,
 };
 use openraft::EntryPayload;
 use openraft::storage::{IOFlushed, RaftLogStorage as _};
@@ -93,7 +93,7 @@ fn decode(rounds: u64) {
 }
 
 fn apply(rounds: u64) {
-    let mut books = Books::new();
+    let mut books = Books::new(HashKey::new([1; 16]));
     books.advance(TIME);
     let accounts: Vec<Account> = (0..ACCOUNTS_COUNT).map(account).collect();
     for accounts in accounts.chunks(1_000) {
@@ -136,7 +136,13 @@ async fn log_record(rounds: u64) {
     let folder = tempfile::tempdir().expect("a folder to write to");
     // Segments that a short run fills.
     let config = LogConfig { segment_bytes: 1 << 20, ..LogConfig::default() };
-    let setup = LogSetup { dir: folder.path().join("log"), group: 0, config, must_exist: false };
+    let setup = LogSetup {
+        dir: folder.path().join("log"),
+        group: 0,
+        config,
+        must_exist: false,
+        new_key: ChecksumKey::new([1; 16]),
+    };
     let lanes = Arc::new(Lanes::new("budget"));
     let mut log = LogStore::open(setup, Arc::new(StdVfs), lanes, Fatal::default()).await.expect("a log");
     for round in 0..rounds {
@@ -170,6 +176,7 @@ async fn open(folder: &Path) -> Store {
         node_id: 1,
         data_dir: folder.to_owned(),
         new_incarnation: [1; 16],
+        new_keys: Keys::new([2; 16], [3; 16]),
         group: 0,
         log: LogConfig::default(),
         state: StateConfig { flush_events: FLUSH_EVENTS, ..StateConfig::default() },

@@ -15,8 +15,8 @@ use jangbu_proto::{
     token::BearerToken,
 };
 use jangbu_tests::{
-    ACCOUNTS, Certs, Cluster, Consistency, LEDGER, NodeClient, Settings, Workload, check_history, open_accounts,
-    payment, until,
+    ACCOUNTS, Addresses, Certs, Cluster, Consistency, LEDGER, NodeClient, Settings, Workload, check_history,
+    open_accounts, payment, until,
 };
 use jangbu_transport::{CertificateFiles, Channel, Http2Settings, Transport, channel};
 use prost::Message as _;
@@ -53,6 +53,7 @@ fn promised(call: &str) -> Option<&'static [&'static str]> {
         | "cluster.v1.Operator/Identify"
         | "cluster.v1.Operator/Verify"
         | "cluster.v1.Operator/Audit"
+        | "cluster.v1.Operator/ListQuotas"
         | "cluster.v1.Operator/ListTokens" => &["operator", "auditor", "admin"],
         "cluster.v1.Operator/CreateToken" | "cluster.v1.Operator/RevokeToken" => &["admin"],
         "cluster.v1.Operator/Initialize"
@@ -67,6 +68,7 @@ fn promised(call: &str) -> Option<&'static [&'static str]> {
         | "cluster.v1.Operator/ReadSnapshot"
         | "cluster.v1.Operator/ReadLog"
         | "cluster.v1.Operator/RecordBackup"
+        | "cluster.v1.Operator/SetQuota"
         | "cluster.v1.Operator/TakeSnapshot" => &["operator", "admin"],
         "grpc.reflection.v1.ServerReflection/ServerReflectionInfo" => &ROLES,
         _ => return None,
@@ -122,6 +124,11 @@ async fn every_call_is_refused_to_a_client_that_was_not_granted_it() {
             }
             tried += 1;
         }
+    }
+    let tenant = client_of(&cluster, &certs, Some(certs.client("tenant", "operator,admin", "7")));
+    for call in calls.iter().filter(|call| promised(call) == Some(&["operator", "admin"])) {
+        let refused = make(&tenant, call).await.unwrap_or_else(|| panic!("a tenant may call {call}"));
+        assert_eq!(reason::details(&refused).reason, reason::LEDGER_NOT_GRANTED, "{call}: {refused:?}");
     }
     tried += every_call_with_tokens(&cluster, &certs, &calls).await;
     println!("{} calls, {tried} times tried", calls.len());
@@ -179,13 +186,13 @@ pub(crate) async fn knows_tokens(cluster: &Cluster) {
 }
 
 /// A token whose secret is the beginning of its name.
-fn bearer(name: &str) -> BearerToken {
+pub(crate) fn bearer(name: &str) -> BearerToken {
     let mut secret = [0x5e; 32];
     secret[..name.len()].copy_from_slice(name.as_bytes());
     BearerToken::new(name, secret).expect("a name")
 }
 
-async fn create(admin: &NodeClient, token: &BearerToken, role: &str, ledgers: Vec<u32>, expires_at: u64) {
+pub(crate) async fn create(admin: &NodeClient, token: &BearerToken, role: &str, ledgers: Vec<u32>, expires_at: u64) {
     let role = cluster::Role::from_str_name(&format!("ROLE_{}", role.to_uppercase())).expect("a role").into();
     let (token_id, secret_hash) = (token.id().to_owned(), token.hash().to_vec().into());
     let token = cluster::Token { token_id, secret_hash, role, ledgers, expires_at, ..Default::default() };
@@ -281,14 +288,13 @@ async fn an_operator_of_some_ledgers_neither_backs_up_nor_exports_the_books_of_a
     let mut cluster = Cluster::start_with(ONE).await;
     let certs = cluster.certs.clone().expect("it is secured");
     // Without credentials, or at another port: the node runs, and says what is wrong.
-    let http = cluster.node(1).addresses.http.clone();
+    let Addresses { client, http, .. } = cluster.node(1).addresses.clone();
     for (code, arguments, expected) in [
-        (DENIED, &["cluster", "health"][..], "the node speaks TLS"),
+        (DENIED, &["cluster", "health", "--endpoints", &client], "the node speaks TLS"),
         (CONFLICT, &["cluster", "health", "--endpoints", &http], "client port"),
         (CONFLICT, &["account", "list", "--endpoints", &http], "client port"),
     ] {
-        let told = exits(code, &cluster, arguments);
-        let (said, complained) = (String::from_utf8_lossy(&told.stdout), String::from_utf8_lossy(&told.stderr));
+        let (said, complained) = crate::backup::code(code, arguments);
         assert!(complained.contains(expected) && !said.contains("leader"), "{arguments:?}: {said}{complained}");
     }
     let authority = certs.dir.join("client-authority.crt").display().to_string();
@@ -301,7 +307,7 @@ async fn an_operator_of_some_ledgers_neither_backs_up_nor_exports_the_books_of_a
         for command in [["backup", "run", &place], ["export", &out, "--timeout=10s"]] {
             let told = exits(expected, &cluster, &[&credentials[..], &command[..]].concat());
             let complained = String::from_utf8_lossy(&told.stderr);
-            assert!(expected == WELL || complained.contains("this reads all ledgers"), "{complained}");
+            assert!(expected == WELL || complained.contains("this needs a grant of all ledgers"), "{complained}");
             assert_eq!(
                 std::path::Path::new(&out).join("manifest.json").exists(),
                 expected == WELL && command[0] == "export"
@@ -521,7 +527,7 @@ async fn certificates_are_replaced_under_load_without_a_dropped_request() {
     for id in cluster.ids() {
         certs.make(&["node", &id.to_string(), "--host", "127.0.0.1", "--days", "30", "--renew"]);
     }
-    let fresh = |id: u64| NodeClient::new(cluster.transport(), &cluster.node(id).addresses.client);
+    let fresh = |id: u64| cluster.client_at(&cluster.node(id).addresses.client);
     for (id, old) in cluster.ids().into_iter().zip(expiries) {
         until(format!("node {id} shows its new certificate"), async || (expiry(id) < old).then_some(())).await;
         assert!(fresh(id).status().await.is_ok());
@@ -636,7 +642,7 @@ async fn a_node_is_identified_by_its_certificate_alone() {
     let refused = peer(Arc::new(node_2.to_node(3))).pre_vote(vote_as(2)).await.unwrap_err();
     assert!(refused.message().contains("expected node 3 of cluster test"), "{refused:?}");
     // A client's certificate is not accepted between nodes, nor one of another authority, nor none.
-    let client = certs.peer_transport(certs.files("client-everybody"));
+    let client = certs.peer_transport(certs.client("boss", "admin", "all"));
     until_refused_for_its_certificate(peer(Arc::new(client)), vote_as(2)).await;
     let elsewhere = Certs::new(&certs.dir.join("elsewhere"));
     elsewhere.node(2);

@@ -2,15 +2,19 @@
 
 use std::{
     fs,
+    os::unix::fs::PermissionsExt as _,
     path::{Path, PathBuf},
     process::{Command, Output},
 };
 
 use hyper::server::conn::http1;
 use hyper_util::rt::TokioIo;
-use jangbu_proto::cluster::v1::StatusReply;
+use jangbu_proto::{
+    cluster::v1::{EntryId, ReadLogRequest, StatusReply},
+    reason,
+};
 use jangbu_tests::{
-    Cluster, Payments, Process, Settings, Signal, Sizes, Storage, StorageFault, Workload, check_history, damage,
+    Cluster, DEADLINE, Payments, Process, Settings, Signal, Storage, StorageFault, Workload, check_history, damage,
     jangbu, replicas_agree, until,
 };
 use s3s::{auth::SimpleAuth, service::S3ServiceBuilder};
@@ -41,21 +45,8 @@ impl Bank {
 
     /// Archives continuously, as an operator would.
     pub(crate) fn follow(&self, log: &str) -> Process {
-        let ids = self.cluster.ids();
-        let endpoints: Vec<&str> = ids.iter().map(|id| self.cluster.node(*id).addresses.client.as_str()).collect();
-        let arguments = [
-            "backup",
-            "run",
-            &self.place(),
-            "--follow",
-            "--every",
-            "200ms",
-            "-o",
-            "json",
-            "--endpoints",
-            &endpoints.join(","),
-        ];
-        Process::start(&jangbu(), &arguments, &self.place.with_file_name(log))
+        let arguments = ["backup", "run", &self.place(), "--follow", "--every", "200ms", "-o", "json"];
+        self.cluster.start_command(&self.cluster.ids(), &arguments, &self.place.with_file_name(log))
     }
 
     fn list(&self) -> Value {
@@ -76,8 +67,7 @@ impl Bank {
 
     /// The environment variables of a command that uses the cluster and a storage.
     fn with_storage(&self, storage: [(&'static str, String); 5]) -> Vec<(&'static str, String)> {
-        let endpoints = ("JANGBU_ENDPOINTS", self.cluster.node(1).addresses.client.clone());
-        storage.into_iter().chain([endpoints]).collect()
+        storage.into_iter().chain(self.cluster.environment(&[1], &["backup"])).collect()
     }
 }
 
@@ -552,7 +542,7 @@ async fn what_a_backup_command_cannot_do_it_says_and_what_to_do_next() {
     assert!(said.contains("use an id above 1"), "{said}");
 
     // Another cluster's backups don't belong here.
-    let other = Cluster::start_with(Settings { nodes_count: 1, sizes: Sizes::Small, tls: false }).await;
+    let other = Cluster::start_with(Settings { nodes_count: 1, ..Settings::default() }).await;
     let refused = exits(CONFLICT, &other, &["backup", "run", &place]);
     assert!(String::from_utf8_lossy(&refused.stderr).contains("holds backups of cluster"), "{refused:?}");
 
@@ -569,6 +559,88 @@ async fn what_a_backup_command_cannot_do_it_says_and_what_to_do_next() {
     bank.archives(bank.status().await.applied_index).await;
     follower.signal(Signal::Interrupt);
     follower.ended("of Ctrl-C").await.assert_clean();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_gap_or_a_deleted_end_fails_restore_and_drill_and_a_damaged_record_blocks_nothing() {
+    let bank = Bank::open(1).await;
+    knows_tokens(&bank.cluster).await;
+    let (place, workload) = (bank.place(), Workload::start(&bank.cluster).await);
+    exits(WELL, &bank.cluster, &["backup", "run", &place]);
+    workload.until_progress(20, "between two full backups").await;
+    let follower = bank.follow("archiver.log");
+    until("it follows", async || follower.output().contains("archived_to").then_some(())).await;
+    for _ in 0..3 {
+        workload.until_progress(20, "for another segment").await;
+        bank.archives(bank.status().await.applied_index).await;
+    }
+    workload.stop().await;
+    follower.signal(Signal::Terminate);
+    follower.ended("it was told to").await.assert_clean();
+    let sorted = |folder: &str| {
+        let mut files = damage::files_under(&bank.place.join(folder));
+        files.sort();
+        files
+    };
+    let (fulls, segments) = (sorted("full"), sorted("log"));
+    let into = bank.place.with_file_name("into").display().to_string();
+    let aside = bank.place.with_file_name("aside");
+    exits(WELL, &bank.cluster, &["backup", "verify", &place]);
+
+    let before_last = &segments[segments.len() - 2];
+    fs::rename(before_last, &aside).expect("it is there");
+    let end = bank.list()["backups"][1]["restorable_to"].to_string();
+    let (_, refused) = code(UNHEALTHY, &restore(&place, &into, &[]));
+    assert!(refused.contains(&format!("--index {end}")), "{refused}");
+    code(UNHEALTHY, &["backup", "drill", &place]);
+    assert!(bank.list()["faults"].to_string().contains("are missing between two segments"));
+    json(&restore(&place, &into, &["--index", &end]));
+    for private in [&bank.place, &fulls[0], Path::new(&into), &bank.cluster.node(1).data.join("identity")] {
+        let mode = fs::metadata(private).expect("it is there").permissions().mode();
+        assert_eq!(mode & 0o077, 0, "others may read {}", private.display());
+    }
+    fs::remove_dir_all(&into).expect("it was made");
+    fs::rename(&aside, before_last).expect("it is there");
+
+    let last = segments.last().expect("there are some");
+    fs::rename(last, &aside).expect("it is there");
+    for command in ["verify", "drill"] {
+        let refused = exits(UNHEALTHY, &bank.cluster, &["backup", command, &place]);
+        assert!(String::from_utf8_lossy(&refused.stderr).contains("but it was archived to entry"), "{refused:?}");
+    }
+    fs::rename(&aside, last).expect("it is there");
+
+    damage::flip(&fulls[0], 60);
+    let stray = bank.place.join("full/stray");
+    fs::write(&stray, "stray").expect("the folder takes files");
+    assert_eq!(bank.list()["faults"].as_array().map(Vec::len), Some(2));
+    code(UNHEALTHY, &["backup", "verify", &place]);
+    json(&restore(&place, &into, &[]));
+    exits(WELL, &bank.cluster, &["backup", "run", &place]);
+    // No piece is reused unread, and no older backup is removed in favour of a damaged one.
+    sorted("files").iter().for_each(|piece| damage::flip(piece, 30));
+    code(UNHEALTHY, &["backup", "prune", &place, "--keep", "1"]);
+    exits(WELL, &bank.cluster, &["backup", "run", &place]);
+    json(&["backup", "prune", &place, "--keep", "1"]);
+    fs::remove_file(stray).expect("prune leaves what it can't date");
+    code(WELL, &["backup", "verify", &place]);
+    assert!(!fulls[0].exists(), "a damaged record is pruned like another");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_without_a_quorum_ends_the_log_stream_instead_of_looking_idle() {
+    let mut bank = Bank::open(3).await;
+    let status = bank.status().await;
+    let after = Some(EntryId { term: status.term, node_id: status.leader_id, index: status.applied_index });
+    let log = bank.cluster.client(1).operator().read_log(ReadLogRequest { after, follow: true }).await;
+    let mut log = log.expect("it serves").into_inner();
+    [2, 3].into_iter().for_each(|id| bank.cluster.node_mut(id).kill());
+    let ended = async {
+        while log.message().await?.is_some() {}
+        Ok::<_, tonic::Status>(())
+    };
+    let ended = tokio::time::timeout(DEADLINE, ended).await.expect("the stream ends").expect_err("with an error");
+    assert_eq!(reason::details(&ended).reason, reason::STALE, "{ended:?}");
 }
 
 #[derive(Debug, Clone, Copy)]

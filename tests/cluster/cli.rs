@@ -74,7 +74,7 @@ async fn by_command_a_member_that_moved_is_found_again_and_no_stranger_at_its_ad
     until("the fresh node answers", async || cluster.client(4).status().await.ok()).await;
     let stranger = cluster.detach(4);
     exits(CONFLICT, &cluster, &["member", "update", &stranger.addresses.peer]);
-    let foreign = Cluster::start_with(Settings { nodes_count: 1, ..Settings::default() }).await;
+    let foreign = cluster.start_foreign().await;
     exits(CONFLICT, &cluster, &["member", "update", &foreign.node(1).addresses.peer]);
 
     exits(WELL, &cluster, &["member", "update", &peer]);
@@ -98,7 +98,7 @@ async fn by_command_a_cluster_whose_nodes_have_all_moved_finds_itself_again() {
     let workload = Workload::start_at(&cluster, &cluster.ids(), Payments::default()).await;
     workload.until_progress(100, "before anything happens").await;
     let history = workload.stop().await;
-    let foreign = Cluster::start_with(Settings { nodes_count: 1, ..Settings::default() }).await;
+    let foreign = cluster.start_foreign().await;
     cluster.kill_all();
     for id in cluster.ids() {
         cluster.node_mut(id).change_addresses(Sizes::Small);
@@ -165,6 +165,24 @@ async fn a_node_that_may_open_too_few_files_for_its_connections_says_so_when_it_
     node.kill();
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_quota_is_set_by_command_refuses_an_account_and_is_in_the_audit_trail() {
+    let cluster = Cluster::start_with(Settings { nodes_count: 1, ..Settings::default() }).await;
+    crate::access_control::knows_tokens(&cluster).await;
+    let printed = |arguments: &[&str]| String::from_utf8(exits(WELL, &cluster, arguments).stdout).unwrap();
+    let create = ["account", "create", "--ledger", "77", "--code", "1"];
+    printed(&["quota", "set", "accounts", "1", "--ledger", "77"]);
+    printed(&create);
+    let refused = String::from_utf8(exits(CONFLICT, &cluster, &create).stderr).unwrap();
+    assert!(refused.contains("ledger 77 has reached its quota of accounts"), "{refused}");
+    let rows: serde_json::Value = serde_json::from_str(&printed(&["quota", "show", "-o", "json"])).unwrap();
+    let full = serde_json::json!({"resource": "accounts", "ledger": "77", "used": 1, "max": 1, "is_default": false});
+    assert!(rows.as_array().unwrap().contains(&full), "{rows}");
+    printed(&["quota", "set", "accounts", "default", "--ledger", "77"]);
+    printed(&create);
+    assert!(printed(&["audit", "list"]).contains("quota set"));
+}
+
 pub(crate) fn exits(expected: i32, cluster: &Cluster, arguments: &[&str]) -> Output {
     exits_at(expected, cluster, &cluster.ids(), arguments)
 }
@@ -191,8 +209,7 @@ pub(crate) fn ask(cluster: &Cluster, arguments: &[&str]) -> Output {
 
 /// The same with the endpoints of these nodes only.
 pub(crate) fn ask_at(cluster: &Cluster, nodes: &[u64], arguments: &[&str]) -> Output {
-    let endpoints: Vec<&str> = nodes.iter().map(|id| cluster.node(*id).addresses.client.as_str()).collect();
-    let command = || Command::new(jangbu()).args(arguments).env("JANGBU_ENDPOINTS", endpoints.join(",")).output();
+    let command = || Command::new(jangbu()).args(arguments).envs(cluster.environment(nodes, arguments)).output();
     // Clients may be running on this runtime meanwhile.
     tokio::task::block_in_place(command).expect("the command starts")
 }

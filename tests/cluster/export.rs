@@ -6,13 +6,13 @@ use jangbu_ledger::{
     Account, AccountFlags, AccountId, Amount, CreateAccountStatus, CreateTransferStatus, Transfer, TransferFlags,
     TransferId,
 };
-use jangbu_tests::{Cluster, Consistency, Process, Settings, Signal, Workload, damage, jangbu, until};
+use jangbu_tests::{Cluster, Consistency, Settings, Signal, Workload, damage, until};
 use serde_json::Value;
 
 use crate::backup::{code, json};
 use crate::cli::{CONFLICT, UNAVAILABLE, UNHEALTHY, USAGE, WELL, exits};
 
-const ONE: Settings = Settings { nodes_count: 1, sizes: jangbu_tests::Sizes::Small, tls: false };
+const ONE: Settings = Settings { nodes_count: 1, sizes: jangbu_tests::Sizes::Small, tls: true };
 const PATIENCE: Duration = Duration::from_secs(10);
 
 #[tokio::test(flavor = "multi_thread")]
@@ -87,8 +87,8 @@ async fn what_is_broken_off_or_altered_is_never_taken_for_an_export() {
     let (out, work) = (folder.join("out"), folder.join("out.exporting"));
     let out_text = out.display().to_string();
     let endpoints = bank.node(1).addresses.client.clone();
-    let slowly = ["export", &out_text, "--rate", "1", "--endpoints", &endpoints];
-    let half = || Process::start(&jangbu(), &slowly, &folder.with_file_name("export.log"));
+    let slowly = ["export", &out_text, "--rate", "1"];
+    let half = || bank.start_command(&[1], &slowly, &folder.with_file_name("export.log"));
     let begun = async || until("it reads", async || damage::files_under(&work).len().gt(&2).then_some(())).await;
 
     let export = half();
@@ -102,7 +102,7 @@ async fn what_is_broken_off_or_altered_is_never_taken_for_an_export() {
     assert!(!out.exists(), "half an export has no name");
     // The next export removes what an interrupted one left; other files in the folder stay.
     fs::write(work.join("notes.txt"), "mine").expect("the folder takes more");
-    let (_, refused) = code(CONFLICT, &slowly);
+    let refused = String::from_utf8_lossy(&exits(CONFLICT, &bank, &slowly).stderr).into_owned();
     assert!(refused.contains("notes.txt is no part of an export"), "{refused}");
     fs::remove_file(work.join("notes.txt")).expect("it stayed");
     exits(WELL, &bank, &["export", &out_text]);

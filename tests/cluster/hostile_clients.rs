@@ -2,25 +2,34 @@
 
 use std::{
     io,
+    path::Path,
     time::{Duration, Instant},
 };
 
 use bytes::Bytes;
-use futures_util::future::join_all;
+use futures_util::{future::join_all, stream};
+use h2::{SendStream, client::ResponseFuture};
 use jangbu_ledger::{Account, AccountId};
 use jangbu_proto::{
-    jangbu::v1::{QueryAccountsRequest, QueryFilter},
+    jangbu::v1::{
+        AccountFilter, GetAccountTransfersRequest, HistoriesRequest, QueryAccountsRequest, QueryFilter, SubmitRequest,
+        Uint128,
+    },
     reason,
 };
 use jangbu_tests::{
-    Cluster, Consistency, DEADLINE, LEDGER, NodeClient, Settings, Sizes, Workload, check_history, until,
+    Cluster, Consistency, DEADLINE, LEDGER, NodeClient, Process, Settings, Sizes, Workload, check_history, jangbud,
+    until,
 };
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::{TcpSocket, TcpStream},
     time::timeout,
 };
-use tonic::codegen::http::{Request, Version};
+use tonic::{
+    Code,
+    codegen::http::{Request, Version},
+};
 
 /// The most memory that an attack may cost: far more than any of these tests needs, far less than what is tried.
 const GROWTH_MAX_KIB: u64 = 400 * 1024;
@@ -48,8 +57,16 @@ async fn assert_harmless(mut cluster: Cluster, harm: impl AsyncFnOnce(&Cluster))
 }
 
 fn memory_kib(cluster: &Cluster) -> u64 {
+    status_kib(cluster, "VmRSS:")
+}
+
+fn peak_memory_kib(cluster: &Cluster) -> u64 {
+    status_kib(cluster, "VmHWM:")
+}
+
+fn status_kib(cluster: &Cluster, field: &str) -> u64 {
     let status = std::fs::read_to_string(format!("/proc/{}/status", cluster.node(1).pid())).expect("it runs");
-    let line = status.lines().find(|line| line.starts_with("VmRSS:")).expect("Linux says so");
+    let line = status.lines().find(|line| line.starts_with(field)).expect("Linux says so");
     line.split_whitespace().nth(1).and_then(|number| number.parse().ok()).expect("a number")
 }
 
@@ -57,11 +74,18 @@ type Sender = h2::client::SendRequest<Bytes>;
 
 /// A bare HTTP/2 connection, and how it ends.
 async fn http2(address: &str, window: u32) -> (Sender, tokio::task::JoinHandle<Result<(), h2::Error>>) {
-    let io = TcpStream::connect(address).await.expect("the port is open");
+    let io = connect_from_elsewhere(address).await.expect("the port is open");
     let mut builder = h2::client::Builder::new();
     builder.initial_window_size(window).max_concurrent_reset_streams(100_000);
     let (sender, connection) = builder.handshake::<_, Bytes>(io).await.expect("HTTP/2 is spoken");
     (sender, tokio::spawn(connection))
+}
+
+/// From another address than the workload's: without TLS, that is another identity.
+async fn connect_from_elsewhere(address: &str) -> io::Result<TcpStream> {
+    let socket = TcpSocket::new_v4()?;
+    socket.bind("127.0.0.2:0".parse().expect("an address"))?;
+    socket.connect(address.parse().expect("an address")).await
 }
 
 /// The ports for gRPC and for the HTTP API.
@@ -273,6 +297,158 @@ async fn messages_that_are_begun_and_not_ended_cost_a_bounded_amount_and_end_the
     .await;
 }
 
+const MESSAGE_BYTES_MAX: usize = 4 << 20;
+
+/// A gRPC message of these bytes.
+fn framed_bytes(message: &[u8]) -> Bytes {
+    [&[0][..], &(message.len() as u32).to_be_bytes(), message].concat().into()
+}
+
+/// Begins a call with these bytes. `None`: the connection is closed.
+async fn send(
+    sender: &Sender,
+    call: Request<()>,
+    bytes: Bytes,
+    ends: bool,
+) -> Option<(ResponseFuture, SendStream<Bytes>)> {
+    let (answer, mut body) = sender.clone().ready().await.ok()?.send_request(call, false).ok()?;
+    body.send_data(bytes, ends).ok()?;
+    Some((answer, body))
+}
+
+/// The code that a call on a new connection fails with.
+async fn code_of(cluster: &Cluster, call: Request<()>, bytes: Bytes, ends: bool) -> Code {
+    let (sender, _ended) = http2(&cluster.node(1).addresses.client, 65_535).await;
+    let (answer, _body) = send(&sender, call, bytes, ends).await.expect("it is sent");
+    let (head, mut body) = timeout(DEADLINE, answer).await.expect("it is ended").expect("an answer").into_parts();
+    let status = match head.headers.contains_key("grpc-status") {
+        true => head.headers,
+        false => timeout(DEADLINE, body.trailers()).await.expect("it is ended").unwrap().expect("it has no reply"),
+    };
+    Code::from_bytes(status["grpc-status"].as_bytes())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn lists_of_empty_elements_are_refused_before_they_are_decoded() {
+    let cluster = cluster("", false).await;
+    let before = peak_memory_kib(&cluster);
+    for (method, element) in [
+        ("CreateAccounts", &[0x0a, 0][..]),
+        ("CreateTransfers", &[0x0a, 0]),
+        ("LookupAccounts", &[0x0a, 0]),
+        ("LookupTransfers", &[0x0a, 0]),
+        ("GetAccountTransfers", &[0x1a, 0]),
+        ("Histories", &[0x0a, 2, 0x1a, 0]),
+    ] {
+        let message = framed_bytes(&element.repeat(MESSAGE_BYTES_MAX / element.len()));
+        let code = code_of(&cluster, call(&cluster, &format!("/jangbu.v1.Ledger/{method}")), message, true).await;
+        let grown = peak_memory_kib(&cluster) - before;
+        assert!(code == Code::InvalidArgument && grown < 64 << 10, "{method}: {code:?}; the node grew by {grown} KiB");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn unary_calls_that_are_left_open_and_idle_streams_are_ended() {
+    let cluster = cluster("unread_ms_max = 500", false).await;
+    let unary = [
+        "/jangbu.v1.Ledger/CreateTransfers",
+        "/cluster.v1.Operator/Status",
+        "/grpc.health.v1.Health/Check",
+        "/grpc.health.v1.Health/Watch",
+    ];
+    let calls = unary.into_iter().flat_map(|path| [(path, Bytes::new()), (path, framed_bytes(&[]))]);
+    let codes = calls.map(|(path, sent)| code_of(&cluster, call(&cluster, path), sent, false));
+    assert_eq!(join_all(codes).await, [Code::DeadlineExceeded; 8]);
+
+    let reflection = call(&cluster, "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo");
+    assert_eq!(code_of(&cluster, reflection, Bytes::new(), false).await, Code::Ok);
+    let mut replies = cluster.client(1).ledger().submit(stream::pending()).await.unwrap().into_inner();
+    let ended = timeout(DEADLINE, replies.message()).await.expect("it is ended").unwrap_err();
+    assert_eq!(reason::details(&ended).reason, reason::NOT_PROPOSED);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn compressed_messages_and_large_ones_for_health_and_operators_are_refused() {
+    let cluster = cluster("", false).await;
+    // An unknown field.
+    let padded = framed_bytes(&[0x78, 0].repeat(10_000));
+    for path in ["/grpc.health.v1.Health/Check", "/cluster.v1.Operator/Status"] {
+        assert_eq!(code_of(&cluster, call(&cluster, path), padded.clone(), true).await, Code::OutOfRange, "{path}");
+    }
+    let mut compressed = call(&cluster, "/jangbu.v1.Ledger/CreateTransfers");
+    compressed.headers_mut().insert("grpc-encoding", "gzip".parse().expect("a header"));
+    assert_eq!(code_of(&cluster, compressed, vec![1, 0, 0, 0, 0].into(), true).await, Code::Unimplemented);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_one_identity_leaves_on_many_connections_takes_bounded_memory() {
+    const CONNECTIONS: usize = 24;
+    assert_harmless(
+        cluster("connections_bytes_max = 67108864\nunread_ms_max = 600000", false).await,
+        async |cluster| {
+            let half_sent = framed_bytes(&vec![0; MESSAGE_BYTES_MAX]).slice(..MESSAGE_BYTES_MAX);
+            let answered =
+                framed(&SubmitRequest { records: vec![0; MESSAGE_BYTES_MAX - 100].into(), ..Default::default() });
+            let account_id = Some(Uint128 { high: 1, low: 1 });
+            let filter = Some(AccountFilter { account_id, limit: 1, flags: 3, ..Default::default() });
+            let query = Some(GetAccountTransfersRequest { filter, ..Default::default() });
+            let query = framed(&HistoriesRequest { query, deadline_ms: 0 });
+            // Its replies are never read, so its requests stay in HTTP/2's buffers.
+            let queued = Bytes::from(query.repeat(MESSAGE_BYTES_MAX / query.len()));
+            let before = peak_memory_kib(cluster);
+            for (method, bytes, window) in
+                [("CreateTransfers", half_sent, 65_535), ("Submit", answered, 65_535), ("Histories", queued, 0)]
+            {
+                let (mut connections, mut calls) = (Vec::new(), Vec::new());
+                for _ in 0..CONNECTIONS {
+                    let (sender, ended) = http2(&cluster.node(1).addresses.client, window).await;
+                    for _ in 0..4 {
+                        calls.push(
+                            send(&sender, call(cluster, &format!("/jangbu.v1.Ledger/{method}")), bytes.clone(), false)
+                                .await,
+                        );
+                    }
+                    connections.push((sender, ended));
+                }
+                let open_count = || connections.iter().filter(|(_, ended)| !ended.is_finished()).count();
+                until("most connections are closed", async || (open_count() <= CONNECTIONS / 4).then_some(())).await;
+                let grown = peak_memory_kib(cluster) - before;
+                println!("{method}: the node grew by {grown} KiB while 384 MiB were offered");
+                assert!(grown < 256 << 10, "{method}: the node grew by {grown} KiB");
+                connections.iter().for_each(|(_, ended)| ended.abort());
+            }
+        },
+    )
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn strangers_on_all_ports_neither_use_up_the_file_descriptors_nor_lock_others_out() {
+    const ALLOWED: usize = 500;
+    let cluster = Cluster::not_started(Settings { nodes_count: 1, ..Settings::default() });
+    let (config, addresses) = (&cluster.node(1).config, &cluster.node(1).addresses);
+    let command = format!("ulimit -n {ALLOWED}; exec '{}' --config '{}'", jangbud().display(), config.display());
+    let node = Process::start(Path::new("/bin/sh"), &["-c", &command], &config.with_extension("log"));
+    cluster.initialize().await;
+    let mut held = Vec::new();
+    for port in [&addresses.client, &addresses.api, &addresses.peer, &addresses.http] {
+        for _ in 0..150 {
+            held.push(connect_from_elsewhere(port).await.expect("the kernel lets it in"));
+        }
+    }
+    until("a new probe is answered", async || {
+        let mut probe = TcpStream::connect(&addresses.http).await.ok()?;
+        probe.write_all(b"GET /livez HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n").await.ok()?;
+        last_words(probe).await.starts_with("HTTP/1.1 200").then_some(())
+    })
+    .await;
+    jangbu_tests::until_ok("a new client is served", async || cluster.client_at(&addresses.client).status().await)
+        .await;
+    let open_count = std::fs::read_dir(format!("/proc/{}/fd", node.pid())).expect("it runs").count();
+    assert!(open_count < ALLOWED * 3 / 4 && !node.output().contains("Too many open files"), "{open_count} are open");
+    node.kill();
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn headers_beyond_all_bounds_are_refused() {
     assert_harmless(cluster("", false).await, async |cluster| {
@@ -299,9 +475,7 @@ async fn one_address_does_not_take_all_connections() {
     assert_harmless(cluster("connections_per_address_max = 20", false).await, async |cluster| {
         for port in ports(cluster) {
             let connect = async || -> io::Result<TcpStream> {
-                let socket = TcpSocket::new_v4()?;
-                socket.bind("127.0.0.2:0".parse().expect("an address"))?;
-                let mut io = socket.connect(port.parse().expect("an address")).await?;
+                let mut io = connect_from_elsewhere(port).await?;
                 let _ = io.write_all(PREFACE).await; // it may be closed already
                 Ok(io)
             };

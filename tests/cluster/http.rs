@@ -21,7 +21,7 @@ fn promised(method: &str, path: &str) -> Option<&'static [&'static str]> {
 }
 
 /// One request over HTTP/2: its status, and the JSON of its answer.
-async fn call(
+pub(crate) async fn call(
     transport: &Arc<dyn Transport>,
     address: &str,
     method: &str,

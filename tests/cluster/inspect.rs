@@ -184,10 +184,9 @@ async fn top_leaves_the_terminal_as_it_was() {
     let cluster = Cluster::start().await;
     for (how, typed) in [("q", "q"), ("Ctrl-C", "\x03")] {
         let (mut terminal, screen) = terminal();
-        let endpoint = &cluster.node(1).addresses.client;
         let both = || Stdio::from(screen.try_clone().expect("a file descriptor can be cloned"));
         let mut command = Command::new(jangbu());
-        command.args(["top", "--endpoints", endpoint]).stdin(both()).stdout(both()).stderr(both());
+        command.arg("top").envs(cluster.environment(&[1], &["top"])).stdin(both()).stdout(both()).stderr(both());
         let echoes_before = echoes(&terminal);
         let mut top = command.spawn().expect("the command starts");
         let mut drawn = String::new();

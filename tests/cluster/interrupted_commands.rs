@@ -64,6 +64,8 @@ const COMMANDS: &[(&str, Tried)] = &[
     ("token create", In("what_was_asked_for_and_not_answered_")),
     ("token list", Waiting("token list", UNCHANGED)),
     ("token revoke", Waiting("token revoke shop", UNCHANGED)),
+    ("quota show", Waiting("quota show", UNCHANGED)),
+    ("quota set", Waiting("quota set accounts 5", UNCHANGED)),
     ("member list", Waiting("member list", UNCHANGED)),
     ("member add", Waiting("member add 127.0.0.1:1", UNCHANGED)),
     ("member update", Waiting("member update 127.0.0.1:1", UNCHANGED)),
@@ -266,7 +268,7 @@ async fn what_was_asked_for_and_not_answered_is_said_to_be_done_perhaps_and_is_l
         pause(Signal::Resume);
         cluster.client(1).status().await.ok().filter(|status| status.ready)?;
         pause(Signal::Pause);
-        let mut running = typed(&cluster, &[1], &token, &log);
+        let mut running = cluster.start_command(&[1], &token, &log);
         // The file is written before the request is sent.
         until("it asks, or ends", async || (secret.exists() || running.exit_status().is_some()).then_some(())).await;
         secret.exists().then_some(running)
@@ -289,7 +291,7 @@ async fn what_was_asked_for_and_not_answered_is_said_to_be_done_perhaps_and_is_l
 
     cluster.move_leader(1).await;
     cluster.node(2).signal(Signal::Pause);
-    let running = typed(&cluster, &[1], &["leader", "move", "2"], &log);
+    let running = cluster.start_command(&[1], &["leader", "move", "2"], &log);
     // Whether it has sent the request by then can't be seen from outside.
     until("it listens", async || listens(running.pid()).then_some(())).await;
     let ended = interrupted(running, Signal::Interrupt).await;
@@ -333,11 +335,11 @@ async fn nodes_are_drained_replaced_and_removed_by_commands_that_are_interrupted
 
     // After its plan, which it prints first.
     for signal in [Signal::Interrupt, Signal::Terminate, Signal::Kill] {
-        broken_off(typed(&cluster, &nodes, &["node", "drain", "1"], &log), "afterwards", signal).await;
+        broken_off(cluster.start_command(&nodes, &["node", "drain", "1"], &log), "afterwards", signal).await;
         workload.until_progress(50, "while node 1 is drained, or isn't").await;
         typed_until_done(&cluster, &nodes, &["node", "drain", "1"]).await;
         assert!(cluster.status(1).await.draining);
-        broken_off(typed(&cluster, &nodes, &["node", "undrain", "1"], &log), "", signal).await;
+        broken_off(cluster.start_command(&nodes, &["node", "undrain", "1"], &log), "", signal).await;
         typed_until_done(&cluster, &nodes, &["node", "undrain", "1"]).await;
         assert!(!cluster.status(1).await.draining);
     }
@@ -348,7 +350,7 @@ async fn nodes_are_drained_replaced_and_removed_by_commands_that_are_interrupted
     cluster.node(4).signal(Signal::Pause);
     // Refused while a node on a busy machine doesn't serve; then it is repeated.
     until("it is interrupted while the new node is paused", async || {
-        let ended = broken_off(typed(&cluster, &nodes, &replace, &log), "afterwards", Signal::Interrupt).await;
+        let ended = broken_off(cluster.start_command(&nodes, &replace, &log), "afterwards", Signal::Interrupt).await;
         (ended.status.code() == Some(INTERRUPTED)).then_some(())
     })
     .await;
@@ -360,7 +362,7 @@ async fn nodes_are_drained_replaced_and_removed_by_commands_that_are_interrupted
         ("is drained", Signal::Kill),
     ];
     for (moment, signal) in moments {
-        broken_off(typed(&cluster, &nodes, &replace, &log), moment, signal).await;
+        broken_off(cluster.start_command(&nodes, &replace, &log), moment, signal).await;
         workload.until_progress(50, "between two attempts").await;
     }
     typed_until_done(&cluster, &[2, 3, 4], &replace).await;
@@ -368,7 +370,7 @@ async fn nodes_are_drained_replaced_and_removed_by_commands_that_are_interrupted
     workload.until_progress(100, "with the new node").await;
 
     let decommission = ["node", "decommission", "2", "--force"];
-    broken_off(typed(&cluster, &[3, 4], &decommission, &log), "afterwards", Signal::Interrupt).await;
+    broken_off(cluster.start_command(&[3, 4], &decommission, &log), "afterwards", Signal::Interrupt).await;
     typed_until_done(&cluster, &[3, 4], &decommission).await;
     cluster.detach(2).ended("it was removed").await.assert_gave_up_saying(&["was removed from the cluster"]);
     workload.until_progress(100, "with two").await;
@@ -377,12 +379,12 @@ async fn nodes_are_drained_replaced_and_removed_by_commands_that_are_interrupted
     check_history(&mut cluster, &history).await;
 
     // Commands that watch, or run until they are interrupted, end with success.
-    let watched = typed(&cluster, &[3, 4], &["events", "--follow"], &log);
+    let watched = cluster.start_command(&[3, 4], &["events", "--follow"], &log);
     broken_off(watched, " -> ", Signal::Interrupt).await.assert_clean();
-    let watched = typed(&cluster, &[3, 4], &["top", "-o", "json", "--interval", "100ms"], &log);
+    let watched = cluster.start_command(&[3, 4], &["top", "-o", "json", "--interval", "100ms"], &log);
     broken_off(watched, "leader_id", Signal::Terminate).await.assert_clean();
     let before = cluster.status(3).await.events_count;
-    let load = typed(&cluster, &[3, 4], &["load", "--duration", "60s", "--ledger", "9"], &log);
+    let load = cluster.start_command(&[3, 4], &["load", "--duration", "60s", "--ledger", "9"], &log);
     until("it pays", async || (cluster.status(3).await.events_count > before + 2_000).then_some(())).await;
     let ended = interrupted(load, Signal::Interrupt).await;
     ended.assert_clean();
@@ -414,11 +416,6 @@ async fn broken_off(mut running: Process, moment: &str, signal: Signal) -> Ended
     ended
 }
 
-fn typed(cluster: &Cluster, nodes: &[u64], arguments: &[&str], log: &Path) -> Process {
-    let endpoints: Vec<&str> = nodes.iter().map(|id| cluster.node(*id).addresses.client.as_str()).collect();
-    Process::start_in(&[("JANGBU_ENDPOINTS", endpoints.join(","))], None, &jangbu(), arguments, log)
-}
-
 async fn typed_until_done(cluster: &Cluster, nodes: &[u64], arguments: &[&str]) {
     jangbu_tests::until_ok(format!("jangbu {} is done", arguments.join(" ")), async || {
         let output = ask_at(cluster, nodes, arguments);
@@ -445,7 +442,7 @@ async fn a_backup_and_an_export_that_are_interrupted_leave_what_is_whole_or_noth
     let back_up = ["backup", "run", &named];
     for (signal, code) in [(Signal::Interrupt, Some(INTERRUPTED)), (Signal::Kill, None)] {
         let _ = fs::remove_dir_all(&place); // what the one before it has put
-        let running = typed(&cluster, &[1], &[&back_up[..], &slowly].concat(), &log);
+        let running = cluster.start_command(&[1], &[&back_up[..], &slowly].concat(), &log);
         until("files are put", async || place.join("files").exists().then_some(())).await;
         let ended = interrupted(running, signal).await;
         assert_eq!(ended.status.code(), code, "{}", ended.output);
@@ -458,7 +455,7 @@ async fn a_backup_and_an_export_that_are_interrupted_leave_what_is_whole_or_noth
     let export = ["export", &exported];
     let work = beside("books.exporting");
     for (signal, code) in [(Signal::Interrupt, Some(INTERRUPTED)), (Signal::Kill, None)] {
-        let running = typed(&cluster, &[1], &[&export[..], &slowly].concat(), &log);
+        let running = cluster.start_command(&[1], &[&export[..], &slowly].concat(), &log);
         until("it reads", async || work.join("books").exists().then_some(())).await;
         exits(CONFLICT, &cluster, &export);
         let ended = interrupted(running, signal).await;
@@ -476,7 +473,7 @@ async fn a_backup_and_an_export_that_are_interrupted_leave_what_is_whole_or_noth
     let scratch_named = scratch.display().to_string();
     let drill = ["backup", "drill", &named, "--dir", &scratch_named];
     for signal in [Signal::Terminate, Signal::Kill] {
-        let running = typed(&cluster, &[1], &drill, &log);
+        let running = cluster.start_command(&[1], &drill, &log);
         until("its node runs", async || (!nodes_in(&scratch).is_empty()).then_some(())).await;
         // A paused node can't be compared, nor stopped in time: the command is still at work when the signal comes.
         for pid in nodes_in(&scratch) {
@@ -539,7 +536,7 @@ async fn a_recovery_that_is_killed_is_done_or_not_and_its_survivor_serves() {
         .expect("it tells the entry");
     let recover = ["recover", &dir, "--i-understand", last];
     for signal in [Signal::Kill, Signal::Interrupt] {
-        broken_off(typed(&cluster, &[1], &recover, &log), "", signal).await;
+        broken_off(cluster.start_command(&[1], &recover, &log), "", signal).await;
     }
     let done = ask(&cluster, &recover);
     let said = String::from_utf8_lossy(&done.stderr).into_owned();

@@ -9,8 +9,11 @@
 //!     scaling                a cluster grows, shrinks and moves without an error for its clients
 //!     malformed_requests     an invalid request is refused with the field's name, and harms no other
 //!     access_control         authentication, roles and tokens on every call
+//!     peer_port              a certificate alone opens nothing between nodes, and a node that was away catches up
 //!     http                   the HTTP API is open to the same roles as the gRPC calls
+//!     tenants                a caller of some ledgers sees nothing of the others, and its waiting calls are limited
 //!     hostile_clients        hostile clients are cut off at a bounded cost, and no other client notices
+//!     chosen_ids             ids that were chosen to collide cost what other ids do
 //!     shutdown               a node that is stopped finishes its work and transfers its leadership
 //!     service_manager        readiness, liveness and logs, as a service manager sees them
 //!     traces                 one call can be traced through the cluster, and never waits for the collector
@@ -37,6 +40,7 @@
 mod access_control;
 mod backup;
 mod checker;
+mod chosen_ids;
 mod cli;
 mod drill;
 mod durability;
@@ -52,6 +56,7 @@ mod malformed_requests;
 mod membership;
 mod older_version;
 mod partitions;
+mod peer_port;
 mod quick_start;
 mod recover;
 mod scaling;
@@ -59,5 +64,6 @@ mod service_manager;
 mod shutdown;
 mod skip_entry;
 mod streams;
+mod tenants;
 mod time;
 mod traces;

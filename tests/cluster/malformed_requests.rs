@@ -252,7 +252,8 @@ async fn a_message_beyond_all_bounds_is_refused_and_the_node_goes_on() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn garbage_on_any_port_is_harmless() {
-    let mut cluster = Cluster::start().await;
+    // In plain text, or the handshake would refuse it all, and none would reach HTTP/2.
+    let mut cluster = Cluster::start_with(Settings { tls: false, ..Settings::default() }).await;
     let workload = Workload::start(&cluster).await;
     workload.until_progress(50, "before anything happens").await;
 

@@ -167,7 +167,7 @@ async fn nodes_removed_while_they_run_end_and_a_leader_first_answers_the_call_th
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_of_another_cluster_is_refused() {
     let mut cluster = Cluster::start().await;
-    let mut foreign = Cluster::start_with(Settings { nodes_count: 1, ..Settings::default() }).await;
+    let mut foreign = cluster.start_foreign().await;
     // A client at the stranger's port would be served from the stranger's state: only an operator can tell.
     let workload = Workload::start_at(&cluster, &[2, 3], Payments::default()).await;
     cluster.move_leader(2).await;

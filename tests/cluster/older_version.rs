@@ -72,7 +72,7 @@ async fn the_export_of_an_older_program_is_imported() {
 
 fn unpacked() -> TempDir {
     let folder = tempfile::tempdir().expect("there is room");
-    let archive = PathBuf::from("fixtures/2026-11.tar.gz");
+    let archive = PathBuf::from("fixtures/format-2.tar.gz");
     let status = Command::new("tar").arg("-xzf").arg(&archive).arg("-C").arg(folder.path()).status();
     assert!(status.expect("tar is there").success());
     folder

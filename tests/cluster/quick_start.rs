@@ -110,9 +110,8 @@ async fn an_import_killed_in_the_middle_goes_on_where_it_was_and_creates_nothing
     exits(USAGE, &cluster, &["import", "no-such-file", "--format", "csv"]);
 
     let import = ["import", &payments, "--format", "csv", "--accounts", &accounts, "--scale", "2", "--map", "id=nr"];
-    let endpoints = cluster.node(1).addresses.client.clone();
-    let slowly = [&import[..], &["--batch", "5", "--endpoints", &endpoints]].concat();
-    let importing = Process::start(&jangbu(), &slowly, &folder.path().join("import.log"));
+    let slowly = [&import[..], &["--batch", "5"]].concat();
+    let importing = cluster.start_command(&[1], &slowly, &folder.path().join("import.log"));
     until("a part of it is there", async || (cluster.status(1).await.events_count >= 500).then_some(())).await;
     importing.kill();
     assert!(cluster.status(1).await.events_count < ROWS, "it was killed too late");

@@ -7,9 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use jangbu_tests::{
-    Cluster, Payments, Process, Settings, Sizes, Workload, check_history, jangbu, until, until_ok_nearer,
-};
+use jangbu_tests::{Cluster, Payments, Settings, Sizes, Workload, check_history, jangbu, until, until_ok_nearer};
 use tempfile::TempDir;
 
 use crate::cli::{CONFLICT, UNAVAILABLE, WELL, ask_at, exits};
@@ -150,13 +148,10 @@ async fn laggard(cluster: &Cluster) -> Option<u64> {
 async fn interrupted_half_way(cluster: &Cluster, nodes: &[u64], replace: &[&str], new: u64) {
     let folder = TempDir::new().expect("a temporary folder");
     let log = folder.path().join("replace.log");
-    let endpoints: Vec<&str> = nodes.iter().map(|id| cluster.node(*id).addresses.client.as_str()).collect();
-    let endpoints = endpoints.join(",");
-    let arguments = [replace, &["--endpoints", &endpoints]].concat();
-    let mut running = Process::start(&jangbu(), &arguments, &log);
+    let mut running = cluster.start_command(nodes, replace, &log);
     until(format!("node {new} is a member"), async || {
         if running.exit_status().is_some() {
-            running = Process::start(&jangbu(), &arguments, &log);
+            running = cluster.start_command(nodes, replace, &log);
         }
         let status = cluster.client(nodes[0]).status().await.ok()?;
         let mut ids = status.members.iter().filter_map(|member| Some(member.node.as_ref()?.node_id));

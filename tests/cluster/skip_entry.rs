@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, path::Path, sync::Arc};
 use jangbu_ledger::{CreateTransferStatus, Transfer};
 use jangbu_proto::batch::{BatchBuilder, Operation, TIME_MAX};
 use jangbu_raft_store::{
-    Command, Entry, Fatal, LogConfig, LogSetup, LogStore, TypeConfig, blocking::Lanes, log_id, vfs::StdVfs,
+    ChecksumKey, Command, Entry, Fatal, LogConfig, LogSetup, LogStore, TypeConfig, blocking::Lanes, log_id, vfs::StdVfs,
 };
 use jangbu_tests::{DEADLINE, Payments, Workload, check_history, payment, until};
 use openraft::{
@@ -27,6 +27,10 @@ async fn requests_that_stop_every_node_are_skipped_on_all_and_a_retry_learns_of_
     let workload = Workload::start_at(&bank.cluster, &[1, 2, 3], Payments::default()).await;
     workload.until_progress(300, "before anything happens").await;
     let history = workload.stop().await;
+    let paid = payment(3);
+    history.asked(paid);
+    let answer = bank.cluster.client(1).create_transfers(&[paid], DEADLINE).await.expect("the cluster serves");
+    assert_eq!(answer.results[0].status, CreateTransferStatus::Created.code());
     let _archiver = bank.follow("archiver.log");
     // After that, the archiver adds nothing to the log.
     until("the full backup is in the audit trail", async || {
@@ -48,18 +52,22 @@ async fn requests_that_stop_every_node_are_skipped_on_all_and_a_retry_learns_of_
     let poison = [payment(5), payment(7)];
     let mut planted = BTreeSet::new();
     for id in cluster.ids() {
-        planted.insert(plant(&cluster.node(id).data, &poison).await);
+        planted.insert(plant(&cluster.node(id).data, &[poison[0], poison[1], paid, poison[0]]).await);
     }
     assert_eq!(planted.len(), 1, "the logs were equal");
     let index = planted.pop_first();
 
     // No restart helps.
     cluster.start_all();
-    until("a majority has stopped at the same assertion", async || {
+    let stopped = until("a majority has stopped at the same assertion", async || {
         let stopped = cluster.ids().into_iter().filter(|id| cluster.node(*id).output().contains(ASSERTION));
-        (stopped.count() >= 2).then_some(())
+        Some(stopped.collect::<Vec<_>>()).filter(|stopped| stopped.len() >= 2)
     })
     .await;
+    for id in stopped {
+        let ended = cluster.node_ended(id, "its state machine has panicked").await;
+        ended.assert_gave_up_saying(&["jangbud: panicked at", ASSERTION]);
+    }
     cluster.kill_all();
 
     // What an operator types on each machine, and what each prints.
@@ -72,6 +80,8 @@ async fn requests_that_stop_every_node_are_skipped_on_all_and_a_retry_learns_of_
         assert_eq!((told["index"].as_u64(), told["marked"].as_bool()), (index, Some(false)), "{told}");
         assert!(told["failure"].as_str().is_some_and(|failure| failure.contains(ASSERTION)), "{told}");
         assert_eq!(told["transfers"][1]["id"], poison[1].id.to_string(), "{told}");
+        assert_eq!(told["transfers"].as_array().map(Vec::len), Some(2), "each once, without the retry: {told}");
+        assert_eq!(told["transfers_existing"][0]["id"], paid.id.to_string(), "{told}");
         codes.push(told["code"].as_str().expect("a code").to_owned());
     }
     let (_, refused) = code(CONFLICT, &["skip-entry", &dirs[0], "--codes", &codes[..2].join(",")]);
@@ -107,10 +117,15 @@ async fn requests_that_stop_every_node_are_skipped_on_all_and_a_retry_learns_of_
     check_history(cluster, &history).await;
 }
 
-/// Appends two transfers to a stopped node's log, of which the second can't be applied. Returns the entry's index.
-async fn plant(data_dir: &Path, poison: &[Transfer; 2]) -> u64 {
-    let setup =
-        LogSetup { dir: data_dir.join("group-0/log"), group: 0, config: LogConfig::default(), must_exist: true };
+/// Appends transfers to a stopped node's log, of which the second can't be applied. Returns the entry's index.
+async fn plant(data_dir: &Path, poison: &[Transfer]) -> u64 {
+    let setup = LogSetup {
+        dir: data_dir.join("group-0/log"),
+        group: 0,
+        config: LogConfig::default(),
+        must_exist: true,
+        new_key: ChecksumKey::new([1; 16]),
+    };
     let lanes = Arc::new(Lanes::new("plant"));
     let opened = LogStore::open(setup, Arc::new(StdVfs), lanes, Fatal::default()).await;
     let mut log = opened.expect("it is a node's log");

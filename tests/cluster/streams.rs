@@ -83,7 +83,8 @@ async fn a_producer_with_the_client_library_pays_through_the_death_of_its_node_a
     let mut endpoints: Vec<String> =
         cluster.ids().iter().map(|id| cluster.node(*id).addresses.client.clone()).collect();
     endpoints.rotate_left(cluster.ids().iter().position(|id| *id == own).expect("it is one of them"));
-    let client = Client::connect(endpoints, ClientConfig::default()).unwrap();
+    let client =
+        Client::connect(endpoints, ClientConfig { transport: cluster.transport(), ..ClientConfig::default() }).unwrap();
     let stream = client.stream(StreamConfig { window: WINDOW, deadline: Duration::from_secs(20) });
 
     let mut in_flight: VecDeque<(Vec<Transfer>, PendingReply)> = VecDeque::new();

@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use jangbu_tests::{Addresses, Cluster, NodeClient, Settings, Signal, Sizes, until};
+use jangbu_tests::{Addresses, Cluster, Settings, Signal, Sizes, until};
 
 use crate::{
     disk::{self, FrozenDisk, StoppedThread},
@@ -114,13 +114,13 @@ impl<'a> FaultyCluster<'a> {
     /// Returns when the nodes serve.
     pub(crate) async fn start(network: &'a Network, distance: &'static str, disks: Vec<File>) -> FaultyCluster<'a> {
         let mut nodes = Cluster::not_started(Settings { sizes: Sizes::Shipped, tls: true, ..Settings::default() });
-        let transport = nodes.transport();
         for (id, disk) in nodes.ids().into_iter().zip(&disks) {
             renew_certificate(&nodes, id);
+            let [client, peer, http, api] = [7400, 7401, 7402, 7403].map(|port| format!("{}:{port}", address(id)));
+            let node_client = nodes.client_at(&client);
             let node = nodes.node_mut(id);
             disk::mount(disk, &node.data);
-            let [client, peer, http, api] = [7400, 7401, 7402, 7403].map(|port| format!("{}:{port}", address(id)));
-            node.client = NodeClient::new(transport.clone(), &client);
+            node.client = node_client;
             node.addresses = Addresses { client, peer, http, api };
             node.configure(Sizes::Shipped);
         }

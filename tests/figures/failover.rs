@@ -12,7 +12,7 @@ use crate::report::{Report, median};
 const KILLS_COUNT: usize = 20;
 
 pub(crate) async fn measure(report: &mut Report) {
-    let mut cluster = Cluster::start_with(Settings { sizes: Sizes::Shipped, ..Settings::default() }).await;
+    let mut cluster = Cluster::start_with(Settings { sizes: Sizes::Shipped, tls: false, ..Settings::default() }).await;
     let callers =
         Payments { callers_count: 3, batch_count: 1, deadline: Duration::from_secs(10), ..Payments::default() };
     let workload = Workload::start_at(&cluster, &cluster.ids(), callers).await;

@@ -12,7 +12,7 @@ const BATCH_COUNT: u64 = 8_000;
 const CALLERS_COUNT: u64 = 4;
 
 pub(crate) async fn measure(report: &mut Report) {
-    let mut cluster = Cluster::start_with(Settings { sizes: Sizes::Shipped, ..Settings::default() }).await;
+    let mut cluster = Cluster::start_with(Settings { sizes: Sizes::Shipped, tls: false, ..Settings::default() }).await;
     open_accounts(&cluster, 1).await;
     let started = Instant::now();
     fill(&cluster).await;

@@ -27,7 +27,7 @@ pub(crate) async fn measure(report: &mut Report) {
 
 /// Each on a fresh cluster, so that no measurement depends on the one before.
 async fn rate(callers_count: usize, batch_count: usize) -> f64 {
-    let cluster = Cluster::start_with(Settings { sizes: Sizes::Shipped, ..Settings::default() }).await;
+    let cluster = Cluster::start_with(Settings { sizes: Sizes::Shipped, tls: false, ..Settings::default() }).await;
     open_accounts(&cluster, 1).await;
     let started = Instant::now();
     let mut callers = JoinSet::new();

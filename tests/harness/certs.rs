@@ -12,10 +12,38 @@ use jangbu_proto::token::BearerToken;
 use jangbu_transport::{CertificateFiles, ClientAuth, TcpTransport, TlsCredentials, TlsFiles, TlsTransport, Transport};
 use rcgen::{CertificateParams, DistinguishedName, ExtendedKeyUsagePurpose, Issuer, KeyPair, SanType};
 
-use crate::binaries::jangbu;
+use crate::{binaries::jangbu, workload::LEDGER};
 
 /// The name of every cluster under test.
 pub const CLUSTER: &str = "test";
+
+/// The clients of a cluster under test, each with the least privilege for its job (docs/security.md).
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Principal {
+    /// A writer of the workload's ledger.
+    Service,
+    /// A writer of all ledgers, for tests that choose their own.
+    Writer,
+    /// An operator and auditor of all ledgers.
+    Operator,
+    /// For tokens.
+    Admin,
+}
+
+impl Principal {
+    /// The one who types `jangbu` with these arguments.
+    pub(crate) fn of_command(arguments: &[&str]) -> Principal {
+        match arguments.first() {
+            Some(&("account" | "transfer" | "import" | "load")) => Principal::Writer,
+            Some(&"token") => Principal::Admin,
+            _ => Principal::Operator,
+        }
+    }
+
+    fn name(self) -> String {
+        format!("test-{self:?}").to_lowercase()
+    }
+}
 
 /// A folder with certificate authorities and what they signed.
 #[derive(Debug, Clone)]
@@ -31,9 +59,25 @@ impl Certs {
         certs
     }
 
-    /// Makes the certificates of node `id`, for the host 127.0.0.1.
+    /// The same with a certificate for each [`Principal`].
+    pub(crate) fn with_principals(dir: &Path) -> Certs {
+        let certs = Certs::new(dir);
+        certs.client(&Principal::Service.name(), "writer", &LEDGER.to_string());
+        certs.client(&Principal::Writer.name(), "writer", "all");
+        certs.client(&Principal::Operator.name(), "operator,auditor", "all");
+        certs.client(&Principal::Admin.name(), "admin", "all");
+        certs
+    }
+
+    pub(crate) fn files_of(&self, principal: Principal) -> CertificateFiles {
+        self.files(&format!("client-{}", principal.name()))
+    }
+
+    /// Makes the certificates of node `id`, for the host 127.0.0.1, unless they are there.
     pub fn node(&self, id: u64) {
-        self.make(&["node", &id.to_string(), "--host", "127.0.0.1"]);
+        if !self.files(&format!("node-{id}-peer")).key.exists() {
+            self.make(&["node", &id.to_string(), "--host", "127.0.0.1"]);
+        }
     }
 
     pub fn client(&self, name: &str, roles: &str, ledgers: &str) -> CertificateFiles {
@@ -115,6 +159,13 @@ impl Certs {
         TlsTransport::to_nodes(Arc::new(TcpTransport), keyring, CLUSTER)
     }
 
+    /// The environment variables by which `jangbu` authenticates.
+    pub(crate) fn environment(&self, principal: Principal) -> [(&'static str, String); 3] {
+        let CertificateFiles { certificate, key } = self.files_of(principal);
+        [("JANGBU_CA", self.dir.join("client-authority.crt")), ("JANGBU_CERT", certificate), ("JANGBU_KEY", key)]
+            .map(|(name, path)| (name, path.display().to_string()))
+    }
+
     /// The TLS section of a node's configuration.
     pub fn settings(&self, id: u64) -> String {
         let port = |port: &str, own: &str| {
@@ -124,5 +175,13 @@ impl Certs {
         };
         let (client, peer) = (port("client", "client-door"), port("peer", "peer"));
         format!("[tls]\nmode = \"on\"\ncluster = \"{CLUSTER}\"\nclient_certificates = \"optional\"\n{client}{peer}")
+    }
+}
+
+/// A transport to client ports; in plain text if there are no certificates.
+pub(crate) fn transport(certs: Option<&Certs>, principal: Principal) -> Arc<dyn Transport> {
+    match certs {
+        Some(certs) => certs.transport(Some(certs.files_of(principal))),
+        None => Arc::new(TcpTransport),
     }
 }

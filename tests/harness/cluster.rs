@@ -3,6 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt::Display,
+    path::Path,
     sync::Arc,
     thread,
 };
@@ -14,11 +15,11 @@ use jangbu_transport::Transport;
 use tempfile::TempDir;
 
 use crate::{
-    binaries::scratch_dir,
-    certs::Certs,
+    binaries::{jangbu, scratch_dir},
+    certs::{Certs, Principal, transport},
     node::{Node, Sizes},
     node_client::NodeClient,
-    process::Signal,
+    process::{Process, Signal},
     wait::{until, until_ok},
 };
 
@@ -30,13 +31,13 @@ const LAST_WORDS_LINES: usize = 40;
 pub struct Settings {
     pub nodes_count: u64,
     pub sizes: Sizes,
-    /// With certificates; otherwise in plain text.
+    /// With certificates, and the least privilege for each client. A test that needs plain text says why.
     pub tls: bool,
 }
 
 impl Default for Settings {
     fn default() -> Self {
-        Self { nodes_count: 3, sizes: Sizes::Small, tls: false }
+        Self { nodes_count: 3, sizes: Sizes::Small, tls: true }
     }
 }
 
@@ -56,11 +57,22 @@ impl Cluster {
 
     /// Starts a cluster, and returns when every node serves.
     pub async fn start_with(settings: Settings) -> Cluster {
-        let mut cluster = Cluster::not_started(settings);
-        cluster.start_all();
-        cluster.initialize().await;
-        cluster.until_serving().await;
-        cluster
+        Cluster::not_started(settings).started().await
+    }
+
+    /// Starts another cluster of one node, whose certificates are those of this cluster: only its cluster id tells it apart.
+    pub async fn start_foreign(&self) -> Cluster {
+        let mut foreign = Cluster::not_started(Settings { nodes_count: 0, sizes: self.sizes, tls: false });
+        foreign.certs = self.certs.clone();
+        foreign.new_node(1);
+        foreign.started().await
+    }
+
+    async fn started(mut self) -> Cluster {
+        self.start_all();
+        self.initialize().await;
+        self.until_serving().await;
+        self
     }
 
     /// Starts three nodes that replace a silent leader only after seconds: for tests in which the leader must stay the same, also
@@ -78,10 +90,7 @@ impl Cluster {
     pub fn not_started(settings: Settings) -> Cluster {
         let folder =
             tempfile::Builder::new().prefix("cluster-").tempdir_in(scratch_dir()).expect("there is room for tests");
-        let certs = settings.tls.then(|| Certs::new(&folder.path().join("certs")));
-        if let Some(certs) = &certs {
-            certs.client("everybody", "reader,writer,operator,auditor,admin", "all");
-        }
+        let certs = settings.tls.then(|| Certs::with_principals(&folder.path().join("certs")));
         let node = |id| (id, Node::new(id, folder.path(), settings.sizes, certs.as_ref()));
         let nodes = (1..=settings.nodes_count).map(node).collect();
         Cluster { sizes: settings.sizes, certs, nodes, folder }
@@ -97,9 +106,29 @@ impl Cluster {
         .await;
     }
 
-    /// A transport to the client ports, with all roles.
+    /// A transport to the client ports, of a writer of all ledgers.
     pub fn transport(&self) -> Arc<dyn Transport> {
-        crate::node::transport(self.certs.as_ref())
+        transport(self.certs.as_ref(), Principal::Writer)
+    }
+
+    /// A new client of the node at an address.
+    pub fn client_at(&self, address: &str) -> NodeClient {
+        NodeClient::of_principals(self.certs.as_ref(), address)
+    }
+
+    /// The environment variables of `jangbu` with these arguments: the endpoints of `nodes`, and a certificate with the least
+    /// privilege for the command, unless the arguments name credentials.
+    pub fn environment(&self, nodes: &[u64], arguments: &[&str]) -> Vec<(&'static str, String)> {
+        let endpoints: Vec<&str> = nodes.iter().map(|id| self.node(*id).addresses.client.as_str()).collect();
+        let has_credentials = arguments.iter().any(|argument| ["--ca", "--token-file"].contains(argument));
+        let certs = self.certs.iter().filter(|_| !has_credentials);
+        let credentials = certs.flat_map(|certs| certs.environment(Principal::of_command(arguments)));
+        credentials.chain([("JANGBU_ENDPOINTS", endpoints.join(","))]).collect()
+    }
+
+    /// Starts `jangbu` in that environment.
+    pub fn start_command(&self, nodes: &[u64], arguments: &[&str], log: &Path) -> Process {
+        Process::start_in(&self.environment(nodes, arguments), None, &jangbu(), arguments, log)
     }
 
     // --- nodes
@@ -139,8 +168,9 @@ impl Cluster {
 
     pub fn kill_all(&mut self) {
         // Or the others would elect a leader while the first one ends.
-        self.nodes.values().for_each(|node| node.signal(Signal::Kill));
-        self.nodes.values_mut().for_each(Node::kill);
+        let started = self.nodes.values_mut().filter(|node| node.has_process());
+        let started: Vec<&mut Node> = started.inspect(|node| node.signal(Signal::Kill)).collect();
+        started.into_iter().for_each(Node::kill);
     }
 
     /// A node that is none of these.

@@ -6,10 +6,8 @@ use std::{
     ops::Range,
     path::{Path, PathBuf},
     process::Stdio,
-    sync::{Arc, Mutex},
+    sync::Mutex,
 };
-
-use jangbu_transport::{TcpTransport, Transport};
 
 use crate::{
     binaries::jangbud,
@@ -78,7 +76,7 @@ impl Node {
         let node = Node {
             id,
             data: folder.join(format!("node-{id}")),
-            client: NodeClient::new(transport(certs), &addresses.client),
+            client: NodeClient::of_principals(certs, &addresses.client),
             addresses,
             config: folder.join(format!("node-{id}.toml")),
             log: folder.join(format!("node-{id}.log")),
@@ -92,7 +90,7 @@ impl Node {
     /// Gives it new addresses from its next start on.
     pub fn change_addresses(&mut self, sizes: Sizes) {
         self.addresses = Addresses::free();
-        self.client = NodeClient::new(transport(self.certs.as_ref()), &self.addresses.client);
+        self.client = NodeClient::of_principals(self.certs.as_ref(), &self.addresses.client);
         self.configure(sizes);
     }
 
@@ -148,6 +146,11 @@ api = "{api}"
         self.process.as_mut().is_some_and(|process| process.exit_status().is_none())
     }
 
+    /// Whether it was started, and its end hasn't been waited for.
+    pub(crate) fn has_process(&self) -> bool {
+        self.process.is_some()
+    }
+
     /// Sends SIGKILL, and returns when the process has ended.
     pub fn kill(&mut self) {
         self.take_process().kill();
@@ -191,14 +194,6 @@ api = "{api}"
 
     fn take_process(&mut self) -> Process {
         self.process.take().unwrap_or_else(|| panic!("node {} doesn't run", self.id))
-    }
-}
-
-/// A transport to client ports, with all roles.
-pub(crate) fn transport(certs: Option<&Certs>) -> Arc<dyn Transport> {
-    match certs {
-        Some(certs) => certs.transport(Some(certs.files("client-everybody"))),
-        None => Arc::new(TcpTransport),
     }
 }
 

@@ -17,36 +17,51 @@ use jangbu_proto::{
 use jangbu_transport::{Channel, Http2Settings, Transport, channel};
 use tonic::{Request, Response, Status};
 
+use crate::certs::{Certs, Principal, transport};
+
 /// The deadline of calls that a node answers by itself. Generous on a busy machine, short against a test's deadline.
 const PATIENCE: Duration = Duration::from_secs(5);
 
 /// A client of one node.
 #[derive(Clone)]
 pub struct NodeClient {
-    channel: Channel,
+    ledger: Channel,
+    operator: Channel,
+    admin: Channel,
 }
 
 impl NodeClient {
+    /// With the same credentials for every call.
     pub fn new(transport: Arc<dyn Transport>, address: &str) -> NodeClient {
-        // Reconnects soon: tests start and stop nodes all the time.
-        let settings = Http2Settings { connect_backoff_max: Duration::from_millis(50), ..Http2Settings::default() };
-        let channel = channel(transport, address, &settings).expect("the harness made this address");
-        NodeClient { channel }
+        let channel = connect(transport, address);
+        NodeClient { ledger: channel.clone(), operator: channel.clone(), admin: channel }
     }
 
-    /// The connection, for calls without generated code.
+    /// With a certificate for each kind of call.
+    pub(crate) fn of_principals(certs: Option<&Certs>, address: &str) -> NodeClient {
+        let [ledger, operator, admin] = [Principal::Writer, Principal::Operator, Principal::Admin]
+            .map(|principal| connect(transport(certs, principal), address));
+        NodeClient { ledger, operator, admin }
+    }
+
+    /// The connection of [`NodeClient::ledger`], for calls without generated code.
     pub fn channel(&self) -> Channel {
-        self.channel.clone()
+        self.ledger.clone()
     }
 
     /// The generated client of `jangbu.v1.Ledger`.
     pub fn ledger(&self) -> LedgerClient<Channel> {
-        LedgerClient::new(self.channel.clone()).max_decoding_message_size(CLIENT_REPLY_BYTES_MAX)
+        LedgerClient::new(self.ledger.clone()).max_decoding_message_size(CLIENT_REPLY_BYTES_MAX)
     }
 
     /// The generated client of `cluster.v1.Operator`.
     pub fn operator(&self) -> OperatorClient<Channel> {
-        OperatorClient::new(self.channel.clone())
+        OperatorClient::new(self.operator.clone())
+    }
+
+    /// The same for the calls that need the role admin.
+    pub fn admin(&self) -> OperatorClient<Channel> {
+        OperatorClient::new(self.admin.clone())
     }
 
     // --- status
@@ -107,6 +122,12 @@ impl NodeClient {
         let transfers = convert::transfers(&reply.transfers).expect("a node answers with what makes sense");
         Ok((reply.read_at.expect("a read says where it was read"), transfers))
     }
+}
+
+fn connect(transport: Arc<dyn Transport>, address: &str) -> Channel {
+    // Reconnects soon: tests start and stop nodes all the time.
+    let settings = Http2Settings { connect_backoff_max: Duration::from_millis(50), ..Http2Settings::default() };
+    channel(transport, address, &settings).expect("the harness made this address")
 }
 
 fn with_deadline<T>(message: T, deadline: Duration) -> Request<T> {

@@ -18,6 +18,7 @@ use jangbu_ledger::{
 use tokio::task::JoinHandle;
 
 use crate::{
+    certs::{Principal, transport},
     cluster::Cluster,
     history::{History, TransferOutcome},
     wait::{until, until_ok},
@@ -125,8 +126,8 @@ impl Workload {
             let mut endpoints: Vec<String> =
                 nodes.iter().map(|id| cluster.node(*id).addresses.client.clone()).collect();
             endpoints.rotate_left(number % nodes.len());
-            let config =
-                ClientConfig { deadline: payments.deadline, transport: cluster.transport(), ..ClientConfig::default() };
+            let transport = transport(cluster.certs.as_ref(), Principal::Service);
+            let config = ClientConfig { deadline: payments.deadline, transport, ..ClientConfig::default() };
             let client = Client::connect(endpoints, config).expect("the harness made these addresses");
             let caller = Caller { client, history: workload.history.clone(), answer_times: answer_times.clone() };
             workload.callers.push(tokio::spawn(caller.pay(payments, workload.pace.clone())));
@@ -301,6 +302,7 @@ fn post(pending: TransferId) -> Transfer {
         id: id(),
         pending_id: pending,
         amount: Amount::MAX,
+        ledger: LEDGER,
         flags: TransferFlags::POST_PENDING_TRANSFER,
         ..Transfer::default()
     }

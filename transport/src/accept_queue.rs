@@ -31,17 +31,28 @@ const WAITING_MAX: usize = 1_024;
 /// Most clients wait for a connection for a second.
 const WAIT_MAX: Duration = Duration::from_millis(500);
 
+/// The most file descriptors that the connections of a server with this limit take, waiting ones included.
+pub fn descriptors_max(connections_max: usize) -> usize {
+    // One more is open while it is accepted.
+    connections_max + waiting_max(connections_max) + 1
+}
+
+fn waiting_max(connections_max: usize) -> usize {
+    (connections_max / 2).clamp(1, WAITING_MAX)
+}
+
 pub(crate) struct AcceptQueue {
     incoming: BoxStream<'static, Incoming>,
     /// The newest at the back.
     waiting: VecDeque<(Instant, Incoming)>,
+    waiting_max: usize,
     starting: PollSemaphore,
 }
 
 impl AcceptQueue {
-    pub(crate) fn new(incoming: BoxStream<'static, Incoming>) -> Self {
+    pub(crate) fn new(incoming: BoxStream<'static, Incoming>, connections_max: usize) -> Self {
         let starting = PollSemaphore::new(Arc::new(Semaphore::new(STARTING_MAX)));
-        Self { incoming, waiting: VecDeque::new(), starting }
+        Self { incoming, waiting: VecDeque::new(), waiting_max: waiting_max(connections_max), starting }
     }
 }
 
@@ -50,11 +61,11 @@ impl Stream for AcceptQueue {
     type Item = (Incoming, OwnedSemaphorePermit);
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        let Self { incoming, waiting, starting } = self.get_mut();
+        let Self { incoming, waiting, waiting_max, starting } = self.get_mut();
         while let Poll::Ready(accepted) = incoming.poll_next_unpin(cx) {
             let Some(accepted) = accepted else { return Poll::Ready(None) };
             waiting.push_back((Instant::now(), accepted));
-            if waiting.len() > WAITING_MAX {
+            if waiting.len() > *waiting_max {
                 waiting.pop_front();
             }
         }
@@ -97,7 +108,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_few_begin_at_once_and_the_newest_first() {
-        let mut queue = AcceptQueue::new(connections(20));
+        let mut queue = AcceptQueue::new(connections(20), 100);
         let mut starting: Vec<_> = std::iter::from_fn(|| next(&mut queue)).collect();
         assert_eq!(starting.iter().map(|(number, _)| *number).collect::<Vec<_>>(), [19, 18, 17, 16, 15, 14, 13, 12]);
         starting.truncate(6);
@@ -109,7 +120,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn those_whose_clients_have_given_up_are_closed() {
-        let mut queue = AcceptQueue::new(connections(20));
+        let mut queue = AcceptQueue::new(connections(20), 100);
         let starting: Vec<_> = std::iter::from_fn(|| next(&mut queue)).collect();
         advance(2 * WAIT_MAX).await;
         drop(starting);

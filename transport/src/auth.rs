@@ -2,7 +2,7 @@
 //!
 //! Invariants
 //! * A connection with too many unread responses gets no further calls until some are read (`unread_responses`).
-//! * A connection holds a limited number of bytes of incomplete messages (`request_memory`).
+//! * A request is limited in time and memory until it has ended (`request_memory`).
 //!
 //! Not here: who may make which call (`node/src/authorization.rs`).
 
@@ -20,7 +20,12 @@ use jangbu_proto::reason;
 use tonic::Status;
 use tower::{Layer, Service};
 
-use crate::{ConnectionInfo, request_memory::MeteredBody, unread_responses::TrackedBody};
+use crate::{
+    ConnectionInfo,
+    request_memory::{Messages, MeteredBody},
+    unread_responses::TrackedBody,
+    usage::OpenCall,
+};
 
 /// When a client with too many unread responses may try again.
 const UNREAD_RETRY: Duration = Duration::from_millis(500);
@@ -41,6 +46,19 @@ pub trait Authorizer: Send + Sync + 'static {
     fn trusts_clients(&self) -> bool {
         false
     }
+
+    /// The limits that apply to a call of `path`.
+    fn call_kind(&self, _path: &str) -> CallKind {
+        CallKind { messages: Messages::UntimedStream, is_auxiliary: false }
+    }
+}
+
+/// What a server must know of a call to limit it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct CallKind {
+    pub messages: Messages,
+    /// Health and reflection: a stopping server doesn't wait for them.
+    pub is_auxiliary: bool,
 }
 
 /// Accepts every call.
@@ -56,7 +74,7 @@ impl Authorizer for NoAuth {
 #[derive(Clone)]
 pub struct AuthLayer {
     pub(crate) authorizer: Arc<dyn Authorizer>,
-    /// How long a request message may take from its first byte to its last.
+    /// How long a request message may take from its first byte to its last, and a stream may be idle.
     pub(crate) message_timeout: Duration,
     /// Whether responses carry a constant `date`: hyper keeps an existing one, and would otherwise read the clock.
     pub(crate) fixed_date: bool,
@@ -92,6 +110,8 @@ where
         let AuthLayer { authorizer, message_timeout, fixed_date } = &self.layer;
         let mut extensions = Extensions::new();
         let client = request.extensions().get::<ConnectionInfo>().cloned().unwrap_or_default();
+        let kind = authorizer.call_kind(request.uri().path());
+        let call = client.usage().open_call(&request, kind.is_auxiliary);
         let authorized = match client.unread_responses().are_too_many() {
             false => authorizer.authorize(&client, request.uri().path(), request.headers(), &mut extensions),
             true => Err(reason::overloaded(
@@ -102,12 +122,14 @@ where
         match authorized {
             Ok(()) => {
                 request.extensions_mut().extend(extensions);
-                let memory = (!authorizer.trusts_clients()).then(|| client.request_memory());
-                let request = request.map(|body| MeteredBody::new(body, memory, *message_timeout));
+                let request = request.map(|body| match authorizer.trusts_clients() {
+                    true => MeteredBody::trusted(body),
+                    false => MeteredBody::new(body, &client, kind.messages, *message_timeout),
+                });
                 let response = Box::pin(self.inner.call(request));
-                Either::Left(ResponseFuture { response, client, fixed_date: *fixed_date })
+                Either::Left(ResponseFuture { response, client, call: Some(call), fixed_date: *fixed_date })
             }
-            Err(status) => Either::Right(ready(Ok(tracked(status.into_http(), &client, *fixed_date)))),
+            Err(status) => Either::Right(ready(Ok(tracked(status.into_http(), &client, call, *fixed_date)))),
         }
     }
 }
@@ -116,6 +138,8 @@ where
 pub struct ResponseFuture<F> {
     response: Pin<Box<F>>,
     client: ConnectionInfo,
+    /// Until the response takes it.
+    call: Option<OpenCall>,
     fixed_date: bool,
 }
 
@@ -127,7 +151,8 @@ where
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let response = polled!(self.response.as_mut().poll(cx))?;
-        Poll::Ready(Ok(tracked(response, &self.client, self.fixed_date)))
+        let call = self.call.take().expect("a future is ready once");
+        Poll::Ready(Ok(tracked(response, &self.client, call, self.fixed_date)))
     }
 }
 
@@ -135,10 +160,11 @@ where
 pub(crate) fn tracked<Body>(
     mut response: Response<Body>,
     client: &ConnectionInfo,
+    call: OpenCall,
     fixed_date: bool,
 ) -> Response<TrackedBody<Body>> {
     if fixed_date {
         response.headers_mut().insert(DATE, HeaderValue::from_static("Thu, 01 Jan 1970 00:00:00 GMT"));
     }
-    response.map(|body| TrackedBody::new(body, client.unread_responses().clone()))
+    response.map(|body| TrackedBody::new(body, client.unread_responses().clone(), client.usage().clone(), call))
 }

@@ -12,7 +12,12 @@ use std::{
 
 use jangbu_proto::{Malformed, identity::Identity};
 
-use crate::{Io, request_memory::RequestMemory, unread_responses::UnreadResponses};
+use crate::{
+    Io,
+    request_memory::RequestMemory,
+    unread_responses::UnreadResponses,
+    usage::{Charge, Usage},
+};
 
 /// A connection that has just been accepted.
 pub struct Incoming {
@@ -36,6 +41,8 @@ struct Inner {
     address: Option<IpAddr>,
     unread_responses: Arc<UnreadResponses>,
     request_memory: RequestMemory,
+    usage: Arc<Usage>,
+    identity: OnceLock<String>,
     tenant: AtomicU32,
     is_closing: AtomicBool,
     /// Set when the TLS handshake is over, before any byte of a request is read. Never set: the connection is in plain text.
@@ -65,6 +72,21 @@ impl ConnectionInfo {
     /// `None`: the client sent no certificate.
     pub fn certificate(&self) -> Option<&CertificateInfo> {
         self.0.certificate.get()?.as_ref()
+    }
+
+    /// Records that a call was authenticated. The connection's memory counts against the first identity that is named.
+    pub fn set_identity(&self, name: &str) {
+        self.0.identity.get_or_init(|| name.to_owned());
+    }
+
+    /// `None`: the connection is anonymous.
+    pub(crate) fn identity(&self) -> Option<&str> {
+        self.0.identity.get().map(String::as_str)
+    }
+
+    /// Counts memory that a service holds for this connection.
+    pub fn charge(&self, bytes: usize) -> Charge {
+        self.0.usage.charge(bytes)
     }
 
     /// Whose share of the server the latest authorised call has used; 0 before the first. For decisions that are made before a
@@ -97,6 +119,10 @@ impl ConnectionInfo {
 
     pub(crate) fn request_memory(&self) -> &RequestMemory {
         &self.0.request_memory
+    }
+
+    pub(crate) fn usage(&self) -> &Arc<Usage> {
+        &self.0.usage
     }
 
     /// Records the result of the TLS handshake.

@@ -1,60 +1,223 @@
-//! Limits a server's open connections, in total and per client address.
+//! Limits the connections of a port: their number, and the memory that they hold together.
+//!
+//! | limit                                  | beyond it                                                             |
+//! |----------------------------------------|-----------------------------------------------------------------------|
+//! | connections, in total and per address  | the new one is refused                                                |
+//! | connections that aren't authenticated  | the oldest one of the address that has the most is closed             |
+//! | memory                                 | an idle one is closed, or the largest of the identity that holds most |
+//!
+//! The last two close an existing connection because refusing new work would let one client lock out all others.
+//!
+//! Not here: what counts as a connection's memory (`usage.rs`).
 
 use std::{
     collections::BTreeMap,
     net::IpAddr,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicUsize, Ordering},
+    },
+    time::Duration,
 };
 
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use crate::{ConnectionInfo, Http2Settings, log_rate_limit::LogRateLimit};
+
+/// A connection without a call for so long is unlikely to be closed in the middle of its next one, …
+const IDLE: Duration = Duration::from_secs(5);
+/// … and closing it frees a read buffer if it holds this much.
+const IDLE_BYTES_MIN: usize = 64 * 1024;
+
+/// The longest that a port waits for closed connections to free their memory. They take milliseconds.
+const FREEING_MAX: Duration = Duration::from_secs(1);
+
 pub(crate) struct ConnectionLimit {
-    max: usize,
-    per_address_max: usize,
-    open: Arc<Mutex<Open>>,
+    settings: Http2Settings,
+    /// The memory of all connections in `Open::all`.
+    bytes: Arc<AtomicUsize>,
+    /// The memory of connections that were closed for it, until their tasks have ended and freed it.
+    unfreed_bytes: Arc<AtomicUsize>,
+    open: Mutex<Open>,
+    /// Closes all connections.
+    pub(crate) close: CancellationToken,
+    log_rate_limit: LogRateLimit,
 }
 
 #[derive(Default)]
 struct Open {
+    /// Including those that are being closed: they still have their descriptors.
     count: usize,
     by_address: BTreeMap<IpAddr, usize>,
+    next_number: u64,
+    /// By number, which is the order of arrival; without those that are being closed.
+    all: BTreeMap<u64, Entry>,
+    /// Those that weren't authenticated when they were last looked at.
+    anonymous: BTreeMap<u64, ConnectionInfo>,
+    closed_for_memory_at: Option<Instant>,
+}
+
+struct Entry {
+    info: ConnectionInfo,
+    close: CancellationToken,
 }
 
 /// Which limit was reached.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum LimitReached {
+enum LimitReached {
     Total,
     PerAddress,
+    Anonymous,
 }
 
 impl ConnectionLimit {
-    pub(crate) fn new(max: usize, per_address_max: usize) -> Self {
-        Self { max, per_address_max, open: Arc::default() }
+    pub(crate) fn new(settings: &Http2Settings) -> Arc<Self> {
+        let (bytes, unfreed_bytes, open, close, log_rate_limit) = Default::default();
+        Arc::new(Self { settings: settings.clone(), bytes, unfreed_bytes, open, close, log_rate_limit })
     }
 
     /// Counts one more connection until the permit is dropped. Where the address isn't known, only the total is limited.
-    pub(crate) fn acquire(&self, from: Option<IpAddr>) -> Result<ConnectionPermit, LimitReached> {
-        let mut open = lock(&self.open);
-        if open.count >= self.max {
-            return Err(LimitReached::Total);
+    pub(crate) fn acquire(self: &Arc<Self>, info: &ConnectionInfo) -> Option<ConnectionPermit> {
+        let (mut open, from) = (self.lock(), info.address());
+        if let Some(reached) = self.reached(&open, from) {
+            self.warn(from, reached, "connection refused: there are too many");
+            return None;
         }
+        let (number, close) = (open.next_number, self.close.child_token());
+        open.next_number += 1;
+        open.count += 1;
         if let Some(from) = from {
-            if open.by_address.get(&from).is_some_and(|count| *count >= self.per_address_max) {
-                return Err(LimitReached::PerAddress);
-            }
             *open.by_address.entry(from).or_default() += 1;
         }
-        open.count += 1;
-        Ok(ConnectionPermit { open: self.open.clone(), from })
+        if let Some(max) = self.settings.anonymous_connections_max {
+            if let Some(closed) = open.anonymous_to_close(max).and_then(|number| open.close(number)) {
+                self.warn(closed.address(), LimitReached::Anonymous, "connection closed: there are too many");
+            }
+            open.anonymous.insert(number, info.clone());
+        }
+        info.usage().attach(self.bytes.clone());
+        open.all.insert(number, Entry { info: info.clone(), close: close.clone() });
+        Some(ConnectionPermit { limit: self.clone(), number, from, close })
+    }
+
+    fn reached(&self, open: &Open, from: Option<IpAddr>) -> Option<LimitReached> {
+        let from_there = from.and_then(|from| open.by_address.get(&from)).copied().unwrap_or(0);
+        if open.count >= self.settings.connections_max {
+            return Some(LimitReached::Total);
+        }
+        (from_there >= self.settings.connections_per_address_max).then_some(LimitReached::PerAddress)
+    }
+
+    /// Closes connections until the others are within the limit on memory.
+    pub(crate) fn enforce_memory(&self) {
+        let is_exceeded = || self.bytes.load(Ordering::Relaxed) > self.settings.connections_bytes_max;
+        if !is_exceeded() {
+            return;
+        }
+        let mut open = self.lock();
+        while is_exceeded()
+            && let Some(closed) = open.largest_idle().or_else(|| open.heaviest()).and_then(|number| open.close(number))
+        {
+            closed.usage().attach(self.unfreed_bytes.clone());
+            open.closed_for_memory_at = Some(Instant::now());
+            if let Some(suppressed) = self.log_rate_limit.acquire() {
+                let (from, identity, bytes) = (closed.address(), closed.identity(), closed.usage().bytes());
+                tracing::warn!(?from, identity, bytes, suppressed, "connection closed: the port holds too much memory");
+            }
+        }
+    }
+
+    /// Whether reads must wait for closed connections to free their memory. Otherwise hundreds of connections could each read
+    /// megabytes, and be closed, before the tasks of the first one have run.
+    pub(crate) fn is_freeing_memory(&self) -> bool {
+        self.unfreed_bytes.load(Ordering::Relaxed) > self.settings.connections_bytes_max / 8
+            && self.lock().closed_for_memory_at.is_some_and(|at| at.elapsed() < FREEING_MAX)
+    }
+
+    /// Closes the connections that a stopping server needn't wait for: those without a call for `time`, and anonymous ones.
+    pub(crate) fn close_idle(&self, time: Duration) {
+        let open = self.lock();
+        for (number, Entry { info, close }) in &open.all {
+            let is_anonymous = open.anonymous.contains_key(number) && info.identity().is_none();
+            if is_anonymous || (info.usage().is_idle_for(time) && info.unread_responses().bytes() == 0) {
+                close.cancel();
+            }
+        }
+    }
+
+    fn warn(&self, from: Option<IpAddr>, limit: LimitReached, message: &str) {
+        if let Some(suppressed) = self.log_rate_limit.acquire() {
+            tracing::warn!(?from, ?limit, suppressed, "{message}");
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Open> {
+        self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
+impl Open {
+    /// The connection that must go before another anonymous one is added, if there are `max` of them.
+    fn anonymous_to_close(&mut self, max: usize) -> Option<u64> {
+        if self.anonymous.len() >= max {
+            self.anonymous.retain(|_, info| info.identity().is_none());
+        }
+        if self.anonymous.len() < max {
+            return None;
+        }
+        let address = largest_group(self.anonymous.values().map(|info| (info.address(), 1)))?;
+        self.anonymous.iter().find(|(_, info)| info.address() == address).map(|(number, _)| *number)
+    }
+
+    fn largest_idle(&self) -> Option<u64> {
+        let idle = self.largest(|info| info.usage().is_idle_for(IDLE) && info.identity().is_some());
+        idle.filter(|(bytes, _)| *bytes >= IDLE_BYTES_MIN).map(|(_, number)| number)
+    }
+
+    /// The largest connection of the identity that holds the most memory. All anonymous ones are one identity.
+    fn heaviest(&self) -> Option<u64> {
+        let identity =
+            largest_group(self.all.values().map(|Entry { info, .. }| (info.identity(), info.usage().bytes())))?;
+        self.largest(|info| info.identity() == identity).map(|(_, number)| number)
+    }
+
+    /// Returns its bytes and its number.
+    fn largest(&self, is_candidate: impl Fn(&ConnectionInfo) -> bool) -> Option<(usize, u64)> {
+        let candidates = self.all.iter().filter(|(_, entry)| is_candidate(&entry.info));
+        candidates.map(|(number, entry)| (entry.info.usage().bytes(), *number)).max()
+    }
+
+    fn close(&mut self, number: u64) -> Option<ConnectionInfo> {
+        self.anonymous.remove(&number);
+        let Entry { info, close } = self.all.remove(&number)?;
+        info.usage().detach();
+        close.cancel();
+        Some(info)
+    }
+}
+
+/// The key with the highest sum of weights.
+fn largest_group<K: Ord>(weights: impl Iterator<Item = (K, usize)>) -> Option<K> {
+    let mut sums = BTreeMap::<K, usize>::new();
+    for (key, weight) in weights {
+        *sums.entry(key).or_default() += weight;
+    }
+    sums.into_iter().max_by_key(|(_, sum)| *sum).map(|(key, _)| key)
+}
+
 pub(crate) struct ConnectionPermit {
-    open: Arc<Mutex<Open>>,
+    pub(crate) limit: Arc<ConnectionLimit>,
+    number: u64,
     from: Option<IpAddr>,
+    /// Cancelled when the connection must close.
+    pub(crate) close: CancellationToken,
 }
 
 impl Drop for ConnectionPermit {
     fn drop(&mut self) {
-        let mut open = lock(&self.open);
+        let mut open = self.limit.lock();
+        open.close(self.number);
         open.count -= 1;
         let Some(from) = self.from else { return };
         if let Some(count) = open.by_address.get_mut(&from) {
@@ -66,25 +229,66 @@ impl Drop for ConnectionPermit {
     }
 }
 
-fn lock(open: &Mutex<Open>) -> MutexGuard<'_, Open> {
-    open.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn from(host: u8) -> ConnectionInfo {
+        ConnectionInfo::from(IpAddr::from([127, 0, 0, host]))
+    }
+
+    fn of(identity: &str) -> ConnectionInfo {
+        let info = from(1);
+        info.set_identity(identity);
+        info
+    }
+
+    fn closed<const N: usize>(permits: &[ConnectionPermit; N]) -> [bool; N] {
+        permits.each_ref().map(|permit| permit.close.is_cancelled())
+    }
+
     #[test]
     fn one_address_does_not_use_up_the_connections_of_others() {
-        let limit = ConnectionLimit::new(5, 2);
-        let [greedy, honest] = [1, 2].map(|end| Some(IpAddr::from([127, 0, 0, end])));
-        let held = [limit.acquire(greedy).ok().unwrap(), limit.acquire(greedy).ok().unwrap()];
-        assert_eq!(limit.acquire(greedy).err(), Some(LimitReached::PerAddress));
-        let others = [honest, honest, None].map(|from| limit.acquire(from).expect("the limits allow it"));
-        assert_eq!(limit.acquire(None).err(), Some(LimitReached::Total));
+        let settings = Http2Settings { connections_max: 5, connections_per_address_max: 2, ..Default::default() };
+        let limit = ConnectionLimit::new(&settings);
+        let held = [1, 1].map(|host| limit.acquire(&from(host)).expect("the limits allow it"));
+        assert!(limit.acquire(&from(1)).is_none());
+        let others = [from(2), from(2), ConnectionInfo::default()].map(|info| limit.acquire(&info).unwrap());
+        assert!(limit.acquire(&from(3)).is_none());
         drop(held);
-        assert!(limit.acquire(greedy).is_ok());
+        assert!(limit.acquire(&from(1)).is_some());
         drop(others);
-        assert!(lock(&limit.open).by_address.is_empty(), "closed connections are forgotten");
+        let open = limit.lock();
+        assert!(open.by_address.is_empty() && open.all.is_empty(), "closed connections are forgotten");
+    }
+
+    #[test]
+    fn a_new_anonymous_connection_replaces_the_oldest_of_the_address_with_the_most() {
+        let limit = ConnectionLimit::new(&Http2Settings { anonymous_connections_max: Some(3), ..Default::default() });
+        let permits = [of("shop"), from(2), from(1), from(1), from(3)].map(|info| limit.acquire(&info).unwrap());
+        assert_eq!(closed(&permits), [false, false, true, false, false]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn beyond_the_memory_limit_idle_connections_are_closed_and_then_those_of_the_heaviest_identity() {
+        const MIB: usize = 1 << 20;
+        let limit = ConnectionLimit::new(&Http2Settings { connections_bytes_max: 10 * MIB, ..Default::default() });
+        let infos = ["idle", "shop", "greedy", "greedy"].map(of);
+        let permits = infos.each_ref().map(|info| limit.acquire(info).unwrap());
+        let call = |info: &ConnectionInfo| info.usage().open_call(&http::Request::new(()), false);
+        let _calls: Vec<_> = infos[1..].iter().map(call).collect();
+        let mut charges: Vec<_> =
+            infos.iter().zip([1, 4, 2, 3]).map(|(info, mib)| info.usage().charge(mib * MIB)).collect();
+        limit.enforce_memory();
+        assert_eq!(closed(&permits), [true, false, false, false]);
+        charges[1].raise_to(4 * MIB + MIB / 2);
+        charges[3].raise_to(4 * MIB);
+        limit.enforce_memory();
+        assert_eq!(closed(&permits), [true, false, false, true]);
+        assert!(limit.is_freeing_memory());
+        drop(charges);
+        assert!(!limit.is_freeing_memory());
+        drop(permits);
+        assert_eq!(limit.bytes.load(Ordering::Relaxed), 0);
     }
 }

@@ -26,18 +26,16 @@ use hyper_util::{
     rt::{TokioExecutor, TokioIo, TokioTimer},
     server::conn::auto::Builder,
 };
-use tokio::{
-    sync::{Notify, Semaphore},
-    task::JoinSet,
-    time::timeout,
-};
+use tokio::{sync::Notify, task::JoinSet, time::timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    HEADERS_BYTES_MAX, Http2Settings, Listener,
+    ConnectionInfo, HEADERS_BYTES_MAX, Http2Settings, Listener,
     auth::tracked,
+    connection_limit::ConnectionLimit,
     request_memory,
-    server::{Connection, RESETS_MAX, connections},
+    server::{Connection, RESETS_MAX, connections, drain},
+    usage::{Charge, Usage},
 };
 
 /// The flow-control windows of HTTP/2: a body that the handler doesn't read yet takes no more than this.
@@ -52,7 +50,7 @@ pub trait Handler: Send + Sync + 'static {
 /// The body of a request, which has yet to be read.
 pub struct RequestBody {
     incoming: Incoming,
-    memory: Arc<Semaphore>,
+    client: ConnectionInfo,
     timeout: Duration,
 }
 
@@ -68,9 +66,10 @@ pub enum BodyError {
 }
 
 impl RequestBody {
-    /// Reads the whole body, and waits while the connection's other bodies take its memory.
+    /// Reads the whole body, and waits while the connection's other bodies take its memory. The body counts as the
+    /// connection's memory until it is dropped.
     pub async fn read(self, bytes_max: usize) -> Result<Bytes, BodyError> {
-        let Self { incoming, memory, timeout: limit } = self;
+        let Self { incoming, client, timeout: limit } = self;
         // Without a length (`transfer-encoding: chunked`) it may become the largest.
         let announced = incoming.size_hint().upper().unwrap_or(bytes_max as u64);
         if announced > bytes_max as u64 {
@@ -78,15 +77,27 @@ impl RequestBody {
         }
         let reading = async {
             let reserved = (announced as usize).min(request_memory::BYTES_MAX) as u32;
+            let (memory, _paused) = (client.request_memory().semaphore(), client.usage().pause());
             let _reserved = memory.acquire_many_owned(reserved).await.expect("it is never closed");
-            collect(incoming, bytes_max).await
+            collect(incoming, bytes_max, client.usage()).await
         };
         timeout(limit, reading).await.unwrap_or(Err(BodyError::TimedOut(limit)))
     }
 }
 
-async fn collect(mut incoming: Incoming, bytes_max: usize) -> Result<Bytes, BodyError> {
-    let mut body = BytesMut::new();
+struct ChargedBody {
+    body: BytesMut,
+    _charge: Charge,
+}
+
+impl AsRef<[u8]> for ChargedBody {
+    fn as_ref(&self) -> &[u8] {
+        &self.body
+    }
+}
+
+async fn collect(mut incoming: Incoming, bytes_max: usize, usage: &Arc<Usage>) -> Result<Bytes, BodyError> {
+    let (mut body, mut charge) = (BytesMut::new(), usage.charge(0));
     while let Some(frame) = incoming.frame().await {
         let frame = frame.map_err(|error| BodyError::Broken(error.to_string()))?;
         let Ok(data) = frame.into_data() else { continue };
@@ -94,12 +105,14 @@ async fn collect(mut incoming: Incoming, bytes_max: usize) -> Result<Bytes, Body
             return Err(BodyError::TooLarge { bytes_max });
         }
         body.extend_from_slice(&data);
+        usage.taken(data.len());
+        charge.raise_to(body.capacity());
     }
-    Ok(body.freeze())
+    Ok(Bytes::from_owner(ChargedBody { body, _charge: charge }))
 }
 
-/// Serves the listener's connections until `stop`. Then no new connection is accepted, requests in progress have
-/// `grace` to be answered, and the remaining connections are closed. Dropping the future closes all connections at
+/// Serves the listener's connections until `stop`. Then no new connection is accepted, those without requests are
+/// closed, and requests in progress have `grace` to be answered. Dropping the future closes all connections at
 /// once.
 pub async fn serve_http(
     handler: Arc<dyn Handler>,
@@ -108,8 +121,8 @@ pub async fn serve_http(
     stop: impl Future<Output = ()>,
     grace: Duration,
 ) {
-    let (stopping, close) = (CancellationToken::new(), CancellationToken::new());
-    let mut incoming = Box::pin(connections(listener, settings, close, Arc::<Notify>::default()));
+    let (stopping, limit) = (CancellationToken::new(), ConnectionLimit::new(settings));
+    let mut incoming = Box::pin(connections(listener, settings, limit.clone(), Arc::<Notify>::default()));
     let mut open = JoinSet::new();
     let mut stop = pin!(stop);
     loop {
@@ -118,7 +131,10 @@ pub async fn serve_http(
             () = &mut stop => break,
             Some(_) = open.join_next() => {}
             Some(Ok(connection)) = incoming.next() => {
-                open.spawn(serve_connection(handler.clone(), connection, settings.clone(), stopping.clone()));
+                // HTTP/1.1 may neither read nor write while a request is answered, and wouldn't notice that it must close.
+                let close = connection.close();
+                let serving = serve_connection(handler.clone(), connection, settings.clone(), stopping.clone());
+                open.spawn(async move { close.run_until_cancelled(serving).await });
             }
         }
     }
@@ -126,7 +142,11 @@ pub async fn serve_http(
     stopping.cancel();
     let ended = async { while open.join_next().await.is_some() {} };
     // Those that are left end with the set.
-    let _ = timeout(grace, ended).await;
+    tokio::select! {
+        biased;
+        () = ended => {}
+        () = drain(&limit, grace) => {}
+    }
 }
 
 async fn serve_connection(
@@ -139,11 +159,11 @@ async fn serve_connection(
     let service = service_fn(move |request: Request<Incoming>| {
         let (handler, client) = (handler.clone(), client.clone());
         async move {
-            let memory = client.request_memory().semaphore();
-            let mut request = request.map(|incoming| RequestBody { incoming, memory, timeout: limit });
+            let call = client.usage().open_call(&request, false);
+            let mut request = request.map(|incoming| RequestBody { incoming, client: client.clone(), timeout: limit });
             request.extensions_mut().insert(client.clone());
             let response = handler.answer(request).await;
-            Ok::<_, Infallible>(tracked(response.map(Full::new), &client, fixed_date))
+            Ok::<_, Infallible>(tracked(response.map(Full::new), &client, call, fixed_date))
         }
     });
     let builder = builder(&settings);

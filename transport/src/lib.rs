@@ -18,6 +18,7 @@
 //! * When many clients connect at once, most are served, and none waits for long (`accept_queue`).
 //! * Each client is limited in connections, concurrent calls, headers, time to start, incomplete requests and unread responses
 //!   (`server`).
+//! * All connections of a port together are limited in memory (`connection_limit`, `usage`).
 //! * When a server has stopped, none of its connections is left (`server`).
 //!
 //! Not here: messages (`proto`), which node to call (`client`, `node/src/peers`).
@@ -37,6 +38,7 @@ mod server;
 mod tcp;
 mod tls;
 mod unread_responses;
+mod usage;
 
 use std::{io, time::Duration};
 
@@ -44,16 +46,19 @@ use futures_util::{future::BoxFuture, stream::BoxStream};
 use jangbu_proto::Secret;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-pub use auth::Authorizer;
+pub use accept_queue::descriptors_max;
+pub use auth::{Authorizer, CallKind};
 pub use call_stream::{Call, CallStream, OpenStream, Requests};
 pub use channel::{Channel, channel};
 pub use connection_info::{CertificateInfo, ConnectionInfo, Incoming};
 pub use early_refusal::{EarlyCall, EarlyRefusal, RETRY_AFTER_MIN, RefusalFrame, Verdict};
 pub use handshake_error::HandshakeRefused;
 pub use http_server::{BodyError, Handler, RequestBody, serve_http};
+pub use request_memory::Messages;
 pub use server::{Server, ServerBuilder, serve, server, server_with_auth};
 pub use tcp::{TcpTransport, is_loopback};
 pub use tls::{CertificateFiles, ClientAuth, OwnName, TlsCredentials, TlsFileError, TlsFiles, TlsTransport};
+pub use usage::Charge;
 
 /// The network, real or simulated.
 pub trait Transport: Send + Sync + 'static {
@@ -110,8 +115,13 @@ pub struct Http2Settings {
     pub connections_max: usize,
     /// The most open connections from one address; those beyond are closed at once.
     pub connections_per_address_max: usize,
-    /// How long a client may leave a response unread before its connection is closed, and a message incomplete before its call
-    /// fails.
+    /// The most open connections without an identity ([`ConnectionInfo::set_identity`]); a new one replaces an old one. `None`:
+    /// the server doesn't authenticate its clients.
+    pub anonymous_connections_max: Option<usize>,
+    /// The most memory that all connections of a server hold together; beyond it some are closed.
+    pub connections_bytes_max: usize,
+    /// How long a client may leave a response unread before its connection is closed, and a request incomplete or a stream idle
+    /// before its call fails.
     pub stall_timeout: Duration,
     /// The most concurrent calls on one connection. tonic's default is no limit.
     pub streams_max: u32,
@@ -130,6 +140,8 @@ impl Default for Http2Settings {
             fixed_date: false,
             connections_max: 10_000,
             connections_per_address_max: 2_000,
+            anonymous_connections_max: None,
+            connections_bytes_max: 256 << 20,
             stall_timeout: Duration::from_secs(30),
             // Each call may have a response of megabytes in flight. A client with more calls queues them.
             streams_max: 256,

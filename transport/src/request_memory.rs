@@ -1,20 +1,22 @@
-//! Per-connection limit on partially received messages.
+//! Limits the time and the memory of a gRPC request, from its headers until it has ended.
 //!
 //! A message is held in memory until its last byte has arrived. Without a limit, a client could start one of the largest on
 //! each of its calls, finish none, and have them all held forever. So each message reserves its length from its connection's
-//! memory before more of it is read. While there is none left, HTTP/2 flow control holds the sender back. A message that isn't
-//! complete in time fails its call.
+//! memory before more of it is read. While there is none left, HTTP/2 flow control holds the sender back. A request that stalls
+//! fails its call.
 //!
 //! ```text
-//! frame ─► complete messages       ─► passed on, not counted
+//! frame ─► complete messages       ─► passed on
 //!       └► the start of another one ─► reserves its full length ─► passed on; released when it is complete
 //! ```
 //!
 //! Invariants
 //! * A message reserves its full length up front, so reservations can't deadlock.
 //! * A connection waits for its own messages only.
+//! * The message of a unary call is decoded only once its request has ended: decoded, it may be many times as large.
+//! * The buffer that tonic keeps for a request counts as its connection's memory until the call ends (`usage`).
 //!
-//! Not here: how large one message may be (tonic's own limit, set with each service).
+//! Not here: how large one message may be (tonic's own limit, set with each service), how long its lists (`proto::codec`).
 
 use std::{
     pin::Pin,
@@ -26,11 +28,17 @@ use std::{
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use http_body::{Body, Frame, SizeHint};
+use jangbu_proto::{Malformed, reason};
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
-    time::{Sleep, sleep},
+    time::{Instant, Sleep, sleep_until},
 };
-use tonic::Status;
+use tonic::{Code, Status};
+
+use crate::{
+    ConnectionInfo,
+    usage::{Charge, Paused, STREAM_BUFFER_BYTES, Usage},
+};
 
 /// The incomplete messages of one connection: four of the largest, or sixteen full batches. They arrive faster than they are
 /// processed.
@@ -55,30 +63,46 @@ impl RequestMemory {
     }
 }
 
-/// A request body whose messages reserve their connection's memory.
+/// The messages of a request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Messages {
+    /// Exactly one, and the request must end within the timeout.
+    Unary,
+    /// Any number. Each must begin within the timeout after the one before, and be complete within another.
+    Stream,
+    /// The same, but the service limits the time between two messages.
+    UntimedStream,
+}
+
+/// A request body whose messages are limited in time, and reserve their connection's memory.
 pub struct MeteredBody<B> {
     body: B,
     /// `None`: the client is trusted to complete its messages.
-    memory: Option<Arc<Semaphore>>,
-    /// How long a message may take from its first byte to its last.
-    message_timeout: Duration,
+    meter: Option<Meter>,
+}
+
+struct Meter {
+    messages: Messages,
+    memory: Arc<Semaphore>,
+    usage: Arc<Usage>,
     prefix: Prefix,
     /// The bytes that the current message lacks.
     missing: usize,
-    incomplete: Option<Incomplete>,
-    waiting: Option<Waiting>,
-}
-
-/// A message that has started to arrive.
-struct Incomplete {
-    _reserved: OwnedSemaphorePermit,
-    times_out: Pin<Box<Sleep>>,
-}
-
-/// A frame that is passed on once the message that it starts has reserved its memory.
-struct Waiting {
-    frame: Bytes,
-    reserved: BoxFuture<'static, OwnedSemaphorePermit>,
+    completed_count: u64,
+    /// Of the current message, and of others in the same frames.
+    received_bytes: usize,
+    /// tonic's buffer keeps the size of the largest message.
+    buffer: Charge,
+    reserving: Option<BoxFuture<'static, OwnedSemaphorePermit>>,
+    reserved: Option<OwnedSemaphorePermit>,
+    /// A frame that waits for its message's reservation, or for the end of a unary request.
+    held: Option<Bytes>,
+    has_ended: bool,
+    paused: Option<Paused>,
+    timeout: Duration,
+    waiting_since: Option<Instant>,
+    /// Reset when it fires, not with each message.
+    timer: Option<Pin<Box<Sleep>>>,
 }
 
 #[derive(Default)]
@@ -87,45 +111,153 @@ struct Prefix {
     count: usize,
 }
 
+type NextFrame = Option<Result<Frame<Bytes>, Status>>;
+
 impl<B> MeteredBody<B> {
-    pub(crate) fn new(body: B, memory: Option<&RequestMemory>, message_timeout: Duration) -> Self {
-        let memory = memory.map(|memory| memory.0.clone());
-        let prefix = Prefix::default();
-        Self { body, memory, message_timeout, prefix, missing: 0, incomplete: None, waiting: None }
+    pub(crate) fn new(body: B, client: &ConnectionInfo, messages: Messages, timeout: Duration) -> Self {
+        let meter = Meter {
+            messages,
+            memory: client.request_memory().semaphore(),
+            usage: client.usage().clone(),
+            prefix: Prefix::default(),
+            missing: 0,
+            completed_count: 0,
+            received_bytes: 0,
+            buffer: client.usage().charge(0),
+            reserving: None,
+            reserved: None,
+            held: None,
+            has_ended: false,
+            paused: None,
+            timeout,
+            waiting_since: None,
+            timer: None,
+        };
+        Self { body, meter: Some(meter) }
+    }
+
+    pub(crate) fn trusted(body: B) -> Self {
+        Self { body, meter: None }
+    }
+}
+
+impl Meter {
+    fn poll_frame<B>(&mut self, body: &mut B, cx: &mut Context<'_>) -> Poll<NextFrame>
+    where
+        B: Body<Data = Bytes, Error = Status> + Unpin,
+    {
+        loop {
+            if let Some(reserving) = &mut self.reserving {
+                self.reserved = Some(ready!(reserving.as_mut().poll(cx)));
+                self.reserving = None;
+            }
+            let awaits_end = self.is_unary() && self.completed_count > 0 && !self.has_ended;
+            if let Some(data) = self.held.take_if(|_| !awaits_end) {
+                return Poll::Ready(Some(Ok(Frame::data(data))));
+            }
+            if self.has_ended {
+                return Poll::Ready(None);
+            }
+            match ready!(Pin::new(&mut *body).poll_frame(cx)).transpose()?.map(Frame::into_data) {
+                Some(Ok(data)) if data.is_empty() => {}
+                Some(Ok(data)) => self.receive(data)?,
+                // Trailers mean nothing in a gRPC request.
+                Some(Err(_)) | None => (self.has_ended, self.reserved) = (true, None),
+            }
+        }
+    }
+
+    fn receive(&mut self, data: Bytes) -> Result<(), Status> {
+        self.usage.taken(data.len());
+        self.received_bytes += data.len();
+        self.buffer.raise_to(self.received_bytes);
+        let (completed_before, was_between_messages) = (self.completed_count, self.is_between_messages());
+        let started = self.scan(&data);
+        if self.is_unary() {
+            if self.completed_count + u64::from(!self.is_between_messages()) > 1 {
+                return Err(reason::malformed(&Malformed::new("request", "has more than one message")));
+            }
+        } else {
+            // The service may take its time until it asks for the next frame.
+            self.pause();
+            if self.completed_count > completed_before {
+                (self.reserved, self.received_bytes, self.waiting_since) = (None, 0, None);
+            } else if was_between_messages {
+                self.waiting_since = None;
+            }
+        }
+        if let Some(length) = started {
+            // A message above tonic's limit is refused as soon as its prefix is read; until then it takes all the memory.
+            let reserving = self.memory.clone().acquire_many_owned(length.min(BYTES_MAX) as u32);
+            self.reserving = Some(Box::pin(async move { reserving.await.expect("it is never closed") }));
+        }
+        self.held = Some(data);
+        Ok(())
     }
 
     /// Finds the borders of messages in a frame. Returns the length of the message that starts in it and doesn't end in it.
     fn scan(&mut self, mut frame: &[u8]) -> Option<usize> {
         let mut started = None;
         while !frame.is_empty() {
+            let here = if self.missing > 0 { self.missing } else { PREFIX_BYTES - self.prefix.count };
+            let (part, rest) = frame.split_at(here.min(frame.len()));
+            frame = rest;
             if self.missing > 0 {
-                let here = self.missing.min(frame.len());
-                self.missing -= here;
-                frame = &frame[here..];
-                if self.missing == 0 {
-                    self.incomplete = None;
+                self.missing -= part.len();
+            } else {
+                self.prefix.bytes[self.prefix.count..][..part.len()].copy_from_slice(part);
+                self.prefix.count += part.len();
+                if self.prefix.count == PREFIX_BYTES {
+                    let [_, length @ ..] = std::mem::take(&mut self.prefix).bytes;
+                    self.missing = u32::from_be_bytes(length) as usize;
+                    started = Some(self.missing);
                 }
-                continue;
             }
-            let here = (PREFIX_BYTES - self.prefix.count).min(frame.len());
-            self.prefix.bytes[self.prefix.count..][..here].copy_from_slice(&frame[..here]);
-            self.prefix.count += here;
-            frame = &frame[here..];
-            if self.prefix.count == PREFIX_BYTES {
-                let [_, length @ ..] = std::mem::take(&mut self.prefix).bytes;
-                self.missing = u32::from_be_bytes(length) as usize;
-                started = Some(self.missing);
-            }
+            self.completed_count += u64::from(self.is_between_messages());
         }
         started.filter(|_| self.missing > 0)
     }
 
-    fn start_message(&mut self, reserved: OwnedSemaphorePermit) {
-        self.incomplete = Some(Incomplete { _reserved: reserved, times_out: Box::pin(sleep(self.message_timeout)) });
+    /// Accounts for a wait for the client or for memory, and ends it at the timeout.
+    fn poll_timeout(&mut self, cx: &mut Context<'_>) -> Poll<Status> {
+        self.buffer.raise_to(STREAM_BUFFER_BYTES);
+        // A unary call's path and held frame are slices of the buffers that they were read into, and keep all of them.
+        match self.is_unary() || self.reserving.is_some() {
+            true => self.pause(),
+            false => self.paused = None,
+        }
+        if self.messages == Messages::UntimedStream && self.is_between_messages() {
+            return Poll::Pending;
+        }
+        let deadline = *self.waiting_since.get_or_insert_with(Instant::now) + self.timeout;
+        let timer = self.timer.get_or_insert_with(|| Box::pin(sleep_until(deadline)));
+        ready!(timer.as_mut().poll(cx));
+        if timer.deadline() < deadline {
+            timer.as_mut().reset(deadline);
+            ready!(timer.as_mut().poll(cx));
+        }
+        let what = match (self.is_between_messages(), self.is_unary()) {
+            (false, _) => "a request message was incomplete",
+            (true, true) => "the request had not ended",
+            (true, false) => "the stream was idle",
+        };
+        Poll::Ready(reason::status(
+            Code::DeadlineExceeded,
+            reason::NOT_PROPOSED,
+            format!("{what} for {:?}", self.timeout),
+        ))
     }
 
-    fn has_timed_out(&mut self, cx: &mut Context<'_>) -> bool {
-        self.incomplete.as_mut().is_some_and(|incomplete| incomplete.times_out.as_mut().poll(cx).is_ready())
+    fn pause(&mut self) {
+        self.paused.get_or_insert_with(|| self.usage.pause());
+    }
+
+    fn is_unary(&self) -> bool {
+        self.messages == Messages::Unary
+    }
+
+    fn is_between_messages(&self) -> bool {
+        self.missing == 0 && self.prefix.count == 0
     }
 }
 
@@ -136,46 +268,17 @@ where
     type Data = Bytes;
     type Error = Status;
 
-    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        let this = &mut *self;
-        let Some(memory) = this.memory.clone() else { return Pin::new(&mut this.body).poll_frame(cx) };
-        if let Some(waiting) = &mut this.waiting {
-            let reserved = ready!(waiting.reserved.as_mut().poll(cx));
-            let frame = this.waiting.take().map(|waiting| waiting.frame).unwrap_or_default();
-            this.start_message(reserved);
-            return Poll::Ready(Some(Ok(Frame::data(frame))));
+    fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<NextFrame> {
+        let Self { body, meter } = self.get_mut();
+        let Some(meter) = meter else { return Pin::new(body).poll_frame(cx) };
+        match meter.poll_frame(body, cx) {
+            Poll::Pending => meter.poll_timeout(cx).map(|status| Some(Err(status))),
+            next => next,
         }
-        if this.has_timed_out(cx) {
-            return Poll::Ready(Some(Err(Status::deadline_exceeded(format!(
-                "a request message was incomplete after {:?}: {} bytes are missing",
-                this.message_timeout, this.missing
-            )))));
-        }
-        let frame = match ready!(Pin::new(&mut this.body).poll_frame(cx)) {
-            Some(Ok(frame)) => frame,
-            end => return Poll::Ready(end),
-        };
-        let data = match frame.into_data() {
-            Ok(data) => data,
-            Err(other) => return Poll::Ready(Some(Ok(other))),
-        };
-        if let Some(length) = this.scan(&data) {
-            // A message above tonic's limit is refused as soon as its prefix is read; until then it takes all the memory.
-            let bytes = length.min(BYTES_MAX) as u32;
-            match memory.clone().try_acquire_many_owned(bytes) {
-                Ok(reserved) => this.start_message(reserved),
-                Err(_) => {
-                    let reserved = async move { memory.acquire_many_owned(bytes).await.expect("it is never closed") };
-                    this.waiting = Some(Waiting { frame: data, reserved: Box::pin(reserved) });
-                    return self.poll_frame(cx);
-                }
-            }
-        }
-        Poll::Ready(Some(Ok(Frame::data(data))))
     }
 
     fn is_end_stream(&self) -> bool {
-        self.waiting.is_none() && self.body.is_end_stream()
+        self.meter.as_ref().is_none_or(|meter| meter.held.is_none()) && self.body.is_end_stream()
     }
 
     fn size_hint(&self) -> SizeHint {
@@ -185,20 +288,25 @@ where
 
 #[cfg(test)]
 mod tests {
-    use std::collections::VecDeque;
-
     use futures_util::FutureExt as _;
+    use tokio::{
+        sync::mpsc,
+        time::{advance, timeout},
+    };
 
     use super::*;
+    use crate::usage::BACKLOG_AGE;
 
-    /// Yields these frames, then stays pending.
-    struct Frames(VecDeque<Bytes>);
+    const TIMEOUT: Duration = Duration::from_secs(30);
+
+    /// Yields the frames that are sent to it, and ends when the sender is dropped.
+    struct Frames(mpsc::UnboundedReceiver<Vec<u8>>);
 
     impl Body for Frames {
         type Data = Bytes;
         type Error = Status;
-        fn poll_frame(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-            self.0.pop_front().map_or(Poll::Pending, |bytes| Poll::Ready(Some(Ok(Frame::data(bytes)))))
+        fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<NextFrame> {
+            self.0.poll_recv(cx).map(|bytes| Some(Ok(Frame::data(bytes?.into()))))
         }
     }
 
@@ -206,9 +314,18 @@ mod tests {
         [&[0][..], &(length as u32).to_be_bytes()].concat()
     }
 
-    fn metered(memory: &RequestMemory, frames: impl IntoIterator<Item = Vec<u8>>) -> MeteredBody<Frames> {
-        let frames = Frames(frames.into_iter().map(Bytes::from).collect());
-        MeteredBody::new(frames, Some(memory), Duration::from_secs(30))
+    fn message(length: usize) -> Vec<u8> {
+        [prefix(length), vec![7; length]].concat()
+    }
+
+    fn metered(
+        client: &ConnectionInfo,
+        messages: Messages,
+        frames: impl IntoIterator<Item = Vec<u8>>,
+    ) -> (mpsc::UnboundedSender<Vec<u8>>, MeteredBody<Frames>) {
+        let (sender, receiver) = mpsc::unbounded_channel();
+        frames.into_iter().for_each(|frame| sender.send(frame).unwrap());
+        (sender, MeteredBody::new(Frames(receiver), client, messages, TIMEOUT))
     }
 
     async fn next(body: &mut MeteredBody<Frames>) -> Option<Result<Bytes, Status>> {
@@ -216,28 +333,42 @@ mod tests {
         Some(frame.map(|frame| frame.into_data().expect("data")))
     }
 
+    /// Reads until the body fails; `None`: it doesn't.
+    async fn failure(body: &mut MeteredBody<Frames>) -> Option<Status> {
+        loop {
+            if let Err(status) = timeout(2 * TIMEOUT, next(body)).await.ok()?? {
+                return Some(status);
+            }
+        }
+    }
+
+    fn available(client: &ConnectionInfo) -> usize {
+        client.request_memory().0.available_permits()
+    }
+
     #[tokio::test]
     async fn complete_messages_reserve_nothing_wherever_frames_are_cut() {
-        let stream = [prefix(3), vec![7; 3], prefix(0), prefix(1), vec![8]].concat();
-        for cut in 0..stream.len() {
-            let memory = RequestMemory::default();
+        let stream = [message(3), message(0), message(1)].concat();
+        for cut in 1..stream.len() {
+            tokio::task::yield_now().await;
+            let client = ConnectionInfo::default();
             let (first, rest) = stream.split_at(cut);
-            let mut body = metered(&memory, [first.to_vec(), rest.to_vec()]);
+            let (_open, mut body) = metered(&client, Messages::Stream, [first.to_vec(), rest.to_vec()]);
             let mut through = Vec::new();
             for _ in 0..2 {
                 through.extend(next(&mut body).now_or_never().unwrap().unwrap().unwrap());
             }
             assert_eq!(through, stream, "cut at {cut}");
-            assert_eq!(memory.0.available_permits(), BYTES_MAX, "cut at {cut}");
+            assert_eq!(available(&client), BYTES_MAX, "cut at {cut}");
         }
     }
 
     #[tokio::test]
     async fn a_message_reserves_its_full_length_or_waits() {
-        let memory = RequestMemory::default();
+        let client = ConnectionInfo::default();
         let large = BYTES_MAX / 2 + 1;
-        let mut one = metered(&memory, [prefix(large), vec![0; large]]);
-        let mut other = metered(&memory, [prefix(large)]);
+        let (_one, mut one) = metered(&client, Messages::Stream, [prefix(large), vec![0; large]]);
+        let (_other, mut other) = metered(&client, Messages::Stream, [prefix(large)]);
         assert!(next(&mut one).now_or_never().is_some());
         assert!(next(&mut other).now_or_never().is_none(), "there is no memory for both");
         assert!(next(&mut one).now_or_never().is_some(), "what has reserved its length continues");
@@ -246,16 +377,83 @@ mod tests {
             "the first message is complete, and has released its memory"
         );
         drop(other);
-        assert_eq!(memory.0.available_permits(), BYTES_MAX, "a dropped call releases its memory");
+        assert_eq!(available(&client), BYTES_MAX, "a dropped call releases its memory");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_message_that_is_not_completed_in_time_fails_its_call() {
-        let memory = RequestMemory::default();
-        let mut body = metered(&memory, [prefix(10)]);
+    async fn a_request_that_stalls_at_any_byte_fails_as_not_proposed() {
+        let whole = message(3);
+        for messages in [Messages::Unary, Messages::Stream, Messages::UntimedStream] {
+            for sent in 0..=whole.len() {
+                let (_open, mut body) = metered(&ConnectionInfo::default(), messages, [whole[..sent].to_vec()]);
+                let may_wait = messages == Messages::UntimedStream && [0, whole.len()].contains(&sent);
+                let reason = failure(&mut body).await.map(|status| reason::details(&status).reason);
+                assert_eq!(
+                    reason.as_deref(),
+                    (!may_wait).then_some(reason::NOT_PROPOSED),
+                    "{messages:?}, {sent} bytes"
+                );
+            }
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_new_message_gives_a_stream_more_time() {
+        let (sender, mut body) = metered(&ConnectionInfo::default(), Messages::Stream, []);
+        for frame in [message(1), message(1), prefix(100), vec![7]] {
+            assert!(next(&mut body).now_or_never().is_none());
+            advance(TIMEOUT * 2 / 3).await;
+            assert!(next(&mut body).now_or_never().is_none());
+            sender.send(frame).unwrap();
+            next(&mut body).await.unwrap().unwrap();
+        }
+        let last_byte_at = Instant::now();
+        assert!(failure(&mut body).await.is_some());
+        assert!(last_byte_at.elapsed() < TIMEOUT / 2, "{:?}", last_byte_at.elapsed());
+    }
+
+    #[tokio::test]
+    async fn a_unary_message_is_held_and_stays_reserved_until_its_request_ends() {
+        let client = ConnectionInfo::default();
+        let (sender, mut body) = metered(&client, Messages::Unary, [prefix(100), vec![7; 100]]);
+        assert_eq!(next(&mut body).await.unwrap().unwrap(), prefix(100));
+        assert!(next(&mut body).now_or_never().is_none());
+        assert_eq!(available(&client), BYTES_MAX - 100);
+        drop(sender);
+        assert_eq!(next(&mut body).await.unwrap().unwrap(), vec![7; 100]);
+        assert!(next(&mut body).await.is_none());
+        assert_eq!(available(&client), BYTES_MAX);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_unary_request_with_a_second_message_is_refused() {
+        for frames in [vec![message(1), message(0)], vec![[message(1), message(1)].concat()], vec![message(0), vec![0]]]
+        {
+            let (_open, mut body) = metered(&ConnectionInfo::default(), Messages::Unary, frames);
+            assert_eq!(next(&mut body).await.unwrap().unwrap_err().code(), Code::InvalidArgument);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stream_is_charged_for_its_largest_message_and_for_frames_that_it_leaves_unread() {
+        const MIB: usize = 1 << 20;
+        let client = ConnectionInfo::default();
+        let (_open, mut body) = metered(&client, Messages::Stream, [message(MIB), message(1)]);
         next(&mut body).await.unwrap().unwrap();
-        let late = tokio::time::timeout(Duration::from_secs(60), next(&mut body)).await;
-        let status = late.expect("it doesn't wait forever").unwrap().unwrap_err();
-        assert_eq!(status.code(), tonic::Code::DeadlineExceeded, "{status}");
+        next(&mut body).await.unwrap().unwrap();
+        client.usage().read(2 * MIB);
+        for _ in 0..3 {
+            client.usage().write_off_backlog();
+            advance(BACKLOG_AGE).await;
+        }
+        assert_eq!(client.usage().bytes() / MIB, 3, "the service hasn't asked for more");
+        assert!(next(&mut body).now_or_never().is_none());
+        client.usage().write_off_backlog();
+        assert_eq!(client.usage().bytes() / MIB, 3, "they may be for a stream whose task has yet to run");
+        advance(BACKLOG_AGE).await;
+        client.usage().write_off_backlog();
+        assert_eq!(client.usage().bytes() / MIB, 1, "those bytes weren't for this stream");
+        drop(body);
+        assert_eq!(client.usage().bytes(), 0);
     }
 }

@@ -13,7 +13,7 @@ use futures_util::{StreamExt, future};
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     sync::{Notify, OwnedSemaphorePermit, oneshot},
-    time::{Sleep, sleep},
+    time::{Instant, Sleep, sleep, sleep_until},
 };
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tonic::transport::server::{Connected, Router};
@@ -25,7 +25,7 @@ use crate::{
     accept_queue::AcceptQueue,
     auth::{AuthLayer, Authorizer, NoAuth},
     connection_limit::{ConnectionLimit, ConnectionPermit},
-    log_rate_limit::LogRateLimit,
+    usage::Charge,
 };
 
 /// A server without services yet: add them, then [`serve`].
@@ -49,6 +49,13 @@ const PREFACE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How many times within `stall_timeout` a connection is checked: it is closed at most a quarter later than it could be.
 const STALL_CHECKS: u32 = 4;
 
+/// How long a stopping server keeps a connection without calls: for GOAWAY to reach its client, and for the calls that were sent
+/// before that to arrive. Two round trips across a continent.
+const STOP_NOTICE: Duration = Duration::from_millis(200);
+
+/// A read buffer of up to this size is part of every connection, and limited by their number.
+const READ_BUFFER_BYTES: usize = 64 * 1024;
+
 /// A server that accepts every call.
 pub fn server(settings: &Http2Settings) -> ServerBuilder {
     server_with_auth(settings, Arc::new(NoAuth))
@@ -68,8 +75,8 @@ pub fn server_with_auth(settings: &Http2Settings, authorizer: Arc<dyn Authorizer
         .layer(AuthLayer { authorizer, message_timeout: settings.stall_timeout, fixed_date: settings.fixed_date })
 }
 
-/// Serves the listener's connections until `stop`. Then no new connection is accepted, calls in progress have `grace` to finish,
-/// and the remaining connections are closed. Dropping the future closes all connections at once. `disconnected` is notified
+/// Serves the listener's connections until `stop`. Then no new connection is accepted, those without calls are closed, and calls in
+/// progress have `grace` to finish. Dropping the future closes all connections at once. `disconnected` is notified
 /// whenever a connection has ended.
 pub async fn serve(
     server: Server,
@@ -79,9 +86,9 @@ pub async fn serve(
     stop: impl Future<Output = ()>,
     grace: Duration,
 ) -> Result<(), tonic::transport::Error> {
-    let close = CancellationToken::new();
-    let _close_on_drop = close.clone().drop_guard();
-    let connections = connections(listener, settings, close.clone(), disconnected);
+    let limit = ConnectionLimit::new(settings);
+    let _close_on_drop = limit.close.clone().drop_guard();
+    let connections = connections(listener, settings, limit.clone(), disconnected);
 
     let (stopped, stopping) = oneshot::channel();
     let signal = async {
@@ -90,7 +97,7 @@ pub async fn serve(
     };
     let grace_over = async {
         match stopping.await {
-            Ok(()) => sleep(grace).await,
+            Ok(()) => drain(&limit, grace).await,
             Err(_) => future::pending().await,
         }
     };
@@ -99,30 +106,32 @@ pub async fn serve(
     tokio::select! {
         biased;
         served = &mut serving => return served,
-        () = grace_over => close.cancel(),
+        () = grace_over => limit.close.cancel(),
     }
     serving.await
+}
+
+/// Closes the connections of a stopping server as they become idle. Returns when `grace` is over.
+pub(crate) async fn drain(limit: &ConnectionLimit, grace: Duration) {
+    let over_at = Instant::now() + grace;
+    while Instant::now() + STOP_NOTICE < over_at {
+        sleep(STOP_NOTICE).await;
+        limit.close_idle(STOP_NOTICE);
+    }
+    sleep_until(over_at).await;
 }
 
 pub(crate) fn connections(
     listener: Listener,
     settings: &Http2Settings,
-    close: CancellationToken,
+    limit: Arc<ConnectionLimit>,
     disconnected: Arc<Notify>,
 ) -> impl futures_util::Stream<Item = Result<Connection, Infallible>> {
-    let limit = ConnectionLimit::new(settings.connections_max, settings.connections_per_address_max);
     let stall_timeout = settings.stall_timeout;
-    let log_rate_limit = LogRateLimit::default();
-    AcceptQueue::new(listener.incoming).filter_map(move |(incoming, starting)| {
-        let from = incoming.info.address();
-        let permit = limit.acquire(from).inspect_err(|reached| {
-            if let Some(suppressed) = log_rate_limit.acquire() {
-                tracing::warn!(?from, limit = ?reached, suppressed, "connection refused: there are too many");
-            }
-        });
-        let connection = permit.ok().map(|permit| {
-            Connection::new(incoming, starting, permit, close.clone(), disconnected.clone(), stall_timeout)
-        });
+    AcceptQueue::new(listener.incoming, settings.connections_max).filter_map(move |(incoming, starting)| {
+        let permit = limit.acquire(&incoming.info);
+        let connection =
+            permit.map(|permit| Connection::new(incoming, starting, permit, disconnected.clone(), stall_timeout));
         future::ready(connection.map(Ok))
     })
 }
@@ -141,7 +150,9 @@ pub(crate) struct Connection {
     stall_timeout: Duration,
     /// Until its first read or write, and no longer: a client that stays silent must keep no other waiting.
     starting: Option<OwnedSemaphorePermit>,
-    _permit: ConnectionPermit,
+    /// hyper's read buffer grows to the largest frame that the client announces, and doesn't shrink.
+    read_buffer: Charge,
+    permit: ConnectionPermit,
 }
 
 impl Drop for Connection {
@@ -155,6 +166,11 @@ impl Connection {
         &self.info
     }
 
+    /// Cancelled when the connection must close.
+    pub(crate) fn close(&self) -> CancellationToken {
+        self.permit.close.clone()
+    }
+
     /// While the client reads nothing, HTTP/1.1 may only write.
     fn check_unread_if_blocked<T>(
         &mut self,
@@ -162,6 +178,7 @@ impl Connection {
         written: Poll<io::Result<T>>,
     ) -> Poll<io::Result<T>> {
         if written.is_pending() {
+            self.check_open(cx)?;
             self.check_unread(cx)?;
         }
         written
@@ -171,21 +188,30 @@ impl Connection {
         Incoming { io, info }: Incoming,
         starting: OwnedSemaphorePermit,
         permit: ConnectionPermit,
-        close: CancellationToken,
         disconnected: Arc<Notify>,
         stall_timeout: Duration,
     ) -> Self {
         Self {
             io,
+            read_buffer: info.usage().charge(0),
             info,
-            closed: Box::pin(close.cancelled_owned()),
+            closed: Box::pin(permit.close.clone().cancelled_owned()),
             preface_timeout: Some(Box::pin(sleep(PREFACE_TIMEOUT))),
             read_bytes: 0,
             disconnected,
             stall_check: Box::pin(sleep(stall_timeout / STALL_CHECKS)),
             stall_timeout,
             starting: Some(starting),
-            _permit: permit,
+            permit,
+        }
+    }
+
+    /// Fails if the server has closed the connection, or closes it now for the memory that it holds.
+    fn check_open(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
+        self.permit.limit.enforce_memory();
+        match self.closed.as_mut().poll(cx) {
+            Poll::Ready(()) => Err(io::ErrorKind::ConnectionAborted.into()),
+            Poll::Pending => Ok(()),
         }
     }
 
@@ -201,7 +227,8 @@ impl Connection {
                 tracing::warn!(?from, ?waited, bytes, "connection closed: responses are left unread");
                 return Err(io::ErrorKind::TimedOut.into());
             }
-            let next = tokio::time::Instant::now() + self.stall_timeout / STALL_CHECKS;
+            self.info.usage().write_off_backlog();
+            let next = Instant::now() + self.stall_timeout / STALL_CHECKS;
             self.stall_check.as_mut().reset(next);
         }
         Ok(())
@@ -221,15 +248,12 @@ impl Connection {
         }
     }
 
-    fn poll_read_preface(&mut self, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        self.check_preface(cx)?;
-        let filled_before = buf.filled().len();
-        let read = ready!(Pin::new(&mut self.io).poll_read(cx, buf));
-        self.read_bytes += buf.filled().len() - filled_before;
+    fn count_read(&mut self, bytes: usize) {
+        self.info.usage().read(bytes);
+        self.read_bytes = self.read_bytes.saturating_add(bytes);
         if self.read_bytes >= PREFACE_BYTES {
             self.preface_timeout = None;
         }
-        Poll::Ready(read)
     }
 }
 
@@ -243,14 +267,18 @@ impl Connected for Connection {
 impl AsyncRead for Connection {
     /// HTTP/2 always has a read pending, so this is where a connection notices that it must close.
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        if self.closed.as_mut().poll(cx).is_ready() {
-            return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
-        }
+        self.read_buffer.raise_to(buf.remaining().saturating_sub(READ_BUFFER_BYTES));
+        self.check_open(cx)?;
         self.check_unread(cx)?;
-        if self.preface_timeout.is_some() {
-            return self.poll_read_preface(cx, buf);
+        self.check_preface(cx)?;
+        if self.permit.limit.is_freeing_memory() {
+            cx.waker().wake_by_ref();
+            return Poll::Pending;
         }
-        Pin::new(&mut self.io).poll_read(cx, buf)
+        let filled_before = buf.filled().len();
+        ready!(Pin::new(&mut self.io).poll_read(cx, buf))?;
+        self.count_read(buf.filled().len() - filled_before);
+        Poll::Ready(Ok(()))
     }
 }
 

@@ -264,6 +264,51 @@ async fn a_stopping_server_cuts_off_what_takes_longer_than_the_grace() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_stopping_server_does_not_wait_for_connections_without_calls() {
+    let settings = Http2Settings { keepalive_interval: Duration::from_secs(60), ..Http2Settings::default() };
+    // Nothing; a client that doesn't answer the ping after GOAWAY; one that stops amid a frame.
+    for sent in [Vec::new(), preface(), [preface(), vec![0, 1, 0, 0xff, 0, 0, 0, 0, 0]].concat()] {
+        let served = served(settings.clone(), Duration::from_secs(10));
+        let _connection = raw(&served, &sent).await;
+        sleep(Duration::from_millis(10)).await;
+        served.stop.send(()).unwrap();
+        timeout(Duration::from_millis(500), served.ended).await.expect("it stops at once").unwrap().unwrap();
+    }
+}
+
+/// With empty settings.
+fn preface() -> Vec<u8> {
+    [&b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"[..], &[0, 0, 0, 4, 0, 0, 0, 0, 0]].concat()
+}
+
+/// A connection on which these bytes were sent.
+async fn raw(served: &Served, bytes: &[u8]) -> tokio::io::DuplexStream {
+    let (mut here, there) = tokio::io::duplex(1 << 16);
+    served.connections.send(Box::new(there)).unwrap();
+    here.write_all(bytes).await.unwrap();
+    here
+}
+
+#[tokio::test(start_paused = true)]
+async fn large_frames_that_are_begun_on_many_connections_take_bounded_memory() {
+    let served = served(Http2Settings { connections_bytes_max: 4 << 20, ..Http2Settings::default() }, Duration::ZERO);
+    let honest = connected(&served).await;
+    // The head of a frame of a mebibyte, of an unknown type.
+    let begun = [preface(), vec![0x10, 0, 0, 0xff, 0, 0, 0, 0, 0]].concat();
+    let mut connections = Vec::new();
+    for _ in 0..20 {
+        connections.push(raw(&served, &begun).await);
+    }
+    let mut open_count = 0;
+    for connection in &mut connections {
+        let closed = timeout(Duration::from_millis(10), connection.read_to_end(&mut Vec::new())).await.is_ok();
+        open_count += usize::from(!closed);
+    }
+    assert_eq!(open_count, 4);
+    assert!(is_echo(ask(&honest).await));
+}
+
+#[tokio::test(start_paused = true)]
 async fn dropping_a_server_leaves_no_connection() {
     let served = served(Http2Settings::default(), Duration::from_secs(5));
     let channel = connected(&served).await;
@@ -296,7 +341,12 @@ async fn a_connection_is_closed_on_request() {
     here.write_all(&[0; server::PREFACE_BYTES]).await.unwrap();
     let incoming = stream::iter([Incoming { io: Box::new(there), info: info.clone() }]).chain(stream::pending());
     let listener = Listener { address: "memory:1".into(), incoming: incoming.boxed() };
-    let mut connections = Box::pin(server::connections(listener, &settings, Default::default(), Arc::default()));
+    let mut connections = Box::pin(server::connections(
+        listener,
+        &settings,
+        connection_limit::ConnectionLimit::new(&settings),
+        Arc::default(),
+    ));
     let (mut connection, mut read) = (connections.next().await.unwrap().unwrap(), Vec::new());
     timeout(settings.stall_timeout, connection.read_to_end(&mut read)).await.expect_err("it stays open");
     info.close_soon();

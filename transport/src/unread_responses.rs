@@ -12,13 +12,15 @@ use std::{
     collections::BTreeMap,
     pin::Pin,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
-    task::{Context, Poll, ready},
+    task::{Context, Poll},
     time::Duration,
 };
 
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 use tokio::time::Instant;
+
+use crate::usage::{Charge, OpenCall, STREAM_BUFFER_BYTES, Usage};
 
 /// Several of the largest responses: a client that reads at all never has as much waiting.
 const BYTES_MAX: usize = 64 * 1024 * 1024;
@@ -96,6 +98,7 @@ impl Drop for Tracker {
 struct TrackedBytes {
     bytes: Bytes,
     _tracker: Tracker,
+    _charge: Charge,
 }
 
 impl AsRef<[u8]> for TrackedBytes {
@@ -110,12 +113,17 @@ pub struct TrackedBody<B> {
     unread: Arc<UnreadResponses>,
     /// From when the next frame could be taken until it is: HTTP/2 has no space for it.
     not_taken: Option<Tracker>,
+    usage: Arc<Usage>,
+    frame_bytes_max: usize,
+    /// While a stream waits for its next reply, it keeps the buffer of its largest.
+    buffer: Charge,
+    _call: OpenCall,
 }
 
 impl<B> TrackedBody<B> {
-    pub(crate) fn new(body: B, unread: Arc<UnreadResponses>) -> Self {
+    pub(crate) fn new(body: B, unread: Arc<UnreadResponses>, usage: Arc<Usage>, call: OpenCall) -> Self {
         let not_taken = Some(unread.track(0));
-        Self { body, unread, not_taken }
+        Self { body, unread, not_taken, frame_bytes_max: 0, buffer: usage.charge(0), usage, _call: call }
     }
 }
 
@@ -127,16 +135,21 @@ where
     type Error = B::Error;
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, B::Error>>> {
-        self.not_taken = None;
-        let frame = match ready!(Pin::new(&mut self.body).poll_frame(cx)) {
-            Some(Ok(frame)) => frame,
-            end => return Poll::Ready(end),
+        let this = &mut *self;
+        this.not_taken = None;
+        let frame = match Pin::new(&mut this.body).poll_frame(cx) {
+            Poll::Ready(Some(Ok(frame))) => frame,
+            Poll::Ready(end) => return Poll::Ready(end),
+            Poll::Pending => {
+                this.buffer.raise_to(STREAM_BUFFER_BYTES + this.frame_bytes_max);
+                return Poll::Pending;
+            }
         };
-        self.not_taken = Some(self.unread.track(0));
-        let unread = self.unread.clone();
+        this.not_taken = Some(this.unread.track(0));
         Poll::Ready(Some(Ok(frame.map_data(|bytes| {
-            let _tracker = unread.track(bytes.len());
-            Bytes::from_owner(TrackedBytes { bytes, _tracker })
+            this.frame_bytes_max = this.frame_bytes_max.max(bytes.len());
+            let (_tracker, _charge) = (this.unread.track(bytes.len()), this.usage.charge(bytes.len()));
+            Bytes::from_owner(TrackedBytes { bytes, _tracker, _charge })
         }))))
     }
 

@@ -1,19 +1,22 @@
-//! Checks the rules over everything that ever happened in the ledger, by a model of its own: it follows the change events
-//! forward and spends each wallet's lots one by one, where the service reads them backward from the balance.
+//! Checks the rules over everything that ever happened in the ledger, by a model of its own: it follows the transfers forward and
+//! spends each wallet's lots one by one, where the service reads them backward from the balance.
 //!
 //! ```text
-//! change events, from the first ─► holding cap · monthly limit · discounts · marks · lots · refunds ─► breaches
-//!                                  sums: what the trust account holds, and to whom it is owed
+//! transfers, from the first ─► ids and accounts · holding cap · monthly limit · discounts · marks · lots ─► breaches
+//!                              returns · refunds · payouts
+//!                              sums: what the trust account holds, and to whom it is owed
 //! ```
+//!
+//! It needs only the transfers of the vouchers' ledger, so a reader of that ledger can run it.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 
-use jangbu_client::{AccountId, ChangeEvent, EventKind, Transfer, TransferId};
+use jangbu_client::{AccountId, Transfer, TransferFlags, TransferId};
 use serde::Serialize;
 
 use crate::{
     bank::Statement,
-    chart::{Kind, MARKS, NUMBER_MAX, PAYABLE, SUBSIDY, TRUST, code},
+    chart::{Chart, Kind, code},
     json::number,
     terms::{Day, Scheme},
 };
@@ -26,7 +29,7 @@ const DECISION_MAX_NS: u64 = 60_000_000_000;
 /// What is left to say at the end. Amounts are in won.
 #[derive(Debug, Default, Serialize)]
 pub struct Report {
-    pub events: u64,
+    pub transfers: u64,
     pub wallets: usize,
     #[serde(serialize_with = "number")]
     pub in_trust: u128,
@@ -44,143 +47,141 @@ pub struct Report {
 
 pub struct Audit<'a> {
     scheme: &'a Scheme,
+    chart: &'a Chart,
     wallets: BTreeMap<AccountId, Past>,
-    /// What the posted transfers have moved to an account, less what they have taken; wallets and merchants each in one sum.
-    sums: BTreeMap<AccountId, i128>,
+    /// What the posted transfers have moved to an account, less what they have taken.
+    balances: BTreeMap<AccountId, i128>,
+    /// The amounts of refunds that aren't paid out yet, by the id that their payout will have.
+    payouts_due: BTreeMap<TransferId, u128>,
     paid_in: u128,
     report: Report,
 }
 
+/// The rule that a transfer breaks.
+type Checked = Result<(), &'static str>;
+
 #[derive(Default)]
 struct Past {
-    marks: u64,
-    /// Oldest first.
-    lots: VecDeque<Lot>,
+    marks: u32,
+    /// Oldest first; also those that are spent, as a return fills them again.
+    lots: Vec<Lot>,
+    /// Purchases that wait for the bank.
+    reserved: Vec<Transfer>,
+    /// Posted purchases, by month.
     bought: BTreeMap<u32, u128>,
+    /// Payments less returns, by merchant.
+    paid: BTreeMap<AccountId, u128>,
+    /// The codes and callers' ids of compensations and returns.
+    credited: BTreeSet<(u16, u128)>,
     /// Of the refund in progress: the state's share, which the next transfer returns.
     discount_due: u128,
 }
 
 struct Lot {
-    id: TransferId,
+    /// The caller's id, if this is a purchase that hasn't been refunded.
+    purchase: Option<u128>,
     day: Day,
+    /// Less what was refunded.
     amount: u128,
     rest: u128,
 }
 
+#[derive(Clone, Copy, PartialEq)]
+enum Phase {
+    Single,
+    Pending,
+    Post,
+    Void,
+}
+
 impl<'a> Audit<'a> {
-    pub fn new(scheme: &'a Scheme) -> Self {
-        Self { scheme, wallets: BTreeMap::new(), sums: BTreeMap::new(), paid_in: 0, report: Report::default() }
+    pub fn new(scheme: &'a Scheme, chart: &'a Chart) -> Self {
+        let (wallets, balances, payouts_due) = Default::default();
+        Self { scheme, chart, wallets, balances, payouts_due, paid_in: 0, report: Report::default() }
     }
 
-    /// Call it with all events, in order.
-    pub fn event(&mut self, event: &ChangeEvent) {
-        let transfer = &event.transfer;
+    /// Call it with all transfers, in order.
+    pub fn transfer(&mut self, transfer: &Transfer) {
         if transfer.ledger != self.scheme.ledger {
             return;
         }
-        self.report.events += 1;
-        let is_posted = matches!(event.kind, EventKind::SinglePhase | EventKind::Posted);
-        if is_posted {
-            *self.sums.entry(summed(transfer.debit_account_id)).or_default() -= transfer.amount.0 as i128;
-            *self.sums.entry(summed(transfer.credit_account_id)).or_default() += transfer.amount.0 as i128;
-            let is_paid_in = matches!(transfer.code, code::BUDGET | code::OPENING);
-            self.paid_in += if is_paid_in { transfer.amount.0 } else { 0 };
-        }
-        let breach = if is_wallet(transfer.credit_account_id) {
-            let account = &event.credit_account;
-            let holding = account.credits_posted.0 + account.credits_pending.0 - account.debits_posted.0;
-            self.credit(event, is_posted, holding)
-        } else if is_wallet(transfer.debit_account_id) && is_posted {
-            self.debit(transfer)
-        } else {
-            None
-        };
-        if let Some(breach) = breach {
-            self.breach(format!("{breach}: transfer {} at {}", transfer.id, event.timestamp));
+        self.report.transfers += 1;
+        let known = rule(self.is_in_chart(transfer), "the service makes no transfer with this id, code and accounts");
+        // No sum could hold larger amounts.
+        let applied =
+            if u64::try_from(transfer.amount.0).is_ok() { self.apply(transfer) } else { Err("it is too large") };
+        if let Err(breach) = known.and(applied) {
+            self.breach(format!("{breach}: transfer {} at {}", transfer.id, transfer.timestamp));
         }
     }
 
-    /// `holding`: what the wallet holds now, open purchases included.
-    fn credit(&mut self, event: &ChangeEvent, is_posted: bool, holding: u128) -> Option<&'static str> {
-        let transfer = &event.transfer;
-        let past = self.wallets.entry(transfer.credit_account_id).or_default();
-        if transfer.debit_account_id == MARKS {
-            let is_next = transfer.code == code::ONCE || transfer.user_data_64 == past.marks + 1;
-            past.marks = past.marks.max(if transfer.code == code::ONCE { 0 } else { transfer.user_data_64 });
-            return (!is_next).then_some("the marks of the wallet have a gap");
-        }
-        let day = Day(transfer.user_data_32);
-        let bought = past.bought.entry(day.month()).or_default();
-        match event.kind {
-            EventKind::Pending => *bought += transfer.amount.0,
-            EventKind::Voided | EventKind::Expired => *bought -= transfer.amount.0,
-            EventKind::SinglePhase | EventKind::Posted => {}
-        }
-        let terms = self.scheme.on(day);
-        let is_over_limit = event.kind == EventKind::Pending && *bought > terms.purchase_limit.into();
-        if is_posted {
-            let id = if event.kind == EventKind::Posted { transfer.pending_id } else { transfer.id };
-            past.lots.push_back(Lot { id, day, amount: transfer.amount.0, rest: transfer.amount.0 });
-        }
-        let cap = |at| self.scheme.on(Day::at(at)).holding_cap;
-        let cap = cap(event.timestamp).max(cap(event.timestamp.saturating_sub(DECISION_MAX_NS)));
-        let brings_money = matches!(event.kind, EventKind::SinglePhase | EventKind::Pending);
-        let discount = u128::from(transfer.user_data_64);
-        if is_over_limit {
-            Some("the monthly limit is exceeded")
-        } else if brings_money && holding > cap.into() {
-            Some("the holding cap is exceeded")
-        } else if transfer.code == code::PURCHASE && discount != terms.subsidy(transfer.amount.0) {
-            Some("the discount isn't that of the terms")
-        } else {
-            None
+    /// Whether the code of a transfer fits its accounts, and its id was derived for it.
+    fn is_in_chart(&self, transfer: &Transfer) -> bool {
+        let (chart, id, operation) = (self.chart, transfer.id, transfer.user_data_128);
+        let (from, to) = (transfer.debit_account_id, transfer.credit_account_id);
+        let is_merchant = |account| Kind::of(account) == Some(Kind::Merchant);
+        match (Phase::of(transfer), transfer.code) {
+            (Phase::Post, code::PURCHASE | code::DISCOUNT | code::PAYMENT) => id == chart.post_id(transfer.pending_id),
+            (Phase::Void, _) => id == chart.void_id(transfer.pending_id),
+            (Phase::Single, _) if from == chart.marks => id == chart.mark_id(to, transfer.user_data_32),
+            (Phase::Pending, code::PURCHASE) => from == chart.trust && id == chart.purchase_id(to, operation),
+            (Phase::Pending, code::DISCOUNT) => (from, to) == (chart.subsidy, chart.trust),
+            (Phase::Pending, code::CHECK) => is_wallet(from) && to == chart.payable,
+            (_, code::PAYMENT) => is_merchant(to) && id == chart.payment_id(from, operation),
+            (Phase::Single, code::REFUND) => {
+                to == chart.payable && id == chart.refund_id(chart.purchase_id(from, operation))
+            }
+            (Phase::Single, code::DISCOUNT) => is_wallet(from) && to == chart.subsidy,
+            (Phase::Single, code::PAY_OUT) => (from, to) == (chart.payable, chart.trust),
+            (Phase::Single, code::OPENING) => from == chart.trust && (is_wallet(to) || is_merchant(to)),
+            (Phase::Single, code::COMPENSATION) => from == chart.subsidy && is_wallet(to),
+            (Phase::Single, code::RETURN) => is_merchant(from) && is_wallet(to),
+            (Phase::Single, code::BUDGET) => (from, to) == (chart.trust, chart.subsidy),
+            (Phase::Single, code::CLAIM | code::CURSOR) => transfer.amount.is_zero(),
+            _ => false,
         }
     }
 
-    fn debit(&mut self, transfer: &Transfer) -> Option<&'static str> {
-        let past = self.wallets.entry(transfer.debit_account_id).or_default();
-        let mut amount = transfer.amount.0;
+    fn apply(&mut self, transfer: &Transfer) -> Checked {
+        let (from, to, amount) = (transfer.debit_account_id, transfer.credit_account_id, transfer.amount.0);
+        let is_posted = matches!(Phase::of(transfer), Phase::Single | Phase::Post);
+        if is_posted {
+            *self.balances.entry(from).or_default() -= amount as i128;
+            *self.balances.entry(to).or_default() += amount as i128;
+            self.paid_in += if matches!(transfer.code, code::BUDGET | code::OPENING) { amount } else { 0 };
+        }
+        if is_wallet(to) {
+            let past = self.wallets.entry(to).or_default();
+            return if from == self.chart.marks { past.mark(transfer) } else { past.credit(transfer, self.scheme) };
+        }
         match transfer.code {
+            // Of 0 for a purchase that was given up.
+            code::PAY_OUT => {
+                let due = self.payouts_due.remove(&transfer.id).unwrap_or(0);
+                rule(amount == due, "the bank has paid out what no refund owes")
+            }
+            _ if !is_wallet(from) || !is_posted => Ok(()),
             code::REFUND => {
-                let purchase = TransferId(transfer.user_data_128);
-                let index = past.lots.iter().position(|lot| lot.id == purchase);
-                let Some(lot) = index.and_then(|index| past.lots.remove(index)) else {
-                    return Some("what is refunded isn't there");
-                };
-                past.discount_due = lot.rest.saturating_sub(amount);
-                let terms = self.scheme.on(lot.day);
-                let used = lot.amount - lot.rest;
-                let day = Day::at(transfer.timestamp.saturating_sub(DECISION_MAX_NS));
-                let is_new = used == 0 && day <= lot.day.plus_days(terms.full_refund_days);
-                let is_allowed = is_new || used >= terms.used_before_refund(lot.amount);
-                (amount > lot.rest || !is_allowed).then_some("the refund isn't by the terms")
+                self.payouts_due.insert(self.chart.pay_out_id(transfer.id), amount);
+                self.wallets.entry(from).or_default().refund(transfer, self.scheme)
             }
             code::DISCOUNT => {
-                let is_due = amount == std::mem::take(&mut past.discount_due);
-                (!is_due).then_some("a refund and its discount aren't the rest of the purchase")
+                let due = std::mem::take(&mut self.wallets.entry(from).or_default().discount_due);
+                rule(amount == due, "a refund and its discount aren't the rest of the purchase")
             }
-            _ => {
-                while amount > 0 {
-                    let Some(oldest) = past.lots.front_mut() else { return Some("more is paid than came in") };
-                    let used = amount.min(oldest.rest);
-                    oldest.rest -= used;
-                    amount -= used;
-                    if oldest.rest == 0 {
-                        past.lots.pop_front();
-                    }
-                }
-                None
-            }
+            _ => self.wallets.entry(from).or_default().pay(transfer),
         }
     }
 
     /// `bank`: what the bank says that it has moved, if nothing is in progress.
     pub fn finish(mut self, bank: Option<Statement>) -> Report {
-        let sum = |account: AccountId| self.sums.get(&account).copied().unwrap_or_default();
-        let owed = [Kind::Wallet.account(0), Kind::Merchant.account(0), PAYABLE, SUBSIDY].map(sum);
-        let in_trust = -sum(TRUST);
-        let lots: u128 = self.wallets.values().flat_map(|past| &past.lots).map(|lot| lot.rest).sum();
+        let balance = |account: AccountId| self.balances.get(&account).copied().unwrap_or_default();
+        let sum = |kind: Kind| -> i128 {
+            self.balances.iter().filter(|(id, _)| Kind::of(**id) == Some(kind)).map(|(_, balance)| balance).sum()
+        };
+        let owed = [sum(Kind::Wallet), sum(Kind::Merchant), balance(self.chart.payable), balance(self.chart.subsidy)];
+        let in_trust = -balance(self.chart.trust);
+        let lots: u128 = self.wallets.values().map(Past::balance).sum();
         if owed.iter().any(|owed| *owed < 0) || owed.iter().sum::<i128>() != in_trust {
             self.breach(format!("the trust account holds {in_trust}, and {owed:?} is owed"));
         }
@@ -212,14 +213,111 @@ impl<'a> Audit<'a> {
     }
 }
 
-fn is_wallet(account: AccountId) -> bool {
-    account.0 / NUMBER_MAX == Kind::Wallet as u128
+impl Past {
+    fn mark(&mut self, mark: &Transfer) -> Checked {
+        let is_next = mark.user_data_32.checked_sub(1) == Some(self.marks);
+        self.marks = self.marks.max(mark.user_data_32);
+        rule(is_next, "the marks of the wallet have a gap")
+    }
+
+    fn credit(&mut self, transfer: &Transfer, scheme: &Scheme) -> Checked {
+        let (amount, day, phase) = (transfer.amount.0, Day(transfer.user_data_32), Phase::of(transfer));
+        let has_expired = |purchase: &Transfer| purchase.expires_at().is_some_and(|at| at <= transfer.timestamp);
+        self.reserved.retain(|purchase| purchase.id != transfer.pending_id && !has_expired(purchase));
+        if matches!(transfer.code, code::COMPENSATION | code::RETURN) {
+            rule(self.credited.insert((transfer.code, transfer.user_data_128)), "the wallet is credited twice")?;
+        }
+        match phase {
+            Phase::Void => Ok(()),
+            Phase::Pending => {
+                self.reserved.push(*transfer);
+                self.check_purchase(transfer, scheme).and(self.check_cap(transfer.timestamp, scheme))
+            }
+            Phase::Post => {
+                *self.bought.entry(day.month()).or_default() += amount;
+                self.lots.push(Lot { purchase: Some(transfer.user_data_128), day, amount, rest: amount });
+                Ok(())
+            }
+            Phase::Single if transfer.code == code::RETURN => self.take_back(transfer),
+            Phase::Single => {
+                self.lots.push(Lot { purchase: None, day, amount, rest: amount });
+                self.check_cap(transfer.timestamp, scheme)
+            }
+        }
+    }
+
+    fn check_purchase(&self, purchase: &Transfer, scheme: &Scheme) -> Checked {
+        let day = Day(purchase.user_data_32);
+        let reserved = self.reserved.iter().filter(|other| Day(other.user_data_32).month() == day.month());
+        let bought = self.bought.get(&day.month()).unwrap_or(&0) + reserved.map(|other| other.amount.0).sum::<u128>();
+        let (terms, discount) = (scheme.on(day), u128::from(purchase.user_data_64));
+        rule(bought <= terms.purchase_limit.into(), "the monthly limit is exceeded")?;
+        rule(discount == terms.subsidy(purchase.amount.0), "the discount isn't that of the terms")
+    }
+
+    fn check_cap(&self, now: u64, scheme: &Scheme) -> Checked {
+        let holding = self.balance() + self.reserved.iter().map(|purchase| purchase.amount.0).sum::<u128>();
+        let cap = |at| scheme.on(Day::at(at)).holding_cap;
+        rule(holding <= cap(now).max(cap(now.saturating_sub(DECISION_MAX_NS))).into(), "the holding cap is exceeded")
+    }
+
+    /// Spends the oldest money.
+    fn pay(&mut self, payment: &Transfer) -> Checked {
+        let mut amount = payment.amount.0;
+        *self.paid.entry(payment.credit_account_id).or_default() += amount;
+        for lot in &mut self.lots {
+            let used = amount.min(lot.rest);
+            lot.rest -= used;
+            amount -= used;
+        }
+        rule(amount == 0, "more is paid than came in")
+    }
+
+    /// Restores the money that was spent last.
+    fn take_back(&mut self, returned: &Transfer) -> Checked {
+        let mut amount = returned.amount.0;
+        let paid = self.paid.entry(returned.debit_account_id).or_default();
+        *paid = paid.checked_sub(amount).ok_or("a merchant returns more than the wallet has paid it")?;
+        for lot in self.lots.iter_mut().rev() {
+            let restored = amount.min(lot.amount - lot.rest);
+            lot.rest += restored;
+            amount -= restored;
+        }
+        Ok(())
+    }
+
+    fn refund(&mut self, refund: &Transfer, scheme: &Scheme) -> Checked {
+        let lot = self.lots.iter_mut().find(|lot| lot.purchase == Some(refund.user_data_128));
+        let lot = lot.ok_or("what is refunded isn't there")?;
+        let (terms, rest, used) = (scheme.on(lot.day), lot.rest, lot.amount - lot.rest);
+        let day = Day::at(refund.timestamp.saturating_sub(DECISION_MAX_NS));
+        let is_new = used == 0 && day <= lot.day.plus_days(terms.full_refund_days);
+        let is_allowed = is_new || used >= terms.used_before_refund(lot.amount);
+        (lot.purchase, lot.amount, lot.rest) = (None, used, 0);
+        self.discount_due = rest.saturating_sub(refund.amount.0);
+        rule(is_allowed && refund.amount.0 <= rest, "the refund isn't by the terms")
+    }
+
+    fn balance(&self) -> u128 {
+        self.lots.iter().map(|lot| lot.rest).sum()
+    }
 }
 
-/// The account under which the money of `account` is summed up.
-fn summed(account: AccountId) -> AccountId {
-    match account.0 / NUMBER_MAX {
-        kind if kind == Kind::Own as u128 => account,
-        kind => AccountId(kind * NUMBER_MAX),
+impl Phase {
+    fn of(transfer: &Transfer) -> Phase {
+        match transfer.flags {
+            flags if flags.contains(TransferFlags::PENDING) => Phase::Pending,
+            flags if flags.contains(TransferFlags::POST_PENDING_TRANSFER) => Phase::Post,
+            flags if flags.contains(TransferFlags::VOID_PENDING_TRANSFER) => Phase::Void,
+            _ => Phase::Single,
+        }
     }
+}
+
+fn rule(holds: bool, breach: &'static str) -> Checked {
+    if holds { Ok(()) } else { Err(breach) }
+}
+
+fn is_wallet(account: AccountId) -> bool {
+    Kind::of(account) == Some(Kind::Wallet)
 }

@@ -1,19 +1,25 @@
-//! The chart of accounts: how the accounts and transfers of the vouchers are numbered in the ledger.
+//! The chart of accounts: the ids, codes and fields of the vouchers' accounts and transfers in the ledger.
 //!
 //! ```text
-//! state ─budget─► SUBSIDY ─discount─► TRUST ─purchase─► wallet ─payment─► merchant
-//! bank ◄─pay out─ PAYABLE ◄─────────refund────────────────┘
+//! state ─budget─► subsidy ─discount─► trust ─purchase─► wallet ─payment─► merchant
+//! bank ◄─pay out─ payable ◄─────────refund────────────────┘
 //! ```
 //!
+//! Every id is an HMAC, under the service's secret, of the ledger, a purpose and what the id stands for. `user_data_128` keeps what
+//! the id hides: in an account the number of its wallet or merchant, in a transfer the caller's id of its operation.
+//!
 //! Invariants
-//! * An account's id contains its kind. So a payment can only credit a merchant, without looking it up.
-//! * A computed id has one meaning: what it was computed from is part of it.
+//! * No caller chooses an id in the ledger, and no writer of another ledger can compute one.
+//! * A caller's id is hashed together with its wallet. So equal ids of different actors never meet.
+//! * An account's id begins with its kind. So a payment can only credit a merchant, without looking it up.
+//! * A derivation never changes: after a change, every retry would pay again.
 
 use jangbu_client::{Account, AccountFlags, AccountId, Amount, Transfer, TransferFlags, TransferId};
-use sha2::{Digest, Sha256};
 
-/// Below it are the numbers of people and merchants; above it is the kind of the account.
-pub const NUMBER_MAX: u128 = 1 << 120;
+use crate::secret::Secret;
+
+/// The bits of an account's id below its kind.
+const DERIVED_BITS: u32 = 120;
 
 /// The kinds of accounts; also their codes in the ledger.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -21,28 +27,18 @@ pub enum Kind {
     /// What a person holds. The number is the platform's: a keyed hash of the person, so that no personal data is in the ledger.
     Wallet = 1,
     Merchant = 2,
-    /// The service's own accounts, below.
+    /// The service's own accounts: the fields of `Chart`.
     Own = 3,
+    /// Holds no money. The id of the ledger's oldest such account is the check value of the secret.
+    SecretCheck = 4,
 }
 
 impl Kind {
-    pub const fn account(self, number: u128) -> AccountId {
-        AccountId(self as u128 * NUMBER_MAX + number)
+    pub fn of(account: AccountId) -> Option<Kind> {
+        let kinds = [Kind::Wallet, Kind::Merchant, Kind::Own, Kind::SecretCheck];
+        kinds.into_iter().find(|kind| *kind as u128 == account.0 >> DERIVED_BITS)
     }
 }
-
-/// The money in the trust account at the bank. All other accounts together are what it is owed to.
-pub const TRUST: AccountId = Kind::Own.account(1);
-/// What is left of the public money for discounts and compensations.
-pub const SUBSIDY: AccountId = Kind::Own.account(2);
-/// What is owed to people until the bank has paid it out.
-pub const PAYABLE: AccountId = Kind::Own.account(3);
-/// Gives the marks: transfers of nothing whose ids count the changes of a wallet (`rules.rs`).
-pub const MARKS: AccountId = Kind::Own.account(4);
-/// How far recovery has come (`recovery.rs`).
-pub const CURSOR: AccountId = Kind::Own.account(5);
-/// Never created. A transfer from it is refused, and its id can't be used any more.
-pub const NONEXISTENT: AccountId = Kind::Own.account(6);
 
 /// Codes of transfers. A mark has the code of what it marks.
 pub mod code {
@@ -60,53 +56,229 @@ pub mod code {
     pub const BUDGET: u16 = 9;
     /// Held and released at once, to make sure that a balance is still there.
     pub const CHECK: u16 = 10;
-    /// Takes no money; its id says that something was done.
-    pub const ONCE: u16 = 11;
+    /// Moves no money; it takes an id, so that its chain is made at most once.
+    pub const CLAIM: u16 = 11;
     pub const CURSOR: u16 = 12;
 }
 
-/// The id that `purpose` and `of` always give.
-pub fn computed_id(purpose: &str, of: u128, number: u64) -> TransferId {
-    let mut hash = Sha256::new();
-    for part in [purpose.as_bytes(), &[0], &of.to_be_bytes(), &number.to_be_bytes()] {
-        hash.update(part);
+#[derive(Clone)]
+pub struct Chart {
+    secret: Secret,
+    pub ledger: u32,
+    /// The money in the trust account at the bank. All other accounts together are what it is owed to.
+    pub trust: AccountId,
+    /// What is left of the public money for discounts and compensations.
+    pub subsidy: AccountId,
+    /// What is owed to people until the bank has paid it out.
+    pub payable: AccountId,
+    /// Gives the marks: transfers of nothing whose ids count the changes of a wallet (`rules.rs`).
+    pub marks: AccountId,
+    /// Gives the claims.
+    pub claims: AccountId,
+    /// How far recovery has come (`recovery.rs`).
+    pub cursor: AccountId,
+    /// Never created. A transfer from it is refused, and its id can't be used any more.
+    pub nonexistent: AccountId,
+}
+
+/// Accounts.
+impl Chart {
+    pub fn new(ledger: u32, secret: &Secret) -> Chart {
+        let [nonexistent, trust, subsidy, payable, marks, claims, cursor] =
+            std::array::from_fn(|number| account_id(secret, ledger, Kind::Own, number as u128));
+        Chart { secret: secret.clone(), ledger, trust, subsidy, payable, marks, claims, cursor, nonexistent }
     }
-    let bytes = hash.finalize();
-    TransferId(u128::from_be_bytes(std::array::from_fn(|index| bytes[index])))
+
+    /// The service's own accounts, but for `nonexistent`.
+    pub(crate) fn own_accounts(&self) -> impl Iterator<Item = Account> {
+        (1..=6).map(move |number| self.account(Kind::Own, number))
+    }
+
+    pub fn wallet(&self, number: u128) -> AccountId {
+        account_id(&self.secret, self.ledger, Kind::Wallet, number)
+    }
+
+    pub fn merchant(&self, number: u128) -> AccountId {
+        account_id(&self.secret, self.ledger, Kind::Merchant, number)
+    }
+
+    /// An account as it is created.
+    pub fn account(&self, kind: Kind, number: u128) -> Account {
+        let id = account_id(&self.secret, self.ledger, kind, number);
+        let flags = match kind {
+            // Money comes into the ledger here.
+            _ if id == self.trust => AccountFlags::NONE,
+            // Merchants are settled by their balance at a moment of the past.
+            Kind::Merchant => AccountFlags::DEBITS_MUST_NOT_EXCEED_CREDITS.with(AccountFlags::HISTORY),
+            _ => AccountFlags::DEBITS_MUST_NOT_EXCEED_CREDITS,
+        };
+        Account { id, user_data_128: number, ledger: self.ledger, code: kind as u16, flags, ..Account::default() }
+    }
 }
 
-/// A new account of the scheme.
-pub fn account(ledger: u32, id: AccountId) -> Account {
-    let kind = (id.0 / NUMBER_MAX) as u16;
-    let flags = match id {
-        // Money comes into the ledger here, and marks take none.
-        TRUST | MARKS | CURSOR => AccountFlags::NONE,
-        // Merchants are settled by their balance at a moment of the past.
-        _ if kind == Kind::Merchant as u16 => AccountFlags::DEBITS_MUST_NOT_EXCEED_CREDITS.with(AccountFlags::HISTORY),
-        _ => AccountFlags::DEBITS_MUST_NOT_EXCEED_CREDITS,
-    };
-    Account { id, ledger, code: kind, flags, ..Account::default() }
+/// Ids of transfers. `id` is always the caller's id of an operation.
+impl Chart {
+    pub fn purchase_id(&self, wallet: AccountId, id: u128) -> TransferId {
+        self.derive("purchase", wallet.0, id)
+    }
+
+    pub fn payment_id(&self, wallet: AccountId, id: u128) -> TransferId {
+        self.derive("payment", wallet.0, id)
+    }
+
+    /// The only id of a payment that its merchant can burn.
+    pub fn claim_id(&self, payment: TransferId, merchant: AccountId) -> TransferId {
+        self.derive("claim", payment.0, merchant.0)
+    }
+
+    pub fn return_id(&self, payment: TransferId) -> TransferId {
+        self.derive("return", payment.0, 0)
+    }
+
+    pub fn post_id(&self, pending: TransferId) -> TransferId {
+        self.derive("post", pending.0, 0)
+    }
+
+    pub fn void_id(&self, pending: TransferId) -> TransferId {
+        self.derive("void", pending.0, 0)
+    }
+
+    /// The state's share of a purchase or a refund.
+    pub fn discount_id(&self, of: TransferId) -> TransferId {
+        self.derive("discount", of.0, 0)
+    }
+
+    pub fn refund_id(&self, purchase: TransferId) -> TransferId {
+        self.derive("refund", purchase.0, 0)
+    }
+
+    pub fn pay_out_id(&self, of: TransferId) -> TransferId {
+        self.derive("pay out", of.0, 0)
+    }
+
+    /// The claim that fixes the amount and the wallets of a compensation.
+    pub fn campaign_id(&self, id: u128) -> TransferId {
+        self.derive("campaign", 0, id)
+    }
+
+    pub fn compensation_id(&self, wallet: AccountId, id: u128) -> TransferId {
+        self.derive("compensation", wallet.0, id)
+    }
+
+    pub fn mark_id(&self, wallet: AccountId, number: u32) -> TransferId {
+        self.derive("mark", wallet.0, number.into())
+    }
+
+    /// For imports: the balance that a wallet had with another operator.
+    pub fn opening_id(&self, wallet: AccountId) -> TransferId {
+        self.derive("opening", wallet.0, 0)
+    }
+
+    pub fn budget_id(&self, name: &str) -> TransferId {
+        TransferId(self.digest("budget", name.as_bytes()))
+    }
+
+    /// An id that is new whenever `nonce` is.
+    pub(crate) fn attempt_id(&self, nonce: u128) -> TransferId {
+        self.derive("attempt", nonce, 0)
+    }
+
+    pub(crate) fn digest(&self, purpose: &str, bytes: &[u8]) -> u128 {
+        digest(&self.secret, self.ledger, purpose, bytes)
+    }
+
+    fn derive(&self, purpose: &str, first: u128, second: u128) -> TransferId {
+        TransferId(self.digest(purpose, [first.to_be_bytes(), second.to_be_bytes()].as_flattened()))
+    }
 }
 
-pub fn transfer(ledger: u32, id: TransferId, from: AccountId, to: AccountId, amount: u128, code: u16) -> Transfer {
-    let (debit_account_id, credit_account_id, amount) = (from, to, Amount(amount));
-    Transfer { id, debit_account_id, credit_account_id, amount, ledger, code, ..Transfer::default() }
-}
+/// Transfers. The same functions give what is created, and what must be found under its id later.
+impl Chart {
+    pub fn transfer(&self, id: TransferId, from: AccountId, to: AccountId, amount: u128, code: u16) -> Transfer {
+        let (debit_account_id, credit_account_id, amount, ledger) = (from, to, Amount(amount), self.ledger);
+        Transfer { id, debit_account_id, credit_account_id, amount, ledger, code, ..Transfer::default() }
+    }
 
-/// Posts all of a pending transfer.
-pub fn post(id: TransferId, pending_id: TransferId) -> Transfer {
-    Transfer { id, pending_id, amount: Amount::MAX, flags: TransferFlags::POST_PENDING_TRANSFER, ..Transfer::default() }
-}
+    pub(crate) fn purchase(&self, wallet: AccountId, id: u128, amount: u128) -> Transfer {
+        let purchase = self.transfer(self.purchase_id(wallet, id), self.trust, wallet, amount, code::PURCHASE);
+        Transfer { user_data_128: id, ..purchase }
+    }
 
-/// Releases a pending transfer.
-pub fn void(id: TransferId, pending_id: TransferId) -> Transfer {
-    Transfer { id, pending_id, flags: TransferFlags::VOID_PENDING_TRANSFER, ..Transfer::default() }
+    /// The state's share of a purchase, which has it in `user_data_64`.
+    pub(crate) fn discount(&self, purchase: &Transfer) -> Transfer {
+        Transfer {
+            id: self.discount_id(purchase.id),
+            debit_account_id: self.subsidy,
+            credit_account_id: self.trust,
+            amount: Amount(purchase.user_data_64.into()),
+            code: code::DISCOUNT,
+            ..*purchase
+        }
+    }
+
+    pub(crate) fn refund(&self, wallet: AccountId, id: u128, amount: u128) -> Transfer {
+        let refund_id = self.refund_id(self.purchase_id(wallet, id));
+        Transfer { user_data_128: id, ..self.transfer(refund_id, wallet, self.payable, amount, code::REFUND) }
+    }
+
+    /// Records what the bank has paid out for a refund; nothing, for a purchase that was given up.
+    pub(crate) fn pay_out(&self, of: &Transfer, amount: u128) -> Transfer {
+        let pay_out = self.transfer(self.pay_out_id(of.id), self.payable, self.trust, amount, code::PAY_OUT);
+        Transfer { user_data_128: of.user_data_128, ..pay_out }
+    }
+
+    pub(crate) fn payment(&self, wallet: AccountId, merchant: AccountId, id: u128, amount: u128) -> Transfer {
+        let payment = self.transfer(self.payment_id(wallet, id), wallet, merchant, amount, code::PAYMENT);
+        Transfer { user_data_128: id, ..payment }
+    }
+
+    pub(crate) fn claim(&self, id: TransferId, user_data_128: u128) -> Transfer {
+        Transfer { user_data_128, ..self.transfer(id, self.claims, self.marks, 0, code::CLAIM) }
+    }
+
+    /// Posts all of a pending transfer. It names ledger, accounts and code, so the ledger checks what it posts.
+    pub(crate) fn post(&self, pending: &Transfer) -> Transfer {
+        resolution(self.post_id(pending.id), pending, TransferFlags::POST_PENDING_TRANSFER)
+    }
+
+    /// Releases a pending transfer, with the same check.
+    pub(crate) fn void(&self, pending: &Transfer) -> Transfer {
+        resolution(self.void_id(pending.id), pending, TransferFlags::VOID_PENDING_TRANSFER)
+    }
 }
 
 /// Links transfers so that all of them are made or none.
-pub fn chain<const N: usize>(mut transfers: [Transfer; N]) -> Vec<Transfer> {
+pub(crate) fn chain<const N: usize>(mut transfers: [Transfer; N]) -> Vec<Transfer> {
     for transfer in &mut transfers[..N - 1] {
         transfer.flags = transfer.flags.with(TransferFlags::LINKED);
     }
     transfers.into()
+}
+
+fn resolution(id: TransferId, pending: &Transfer, flags: TransferFlags) -> Transfer {
+    Transfer { id, pending_id: pending.id, flags, timeout: 0, timestamp: 0, ..*pending }
+}
+
+fn account_id(secret: &Secret, ledger: u32, kind: Kind, number: u128) -> AccountId {
+    let derived =
+        digest(secret, ledger, "account", [(kind as u128).to_be_bytes(), number.to_be_bytes()].as_flattened());
+    AccountId(((kind as u128) << DERIVED_BITS) | (derived >> (u128::BITS - DERIVED_BITS)))
+}
+
+/// No purpose contains a zero byte, so no two inputs have the same encoding.
+fn digest(secret: &Secret, ledger: u32, purpose: &str, bytes: &[u8]) -> u128 {
+    secret.derive(&[&ledger.to_be_bytes(), purpose.as_bytes(), &[0], bytes])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The values were computed with Python's `hmac`.
+    #[test]
+    fn derived_ids_never_change() {
+        let chart = Chart::new(410, &Secret::new([7; 32]));
+        assert_eq!(chart.wallet(7), AccountId(0x01b7ead2446830e39a63285a5b25bc7e));
+        assert_eq!(chart.payment_id(chart.wallet(7), 100), TransferId(0x583e1bdbb6eba6e2e4245689969f6936));
+    }
 }

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use jangbu_client::{
-    Account, AccountFilter, AccountId, Client, ClientError, Consistency, CreateTransferStatus, Page, Read, Transfer,
-    TransferId,
+    Account, AccountFilter, AccountId, Client, ClientError, Consistency, CreateAccountStatus, CreateTransferStatus,
+    Page, QueryFilter, Read, Transfer, TransferId,
 };
 
 /// The longest that a balance may be out of date; more than any outage that the cluster survives.
@@ -13,10 +13,12 @@ const BALANCE_AGE_MAX: Duration = Duration::from_secs(3_600);
 /// Enough to leave a silent node and to connect to another, also under overload.
 const INQUIRY_DEADLINE: Duration = Duration::from_secs(2);
 
-/// A ledger. All but `balances` and `statement` block on a quorum.
+/// A ledger. All but `balances`, `statement` and `oldest_account` block on a quorum.
 pub trait Ledger {
-    /// Creates accounts, where they don't exist yet.
-    fn open_accounts(&self, accounts: &[Account]) -> impl Future<Output = Result<(), ClientError>>;
+    fn create_accounts(
+        &self,
+        accounts: &[Account],
+    ) -> impl Future<Output = Result<Vec<CreateAccountStatus>, ClientError>>;
 
     fn create_transfers(
         &self,
@@ -28,7 +30,10 @@ pub trait Ledger {
     /// The newest state of accounts that can be had now, also without a quorum.
     fn balances(&self, ids: &[AccountId]) -> impl Future<Output = Result<Read<Vec<Account>>, ClientError>>;
 
-    fn transfers(&self, ids: &[TransferId]) -> impl Future<Output = Result<Vec<Transfer>, ClientError>>;
+    /// The first account of a ledger that was created with this code. Only the answer `None` needs a quorum.
+    fn oldest_account(&self, ledger: u32, code: u16) -> impl Future<Output = Result<Option<Account>, ClientError>>;
+
+    fn transfers(&self, ids: &[TransferId]) -> impl Future<Output = Result<Read<Vec<Transfer>>, ClientError>>;
 
     fn account_transfers(
         &self,
@@ -40,8 +45,9 @@ pub trait Ledger {
 }
 
 impl Ledger for Client {
-    async fn open_accounts(&self, accounts: &[Account]) -> Result<(), ClientError> {
-        self.create_accounts(accounts).await.map(drop)
+    async fn create_accounts(&self, accounts: &[Account]) -> Result<Vec<CreateAccountStatus>, ClientError> {
+        let created = Client::create_accounts(self, accounts).await?;
+        Ok(created.results.iter().map(|result| result.status).collect())
     }
 
     async fn create_transfers(&self, transfers: &[Transfer]) -> Result<Vec<CreateTransferStatus>, ClientError> {
@@ -61,8 +67,17 @@ impl Ledger for Client {
         }
     }
 
-    async fn transfers(&self, ids: &[TransferId]) -> Result<Vec<Transfer>, ClientError> {
-        Ok(self.lookup_transfers(ids).await?.value)
+    async fn oldest_account(&self, ledger: u32, code: u16) -> Result<Option<Account>, ClientError> {
+        let filter = QueryFilter { ledger, code, limit: 1, ..QueryFilter::default() };
+        // What is the oldest account on any replica is that for ever.
+        match self.with_consistency(Consistency::Local).query_accounts(&filter).await?.value.pop() {
+            Some(oldest) => Ok(Some(oldest)),
+            None => Ok(self.query_accounts(&filter).await?.value.pop()),
+        }
+    }
+
+    async fn transfers(&self, ids: &[TransferId]) -> Result<Read<Vec<Transfer>>, ClientError> {
+        self.lookup_transfers(ids).await
     }
 
     async fn account_transfers(&self, filter: &AccountFilter) -> Result<Read<Page<Transfer>>, ClientError> {

@@ -11,11 +11,13 @@
 //!   │    recovery               finishes what interrupted operations left
 //!   └──► statement              balance and history, also without a quorum
 //! audit                         checks the rules over the whole ledger
-//! chart, terms                  accounts and codes; the dated terms of the scheme
+//! chart, secret                 accounts, codes, and the ids that are derived from the secret
+//! actor, terms                  who calls; the dated terms of the scheme
 //! ```
 //!
-//! Not here: who a person is, and who may pay: the platform in front of this service knows that.
+//! Not here: authenticating people and merchants: a gateway in front of this service does that.
 
+pub mod actor;
 pub mod api;
 pub mod audit;
 pub mod bank;
@@ -25,6 +27,7 @@ pub mod ledger;
 pub mod problem;
 pub mod recovery;
 pub mod rules;
+pub mod secret;
 pub mod service;
 pub mod statement;
 pub mod terms;

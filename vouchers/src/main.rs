@@ -1,7 +1,10 @@
 //! `jangbu-vouchers`: serves vouchers, prepares the ledger for them, checks their rules, or simulates the bank.
 
 use std::{
-    io::Read as _,
+    fs::OpenOptions,
+    io::{BufWriter, Read as _, Write as _},
+    net::SocketAddr,
+    os::unix::fs::OpenOptionsExt as _,
     path::{Path, PathBuf},
     process::ExitCode,
     sync::Arc,
@@ -9,24 +12,26 @@ use std::{
 };
 
 use clap::{Args, Parser, Subcommand};
+use futures_util::future::try_join_all;
 use jangbu_client::{
-    CertificateFiles, ChangeEventsFilter, Client, ClientAuth, ClientConfig, EVENTS_MAX, TcpTransport, TlsCredentials,
-    TlsFiles, TlsTransport, Transport, system_clock, system_entropy,
+    CertificateFiles, Client, ClientAuth, ClientConfig, ClientError, EVENTS_MAX, QueryFilter, TcpTransport,
+    TlsCredentials, TlsFiles, TlsTransport, Transport, system_clock, system_entropy,
 };
-use jangbu_proto::token::BearerToken;
+use jangbu_proto::{json::parse_number, token::BearerToken};
 use jangbu_vouchers::{
-    api::{self, Api},
+    api::{self, Access, Api},
     audit::Audit,
     bank::http::{self, HttpBank},
     recovery::ABANDONED_AFTER,
-    service::{PURCHASES_MAX, Vouchers},
+    secret::Secret,
+    service::{Failure, PURCHASES_MAX, Vouchers},
     terms::Scheme,
 };
 use tokio::{
     net::{TcpListener, TcpSocket, lookup_host},
     signal::unix::{SignalKind, signal},
     sync::Semaphore,
-    time::{MissedTickBehavior, interval},
+    time::{MissedTickBehavior, interval, sleep},
 };
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
@@ -35,6 +40,7 @@ type Error = Box<dyn std::error::Error + Send + Sync>;
 const BACKLOG: u32 = 4_096;
 
 const RECOVER_EVERY: Duration = Duration::from_secs(5);
+const CHECK_SECRET_EVERY: Duration = Duration::from_millis(500);
 
 /// A service for digital gift vouchers on top of Jangbu.
 #[derive(Parser)]
@@ -46,7 +52,12 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Opens the accounts of the service and of merchants, and pays the budgets in. May be repeated.
+    /// Writes a new secret to a file that only its owner can read: the service's secret, or the token of a gateway.
+    NewSecret {
+        /// It must not exist yet.
+        file: PathBuf,
+    },
+    /// Records the secret's check value, opens the accounts of the service and of merchants, and pays the budgets in. May be repeated.
     Setup {
         #[command(flatten)]
         cluster: Cluster,
@@ -58,22 +69,19 @@ enum Command {
     Serve {
         #[command(flatten)]
         cluster: Cluster,
-        /// host:port; behind what authenticates people and ends TLS.
-        #[arg(long, default_value = "127.0.0.1:7600")]
-        listen: String,
-        /// The address of the (simulated) bank.
-        #[arg(long, default_value = "127.0.0.1:7500")]
-        bank: String,
-        /// Payments in progress at once; more are refused.
-        #[arg(long, default_value_t = 256)]
-        payments_max: usize,
-        /// Purchases, refunds and compensations in progress at once; more are refused. Few, as each takes several calls to the
-        /// ledger, and one that fails half-way must be reversed. More for a slow bank.
-        #[arg(long, default_value_t = PURCHASES_MAX)]
-        purchases_max: usize,
-        /// Inquiries in progress at once; more are refused.
-        #[arg(long, default_value_t = 256)]
-        inquiries_max: usize,
+        #[command(flatten)]
+        options: ServeOptions,
+    },
+    /// Prints the ledger's ids of wallets or merchants as CSV, for imports and settlement.
+    Ids {
+        #[command(flatten)]
+        cluster: Cluster,
+        /// A file with the number of a wallet on each line; `-`: standard input.
+        #[arg(long, required_unless_present = "merchants", conflicts_with = "merchants")]
+        wallets: Option<PathBuf>,
+        /// The same with numbers of merchants.
+        #[arg(long)]
+        merchants: Option<PathBuf>,
     },
     /// Checks the rules over the whole ledger. Ends with 1 if one is broken.
     Audit {
@@ -91,6 +99,41 @@ enum Command {
 }
 
 #[derive(Args)]
+struct ServeOptions {
+    /// host:port for people and merchants; behind the gateway that authenticates them and ends TLS.
+    #[arg(long, default_value = "127.0.0.1:7600")]
+    listen: String,
+    /// A file with the bearer token of that gateway, from `new-secret`.
+    #[arg(long, required_unless_present = "dev")]
+    gateway_token_file: Option<PathBuf>,
+    /// host:port for the operator. Default: the operator's routes aren't served.
+    #[arg(long)]
+    operator_listen: Option<String>,
+    /// A file with the bearer token for that listener, from `new-secret`.
+    #[arg(long, requires = "operator_listen")]
+    operator_token_file: Option<PathBuf>,
+    /// A host name, without port, by which callers reach the service. May be repeated; names of loopback are always accepted.
+    #[arg(long)]
+    host: Vec<String>,
+    /// Development mode: no gateway and no tokens; any caller, and the page, chooses its actor. On loopback only.
+    #[arg(long, conflicts_with_all = ["gateway_token_file", "operator_token_file", "host"])]
+    dev: bool,
+    /// The address of the (simulated) bank.
+    #[arg(long, default_value = "127.0.0.1:7500")]
+    bank: String,
+    /// Payments in progress at once; more are refused.
+    #[arg(long, default_value_t = 256)]
+    payments_max: usize,
+    /// Purchases, refunds and compensations in progress at once; more are refused. Few, as each takes several calls to the
+    /// ledger, and one that fails half-way must be reversed. More for a slow bank.
+    #[arg(long, default_value_t = PURCHASES_MAX)]
+    purchases_max: usize,
+    /// Inquiries in progress at once; more are refused.
+    #[arg(long, default_value_t = 256)]
+    inquiries_max: usize,
+}
+
+#[derive(Args)]
 struct Cluster {
     /// Client addresses of the nodes, host:port, separated by commas; the first is preferred.
     #[arg(long, required = true, value_delimiter = ',', env = "JANGBU_ENDPOINTS")]
@@ -98,7 +141,8 @@ struct Cluster {
     /// The certificate authority that signed the nodes' certificates (PEM). Default: plain text.
     #[arg(long, env = "JANGBU_CA")]
     ca: Option<PathBuf>,
-    /// The service's client certificate (PEM), for the roles reader and writer.
+    /// The service's client certificate (PEM), for the role writer of the vouchers' ledger; `audit` and `ids`
+    /// need only reader.
     #[arg(long, requires_all = ["ca", "key"], env = "JANGBU_CERT")]
     cert: Option<PathBuf>,
     /// Its private key (PEM).
@@ -117,6 +161,9 @@ struct Cluster {
     /// The terms of the scheme (TOML).
     #[arg(long)]
     terms: PathBuf,
+    /// The file with the secret from which all ids in the ledger are derived. Back it up: without it no wallet can be found.
+    #[arg(long, env = "JANGBU_VOUCHERS_SECRET_FILE")]
+    secret_file: PathBuf,
 }
 
 impl Cluster {
@@ -149,8 +196,8 @@ impl Cluster {
     }
 
     fn vouchers(&self, bank: &str) -> Result<Vouchers<Client, HttpBank>, Error> {
-        let bank = HttpBank::new(bank.into());
-        Ok(Vouchers::new(self.connect()?, bank, self.scheme()?, system_clock(), system_entropy()))
+        let (bank, secret) = (HttpBank::new(bank.into()), secret(&self.secret_file)?);
+        Ok(Vouchers::new(self.connect()?, bank, self.scheme()?, &secret, system_clock(), system_entropy()))
     }
 }
 
@@ -168,23 +215,84 @@ async fn main() -> ExitCode {
 
 async fn run(command: Command) -> Result<ExitCode, Error> {
     match command {
+        Command::NewSecret { file } => new_secret(&file).map_err(|error| format!("{}: {error}", file.display()))?,
         Command::Setup { cluster, merchants } => {
             let merchants = merchants.map_or(Ok(Vec::new()), |path| numbers(&path))?;
             cluster.vouchers("")?.set_up(&merchants).await?;
             println!("{} merchants and the accounts of the service are open", merchants.len());
         }
-        Command::Serve { mut cluster, listen, bank, payments_max, purchases_max, inquiries_max } => {
-            cluster.timeout_ms.get_or_insert(1_000);
-            let [payments, purchases, inquiries] = [payments_max, purchases_max, inquiries_max].map(Semaphore::new);
-            let api = Arc::new(Api { vouchers: cluster.vouchers(&bank)?, payments, purchases, inquiries });
-            tokio::spawn(recover(api.clone()));
-            let mut stop = signal(SignalKind::terminate())?;
-            api::serve(bind(&listen).await?, api, async move { _ = stop.recv().await }).await?;
-        }
+        Command::Serve { cluster, options } => serve(cluster, options).await?,
+        Command::Ids { cluster, wallets, merchants } => print_ids(&cluster, wallets, merchants).await?,
         Command::Audit { cluster, bank } => return audit(&cluster, bank).await,
-        Command::Bank { listen } => http::serve(bind(&listen).await?, system_entropy()).await?,
+        Command::Bank { listen } => http::serve(bind(resolve(&listen).await?, "")?, system_entropy()).await?,
     }
     Ok(ExitCode::SUCCESS)
+}
+
+fn new_secret(path: &Path) -> std::io::Result<()> {
+    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
+    writeln!(file, "{}", Secret::generate())?;
+    file.sync_all()
+}
+
+async fn serve(mut cluster: Cluster, options: ServeOptions) -> Result<(), Error> {
+    cluster.timeout_ms.get_or_insert(1_000);
+    let listeners = options.listeners(&secret(&cluster.secret_file)?).await?;
+    let vouchers = cluster.vouchers(&options.bank)?;
+    await_secret_check(&vouchers).await?;
+    let bounds = [options.payments_max, options.purchases_max, options.inquiries_max];
+    let [payments, purchases, inquiries] = bounds.map(Semaphore::new);
+    let api = Arc::new(Api { vouchers, payments, purchases, inquiries });
+    tokio::spawn(recover(api.clone()));
+    let mut servers = Vec::new();
+    for (address, access) in listeners {
+        let mut stop = signal(SignalKind::terminate())?;
+        let socket = bind(address, if access.is_for_operator { "operator: " } else { "" })?;
+        servers.push(api::serve(socket, api.clone(), access, async move { _ = stop.recv().await }));
+    }
+    try_join_all(servers).await?;
+    Ok(())
+}
+
+impl ServeOptions {
+    /// Returns the address of each listener, and who may call it.
+    async fn listeners(&self, service_secret: &Secret) -> Result<Vec<(SocketAddr, Access)>, Error> {
+        let public = (Some(&self.listen), &self.gateway_token_file, false);
+        let operator = (self.operator_listen.as_ref(), &self.operator_token_file, true);
+        let (mut listeners, mut secrets) = (Vec::new(), vec![service_secret.clone()]);
+        for (address, token_file, is_for_operator) in [public, operator] {
+            let Some(address) = address else { continue };
+            let (address, token) = (resolve(address).await?, token_file.as_deref().map(secret).transpose()?);
+            match &token {
+                None if !self.dev => return Err("--operator-listen needs --operator-token-file".into()),
+                None if !address.ip().is_loopback() => {
+                    return Err(
+                        format!("--dev lets any caller choose its actor, and {address} isn't on loopback").into()
+                    );
+                }
+                None => {}
+                Some(token) if secrets.contains(token) => {
+                    return Err("the secret and the tokens must all differ".into());
+                }
+                Some(token) => secrets.push(token.clone()),
+            }
+            listeners.push((address, Access { is_for_operator, token, hosts: self.host.clone() }));
+        }
+        Ok(listeners)
+    }
+}
+
+/// Checks the secret as soon as a node answers: the service may start before its cluster does.
+async fn await_secret_check(vouchers: &Vouchers<Client, HttpBank>) -> Result<(), Failure> {
+    loop {
+        match vouchers.check_secret().await {
+            Err(Failure::Ledger(error @ (ClientError::Unavailable { .. } | ClientError::Overloaded { .. }))) => {
+                tracing::warn!(%error, "the check of the secret will be tried again");
+                sleep(CHECK_SECRET_EVERY).await;
+            }
+            checked => return checked,
+        }
+    }
 }
 
 /// Finishes what interrupted operations left, of this instance and of others.
@@ -201,15 +309,38 @@ async fn recover(api: Arc<Api>) {
     }
 }
 
+async fn print_ids(cluster: &Cluster, wallets: Option<PathBuf>, merchants: Option<PathBuf>) -> Result<(), Error> {
+    let vouchers = cluster.vouchers("")?;
+    vouchers.check_secret().await?;
+    let (chart, mut output) = (&vouchers.chart, BufWriter::new(std::io::stdout().lock()));
+    if let Some(wallets) = wallets.as_deref().map(numbers).transpose()? {
+        writeln!(output, "wallet,account_id,trust_account_id,opening_transfer_id")?;
+        for number in wallets {
+            let account = chart.wallet(number);
+            writeln!(output, "{number},{account},{},{}", chart.trust, chart.opening_id(account))?;
+        }
+    }
+    if let Some(merchants) = merchants.as_deref().map(numbers).transpose()? {
+        writeln!(output, "merchant,account_id")?;
+        for number in merchants {
+            writeln!(output, "{number},{}", chart.merchant(number))?;
+        }
+    }
+    Ok(output.flush()?)
+}
+
 async fn audit(cluster: &Cluster, bank: Option<String>) -> Result<ExitCode, Error> {
-    let (client, scheme) = (cluster.connect()?, cluster.scheme()?);
-    let mut audit = Audit::new(&scheme);
-    let mut filter = ChangeEventsFilter { limit: EVENTS_MAX as u32, ..ChangeEventsFilter::default() };
+    let (client, vouchers) = (cluster.connect()?, cluster.vouchers("")?);
+    vouchers.check_secret().await?;
+    let mut audit = Audit::new(&vouchers.scheme, &vouchers.chart);
+    let mut filter = QueryFilter { ledger: vouchers.scheme.ledger, limit: EVENTS_MAX as u32, ..QueryFilter::default() };
     loop {
-        let events = client.get_change_events(&filter).await?.value;
-        let Some(last) = events.last() else { break };
-        filter.timestamp_min = last.timestamp + 1;
-        events.iter().for_each(|event| audit.event(event));
+        let page = client.query_transfers(&filter).await?.value;
+        page.items.iter().for_each(|transfer| audit.transfer(transfer));
+        match page.items.last().map_or(0, |last| last.timestamp).max(page.scanned_to) {
+            0 => break,
+            reached => filter.timestamp_min = reached + 1,
+        }
     }
     let statement = match bank {
         Some(address) => Some(HttpBank::new(address).statement().await?),
@@ -220,22 +351,33 @@ async fn audit(cluster: &Cluster, bank: Option<String>) -> Result<ExitCode, Erro
     Ok(if report.breaches.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-async fn bind(address: &str) -> Result<TcpListener, Error> {
-    let listen = async {
-        let address = lookup_host(address).await?.next().ok_or(std::io::ErrorKind::AddrNotAvailable)?;
+async fn resolve(address: &str) -> Result<SocketAddr, Error> {
+    let mut found = lookup_host(address).await.map_err(|error| format!("{address}: {error}"))?;
+    Ok(found.next().ok_or_else(|| format!("{address}: the name has no address"))?)
+}
+
+/// Listens, and prints the address after `label`.
+fn bind(address: SocketAddr, label: &str) -> Result<TcpListener, Error> {
+    let listen = || {
         let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
         socket.set_reuseaddr(true)?;
         socket.bind(address)?;
         socket.listen(BACKLOG)
     };
-    let listener = listen.await.map_err(|error| format!("{address}: {error}"))?;
-    println!("listening on {}", listener.local_addr()?);
+    let listener = listen().map_err(|error| format!("{address}: {error}"))?;
+    println!("{label}listening on {}", listener.local_addr()?);
     Ok(listener)
 }
 
 fn numbers(path: &Path) -> Result<Vec<u128>, Error> {
-    let number = |line: &str| line.trim().parse().map_err(|_| format!("`{line}` is no number of a merchant").into());
-    read(path)?.lines().map(number).collect()
+    let number = |(index, line): (usize, &str)| {
+        parse_number(line.trim()).map_err(|error| format!("{}, line {}: {error}", path.display(), index + 1).into())
+    };
+    read(path)?.lines().enumerate().map(number).collect()
+}
+
+fn secret(path: &Path) -> Result<Secret, Error> {
+    Ok(Secret::parse(&read(path)?).map_err(|error| format!("{}: {error}", path.display()))?)
 }
 
 fn read(path: &Path) -> Result<String, Error> {

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use axum::{
     http::{
-        StatusCode,
-        header::{CONTENT_TYPE, RETRY_AFTER},
+        HeaderValue, StatusCode,
+        header::{CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE},
     },
     response::{IntoResponse, Response},
 };
@@ -37,6 +37,19 @@ impl Problem {
         Self::new(StatusCode::BAD_REQUEST, reason::MALFORMED, detail, "no")
     }
 
+    /// The gateway's token or the actor is missing.
+    pub fn unauthenticated(detail: &str) -> Self {
+        Self::new(StatusCode::UNAUTHORIZED, reason::NO_IDENTITY, detail, "no")
+    }
+
+    pub fn forbidden(detail: &str) -> Self {
+        Self::new(StatusCode::FORBIDDEN, "FORBIDDEN", detail, "no")
+    }
+
+    pub fn not_json() -> Self {
+        Self::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, reason::MALFORMED, "Content-Type: must be application/json", "no")
+    }
+
     pub fn not_found(detail: &str) -> Self {
         Self::new(StatusCode::NOT_FOUND, "NOT_FOUND", detail, "no")
     }
@@ -54,16 +67,31 @@ impl Problem {
 
 impl From<Failure> for Problem {
     fn from(failure: Failure) -> Self {
-        let detail = failure.to_string();
+        let detail = match &failure {
+            // The client library's messages name nodes and credentials.
+            Failure::Ledger(_) => "the ledger hasn't completed the call".into(),
+            Failure::PartlyDone(_) => "it has begun, and the next step failed".into(),
+            other => other.to_string(),
+        };
+        if let Failure::Ledger(ClientError::NotAllowed { message, .. }) = &failure {
+            tracing::warn!(cause = %message, "the ledger has refused a call");
+        }
         let new = |status, reason: &str, done| Self::new(status, reason, &detail, done);
         let unavailable = |reason: &str| new(StatusCode::SERVICE_UNAVAILABLE, reason, "no").retry_after(RETRY);
         let unknown = || new(StatusCode::GATEWAY_TIMEOUT, reason::OUTCOME_UNKNOWN, "perhaps");
         match failure {
+            Failure::Forbidden(why) => Self::forbidden(why),
+            Failure::Invalid { field, reason } => Self::malformed(field, reason),
             Failure::Refused(refusal) => new(StatusCode::UNPROCESSABLE_ENTITY, refusal.reason, "not_by_this_call"),
             Failure::Conflict(reason) => new(StatusCode::CONFLICT, reason, "not_by_this_call"),
             Failure::NotFound => new(StatusCode::NOT_FOUND, "NOT_FOUND", "no"),
             Failure::Contended => unavailable("CONTENDED"),
             Failure::Bank(_) | Failure::PartlyDone(_) => unknown(),
+            Failure::Unexpected(_) | Failure::WrongSecret | Failure::NotSetUp => {
+                // The detail names ids of the ledger, which no caller may learn.
+                tracing::error!(%detail, "an operation failed");
+                Self::new(StatusCode::INTERNAL_SERVER_ERROR, reason::INTERNAL, "see the log of the service", "perhaps")
+            }
             Failure::Ledger(error) => match error {
                 ClientError::InvalidRequest(_) => new(StatusCode::BAD_REQUEST, reason::MALFORMED, "no"),
                 ClientError::Overloaded { retry_after, .. } => {
@@ -89,6 +117,9 @@ impl IntoResponse for Problem {
             "done": self.done,
         });
         let mut response = (self.status, [(CONTENT_TYPE, "application/problem+json")]).into_response();
+        if self.status == StatusCode::UNAUTHORIZED {
+            response.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
+        }
         if let Some(delay) = self.retry_after {
             body["retry_after_ms"] = (delay.as_millis() as u64).into();
             response

@@ -7,17 +7,14 @@
 //! Invariants
 //! * The cursor never passes anything that isn't settled.
 
-use std::collections::BTreeSet;
-
 use futures_util::future::join_all;
-use jangbu_client::{AccountFilter, AccountFilterFlags, Transfer, TransferId};
+use jangbu_client::{AccountFilter, AccountFilterFlags, Transfer};
 
 use crate::{
     bank::{Bank, NoAnswer},
-    chart::{CURSOR, MARKS, code, transfer},
+    chart::code,
     ledger::Ledger,
-    rules::refund_of,
-    service::{Failure, Vouchers, paid_out, posted},
+    service::{Failure, Vouchers},
 };
 
 /// After this time, in nanoseconds, no one waits for an operation any more.
@@ -33,7 +30,7 @@ const AT_ONCE: usize = 32;
 pub struct Recovered {
     pub given_up: usize,
     pub paid_out: usize,
-    /// The bank doesn't answer.
+    /// The bank doesn't answer, or the ledger holds something unexpected.
     pub waiting: usize,
 }
 
@@ -45,7 +42,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         let (mut reached, mut waits_since, mut recovered) = (start, None, Recovered::default());
         while reached < until {
             let filter = AccountFilter {
-                account_id: MARKS,
+                account_id: self.chart.marks,
                 timestamp_min: reached + 1,
                 timestamp_max: until,
                 limit: PAGE,
@@ -62,8 +59,8 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         }
         let cursor = waits_since.map_or(reached, |first| first - 1);
         if cursor > start {
-            let note = transfer(self.scheme.ledger, self.new_id(), CURSOR, MARKS, 0, code::CURSOR);
-            self.ledger.create_transfers(&[Transfer { user_data_64: cursor, ..note }]).await?;
+            let note = self.chart.transfer(self.new_id(), self.chart.cursor, self.chart.marks, 0, code::CURSOR);
+            self.record(Transfer { user_data_64: cursor, ..note }).await?;
         }
         Ok(recovered)
     }
@@ -71,36 +68,23 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
     /// The time up to which everything is settled.
     async fn cursor(&self) -> Result<u64, Failure> {
         let flags = AccountFilterFlags::DEBITS.with(AccountFilterFlags::REVERSED);
-        let newest = AccountFilter { account_id: CURSOR, limit: 1, flags, ..AccountFilter::default() };
+        let newest = AccountFilter { account_id: self.chart.cursor, limit: 1, flags, ..AccountFilter::default() };
         Ok(self.ledger.account_transfers(&newest).await?.value.items.first().map_or(0, |note| note.user_data_64))
     }
 
-    /// Returns the time of the first mark whose operation must wait for the bank.
+    /// Returns the time of the first mark whose operation must wait.
     async fn settle(&self, marks: &[Transfer], recovered: &mut Recovered) -> Result<Option<u64>, Failure> {
-        // What proves that the operation of a mark is complete.
-        let proofs = |mark: &Transfer| {
-            let subject = TransferId(mark.user_data_128);
-            match mark.code {
-                code::PURCHASE => vec![posted(subject), paid_out(subject)],
-                code::REFUND => vec![paid_out(refund_of(subject))],
-                _ => Vec::new(),
-            }
-        };
-        let ids: Vec<TransferId> = marks.iter().flat_map(proofs).collect();
-        let found = if ids.is_empty() { Vec::new() } else { self.ledger.transfers(&ids).await? };
-        let found: BTreeSet<u128> = found.iter().map(|transfer| transfer.id.0).collect();
-        let is_open = |mark: &&Transfer| {
-            let proofs = proofs(mark);
-            !proofs.is_empty() && !proofs.iter().any(|proof| found.contains(&proof.0))
-        };
         let mut waits_since = None;
-        let open: Vec<Transfer> = marks.iter().filter(is_open).copied().collect();
-        for marks in open.chunks(AT_ONCE) {
+        for marks in self.unsettled(marks).await?.chunks(AT_ONCE) {
             for (mark, settled) in marks.iter().zip(join_all(marks.iter().map(|mark| self.settle_one(mark))).await) {
                 match settled {
                     Ok(()) if mark.code == code::PURCHASE => recovered.given_up += 1,
                     Ok(()) => recovered.paid_out += 1,
-                    Err(Failure::Bank(_)) => {
+                    // One such operation must not hold up the others.
+                    Err(error @ (Failure::Bank(_) | Failure::Unexpected(_))) => {
+                        if matches!(error, Failure::Unexpected(_)) {
+                            tracing::error!(%error, "an operation can't be recovered");
+                        }
                         recovered.waiting += 1;
                         waits_since = waits_since.or(Some(mark.timestamp));
                     }
@@ -111,17 +95,44 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         Ok(waits_since)
     }
 
-    async fn settle_one(&self, mark: &Transfer) -> Result<(), Failure> {
-        let subject = TransferId(mark.user_data_128);
+    /// Returns the marks whose operations have no proof of their end.
+    async fn unsettled(&self, marks: &[Transfer]) -> Result<Vec<Transfer>, Failure> {
+        let proofs: Vec<Vec<Transfer>> = marks.iter().map(|mark| self.proofs(mark)).collect();
+        let all = proofs.concat();
+        if all.is_empty() {
+            return Ok(Vec::new());
+        }
+        let found = self.look_up(&all).await?;
+        let is_open = |proofs: &[Transfer]| {
+            !proofs.is_empty() && !proofs.iter().any(|proof| matches!(found.get(proof), Ok(Some(_))))
+        };
+        Ok(marks.iter().zip(&proofs).filter(|(_, proofs)| is_open(proofs)).map(|(mark, _)| *mark).collect())
+    }
+
+    /// The transfers of which one ends the operation of a mark; none, if it ends with its chain.
+    fn proofs(&self, mark: &Transfer) -> Vec<Transfer> {
+        let (chart, wallet, id) = (&self.chart, mark.credit_account_id, mark.user_data_128);
         match mark.code {
-            code::PURCHASE => self.give_up_purchase(subject).await,
-            _ => self.pay_out_refund(subject).await,
+            code::PURCHASE => {
+                let purchase = chart.purchase(wallet, id, 0);
+                vec![chart.post(&purchase), chart.pay_out(&purchase, 0)]
+            }
+            code::REFUND => vec![chart.pay_out(&chart.refund(wallet, id, 0), 0)],
+            _ => Vec::new(),
         }
     }
 
-    async fn pay_out_refund(&self, purchase: TransferId) -> Result<(), Failure> {
-        let found = self.ledger.transfers(&[refund_of(purchase)]).await?;
-        let refund = found.first().ok_or(Failure::NotFound)?;
-        if self.pay_out(refund).await?.is_paid_out { Ok(()) } else { Err(NoAnswer.into()) }
+    async fn settle_one(&self, mark: &Transfer) -> Result<(), Failure> {
+        let (wallet, id) = (mark.credit_account_id, mark.user_data_128);
+        if mark.code == code::PURCHASE {
+            let purchase = self.chart.purchase(wallet, id, 0);
+            let purchase = self.look_up(&[purchase]).await?.require(&purchase)?;
+            return self.give_up_purchase(&purchase).await;
+        }
+        let refund = self.chart.refund(wallet, id, 0);
+        let refund = self.look_up(&[refund]).await?.require(&refund)?;
+        let account = self.ledger.accounts(&[wallet]).await?.pop().ok_or(Failure::NotFound)?;
+        let number = self.checked_wallet(account)?.user_data_128;
+        if self.pay_out(&refund, number).await?.is_paid_out { Ok(()) } else { Err(NoAnswer.into()) }
     }
 }

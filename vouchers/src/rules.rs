@@ -1,26 +1,27 @@
 //! The rules of the vouchers: reads a wallet's past, decides, and returns the transfers that carry the decision out.
 //!
 //! Nothing about a wallet is stored beside the ledger. Money comes in as *lots*, which are spent oldest first: so the lots in a
-//! wallet are the newest ones that add up to its balance. A payment is one plain transfer and needs no decision.
+//! wallet are the newest ones that add up to its balance. A payment needs no decision. A payment that is returned is no lot: it
+//! raises the balance, and so the lots are as if it had never been made.
 //!
-//! Every chain that changes lots ends with a *mark*: a transfer of nothing whose id is computed from the wallet and a number
+//! Every chain that changes lots ends with a *mark*: a transfer of nothing whose id is derived from the wallet and a number
 //! that counts up. Of two chains that were decided on the same past only one is made, because the other's mark exists. So a
 //! decision is exact, although it is made outside the ledger.
 //!
 //! Invariants
-//! * No wallet exceeds the holding cap, open purchases included, and no person the monthly limit.
+//! * No purchase or compensation lifts a wallet above the holding cap, open purchases included; no person exceeds the monthly limit.
 //! * A lot is refunded once, and only what is still there of it.
-//! * Ids that are computed from a wallet's past stand on marks only. A transfer of money that is refused for a reason that may
+//! * Ids that are derived from a wallet's past stand on marks only. A transfer of money that is refused for a reason that may
 //!   pass burns its id, so where that can happen, its id is new in each attempt.
 //!
 //! Not here: input and output (`service.rs`), what the terms are (`terms.rs`).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use jangbu_client::{Account, AccountId, Transfer, TransferFlags, TransferId};
 
 use crate::{
-    chart::{MARKS, PAYABLE, SUBSIDY, TRUST, chain, code, computed_id, transfer, void},
+    chart::{Chart, chain, code},
     terms::{Day, Scheme, Terms},
 };
 
@@ -41,7 +42,6 @@ const fn refusal(reason: &'static str, detail: &'static str) -> Refusal {
     Refusal { reason, detail }
 }
 
-pub const NOTHING: Refusal = refusal("amount_is_zero", "the amount must be above 0");
 pub const HOLDING_CAP: Refusal = refusal("holding_cap", "the wallet would hold more than it may");
 pub const PURCHASE_LIMIT: Refusal = refusal("purchase_limit", "the person would buy more than is allowed in a month");
 pub const IN_PROGRESS: Refusal =
@@ -52,9 +52,8 @@ pub const NOT_REFUNDABLE: Refusal =
 /// Money that came into a wallet at once, and what is left of it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Lot {
-    /// The purchase; another credit's own id.
-    pub id: TransferId,
-    pub code: u16,
+    /// The caller's id, if this is a purchase that hasn't been refunded.
+    pub purchase: Option<u128>,
     pub day: Day,
     pub amount: u128,
     /// The state's share of `amount`.
@@ -63,16 +62,14 @@ pub struct Lot {
 }
 
 /// A wallet, as far as decisions need it.
-#[derive(Debug, Clone)]
-pub struct Wallet {
+#[derive(Clone)]
+pub struct Wallet<'a> {
+    chart: &'a Chart,
     id: AccountId,
-    ledger: u32,
     /// How many marks it has.
-    marks: u64,
+    marks: u32,
     /// Newest first.
     pub lots: Vec<Lot>,
-    /// The day of the newest lot there ever was.
-    newest_lot: Option<Day>,
     /// With what is reserved for card payments and what open purchases will bring.
     pub holding: u128,
     pub bought_this_month: u128,
@@ -90,27 +87,26 @@ pub struct Credits<'a> {
     pub log_time: u64,
 }
 
-impl Wallet {
+impl<'a> Wallet<'a> {
     /// Reads a wallet's past. `None`: older credits are needed.
-    pub fn read(account: &Account, credits: &Credits<'_>, today: Day) -> Option<Wallet> {
+    pub fn read(chart: &'a Chart, account: &Account, credits: &Credits<'_>, today: Day) -> Option<Wallet<'a>> {
         let mut wallet = Wallet {
+            chart,
             id: account.id,
-            ledger: account.ledger,
             marks: 0,
             lots: Vec::new(),
-            newest_lot: None,
             holding: account.credits_posted.0 + account.credits_pending.0 - account.debits_posted.0,
             bought_this_month: 0,
             is_purchase_open: false,
             is_payment_open: !account.debits_pending.is_zero(),
         };
         let mut unexplained = account.credits_posted.0 - account.debits_posted.0;
-        let (mut posted, mut voided, mut refunded) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
+        let (mut posted, mut voided, mut refunded) = (BTreeSet::new(), BTreeSet::new(), BTreeMap::new());
         for credit in credits.transfers {
-            if credit.debit_account_id == MARKS {
-                wallet.marks = wallet.marks.max(credit.user_data_64);
+            if credit.debit_account_id == chart.marks {
+                wallet.marks = wallet.marks.max(credit.user_data_32);
                 if credit.code == code::REFUND {
-                    refunded.insert(TransferId(credit.user_data_128));
+                    refunded.insert(credit.user_data_128, u128::from(credit.user_data_64));
                 }
             } else if credit.flags.contains(TransferFlags::VOID_PENDING_TRANSFER) {
                 voided.insert(credit.pending_id);
@@ -121,13 +117,16 @@ impl Wallet {
                 if (is_open || posted.contains(&credit.id)) && Day(credit.user_data_32).month() == today.month() {
                     wallet.bought_this_month += credit.amount.0;
                 }
-            } else {
+            } else if credit.code != code::RETURN {
+                posted.insert(credit.pending_id);
                 let mut lot = Lot::of(credit);
-                posted.insert(lot.id);
-                wallet.newest_lot = wallet.newest_lot.or(Some(lot.day));
-                if !refunded.contains(&lot.id) && unexplained > 0 {
-                    lot.rest = lot.amount.min(unexplained);
-                    unexplained -= lot.rest;
+                // What was spent of a lot before its refund can still come back, by a cancel.
+                if let Some(taken) = lot.purchase.and_then(|id| refunded.get(&id)) {
+                    lot = Lot { purchase: None, rest: lot.rest - taken, ..lot };
+                }
+                lot.rest = lot.rest.min(unexplained);
+                unexplained -= lot.rest;
+                if lot.rest > 0 {
                     wallet.lots.push(lot);
                 }
             }
@@ -139,42 +138,30 @@ impl Wallet {
         (credits.are_all || is_enough).then_some(wallet)
     }
 
-    /// Reserves the subsidy and the money of a purchase until the bank has answered.
-    pub fn purchase(&self, id: TransferId, amount: u128, terms: &Terms, today: Day) -> Result<Vec<Transfer>, Refusal> {
+    /// Reserves the subsidy and the money of a purchase until the bank has answered. The chain: discount, purchase, mark.
+    pub fn purchase(&self, id: u128, amount: u128, terms: &Terms, today: Day) -> Result<Vec<Transfer>, Refusal> {
         self.check_cap(amount, terms)?;
         if self.bought_this_month + amount > terms.purchase_limit.into() {
             return Err(PURCHASE_LIMIT);
         }
-        let subsidy = terms.subsidy(amount);
-        let reserved = |id, from, to, amount, code| Transfer {
+        let purchase = Transfer {
             flags: TransferFlags::PENDING,
             timeout: PURCHASE_TIMEOUT,
-            user_data_64: subsidy as u64,
+            user_data_64: terms.subsidy(amount) as u64,
             user_data_32: today.0,
-            ..transfer(self.ledger, id, from, to, amount, code)
+            ..self.chart.purchase(self.id, id, amount)
         };
-        Ok(chain([
-            reserved(discount_of(id), SUBSIDY, TRUST, subsidy, code::DISCOUNT),
-            reserved(id, TRUST, self.id, amount, code::PURCHASE),
-            self.next_mark(code::PURCHASE, id),
-        ]))
+        Ok(chain([self.chart.discount(&purchase), purchase, self.next_mark(code::PURCHASE, id)]))
     }
 
     /// Gives back what is left of a purchase: all that was paid if it is new and unused, else its share of the rest once enough is
-    /// used. `new_id`: was never used.
-    pub fn refund(
-        &self,
-        purchase: TransferId,
-        scheme: &Scheme,
-        today: Day,
-        new_id: TransferId,
-    ) -> Result<Vec<Transfer>, Refusal> {
+    /// used. `new_id`: was never used. The chain: check, its void, refund, discount, mark.
+    pub fn refund(&self, id: u128, scheme: &Scheme, today: Day, new_id: TransferId) -> Result<Vec<Transfer>, Refusal> {
         if self.is_purchase_open || self.is_payment_open {
             return Err(IN_PROGRESS);
         }
-        let is_it = |lot: &Lot| lot.id == purchase && lot.code == code::PURCHASE;
-        let index = self.lots.iter().position(is_it).ok_or(NOT_REFUNDABLE)?;
-        let lot = &self.lots[index];
+        let index = self.lots.iter().position(|lot| lot.purchase == Some(id)).ok_or(NOT_REFUNDABLE)?;
+        let (lot, chart) = (&self.lots[index], self.chart);
         let terms = scheme.on(lot.day);
         let used = lot.amount - lot.rest;
         let is_new = used == 0 && today <= lot.day.plus_days(terms.full_refund_days);
@@ -182,25 +169,23 @@ impl Wallet {
             return Err(NOT_REFUNDABLE);
         }
         let to_person = lot.rest * (lot.amount - lot.subsidy) / lot.amount;
-        let to_subsidy = lot.rest - to_person;
+        let refund = chart.refund(self.id, id, to_person);
+        let discount_id = chart.discount_id(refund.id);
+        let discount = chart.transfer(discount_id, self.id, chart.subsidy, lot.rest - to_person, code::DISCOUNT);
         // A payment may be made at any moment, and takes the oldest money. So the chain first makes sure that this lot's rest and all
         // newer lots are still there.
         let untouched: u128 = self.lots[..=index].iter().map(|lot| lot.rest).sum();
-        let check = transfer(self.ledger, new_id, self.id, PAYABLE, untouched, code::CHECK);
-        let refund = refund_of(purchase);
+        let check = chart.transfer(new_id, self.id, chart.payable, untouched, code::CHECK);
         Ok(chain([
             Transfer { flags: TransferFlags::PENDING, ..check },
-            void(computed_id("release", new_id.0, 0), new_id),
-            Transfer {
-                user_data_128: purchase.0,
-                ..transfer(self.ledger, refund, self.id, PAYABLE, to_person, code::REFUND)
-            },
-            transfer(self.ledger, discount_of(refund), self.id, SUBSIDY, to_subsidy, code::DISCOUNT),
-            self.next_mark(code::REFUND, purchase),
+            chart.void(&check),
+            refund,
+            Transfer { user_data_128: id, ..discount },
+            Transfer { user_data_64: lot.rest as u64, ..self.next_mark(code::REFUND, id) },
         ]))
     }
 
-    /// Credits a wallet from another account, once for each `reason`. `new_id`: was never used.
+    /// Credits a wallet from another account, once. `new_id`: was never used. The chain: claim, money, mark.
     pub fn credit(
         &self,
         credit: &Credit,
@@ -208,36 +193,32 @@ impl Wallet {
         today: Day,
         new_id: TransferId,
     ) -> Result<Vec<Transfer>, Refusal> {
-        self.check_cap(credit.amount, terms)?;
-        // Lots end in the order in which they came, and a returned payment must not renew itself.
-        let day = if credit.code == code::RETURN { self.newest_lot.unwrap_or(today) } else { today };
-        let (from, amount, subsidy) = (credit.from, credit.amount, credit.amount as u64);
-        let money = transfer(self.ledger, new_id, from, self.id, amount, credit.code);
+        // A cancel can't be refused: the terminal has declined the payment, and the person has got nothing for it.
+        if credit.code != code::RETURN {
+            self.check_cap(credit.amount, terms)?;
+        }
+        let id = credit.claim.user_data_128;
+        let money = self.chart.transfer(new_id, credit.from, self.id, credit.amount, credit.code);
         Ok(chain([
-            Transfer { user_data_128: credit.once.0, user_data_64: subsidy, user_data_32: day.0, ..money },
-            transfer(self.ledger, credit.once, MARKS, self.id, 0, code::ONCE),
-            self.next_mark(credit.code, credit.once),
+            credit.claim,
+            Transfer { user_data_128: id, user_data_32: today.0, ..money },
+            self.next_mark(credit.code, id),
         ]))
     }
 
-    fn check_cap(&self, amount: u128, terms: &Terms) -> Result<(), Refusal> {
-        match amount {
-            0 => Err(NOTHING),
-            // Far above any cap, and so nothing below can overflow.
-            _ if amount > terms.holding_cap.into() => Err(HOLDING_CAP),
-            _ if self.holding + amount > terms.holding_cap.into() => Err(HOLDING_CAP),
-            _ => Ok(()),
-        }
+    /// The id of the next mark. If it exists, the wallet has changed since it was read.
+    pub fn next_mark_id(&self) -> TransferId {
+        self.chart.mark_id(self.id, self.marks + 1)
     }
 
-    fn next_mark(&self, code: u16, subject: TransferId) -> Transfer {
-        let number = self.marks + 1;
-        let id = computed_id("mark", self.id.0, number);
-        Transfer {
-            user_data_128: subject.0,
-            user_data_64: number,
-            ..transfer(self.ledger, id, MARKS, self.id, 0, code)
-        }
+    fn check_cap(&self, amount: u128, terms: &Terms) -> Result<(), Refusal> {
+        if self.holding.saturating_add(amount) > terms.holding_cap.into() { Err(HOLDING_CAP) } else { Ok(()) }
+    }
+
+    /// A mark has its number in `user_data_32`; that of a refund has in `user_data_64` what is taken from the lot.
+    fn next_mark(&self, code: u16, id: u128) -> Transfer {
+        let mark = self.chart.transfer(self.next_mark_id(), self.chart.marks, self.id, 0, code);
+        Transfer { user_data_128: id, user_data_32: self.marks + 1, ..mark }
     }
 }
 
@@ -246,30 +227,19 @@ pub struct Credit {
     pub from: AccountId,
     pub amount: u128,
     pub code: u16,
-    /// Stands for the reason.
-    pub once: TransferId,
+    /// Exists if the credit was made.
+    pub claim: Transfer,
 }
 
 impl Lot {
+    /// The lot as it came in.
     fn of(credit: &Transfer) -> Lot {
-        let is_purchase = credit.flags.contains(TransferFlags::POST_PENDING_TRANSFER);
         Lot {
-            id: if is_purchase { credit.pending_id } else { credit.id },
-            code: credit.code,
+            purchase: (credit.code == code::PURCHASE).then_some(credit.user_data_128),
             day: Day(credit.user_data_32),
             amount: credit.amount.0,
             subsidy: credit.user_data_64.into(),
-            rest: 0,
+            rest: credit.amount.0,
         }
     }
-}
-
-/// The transfer of the state's share that belongs to a purchase or a refund.
-pub fn discount_of(id: TransferId) -> TransferId {
-    computed_id("discount", id.0, 0)
-}
-
-/// The refund of a purchase.
-pub fn refund_of(purchase: TransferId) -> TransferId {
-    computed_id("refund", purchase.0, 0)
 }

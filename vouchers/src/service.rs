@@ -8,30 +8,36 @@
 //! ```
 //!
 //! Invariants
+//! * Every operation checks its actor before it reads or writes anything.
 //! * The service may end between any two steps. What it leaves is in the ledger, and is finished by a repetition or by
 //!   `recovery.rs`.
-//! * An operation that was refused can't be carried out later under the same id.
+//! * A purchase or payment that was refused can't be carried out later under the same id.
 //! * Money comes from the wallet that was named, or from nowhere: no other source ever stands in.
+//! * A record or a status that the protocol doesn't explain ends the operation, with `Failure::Unexpected`.
 //!
 //! Here is what they share; the operations are in `service/`. Not here: HTTP (`api.rs`).
 
 mod credits;
 mod payments;
 mod purchases;
+mod setup;
 
-pub use payments::Payment;
-pub use purchases::{Refunded, paid_out, posted};
+use std::collections::BTreeMap;
+
+pub use payments::{Payment, PaymentKey, PaymentState};
+pub use purchases::{Purchase, Refunded};
 
 use jangbu_client::{
-    Account, AccountFilter, AccountFilterFlags, AccountId, ClientError, Clock, CreateTransferStatus as Status, Entropy,
-    IdGenerator, Transfer, TransferId,
+    Account, AccountFilter, AccountFilterFlags, AccountId, ClientError, Clock, CreateAccountStatus,
+    CreateTransferStatus as Status, EVENTS_MAX, Entropy, IdGenerator, Transfer, TransferId,
 };
 
 use crate::{
     bank::{Bank, NoAnswer},
-    chart::{CURSOR, Kind, MARKS, NONEXISTENT, PAYABLE, SUBSIDY, TRUST, account, code, computed_id, transfer},
+    chart::{Chart, Kind, code},
     ledger::Ledger,
     rules::{Credits, Refusal, Wallet},
+    secret::Secret,
     terms::{Day, Scheme},
 };
 
@@ -44,18 +50,24 @@ const ATTEMPTS_MAX: usize = 100;
 const CREDITS_PAGE: u32 = 30;
 
 const BUDGET_USED_UP: Refusal = Refusal { reason: "budget_used_up", detail: "the public money for this is used up" };
-const NO_WALLET: Refusal = Refusal { reason: "no_such_wallet", detail: "there is no such wallet" };
+const CLOSED: Refusal = Refusal { reason: "account_closed", detail: "the wallet or the merchant's account is closed" };
 
 /// Why an operation has no result.
 #[derive(Debug, thiserror::Error)]
 pub enum Failure {
+    /// The actor may not do it, and this call did nothing.
+    #[error("{0}")]
+    Forbidden(&'static str),
+    /// The request makes no sense, and this call did nothing.
+    #[error("{field}: {reason}")]
+    Invalid { field: &'static str, reason: &'static str },
     /// The rules say no, and this call did nothing.
     #[error(transparent)]
     Refused(#[from] Refusal),
-    /// The id was used before: for something else, or for an attempt that was refused.
+    /// The id was used before: with another body, or for an attempt that was refused.
     #[error("the id was used before: {0}")]
     Conflict(&'static str),
-    #[error("there is no purchase with this id")]
+    #[error("there is no such operation")]
     NotFound,
     /// Many change this wallet at once, and this call did nothing.
     #[error("too many changes of this wallet at once")]
@@ -68,6 +80,13 @@ pub enum Failure {
     /// A part of it is done. A repetition or recovery will finish it.
     #[error("it has begun, and the next step failed: {0}")]
     PartlyDone(String),
+    /// A bug, a wrong import, or another writer of this ledger.
+    #[error("the ledger differs from what the service has written: {0}; run `jangbu-vouchers audit`")]
+    Unexpected(String),
+    #[error("the ledger was set up with another secret: restore that secret's file from its backup")]
+    WrongSecret,
+    #[error("the ledger isn't set up for vouchers: run `jangbu-vouchers setup`")]
+    NotSetUp,
 }
 
 impl Failure {
@@ -79,6 +98,19 @@ impl Failure {
             Failure::Contended => Failure::PartlyDone(self.to_string()),
             final_one => final_one,
         }
+    }
+
+    /// The failure for a status that the operation has no answer of its own for.
+    fn of_status(transfer: &Transfer, status: Status) -> Failure {
+        match status {
+            Status::IdAlreadyFailed => Failure::Conflict(status.name()),
+            _ if is_closed(status) => CLOSED.into(),
+            _ => Failure::unexpected(transfer, status),
+        }
+    }
+
+    fn unexpected(transfer: &Transfer, status: Status) -> Failure {
+        Failure::Unexpected(format!("transfer {} with code {} got {}", transfer.id, transfer.code, status.name()))
     }
 }
 
@@ -93,64 +125,51 @@ pub struct Vouchers<L, B> {
     pub(crate) ledger: L,
     pub(crate) bank: B,
     pub scheme: Scheme,
+    pub chart: Chart,
     pub(crate) clock: Clock,
-    ids: IdGenerator,
+    nonces: IdGenerator,
 }
 
 impl<L: Ledger, B: Bank> Vouchers<L, B> {
-    pub fn new(ledger: L, bank: B, scheme: Scheme, clock: Clock, entropy: Entropy) -> Self {
-        let ids = IdGenerator::new(clock.clone(), entropy);
-        Self { ledger, bank, scheme, clock, ids }
+    /// Call `set_up` or `check_secret` before any operation.
+    pub fn new(ledger: L, bank: B, scheme: Scheme, secret: &Secret, clock: Clock, entropy: Entropy) -> Self {
+        let (chart, nonces) = (Chart::new(scheme.ledger, secret), IdGenerator::new(clock.clone(), entropy));
+        Self { ledger, bank, scheme, chart, clock, nonces }
     }
 
     pub fn today(&self) -> Day {
         Day::at((self.clock)())
     }
 
-    /// Opens the service's accounts and those of merchants, and pays the budgets in. May be repeated.
-    pub async fn set_up(&self, merchants: &[u128]) -> Result<(), Failure> {
-        let merchants = merchants.iter().map(|number| Kind::Merchant.account(*number));
-        let own = [TRUST, SUBSIDY, PAYABLE, MARKS, CURSOR];
-        let accounts: Vec<Account> =
-            own.into_iter().chain(merchants).map(|id| account(self.scheme.ledger, id)).collect();
-        for accounts in accounts.chunks(jangbu_client::EVENTS_MAX) {
-            self.ledger.open_accounts(accounts).await?;
-        }
-        for budget in &self.scheme.budgets {
-            let id = computed_id(&budget.name, SUBSIDY.0, 0);
-            let status = self.create(self.transfer(id, TRUST, SUBSIDY, budget.amount.into(), code::BUDGET)).await?;
-            if !matches!(status, Status::Created | Status::Exists) {
-                return Err(Failure::Conflict(status.name()));
-            }
-        }
-        Ok(())
-    }
-
     /// Reads what decisions about a wallet need; opens the wallet if it is new.
-    pub async fn read(&self, id: AccountId) -> Result<Wallet, Failure> {
+    pub async fn read(&self, number: u128) -> Result<Wallet<'_>, Failure> {
+        let id = self.chart.wallet(number);
         let mut filter = newest_credits(id);
         let first = self.ledger.account_transfers(&filter).await?;
         let log_time = first.at.timestamp;
         // After its transfers: see `Credits`.
-        let mut found = self.ledger.accounts(&[id]).await?;
-        if found.is_empty() {
-            self.ledger.open_accounts(&[account(self.scheme.ledger, id)]).await?;
-            found = self.ledger.accounts(&[id]).await?;
-        }
-        let account = found.first().ok_or(NO_WALLET)?;
+        let account = match self.ledger.accounts(&[id]).await?.pop() {
+            Some(found) => self.checked_wallet(found)?,
+            None => {
+                let new = self.chart.account(Kind::Wallet, number);
+                self.open_accounts(&[new]).await?;
+                new
+            }
+        };
         let (mut page, mut transfers) = (first.value, Vec::new());
         loop {
             let reached = match page.scanned_to {
-                0 if page.items.len() < CREDITS_PAGE as usize => 0,
+                0 if page.items.len() < filter.limit as usize => 0,
                 0 => page.items.last().map_or(0, |oldest| oldest.timestamp),
                 scanned_to => scanned_to,
             };
             transfers.append(&mut page.items);
             let credits = Credits { transfers: &transfers, are_all: reached <= 1, log_time };
-            if let Some(wallet) = Wallet::read(account, &credits, self.today()) {
+            if let Some(wallet) = Wallet::read(&self.chart, &account, &credits, self.today()) {
                 return Ok(wallet);
             }
-            filter.timestamp_max = reached - 1;
+            // Growing pages, so that a long past takes few reads.
+            (filter.timestamp_max, filter.limit) = (reached - 1, (4 * filter.limit).min(EVENTS_MAX as u32));
             page = self.ledger.account_transfers(&filter).await?.value;
         }
     }
@@ -159,33 +178,75 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
     ///
     /// Any read is out of date when its chain arrives, and the mark shows whether that matters. But a refusal has no chain, and
     /// must not rest on this.
-    async fn read_stale(&self, id: AccountId) -> Result<Option<Wallet>, Failure> {
+    async fn read_stale(&self, id: AccountId) -> Result<Option<Wallet<'_>>, Failure> {
         let (filter, ids) = (newest_credits(id), [id]);
         let (page, found) = tokio::try_join!(biased; self.ledger.statement(&filter), self.ledger.balances(&ids))?;
         // Not older than its transfers: see `Credits`.
-        let account = found.value.first().filter(|_| found.at.log_index >= page.at.log_index);
+        let Some(account) = found.value.first().filter(|_| found.at.log_index >= page.at.log_index) else {
+            return Ok(None);
+        };
         let are_all = page.value.scanned_to == 0 && page.value.items.len() < CREDITS_PAGE as usize;
         let credits = Credits { transfers: &page.value.items, are_all, log_time: page.at.timestamp };
-        Ok(account.and_then(|account| Wallet::read(account, &credits, self.today())))
+        Ok(Wallet::read(&self.chart, &self.checked_wallet(*account)?, &credits, self.today()))
     }
 
-    /// Makes an id unusable. Returns the transfer that stands under it, if there is one.
-    async fn burn(&self, id: TransferId) -> Result<Option<Transfer>, Failure> {
-        match self.create(self.transfer(id, NONEXISTENT, TRUST, 0, code::ONCE)).await? {
-            Status::DebitAccountNotFound => Ok(None),
-            Status::IdAlreadyFailed => Err(Failure::Conflict(Status::IdAlreadyFailed.name())),
-            _ => Ok(self.ledger.transfers(&[id]).await?.first().copied()),
+    /// Checks that an account is a wallet as the service opens it: an import may have created it.
+    pub(crate) fn checked_wallet(&self, found: Account) -> Result<Account, Failure> {
+        let expected = self.chart.account(Kind::Wallet, found.user_data_128);
+        let identity = |account: &Account| (account.id, account.ledger, account.code);
+        if identity(&found) == identity(&expected) && found.flags.contains(expected.flags) {
+            return Ok(found);
         }
+        Err(Failure::Unexpected(format!("account {} lacks the ledger, code, limit or number of its wallet", found.id)))
+    }
+
+    /// Looks up the ids of these transfers.
+    pub(crate) async fn look_up(&self, expected: &[Transfer]) -> Result<Found, ClientError> {
+        let ids: Vec<TransferId> = expected.iter().map(|transfer| transfer.id).collect();
+        let read = self.ledger.transfers(&ids).await?;
+        let transfers = read.value.into_iter().map(|transfer| (transfer.id, transfer)).collect();
+        Ok(Found { transfers, log_time: read.at.timestamp })
+    }
+
+    /// Makes an id unusable, unless a transfer has it.
+    async fn burn(&self, id: TransferId) -> Result<Burnt, Failure> {
+        let refused = self.chart.transfer(id, self.chart.nonexistent, self.chart.marks, 0, code::CLAIM);
+        match self.create(refused).await? {
+            Status::DebitAccountNotFound => Ok(Burnt::Now),
+            Status::IdAlreadyFailed => Ok(Burnt::Before),
+            status if is_taken(status) => Ok(Burnt::No),
+            status => Err(Failure::unexpected(&refused, status)),
+        }
+    }
+
+    /// Creates accounts, where they don't exist yet.
+    async fn open_accounts(&self, accounts: &[Account]) -> Result<(), Failure> {
+        let statuses = self.ledger.create_accounts(accounts).await?;
+        for (account, status) in accounts.iter().zip(statuses) {
+            if !matches!(status, CreateAccountStatus::Created | CreateAccountStatus::Exists) {
+                return Err(Failure::Unexpected(format!("account {} got {}", account.id, status.name())));
+            }
+        }
+        Ok(())
     }
 
     async fn create(&self, transfer: Transfer) -> Result<Status, ClientError> {
         Ok(self.ledger.create_transfers(&[transfer]).await?[0])
     }
 
-    /// Makes a chain. The inner error is the transfer that failed, and why; then none was made.
+    /// Creates a transfer that the ledger has no reason to refuse, unless it exists.
+    pub(crate) async fn record(&self, transfer: Transfer) -> Result<(), Failure> {
+        match self.create(transfer).await? {
+            Status::Created | Status::Exists => Ok(()),
+            status => Err(Failure::unexpected(&transfer, status)),
+        }
+    }
+
+    /// Makes a chain. The inner error is the index of the transfer that failed, and why; then this attempt made none. `exists` may
+    /// also answer the client library's own retry.
     async fn create_chain(&self, transfers: &[Transfer]) -> Result<Result<(), (usize, Status)>, ClientError> {
         let statuses = self.ledger.create_transfers(transfers).await?;
-        if statuses.iter().all(|status| matches!(status, Status::Created | Status::Exists)) {
+        if statuses.iter().all(|status| *status == Status::Created) {
             return Ok(Ok(()));
         }
         let cause = statuses.iter().position(|status| *status != Status::LinkedEventFailed);
@@ -193,20 +254,68 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         Ok(Err((cause, statuses[cause])))
     }
 
-    fn transfer(&self, id: TransferId, from: AccountId, to: AccountId, amount: u128, code: u16) -> Transfer {
-        transfer(self.scheme.ledger, id, from, to, amount, code)
+    pub(crate) fn new_id(&self) -> TransferId {
+        self.chart.attempt_id(self.nonces.next())
+    }
+}
+
+/// The result of a lookup.
+pub(crate) struct Found {
+    transfers: BTreeMap<TransferId, Transfer>,
+    log_time: u64,
+}
+
+impl Found {
+    /// Returns the transfer under the id of `expected`, if there is one. It must have the same accounts, code, pending transfer and
+    /// operation.
+    pub(crate) fn get(&self, expected: &Transfer) -> Result<Option<Transfer>, Failure> {
+        let identity =
+            |it: &Transfer| (it.debit_account_id, it.credit_account_id, it.code, it.pending_id, it.user_data_128);
+        match self.transfers.get(&expected.id) {
+            Some(found) if identity(found) != identity(expected) => {
+                Err(Failure::Unexpected(format!("transfer {} isn't what its id was derived for", found.id)))
+            }
+            found => Ok(found.copied()),
+        }
     }
 
-    pub(crate) fn new_id(&self) -> TransferId {
-        TransferId(self.ids.next())
+    /// The same, for a transfer that is known to exist.
+    pub(crate) fn require(&self, expected: &Transfer) -> Result<Transfer, Failure> {
+        self.get(expected)?.ok_or_else(|| Failure::Unexpected(format!("transfer {} is missing", expected.id)))
     }
+}
+
+/// Whether an id is burnt.
+enum Burnt {
+    Now,
+    Before,
+    /// A transfer has it.
+    No,
+}
+
+/// Refuses the call, with the rule that it breaks, unless its actor may make it.
+pub(crate) fn authorize(is_allowed: bool, rule: &'static str) -> Result<(), Failure> {
+    if is_allowed { Ok(()) } else { Err(Failure::Forbidden(rule)) }
+}
+
+/// With larger amounts, the ledger's `overflows_*` would tell a caller the balances of others.
+fn check_amount(amount: u128) -> Result<(), Failure> {
+    match u64::try_from(amount) {
+        Ok(1..) => Ok(()),
+        _ => Err(Failure::Invalid { field: "amount", reason: "must be above 0 and below 2^64" }),
+    }
+}
+
+/// Whether a transfer has the id already, with the same body or another.
+fn is_taken(status: Status) -> bool {
+    status.name().starts_with(Status::Exists.name())
+}
+
+fn is_closed(status: Status) -> bool {
+    matches!(status, Status::DebitAccountAlreadyClosed | Status::CreditAccountAlreadyClosed)
 }
 
 fn newest_credits(account_id: AccountId) -> AccountFilter {
     let flags = AccountFilterFlags::CREDITS.with(AccountFilterFlags::REVERSED);
     AccountFilter { account_id, limit: CREDITS_PAGE, flags, ..AccountFilter::default() }
-}
-
-fn refused(status: Status) -> Refusal {
-    Refusal { reason: status.name(), detail: "the rules of the ledger refuse it" }
 }

@@ -2,14 +2,19 @@
 
 use std::collections::BTreeSet;
 
-use jangbu_client::{AccountFilter, AccountFilterFlags, AccountId, Transfer, TransferFlags, TransferId};
+use jangbu_client::{AccountFilter, AccountFilterFlags, AccountId, Transfer, TransferFlags};
 
 use crate::{
+    actor::Actor,
     bank::Bank,
-    chart::{MARKS, code},
+    chart::code,
     ledger::Ledger,
-    service::{Failure, Vouchers},
+    service::{Failure, Vouchers, authorize},
 };
+
+const HISTORY_LIMIT_MAX: u32 = 1_000;
+/// The most transfers of a wallet that one line of its history stands for: a purchase, its mark and its post.
+const TRANSFERS_PER_MOVEMENT: u32 = 3;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Balance {
@@ -23,14 +28,21 @@ pub struct Balance {
 /// One line of a history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Movement {
-    pub id: TransferId,
+    /// The caller's id of the operation; 0 for an opening balance.
+    pub id: u128,
     pub kind: &'static str,
-    /// Of the merchant, for a payment or its return.
-    pub other: AccountId,
     pub is_credit: bool,
     pub amount: u128,
     /// Nanoseconds since the Unix epoch.
     pub at: u64,
+}
+
+/// The newest movements of a wallet, newest first.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct History {
+    pub movements: Vec<Movement>,
+    /// The list is cut: the wallet has older transfers.
+    pub has_more: bool,
 }
 
 /// With an upper bound of its age, in milliseconds.
@@ -41,9 +53,11 @@ pub struct Aged<T> {
 
 impl<L: Ledger, B: Bank> Vouchers<L, B> {
     /// `None`: there is no such wallet.
-    pub async fn balance(&self, wallet: AccountId) -> Result<Aged<Option<Balance>>, Failure> {
-        let read = self.ledger.balances(&[wallet]).await?;
-        let balance = read.value.first().map(|account| Balance {
+    pub async fn balance(&self, actor: Actor, wallet: u128) -> Result<Aged<Option<Balance>>, Failure> {
+        authorize_reader(actor, wallet)?;
+        let read = self.ledger.balances(&[self.chart.wallet(wallet)]).await?;
+        let account = read.value.first().map(|found| self.checked_wallet(*found)).transpose()?;
+        let balance = account.map(|account| Balance {
             available: account.credits_posted.0 - account.debits_posted.0 - account.debits_pending.0,
             held: account.debits_pending.0,
             arriving: account.credits_pending.0,
@@ -51,41 +65,56 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         Ok(Aged { age_ms: read.at.staleness_ns.div_ceil(1_000_000), value: balance })
     }
 
-    /// The newest movements first; up to `limit` transfers are looked at.
-    pub async fn history(&self, wallet: AccountId, limit: u32) -> Result<Aged<Vec<Movement>>, Failure> {
+    /// Returns up to `limit` movements.
+    pub async fn history(&self, actor: Actor, wallet: u128, limit: u32) -> Result<Aged<History>, Failure> {
+        authorize_reader(actor, wallet)?;
+        if !(1..=HISTORY_LIMIT_MAX).contains(&limit) {
+            return Err(Failure::Invalid { field: "limit", reason: "must be 1 to 1,000" });
+        }
         let flags = [AccountFilterFlags::DEBITS, AccountFilterFlags::CREDITS, AccountFilterFlags::REVERSED];
-        let flags = flags.into_iter().collect();
-        let filter = AccountFilter { account_id: wallet, limit, flags, ..AccountFilter::default() };
+        let filter = AccountFilter {
+            account_id: self.chart.wallet(wallet),
+            limit: TRANSFERS_PER_MOVEMENT * limit + 1,
+            flags: flags.into_iter().collect(),
+            ..AccountFilter::default()
+        };
         let read = self.ledger.statement(&filter).await?;
-        let age_ms = read.at.staleness_ns.div_ceil(1_000_000);
-        Ok(Aged { age_ms, value: movements(wallet, &read.value.items) })
+        let mut movements = self.movements(filter.account_id, &read.value.items, read.at.timestamp);
+        let is_page_cut = read.value.scanned_to != 0 || read.value.items.len() == filter.limit as usize;
+        let has_more = is_page_cut || movements.len() > limit as usize;
+        movements.truncate(limit as usize);
+        Ok(Aged { age_ms: read.at.staleness_ns.div_ceil(1_000_000), value: History { movements, has_more } })
+    }
+
+    /// `transfers`: newest first.
+    fn movements(&self, wallet: AccountId, transfers: &[Transfer], log_time: u64) -> Vec<Movement> {
+        let mut resolved = BTreeSet::new();
+        let mut movements = Vec::new();
+        for transfer in transfers {
+            let is_pending = transfer.flags.contains(TransferFlags::PENDING);
+            let is_void = transfer.flags.contains(TransferFlags::VOID_PENDING_TRANSFER);
+            let has_expired = transfer.expires_at().is_some_and(|at| at <= log_time);
+            let is_resolved = is_pending && (has_expired || resolved.contains(&transfer.id));
+            resolved.insert(transfer.pending_id);
+            let Some(kind) = kind(transfer, is_pending) else { continue };
+            if is_void || is_resolved || transfer.debit_account_id == self.chart.marks {
+                continue;
+            }
+            movements.push(Movement {
+                id: transfer.user_data_128,
+                kind,
+                is_credit: transfer.credit_account_id == wallet,
+                amount: transfer.amount.0,
+                at: transfer.timestamp,
+            });
+        }
+        movements
     }
 }
 
-/// `transfers`: newest first.
-fn movements(wallet: AccountId, transfers: &[Transfer]) -> Vec<Movement> {
-    let mut resolved = BTreeSet::new();
-    let mut movements = Vec::new();
-    for transfer in transfers {
-        let is_pending = transfer.flags.contains(TransferFlags::PENDING);
-        let is_void = transfer.flags.contains(TransferFlags::VOID_PENDING_TRANSFER);
-        let is_resolved = is_pending && resolved.contains(&transfer.id);
-        resolved.insert(transfer.pending_id);
-        let Some(kind) = kind(transfer, is_pending) else { continue };
-        if is_void || is_resolved || transfer.debit_account_id == MARKS {
-            continue;
-        }
-        let is_credit = transfer.credit_account_id == wallet;
-        movements.push(Movement {
-            id: if transfer.pending_id == TransferId::default() { transfer.id } else { transfer.pending_id },
-            kind,
-            other: if is_credit { transfer.debit_account_id } else { transfer.credit_account_id },
-            is_credit,
-            amount: transfer.amount.0,
-            at: transfer.timestamp,
-        });
-    }
-    movements
+fn authorize_reader(actor: Actor, wallet: u128) -> Result<(), Failure> {
+    let is_allowed = actor == Actor::Person(wallet) || actor == Actor::Operator;
+    authorize(is_allowed, "only its holder or the operator reads a wallet")
 }
 
 fn kind(transfer: &Transfer, is_pending: bool) -> Option<&'static str> {

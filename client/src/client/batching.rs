@@ -34,14 +34,19 @@ use jangbu_ledger::{Account, AccountFilter, AccountId, CreateTransferStatus, Tra
 use jangbu_proto::{
     batch::EVENTS_MAX,
     convert::{FILTERS_MAX, may_share_a_call},
+    reason,
 };
 use tokio::{
     sync::{Semaphore, oneshot},
     task::yield_now,
-    time::{Instant, sleep, timeout},
+    time::{Instant, sleep, timeout, timeout_at},
 };
 
-use crate::{Client, ClientError, Created, Page, Read, attempts::Kind, retry::overloaded};
+use crate::{
+    Client, ClientError, Created, Page, Read,
+    attempts::Kind,
+    retry::{Reply, overloaded},
+};
 
 /// The most requests in flight, of calls that didn't fit into one. A request that leaves no call behind takes all slots.
 const SLOTS: u32 = 4;
@@ -92,7 +97,7 @@ pub(crate) trait Item: Copy + Send + Sync + 'static {
 }
 
 impl Item for Transfer {
-    type Reply = Created<CreateTransferStatus>;
+    type Reply = Reply<Created<CreateTransferStatus>>;
 
     fn id(&self) -> u128 {
         self.id.0
@@ -109,10 +114,12 @@ impl Item for Transfer {
     }
 
     fn split_off(reply: &mut Self::Reply, transfers: &[Self]) -> Self::Reply {
+        let Reply { value: reply, in_doubt } = reply;
         let at = reply.at;
         // That of the last event. Each event has one of its own.
         reply.at.timestamp = reply.at.timestamp.saturating_sub(transfers.len() as u64);
-        Created { at, results: reply.results.split_off(reply.results.len() - transfers.len()) }
+        let value = Created { at, results: reply.results.split_off(reply.results.len() - transfers.len()) };
+        Reply { value, in_doubt: *in_doubt }
     }
 }
 
@@ -223,22 +230,29 @@ impl<T: Item> Batcher<T> {
         }
         let (reply, mut outcome) = oneshot::channel();
         let is_settled = Arc::new(AtomicBool::new(false));
+        let called_at = Instant::now();
+        let deadline = called_at + client.deadline;
         self.enqueue(Call {
             items: items.to_vec(),
             client: client.clone(),
-            deadline: Instant::now() + client.deadline,
+            deadline,
             is_settled: is_settled.clone(),
             is_suspect: false,
             reply,
         });
         // What is sent later would hardly be answered in time; and if not all can be sent, the newest are enough.
         let is_hurried = self.has_excess.load(Ordering::Relaxed) && self.kind != Kind::Finish;
-        let outcome = match timeout(client.deadline / if is_hurried { 4 } else { 2 }, &mut outcome).await {
-            Ok(outcome) => outcome,
-            Err(_) if is_settled.swap(true, Ordering::Relaxed) => outcome.await,
-            Err(_) => return Err(overloaded("earlier requests have no answer yet, or were refused")),
-        };
-        outcome.unwrap_or_else(|_| Err(unknown(items, "the runtime has ended")))
+        let send_by = called_at + client.deadline / if is_hurried { 4 } else { 2 };
+        let ended = |_| Err(unknown(items, "the runtime has ended"));
+        // Checked again at the deadline: a call that was refused together with others is back in the queue.
+        for limit in [send_by, deadline] {
+            match timeout_at(limit, &mut outcome).await {
+                Ok(outcome) => return outcome.unwrap_or_else(ended),
+                Err(_) if is_settled.swap(true, Ordering::Relaxed) => {}
+                Err(_) => return Err(overloaded("earlier requests have no answer yet, or were refused")),
+            }
+        }
+        outcome.await.unwrap_or_else(ended)
     }
 
     fn enqueue(self: &Arc<Self>, call: Call<T>) {
@@ -292,10 +306,14 @@ impl<T: Item> Batcher<T> {
         let held_until = retry_after.filter(|_| are_few).map(|delay| Instant::now() + delay);
         self.is_late.store(took > LATE || pause.is_some(), Ordering::Relaxed);
         self.has_excess.store((took > LATE && are_any_left) || pause.is_some(), Ordering::Relaxed);
-        let is_refused = matches!(outcome, Err(ClientError::InvalidRequest(_) | ClientError::NotAllowed { .. }));
+        let is_refused = outcome.as_ref().is_err_and(may_be_of_one_call);
         self.lock().returning_count = calls.len();
         while let Some(call) = calls.pop() {
             if is_refused && items.len() > call.items.len() {
+                if call.deadline <= Instant::now() {
+                    let _ = call.reply.send(Err(overloaded("its batch was refused, and no time is left")));
+                    continue;
+                }
                 call.is_settled.store(false, Ordering::Relaxed);
                 self.enqueue(Call { is_suspect: true, ..call });
                 continue;
@@ -366,6 +384,14 @@ impl<T: Item> Batcher<T> {
 
     fn lock(&self) -> MutexGuard<'_, Queue<T>> {
         self.queue.lock().expect("nothing here panics while it holds the lock")
+    }
+}
+
+/// Whether one call may have caused the error of its batch. At a limit a node refuses a whole request only if it refuses each event.
+fn may_be_of_one_call(error: &ClientError) -> bool {
+    match error {
+        ClientError::NotAllowed { reason: why, .. } => why != reason::QUOTA_EXCEEDED && why != reason::LOW_DISK_SPACE,
+        error => matches!(error, ClientError::InvalidRequest(_)),
     }
 }
 

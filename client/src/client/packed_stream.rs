@@ -38,7 +38,7 @@ use tokio::{
     time::{Instant, sleep_until, timeout_at},
 };
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::Streaming;
+use tonic::{Status, Streaming};
 
 use crate::{
     Client, ClientError, SessionToken,
@@ -283,8 +283,8 @@ impl Driver {
         let mut is_leaving = false;
         loop {
             self.expire();
-            let is_over = if is_leaving { self.silent_at().is_none() } else { !self.send_due(&requests) };
-            if is_over {
+            is_leaving = is_leaving || !self.send_due(&requests);
+            if is_leaving && self.silent_at().is_none() {
                 return End::Broken;
             }
             if self.unanswered.is_empty() && self.closed {
@@ -300,7 +300,11 @@ impl Driver {
                         self.heard_at = Instant::now();
                         is_leaving |= self.receive(reply) == Stream::Leave;
                     }
-                    Ok(None) | Err(_) => return End::Broken,
+                    Ok(None) => return End::Broken,
+                    Err(status) => {
+                        self.take_back_unread(&status);
+                        return End::Broken;
+                    }
                 },
                 submission = self.submitted.recv(), if !self.closed => match submission {
                     Some(submission) => self.take(submission),
@@ -316,6 +320,19 @@ impl Driver {
                     }
                 }
             }
+        }
+    }
+
+    /// A node that ends a stream because it stops, or because the stream was idle, has answered all requests that it has read.
+    /// The others count as never sent.
+    fn take_back_unread(&mut self, status: &Status) {
+        if ![reason::SHUTTING_DOWN, reason::NOT_PROPOSED].contains(&reason::details(status).reason.as_str()) {
+            return;
+        }
+        for unanswered in self.unanswered.values_mut().filter(|unanswered| matches!(unanswered.state, State::Sent(_))) {
+            unanswered.attempts_count -= 1;
+            unanswered.state = State::Due(Instant::now());
+            unanswered.error = classify(status).error;
         }
     }
 
@@ -400,7 +417,14 @@ impl Driver {
         let reply = match convert::view_of_applied(applied, events_count) {
             Ok((at, reply)) => {
                 self.client.observe(&SessionToken { log_index: at.log_index });
-                Ok(PackedReply { at, reply, resubmitted: unanswered.attempts_count > 1 })
+                let limit = || reply.exceptions().find_map(|it| reason::of_not_admitted(it.result.status));
+                match unanswered.in_doubt.then(limit).flatten() {
+                    // The earlier attempt may still create what this one wasn't admitted for.
+                    Some(limit) => {
+                        Err(unknown(&unanswered.submission.records, ClientError::at_limit(limit).to_string()))
+                    }
+                    None => Ok(PackedReply { at, reply, resubmitted: unanswered.attempts_count > 1 }),
+                }
             }
             Err(refusal) => Err(ClientError::InvalidReply(refusal)),
         };

@@ -55,7 +55,9 @@ fn check_record(event: &Account) -> Result<(), Status> {
 impl Account {
     /// Returns the status of this event if `existing` has its id: `exists`, or the first field that differs.
     pub fn status_of_repetition(&self, existing: &Account) -> Status {
-        if self.flags != existing.flags {
+        if self.ledger != existing.ledger {
+            Status::ExistsWithDifferentLedger
+        } else if self.flags != existing.flags {
             Status::ExistsWithDifferentFlags
         } else if self.user_data_128 != existing.user_data_128 {
             Status::ExistsWithDifferentUserData128
@@ -63,8 +65,6 @@ impl Account {
             Status::ExistsWithDifferentUserData64
         } else if self.user_data_32 != existing.user_data_32 {
             Status::ExistsWithDifferentUserData32
-        } else if self.ledger != existing.ledger {
-            Status::ExistsWithDifferentLedger
         } else if self.code != existing.code {
             Status::ExistsWithDifferentCode
         } else {

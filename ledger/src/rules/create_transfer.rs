@@ -12,17 +12,18 @@ use super::event::{Event, EventTime, event_basics};
 use super::{imported, post_or_void, refuse_if};
 use crate::books::Decision;
 use crate::{
-    Account, AccountFlags, AccountId, Amount, Books, CreateResult, CreateTransferStatus as Status, EventKind, IdState,
-    Slot, TIMESTAMP_MAX, Transfer, TransferFlags, TransferId,
+    Account, AccountFlags, AccountId, Amount, Books, CreateResult, CreateTransferStatus as Status, EventKind, IdHash,
+    IdState, Slot, TIMESTAMP_MAX, Transfer, TransferFlags, TransferId,
 };
 
 const RESOLVING: TransferFlags = TransferFlags::POST_PENDING_TRANSFER.with(TransferFlags::VOID_PENDING_TRANSFER);
 const BALANCING: TransferFlags = TransferFlags::BALANCING_DEBIT.with(TransferFlags::BALANCING_CREDIT);
 const CLOSING: TransferFlags = TransferFlags::CLOSING_DEBIT.with(TransferFlags::CLOSING_CREDIT);
 
-/// The accounts that a transfer names, if they exist.
+/// What a transfer names: the hash of its id, and its accounts if they exist.
 #[derive(Clone, Copy)]
-pub(super) struct Accounts {
+pub(super) struct Named {
+    id_hash: IdHash,
     debit: Option<Slot>,
     credit: Option<Slot>,
 }
@@ -30,13 +31,17 @@ pub(super) struct Accounts {
 impl Event for Transfer {
     event_basics!(Status, TransferFlags);
 
-    type Found = Accounts;
+    type Found = Named;
 
-    fn look_up(&self, books: &Books) -> Accounts {
-        Accounts { debit: books.prefetch(self.debit_account_id), credit: books.prefetch(self.credit_account_id) }
+    fn look_up(&self, books: &Books) -> Named {
+        Named {
+            id_hash: books.hash(self.id),
+            debit: books.prefetch(self.debit_account_id),
+            credit: books.prefetch(self.credit_account_id),
+        }
     }
 
-    fn create(&self, books: &mut Books, found: Accounts, time: EventTime) -> CreateResult<Status> {
+    fn create(&self, books: &mut Books, found: Named, time: EventTime) -> CreateResult<Status> {
         create(books, self, found, time)
     }
 
@@ -47,12 +52,12 @@ impl Event for Transfer {
     }
 }
 
-fn create(books: &mut Books, event: &Transfer, named: Accounts, time: EventTime) -> CreateResult<Status> {
+fn create(books: &mut Books, event: &Transfer, named: Named, time: EventTime) -> CreateResult<Status> {
     let refused = |status| CreateResult { timestamp: time.log, status };
     if let Err(status) = check_record(event) {
         return refused(status);
     }
-    match books.find_transfer_id(event.id) {
+    match books.find_hashed_id(event.id, named.id_hash) {
         Some(IdState::Event(number)) => {
             let existing = books.transfer_at(number);
             let status = event.status_of_repetition(existing, || match books.find_transfer_id(existing.pending_id) {
@@ -66,7 +71,7 @@ fn create(books: &mut Books, event: &Transfer, named: Accounts, time: EventTime)
         None => {}
     }
     let created = if event.flags.intersects(RESOLVING) {
-        post_or_void::post_or_void(books, event, time)
+        post_or_void::post_or_void(books, event, named.id_hash, time)
     } else {
         transfer(books, event, named, time)
     };
@@ -87,8 +92,11 @@ impl Transfer {
     /// Returns the status of this event if `existing` has its id: `exists`, or the first field that differs. `pending`
     /// returns the transfer that `existing` posts or voids, and is called only then.
     pub fn status_of_repetition<'a>(&self, existing: &Transfer, pending: impl FnOnce() -> &'a Transfer) -> Status {
-        // The flags first: they change what the other fields mean.
-        if self.flags != existing.flags {
+        let inherits_ledger = self.ledger == 0 && self.flags.intersects(RESOLVING);
+        // The flags come right after the ledger: they change what the other fields mean.
+        if self.ledger != existing.ledger && !inherits_ledger {
+            Status::ExistsWithDifferentLedger
+        } else if self.flags != existing.flags {
             Status::ExistsWithDifferentFlags
         } else if self.pending_id != existing.pending_id {
             Status::ExistsWithDifferentPendingId
@@ -115,8 +123,6 @@ fn compare_fields(event: &Transfer, existing: &Transfer) -> Status {
         Status::ExistsWithDifferentUserData64
     } else if event.user_data_32 != existing.user_data_32 {
         Status::ExistsWithDifferentUserData32
-    } else if event.ledger != existing.ledger {
-        Status::ExistsWithDifferentLedger
     } else if event.code != existing.code {
         Status::ExistsWithDifferentCode
     } else {
@@ -130,14 +136,15 @@ fn could_have_moved(event: &Transfer, moved: Amount) -> bool {
 }
 
 /// Creates an ordinary or a pending transfer.
-fn transfer(books: &mut Books, event: &Transfer, named: Accounts, time: EventTime) -> Result<(), Status> {
+fn transfer(books: &mut Books, event: &Transfer, named: Named, time: EventTime) -> Result<(), Status> {
     check_fields(event)?;
     let debit_slot = named.debit.ok_or(Status::DebitAccountNotFound)?;
     let credit_slot = named.credit.ok_or(Status::CreditAccountNotFound)?;
     let debit = books.account_at(debit_slot);
     let credit = books.account_at(credit_slot);
+    let are_both_elsewhere = debit.ledger != event.ledger && credit.ledger != event.ledger;
+    refuse_if!(are_both_elsewhere, Status::TransferMustHaveTheSameLedgerAsAccounts);
     refuse_if!(debit.ledger != credit.ledger, Status::AccountsMustHaveTheSameLedger);
-    refuse_if!(event.ledger != debit.ledger, Status::TransferMustHaveTheSameLedgerAsAccounts);
     if event.flags.contains(TransferFlags::IMPORTED) {
         imported::check_transfer_order(books, time.recorded)?;
         imported::check_transfer_postdates(debit, credit, time.recorded)?;
@@ -149,7 +156,7 @@ fn transfer(books: &mut Books, event: &Transfer, named: Accounts, time: EventTim
     let after = add(&transfer, debit, credit)?;
     refuse_if!(expires_too_late(&transfer), Status::OverflowsTimeout);
     check_limits(&after, debit, credit)?;
-    record(books, transfer, after, time, debit_slot, credit_slot);
+    record(books, transfer, named.id_hash, after, time, debit_slot, credit_slot);
     Ok(())
 }
 
@@ -232,12 +239,21 @@ fn check_limits(after: &After, debit: &Account, credit: &Account) -> Result<(), 
     Ok(())
 }
 
-fn record(books: &mut Books, transfer: Transfer, after: After, time: EventTime, debit: Slot, credit: Slot) {
+fn record(
+    books: &mut Books,
+    transfer: Transfer,
+    id_hash: IdHash,
+    after: After,
+    time: EventTime,
+    debit: Slot,
+    credit: Slot,
+) {
     let is_pending = transfer.flags.contains(TransferFlags::PENDING);
     let kind = if is_pending { EventKind::Pending } else { EventKind::SinglePhase };
     let closes_debit = transfer.flags.contains(TransferFlags::CLOSING_DEBIT);
     let closes_credit = transfer.flags.contains(TransferFlags::CLOSING_CREDIT);
-    let decision = Decision { timestamp: time.log, kind, transfer, pending: None, debit, credit };
+    let decision =
+        Decision { timestamp: time.log, kind, transfer, id_hash: Some(id_hash), pending: None, debit, credit };
     books.record(
         decision,
         |account| {

@@ -13,7 +13,14 @@ pub(super) fn expire(books: &mut Books, number: EventNumber, at: u64) {
     let pending = *books.transfer_at(number);
     let debit = books.slot(pending.debit_account_id).expect("a pending transfer's accounts exist");
     let credit = books.slot(pending.credit_account_id).expect("a pending transfer's accounts exist");
-    let decision =
-        Decision { timestamp: at, kind: EventKind::Expired, transfer: pending, pending: Some(number), debit, credit };
+    let decision = Decision {
+        timestamp: at,
+        kind: EventKind::Expired,
+        transfer: pending,
+        id_hash: None,
+        pending: Some(number),
+        debit,
+        credit,
+    };
     post_or_void::resolve(books, decision, &pending, Amount::ZERO);
 }

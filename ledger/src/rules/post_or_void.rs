@@ -10,8 +10,8 @@ use super::event::EventTime;
 use super::{imported, refuse_if};
 use crate::books::Decision;
 use crate::{
-    Account, AccountFlags, AccountId, Amount, Books, CreateTransferStatus as Status, EventKind, EventNumber, IdState,
-    PendingState, Transfer, TransferFlags, TransferId,
+    Account, AccountFlags, AccountId, Amount, Books, CreateTransferStatus as Status, EventKind, EventNumber, IdHash,
+    IdState, PendingState, Transfer, TransferFlags, TransferId,
 };
 
 /// Flags that exclude a post or a void.
@@ -23,7 +23,12 @@ const EXCLUDED: TransferFlags = TransferFlags::PENDING
 
 const BOTH: TransferFlags = TransferFlags::POST_PENDING_TRANSFER.with(TransferFlags::VOID_PENDING_TRANSFER);
 
-pub(super) fn post_or_void(books: &mut Books, event: &Transfer, time: EventTime) -> Result<(), Status> {
+pub(super) fn post_or_void(
+    books: &mut Books,
+    event: &Transfer,
+    id_hash: IdHash,
+    time: EventTime,
+) -> Result<(), Status> {
     check_fields(event)?;
     let number = find_pending(books, event.pending_id)?;
     let pending = *books.transfer_at(number);
@@ -42,7 +47,8 @@ pub(super) fn post_or_void(books: &mut Books, event: &Transfer, time: EventTime)
     }
     let (kind, posted) =
         if posts(event) { (EventKind::Posted, transfer.amount) } else { (EventKind::Voided, Amount::ZERO) };
-    let decision = Decision { timestamp: time.log, kind, transfer, pending: Some(number), debit, credit };
+    let decision =
+        Decision { timestamp: time.log, kind, transfer, id_hash: Some(id_hash), pending: Some(number), debit, credit };
     resolve(books, decision, &pending, posted);
     Ok(())
 }
@@ -66,16 +72,14 @@ fn check_fields(event: &Transfer) -> Result<(), Status> {
 
 fn find_pending(books: &Books, id: TransferId) -> Result<EventNumber, Status> {
     match books.find_transfer_id(id) {
-        Some(IdState::Event(number)) => {
-            let is_pending = books.transfer_at(number).flags.contains(TransferFlags::PENDING);
-            refuse_if!(!is_pending, Status::PendingTransferNotPending);
-            Ok(number)
-        }
+        Some(IdState::Event(number)) => Ok(number),
         Some(IdState::Burnt) | None => Err(Status::PendingTransferNotFound),
     }
 }
 
 fn check_against(event: &Transfer, pending: &Transfer) -> Result<(), Status> {
+    refuse_if!(event.ledger != 0 && event.ledger != pending.ledger, Status::PendingTransferHasDifferentLedger);
+    refuse_if!(!pending.flags.contains(TransferFlags::PENDING), Status::PendingTransferNotPending);
     let differs = |given: AccountId, held: AccountId| given != AccountId::ZERO && given != held;
     refuse_if!(
         differs(event.debit_account_id, pending.debit_account_id),
@@ -85,7 +89,6 @@ fn check_against(event: &Transfer, pending: &Transfer) -> Result<(), Status> {
         differs(event.credit_account_id, pending.credit_account_id),
         Status::PendingTransferHasDifferentCreditAccountId
     );
-    refuse_if!(event.ledger != 0 && event.ledger != pending.ledger, Status::PendingTransferHasDifferentLedger);
     refuse_if!(event.code != 0 && event.code != pending.code, Status::PendingTransferHasDifferentCode);
     Ok(())
 }

@@ -158,7 +158,9 @@ impl Model {
         } else if id == u128::MAX {
             "id_must_not_be_int_max"
         } else if let Some(existing) = existing {
-            if flags != self.flags_of(id) {
+            if event.ledger != existing.ledger {
+                "exists_with_different_ledger"
+            } else if flags != self.flags_of(id) {
                 "exists_with_different_flags"
             } else if event.user_data_128 != existing.user_data_128 {
                 "exists_with_different_user_data_128"
@@ -166,8 +168,6 @@ impl Model {
                 "exists_with_different_user_data_64"
             } else if event.user_data_32 != existing.user_data_32 {
                 "exists_with_different_user_data_32"
-            } else if event.ledger != existing.ledger {
-                "exists_with_different_ledger"
             } else if event.code != existing.code {
                 "exists_with_different_code"
             } else {
@@ -234,6 +234,9 @@ impl Model {
         let resolves = existing.flags.0 & (POST | VOID) != 0;
         let posts = existing.flags.0 & POST != 0;
         let balances = existing.flags.0 & (BALANCING_DEBIT | BALANCING_CREDIT) != 0;
+        if event.ledger != existing.ledger && (event.ledger != 0 || event.flags.0 & (POST | VOID) == 0) {
+            return Some("exists_with_different_ledger");
+        }
         if event.flags != existing.flags {
             return Some("exists_with_different_flags");
         }
@@ -274,9 +277,6 @@ impl Model {
         if differs(event.user_data_32.into(), existing.user_data_32.into(), |pending| pending.user_data_32.into()) {
             return Some("exists_with_different_user_data_32");
         }
-        if differs(event.ledger.into(), existing.ledger.into(), |pending| pending.ledger.into()) {
-            return Some("exists_with_different_ledger");
-        }
         if differs(event.code.into(), existing.code.into(), |pending| pending.code.into()) {
             return Some("exists_with_different_code");
         }
@@ -304,8 +304,8 @@ impl Model {
         let credit = *self.account(credit_id).ok_or("credit_account_not_found")?;
         let imported = flags & TRANSFER_IMPORTED != 0;
         let refusals = [
+            (![debit.ledger, credit.ledger].contains(&event.ledger), "transfer_must_have_the_same_ledger_as_accounts"),
             (debit.ledger != credit.ledger, "accounts_must_have_the_same_ledger"),
-            (debit.ledger != event.ledger, "transfer_must_have_the_same_ledger_as_accounts"),
             (imported && self.regresses(recorded), "imported_event_timestamp_must_not_regress"),
             (imported && recorded <= debit.timestamp, "imported_event_timestamp_must_postdate_debit_account"),
             (imported && recorded <= credit.timestamp, "imported_event_timestamp_must_postdate_credit_account"),
@@ -367,9 +367,6 @@ impl Model {
         ];
         first_of(&refusals)?;
         let pending = *self.transfer(event.pending_id.0).ok_or("pending_transfer_not_found")?;
-        if pending.flags.0 & PENDING == 0 {
-            return Err("pending_transfer_not_pending");
-        }
         let is_other = |asked: u128, held: u128| asked != 0 && asked != held;
         let amount = match event.amount.0 {
             u128::MAX if posts => pending.amount.0,
@@ -382,9 +379,10 @@ impl Model {
         let (debit_id, credit_id) = (pending.debit_account_id.0, pending.credit_account_id.0);
         let is_closed = |id: u128| posts && self.flags_of(id) & CLOSED != 0;
         let refusals = [
+            (is_other(event.ledger.into(), pending.ledger.into()), "pending_transfer_has_different_ledger"),
+            (pending.flags.0 & PENDING == 0, "pending_transfer_not_pending"),
             (is_other(event.debit_account_id.0, debit_id), "pending_transfer_has_different_debit_account_id"),
             (is_other(event.credit_account_id.0, credit_id), "pending_transfer_has_different_credit_account_id"),
-            (is_other(event.ledger.into(), pending.ledger.into()), "pending_transfer_has_different_ledger"),
             (is_other(event.code.into(), pending.code.into()), "pending_transfer_has_different_code"),
             (amount > pending.amount.0, "exceeds_pending_transfer_amount"),
             (!posts && amount < pending.amount.0, "pending_transfer_has_different_amount"),

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jangbu_ledger::{
-    Account, AccountFlags, AccountId, Amount, Books, CreateResult, Digest, EventKind, EventNumber, Frozen, Head,
-    IdState, JournalEvent, PendingState, Slot, TIMESTAMP_MAX, Transfer, TransferFlags, TransferId,
+    Account, AccountFlags, AccountId, Amount, Books, Counts, CreateResult, Digest, EventKind, EventNumber, Frozen,
+    HashKey, Head, IdState, JournalEvent, PendingState, Slot, TIMESTAMP_MAX, Transfer, TransferFlags, TransferId,
 };
 
 use crate::generators::{Pause, Step};
@@ -59,14 +59,17 @@ impl Disk {
 
     fn restore(&self) -> Option<Books> {
         let mut accounts = self.accounts.clone();
-        let mut books = Books::with_account_ids(
-            &accounts.iter().map(|account| jangbu_ledger::IdHash::of(account.id.0)).collect::<Vec<_>>(),
-        );
+        // Another key than before the restart: no result depends on it.
+        let key = HashKey::new((self.events.len() as u128).to_le_bytes());
+        let hashes: Vec<_> = accounts.iter().map(|account| key.hash(account.id.0)).collect();
+        let mut books = Books::with_account_ids(key, &hashes);
         for side in self.events.iter().flat_map(|event| [&event.debit, &event.credit]) {
             accounts[side.slot.0 as usize].set_side(side);
         }
         books.restore_accounts(accounts);
-        self.expiries.iter().for_each(|(expires_at, pending)| books.restore_expiry(*expires_at, *pending));
+        for (expires_at, pending) in &self.expiries {
+            books.restore_expiry(*expires_at, *pending, self.events[pending.0 as usize].transfer.ledger);
+        }
         books.restore_head(self.head.clone()?);
         Some(books)
     }
@@ -95,7 +98,7 @@ pub(crate) struct World {
 
 impl World {
     pub(crate) fn new(start: u64) -> World {
-        let mut books = Books::new();
+        let mut books = Books::new(HashKey::new([1; 16]));
         books.advance(start);
         World {
             books,
@@ -255,6 +258,22 @@ impl World {
         assert_eq!(self.books.accounts_over_limit(), 0, "no account breaks its limit");
         assert_eq!(head.digest, self.recount(), "the running digest equals the recomputed one");
         self.check_ids();
+        self.check_usage();
+    }
+
+    fn check_usage(&self) {
+        let mut expected = BTreeMap::<u32, Counts>::new();
+        for account in &self.model.accounts {
+            expected.entry(account.ledger).or_default().accounts += 1;
+        }
+        let expiring: Vec<Transfer> = self.model.open().into_iter().filter(|open| open.timeout != 0).collect();
+        for transfer in &expiring {
+            expected.entry(transfer.ledger).or_default().expiries += 1;
+        }
+        let usage = self.books.usage();
+        assert_eq!(usage.ledgers().map(|ledger| (ledger, usage.of(ledger))).collect::<BTreeMap<_, _>>(), expected);
+        let total = Counts { accounts: self.model.accounts.len() as u64, expiries: expiring.len() as u64 };
+        assert_eq!(usage.total(), total);
     }
 
     /// The links between an account's events in memory lead to all events that a full search finds.
@@ -378,7 +397,7 @@ fn load(books: &mut Books, disk: &Disk, request: &Request) {
         Request::Transfers(_, events) => {
             let mut unresolved = Vec::new();
             books.unresolved_ids(events, &mut unresolved);
-            for id in unresolved {
+            for (id, _) in unresolved {
                 match disk.ids.get(&id) {
                     Some(IdState::Event(number)) => disk.load_event(*number, books),
                     Some(IdState::Burnt) => books.load_burnt(id),

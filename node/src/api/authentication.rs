@@ -1,8 +1,10 @@
 //! Authenticates gRPC calls: reads certificate, token and headers, and attaches the caller's [`Authorization`] to the request.
 //!
 //! Invariants
-//! * Every request of the client port and of the peer port carries an [`Authorization`].
-//! * Only a node can call the peer port, and only a node can name another caller than itself.
+//! * Every request of the client port, and every forwarded one, carries an [`Authorization`].
+//! * Only a node can call the peer port, and only a member can name another caller than itself.
+//! * The peer port serves `cluster.v1.Peer`, `Identify` and [`FORWARDED_CALLS`], and nothing else.
+//! * It refuses a removed or unknown node before a byte of its message is read: the messages of nodes may be large.
 //!
 //! Not here: what a caller may do (`authorization.rs`).
 
@@ -10,12 +12,16 @@ use std::sync::Arc;
 
 use http::{Extensions, HeaderMap, header::AUTHORIZATION};
 use jangbu_proto::{
+    Malformed,
     identity::Identity,
     reason,
     token::{self, BearerToken},
 };
-use jangbu_transport::{Authorizer, ConnectionInfo};
-use tonic::{Request, Status, metadata::MetadataValue};
+use jangbu_transport::{Authorizer, CallKind, ConnectionInfo, Messages};
+use tonic::{
+    Request, Status,
+    metadata::{MetadataMap, MetadataValue},
+};
 
 use super::status::to_status;
 use crate::{
@@ -23,10 +29,28 @@ use crate::{
     credentials::verify,
     environment::Clock,
     error::CallError,
-    peers::envelope::PeerIdentity,
+    peers::envelope::{self, EnvelopeCheck, PeerIdentity},
 };
 
-/// The name of the caller, on calls that a node forwards to the leader, …
+/// The calls whose messages have an envelope, which their service checks.
+const PEER_CALLS: &str = "/cluster.v1.Peer/";
+
+const IDENTIFY: &str = "/cluster.v1.Operator/Identify";
+
+/// The calls of `cluster.v1.Operator` that only a leader can carry out: other nodes forward them to its peer port.
+const FORWARDED_CALLS: &[&str] = &[
+    "/cluster.v1.Operator/AddMember",
+    "/cluster.v1.Operator/CreateToken",
+    "/cluster.v1.Operator/FinalizeUpgrade",
+    "/cluster.v1.Operator/MoveLeader",
+    "/cluster.v1.Operator/PromoteMember",
+    "/cluster.v1.Operator/RemoveMember",
+    "/cluster.v1.Operator/RevokeToken",
+    "/cluster.v1.Operator/SetQuota",
+    "/cluster.v1.Operator/UpdateMember",
+];
+
+/// The name of the caller, on those calls, …
 const FORWARDED_NAME: &str = "jangbu-caller";
 /// … and the address it called from.
 const FORWARDED_ADDRESS: &str = "jangbu-caller-address";
@@ -64,6 +88,18 @@ impl Authorizer for ClientAuthorizer {
         extensions.insert(authorization);
         Ok(())
     }
+
+    fn call_kind(&self, path: &str) -> CallKind {
+        let messages = match path {
+            "/jangbu.v1.Ledger/Submit"
+            | "/jangbu.v1.Ledger/Histories"
+            | "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo" => Messages::Stream,
+            // A backup stores one file before it asks for the next (`backup.rs`).
+            "/cluster.v1.Operator/ReadSnapshot" => Messages::UntimedStream,
+            _ => Messages::Unary,
+        };
+        CallKind { messages, is_auxiliary: path.starts_with("/grpc.") }
+    }
 }
 
 pub fn bearer_token(headers: &HeaderMap) -> Result<Option<BearerToken>, CallError> {
@@ -85,9 +121,35 @@ pub struct PeerAuthorizer {
     /// `None`: without TLS.
     pub cluster: Option<String>,
     pub clock: Arc<dyn Clock>,
+    pub envelope_check: Arc<EnvelopeCheck>,
 }
 
 impl PeerAuthorizer {
+    /// Refuses what the caller may not call. Returns the authorization of a forwarded call.
+    fn admit(&self, peer: PeerIdentity, path: &str, headers: &HeaderMap) -> Result<Option<Authorization>, CallError> {
+        let metadata = || MetadataMap::from_headers(headers.clone());
+        match (path, peer) {
+            (_, PeerIdentity::Node(id)) if path.starts_with(PEER_CALLS) => self.envelope_check.check_replica(id)?,
+            (_, PeerIdentity::Unauthenticated) if path.starts_with(PEER_CALLS) => {}
+            (IDENTIFY, _) => self.envelope_check.check_identify(peer, &envelope::of_header(&metadata())?)?,
+            _ if FORWARDED_CALLS.contains(&path) => return self.forwarded(peer, &metadata()).map(Some),
+            _ => {
+                let message = "the peer port serves only what nodes need of each other; use the client port";
+                return Err(CallError::denied(reason::ROLE_MISSING, message));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The member that forwards a call has authorized it.
+    fn forwarded(&self, peer: PeerIdentity, metadata: &MetadataMap) -> Result<Authorization, CallError> {
+        let member = self.envelope_check.member(peer, Some(&envelope::of_header(metadata)?))?;
+        let header = |name: &str| metadata.get(name).and_then(|value| value.to_str().ok());
+        let name = header(FORWARDED_NAME).ok_or_else(|| Malformed::new(FORWARDED_NAME, "is missing"))?;
+        let address = header(FORWARDED_ADDRESS).and_then(|address| address.parse().ok());
+        Ok(Authorization::forwarded(member, name.to_owned(), address))
+    }
+
     fn authenticate(&self, peer: &ConnectionInfo) -> Result<PeerIdentity, CallError> {
         let Some(cluster) = &self.cluster else { return Ok(PeerIdentity::Unauthenticated) };
         let certificate = peer.certificate().ok_or_else(|| {
@@ -112,17 +174,16 @@ impl Authorizer for PeerAuthorizer {
     fn authorize(
         &self,
         peer: &ConnectionInfo,
-        _: &str,
+        path: &str,
         headers: &HeaderMap,
         extensions: &mut Extensions,
     ) -> Result<(), Status> {
-        extensions.insert(self.authenticate(peer).map_err(to_status)?);
-        // The node that forwards a call has authorized it.
-        let header = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
-        let name = header(FORWARDED_NAME).map(str::to_owned);
-        // Older programs don't send the address.
-        let address = header(FORWARDED_ADDRESS).map_or_else(|| peer.address(), |address| address.parse().ok());
-        extensions.insert(Authorization::forwarded(name, address));
+        let (connection, peer) = (peer, self.authenticate(peer).map_err(to_status)?);
+        if let Some(forwarded) = self.admit(peer, path, headers).map_err(to_status)? {
+            extensions.insert(forwarded);
+        }
+        connection.set_identity("node");
+        extensions.insert(peer);
         Ok(())
     }
 }

@@ -12,6 +12,7 @@
 //! * Only applied entries are sent: they are committed, and the mark behind them identifies this replica's state there.
 //! * The log is sent without a gap, or the call fails: if entries were purged, or if the client's last entry is another one here.
 //! * A client that makes no progress is disconnected: the snapshot that it reads takes space on this disk.
+//! * Nothing that was read after the caller's credential has expired or was revoked is sent.
 //!
 //! Not here: when a snapshot is taken (`group/snapshot_schedule.rs`), where a backup is stored (`ops`).
 
@@ -28,13 +29,14 @@ use jangbu_proto::{
 use jangbu_raft_store::{LogId, SnapshotData, StateMark, log_id};
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore, mpsc},
-    time::{sleep, timeout},
+    time::{Instant, sleep, timeout},
 };
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
 use super::status::to_status;
 use crate::{
+    authorization::Authorization,
     error::CallError,
     group::{Group, loading::check_loaded},
     process::Process,
@@ -55,6 +57,10 @@ const FINAL_ERROR_LIMIT: Duration = Duration::from_secs(1);
 /// How long applied entries are gathered before they are sent: a backup is at least this far behind.
 const GATHER: Duration = Duration::from_millis(100);
 
+/// The staleness at which the log isn't served: longer than an election. A replica that is cut off looks like an idle cluster, and its
+/// reader would archive nothing without noticing.
+const STALENESS_MAX: Duration = Duration::from_secs(5);
+
 /// Concurrent calls: a backup and its log, and one of each whose lost client hasn't been noticed yet.
 const READERS_MAX: usize = 4;
 
@@ -65,7 +71,11 @@ pub struct BackupApi {
     readers: Arc<Semaphore>,
 }
 
-type Replies<T> = mpsc::Sender<Result<T, Status>>;
+/// The stream of a call's replies, and its caller.
+struct Replies<T> {
+    sender: mpsc::Sender<Result<T, Status>>,
+    caller: Authorization,
+}
 
 impl BackupApi {
     pub fn new(process: Arc<Process>, group: Arc<Group>) -> Self {
@@ -75,6 +85,7 @@ impl BackupApi {
     /// The index of the snapshot, and the stream of its files.
     pub async fn snapshot(
         &self,
+        caller: &Authorization,
         requests: Streaming<ReadSnapshotRequest>,
     ) -> Result<(u64, ReceiverStream<Result<ReadSnapshotReply, Status>>), CallError> {
         check_loaded(&self.group.state)?;
@@ -84,15 +95,19 @@ impl BackupApi {
             CallError::precondition(reason::NOT_INITIALIZED, "this node has no snapshot yet; take one first")
         })?;
         let index = newest.meta.last_log_id.map_or(0, |id| id.index);
-        Ok((index, self.answer(permit, |replies| send_files(newest.snapshot, requests, replies))))
+        Ok((index, self.answer(caller, permit, |replies| send_files(newest.snapshot, requests, replies))))
     }
 
-    pub async fn log(&self, asked: ReadLogRequest) -> Result<ReceiverStream<Result<ReadLogReply, Status>>, CallError> {
+    pub async fn log(
+        &self,
+        caller: &Authorization,
+        asked: ReadLogRequest,
+    ) -> Result<ReceiverStream<Result<ReadLogReply, Status>>, CallError> {
         let permit = self.admit()?;
         let after =
             asked.after.ok_or_else(|| Malformed::new("after", "is missing: the last entry that the backup has"))?;
         let this = self.clone();
-        Ok(self.answer(permit, move |replies| async move { this.send_log(after, asked.follow, replies).await }))
+        Ok(self.answer(caller, permit, move |replies| async move { this.send_log(after, asked.follow, replies).await }))
     }
 
     fn admit(&self) -> Result<OwnedSemaphorePermit, CallError> {
@@ -105,6 +120,7 @@ impl BackupApi {
     /// Runs `work` until it is done, the client disconnects or this node stops; its error is the last reply.
     fn answer<T, F>(
         &self,
+        caller: &Authorization,
         permit: OwnedSemaphorePermit,
         work: impl FnOnce(Replies<T>) -> F,
     ) -> ReceiverStream<Result<T, Status>>
@@ -113,7 +129,8 @@ impl BackupApi {
         F: Future<Output = Result<(), CallError>> + Send + 'static,
     {
         let (replies, answer) = mpsc::channel(REPLIES_AHEAD);
-        let (work, closing) = (work(replies.clone()), self.process.clients.stop.clone());
+        let work = work(Replies { sender: replies.clone(), caller: caller.clone() });
+        let closing = self.process.clients.stop.clone();
         self.process.clients.tracker.spawn(async move {
             let _permit = permit;
             let done = tokio::select! {
@@ -132,21 +149,31 @@ impl BackupApi {
 
     async fn send_log(&self, after: EntryId, follow: bool, replies: Replies<ReadLogReply>) -> Result<(), CallError> {
         let mut after = log_id(after.term, after.node_id, after.index);
-        let mut is_first = true;
+        // A replica that is behind its client waits until it has caught up.
+        if !self.group.applied.reached(after.index.max(1), Instant::now() + PROGRESS_LIMIT).await {
+            let message = format!("entry {} isn't applied here yet; use another node", after.index);
+            return Err(CallError::unavailable(reason::STALE, message));
+        }
         loop {
-            // A replica that is behind its client waits until it has caught up.
-            if (follow || is_first) && !self.group.applied.past(after.index.saturating_sub(u64::from(is_first))).await {
-                return Err(crate::admission::shutting_down());
-            }
             self.check_history(after)?;
             let mark = self.group.state.mark();
             self.send_entries(&mut after, &mark, &replies).await?;
+            self.check_fresh()?;
             if !follow {
                 return Ok(());
             }
-            is_first = false;
             sleep(GATHER).await;
+            if timeout(STALENESS_MAX / 5, self.group.applied.past(after.index)).await == Ok(false) {
+                return Err(crate::admission::shutting_down());
+            }
         }
+    }
+
+    fn check_fresh(&self) -> Result<(), CallError> {
+        if self.group.reader.staleness().is_some_and(|staleness| staleness <= STALENESS_MAX) {
+            return Ok(());
+        }
+        Err(CallError::unavailable(reason::STALE, "this replica may lack the newest entries; use another node"))
     }
 
     /// Checks that the client's last entry is in this log, as far as it still reaches.
@@ -229,8 +256,9 @@ async fn send_file(
 }
 
 async fn push<T>(replies: &Replies<T>, reply: T) -> Result<(), CallError> {
+    replies.caller.check_credential()?;
     // A client that disconnects ends the call by itself ([`BackupApi::answer`]).
-    timeout(PROGRESS_LIMIT, replies.send(Ok(reply))).await.map(drop).map_err(|_| stuck())
+    timeout(PROGRESS_LIMIT, replies.sender.send(Ok(reply))).await.map(drop).map_err(|_| stuck())
 }
 
 fn stuck() -> CallError {

@@ -3,11 +3,12 @@
 //! Not here: the frames (`transport/src/early_refusal.rs`), the limit (`concurrency_limit.rs`).
 
 use std::{
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
     time::Duration,
 };
 
 use jangbu_proto::{convert, jangbu::v1};
+use jangbu_raft_store::panics::poisoned;
 use jangbu_transport::{EarlyCall, EarlyRefusal, RefusalFrame, Verdict};
 use prost::Message as _;
 
@@ -38,7 +39,7 @@ impl LedgerRefusal {
     }
 
     fn frame(&self, refused: Refused) -> Arc<RefusalFrame> {
-        let mut latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut latest = self.latest.lock().unwrap_or_else(poisoned);
         latest.take_if(|(encoded, _)| *encoded != refused);
         latest.get_or_insert_with(|| (refused, Arc::new(RefusalFrame::new(to_status(refused.into()))))).1.clone()
     }

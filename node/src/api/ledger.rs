@@ -13,6 +13,7 @@ use jangbu_proto::{
     convert::{self, consistency},
     jangbu::v1::{self, ledger_server::Ledger},
 };
+use jangbu_transport::ConnectionInfo;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -40,6 +41,7 @@ pub struct LedgerApi {
 struct StreamCaller {
     authorization: Authorization,
     parent: Parent,
+    connection: ConnectionInfo,
 }
 
 #[tonic::async_trait]
@@ -202,7 +204,8 @@ impl LedgerApi {
 
     fn stream_caller<T>(&self, request: &Request<T>) -> StreamCaller {
         let parent = self.process.environment.traces.parent(request.metadata().as_ref());
-        StreamCaller { authorization: authorization_of(request), parent }
+        let connection = request.extensions().get().cloned().unwrap_or_default();
+        StreamCaller { authorization: authorization_of(request), parent, connection }
     }
 
     /// Runs one request of a stream as a call of its own, in the trace that the stream belongs to.

@@ -1,7 +1,7 @@
 //! gRPC's `cluster.v1.Operator`: what the `jangbu` command asks of a cluster.
 //!
-//! Served on the client port for operators, and on the peer port for nodes: a leader identifies a new node there, and a
-//! follower forwards there what only the leader can do.
+//! Served on the client port. A follower forwards what only the leader can do to the leader's peer port, which serves those
+//! calls and `Identify` alone (`authentication.rs`).
 //!
 //! Not here: the rules for changing a membership (`group/membership.rs`), the audit trail (`group/administration.rs`).
 
@@ -13,11 +13,12 @@ use jangbu_proto::{
     cluster::v1::{self, Note, operator_server::Operator},
     convert, reason,
 };
-use jangbu_raft_store::Scrubbed;
+use jangbu_raft_store::control::EACH_LEDGER;
 use openraft::async_runtime::WatchReceiver;
+use sha2::{Digest as _, Sha256};
 use tokio::time::{Instant, sleep, timeout_at};
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Request, Response, Status, Streaming, metadata::MetadataValue};
+use tonic::{Request, Response, Status, Streaming};
 
 use super::{
     authentication::{authorization_of, forward_for},
@@ -28,8 +29,9 @@ use super::{
 use crate::{
     authorization::Authorization,
     error::CallError,
-    group::{Group, administration::Actor, leadership::Route, loading::check_loaded},
+    group::{Group, administration::Actor, leadership::Route, loading::check_loaded, verification::Verifier},
     health::Health,
+    peers::{Link, Purpose, envelope},
     process::Process,
 };
 
@@ -39,8 +41,11 @@ const FINALIZE_LIMIT: Duration = Duration::from_secs(5);
 /// Between attempts to raise it.
 const FINALIZE_PAUSE: Duration = Duration::from_millis(50);
 
-/// Marks forwarded calls: two nodes that disagree about the leader must not forward them in a circle.
-const FORWARDED: &str = "jangbu-handed-on";
+/// More than the local currencies of a country; it bounds the list of all tokens to some 13 MiB.
+const TOKEN_LEDGERS_MAX: usize = 256;
+
+/// The tokens up to which an admin of some ledgers may create more: years of monthly rotation, and a fiftieth of all.
+const TENANT_TOKENS_MAX: usize = 200;
 
 #[derive(Clone)]
 pub struct OperatorApi {
@@ -48,6 +53,7 @@ pub struct OperatorApi {
     pub group: Arc<Group>,
     pub health: Arc<Health>,
     pub backup: BackupApi,
+    pub verifier: Arc<Verifier>,
     /// 0: it has no HTTP port.
     pub http_port: u16,
 }
@@ -57,21 +63,16 @@ macro_rules! at_the_leader {
     ($service:ident, $request:ident, $method:ident, |$caller:ident, $asked:ident, $deadline:ident| $here:expr) => {{
         let $deadline = deadline($request.metadata(), &$service.process.config.limits);
         let access = authorization_of(&$request);
-        match $service.route(&$request).map_err(to_status)? {
+        match $service.route(&access).map_err(to_status)? {
             None => {
                 let $caller = actor(&access);
                 let $asked = $request.into_inner();
                 let done: Result<_, CallError> = async { $here }.await;
                 done.map(Response::new).map_err(to_status)
             }
-            Some(address) => {
-                let mut leader = $service
-                    .group
-                    .membership
-                    .peers
-                    .operator(&address)
-                    .map_err(|malformed| to_status(malformed.into()))?;
-                leader.$method(forwarded(&access, $request.into_inner(), $deadline)).await
+            Some(leader) => {
+                let request = forwarded(&access, &leader, $request.into_inner(), $deadline);
+                leader.operator()?.$method(request).await
             }
         }
     }};
@@ -79,7 +80,7 @@ macro_rules! at_the_leader {
 
 #[tonic::async_trait]
 impl Operator for OperatorApi {
-    async fn status(&self, _: Request<v1::StatusRequest>) -> Result<Response<v1::StatusReply>, Status> {
+    async fn status(&self, request: Request<v1::StatusRequest>) -> Result<Response<v1::StatusReply>, Status> {
         let metrics = self.group.raft.metrics().borrow_watched().clone();
         let applied = self.group.state.applied();
         let head = self.group.state.head();
@@ -97,7 +98,7 @@ impl Operator for OperatorApi {
             applied_index: applied.log_index,
             snapshot_index: index(&metrics.snapshot),
             purged_index: index(&metrics.purged),
-            digest: applied.digest.to_vec().into(),
+            digest: digest_for(&authorization_of(&request), applied.digest),
             last_timestamp: applied.timestamp,
             accounts_count: self.group.state.accounts_count(),
             events_count: head.next_event.0,
@@ -237,6 +238,8 @@ impl Operator for OperatorApi {
         &self,
         request: Request<v1::CreateTokenRequest>,
     ) -> Result<Response<v1::AuditRecord>, Status> {
+        // Here: the leader doesn't learn the ledgers of a forwarded call's caller.
+        self.may_create(&authorization_of(&request), request.get_ref().token.as_ref()).map_err(to_status)?;
         at_the_leader!(self, request, create_token, |caller, asked, deadline| {
             self.group.administration.create_token(&caller, asked.token.unwrap_or_default(), deadline).await
         })
@@ -246,13 +249,38 @@ impl Operator for OperatorApi {
         &self,
         request: Request<v1::RevokeTokenRequest>,
     ) -> Result<Response<v1::AuditRecord>, Status> {
+        let token = self.group.state.token(&request.get_ref().token_id);
+        authorization_of(&request).check_token(token.as_ref()).map_err(to_status)?;
         at_the_leader!(self, request, revoke_token, |caller, asked, deadline| {
             self.group.administration.revoke_token(&caller, asked.token_id, deadline).await
         })
     }
 
-    async fn list_tokens(&self, _: Request<v1::ListTokensRequest>) -> Result<Response<v1::ListTokensReply>, Status> {
-        Ok(Response::new(v1::ListTokensReply { tokens: self.group.state.tokens() }))
+    async fn list_tokens(
+        &self,
+        request: Request<v1::ListTokensRequest>,
+    ) -> Result<Response<v1::ListTokensReply>, Status> {
+        let caller = authorization_of(&request);
+        let mut tokens = self.group.state.tokens(|token| caller.includes_token(token));
+        tokens.iter_mut().for_each(|token| token.secret_hash.clear());
+        Ok(Response::new(v1::ListTokensReply { tokens }))
+    }
+
+    async fn set_quota(&self, request: Request<v1::SetQuotaRequest>) -> Result<Response<v1::AuditRecord>, Status> {
+        at_the_leader!(self, request, set_quota, |caller, asked, deadline| {
+            self.group.administration.set_quota(&caller, asked.quota.unwrap_or_default(), deadline).await
+        })
+    }
+
+    async fn list_quotas(
+        &self,
+        request: Request<v1::ListQuotasRequest>,
+    ) -> Result<Response<v1::ListQuotasReply>, Status> {
+        check_loaded(&self.group.state).map_err(to_status)?;
+        let (access, mut quotas) = (authorization_of(&request), self.group.quotas.list());
+        let ledger_of = |usage: &v1::QuotaUsage| usage.quota?.ledger.filter(|ledger| *ledger != EACH_LEDGER);
+        quotas.retain(|usage| ledger_of(usage).is_none_or(|ledger| access.includes(ledger)));
+        Ok(Response::new(v1::ListQuotasReply { quotas }))
     }
 
     async fn audit(&self, request: Request<v1::AuditRequest>) -> Result<Response<v1::AuditReply>, Status> {
@@ -281,7 +309,8 @@ impl Operator for OperatorApi {
 
     async fn verify(&self, request: Request<v1::VerifyRequest>) -> Result<Response<v1::VerifyReply>, Status> {
         let deadline = deadline(request.metadata(), &self.process.config.limits);
-        self.verified(request.into_inner(), deadline).await.map(Response::new).map_err(to_status)
+        let caller = authorization_of(&request);
+        self.verified(&caller, request.into_inner(), deadline).await.map(Response::new).map_err(to_status)
     }
 
     async fn take_snapshot(
@@ -312,11 +341,9 @@ impl Operator for OperatorApi {
         &self,
         request: Request<Streaming<v1::ReadSnapshotRequest>>,
     ) -> Result<Response<Self::ReadSnapshotStream>, Status> {
-        // It contains all ledgers.
         let access = authorization_of(&request);
-        access.check_all_ledgers().map_err(to_status)?;
         let deadline = deadline(request.metadata(), &self.process.config.limits);
-        let (index, replies) = self.backup.snapshot(request.into_inner()).await.map_err(to_status)?;
+        let (index, replies) = self.backup.snapshot(&access, request.into_inner()).await.map_err(to_status)?;
         let detail = format!("as of entry {index}");
         self.group.administration.record_reading(&actor(&access), "snapshot read", detail, deadline).await;
         Ok(Response::new(replies))
@@ -326,11 +353,10 @@ impl Operator for OperatorApi {
 
     async fn read_log(&self, request: Request<v1::ReadLogRequest>) -> Result<Response<Self::ReadLogStream>, Status> {
         let access = authorization_of(&request);
-        access.check_all_ledgers().map_err(to_status)?;
         let deadline = deadline(request.metadata(), &self.process.config.limits);
         let asked = request.into_inner();
         let index = asked.after.as_ref().map_or(0, |after| after.index);
-        let replies = self.backup.log(asked).await.map_err(to_status)?;
+        let replies = self.backup.log(&access, asked).await.map_err(to_status)?;
         let detail = format!("behind entry {index}");
         self.group.administration.record_reading(&actor(&access), "log read", detail, deadline).await;
         Ok(Response::new(replies))
@@ -341,7 +367,6 @@ impl Operator for OperatorApi {
         request: Request<v1::RecordBackupRequest>,
     ) -> Result<Response<v1::AuditRecord>, Status> {
         let access = authorization_of(&request);
-        access.check_all_ledgers().map_err(to_status)?;
         let deadline = deadline(request.metadata(), &self.process.config.limits);
         let v1::RecordBackupRequest { log_index, place } = request.into_inner();
         let recorded = self.group.administration.record_backup(&actor(&access), log_index, &place, deadline).await;
@@ -350,12 +375,33 @@ impl Operator for OperatorApi {
 }
 
 impl OperatorApi {
-    /// The address of the leader's peer port; `None`: this node leads.
-    fn route<T>(&self, request: &Request<T>) -> Result<Option<String>, CallError> {
+    /// Refuses a token of other ledgers, an oversized one, and one more of a tenant that has its share: tokens are kept for ever.
+    fn may_create(&self, caller: &Authorization, token: Option<&v1::Token>) -> Result<(), CallError> {
+        caller.check_token(token)?;
+        let ledgers = token.map_or(&[][..], |token| &token.ledgers);
+        if ledgers.len() > TOKEN_LEDGERS_MAX || (1..ledgers.len()).any(|at| ledgers[..at].contains(&ledgers[at])) {
+            return Err(Malformed::new("ledgers", format!("takes at most {TOKEN_LEDGERS_MAX}, each once")).into());
+        }
+        let count = || self.group.state.tokens(|token| caller.includes_token(token)).len();
+        if caller.ledgers().is_some() && count() >= TENANT_TOKENS_MAX {
+            let message =
+                format!("these ledgers have {TENANT_TOKENS_MAX} tokens; an admin of all ledgers can create more");
+            return Err(CallError::precondition(reason::QUOTA_EXCEEDED, message));
+        }
+        Ok(())
+    }
+
+    /// The connection to the leader; `None`: this node leads.
+    fn route(&self, access: &Authorization) -> Result<Option<Arc<Link>>, CallError> {
+        if let Some(peer) = access.forwarded_by() {
+            // Again: it may have held back its message until after its removal.
+            self.group.envelope_check.check_member(peer)?;
+        }
         match self.group.membership.route() {
             Route::Here => Ok(None),
-            Route::There(id, node) if !request.metadata().contains_key(FORWARDED) => {
-                Ok(Some(self.group.membership.peers.present(id, &node).peer_address.clone()))
+            // Only once: two nodes that disagree about the leader must not forward a call in a circle.
+            Route::There(id, node) if access.forwarded_by().is_none() => {
+                Ok(Some(self.process.peers.link(id, &node, Purpose::Control)))
             }
             Route::There(..) => Err(CallError::unavailable(reason::NOT_LEADER, "the leader has changed; try again")),
             Route::Unknown if self.process.identity.cluster_id().is_none() => Err(CallError::precondition(
@@ -409,23 +455,17 @@ impl OperatorApi {
         Ok(v1::AuditReply { records, records_count, last_hash: last_hash.to_vec().into() })
     }
 
-    async fn verified(&self, asked: v1::VerifyRequest, deadline: Instant) -> Result<v1::VerifyReply, CallError> {
-        let log_index = asked.log_index;
-        // The state waits for the index, and recounts before the next entry is applied.
-        let report = timeout_at(deadline, self.group.state.verify((log_index > 0).then_some(log_index))).await;
-        let report = report.map_err(|_| {
-            let message = format!("entry {log_index} isn't applied here yet, or the recount takes longer");
-            CallError::unavailable(reason::STALE, message)
-        })??;
-        let report = report.ok_or_else(|| {
-            let message = format!("later entries than {log_index} are applied here, so its state is gone");
-            CallError::precondition(reason::GONE_BY, message)
-        })?;
-        let scrubbed = if asked.deep { self.scrubbed(deadline).await? } else { Scrubbed::default() };
+    async fn verified(
+        &self,
+        caller: &Authorization,
+        asked: v1::VerifyRequest,
+        deadline: Instant,
+    ) -> Result<v1::VerifyReply, CallError> {
+        let (report, scrubbed) = self.verifier.verify(caller, asked.log_index, asked.deep, deadline).await?;
         Ok(v1::VerifyReply {
             log_index: report.at.log_index,
-            digest: report.at.digest.to_vec().into(),
-            digest_recount: report.digest_recount.to_vec().into(),
+            digest: digest_for(caller, report.at.digest),
+            digest_recount: digest_for(caller, report.digest_recount),
             totals: report
                 .totals
                 .into_iter()
@@ -445,16 +485,6 @@ impl OperatorApi {
         })
     }
 
-    async fn scrubbed(&self, deadline: Instant) -> Result<Scrubbed, CallError> {
-        let scrubbed = timeout_at(deadline, self.group.state.scrub()).await;
-        let scrubbed = scrubbed.map_err(|_| {
-            let message =
-                "reading everything takes longer than the deadline; it continues, and the node ends if it finds damage";
-            CallError::unavailable(reason::STALE, message)
-        })?;
-        Ok(scrubbed?)
-    }
-
     fn members(&self) -> v1::MembershipReply {
         let members = self.group.membership.members();
         v1::MembershipReply { members, cluster_id: self.cluster_id(), node_ids: Vec::new() }
@@ -465,15 +495,23 @@ impl OperatorApi {
     }
 }
 
-fn actor(caller: &Authorization) -> Actor {
-    let address = caller.address().map(|address| address.to_string()).unwrap_or_default();
-    Actor { name: caller.name().to_owned(), address }
+/// A digest is a sum over the records of all ledgers, so the difference of two would confirm guesses at a record. A caller of some
+/// ledgers gets its hash, which it can still compare between replicas.
+fn digest_for(caller: &Authorization, digest: [u8; 16]) -> bytes::Bytes {
+    match caller.ledgers() {
+        None => digest.to_vec().into(),
+        Some(_) => Sha256::digest(digest)[..digest.len()].to_vec().into(),
+    }
 }
 
-fn forwarded<T>(access: &Authorization, asked: T, deadline: Instant) -> Request<T> {
-    let mut request = Request::new(asked);
+fn actor(caller: &Authorization) -> Actor {
+    let address = caller.address().map(|address| address.to_string()).unwrap_or_default();
+    Actor { name: caller.name().to_owned(), address, forwarded_by: caller.forwarded_by() }
+}
+
+fn forwarded<T>(access: &Authorization, leader: &Link, asked: T, deadline: Instant) -> Request<T> {
+    let mut request = envelope::in_header(&leader.envelope(), asked);
     request.set_timeout(deadline.saturating_duration_since(Instant::now()));
-    request.metadata_mut().insert(FORWARDED, MetadataValue::from_static("1"));
     forward_for(access, &mut request);
     request
 }

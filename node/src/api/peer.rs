@@ -1,13 +1,15 @@
 //! gRPC's `cluster.v1.Peer`: votes, log entries, snapshots, forwarded writes and read indexes between nodes.
 //!
 //! Invariants
-//! * Nothing is done before the envelope of a call is checked (`peers/envelope.rs`).
+//! * Nothing is done before the envelope of a call is checked, or for a message whose sender has been removed since
+//!   (`peers/envelope.rs`).
 //!
 //! Not here: the calling side (`peers`), who may become a member (`group/membership.rs`).
 
 use std::{
     future::ready,
     sync::{Arc, atomic::Ordering},
+    task::Poll,
 };
 
 use futures_util::{StreamExt, TryStreamExt as _, stream, stream::BoxStream};
@@ -22,9 +24,9 @@ use jangbu_proto::{
     reason,
     request::PackedRequest,
 };
-use openraft::raft::TransferLeaderError;
+use openraft::{async_runtime::WatchReceiver, raft::TransferLeaderError};
 use tokio::{
-    sync::mpsc,
+    sync::{mpsc, oneshot},
     time::{Duration, Instant},
 };
 use tonic::{Request, Response, Status, Streaming};
@@ -56,11 +58,18 @@ impl Peer for PeerApi {
         let Some(first) = requests.message().await? else {
             return Ok(Response::new(Box::pin(stream::empty())));
         };
-        let from = self.group.envelope_check.check(caller, first.envelope.as_ref()).await.map_err(to_status)?;
+        let from = self.group.envelope_check.replica(caller, first.envelope.as_ref()).await.map_err(to_status)?;
+        let (check, (refuse, mut refusal)) = (self.group.envelope_check.clone(), oneshot::channel());
+        let mut refuse = Some(refuse);
         // A request that can't be decoded ends the stream like a broken connection: the sender starts a new one.
         let readable = stream::iter([Ok(first)])
             .chain(requests)
             .map(move |request: Result<AppendRequest, Status>| {
+                if let Err(error) = check.check_replica(from) {
+                    // Without a receiver the caller has gone.
+                    let _ = refuse.take()?.send(to_status(error));
+                    return None;
+                }
                 let decoded = append::from_wire(request.ok()?);
                 decoded.inspect_err(|error| tracing::warn!(from, %error, "an append request can't be decoded")).ok()
             })
@@ -71,12 +80,13 @@ impl Peer for PeerApi {
             Ok(result) => Ok(convert::append_result_to_wire(result, state.is_loading())),
             Err(fatal) => Err(to_status(CallError::internal(fatal.to_string()))),
         });
-        Ok(Response::new(Box::pin(answers)))
+        let refusal = stream::poll_fn(move |_| Poll::Ready(refusal.try_recv().ok().map(Err)));
+        Ok(Response::new(Box::pin(answers.chain(refusal))))
     }
 
     async fn vote(&self, request: Request<VoteRequest>) -> Result<Response<VoteReply>, Status> {
         let (caller, request) = (peer_identity_of(&request), request.into_inner());
-        self.group.envelope_check.check(caller, request.envelope.as_ref()).await.map_err(to_status)?;
+        self.group.envelope_check.replica(caller, request.envelope.as_ref()).await.map_err(to_status)?;
         let asked = convert::vote_request_from_wire(request).map_err(malformed)?;
         let reply = self.group.raft.vote(asked).await.map_err(stopped)?;
         Ok(Response::new(convert::vote_reply_to_wire(&reply)))
@@ -84,7 +94,7 @@ impl Peer for PeerApi {
 
     async fn pre_vote(&self, request: Request<VoteRequest>) -> Result<Response<VoteReply>, Status> {
         let (caller, request) = (peer_identity_of(&request), request.into_inner());
-        self.group.envelope_check.check(caller, request.envelope.as_ref()).await.map_err(to_status)?;
+        self.group.envelope_check.replica(caller, request.envelope.as_ref()).await.map_err(to_status)?;
         let asked = convert::vote_request_from_wire(request).map_err(malformed)?;
         let reply = self.group.raft.pre_vote(asked).await.map_err(stopped)?;
         Ok(Response::new(convert::vote_reply_to_wire(&reply)))
@@ -95,7 +105,7 @@ impl Peer for PeerApi {
         request: Request<TransferLeaderRequest>,
     ) -> Result<Response<TransferLeaderReply>, Status> {
         let (caller, request) = (peer_identity_of(&request), request.into_inner());
-        self.group.envelope_check.check(caller, request.envelope.as_ref()).await.map_err(to_status)?;
+        self.group.envelope_check.replica(caller, request.envelope.as_ref()).await.map_err(to_status)?;
         let asked = convert::transfer_from_wire(request).map_err(malformed)?;
         // The leader may not have heard yet that this node loads.
         if *asked.to_node_id() == self.process.config.node_id {
@@ -160,7 +170,7 @@ impl Peer for PeerApi {
     async fn lookup(&self, request: Request<LookupRequest>) -> Result<Response<LookupReply>, Status> {
         let deadline = Instant::now() + self.process.peers.common.timings.read_index_max();
         let (caller, request) = (peer_identity_of(&request), request.into_inner());
-        self.group.envelope_check.check(caller, request.envelope.as_ref()).await.map_err(to_status)?;
+        self.group.envelope_check.member(caller, request.envelope.as_ref()).map_err(to_status)?;
         let answer = loading::answer(&self.group.reader, &self.group.state, &request, deadline).await;
         answer.map(Response::new).map_err(to_status)
     }
@@ -168,19 +178,22 @@ impl Peer for PeerApi {
     async fn digests(&self, request: Request<DigestsRequest>) -> Result<Response<DigestsReply>, Status> {
         self.group
             .envelope_check
-            .check(peer_identity_of(&request), request.into_inner().envelope.as_ref())
+            .replica(peer_identity_of(&request), request.into_inner().envelope.as_ref())
             .await
             .map_err(to_status)?;
         let digests = self.group.state.digests().into_iter();
         let digests =
             digests.map(|(log_index, digest)| DigestAt { log_index, digest: digest.to_vec().into() }).collect();
-        Ok(Response::new(DigestsReply { digests, clock_ns: self.process.clock_skew.read().time_ns }))
+        let membership = *self.group.raft.server_metrics().borrow_watched().membership_config.log_id();
+        let membership = membership.as_ref().map(convert::log_id_to_wire);
+        let (is_disk_low, clock_ns) = (self.group.disk_space.is_low_here(), self.process.clock_skew.read().time_ns);
+        Ok(Response::new(DigestsReply { digests, clock_ns, membership, is_disk_low }))
     }
 
     async fn record(&self, request: Request<RecordRequest>) -> Result<Response<AuditRecord>, Status> {
         let deadline = self.deadline(&request);
         let (caller, request) = (peer_identity_of(&request), request.into_inner());
-        let from = self.group.envelope_check.check(caller, request.envelope.as_ref()).await.map_err(to_status)?;
+        let from = self.group.envelope_check.member(caller, request.envelope.as_ref()).map_err(to_status)?;
         self.must_lead()?;
         let recorded = self.group.administration.record_for(from, request.command, deadline).await;
         recorded.map(Response::new).map_err(to_status)
@@ -190,7 +203,7 @@ impl Peer for PeerApi {
 impl PeerApi {
     async fn confirm_read(self, caller: PeerIdentity, request: ReadIndexRequest) -> Result<ReadIndexReply, Status> {
         let deadline = Instant::now() + self.process.peers.common.timings.read_index_max();
-        let from = self.group.envelope_check.check(caller, request.envelope.as_ref()).await.map_err(to_status)?;
+        let from = self.group.envelope_check.member(caller, request.envelope.as_ref()).map_err(to_status)?;
         self.must_lead()?;
         // Older programs send none.
         let vote = convert::vote_from_wire(request.vote).ok();
@@ -202,7 +215,7 @@ impl PeerApi {
 
     async fn propose_forwarded(self, caller: PeerIdentity, request: ForwardRequest) -> Result<ForwardReply, Status> {
         let arrived = Instant::now();
-        let from = self.group.envelope_check.check(caller, request.envelope.as_ref()).await.map_err(to_status)?;
+        let from = self.group.envelope_check.member(caller, request.envelope.as_ref()).map_err(to_status)?;
         let batch = Batch::parse(request.requests).map_err(malformed)?;
         // Not forwarded a second time: the node that forwarded it looks for the leader itself.
         self.must_lead()?;

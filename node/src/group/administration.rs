@@ -19,14 +19,14 @@ use jangbu_proto::{
     Malformed,
     batch::ADMIN_BYTES_MAX,
     cluster::v1::{
-        AdminCommand, AuditRecord, CreateToken, FinalizeUpgradeReply, Note, RaiseVersion, RecordRequest, RevokeToken,
-        Token, admin_command::Command,
+        AdminCommand, AuditRecord, CreateToken, FinalizeUpgradeReply, Note, Quota, RaiseVersion, RecordRequest,
+        RevokeToken, Token, admin_command::Command,
     },
     reason,
 };
 use jangbu_raft_store::{
     StateReader,
-    control::{NOTE_BACKUP, NOTE_DONE, VERSION_WITH_ADMIN},
+    control::{NOTE_DONE, VERSION_WITH_ADMIN, backup_note},
 };
 use prost::Message as _;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -48,6 +48,8 @@ pub struct Actor {
     pub name: String,
     /// An IP address; empty: not known.
     pub address: String,
+    /// The node that reports the name and the address; `None`: this one has authenticated the caller.
+    pub forwarded_by: Option<u64>,
 }
 
 /// How long an action on one node waits for its record: longer than an election, and shorter than an operator's patience.
@@ -139,8 +141,7 @@ impl Administration {
             let reason = format!("takes {} bytes; {PLACE_BYTES_MAX} are allowed", place.len());
             return Err(Malformed::new("place", reason).into());
         }
-        let detail = format!("to entry {log_index}, in {place}");
-        self.record(caller, Note { action: NOTE_BACKUP.into(), detail, outcome: NOTE_DONE.into() }, deadline).await
+        self.record(caller, backup_note(log_index, place), deadline).await
     }
 
     /// Records an action that is done by other means, here or at the leader. While there is no leader, retries for up to
@@ -216,6 +217,11 @@ impl Administration {
         self.propose(self.command(caller, command), deadline).await
     }
 
+    pub async fn set_quota(&self, caller: &Actor, quota: Quota, deadline: Instant) -> Result<AuditRecord, CallError> {
+        self.must_have_admin()?;
+        self.propose(self.command(caller, Command::SetQuota(quota)), deadline).await
+    }
+
     /// Raises the cluster's version as far as every member's program allows; with `dry_run`, only reports what it would do.
     /// Blocks on all members.
     pub async fn finalize(
@@ -258,6 +264,7 @@ impl Administration {
             actor: caller.name.clone(),
             address: caller.address.clone(),
             node_id: self.membership.identity.node_id,
+            forwarded_by: caller.forwarded_by.unwrap_or(0),
             command: Some(command),
         }
     }

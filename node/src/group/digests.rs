@@ -1,14 +1,14 @@
 //! Compares this replica's state digests with the others', and fences it if a majority disagrees.
 //!
 //! Each replica records a digest of its state at fixed log indexes. Every few seconds this node asks the others for theirs and
-//! compares the newest index that they have in common. It reads their clocks on the way.
+//! compares the newest index that they have in common. It reads their clocks, and whether they have disk space, on the way.
 //!
 //! Invariants
 //! * A replica fences itself if a majority of all members agrees on another digest. Two that differ without a majority on either
 //!   side both go on and log errors: it isn't known which one is wrong.
 //!
 //! Not here: the digest (`ledger`), what fencing does (`raft-store`: the process ends and doesn't start again before its state is
-//! rebuilt), what follows from the clocks (`clock_skew.rs`).
+//! rebuilt), what follows from the clocks (`clock_skew.rs`) and from the disk space (`disk_space.rs`).
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -22,6 +22,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
     clock_skew::ClockSkew,
+    group::disk_space::DiskSpace,
     identity::hex,
     metrics::Metrics,
     peers::{Peers, Purpose},
@@ -37,6 +38,7 @@ pub struct Digests {
     pub state: StateReader,
     pub clock_skew: Arc<ClockSkew>,
     pub metrics: Arc<Metrics>,
+    pub disk_space: Arc<DiskSpace>,
     pub every: Duration,
 }
 
@@ -52,16 +54,19 @@ impl Digests {
     async fn compare(&self) {
         let members = self.members();
         let clock = self.clock_skew.read();
-        let (mut reported, mut offsets) = (BTreeMap::new(), BTreeMap::new());
+        let (mut reported, mut offsets, mut disks) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
         for (id, node) in members.iter().filter(|(id, _)| **id != self.peers.common.identity.node_id) {
             let asked = Instant::now();
             if let Some(reply) = self.ask(*id, node).await {
                 let offset = self.clock_skew.estimate(clock, reply.clock_ns, asked.elapsed());
                 offsets.extend(offset.map(|offset| (*id, offset)));
+                disks.insert(*id, reply.is_disk_low);
                 reported.extend(digests_of(reply).map(|digests| (*id, digests)));
             }
         }
         self.clock_skew.judge(clock, &offsets, members.len());
+        let membership = self.raft.server_metrics().borrow_watched().membership_config.clone();
+        self.disk_space.judge(disks, membership.membership().get_joint_config());
         // So that log time goes on from here if this node becomes leader.
         self.clock_skew.reach(self.state.head().last_timestamp);
         // Read last, so that what the others have recorded is recorded here too, or will be by the next round.

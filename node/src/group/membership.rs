@@ -9,7 +9,7 @@
 //!   that were lost with it.
 //! * A change of the voters takes two entries. Once the first is committed, the second follows, whatever becomes of its caller or
 //!   its leader: in between, a write needs a majority of the old voters and one of the new.
-//! * A leader changes nothing before it has committed an entry of its own term, which rules out the changes of earlier leaders.
+//! * A leader changes nothing before it has committed an entry of its own, which rules out the changes of earlier leaders.
 //! * No node is removed if the remaining ones could not form a quorum.
 //! * An address is changed only to one where the member itself answers: a cluster that reached another node under this id could
 //!   elect two leaders.
@@ -23,13 +23,14 @@ use std::{
     time::Duration,
 };
 
+use futures_util::TryFutureExt as _;
 use jangbu_proto::{
     cluster::v1::{IdentifyReply, IdentifyRequest, MemberStatus, NodeVersion},
     convert,
     entry::NodeInfo,
     reason,
 };
-use jangbu_raft_store::{Raft, StateReader, TypeConfig, type_config::StoredMembership};
+use jangbu_raft_store::{LogId, Raft, StateReader, TypeConfig, Vote, type_config::StoredMembership};
 use openraft::{
     ChangeMembers, Instant as _, RaftMetrics,
     async_runtime::WatchReceiver,
@@ -39,13 +40,14 @@ use tokio::{
     sync::watch,
     time::{Instant, sleep, timeout_at},
 };
+use tonic::Code;
 
 use crate::{
     environment::{Entropy, draw_id},
     error::CallError,
     group::leadership::{self, Leadership, Route},
-    identity::{Identity, hex},
-    peers::Peers,
+    identity::Identity,
+    peers::{Peers, envelope},
 };
 
 /// Entries that a learner may still lack when it is promoted: it receives them within moments.
@@ -56,6 +58,9 @@ const VOTERS_MAX: usize = 9;
 
 /// The time limit of an attempt to finish an interrupted change, and the pause before the next.
 const FINISH_LIMIT: Duration = Duration::from_secs(1);
+
+/// Between attempts to identify a member that doesn't know this node yet.
+const IDENTIFY_PAUSE: Duration = Duration::from_millis(50);
 
 pub struct Membership {
     pub raft: Raft,
@@ -206,33 +211,58 @@ impl Membership {
         self.change(ChangeMembers::RemoveVoters(BTreeSet::from([id])), deadline).await
     }
 
-    /// Transfers the leadership to a voter; 0: to the most up-to-date one. Returns the leader and its term.
+    /// Transfers the leadership to a voter; 0: to the most up-to-date one that answers. Returns the leader and its term.
     pub async fn move_leader(&self, to: u64, deadline: Instant) -> Result<(u64, u64), CallError> {
         let metrics = self.metrics();
         let this = self.identity.node_id;
+        let mut leadership = self.leadership.clone();
+        let has_moved = |now: &Leadership| {
+            now.leader_id().is_some_and(|id| id != this && (now.term, id) > (metrics.current_term, this))
+        };
         let to = match to {
-            0 => furthest_voter(&metrics, &self.peers)
-                .ok_or_else(|| CallError::precondition(reason::UNKNOWN_NODE, "no other voter answers"))?,
+            0 => tokio::select! {
+                biased;
+                // By a transfer that is in progress already; no heartbeats are sent during one.
+                Ok(now) = leadership.wait_for(has_moved).map_ok(|now| now.clone()) => {
+                    return Ok((now.leader_id().unwrap_or_default(), now.term));
+                }
+                successor = self.successor(deadline) => successor?,
+            },
             to if metrics.membership_config.voter_ids().any(|id| id == to) => to,
             to => return Err(CallError::precondition(reason::UNKNOWN_NODE, format!("node {to} isn't a voter"))),
         };
         if to == this {
             return Ok((this, metrics.current_term));
         }
-        if lag_entries(&metrics, to).is_none_or(|lag| lag > LAG_ENTRIES_MAX) {
+        if lag_entries(&self.metrics(), to).is_none_or(|lag| lag > LAG_ENTRIES_MAX) {
             return Err(CallError::precondition(reason::LAGGING, format!("node {to} has yet to catch up")));
         }
         if self.peers.common.is_loading(to) {
             return Err(CallError::precondition(reason::LAGGING, format!("node {to} is loading its accounts")));
         }
         self.raft.trigger().transfer_leader(to).await.map_err(stopped)?;
-        let mut leadership = self.leadership.clone();
-        let moved =
-            leadership.wait_for(|now| now.term > metrics.current_term && now.leader_id().is_some_and(|id| id != this));
-        match timeout_at(deadline, moved).await {
+        match timeout_at(deadline, leadership.wait_for(has_moved)).await {
             Ok(Ok(now)) => Ok((now.leader_id().unwrap_or_default(), now.term)),
             _ => Err(CallError::unavailable(reason::NO_LEADER, format!("node {to} did not take over in time"))),
         }
+    }
+
+    /// Waits for the next heartbeats, and returns the best voter among those that answer them. Earlier answers prove nothing:
+    /// nodes are often stopped within moments of each other.
+    async fn successor(&self, deadline: Instant) -> Result<u64, CallError> {
+        let none = || CallError::precondition(reason::UNKNOWN_NODE, "no quorum of voters answers, or no other voter");
+        if self.metrics().membership_config.voter_ids().all(|id| id == self.identity.node_id) {
+            return Err(none());
+        }
+        let since = Instant::now();
+        let limit = deadline.saturating_duration_since(since).min(self.peers.common.timings.election_max * 2);
+        let best = |metrics: &RaftMetrics<TypeConfig>| furthest_voter(metrics, &self.peers, since);
+        let is_fit = |metrics: &RaftMetrics<TypeConfig>| {
+            best(metrics).is_some_and(|(is_loading, lag, _)| !is_loading && lag <= LAG_ENTRIES_MAX)
+        };
+        let wait = self.raft.wait(Some(limit));
+        let metrics = wait.metrics(is_fit, "a voter can take over").await.unwrap_or_else(|_| self.metrics());
+        best(&metrics).map(|(.., id)| id).ok_or_else(none)
     }
 
     /// Finishes each change of the voters that was interrupted between its two entries, while this node leads.
@@ -314,11 +344,6 @@ impl Membership {
             );
             return Err(CallError::precondition(reason::WRONG_VERSION, message));
         }
-        let ours = self.identity.cluster_id();
-        if !reply.cluster_id.is_empty() && ours.is_none_or(|ours| ours[..] != reply.cluster_id[..]) {
-            let message = format!("{peer_address}: node {id} is in another cluster ({})", hex(&reply.cluster_id));
-            return Err(CallError::precondition(reason::NODE_IN_USE, message));
-        }
         Ok((id, node))
     }
 
@@ -340,10 +365,24 @@ impl Membership {
     async fn identify_raw(&self, peer_address: &str, deadline: Instant) -> Result<IdentifyReply, CallError> {
         let mut operator = self.peers.operator(peer_address)?;
         let limit = deadline.min(Instant::now() + Duration::from_secs(5));
-        match timeout_at(limit, operator.identify(IdentifyRequest {})).await {
-            Ok(Ok(reply)) => Ok(reply.into_inner()),
-            Ok(Err(status)) => Err(unreachable_node(peer_address, status.message())),
-            Err(_) => Err(unreachable_node(peer_address, "no answer in time")),
+        loop {
+            let request = envelope::in_header(&envelope::from(&self.identity), IdentifyRequest {});
+            let status = match timeout_at(limit, operator.identify(request)).await {
+                Ok(Ok(reply)) => return Ok(reply.into_inner()),
+                Ok(Err(status)) => status,
+                Err(_) => return Err(unreachable_node(peer_address, "no answer in time")),
+            };
+            if status.code() != Code::PermissionDenied {
+                return Err(unreachable_node(peer_address, status.message()));
+            }
+            // A member that was away when this node joined refuses it until it has asked the others (`peers/newcomers.rs`).
+            let details = reason::details(&status);
+            let may_pass = details.reason == reason::NOT_A_MEMBER && details.removal.is_none();
+            if !may_pass || Instant::now() + IDENTIFY_PAUSE >= limit {
+                let message = format!("{peer_address}: {}", status.message());
+                return Err(CallError::precondition(reason::NODE_IN_USE, message));
+            }
+            sleep(IDENTIFY_PAUSE).await;
         }
     }
 
@@ -405,10 +444,8 @@ impl Membership {
     /// Voters that are removed don't stay as learners.
     async fn change(&self, change: ChangeMembers<u64, NodeInfo>, deadline: Instant) -> Result<(), CallError> {
         let wait = self.raft.wait(Some(deadline.saturating_duration_since(Instant::now())));
-        let has_committed = wait.metrics(
-            |now| now.last_applied.is_some_and(|applied| applied.leader_id.term == now.current_term),
-            "an entry of this term is applied",
-        );
+        let has_committed =
+            wait.metrics(|now| is_of_leader(now.last_applied, &now.vote), "an entry of this leader is applied");
         has_committed
             .await
             .map_err(|_| CallError::unavailable(reason::NO_QUORUM, "the leader has yet to reach a quorum"))?;
@@ -424,6 +461,11 @@ impl Membership {
         // Cloned at once: a borrow blocks the Raft core.
         self.raft.metrics().borrow_watched().clone()
     }
+}
+
+/// Whether the leader that `vote` is for has proposed the entry. Its term doesn't tell: one term can have several leaders.
+fn is_of_leader(entry: Option<LogId>, vote: &Vote) -> bool {
+    entry.is_some_and(|entry| entry.leader_id == vote.leader_id)
 }
 
 /// Whether it has both the old voters and the new.
@@ -443,10 +485,20 @@ pub fn lag_entries(metrics: &RaftMetrics<TypeConfig>, id: u64) -> Option<u64> {
     Some(last.saturating_sub(matched))
 }
 
-/// The most up-to-date voter other than this node; one that is loading its accounts only if all are.
-fn furthest_voter(metrics: &RaftMetrics<TypeConfig>, peers: &Peers) -> Option<u64> {
-    let others = metrics.membership_config.voter_ids().filter(|id| *id != metrics.id);
-    others.filter_map(|id| Some((peers.common.is_loading(id), lag_entries(metrics, id)?, id))).min().map(|(.., id)| id)
+/// The most up-to-date other voter that has answered a request sent after `since`, as (is loading its accounts, lag, id); one
+/// that is loading only if all are. `None` also if those that have answered are no quorum, and so couldn't elect it.
+fn furthest_voter(metrics: &RaftMetrics<TypeConfig>, peers: &Peers, since: Instant) -> Option<(bool, u64, u64)> {
+    let heartbeats = metrics.heartbeat.as_ref()?;
+    let answers = |id: &u64| {
+        let heard = heartbeats.get(id).copied().flatten();
+        *id == metrics.id || heard.is_some_and(|heard| heard.elapsed() <= since.elapsed())
+    };
+    let is_quorum = |voters: &BTreeSet<u64>| voters.iter().filter(|id| answers(id)).count() > voters.len() / 2;
+    if !metrics.membership_config.membership().get_joint_config().iter().all(is_quorum) {
+        return None;
+    }
+    let others = metrics.membership_config.voter_ids().filter(|id| *id != metrics.id && answers(id));
+    others.filter_map(|id| Some((peers.common.is_loading(id), lag_entries(metrics, id)?, id))).min()
 }
 
 type Changed = Result<Result<(), RaftError<TypeConfig, ClientWriteError<TypeConfig>>>, tokio::time::error::Elapsed>;
@@ -497,4 +549,19 @@ fn stopped(error: impl std::fmt::Display) -> CallError {
 fn node_version(node_id: u64, program_version: String, cluster_version_max: u32) -> NodeVersion {
     // Programs from before cluster versions report none.
     NodeVersion { node_id, program_version, cluster_version_max: cluster_version_max.max(1) }
+}
+
+#[cfg(test)]
+mod tests {
+    use jangbu_raft_store::log_id;
+
+    use super::*;
+
+    #[test]
+    fn an_entry_of_an_earlier_leader_of_the_same_term_is_not_this_leaders() {
+        let vote = Vote::new_committed(5, 3);
+        assert!(is_of_leader(Some(log_id(5, 3, 40)), &vote));
+        assert!(!is_of_leader(Some(log_id(5, 2, 40)), &vote));
+        assert!(!is_of_leader(None, &vote));
+    }
 }

@@ -29,12 +29,12 @@ mod witness;
 use std::{
     collections::BTreeSet,
     iter,
-    sync::{Arc, Mutex, PoisonError, atomic::Ordering},
+    sync::{Arc, Mutex, atomic::Ordering},
     time::Duration,
 };
 
 use jangbu_proto::{cluster::v1::ReadIndexRequest, convert::Consistency, entry::NodeInfo, reason};
-use jangbu_raft_store::{AppliedPoint, LeaderId, LogId, LogStats, Raft, Vote};
+use jangbu_raft_store::{AppliedPoint, LeaderId, LogId, LogStats, Raft, Vote, panics::poisoned};
 use openraft::{ReadPolicy, async_runtime::WatchReceiver as _, errors::RaftError};
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch},
@@ -225,7 +225,7 @@ impl Reader {
         if !self.applied.reached(confirmed.read_log_id.index, deadline).await {
             return Err(CallError::unavailable(reason::STALE, "this replica has yet to catch up; use another"));
         }
-        let mut fresh = self.fresh.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut fresh = self.fresh.lock().unwrap_or_else(poisoned);
         if fresh.is_none_or(|fresh| fresh.asked < confirmed.asked) {
             *fresh = Some(confirmed);
         }
@@ -254,7 +254,7 @@ impl Reader {
     }
 
     fn fresh(&self) -> Option<Confirmed> {
-        *self.fresh.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.fresh.lock().unwrap_or_else(poisoned)
     }
 
     /// Keeps the staleness known and small while there are no reads.

@@ -9,12 +9,12 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{
-        Mutex, PoisonError,
+        Mutex,
         atomic::{AtomicU64, Ordering},
     },
 };
 
-use jangbu_raft_store::{LeaderId, TypeConfig, Vote};
+use jangbu_raft_store::{LeaderId, TypeConfig, Vote, panics::poisoned};
 use openraft::raft::{StreamAppendError, StreamAppendResult};
 
 #[derive(Default)]
@@ -47,14 +47,14 @@ impl Acknowledgements {
 
     pub fn answered(&self, peer: u64, sent: Sent, result: &StreamAppendResult<TypeConfig>) {
         if matches!(result, Ok(_) | Err(StreamAppendError::Conflict(_))) {
-            let mut latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut latest = self.latest.lock().unwrap_or_else(poisoned);
             latest.entry(peer).and_modify(|latest| *latest = sent.max(*latest)).or_insert(sent);
         }
     }
 
     /// The peers that still followed `leader` after that moment.
     pub fn followers(&self, leader: LeaderId, since: Moment) -> BTreeSet<u64> {
-        let latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
+        let latest = self.latest.lock().unwrap_or_else(poisoned);
         latest.iter().filter(|(_, sent)| sent.leader == leader && sent.at > since).map(|(peer, _)| *peer).collect()
     }
 }

@@ -18,7 +18,7 @@
 
 use std::{
     collections::VecDeque,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
     time::Duration,
 };
 
@@ -30,6 +30,7 @@ use jangbu_proto::{
 };
 use jangbu_raft_store::{
     Entry, LogStats, TypeConfig,
+    panics::poisoned,
     type_config::{decode_entry, encode_entry},
 };
 use openraft::{
@@ -223,7 +224,7 @@ impl Progress {
     }
 
     fn state(&self) -> std::sync::MutexGuard<'_, Unanswered> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().unwrap_or_else(poisoned)
     }
 }
 

@@ -4,7 +4,19 @@
 //! nodes, and both incarnations (the data folders), and an operator's mistake (a wiped folder, an address given to another cluster,
 //! a copied configuration) is refused by name instead of replicated.
 //!
+//! Certificates outlive a membership, and their holder chooses every byte of the envelope. So the caller's node id decides:
+//!
+//! ```text
+//! the caller is                                           Raft's calls, Digests, Identify    all others
+//! in the newest membership here                           served                             served
+//! the leader that this node follows, joining or leaving   served                             refused
+//! removed                                                 refused                            refused
+//! unknown, and this node may have missed a membership     served (`newcomers.rs`)            refused
+//! unknown otherwise                                       refused                            refused
+//! ```
+//!
 //! Invariants
+//! * A caller is checked for each message of a stream.
 //! * With TLS, the caller has proved to be the node that it names (`api/authentication.rs`).
 //! * A fresh node joins a cluster only if that cluster calls its very incarnation.
 //! * A node whose folder was wiped is refused under its old id, and its process ends with the reason: with its vote forgotten it
@@ -17,18 +29,51 @@ use std::sync::Arc;
 use jangbu_proto::{Malformed, cluster::v1::Envelope, convert::bytes_16, reason};
 use jangbu_raft_store::{Raft, StateReader};
 use openraft::async_runtime::WatchReceiver;
+use prost::Message as _;
 use tokio::sync::mpsc;
+use tonic::{
+    Request,
+    metadata::{MetadataMap, MetadataValue},
+};
 
-use super::GROUP;
+use super::{GROUP, newcomers::Newcomers};
 use crate::{
     error::{CallError, NodeError},
     identity::{Identity, hex},
 };
 
+/// The envelope of a call of `cluster.v1.Operator`, whose messages have no field for it.
+const HEADER: &str = "jangbu-envelope-bin";
+
+/// An envelope from this node, without a receiver.
+pub fn from(identity: &Identity) -> Envelope {
+    Envelope {
+        cluster_id: identity.cluster_id().map(|id| id.to_vec()).unwrap_or_default().into(),
+        from_node: identity.node_id,
+        from_incarnation: identity.info.incarnation.to_vec().into(),
+        group: GROUP,
+        ..Envelope::default()
+    }
+}
+
+/// A request with the envelope in a header.
+pub fn in_header<T>(envelope: &Envelope, message: T) -> Request<T> {
+    let mut request = Request::new(message);
+    request.metadata_mut().insert_bin(HEADER, MetadataValue::from_bytes(&envelope.encode_to_vec()));
+    request
+}
+
+/// The envelope of a request that [`in_header`] has made.
+pub fn of_header(metadata: &MetadataMap) -> Result<Envelope, Malformed> {
+    let envelope = metadata.get_bin(HEADER).and_then(|value| Envelope::decode(value.to_bytes().ok()?).ok());
+    envelope.ok_or_else(|| Malformed::new(HEADER, "is missing, or isn't an envelope"))
+}
+
 pub struct EnvelopeCheck {
     identity: Arc<Identity>,
     raft: Raft,
     reader: StateReader,
+    pub newcomers: Arc<Newcomers>,
     /// Ends the process.
     end: mpsc::UnboundedSender<NodeError>,
 }
@@ -42,10 +87,14 @@ pub enum PeerIdentity {
 }
 
 impl PeerIdentity {
-    fn may_be(self, node_id: u64) -> bool {
+    fn check_is(self, node_id: u64) -> Result<(), CallError> {
         match self {
-            Self::Node(proved) => proved == node_id,
-            Self::Unauthenticated => true,
+            Self::Node(proved) if proved != node_id => {
+                let message =
+                    format!("the caller names itself node {node_id}, and has the certificate of node {proved}");
+                Err(CallError::denied(reason::WRONG_NODE, message))
+            }
+            _ => Ok(()),
         }
     }
 }
@@ -66,26 +115,70 @@ impl EnvelopeCheck {
         reader: StateReader,
         end: mpsc::UnboundedSender<NodeError>,
     ) -> Self {
-        Self { identity, raft, reader, end }
+        Self { identity, raft, reader, newcomers: Arc::default(), end }
     }
 
-    /// Returns the caller's node id, or an error if it may not call this node. Blocks on the disk once in a node's life, when it joins.
-    pub async fn check(&self, caller: PeerIdentity, envelope: Option<&Envelope>) -> Result<u64, CallError> {
+    /// Returns the caller's node id, or an error unless it is a member.
+    pub fn member(&self, caller: PeerIdentity, envelope: Option<&Envelope>) -> Result<u64, CallError> {
         let envelope = Claim::read(envelope)?;
-        if !caller.may_be(envelope.from_node) {
-            let message = format!(
-                "the caller names itself node {}, and its certificate is that of {caller:?}",
-                envelope.from_node
-            );
-            return Err(CallError::denied(reason::WRONG_NODE, message));
-        }
-        self.check_target(&envelope)?;
-        self.check_cluster(&envelope).await?;
-        self.check_sender(&envelope)?;
+        self.check_nodes(caller, &envelope)?;
+        self.check_receiver(&envelope)?;
+        self.check_member(envelope.from_node)?;
+        self.check_incarnation(envelope.from_node, &envelope.from_incarnation)?;
         Ok(envelope.from_node)
     }
 
-    fn check_target(&self, envelope: &Claim) -> Result<(), CallError> {
+    /// Returns the caller's node id, or an error if it may not make Raft's calls. Blocks on the disk once in a node's life, when it joins.
+    pub async fn replica(&self, caller: PeerIdentity, envelope: Option<&Envelope>) -> Result<u64, CallError> {
+        let envelope = Claim::read(envelope)?;
+        self.check_nodes(caller, &envelope)?;
+        if self.identity.cluster_id().is_none() {
+            if envelope.to_incarnation != self.identity.info.incarnation {
+                return Err(self.disowned(&envelope));
+            }
+            self.identity.join(envelope.cluster_id).await?;
+        }
+        self.check_receiver(&envelope)?;
+        self.check_replica(envelope.from_node)?;
+        self.check_incarnation(envelope.from_node, &envelope.from_incarnation)?;
+        Ok(envelope.from_node)
+    }
+
+    /// Refuses to name this node's incarnation, which every other envelope must contain, to a caller that may not make Raft's calls.
+    pub fn check_identify(&self, caller: PeerIdentity, envelope: &Envelope) -> Result<(), CallError> {
+        caller.check_is(envelope.from_node)?;
+        if self.identity.cluster_id().is_some_and(|id| id[..] != envelope.cluster_id[..]) {
+            let message = format!("node {} is in another cluster", self.identity.node_id);
+            return Err(CallError::denied(reason::WRONG_CLUSTER, message));
+        }
+        self.check_replica(envelope.from_node)?;
+        self.check_incarnation(envelope.from_node, &envelope.from_incarnation)
+    }
+
+    /// Refuses a node that isn't a member now.
+    pub fn check_member(&self, node: u64) -> Result<(), CallError> {
+        self.incarnation_of(node).map(drop).ok_or_else(|| self.not_a_member(node))
+    }
+
+    /// Refuses a node that may not make Raft's calls now.
+    pub fn check_replica(&self, node: u64) -> Result<(), CallError> {
+        let (membership, leader) = {
+            let metrics = self.raft.server_metrics();
+            let metrics = metrics.borrow_watched();
+            (metrics.membership_config.clone(), metrics.current_leader)
+        };
+        let may_call = membership.membership().get_node(&node).is_some()
+            // A leader that removes itself commits that, and then transfers the leadership.
+            || leader == Some(node)
+            // This node is being added, and has received nothing yet.
+            || membership.nodes().next().is_none()
+            // Ids only grow: one above all that are known here may be of a node that joined while this one was away.
+            || (node > self.reader.highest_node_id() && self.newcomers.are_possible(&membership));
+        if may_call { Ok(()) } else { Err(self.not_a_member(node)) }
+    }
+
+    fn check_nodes(&self, caller: PeerIdentity, envelope: &Claim) -> Result<(), CallError> {
+        caller.check_is(envelope.from_node)?;
         let this = self.identity.node_id;
         if envelope.to_node != this {
             let message = format!("this is node {this}, and the call is for node {}", envelope.to_node);
@@ -99,18 +192,12 @@ impl EnvelopeCheck {
         Ok(())
     }
 
-    async fn check_cluster(&self, envelope: &Claim) -> Result<(), CallError> {
-        let meant = envelope.to_incarnation == self.identity.info.incarnation;
-        let joined = match self.identity.cluster_id() {
-            Some(cluster_id) => cluster_id == envelope.cluster_id,
-            None if meant => self.identity.join(envelope.cluster_id).await?,
-            None => return Err(self.disowned(envelope)),
-        };
-        if !joined {
+    fn check_receiver(&self, envelope: &Claim) -> Result<(), CallError> {
+        if self.identity.cluster_id() != Some(envelope.cluster_id) {
             let message = format!("cluster {} calls a node of another cluster", hex(&envelope.cluster_id));
             return Err(CallError::denied(reason::WRONG_CLUSTER, message));
         }
-        if !meant {
+        if envelope.to_incarnation != self.identity.info.incarnation {
             let message = format!("the call is for another incarnation of node {}", self.identity.node_id);
             return Err(CallError::denied(reason::WRONG_INCARNATION, message));
         }
@@ -133,31 +220,28 @@ impl EnvelopeCheck {
         CallError::denied(reason::WRONG_INCARNATION, message)
     }
 
-    fn check_sender(&self, envelope: &Claim) -> Result<(), CallError> {
-        let metrics = self.raft.server_metrics();
-        let (known, any) = {
-            let metrics = metrics.borrow_watched();
-            let membership = metrics.membership_config.membership();
-            (membership.get_node(&envelope.from_node).map(|node| node.incarnation), membership.nodes().next().is_some())
-        };
-        match known {
-            Some(incarnation) if incarnation == envelope.from_incarnation => Ok(()),
-            Some(_) => {
-                let message = format!("node {} has a data folder that the cluster doesn't know", envelope.from_node);
-                Err(CallError::denied(reason::WRONG_INCARNATION, message))
-            }
-            // Ids only grow: an id above all that are known here belongs to a node that joined while this one was away.
-            None if any && envelope.from_node <= self.reader.highest_node_id() => Err(self.not_a_member(envelope)),
-            None => Ok(()),
+    fn check_incarnation(&self, node: u64, incarnation: &[u8]) -> Result<(), CallError> {
+        if self.incarnation_of(node).is_some_and(|known| known[..] != *incarnation) {
+            let message = format!("node {node} has a data folder that the cluster doesn't know");
+            return Err(CallError::denied(reason::WRONG_INCARNATION, message));
         }
+        Ok(())
     }
 
-    /// Includes the proof of the removal, so that the caller can end: but only once the change is committed.
-    fn not_a_member(&self, envelope: &Claim) -> CallError {
-        let node = envelope.from_node;
-        match self.reader.removed(node) {
-            Some(by) => CallError::Removed { node, cluster_id: envelope.cluster_id, by },
-            None => CallError::denied(reason::NOT_A_MEMBER, format!("node {node} is being removed from the cluster")),
+    /// By the newest membership here; `None`: it isn't a member.
+    fn incarnation_of(&self, node: u64) -> Option<[u8; 16]> {
+        let metrics = self.raft.server_metrics();
+        metrics.borrow_watched().membership_config.membership().get_node(&node).map(|node| node.incarnation)
+    }
+
+    /// Includes the proof of a removal, so that the caller can end: but only once the change is committed.
+    fn not_a_member(&self, node: u64) -> CallError {
+        match self.reader.removed(node).zip(self.identity.cluster_id()) {
+            Some((by, cluster_id)) => CallError::Removed { node, cluster_id, by },
+            None => {
+                let message = format!("node {node} isn't a member, as far as node {} knows", self.identity.node_id);
+                CallError::denied(reason::NOT_A_MEMBER, message)
+            }
         }
     }
 }

@@ -53,9 +53,10 @@ impl SnapshotReception {
             Sent::Offer(offer) => offer,
             _ => return Err(Malformed::new("message", "must be an offer at first").into()),
         };
-        let from = self.envelope_check.check(caller, offer.envelope.as_ref()).await?;
+        let from = self.envelope_check.replica(caller, offer.envelope.as_ref()).await?;
         let vote = convert::vote_from_wire(offer.vote)?;
         let _alone = timeout(self.limit, self.one_at_a_time.lock()).await.map_err(|_| stuck())?;
+        self.envelope_check.check_replica(from)?;
         let mut incoming = match self.receiver.begin(offer.manifest).await.map_err(receive_error)? {
             Offered::Wanted(incoming) => incoming,
             Offered::Here => {
@@ -69,12 +70,13 @@ impl SnapshotReception {
             incoming.wants().into_iter().map(|(file, from_offset)| FileWant { file, from_offset }).collect();
         tracing::info!(from, files = files.len(), "receiving a snapshot");
         reply(replies, Replied::Want(SnapshotWant { files })).await;
-        self.receive_files(&mut messages, &mut incoming).await?;
+        self.receive_files(from, &mut messages, &mut incoming).await?;
         let finished = incoming.finish().await;
         if matches!(finished, Err(ReceiveError::Unusable(_))) {
             self.metrics.snapshots_refused.inc();
         }
         let snapshot = finished.map_err(receive_error)?;
+        self.envelope_check.check_replica(from)?;
         let installed = self.raft.install_full_snapshot(vote, snapshot).await;
         let installed = installed.map_err(|error| CallError::internal(error.to_string()))?;
         tracing::info!(from, "the snapshot is installed");
@@ -94,11 +96,14 @@ impl SnapshotReception {
 
     async fn receive_files(
         &self,
+        from: u64,
         messages: &mut Streaming<SnapshotMessage>,
         incoming: &mut Incoming,
     ) -> Result<(), CallError> {
         loop {
-            match self.next(messages).await? {
+            let message = self.next(messages).await?;
+            self.envelope_check.check_replica(from)?;
+            match message {
                 Sent::Chunk(chunk) => {
                     incoming.write(&chunk.file, chunk.offset, chunk.data).await.map_err(receive_error)?;
                 }

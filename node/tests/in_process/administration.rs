@@ -44,6 +44,7 @@ fn told(record: &AuditRecord) -> (String, String) {
         Command::RaiseVersion(raise) => ("upgrade finalize".into(), raise.version.to_string()),
         Command::CreateToken(create) => ("token create".into(), create.token.unwrap().token_id),
         Command::RevokeToken(revoke) => ("token revoke".into(), revoke.token_id),
+        Command::SetQuota(quota) => ("quota set".into(), quota.max().to_string()),
     }
 }
 

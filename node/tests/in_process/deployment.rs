@@ -3,6 +3,8 @@
 use std::{fs, path::Path, time::Duration};
 
 use jangbu_node::{NodeConfig, health::PROOF_LIMIT};
+use jangbu_proto::cluster::v1::Resource;
+use jangbu_raft_store::control::Quotas;
 use yaml_rust2::{Yaml, YamlLoader};
 
 fn deployed(path: &str) -> String {
@@ -113,6 +115,28 @@ fn in_kubernetes_only_readiness_asks_other_nodes_and_no_client_is_cut_off_while_
         let labels = &manifests.object("StatefulSet", "jangbu")["spec"]["template"]["metadata"]["labels"];
         assert_eq!(selected, labels, "{holder:?} selects the pods");
     }
+}
+
+#[test]
+fn in_kubernetes_the_default_quotas_fit_into_the_memory() {
+    let manifests = Manifests::read();
+    let limit = manifests.container()["resources"]["limits"]["memory"].as_str().and_then(|it| it.strip_suffix("Gi"));
+    let limit_bytes = limit.expect("a limit in Gi").parse::<u64>().expect("a number") << 30;
+    let max = |resource| Quotas::default().max(resource, None);
+    // As docs/operations.md says.
+    let needed_bytes = 330 * max(Resource::Accounts) + 70 * max(Resource::Pendings) + (1 << 30);
+    assert!(needed_bytes < limit_bytes / 10 * 8, "{needed_bytes} bytes would set off the alert at 80 %");
+}
+
+#[test]
+fn in_kubernetes_only_the_client_port_is_open_to_every_pod() {
+    let manifests = Manifests::read();
+    let policy = &manifests.object("NetworkPolicy", "jangbu")["spec"];
+    let labels = &manifests.object("StatefulSet", "jangbu")["spec"]["template"]["metadata"]["labels"];
+    assert_eq!(&policy["podSelector"]["matchLabels"], labels);
+    let rules = policy["ingress"].as_vec().expect("rules").iter();
+    let open: Vec<_> = rules.map(|rule| (rule["ports"][0]["port"].as_str(), rule["from"].is_badvalue())).collect();
+    assert_eq!(open, [(Some("client"), true), (Some("peer"), false), (Some("http"), false)]);
 }
 
 #[test]

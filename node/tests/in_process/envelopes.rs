@@ -1,14 +1,14 @@
-use std::fs;
+use std::{fs, time::Duration};
 
 use jangbu_node::NodeError;
 use jangbu_proto::{
     cluster::v1::{
         AppendRequest, DigestsRequest, Envelope, ForwardRequest, IdentifyRequest, LookupRequest, ReadIndexRequest,
-        TransferLeaderRequest, Vote, VoteRequest, operator_client::OperatorClient, peer_client::PeerClient,
+        RecordRequest, TransferLeaderRequest, Vote, VoteRequest, peer_client::PeerClient,
     },
     reason::details,
 };
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 use tonic::{Code, Status};
 
 use crate::harness::{Cluster, PATIENCE, channel, long_leases, reason};
@@ -16,10 +16,7 @@ use crate::harness::{Cluster, PATIENCE, channel, long_leases, reason};
 impl Cluster {
     /// What node `from` would say to node `to`.
     async fn envelope(&self, from: u64, to: u64) -> Envelope {
-        let identify = async |id: u64| {
-            let mut operator = OperatorClient::new(channel(&self.nodes[&id].peer_address));
-            operator.identify(IdentifyRequest {}).await.unwrap().into_inner()
-        };
+        let identify = async |id: u64| self.operator(id).await.identify(IdentifyRequest {}).await.unwrap().into_inner();
         let (sender, receiver) = (identify(from).await, identify(to).await);
         Envelope {
             cluster_id: sender.cluster_id,
@@ -90,6 +87,31 @@ async fn no_call_between_replicas_is_answered_without_the_right_envelope() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_unknown_node_gets_only_rafts_calls_and_only_from_a_node_that_may_have_missed_it() {
+    let mut cluster = Cluster::adjusted(3, long_leases).await;
+    let envelope = Some(Envelope { from_node: 9, ..cluster.envelope(2, 1).await });
+    assert_eq!(reason(&cluster.digests(1, envelope.clone()).await.unwrap_err()), "NOT_A_MEMBER");
+
+    cluster.kill(2).await;
+    cluster.kill(3).await;
+    let deadline = Instant::now() + PATIENCE;
+    while let Err(status) = cluster.digests(1, envelope.clone()).await {
+        assert!(Instant::now() < deadline, "{status:?}");
+        sleep(Duration::from_millis(20)).await;
+    }
+    let mut peer = PeerClient::new(channel(&cluster.nodes[&1].peer_address));
+    let answers = [
+        peer.read_index(ReadIndexRequest { envelope: envelope.clone(), vote: None }).await.map(drop),
+        peer.forward(ForwardRequest { envelope: envelope.clone(), ..ForwardRequest::default() }).await.map(drop),
+        peer.lookup(LookupRequest { envelope: envelope.clone(), ..LookupRequest::default() }).await.map(drop),
+        peer.record(RecordRequest { envelope, command: None }).await.map(drop),
+    ];
+    for (call, answer) in answers.into_iter().enumerate() {
+        assert_eq!(reason(&answer.unwrap_err()), "NOT_A_MEMBER", "call {call}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_wiped_node_is_refused_under_its_old_id_and_says_why() {
     let mut cluster = Cluster::of(3).await;
     cluster.open_accounts().await;
@@ -127,7 +149,7 @@ async fn a_follower_that_has_voted_for_another_confirms_no_read() {
     let mut peer = PeerClient::new(channel(&cluster.nodes[&leader].peer_address));
     for vote in [Some(Vote { term: term + 1, node_id: follower, committed: false }), None] {
         let mut request = tonic::Request::new(ReadIndexRequest { envelope: envelope.clone(), vote });
-        request.set_timeout(std::time::Duration::from_millis(300));
+        request.set_timeout(Duration::from_millis(300));
         peer.read_index(request).await.expect_err("no quorum follows this leader");
     }
 }

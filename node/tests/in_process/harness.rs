@@ -88,7 +88,7 @@ impl Running {
     }
 }
 
-/// For tests that move the leadership: a stall of a busy machine is no reason for another election.
+/// A stall of a busy machine is then no reason for an election, which would fail the calls that tests make only once.
 pub fn slow_elections(config: &mut NodeConfig) {
     config.network = Network::Metro;
 }
@@ -101,7 +101,7 @@ pub fn long_leases(config: &mut NodeConfig) {
 impl Cluster {
     /// Nodes 1 to `count`, running and made into a cluster.
     pub async fn of(count: u64) -> Self {
-        Self::adjusted(count, |_| {}).await
+        Self::adjusted(count, slow_elections).await
     }
 
     pub async fn adjusted(count: u64, adjust: fn(&mut NodeConfig)) -> Self {

@@ -17,8 +17,8 @@ const JSON: &str = "content-type: application/json\r\n";
 
 /// The answer to a request.
 #[derive(Debug)]
-struct Answer {
-    status: u16,
+pub struct Answer {
+    pub status: u16,
     head: String,
     body: Value,
 }
@@ -29,7 +29,7 @@ impl Cluster {
     }
 
     /// `None`: no whole answer came.
-    async fn try_http(&self, id: u64, method: &str, path: &str, body: Option<&Value>) -> Option<Answer> {
+    pub async fn try_http(&self, id: u64, method: &str, path: &str, body: Option<&Value>) -> Option<Answer> {
         let body = body.map(Value::to_string).unwrap_or_default();
         let length = body.len();
         let head =
@@ -207,7 +207,7 @@ async fn change_events_are_waited_for_and_go_on_where_the_last_answer_ended() {
     let cluster = Cluster::of(1).await;
     cluster.open_two_accounts().await;
     let none = cluster.http(1, "GET", "/v1/events", None).await;
-    assert_eq!((none.status, &none.body["events"], &none.body["next_after"]), (200, &json!([]), &json!("0")));
+    assert_eq!((none.status, &none.body["events"]), (200, &json!([])));
     let began = Instant::now();
     let payment = transfer(1, 2, 50);
     let pay = async {
@@ -292,4 +292,18 @@ async fn a_payment_repeated_after_the_death_of_the_leader_is_made_once() {
         let account = cluster.http(id, "GET", "/v1/accounts/2", None).await;
         assert_eq!(account.body["account"]["balance"], "100", "node {id}: {account:?}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn beyond_a_quota_a_request_is_forbidden_and_an_event_among_others_has_its_status() {
+    let cluster = Cluster::of(1).await;
+    cluster.open_two_accounts().await;
+    cluster.set_quota(jangbu_proto::cluster::v1::Resource::Pendings, Some(700), 0).await;
+    let hold = with(with(transfer(1, 2, 5), "flags", json!(["pending"])), "timeout", json!(60));
+    let Answer { status, body, .. } = cluster.http(1, "PUT", "/v1/transfers/7", Some(&hold)).await;
+    assert_eq!((status, &body["reason"], &body["done"]), (403, &json!("QUOTA_EXCEEDED"), &json!("no")), "{body}");
+    let both = json!({"transfers": [with(hold, "id", json!("7")), with(transfer(1, 2, 5), "id", json!("8"))]});
+    let Answer { status, body, .. } = cluster.http(1, "POST", "/v1/transfers", Some(&both)).await;
+    let statuses = [0, 1].map(|index| body["results"][index]["status"].as_str());
+    assert_eq!((status, statuses), (200, [Some("quota_exceeded"), Some("created")]), "{body}");
 }

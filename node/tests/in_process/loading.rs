@@ -16,7 +16,10 @@ use jangbu_raft_store::blocking::{Blocking, Lane, Work};
 use tokio::time::{Instant, sleep};
 use tonic::Status;
 
-use crate::harness::{Cluster, PATIENCE, local, number, reason, slow_elections};
+use crate::{
+    harness::{Cluster, PATIENCE, local, number, reason, slow_elections},
+    quotas::hold,
+};
 
 /// Loaders that wait until the test lets them go on.
 #[derive(Default)]
@@ -188,4 +191,17 @@ async fn it_is_not_given_the_leadership_and_does_not_take_it() {
     gate.open();
     cluster.pay(other, 4, 10).await;
     assert_eq!(cluster.paid(other, None).await.unwrap(), 40);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn it_admits_holds_without_knowing_their_quota_but_not_without_bound() {
+    let (mut cluster, _gate) = cluster().await;
+    let (follower, _) = restart_a_follower(&mut cluster).await;
+    assert_eq!(cluster.transfers(follower, &[hold(3)]).await.unwrap(), ["created"]);
+    let full_request = vec![hold(3); jangbu_ledger::EVENTS_MAX];
+    for _ in 0..12 {
+        cluster.transfers(follower, &full_request).await.unwrap();
+    }
+    assert_eq!(cluster.transfers(follower, &full_request).await.unwrap_err(), jangbu_proto::reason::NOT_READY);
+    cluster.pay(follower, 4, 10).await;
 }

@@ -55,17 +55,17 @@ async fn a_node_is_added_promoted_and_takes_the_place_of_a_dead_one() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_id_is_never_used_again() {
-    let mut cluster = Cluster::of(3).await;
-    let follower = cluster.a_follower().await;
-    let mut operator = cluster.operator(1).await;
-    let mut operator_elsewhere = cluster.operator(if follower == 1 { 2 } else { 1 }).await;
+    let mut cluster = Cluster::adjusted(3, long_leases).await;
+    let (leader, follower) = (cluster.leader(1).await, cluster.a_follower().await);
+    let mut operator = cluster.operator(leader).await;
     operator.remove_member(RemoveMemberRequest { node_id: follower, force: true }).await.unwrap();
     cluster.kill(follower).await;
     std::fs::remove_dir_all(cluster.data_dir(follower)).unwrap();
+    // At new addresses: a late call for its predecessor would end it, as a node that has lost its data folder.
+    cluster.nodes.remove(&follower);
     cluster.start(follower).await;
     let peer_address = cluster.nodes[&follower].peer_address.clone();
-    let status =
-        operator_elsewhere.add_member(AddMemberRequest { peer_addresses: vec![peer_address] }).await.unwrap_err();
+    let status = operator.add_member(AddMemberRequest { peer_addresses: vec![peer_address] }).await.unwrap_err();
     assert_eq!((status.code(), reason(&status).as_str()), (Code::FailedPrecondition, "NODE_IN_USE"), "{status:?}");
 }
 
@@ -80,7 +80,7 @@ async fn no_member_is_removed_if_the_rest_could_not_go_on() {
 
     cluster.kill(others[0]).await;
     // Silence is how a leader learns of a death: for some heartbeats, the dead node still counts as answering.
-    sleep(Duration::from_secs(1)).await;
+    sleep(2 * cluster.config(leader).network.timings().election_max).await;
     // Of the two that would be left, one is dead.
     let status = operator.remove_member(RemoveMemberRequest { node_id: others[1], force: true }).await.unwrap_err();
     assert_eq!((status.code(), reason(&status).as_str()), (Code::FailedPrecondition, "NO_QUORUM_LEFT"), "{status:?}");

@@ -21,7 +21,7 @@ use jangbu_proto::{
     entry::NodeInfo,
     request::PackedRequest,
 };
-use jangbu_raft_store::StoreConfig;
+use jangbu_raft_store::{Keys, StoreConfig};
 use tempfile::TempDir;
 use tokio::{sync::mpsc, time::Instant};
 
@@ -38,6 +38,7 @@ async fn service_in(folder: &TempDir) -> (Arc<Process>, LedgerService) {
         group: 0,
         node_id: 1,
         new_incarnation: [1; 16],
+        new_keys: Keys::new([2; 16], [3; 16]),
         log: config.log(),
         state: config.state(),
     };

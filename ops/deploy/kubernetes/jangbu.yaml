@@ -57,6 +57,28 @@ spec:
   ports:
     - { name: client, port: 7400, targetPort: client, appProtocol: grpc }
 ---
+# The peer port is for nodes, and the monitoring port, which authenticates no caller, for Prometheus: adjust its namespace. The
+# kubelet's probes are always allowed. Needs a network plugin that enforces policies.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: jangbu
+  labels: { app.kubernetes.io/name: jangbu }
+spec:
+  podSelector:
+    matchLabels: { app.kubernetes.io/name: jangbu }
+  policyTypes: [Ingress]
+  ingress:
+    - ports: [{ port: client }]
+    - ports: [{ port: peer }]
+      from:
+        - podSelector:
+            matchLabels: { app.kubernetes.io/name: jangbu }
+    - ports: [{ port: http }]
+      from:
+        - namespaceSelector:
+            matchLabels: { kubernetes.io/metadata.name: monitoring }
+---
 # Machines are drained one node at a time.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -156,10 +178,10 @@ spec:
             timeoutSeconds: 3
             failureThreshold: 2
           resources:
-            # Accounts are held in memory: about 0.5 GiB for the process and 10 million transfers of 10,000 accounts. No CPU
-            # limit: a throttled leader misses heartbeats.
-            requests: { cpu: "2", memory: 2Gi }
-            limits: { memory: 2Gi }
+            # Enough for the default quotas: 10 million accounts and as many pending transfers (docs/operations.md, "Quotas").
+            # With less memory, lower them. No CPU limit: a throttled leader misses heartbeats.
+            requests: { cpu: "2", memory: 6Gi }
+            limits: { memory: 6Gi }
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

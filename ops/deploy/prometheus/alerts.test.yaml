@@ -520,3 +520,47 @@ tests:
               summary: "node 1 of jangbu loses log lines"
               runbook_url: docs/runbook/JangbuLogLinesLost.md
       - { alertname: JangbuLogLinesLost, eval_time: 20m, exp_alerts: [] }
+
+  - name: a quota fires before it refuses anything, and again when it does
+    interval: 30s
+    input_series:
+      - { series: 'jangbu_quota_usage_ratio{job="jangbu",node="1",resource="accounts",scope="ledger"}', values: '0.72 0.72 0.9 0.9 1x20' }
+      - { series: 'jangbu_quota_usage_ratio{job="jangbu",node="1",resource="accounts",scope="cluster"}', values: '0.7x24' }
+      - { series: 'jangbu_limit_refusals_total{job="jangbu",node="1",reason="QUOTA_EXCEEDED"}', values: '0 0 0 0 0 7x20' }
+      - { series: 'jangbu_limit_refusals_total{job="jangbu",node="1",reason="LOW_DISK_SPACE"}', values: '0x24' }
+    alert_rule_test:
+      - { alertname: JangbuQuotaFilling, eval_time: 30s, exp_alerts: [] }
+      - alertname: JangbuQuotaFilling
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: jangbu, resource: accounts, scope: ledger }
+            exp_annotations:
+              summary: "jangbu has used 90% of a ledger quota of accounts"
+              runbook_url: docs/runbook/JangbuQuotaFilling.md
+      - { alertname: JangbuLimitReached, eval_time: 2m, exp_alerts: [] }
+      - alertname: JangbuLimitReached
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: jangbu, reason: QUOTA_EXCEEDED }
+            exp_annotations:
+              summary: "jangbu refuses new accounts or transfers: QUOTA_EXCEEDED"
+              runbook_url: docs/runbook/JangbuLimitReached.md
+      - { alertname: JangbuLimitReached, eval_time: 10m, exp_alerts: [] }
+
+  - name: memory above 80 % of a known limit fires
+    interval: 30s
+    input_series:
+      - { series: 'process_resident_memory_bytes{job="jangbu",node="1"}', values: '900x6' }
+      - { series: 'process_resident_memory_bytes{job="jangbu",node="2"}', values: '700x6' }
+      - { series: 'process_resident_memory_bytes{job="jangbu",node="3"}', values: '900x6' }
+      - { series: 'jangbu_memory_limit_bytes{job="jangbu",node="1"}', values: '1000x6' }
+      - { series: 'jangbu_memory_limit_bytes{job="jangbu",node="2"}', values: '1000x6' }
+      - { series: 'jangbu_memory_limit_bytes{job="jangbu",node="3"}', values: '0x6' }
+    alert_rule_test:
+      - alertname: JangbuMemoryShort
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: jangbu, node: "1" }
+            exp_annotations:
+              summary: "node 1 of jangbu uses 90% of its memory"
+              runbook_url: docs/runbook/JangbuMemoryShort.md

@@ -225,6 +225,30 @@ groups:
           summary: "node {{ $labels.node }} of {{ $labels.job }} has {{ $value | humanizePercentage }} of its disk left, and stops when it is full"
           runbook_url: docs/runbook/JangbuDiskAlmostFull.md
 
+      - alert: JangbuQuotaFilling
+        # Without `for`: one client can fill a quota within a minute.
+        expr: max by (job, resource, scope) (jangbu_quota_usage_ratio) > 0.8
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.job }} has used {{ $value | humanizePercentage }} of a {{ $labels.scope }} quota of {{ $labels.resource }}"
+          runbook_url: docs/runbook/JangbuQuotaFilling.md
+
+      - alert: JangbuLimitReached
+        expr: sum by (job, reason) (rate(jangbu_limit_refusals_total[5m])) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.job }} refuses new accounts or transfers: {{ $labels.reason }}"
+          runbook_url: docs/runbook/JangbuLimitReached.md
+
+      - alert: JangbuMemoryShort
+        # 0: the limit isn't known.
+        expr: process_resident_memory_bytes{job=~"jangbu.*"} / (jangbu_memory_limit_bytes > 0) > 0.8
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "node {{ $labels.node }} of {{ $labels.job }} uses {{ $value | humanizePercentage }} of its memory"
+          runbook_url: docs/runbook/JangbuMemoryShort.md
+
       - alert: JangbuLogNotPurged
         # Half of what a leader may keep for a new node; otherwise it is 192 MiB (storage.snapshot_after_log_bytes, log_bytes_kept).
         expr: jangbu_log_unpurged_bytes > 4 * 1024 * 1024 * 1024

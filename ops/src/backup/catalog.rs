@@ -3,6 +3,7 @@
 //! Invariants
 //! * A full backup exists once its record does, which is written last.
 //! * After a full backup, the log can be restored up to the first gap between segments.
+//! * A damaged record takes away one full backup, never the others.
 //! * Field names are JSON keys: a renamed field keeps its key with `#[serde(rename)]`.
 //!
 //! Not here: the format of a segment (`archive/src/backup/segment.rs`).
@@ -14,7 +15,10 @@ use jangbu_archive::backup::{
 use jangbu_raft_store::manifest::{FileInfo, Manifest};
 use serde::{Deserialize, Serialize};
 
-use crate::error::Failure;
+use crate::{
+    error::{Failure, Kind},
+    output,
+};
 
 const FORMAT: u32 = 1;
 
@@ -88,9 +92,10 @@ impl FullBackup {
         repository.put(&self.name(), &json).await
     }
 
-    async fn get(repository: &Repository, name: &str) -> Result<FullBackup, Failure> {
-        let full: FullBackup = serde_json::from_slice(&repository.get(name).await?)
-            .map_err(|error| repository.damaged(name, &error.to_string()))?;
+    /// From a record that is intact. One that this program doesn't understand is an error: `prune` would remove its pieces.
+    fn decode(repository: &Repository, name: &str, record: &[u8]) -> Result<FullBackup, Failure> {
+        let full: FullBackup =
+            serde_json::from_slice(record).map_err(|error| repository.damaged(name, &error.to_string()))?;
         if full.format != FORMAT {
             return Err(repository.damaged(name, &format!("unknown format {}", full.format)));
         }
@@ -121,17 +126,40 @@ pub struct Catalog {
     pub fulls: Vec<FullBackup>,
     /// Archived log segments, in order.
     pub spans: Vec<Span>,
+    pub damaged: Vec<DamagedRecord>,
+}
+
+/// An object among the records of full backups that fails its checksum or authentication.
+pub struct DamagedRecord {
+    pub name: String,
+    message: String,
+}
+
+impl DamagedRecord {
+    /// The log index in its name.
+    pub fn index(&self) -> Option<u64> {
+        self.name.strip_prefix("full/")?.split_once('-')?.0.parse().ok()
+    }
 }
 
 impl Catalog {
     pub async fn read(repository: &Repository) -> Result<Catalog, Failure> {
-        let mut fulls = Vec::new();
-        for name in repository.list("full").await?.keys() {
-            fulls.push(FullBackup::get(repository, name).await?);
+        let (mut fulls, mut damaged) = (Vec::new(), Vec::new());
+        for name in repository.list("full").await?.into_keys() {
+            match repository.get(&name).await {
+                Ok(record) => fulls.push(FullBackup::decode(repository, &name, &record)?),
+                Err(Failure { kind: Kind::Unhealthy, message, .. }) => damaged.push(DamagedRecord { name, message }),
+                Err(failure) => return Err(failure),
+            }
         }
         fulls.sort_by_key(|full| full.last);
         let spans = repository.list("log").await?.keys().filter_map(|name| Span::parse(name)).collect();
-        Ok(Catalog { fulls, spans })
+        Ok(Catalog { fulls, spans, damaged })
+    }
+
+    /// Prints the damaged records, for a command that goes on without them.
+    pub fn warn_of_damage(&self) {
+        self.damaged.iter().for_each(|record| output::note(format!("ignored: {}", record.message)));
     }
 
     pub fn newest(&self) -> Option<&FullBackup> {
@@ -156,6 +184,40 @@ impl Catalog {
     /// The last entry that can be restored from a full backup of entry `index`.
     pub fn restorable_to(&self, index: u64) -> u64 {
         self.segments_after(index).last().map_or(index, |span| span.last)
+    }
+
+    /// The last entry that any object is named after, whether it can be restored or not.
+    pub fn last_archived(&self) -> u64 {
+        let of_fulls = self.fulls.iter().map(|full| full.last.index);
+        let of_damaged = self.damaged.iter().filter_map(DamagedRecord::index);
+        self.spans.iter().map(|span| span.last).chain(of_fulls).chain(of_damaged).max().unwrap_or(0)
+    }
+
+    /// First and last index of each gap after the oldest full backup. What is missing at the end can't be known.
+    pub fn gaps(&self) -> Vec<(u64, u64)> {
+        let index = |full: Option<&FullBackup>| full.map_or(0, |full| full.last.index);
+        let (mut end, newest) = (index(self.fulls.first()), index(self.newest()));
+        let mut gaps = Vec::new();
+        for span in &self.spans {
+            if span.first > end + 1 {
+                gaps.push((end + 1, span.first - 1));
+            }
+            end = end.max(span.last);
+        }
+        if newest > end {
+            gaps.push((end + 1, newest));
+        }
+        gaps
+    }
+
+    /// Damaged records, and gaps that aren't the node's doing. Where it had purged the log, `run` continues after a full backup, so
+    /// such a gap ends with one.
+    pub fn faults(&self) -> Vec<String> {
+        let ends_with_full = |last: u64| self.fulls.iter().any(|full| full.last.index == last);
+        let removed = self.gaps().into_iter().filter(|(_, last)| !ends_with_full(*last));
+        let removed =
+            removed.map(|(first, last)| format!("log: entries {first} to {last} are missing between two segments"));
+        self.damaged.iter().map(|record| record.message.clone()).chain(removed).collect()
     }
 }
 
@@ -184,7 +246,16 @@ mod tests {
     fn catalog(spans: &[(u64, u64)]) -> Catalog {
         let mut spans: Vec<Span> = spans.iter().map(|(first, last)| Span { first: *first, last: *last }).collect();
         spans.sort();
-        Catalog { fulls: Vec::new(), spans }
+        Catalog { fulls: Vec::new(), spans, damaged: Vec::new() }
+    }
+
+    #[test]
+    fn a_segment_that_was_removed_is_a_fault_and_a_log_that_the_node_had_purged_is_not() {
+        let with_fulls = |spans| Catalog { fulls: vec![FullBackup::at(10), FullBackup::at(50)], ..catalog(spans) };
+        let purged = with_fulls(&[(11, 20), (51, 60)]);
+        assert_eq!((purged.gaps(), purged.faults().len()), (vec![(21, 50)], 0));
+        let one_less = with_fulls(&[(11, 20), (31, 60)]);
+        assert_eq!((one_less.gaps(), one_less.faults().len()), (vec![(21, 30)], 1));
     }
 
     #[test]

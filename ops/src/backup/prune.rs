@@ -2,7 +2,7 @@
 //!
 //! Invariants
 //! * Everything from one full backup on is kept: it, newer ones, and the log after it. The newest is always kept.
-//! * Nothing is removed unless every piece of the kept backups exists.
+//! * Nothing is removed unless every piece of the kept backups exists, and no full backup unless they are intact.
 //! * A record is removed before its pieces: after an interruption, every listed backup is still complete.
 //! * A backup that runs at the same time may rely on a piece that is being removed. It checks its pieces after it has stored its
 //!   record, and `prune` checks them after the removal: at least one of the two notices and reports it.
@@ -18,7 +18,7 @@ use serde::Serialize;
 use super::{
     PlaceArguments,
     catalog::{Catalog, FullBackup},
-    megabytes,
+    megabytes, verify,
 };
 use crate::{
     clock::now_ns,
@@ -61,8 +61,7 @@ struct Report {
 
 impl Arguments {
     pub async fn run(self, global: &Global) -> Result<(), Failure> {
-        let repository = self.place.existing()?;
-        repository.existing().await?;
+        let repository = self.place.existing().await?;
         let plan = self.plan(&repository).await?;
         if !self.dry_run {
             plan.carry_out(&repository).await?;
@@ -72,6 +71,7 @@ impl Arguments {
 
     async fn plan(&self, repository: &Repository) -> Result<Plan, Failure> {
         let catalog = Catalog::read(repository).await?;
+        catalog.warn_of_damage();
         let since = self.keep_days.map(|days| now_ns().saturating_sub(u64::from(days) * DAY_NS));
         let Some(first) = first_kept(&catalog.fulls, self.keep, since) else {
             return Err(Failure::new(Kind::Unhealthy, format!("{}: there is no full backup", repository.place()))
@@ -80,12 +80,16 @@ impl Arguments {
         let (pieces, segments) = (repository.list("files").await?, repository.list("log").await?);
         let (old, kept) = catalog.fulls.split_at(first);
         let needed = check_pieces(repository, kept, &pieces)?;
+        if !self.dry_run && !old.is_empty() {
+            read_files(repository, kept).await?;
+        }
         let oldest = kept[0].last.index;
         let is_old = |name: &String| catalog.spans.iter().any(|span| span.last <= oldest && span.name() == *name);
+        let damaged = catalog.damaged.iter().filter(|record| record.index().is_some_and(|index| index < oldest));
         Ok(Plan {
             oldest: kept[0].clone(),
             fulls_kept: kept.len(),
-            fulls: old.iter().map(FullBackup::name).collect(),
+            fulls: old.iter().map(FullBackup::name).chain(damaged.map(|record| record.name.clone())).collect(),
             segments: segments.into_iter().filter(|(name, _)| is_old(name)).collect(),
             pieces: pieces.into_iter().filter(|(name, _)| !needed.contains(name)).collect(),
         })
@@ -123,6 +127,18 @@ fn check_pieces(
         }
     }
     Ok(needed)
+}
+
+/// Fails if a file of these backups is damaged: an older backup may then be the only intact one.
+async fn read_files(repository: &Repository, fulls: &[FullBackup]) -> Result<(), Failure> {
+    let files = verify::files_of(fulls)?;
+    let bar = progress::bar("verifying what is kept", files.len() as u64);
+    for (xxh3_128, bytes) in files {
+        verify::read_file(repository, &xxh3_128, bytes).await?;
+        bar.inc(1);
+    }
+    bar.finish_and_clear();
+    Ok(())
 }
 
 /// Objects to remove, with the sizes of large ones.

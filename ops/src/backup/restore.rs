@@ -7,6 +7,7 @@
 //!
 //! Invariants
 //! * If a digest differs from the recorded one, the restore fails.
+//! * It reaches the wanted moment, or fails: it never stops at a gap unless `--index` names an entry before it.
 //! * A folder under its final name is complete.
 //! * The cluster has a new id, and its audit trail records what it was restored from.
 //!
@@ -122,7 +123,6 @@ impl Restored {
 
 impl Arguments {
     pub async fn run(self, global: &Global) -> Result<(), Failure> {
-        let repository = self.place.existing()?;
         let moment = Moment::of(self.index, self.time);
         let node = NodeInfo {
             peer_address: self.peer_address,
@@ -131,6 +131,7 @@ impl Arguments {
             ..NodeInfo::default()
         };
         interruption::progress(format!("restored so far: {}", work_folder(&self.into)?.display()));
+        let repository = self.place.existing().await?;
         let restored = restore(&repository, moment, &self.into, self.node_id, node).await?;
         output::show(global.output, &restored, text_of)
     }
@@ -146,7 +147,7 @@ fn text_of(restored: &Restored) -> String {
         ("took", format!("{:.1} s", restored.seconds)),
     ]);
     format!(
-        "{pairs}\n\nNext: node_id = {} and data_dir = \"{}\" in its configuration; start jangbud, then\n  jangbu verify --deep\n  jangbu member add PEER --promote      for each further node, with a new id above {} and an empty folder",
+        "{pairs}\n\nNext: node_id = {} and data_dir = \"{}\" in its configuration; start jangbud, then\n  jangbu verify --deep\n  jangbu token list                     tokens that were revoked after that entry are valid again: revoke them\n  jangbu member add PEER --promote      for each further node, with a new id above {} and an empty folder",
         restored.node_id,
         restored.folder.display(),
         restored.node_id
@@ -162,7 +163,6 @@ pub async fn restore(
     node: NodeInfo,
 ) -> Result<Restored, Failure> {
     let began = Instant::now();
-    let marker = repository.existing().await?;
     let plan = Plan::make(repository, moment).await?;
     plan.check_node_id(node_id)?;
     let work = work_folder(into)?;
@@ -171,7 +171,7 @@ pub async fn restore(
     let (at, mark) = restorer.apply_entries().await?;
     let detail = format!(
         "of cluster {} from {} as of entry {}, digest {}",
-        marker.cluster_id,
+        repository.cluster_id(),
         repository.place(),
         at.index,
         mark.digest
@@ -217,6 +217,7 @@ struct Plan {
 impl Plan {
     async fn make(repository: &Repository, moment: Moment) -> Result<Plan, Failure> {
         let catalog = Catalog::read(repository).await?;
+        catalog.warn_of_damage();
         let is_early = |full: &&FullBackup| match moment {
             Moment::End => true,
             Moment::Index(index) => full.last.index <= index,
@@ -228,6 +229,7 @@ impl Plan {
         let spans = catalog.segments_after(full.last.index);
         let end = spans.last().map_or(full.last.index, |span| span.last);
         match moment {
+            Moment::End if catalog.last_archived() > end => return Err(gap(end, catalog.last_archived())),
             Moment::Index(index) if index > end => {
                 return Err(too_late(format!("entry {index} isn't in the backup, which ends at entry {end}")));
             }
@@ -239,8 +241,7 @@ impl Plan {
                     }
                 };
                 if known_to < time {
-                    let known_to = text::timestamp_text(known_to);
-                    return Err(too_late(format!("the backup ends at entry {end}, log time {known_to}")));
+                    return Err(ends_before_time(end, known_to));
                 }
             }
             _ => {}
@@ -270,6 +271,20 @@ fn too_early(repository: &Repository, oldest: Option<&FullBackup>) -> Failure {
         )
         .advise("see what can be restored: jangbu backup list PLACE"),
     }
+}
+
+fn gap(end: u64, last_archived: u64) -> Failure {
+    let why = format!(
+        "the backup has entries up to {last_archived}, but entry {} is missing: nothing after entry {end} can be restored",
+        end + 1
+    );
+    Failure::new(Kind::Unhealthy, why).advise(format!(
+        "look for the missing object in another copy (jangbu backup list PLACE); to give up all later transfers: --index {end}"
+    ))
+}
+
+fn ends_before_time(end: u64, timestamp: u64) -> Failure {
+    too_late(format!("the backup ends at entry {end}, log time {}", text::timestamp_text(timestamp)))
 }
 
 fn too_late(why: String) -> Failure {
@@ -371,7 +386,7 @@ impl Restorer<'_> {
 
     /// Applies log entries up to the wanted moment; then, in memory only, up to the next recorded digest.
     async fn apply_entries(&mut self) -> Result<(LogId, StateMark), Failure> {
-        let standing = self.index();
+        let (standing, standing_time) = (self.index(), self.restoring.mark().at.timestamp);
         let bar = progress::bar("applying entries", self.plan.spans.last().map_or(0, |span| span.last));
         let (mut settled, mut ahead) = (None, 0);
         for span in &self.plan.spans {
@@ -398,17 +413,26 @@ impl Restorer<'_> {
             }
         }
         bar.finish_and_clear();
+        let has_passed_moment = settled.is_some();
         let settled = match settled {
             Some(settled) => settled,
             None => self.settle().await?,
         };
-        match self.plan.moment {
-            // An earlier attempt has restored more.
-            Moment::Index(index) if standing > index => Err(Failure::new(
+        let restored_further = || {
+            Failure::new(
                 Kind::Conflict,
                 format!("{} has been restored to entry {standing} already", self.work.display()),
             )
-            .advise("remove it to start again")),
+            .advise("remove it to start again")
+        };
+        match self.plan.moment {
+            // The plan knows the time of the last segment only if that has a recorded digest.
+            Moment::Time(time) if !has_passed_moment && settled.1.timestamp < time => {
+                Err(ends_before_time(settled.0.index, settled.1.timestamp))
+            }
+            // An earlier attempt has restored more.
+            Moment::Index(index) if standing > index => Err(restored_further()),
+            Moment::Time(time) if standing_time > time => Err(restored_further()),
             _ => Ok(settled),
         }
     }

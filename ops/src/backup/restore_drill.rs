@@ -13,6 +13,7 @@ use serde::Serialize;
 
 use super::{
     PlaceArguments,
+    recorded_end::RecordedEnd,
     restore::{Moment, Restored, restore},
 };
 use crate::{
@@ -49,6 +50,7 @@ pub struct Arguments {
 #[derive(Serialize)]
 struct Report {
     restored: Restored,
+    recorded_to: RecordedEnd,
     started_after_seconds: f64,
     /// Time to read every value and recompute the digest.
     verified_after_seconds: f64,
@@ -61,7 +63,9 @@ struct Report {
 
 impl Arguments {
     pub async fn run(self, global: &Global) -> Result<(), Failure> {
-        let repository = self.place.existing()?;
+        let repository = self.place.existing().await?;
+        // Before the restore: what is recorded by then was stored by then.
+        let recorded = RecordedEnd::ask(global, &repository).await;
         let jangbud = dev::jangbud(self.jangbud.as_deref())?;
         let parent = self.dir.unwrap_or_else(std::env::temp_dir);
         let folder = scratch(&parent)?;
@@ -93,6 +97,7 @@ impl Arguments {
         compare(&restored, &verified)?;
         let report = Report {
             restored,
+            recorded_to: recorded.as_ref().ok().copied().unwrap_or_default(),
             started_after_seconds,
             verified_after_seconds,
             accounts_count: verified.accounts_count,
@@ -101,7 +106,8 @@ impl Arguments {
             values_read_count: verified.values_read_count,
             seconds: began.elapsed().as_secs_f64(),
         };
-        output::show(global.output, &report, text_of)
+        output::show(global.output, &report, text_of)?;
+        recorded?.check(report.restored.log_index)
     }
 }
 
@@ -131,6 +137,7 @@ fn text_of(report: &Report) -> String {
     output::pairs([
         ("restored", format!("entry {}, digest {}", text::grouped(report.restored.log_index), report.restored.digest)),
         ("verified", report.restored.proof()),
+        ("recorded in the cluster", report.recorded_to.to_string()),
         ("restore", format!("{:.1} s", report.restored.seconds)),
         ("start", format!("{:.1} s, until the node was ready", report.started_after_seconds)),
         (

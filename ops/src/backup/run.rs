@@ -8,6 +8,7 @@
 //! * The archived log has no gap as long as the node still has the next entries; otherwise that is reported, and the log continues
 //!   after a new full backup.
 //! * A file's last piece is stored only when the file has the checksum that the node gave for it.
+//! * A piece that is stored already is read and checked before a new full backup relies on it.
 //! * With --follow, a node, a leader or the storage may be away for a while: it retries, and changes to another node.
 //!
 //! Not here: restoring (`restore.rs`).
@@ -20,7 +21,7 @@ use std::{
 use clap::Args;
 use indicatif::ProgressBar;
 use jangbu_archive::backup::{
-    repository::Repository,
+    repository::{Place, Repository},
     segment::{Builder, LogId, StateMark},
 };
 use jangbu_proto::{
@@ -99,9 +100,9 @@ struct Archived {
 
 impl Arguments {
     pub async fn run(self, global: &Global) -> Result<(), Failure> {
-        let repository = self.place.repository()?;
-        let mut source = SnapshotSource::choose(global, read_before(&repository).await?).await?;
-        repository.claim(&source.status.cluster_id).await?;
+        let place = self.place.place()?;
+        let mut source = SnapshotSource::choose(global, read_before(&place).await?).await?;
+        let repository = place.claim(&source.status.cluster_id).await?;
         interruption::progress(format!("what is stored in {} stays, and isn't copied again", repository.place()));
         let mut archiver = LogArchiver {
             repository: &repository,
@@ -122,14 +123,14 @@ impl Arguments {
         if self.follow {
             archiver.record_in_cluster(&source).await;
         }
-        loop {
+        let is_current = loop {
             match archiver.archive_log(&source, &mut shutdown).await {
-                Ok(()) => break,
+                Ok(()) => break true,
                 Err(failure) if is_purged(&failure) && archiver.after < archiver.full => archiver.skip(),
                 Err(failure) if self.follow && is_temporary(&failure) => {
                     archiver.line.suspend(|| output::note(format!("waiting: {failure}")));
                     if shutdown.requested_within(RETRY_INTERVAL).await {
-                        break;
+                        break false;
                     }
                     // Another node may answer by then.
                     if let Ok(chosen) = shutdown.or(SnapshotSource::choose(global, Some(source.status.node_id))).await {
@@ -141,9 +142,12 @@ impl Arguments {
                 }
                 Err(failure) => return Err(failure),
             }
-        }
+        };
         archiver.line.finish_and_clear();
-        archiver.record_in_cluster(&source).await;
+        // The record silences the alert on the backup's age.
+        if is_current {
+            archiver.record_in_cluster(&source).await;
+        }
         // Only a signal ends `--follow`: that is success.
         if !self.follow {
             shutdown.check()?;
@@ -209,11 +213,9 @@ fn text_of(report: &Report) -> String {
 }
 
 /// The node that was read for the newest full backup.
-async fn read_before(repository: &Repository) -> Result<Option<u64>, Failure> {
-    Ok(match repository.marker().await? {
-        None => None,
-        Some(_) => Catalog::read(repository).await?.newest().map(|full| full.node_id),
-    })
+async fn read_before(place: &Place) -> Result<Option<u64>, Failure> {
+    let Some(repository) = place.open().await? else { return Ok(None) };
+    Ok(Catalog::read(&repository).await?.newest().map(|full| full.node_id))
 }
 
 /// Whether a retry can succeed. What was refused is refused again.
@@ -268,17 +270,22 @@ struct Copying<'a> {
 
 impl Copying<'_> {
     async fn file(&mut self, file: &FileInfo, there: &BTreeMap<String, u64>) -> Result<(), Failure> {
-        let is_there = |(piece, bytes): &(u64, u64)| there.get(&name(file, *piece)) == Some(bytes);
-        let count = pieces(file.bytes).take_while(is_there).count() as u64;
+        let (mut count, mut hasher) = (0, Xxh3::new());
+        for (piece, bytes) in pieces(file.bytes).take_while(|(piece, _)| there.contains_key(&name(file, *piece))) {
+            match self.repository.get(&name(file, piece)).await {
+                Ok(stored) => hasher.update(&stored),
+                Err(damage) if damage.kind == Kind::Unhealthy => {
+                    self.bar.suspend(|| output::note(format!("copying it again: {damage}")));
+                    break;
+                }
+                Err(failure) => return Err(failure),
+            }
+            count += 1;
+            self.bar.inc(bytes);
+        }
         if count == pieces(file.bytes).count() as u64 {
-            self.bar.inc(file.bytes);
             return Ok(());
         }
-        let mut hasher = Xxh3::new();
-        for piece in 0..count {
-            hasher.update(&self.repository.get(&name(file, piece)).await?);
-        }
-        self.bar.inc(count * PIECE_BYTES);
         // Pieces of an interrupted attempt may be damaged: then copy the whole file again.
         if self.rest(file, count, hasher).await? || (count > 0 && self.rest(file, 0, Xxh3::new()).await?) {
             return Ok(());
@@ -348,10 +355,16 @@ impl LogArchiver<'_> {
     /// Continues where the archived log ends, if the node still has the next entries.
     async fn resume(&mut self, source: &SnapshotSource, shutdown: &mut Shutdown) -> Result<(), Failure> {
         let catalog = shutdown.or(Catalog::read(self.repository)).await?;
+        self.line.suspend(|| catalog.warn_of_damage());
         let Some(newest) = catalog.newest() else { return Ok(()) };
         self.after = newest.last;
         if let Some(span) = catalog.segments_after(newest.last.index).last() {
-            self.after = super::verify::segment(self.repository, *span).await?.last;
+            match super::verify::segment(self.repository, *span).await {
+                Ok(segment) => self.after = segment.last,
+                // The log is archived again from the full backup on, or a new full backup follows the damage.
+                Err(failure) if failure.kind == Kind::Unhealthy => self.line.suspend(|| output::note(failure.message)),
+                Err(failure) => return Err(failure),
+            }
         }
         match self.archive_log(source, shutdown).await {
             // Reported after the full backup that comes next.
@@ -401,7 +414,10 @@ impl LogArchiver<'_> {
                         return Err(Failure::new(Kind::Unavailable, format!("{}: the log stream ended", source.operator.address)));
                     }
                     Ok(None) => return self.put(&mut segment).await,
-                    Err(status) => return Err(log_failure(&source.operator.address, &status)),
+                    Err(status) => {
+                        self.put(&mut segment).await?;
+                        return Err(log_failure(&source.operator.address, &status));
+                    }
                 },
             }
         }

@@ -16,6 +16,7 @@ use super::{
     PlaceArguments,
     catalog::{Catalog, FullBackup, piece_name, pieces},
     megabytes,
+    recorded_end::RecordedEnd,
 };
 use crate::{
     connection::Global,
@@ -31,6 +32,7 @@ struct Report {
     bytes_read: String,
     /// The last entry that can be restored from the newest full backup.
     restorable_to: u64,
+    recorded_to: RecordedEnd,
     /// Missing entries between segments, as first and last index.
     gaps: Vec<(u64, u64)>,
     /// Missing or damaged objects.
@@ -44,22 +46,23 @@ pub async fn segment(repository: &Repository, span: Span) -> Result<Segment, Fai
 }
 
 pub async fn run(arguments: &PlaceArguments, global: &Global) -> Result<(), Failure> {
-    let repository = arguments.existing()?;
-    repository.existing().await?;
-    let report = read_all(&repository).await?;
+    let repository = arguments.existing().await?;
+    // Before the listing: what is recorded by then was stored by then.
+    let recorded = RecordedEnd::ask(global, &repository).await;
+    let report = read_all(&repository, recorded.as_ref().ok().copied().unwrap_or_default()).await?;
     output::show(global.output, &report, text_of)?;
     match report.faults.len() {
         0 if report.fulls_count == 0 => {
             Err(Failure::new(Kind::Unhealthy, format!("{}: there is no full backup", report.place))
                 .advise("make one: jangbu backup run PLACE"))
         }
-        0 => Ok(()),
+        0 => recorded?.check(report.restorable_to),
         count => Err(Failure::new(Kind::Unhealthy, format!("{count} object(s) are missing or damaged"))
             .advise("make another full backup now, in another place, and find out why this one damages objects")),
     }
 }
 
-async fn read_all(repository: &Repository) -> Result<Report, Failure> {
+async fn read_all(repository: &Repository, recorded_to: RecordedEnd) -> Result<Report, Failure> {
     let catalog = Catalog::read(repository).await?;
     let mut report = Report {
         place: repository.place().to_owned(),
@@ -67,8 +70,9 @@ async fn read_all(repository: &Repository) -> Result<Report, Failure> {
         segments_count: catalog.spans.len(),
         bytes_read: String::new(),
         restorable_to: catalog.newest().map_or(0, |full| catalog.restorable_to(full.last.index)),
-        gaps: gaps(&catalog),
-        faults: removed(&catalog),
+        recorded_to,
+        gaps: catalog.gaps(),
+        faults: catalog.faults(),
     };
     let files = files_of(&catalog.fulls)?;
     let bar = progress::bar("verifying", (files.len() + catalog.spans.len()) as u64);
@@ -93,7 +97,7 @@ async fn read_all(repository: &Repository) -> Result<Report, Failure> {
 }
 
 /// The files of all full backups, each once.
-fn files_of(fulls: &[FullBackup]) -> Result<BTreeSet<(String, u64)>, Failure> {
+pub fn files_of(fulls: &[FullBackup]) -> Result<BTreeSet<(String, u64)>, Failure> {
     let mut files = BTreeSet::new();
     for full in fulls {
         files.extend(full.manifest()?.files.into_iter().map(|file| (file.xxh3_128, file.bytes)));
@@ -101,7 +105,8 @@ fn files_of(fulls: &[FullBackup]) -> Result<BTreeSet<(String, u64)>, Failure> {
     Ok(files)
 }
 
-async fn read_file(repository: &Repository, xxh3_128: &str, bytes: u64) -> Result<(), Failure> {
+/// Reads a file's pieces, and compares its checksum.
+pub async fn read_file(repository: &Repository, xxh3_128: &str, bytes: u64) -> Result<(), Failure> {
     let mut hasher = Xxh3::new();
     for (piece, _) in pieces(bytes) {
         hasher.update(&repository.get(&piece_name(xxh3_128, bytes, piece)).await?);
@@ -112,31 +117,6 @@ async fn read_file(repository: &Repository, xxh3_128: &str, bytes: u64) -> Resul
     Err(repository.damaged(&format!("files/{xxh3_128}-{bytes}"), "its pieces don't match the checksum in its name"))
 }
 
-/// Gaps after the oldest full backup. What is missing at the end can't be known.
-fn gaps(catalog: &Catalog) -> Vec<(u64, u64)> {
-    let index = |full: Option<&FullBackup>| full.map_or(0, |full| full.last.index);
-    let (mut end, newest) = (index(catalog.fulls.first()), index(catalog.newest()));
-    let mut gaps = Vec::new();
-    for span in &catalog.spans {
-        if span.first > end + 1 {
-            gaps.push((end + 1, span.first - 1));
-        }
-        end = end.max(span.last);
-    }
-    if newest > end {
-        gaps.push((end + 1, newest));
-    }
-    gaps
-}
-
-/// Gaps that aren't the node's doing. Where it had purged the log, `run` continues after a full backup, so such a gap
-/// ends with one.
-fn removed(catalog: &Catalog) -> Vec<String> {
-    let ends_with_full = |last: u64| catalog.fulls.iter().any(|full| full.last.index == last);
-    let removed = gaps(catalog).into_iter().filter(|(_, last)| !ends_with_full(*last));
-    removed.map(|(first, last)| format!("log: entries {first} to {last} are missing between two segments")).collect()
-}
-
 fn text_of(report: &Report) -> String {
     let gaps: Vec<String> = report.gaps.iter().map(|(first, last)| format!("{first} to {last}")).collect();
     let mut text = output::pairs([
@@ -145,25 +125,10 @@ fn text_of(report: &Report) -> String {
         ("segments of the log", report.segments_count.to_string()),
         ("read", megabytes(report.bytes_read.parse().unwrap_or(0))),
         ("restorable to entry", text::grouped(report.restorable_to)),
+        ("recorded in the cluster", report.recorded_to.to_string()),
         ("entries not archived", if gaps.is_empty() { "none".into() } else { gaps.join(", ") }),
         ("missing or damaged", report.faults.len().to_string()),
     ]);
     text.extend(report.faults.iter().map(|fault| format!("\n- {fault}")));
     text
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_segment_that_was_removed_is_a_fault_and_a_log_that_the_node_had_purged_is_not() {
-        let spans =
-            |spans: &[(u64, u64)]| spans.iter().map(|(first, last)| Span { first: *first, last: *last }).collect();
-        let fulls = || vec![FullBackup::at(10), FullBackup::at(50)];
-        let purged = Catalog { fulls: fulls(), spans: spans(&[(11, 20), (51, 60)]) };
-        assert_eq!((gaps(&purged), removed(&purged).len()), (vec![(21, 50)], 0));
-        let one_less = Catalog { fulls: fulls(), spans: spans(&[(11, 20), (31, 60)]) };
-        assert_eq!((gaps(&one_less), removed(&one_less).len()), (vec![(21, 30)], 1));
-    }
 }

@@ -61,7 +61,7 @@ const RUNBOOK: &[(&str, &str, &[u8])] = runbook! {
     "JangbuDiskFilling" "JangbuDiskHangs" "JangbuDiskSlow" "JangbuFilesShort" "JangbuInternalErrors"
     "JangbuLeaderChanges" "JangbuLogLinesLost" "JangbuLogNotPurged" "JangbuLogTimeAhead" "JangbuNearCapacity"
     "JangbuNoLeader" "JangbuNodeDown" "JangbuNodeNotReady" "JangbuPaymentsSlow" "JangbuPaymentsStalled"
-    "JangbuQuorumMarginZero"
+    "JangbuLimitReached" "JangbuMemoryShort" "JangbuQuorumMarginZero" "JangbuQuotaFilling"
     "JangbuReplicaBehind" "JangbuReplicasDiffer" "JangbuRestarts" "JangbuSheddingOthers" "JangbuSheddingPayments"
     "JangbuSnapshotRefused" "JangbuUnknownOutcomes"
 };

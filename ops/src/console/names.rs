@@ -5,11 +5,13 @@
 
 use std::{collections::BTreeMap, path::Path};
 
+use jangbu_client::{Client, ClientError};
+use jangbu_ledger::{AccountId, EVENTS_MAX, QueryFilter, TIMESTAMP_MAX};
 use serde::{Deserialize, Serialize};
 
 use crate::{error::Failure, text};
 
-#[derive(Debug, Default, PartialEq, Deserialize, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Names {
     /// Whose days the books have, such as `Asia/Seoul`. Empty: UTC.
@@ -23,7 +25,7 @@ pub struct Names {
     pub accounts: BTreeMap<String, String>,
 }
 
-#[derive(Debug, Default, PartialEq, Deserialize, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Ledger {
     #[serde(default)]
@@ -49,6 +51,29 @@ impl Names {
         })
     }
 
+    /// The names of the ledgers and accounts that a client may read. Codes belong to no ledger, and are all kept.
+    pub async fn readable_by(&self, client: &Client) -> Result<Names, ClientError> {
+        let mut names = self.clone();
+        if may_read(client, 0).await? {
+            return Ok(names);
+        }
+        for number in self.ledgers.keys() {
+            if !may_read(client, number.parse().expect("it was checked at the start")).await? {
+                names.ledgers.remove(number);
+            }
+        }
+        let ids = self.accounts.keys().map(|id| AccountId(id.parse().expect("it was checked at the start")));
+        let ids: Vec<AccountId> = ids.filter(|id| ![AccountId::ZERO, AccountId::MAX].contains(id)).collect();
+        names.accounts.clear();
+        for ids in ids.chunks(EVENTS_MAX) {
+            for account in client.lookup_accounts(ids).await?.value {
+                let id = account.id.0.to_string();
+                names.accounts.extend(self.accounts.get(&id).map(|name| (id.clone(), name.clone())));
+            }
+        }
+        Ok(names)
+    }
+
     fn parse(text: &str) -> Result<Names, String> {
         let mut names: Names = toml::from_str(text).map_err(|error| error.to_string().trim_end().to_owned())?;
         check_zone(&names.time_zone)?;
@@ -72,6 +97,16 @@ impl Names {
         }
         names.accounts = accounts;
         Ok(names)
+    }
+}
+
+/// Whether a client was granted a ledger (0: all), by a query that matches nothing.
+async fn may_read(client: &Client, ledger: u32) -> Result<bool, ClientError> {
+    let filter = QueryFilter { ledger, timestamp_min: TIMESTAMP_MAX, limit: 1, ..QueryFilter::default() };
+    match client.query_transfers(&filter).await {
+        Ok(_) => Ok(true),
+        Err(ClientError::NotAllowed { .. }) => Ok(false),
+        Err(error) => Err(error),
     }
 }
 

@@ -36,6 +36,7 @@ use super::{
 use crate::{
     connection::{self, Global},
     error::{Failure, Kind},
+    nodes,
     verify::replicas,
 };
 
@@ -151,9 +152,9 @@ fn page(method: &Method, path: &str) -> Answer {
 
 /// What this browser may see, and the names of things.
 #[derive(Serialize)]
-struct Session<'a> {
+struct Session {
     version: &'static str,
-    names: &'a Names,
+    names: Names,
     may: Permissions,
 }
 
@@ -196,6 +197,12 @@ impl Console {
         let viewer = self.viewers.find(token)?.ok_or_else(|| {
             Problem::new(StatusCode::UNAUTHORIZED, "sign_in", "a token is needed, as `jangbu token create` shows it")
         })?;
+        // The other calls have every read checked by a node; these two also show what the console itself knows.
+        if matches!(self.viewers, Viewers::Tokens { .. })
+            && (!viewer.is_accepted() || ["session", "status"].contains(&call))
+        {
+            viewer.authenticate().await?;
+        }
         let query = Query::of(head.uri.query().unwrap_or_default());
         let parts: Vec<&str> = call.split('/').collect();
         match (head.method.as_str(), &parts[..]) {
@@ -235,7 +242,7 @@ impl Console {
         }
     }
 
-    async fn session(&self, viewer: &Viewer) -> Result<Session<'_>, Problem> {
+    async fn session(&self, viewer: &Viewer) -> Result<Session, Problem> {
         let client = viewer.reader().await;
         let see_ledger = match &client {
             Ok(_) | Err(ClientError::Unavailable { .. }) => true,
@@ -249,7 +256,22 @@ impl Console {
             }
         });
         let may = Permissions { see_cluster: see_cluster?, see_ledger, see_all_ledgers };
-        Ok(Session { version: env!("CARGO_PKG_VERSION"), names: &self.names, may })
+        Ok(Session { version: env!("CARGO_PKG_VERSION"), names: self.names(viewer, client).await?, may })
+    }
+
+    /// The names of what a viewer may see.
+    async fn names(&self, viewer: &Viewer, reader: Result<Client, ClientError>) -> Result<Names, Problem> {
+        match reader {
+            _ if matches!(self.viewers, Viewers::Own(_)) => Ok(self.names.clone()),
+            Ok(client) => Ok(self.names.readable_by(&client).await?),
+            // An operator reads no account, but sees totals: of every ledger, if it may read the audit trail.
+            Err(ClientError::NotAllowed { .. }) => {
+                let has_all_ledgers = nodes::any(&viewer.global).await?.0.audit(1, 1).await.is_ok();
+                let ledgers = if has_all_ledgers { self.names.ledgers.clone() } else { Default::default() };
+                Ok(Names { time_zone: self.names.time_zone.clone(), ledgers, ..Names::default() })
+            }
+            Err(error) => Err(error.into()),
+        }
     }
 
     async fn verify(&self, viewer: &Viewer) -> Answer {

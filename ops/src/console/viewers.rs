@@ -2,15 +2,19 @@
 //!
 //! Invariants
 //! * Samples and connections belong to one credential, so that no browser sees what another one was allowed to read.
+//! * A token that no node has accepted gets no data, not even the nodes' addresses in an error.
 //! * A cluster that authenticates no one isn't served to others.
 
 use std::{
     collections::HashMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
     time::{Duration, Instant},
 };
 
-use jangbu_client::{Client, ClientError, Consistency};
+use jangbu_client::{Client, ClientError, Consistency, reason};
 use jangbu_ledger::AccountId;
 use jangbu_proto::token::BearerToken;
 use tokio::task::JoinSet;
@@ -21,7 +25,7 @@ use crate::{
     error::Failure,
 };
 
-/// Browsers with tokens of their own, at once. The one that has asked for nothing for the longest time makes room.
+/// Browsers with tokens of their own, at once. A token that wasn't accepted makes room first, then the least recently used.
 const VIEWERS_MAX: usize = 200;
 
 /// The time limit of a call, shorter than people wait.
@@ -43,6 +47,8 @@ pub struct Viewer {
     /// A client of the newest replica, while no quorum is there.
     cut_off: Mutex<Option<(Client, Instant)>>,
     used_at: Mutex<Instant>,
+    /// Whether the last node that answered has accepted the credential.
+    is_accepted: AtomicBool,
 }
 
 pub fn no_authority() -> Failure {
@@ -74,8 +80,8 @@ impl Viewers {
             return Ok(Some(viewer.clone()));
         }
         if known.len() >= VIEWERS_MAX {
-            let idle = known.iter().min_by_key(|(_, viewer)| *lock(&viewer.used_at)).map(|(token, _)| token.clone());
-            if let Some(token) = idle {
+            let idle = known.iter().min_by_key(|(_, viewer)| (viewer.is_accepted(), *lock(&viewer.used_at)));
+            if let Some(token) = idle.map(|(token, _)| token.clone()) {
                 known.remove(&token);
             }
         }
@@ -94,7 +100,30 @@ impl Viewer {
             watch: tokio::sync::Mutex::default(),
             cut_off: Mutex::default(),
             used_at: Mutex::new(Instant::now()),
+            is_accepted: AtomicBool::new(false),
         })
+    }
+
+    pub fn is_accepted(&self) -> bool {
+        self.is_accepted.load(Ordering::Relaxed)
+    }
+
+    /// Asks a node whether the credential is valid, whatever its role. While no node answers, the last answer holds.
+    pub async fn authenticate(&self) -> Result<(), ClientError> {
+        let checked = match check(&self.client.with_consistency(Consistency::Local)).await {
+            Ok(_) => Ok(()),
+            Err(ClientError::NotAllowed { reason, .. }) if reason == reason::ROLE_MISSING => Ok(()),
+            Err(ClientError::NotAllowed { reason, message }) if !reason.is_empty() => {
+                Err(ClientError::NotAllowed { reason, message })
+            }
+            Err(_) if self.is_accepted() => Ok(()),
+            Err(_) => {
+                let message = "no node answers, so the token can't be checked".into();
+                Err(ClientError::Unavailable { reason: String::new(), message })
+            }
+        };
+        self.is_accepted.store(checked.is_ok(), Ordering::Relaxed);
+        checked
     }
 
     /// A client whose reads see every acknowledged write; without a quorum, one of the newest replica that answers.

@@ -21,12 +21,16 @@ use std::{
     time::Duration,
 };
 
+use jangbu_proto::identity::Grant;
 use serde::{Deserialize, Serialize};
 
 use super::process::ProcessHandle;
 use crate::{
     atomic_file,
-    cert::{self, issue::Files},
+    cert::{
+        self,
+        issue::{self, Files},
+    },
     credentials::{self, Credentials, SharedTransport},
     error::{During as _, Failure, Kind},
     operator::Operator,
@@ -56,6 +60,12 @@ pub struct Node {
     /// The HTTP API; absent in clusters that were made before there was one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub api: Option<String>,
+}
+
+impl Node {
+    fn host(&self) -> &str {
+        self.client.rsplit_once(':').map_or(self.client.as_str(), |(host, _)| host)
+    }
 }
 
 /// Options of a new cluster.
@@ -142,7 +152,7 @@ impl LocalCluster {
             }
             _ => {}
         }
-        cert::for_local_cluster(&making, CLUSTER, self.nodes.iter().map(|node| node.id))?;
+        cert::for_local_cluster(&making, CLUSTER, self.nodes.iter().map(|node| (node.id, node.host())))?;
         fs::rename(&making, &certs).during(|| certs.display().to_string())
     }
 
@@ -187,9 +197,18 @@ impl LocalCluster {
         if !certs.exists() {
             return Credentials::default();
         }
-        let own = Files::client(&certs, cert::DEV_CLIENT);
+        self.credentials_with(Files::client(&certs, cert::DEV_CLIENT))
+    }
+
+    /// Issues a certificate that grants no more than this. The cluster must use TLS.
+    pub fn issue_credentials(&self, grant: Grant) -> Result<Credentials, Failure> {
+        let own = issue::client(&self.certs(), grant, issue::Validity { days: 365, renew: false })?;
+        Ok(self.credentials_with(own))
+    }
+
+    fn credentials_with(&self, own: Files) -> Credentials {
         Credentials {
-            ca: Some(Files::client_authority(&certs).certificate),
+            ca: Some(Files::client_authority(&self.certs()).certificate),
             cert: Some(own.certificate),
             key: Some(own.key),
             ..Credentials::default()

@@ -1,15 +1,14 @@
 //! Balances of another operator as CSV files, which `jangbu import` reads: right ones, and ones with errors.
 //!
-//! The numbers of accounts and the codes of transfers are those of the voucher service (`vouchers/`).
+//! The codes of accounts and transfers are those of the voucher service (`vouchers/`).
 
 use std::{
     fmt::Write as _,
     fs,
-    ops::Range,
     path::{Path, PathBuf},
 };
 
-use jangbu_ledger::AccountId;
+use jangbu_ledger::{AccountId, TransferId};
 
 use crate::{
     error::{During as _, Failure},
@@ -25,24 +24,31 @@ const BALANCE: u64 = 300_000;
 /// Few, so that an import leaves time for payments beside it.
 const ROWS_PER_REQUEST: u32 = 500;
 
-pub fn wallet(number: u64) -> AccountId {
-    account(1, number)
+/// A wallet's number and its ids in the ledger, which only the service can derive.
+#[derive(Clone, Copy, Debug)]
+pub struct Wallet {
+    number: u128,
+    account: AccountId,
+    trust_account: AccountId,
+    opening_transfer: TransferId,
 }
 
-pub fn merchant(number: u64) -> AccountId {
-    account(2, number)
-}
+impl Wallet {
+    /// Reads the output of `jangbu-vouchers ids --wallets`. `None`: it is something else.
+    pub fn parse_all(csv: &str) -> Option<Vec<Wallet>> {
+        let rows = csv.strip_prefix("wallet,account_id,trust_account_id,opening_transfer_id\n")?;
+        rows.lines().map(Wallet::parse).collect()
+    }
 
-pub fn is_merchant(account: AccountId) -> bool {
-    account.0 >> 120 == 2
-}
-
-fn cash() -> AccountId {
-    account(3, 1)
-}
-
-fn account(kind: u128, number: u64) -> AccountId {
-    AccountId(kind << 120 | u128::from(number))
+    fn parse(row: &str) -> Option<Wallet> {
+        let mut cells = row.split(',').map(|cell| cell.parse::<u128>().ok());
+        Some(Wallet {
+            number: cells.next()??,
+            account: AccountId(cells.next()??),
+            trust_account: AccountId(cells.next()??),
+            opening_transfer: TransferId(cells.next()??),
+        })
+    }
 }
 
 /// The errors of one file, by what is wrong with them.
@@ -58,27 +64,27 @@ pub struct Planted {
 pub fn write(
     folder: &Path,
     name: &str,
-    wallets: Range<u64>,
+    wallets: &[Wallet],
     has_errors: bool,
 ) -> Result<(import::Arguments, Planted), Failure> {
-    let mut accounts = String::from("id,ledger,code,flags,balance\n");
+    let mut accounts = String::from("id,ledger,code,flags,user_data_128,balance\n");
     let mut transfers = String::from("id,debit_account_id,credit_account_id,amount,ledger,code,user_data_32\n");
-    let (mut planted, first) = (Planted::default(), wallets.start);
-    for (number, line) in wallets.zip(2..) {
-        let (wallet, cash) = (wallet(number), cash());
-        let (mut id, mut amount, mut recorded) = (transfer_id(number), BALANCE.to_string(), BALANCE);
-        match number - first {
+    let mut planted = Planted::default();
+    for (&Wallet { number, account, trust_account, opening_transfer }, index) in wallets.iter().zip(0..) {
+        let (mut id, mut amount, mut recorded) = (opening_transfer, BALANCE.to_string(), BALANCE);
+        match index {
             2 if has_errors => amount = format!("-{BALANCE}"),
             3 if has_errors => amount = "300.000".into(),
-            5 if has_errors => id = transfer_id(first),
-            7 if has_errors => (recorded, planted.balance) = (BALANCE + 1, Some(wallet)),
+            5 if has_errors => id = wallets[0].opening_transfer,
+            7 if has_errors => (recorded, planted.balance) = (BALANCE + 1, Some(account)),
             _ => {}
         }
-        if has_errors && matches!(number - first, 2 | 3 | 5) {
-            planted.lines.push(line);
+        if has_errors && matches!(index, 2 | 3 | 5) {
+            // The header is line 1.
+            planted.lines.push(index + 2);
         }
-        let written = writeln!(accounts, "{wallet},{LEDGER},1,debits_must_not_exceed_credits,{recorded}")
-            .and_then(|()| writeln!(transfers, "{id},{cash},{wallet},{amount},{LEDGER},6,{VALID_UNTIL}"));
+        let written = writeln!(accounts, "{account},{LEDGER},1,debits_must_not_exceed_credits,{number},{recorded}")
+            .and_then(|()| writeln!(transfers, "{id},{trust_account},{account},{amount},{LEDGER},6,{VALID_UNTIL}"));
         written.expect("a string can grow");
     }
     let file = |kind: &str, content: &str| -> Result<PathBuf, Failure> {
@@ -92,8 +98,3 @@ pub fn write(
 
 /// The last day on which the money can be spent.
 const VALID_UNTIL: u32 = 20_310_301;
-
-/// The same each time, so that an import can be repeated. No client draws such an id.
-fn transfer_id(wallet: u64) -> u128 {
-    7 << 120 | u128::from(wallet)
-}

@@ -1,12 +1,18 @@
 //! Compares what people were told about their payments with what the ledger has.
+//!
+//! The service derives the ledger's ids with its secret. The id that a person chose, and the numbers of wallets and merchants, are in
+//! `user_data_128`.
 
 use std::collections::HashMap;
 
 use jangbu_client::{ChangeEvent, Client};
 use serde::Serialize;
 
-use super::{balances, people::Payment};
+use super::people::Payment;
 use crate::{error::Failure, events};
+
+/// The code of a merchant's account.
+const MERCHANT_CODE: u16 = 2;
 
 #[derive(Debug, Default, Serialize)]
 pub struct Books {
@@ -50,16 +56,16 @@ impl Comparison {
 
     fn event(&mut self, event: &ChangeEvent) {
         let transfer = &event.transfer;
-        if !balances::is_merchant(transfer.credit_account_id) {
+        if event.credit_account.code != MERCHANT_CODE {
             return;
         }
-        let Some((payment, times)) = self.payments.get_mut(&transfer.id.0) else {
+        let Some((payment, times)) = self.payments.get_mut(&transfer.user_data_128) else {
             self.books.doubled += 1;
             return;
         };
         *times += 1;
-        let asked = (balances::wallet(payment.wallet), balances::merchant(payment.merchant), payment.amount.into());
-        let made = (transfer.debit_account_id, transfer.credit_account_id, transfer.amount.0);
+        let asked = [payment.wallet, payment.merchant, payment.amount].map(u128::from);
+        let made = [event.debit_account.user_data_128, event.credit_account.user_data_128, transfer.amount.0];
         self.books.altered += u64::from(asked != made);
     }
 
@@ -77,19 +83,15 @@ impl Comparison {
 #[cfg(test)]
 mod tests {
     use jangbu_client::EventKind;
-    use jangbu_ledger::{Account, Amount, Transfer, TransferId};
+    use jangbu_ledger::{Account, Amount, Transfer};
 
     use super::*;
 
     fn event(payment: &Payment) -> ChangeEvent {
-        let transfer = Transfer {
-            id: TransferId(payment.id),
-            debit_account_id: balances::wallet(payment.wallet),
-            credit_account_id: balances::merchant(payment.merchant),
-            amount: Amount(payment.amount.into()),
-            ..Transfer::default()
-        };
-        let (debit_account, credit_account) = (Account::default(), Account::default());
+        let amount = Amount(payment.amount.into());
+        let transfer = Transfer { user_data_128: payment.id, amount, ..Transfer::default() };
+        let account = |code, number: u64| Account { code, user_data_128: number.into(), ..Account::default() };
+        let (debit_account, credit_account) = (account(1, payment.wallet), account(MERCHANT_CODE, payment.merchant));
         ChangeEvent { timestamp: 1, kind: EventKind::SinglePhase, transfer, debit_account, credit_account }
     }
 

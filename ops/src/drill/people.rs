@@ -2,6 +2,7 @@
 //!
 //! An open loop: each request is sent when it is due, however late earlier ones are answered. A phone turns to the other instance of the
 //! service if one can't be reached, with the same id. A request that is answered with "retry later" counts as refused.
+//! This module also stands for the gateway in front of the service: it has the gateway's token, and names each request's actor.
 //!
 //! Invariants
 //! * Latency counts from when a request was due.
@@ -23,7 +24,7 @@ use tokio::time::{sleep_until, timeout_at};
 
 use super::plan::Requests;
 use crate::{
-    http::pool::{Pool, request},
+    http::pool::{Pool, request_with},
     load::open_loop::{Schedule, Step, tally::Tally},
 };
 
@@ -86,13 +87,19 @@ pub struct Experience {
     pub payments: Vec<Payment>,
 }
 
+/// The connections to the instances of the service, and the token that they require.
+struct Gateway {
+    instances: Vec<Pool>,
+    token: String,
+}
+
 pub struct People {
-    instances: Rc<[Pool]>,
+    gateway: Rc<Gateway>,
     requests: Requests,
     count: u64,
     random: SmallRng,
     /// Purchases that can be refunded.
-    purchases: VecDeque<u128>,
+    purchases: VecDeque<Payment>,
     experience: Experience,
 }
 
@@ -112,9 +119,10 @@ enum Answer {
 }
 
 impl People {
-    pub fn new(addresses: &[String], requests: Requests, count: u64) -> People {
+    pub fn new(addresses: &[String], token: String, requests: Requests, count: u64) -> People {
+        let instances = addresses.iter().map(|address| Pool::new(address.clone(), Arc::new(TcpTransport))).collect();
         People {
-            instances: addresses.iter().map(|address| Pool::new(address.clone(), Arc::new(TcpTransport))).collect(),
+            gateway: Rc::new(Gateway { instances, token }),
             requests,
             count,
             random: SmallRng::seed_from_u64(1),
@@ -129,7 +137,7 @@ impl People {
         while began.elapsed() < lasts || !calls.is_empty() {
             while began.elapsed() < lasts && calls.len() < in_flight {
                 let asked = self.next(began.elapsed());
-                calls.push(call(self.instances.clone(), asked, began));
+                calls.push(call(self.gateway.clone(), asked, began));
             }
             if let Some((asked, answer)) = calls.next().await {
                 self.answered(&asked, answer, began.elapsed());
@@ -146,7 +154,7 @@ impl People {
             while let Some(due) = schedule.next_if(|due| *due <= began.elapsed()) {
                 let asked = self.next(due);
                 if calls.len() < IN_FLIGHT_MAX {
-                    calls.push(call(self.instances.clone(), asked, began));
+                    calls.push(call(self.gateway.clone(), asked, began));
                 } else {
                     self.answered(&asked, Answer::Failed("no connection".into()), due);
                 }
@@ -170,17 +178,14 @@ impl People {
             _ if self.purchases.is_empty() => Ask::Purchase,
             _ => Ask::Refund,
         };
-        let id = match ask {
-            Ask::Refund => self.purchases.pop_front().expect("there is one"),
-            _ => id().0,
-        };
-        let payment = Payment {
-            id,
+        let new = Payment {
+            id: id().0,
             wallet: self.random.random_range(1..=self.count),
             merchant: self.random.random_range(1..=MERCHANTS_COUNT),
             amount: self.random.random_range(10..50) * 100,
             is_confirmed: false,
         };
+        let payment = if ask == Ask::Refund { self.purchases.pop_front().expect("there is one") } else { new };
         self.second(due)[ask as usize].offered += 1;
         Asked { ask, payment, due }
     }
@@ -199,7 +204,7 @@ impl People {
             self.experience.payments.push(Payment { is_confirmed: matches!(answer, Answer::Done), ..payment });
         }
         if ask == Ask::Purchase && matches!(answer, Answer::Done) {
-            self.purchases.push_back(payment.id);
+            self.purchases.push_back(payment);
         }
         match answer {
             Answer::Done | Answer::NotAllowed if at - due <= PATIENCE => {
@@ -217,8 +222,11 @@ impl People {
     }
 }
 
-async fn call(instances: Rc<[Pool]>, asked: Asked, began: Instant) -> (Asked, Answer) {
+async fn call(gateway: Rc<Gateway>, asked: Asked, began: Instant) -> (Asked, Answer) {
     let Payment { id, wallet, merchant, amount, .. } = asked.payment;
+    let token = &gateway.token;
+    let fields = format!("host: localhost\r\nauthorization: Bearer {token}\r\nvoucher-actor: person:{wallet}\r\n");
+    let request = |method: &str, path: &str, body: &str| request_with(method, path, &fields, body);
     let request = match asked.ask {
         Ask::Balance => request("GET", &format!("/v1/wallets/{wallet}"), ""),
         Ask::Payment => {
@@ -232,7 +240,7 @@ async fn call(instances: Rc<[Pool]>, asked: Asked, began: Instant) -> (Asked, An
         Ask::Refund => request("POST", &format!("/v1/purchases/{id}/refund"), ""),
     };
     let deadline = (began + asked.due + PATIENCE).into();
-    let answer = match timeout_at(deadline, send(&instances, wallet, &request)).await {
+    let answer = match timeout_at(deadline, send(&gateway.instances, wallet, &request)).await {
         Ok(Ok(200 | 201)) => Answer::Done,
         Ok(Ok(404 | 409 | 422)) => Answer::NotAllowed,
         Ok(Ok(429 | 503)) => Answer::ComeBackLater,

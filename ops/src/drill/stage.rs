@@ -4,20 +4,26 @@
 //!     jangbu-drill/
 //!       cluster.toml, node-1/ …     as with `jangbu dev` (`dev/local_cluster.rs`); nodes 4 and 5 start later
 //!       service-1.log, bank.log …   the output of the other programs, which end with this one
+//!       secret, gateway-token       of the voucher service
 //!       people-accounts.csv …       the balances that are imported
 //! ```
 
 use std::{
     cell::Cell,
     path::PathBuf,
-    process::Stdio,
+    process::{Output, Stdio},
     time::{Duration, Instant},
 };
 
+use jangbu_proto::identity::{Grant, Ledgers, Role};
 use serde::Deserialize;
 use tokio::time::sleep;
 
-use super::{balances, network::Network, people::MERCHANTS_COUNT};
+use super::{
+    balances::{self, LEDGER, Wallet},
+    network::Network,
+    people::MERCHANTS_COUNT,
+};
 use crate::{
     connection::Global,
     credentials::Credentials,
@@ -48,6 +54,10 @@ const SETTLED_MAX: Duration = Duration::from_secs(90);
 /// Requests in progress that a service without overload control takes on.
 const NO_LIMIT: &str = "1000000";
 
+/// Files in the drill's folder.
+const SECRET: &str = "secret";
+const GATEWAY_TOKEN: &str = "gateway-token";
+
 /// The programs, and how they are set.
 pub struct Setting {
     pub dir: PathBuf,
@@ -63,7 +73,10 @@ pub struct Stage<'a> {
     confinement: &'a Confinement,
     services: Vec<Service>,
     bank: String,
-    /// The cluster, for commands.
+    /// For the ledger of the vouchers alone: the service and imports write, the service's audit reads.
+    writer: Credentials,
+    reader: Credentials,
+    /// The cluster, for an operator's commands and checks.
     pub global: Global,
 }
 
@@ -76,7 +89,7 @@ impl<'a> Stage<'a> {
     /// Starts the first nodes, the bank and the service.
     pub async fn set(setting: Setting, confinement: &'a Confinement, global: &Global) -> Result<Stage<'a>, Failure> {
         let network = Network::new(DATA_CENTERS.len())?;
-        let mut settings = vec![("tls.off_beyond_loopback".to_owned(), "true".to_owned())];
+        let mut settings = Vec::new();
         if !setting.has_overload_control {
             settings.push(("limits.overload_control".into(), "false".into()));
         }
@@ -87,22 +100,28 @@ impl<'a> Stage<'a> {
             jangbud: confinement.program.clone(),
             network: "metro",
             settings: &settings,
-            plain: true,
+            plain: false,
         };
         let cluster = LocalCluster::create(&setting.dir, &spec)?;
         let endpoints = cluster.client_addresses()[..FOUNDERS_COUNT].to_vec();
-        let global = Global { endpoints, credentials: Credentials::default(), timeout: TIMEOUT, ..global.clone() };
+        let issue = |name: &str, roles: &[Role], ledgers| {
+            cluster.issue_credentials(Grant { name: name.into(), roles: roles.iter().copied().collect(), ledgers })
+        };
+        let writer = issue("vouchers", &[Role::Writer], Ledgers::Only(vec![LEDGER]))?;
+        let reader = issue("vouchers-audit", &[Role::Reader], Ledgers::Only(vec![LEDGER]))?;
+        let credentials = issue("operator", &[Role::Operator, Role::Auditor], Ledgers::All)?;
+        let global = Global { endpoints, credentials, timeout: TIMEOUT, ..global.clone() };
         let address = |port| format!("127.0.0.1:{port}");
         let ports = free_ports(1 + SERVICES_COUNT).during(|| "looking for free ports".into())?;
         let service = |port: &u16| Service { address: address(*port), process: Cell::new(None) };
         let (bank, services) = (address(ports[0]), ports[1..].iter().map(service).collect());
-        let stage = Stage { setting, cluster, network, confinement, services, bank, global };
+        let stage = Stage { setting, cluster, network, confinement, services, bank, writer, reader, global };
 
         stage.start_nodes(&stage.cluster.nodes[..FOUNDERS_COUNT])?;
         dev::initialize(&stage.cluster, &stage.cluster.nodes[..FOUNDERS_COUNT], TIMEOUT).await?;
         stage.until_ready(&stage.cluster.nodes[..FOUNDERS_COUNT]).await?;
         stage.start_program("bank", &["bank", "--listen", &stage.bank])?;
-        stage.open_accounts().await?;
+        stage.set_up().await?;
         for number in 0..SERVICES_COUNT {
             stage.start_service(number).await?;
         }
@@ -136,11 +155,11 @@ impl Stage<'_> {
     }
 
     async fn start_service(&self, number: usize) -> Result<(), Failure> {
-        let (service, mut endpoints) = (&self.services[number], self.global.endpoints.clone());
-        endpoints.rotate_left(number);
-        let (endpoints, terms) = (endpoints.join(","), self.setting.terms.display().to_string());
-        let mut arguments = vec!["serve", "--endpoints", &endpoints, "--terms", &terms, "--bank", &self.bank];
-        arguments.extend(["--listen", &service.address]);
+        let service = &self.services[number];
+        let (options, token) = (self.options(&self.writer, number), self.path(GATEWAY_TOKEN));
+        let mut arguments = vec!["serve", "--listen", &service.address, "--gateway-token-file", &token];
+        arguments.extend(["--bank", &self.bank]);
+        arguments.extend(options.iter().map(String::as_str));
         if !self.setting.has_overload_control {
             arguments.extend(["--payments-max", NO_LIMIT, "--purchases-max", NO_LIMIT, "--inquiries-max", NO_LIMIT]);
             arguments.push("--no-batching");
@@ -158,40 +177,77 @@ impl Stage<'_> {
         Ok(())
     }
 
+    /// The options that name the cluster, the terms and the secret. The node at index `first` is preferred.
+    fn options(&self, credentials: &Credentials, first: usize) -> Vec<String> {
+        let mut endpoints = self.global.endpoints.clone();
+        endpoints.rotate_left(first);
+        let Credentials { ca, cert, key, .. } = credentials.clone();
+        let (terms, secret) = (Some(self.setting.terms.clone()), Some(self.setting.dir.join(SECRET)));
+        let files = [("ca", ca), ("cert", cert), ("key", key), ("terms", terms), ("secret-file", secret)];
+        let files = files.into_iter().filter_map(|(option, file)| Some(format!("--{option}={}", file?.display())));
+        files.chain([format!("--endpoints={}", endpoints.join(","))]).collect()
+    }
+
     /// Runs the program of the vouchers to its end, and returns its output.
-    async fn run_program(&self, arguments: &[&str]) -> Result<std::process::Output, Failure> {
-        let endpoints = self.global.endpoints.join(",");
+    async fn run_program(&self, arguments: &[&str], options: &[String]) -> Result<Output, Failure> {
         let mut command = tokio::process::Command::new(&self.setting.vouchers);
-        command.args(arguments).args(["--endpoints", &endpoints, "--terms"]).arg(&self.setting.terms);
-        let output = command.stdin(Stdio::null()).kill_on_drop(true).output().await;
+        let output = command.args(arguments).args(options).stdin(Stdio::null()).kill_on_drop(true).output().await;
         output.during(|| self.setting.vouchers.display().to_string())
     }
 
-    async fn open_accounts(&self) -> Result<(), Failure> {
-        let merchants: String = (1..=MERCHANTS_COUNT).map(|number| format!("{number}\n")).collect();
-        let file = self.setting.dir.join("merchants");
-        std::fs::write(&file, merchants).during(|| file.display().to_string())?;
-        let output = self.run_program(&["setup", "--merchants", &file.display().to_string()]).await?;
+    /// The same for a command that must succeed; returns what it printed.
+    async fn prepare(&self, arguments: &[&str], options: &[String]) -> Result<String, Failure> {
+        let output = self.run_program(arguments, options).await?;
         match output.status.success() {
-            true => Ok(()),
-            false => {
-                Err(Failure::general(format!("jangbu-vouchers setup: {}", String::from_utf8_lossy(&output.stderr))))
-            }
+            true => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
+            false => Err(failed(arguments[0], &output)),
         }
+    }
+
+    async fn set_up(&self) -> Result<(), Failure> {
+        for name in [SECRET, GATEWAY_TOKEN] {
+            self.prepare(&["new-secret", &self.path(name)], &[]).await?;
+        }
+        let merchants = self.write_numbers("merchants", MERCHANTS_COUNT)?;
+        self.prepare(&["setup", "--merchants", &merchants], &self.options(&self.writer, 0)).await.map(drop)
+    }
+
+    /// Lets the service derive the ids of the wallets from 1 to `count`.
+    pub async fn wallets(&self, count: u64) -> Result<Vec<Wallet>, Failure> {
+        let numbers = self.write_numbers("wallets", count)?;
+        let csv = self.prepare(&["ids", "--wallets", &numbers], &self.options(&self.reader, 0)).await?;
+        let wallets = Wallet::parse_all(&csv).filter(|wallets| wallets.len() as u64 == count);
+        wallets.ok_or_else(|| Failure::general("jangbu-vouchers ids: the output isn't one row for each wallet"))
+    }
+
+    /// What the service requires of the gateway in front of it.
+    pub fn gateway_token(&self) -> Result<String, Failure> {
+        let path = self.path(GATEWAY_TOKEN);
+        Ok(std::fs::read_to_string(&path).during(|| path.clone())?.trim().into())
+    }
+
+    /// Writes a file with the numbers from 1 to `count`, and returns its path.
+    fn write_numbers(&self, name: &str, count: u64) -> Result<String, Failure> {
+        let (path, numbers): (_, String) = (self.path(name), (1..=count).map(|number| format!("{number}\n")).collect());
+        std::fs::write(&path, numbers).during(|| path.clone())?;
+        Ok(path)
+    }
+
+    fn path(&self, name: &str) -> String {
+        self.setting.dir.join(name).display().to_string()
     }
 }
 
 /// The events of a drill.
 impl Stage<'_> {
-    /// Imports wallets that begin with this number: first a file with errors, of which nothing may be loaded. Returns what is to be said
-    /// about it.
-    pub async fn import(&self, name: &str, first: u64, count: u64, has_errors: bool) -> Result<String, Failure> {
-        let wallets = first..first + count;
+    /// Imports wallets: first a file with errors, of which nothing may be loaded. Returns what is to be said about it.
+    pub async fn import(&self, name: &str, wallets: &[Wallet], has_errors: bool) -> Result<String, Failure> {
+        let importer = Global { credentials: self.writer.clone(), ..self.global.clone() };
         let mut named = String::new();
         if has_errors {
             let (arguments, planted) =
-                balances::write(&self.setting.dir, &format!("{name}-with-errors"), wallets.clone(), true)?;
-            let report = arguments.report_of(&self.global).await?;
+                balances::write(&self.setting.dir, &format!("{name}-with-errors"), wallets, true)?;
+            let report = arguments.report_of(&importer).await?;
             let lines: Vec<u64> = report.rows_refused.iter().map(|row| row.line).collect();
             let balance = planted.balance.map(|account| account.to_string());
             let is_named =
@@ -206,7 +262,7 @@ impl Stage<'_> {
                 format!("{} errors were named before anything was loaded; after their correction, ", lines.len() + 1);
         }
         let (arguments, _) = balances::write(&self.setting.dir, name, wallets, false)?;
-        let report: import::report::Report = arguments.report_of(&self.global).await?;
+        let report: import::report::Report = arguments.report_of(&importer).await?;
         let is_complete = report.loaded.as_ref().is_some_and(import::report::Loaded::is_complete);
         if !is_complete || !report.end_balances_that_differ.is_empty() {
             return Err(Failure::new(
@@ -214,7 +270,7 @@ impl Stage<'_> {
                 format!("the import of {name} isn't complete:\n{}", report.text()),
             ));
         }
-        Ok(format!("{named}{} balances were imported, and agree", crate::text::grouped(count)))
+        Ok(format!("{named}{} balances were imported, and agree", crate::text::grouped(wallets.len() as u64)))
     }
 
     /// Adds two nodes, and makes voters of them in one change.
@@ -283,10 +339,8 @@ impl Stage<'_> {
         }
         let deadline = Instant::now() + SETTLED_MAX;
         loop {
-            let output = self.run_program(&["audit", "--bank", &self.bank]).await?;
-            let audit: Audit = serde_json::from_slice(&output.stdout).map_err(|_| {
-                Failure::general(format!("jangbu-vouchers audit: {}", String::from_utf8_lossy(&output.stderr).trim()))
-            })?;
+            let output = self.run_program(&["audit", "--bank", &self.bank], &self.options(&self.reader, 0)).await?;
+            let audit: Audit = serde_json::from_slice(&output.stdout).map_err(|_| failed("audit", &output))?;
             if audit.breaches.is_empty() || Instant::now() > deadline {
                 return Ok(audit.breaches);
             }
@@ -309,6 +363,10 @@ impl Stage<'_> {
         let nodes: Vec<Node> = self.cluster.nodes.iter().filter(runs).cloned().collect();
         self.until_ready(&nodes).await
     }
+}
+
+fn failed(command: &str, output: &Output) -> Failure {
+    Failure::general(format!("jangbu-vouchers {command}: {}", String::from_utf8_lossy(&output.stderr).trim()))
 }
 
 /// The number of a node's data centre, from 0.

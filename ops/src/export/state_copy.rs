@@ -56,7 +56,7 @@ pub async fn of_cluster(global: &Global, work: &Path, rate: u32) -> Result<State
 
 /// Restores the state from a backup.
 pub async fn of_backup(repository: &Repository, moment: Moment, work: &Path) -> Result<StateCopy, Failure> {
-    let cluster_id = repository.existing().await?.cluster_id;
+    let cluster_id = repository.cluster_id().to_owned();
     let state = restore::restore_state(repository, moment, work, NODE_ID).await?;
     Ok(StateCopy { contents: state.export_reader(), cluster_id, _state: state })
 }

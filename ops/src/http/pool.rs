@@ -24,9 +24,14 @@ const RESPONSE_BYTES_MAX: usize = 64 << 10;
 
 /// The text of a request; `body` may be empty.
 pub fn request(method: &str, path: &str, body: &str) -> String {
+    request_with(method, path, "host: jangbu\r\n", body)
+}
+
+/// The same with other header fields, among them `host`. Each ends with CRLF.
+pub fn request_with(method: &str, path: &str, fields: &str, body: &str) -> String {
     let length = body.len();
     format!(
-        "{method} {path} HTTP/1.1\r\nhost: jangbu\r\ncontent-type: application/json\r\ncontent-length: {length}\r\n\r\n{body}"
+        "{method} {path} HTTP/1.1\r\n{fields}content-type: application/json\r\ncontent-length: {length}\r\n\r\n{body}"
     )
 }
 

@@ -33,11 +33,11 @@ use jangbu_ledger::{
     QueryFilter, Transfer, TransferFlags, TransferId,
 };
 use serde::Serialize;
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::run::{record_progress, request_length, retry};
 use crate::{
     error::{Failure, Kind},
-    ids,
     output::{self, Output},
     progress, text,
 };
@@ -256,7 +256,8 @@ impl Import<'_> {
         let bar = progress::bar("transfers", sums.transfers_count + sums.expiries_count);
         let mut counts = Counts::default();
         let is_linked = |transfer: &Transfer| transfer.flags.contains(TransferFlags::LINKED);
-        let mut requests = Requests::new(history(self.rows()?, self.rows()?), self.options.batch);
+        let mut requests =
+            Requests::new(history(self.rows()?, self.rows()?, salt_of(self.manifest)), self.options.batch);
         while let Some(transfers) = requests.next(is_linked)? {
             let created = retry(self.options.patience, || self.client.create_transfers(&transfers)).await?;
             let results = transfers.iter().zip(&created.results);
@@ -358,6 +359,7 @@ fn refused(what: &str, id: u128, status: &str) -> Failure {
 fn history(
     transfers: impl Iterator<Item = Result<Transfer, Failure>>,
     expiries: impl Iterator<Item = Result<Expiry, Failure>>,
+    salt: u64,
 ) -> impl Iterator<Item = Result<Transfer, Failure>> {
     let (mut transfers, mut expiries) = (transfers.peekable(), expiries.peekable());
     std::iter::from_fn(move || {
@@ -366,7 +368,7 @@ fn history(
             (transfer, expiry) => transfer.is_none() || matches!(expiry, Some(Err(_))),
         };
         match expiry_is_next {
-            true => expiries.next().map(|expiry| expiry.map(|expiry| void(&expiry))),
+            true => expiries.next().map(|expiry| expiry.map(|expiry| void(&expiry, salt))),
             false => transfers.next().map(|transfer| transfer.map(|transfer| imported(&transfer))),
         }
     })
@@ -376,10 +378,15 @@ fn imported(transfer: &Transfer) -> Transfer {
     Transfer { flags: transfer.flags.with(TransferFlags::IMPORTED), timeout: 0, ..*transfer }
 }
 
+/// The high half of the voids' ids. It follows from the files' SHA-256, so a writer can't have chosen an id with it for one of their rows.
+fn salt_of(manifest: &Manifest) -> u64 {
+    xxh3_64(manifest.files.iter().map(|file| file.sha256.as_str()).collect::<String>().as_bytes())
+}
+
 /// Releases what the expiry released, at the same time. Timestamps are unique, so the id is, too.
-fn void(expiry: &Expiry) -> Transfer {
+fn void(expiry: &Expiry, salt: u64) -> Transfer {
     Transfer {
-        id: TransferId(ids::derived("expiry", 0, expiry.timestamp)),
+        id: TransferId(u128::from(salt) << 64 | u128::from(expiry.timestamp)),
         pending_id: expiry.pending_id,
         amount: Amount::ZERO,
         flags: TransferFlags::VOID_PENDING_TRANSFER.with(TransferFlags::IMPORTED),
@@ -428,14 +435,14 @@ mod tests {
         let transfers = [transfer(1, 10), transfer(2, 20), transfer(3, 30)];
         let expiry = |id, timestamp| Expiry { pending_id: TransferId(id), timestamp };
         let expiries = [expiry(1, 25), expiry(3, 99)];
-        let events = history(transfers.into_iter().map(Ok), expiries.into_iter().map(Ok));
+        let events = history(transfers.into_iter().map(Ok), expiries.into_iter().map(Ok), 7);
         let events: Vec<Transfer> = events.collect::<Result<_, _>>().unwrap();
         let seen: Vec<(u64, u128)> = events.iter().map(|event| (event.timestamp, event.pending_id.0)).collect();
         assert_eq!(seen, [(10, 0), (20, 0), (25, 1), (30, 0), (99, 3)]);
         assert!(events.iter().all(|event| event.flags.contains(TransferFlags::IMPORTED) && event.timeout == 0));
         let voids = events.iter().filter(|event| event.flags.contains(TransferFlags::VOID_PENDING_TRANSFER));
         let ids: BTreeSet<TransferId> = voids.map(|event| event.id).collect();
-        assert_eq!(ids.len(), 2, "each has its own id");
+        assert_eq!(ids, [7 << 64 | 25, 7 << 64 | 99].map(TransferId).into(), "each has its own id, of this export");
     }
 
     #[test]

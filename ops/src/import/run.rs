@@ -18,7 +18,7 @@ use std::{
 
 use indicatif::ProgressBar;
 use jangbu_archive::import::plan::{self, EndBalance, File, Plan, Sums};
-use jangbu_client::{Client, ClientError};
+use jangbu_client::{Client, ClientError, reason};
 use jangbu_ledger::{
     Account, AccountFilter, AccountFilterFlags, AccountFlags, AccountId, Balances, CreateAccountStatus, CreateResult,
     CreateTransferStatus, EVENTS_MAX, Transfer, TransferFlags, TransferId,
@@ -125,6 +125,7 @@ async fn send<E: Copy>(
 async fn create_accounts(client: &Client, accounts: &[Account], patience: Duration) -> Result<Vec<Outcome>, Failure> {
     use CreateAccountStatus::{Created, Exists, ExistsWithDifferentFlags, LinkedEventFailed};
     let results = retry(patience, || client.create_accounts(accounts)).await?.results;
+    stop_at_limit(results.iter().map(|result| result.status.code()))?;
     // A chain that exists fails as a whole, and an account may have been closed since.
     let unclear = accounts.iter().zip(&results);
     let unclear = unclear.filter(|(_, result)| matches!(result.status, LinkedEventFailed | ExistsWithDifferentFlags));
@@ -153,6 +154,7 @@ async fn create_transfers(
 ) -> Result<Vec<Outcome>, Failure> {
     use CreateTransferStatus::{Created, Exists, LinkedEventFailed};
     let results = retry(patience, || client.create_transfers(transfers)).await?.results;
+    stop_at_limit(results.iter().map(|result| result.status.code()))?;
     let unclear = transfers.iter().zip(&results).filter(|(_, result)| result.status == LinkedEventFailed);
     let unclear: Vec<TransferId> = unclear.map(|(transfer, _)| transfer.id).collect();
     let found = match unclear.is_empty() {
@@ -169,6 +171,14 @@ async fn create_transfers(
         },
     };
     Ok(transfers.iter().zip(&results).map(outcome).collect())
+}
+
+/// Fails if an event wasn't admitted: transfers that depend on it would burn their ids, and the import couldn't be repeated.
+fn stop_at_limit(mut statuses: impl Iterator<Item = u32>) -> Result<(), Failure> {
+    match statuses.find_map(reason::of_not_admitted) {
+        Some(limit) => Err(connection::failure(ClientError::at_limit(limit))),
+        None => Ok(()),
+    }
 }
 
 /// Whether `found` is the account of the file, apart from what happened to it since.

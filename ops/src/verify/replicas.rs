@@ -58,8 +58,7 @@ pub async fn ask(global: &Global) -> Result<Replicas, Failure> {
         nodes::check_any_answer(&nodes)?;
         let answering: Vec<(String, &nodes::NodeStatus)> =
             nodes.iter().filter_map(|node| Some((node.endpoint.clone(), node.status.as_ref()?))).collect();
-        let newest =
-            answering.iter().map(|(_, status)| *status).max_by_key(|status| (status.term, status.applied_index));
+        let newest = answering.iter().map(|(_, status)| *status).max_by_key(|status| status.recency());
         let newest = newest.expect("some answer");
         let applied = answering.iter().map(|(_, status)| status.applied_index).max().unwrap_or(0);
         // Without traffic no later index is ever reached, so the first attempt uses the current one.

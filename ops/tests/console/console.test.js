@@ -42,8 +42,9 @@ const running = [];
 
 /** Starts a console; returns its address. */
 async function serve(...options) {
-  const credentials = ["--ca", join(folder, "certs/client-authority.crt")];
-  const own = ["--cert", join(folder, "certs/client-dev.crt"), "--key", join(folder, "certs/client-dev.key")];
+  const { JANGBU_CA, JANGBU_CERT, JANGBU_KEY } = credentialsOf("auditor");
+  const credentials = ["--ca", JANGBU_CA];
+  const own = ["--cert", JANGBU_CERT, "--key", JANGBU_KEY];
   const words = [
     "console",
     "--names",
@@ -119,6 +120,9 @@ before(
     mkdirSync(PICTURES, { recursive: true });
     writeFileSync(join(WORK, "names.toml"), NAMES);
     cluster = JSON.parse(jangbu("dev", "start", "--dir", folder, "--timeout", "60s", "-o", "json"));
+    for (const role of ["auditor", "writer", "admin"]) {
+      jangbu("cert", "client", role, "--roles", role, "--ledgers", "all", "--dir", join(folder, "certs"));
+    }
     known = await fill(cluster);
     browser = await chromium.launch({ executablePath: CHROMIUM });
   },
@@ -153,7 +157,7 @@ test("each screen in both languages, while payments are made", { timeout: 5 * DE
     ["load", "--rate", "300", "--duration", "10m", "--ledger", "700", "--accounts", "50"],
     {
       cwd: WORK,
-      env: { ...process.env, JANGBU_ENDPOINTS: cluster.endpoints.join(","), ...credentialsOfCluster() },
+      env: { ...process.env, JANGBU_ENDPOINTS: cluster.endpoints.join(","), ...credentialsOf("writer") },
       stdio: "ignore",
     },
   );
@@ -207,12 +211,13 @@ test("each screen in both languages, while payments are made", { timeout: 5 * DE
   await watched.end();
 });
 
-function credentialsOfCluster() {
+/** Of the client that has this role and no other. */
+function credentialsOf(role) {
   const file = (name) => join(folder, "certs", name);
   return {
     JANGBU_CA: file("client-authority.crt"),
-    JANGBU_CERT: file("client-dev.crt"),
-    JANGBU_KEY: file("client-dev.key"),
+    JANGBU_CERT: file(`client-${role}.crt`),
+    JANGBU_KEY: file(`client-${role}.key`),
   };
 }
 
@@ -393,7 +398,7 @@ test("a token decides what a team's browser sees", async () => {
         cluster.endpoints.join(","),
       ],
       {
-        env: { ...process.env, ...credentialsOfCluster() },
+        env: { ...process.env, ...credentialsOf("admin") },
       },
     );
     return readFileSync(file, "utf8").trim();

@@ -30,6 +30,8 @@ const ASK_A_CLUSTER: &[&str] = &[
     "token create shop --role reader --ledgers all",
     "token list",
     "token revoke shop",
+    "quota show",
+    "quota set accounts 5",
     "member list",
     "member add 127.0.0.1:1",
     "member update 127.0.0.1:1",

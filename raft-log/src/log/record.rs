@@ -1,28 +1,31 @@
 //! The format of one log record: a header, a body, zeros up to the next multiple of 32 bytes.
 //!
 //! ```text
-//!  0 magic u32            4 checksum of the header from byte 8 on, u32
-//!  8 segment u64         16 position u64         24 durable u64
-//! 32 group u32           36 kind u8, zero [u8; 3]
-//! 40 body_bytes u32      44 checksum of the body u32
+//!  0 magic u32            4 group u32            8 checksum of the header, u64
+//! 16 position u64        24 durable u64
+//! 32 body_bytes u32      36 kind u8, zero [u8; 3]
+//! 40 checksum of the body u64
 //! 48 subject    { term u64, node_id u64, index u64 }
 //! 72 committed  { term u64, node_id u64, index u64 }
 //! 96 body
 //! ```
 //!
-//! All integers are little-endian, checksums are CRC-32C. The subject is the log id that the record is about; a vote has 0 or 1 in `index`
-//! for granted or committed; all bits set means none.
+//! All integers are little-endian, checksums are SipHash-1-3 under the log's secret key. The subject is the log id that the record is
+//! about; a vote has 0 or 1 in `index` for granted or committed; all bits set means none.
 //!
 //! Invariants
 //! * A record is valid only in its place: segment, position and group are under its checksum, so what an earlier use of the file left
 //!   behind is never read as new.
+//! * Bytes that a client chose are never taken for a header, or for another record's body, though they remain in reused files and
+//!   recovery searches those: without the key no checksum can be computed.
 //! * `durable` is the position up to which the stream was known to be synced when this record was written, or less.
 //! * Every byte is under a checksum or known to be zero.
 
-use std::{fmt, ops::Range};
+use std::{fmt, hash::Hasher as _, ops::Range};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use jangbu_proto::entry;
+use siphasher::sip::SipHasher13;
 
 use crate::type_config::{LeaderId, LogId, Vote, log_id};
 
@@ -34,7 +37,46 @@ pub const ALIGNMENT: u64 = 32;
 const MAGIC: u32 = u32::from_le_bytes(*b"JBLR");
 
 /// The format of the log's files; in each segment's header.
-const FORMAT_VERSION: u32 = 1;
+const FORMAT_VERSION: u32 = 2;
+
+/// Where a header has its own checksum.
+pub const HEADER_CHECKSUM: Range<usize> = 8..16;
+
+/// The secret key of a log's checksums. Drawn when the log is created; each segment's header has it.
+///
+/// Not a salted CRC: that is linear, so a client could change a body and keep its checksum without knowing the salt.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub struct ChecksumKey([u8; 16]);
+
+impl ChecksumKey {
+    /// Where clients choose bodies, `secret` must be random.
+    pub const fn new(secret: [u8; 16]) -> Self {
+        Self(secret)
+    }
+
+    /// The checksum of a header: of its segment's number and all its other bytes.
+    pub fn of_header(self, segment: u64, header: &[u8; HEADER_BYTES]) -> u64 {
+        self.checksum(segment, &[&header[..HEADER_CHECKSUM.start], &header[HEADER_CHECKSUM.end..]])
+    }
+
+    /// The checksum of a body, given in pieces. It is never that of a header, as no segment has the number 0.
+    pub fn of_body(self, pieces: &[&[u8]]) -> u64 {
+        self.checksum(0, pieces)
+    }
+
+    fn checksum(self, prefix: u64, pieces: &[&[u8]]) -> u64 {
+        let mut hasher = SipHasher13::new_with_key(&self.0);
+        hasher.write(&prefix.to_le_bytes());
+        pieces.iter().for_each(|piece| hasher.write(piece));
+        hasher.finish()
+    }
+}
+
+impl fmt::Debug for ChecksumKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ChecksumKey").finish_non_exhaustive()
+    }
+}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
@@ -111,13 +153,14 @@ impl From<Vote> for LogIdOrVote {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Header {
+    /// Under the checksum, but not stored.
     pub segment: u64,
     pub position: u64,
     pub durable: u64,
     pub group: u32,
     pub kind: Kind,
     pub body_bytes: u32,
-    pub body_checksum: u32,
+    pub body_checksum: u64,
     pub subject: LogIdOrVote,
     pub committed: LogIdOrVote,
 }
@@ -138,8 +181,8 @@ impl Body {
         self.header().len() + self.payload.len()
     }
 
-    pub(super) fn checksum(&self) -> u32 {
-        crc32c::crc32c_append(crc32c::crc32c(self.header()), &self.payload)
+    pub(super) fn checksum(&self, key: ChecksumKey) -> u64 {
+        key.of_body(&[self.header(), &self.payload[..]])
     }
 }
 
@@ -149,21 +192,21 @@ pub fn record_bytes(body_bytes: usize) -> u64 {
 }
 
 impl Header {
-    pub fn encode(&self) -> [u8; HEADER_BYTES] {
+    pub fn encode(&self, key: ChecksumKey) -> [u8; HEADER_BYTES] {
         let mut bytes = [0; HEADER_BYTES];
-        let mut rest = &mut bytes[8..];
-        rest.put_u64_le(self.segment);
+        let mut rest = &mut bytes[..];
+        rest.put_u32_le(MAGIC);
+        rest.put_u32_le(self.group);
+        rest.put_bytes(0, HEADER_CHECKSUM.len());
         rest.put_u64_le(self.position);
         rest.put_u64_le(self.durable);
-        rest.put_u32_le(self.group);
-        rest.put_u32_le(self.kind as u32);
         rest.put_u32_le(self.body_bytes);
-        rest.put_u32_le(self.body_checksum);
+        rest.put_u32_le(self.kind as u32);
+        rest.put_u64_le(self.body_checksum);
         self.subject.put(&mut rest);
         self.committed.put(&mut rest);
-        let checksum = crc32c::crc32c(&bytes[8..]);
-        bytes[..4].copy_from_slice(&MAGIC.to_le_bytes());
-        bytes[4..8].copy_from_slice(&checksum.to_le_bytes());
+        let checksum = key.of_header(self.segment, &bytes);
+        bytes[HEADER_CHECKSUM].copy_from_slice(&checksum.to_le_bytes());
         bytes
     }
 
@@ -211,32 +254,37 @@ impl<'a> ParsedRecord<'a> {
 }
 
 /// Parses the header of the record at `position`, without a look at its body.
-pub fn parse_header(bytes: &[u8], segment: u64, position: u64, group: u32) -> Result<Header, RecordError> {
-    let mut rest = bytes.get(..HEADER_BYTES).ok_or(RecordError::NoRecord)?;
+pub fn parse_header(
+    bytes: &[u8],
+    key: ChecksumKey,
+    segment: u64,
+    position: u64,
+    group: u32,
+) -> Result<Header, RecordError> {
+    let bytes = bytes.first_chunk::<HEADER_BYTES>().ok_or(RecordError::NoRecord)?;
+    let mut rest = &bytes[..];
     if rest.get_u32_le() != MAGIC {
         return Err(RecordError::NoRecord);
     }
-    let checksum = rest.get_u32_le();
-    if crc32c::crc32c(rest) != checksum {
+    let (its_group, checksum) = (rest.get_u32_le(), rest.get_u64_le());
+    if key.of_header(segment, bytes) != checksum {
         return Err(RecordError::Header("its checksum does not match"));
     }
     let header = Header {
-        segment: rest.get_u64_le(),
+        segment,
+        group: its_group,
         position: rest.get_u64_le(),
         durable: rest.get_u64_le(),
-        group: rest.get_u32_le(),
+        body_bytes: rest.get_u32_le(),
         kind: u8::try_from(rest.get_u32_le())
             .ok()
             .and_then(Kind::from_code)
             .ok_or(RecordError::Header("unknown kind"))?,
-        body_bytes: rest.get_u32_le(),
-        body_checksum: rest.get_u32_le(),
+        body_checksum: rest.get_u64_le(),
         subject: LogIdOrVote::get(&mut rest),
         committed: LogIdOrVote::get(&mut rest),
     };
     match header {
-        // Left behind by an earlier use of the file.
-        Header { segment: other, .. } if other != segment => Err(RecordError::NoRecord),
         Header { position: other, .. } if other != position => {
             Err(RecordError::Header("it belongs to another position"))
         }
@@ -246,18 +294,25 @@ pub fn parse_header(bytes: &[u8], segment: u64, position: u64, group: u32) -> Re
 }
 
 /// Parses the record at `position`; `bytes` begins there and may be longer.
-pub fn parse(bytes: &[u8], segment: u64, position: u64, group: u32) -> Result<ParsedRecord<'_>, RecordError> {
-    let header = parse_header(bytes, segment, position, group)?;
+pub fn parse(
+    bytes: &[u8],
+    key: ChecksumKey,
+    segment: u64,
+    position: u64,
+    group: u32,
+) -> Result<ParsedRecord<'_>, RecordError> {
+    let header = parse_header(bytes, key, segment, position, group)?;
     let bytes = bytes.get(..record_bytes(header.body_bytes as usize) as usize).ok_or(RecordError::Body)?;
     let found = ParsedRecord { header, bytes };
     let padding = &bytes[found.body_range().end..];
-    let whole = crc32c::crc32c(found.body()) == found.header.body_checksum && padding.iter().all(|byte| *byte == 0);
+    let whole = key.of_body(&[found.body()]) == found.header.body_checksum && padding.iter().all(|byte| *byte == 0);
     whole.then_some(found).ok_or(RecordError::Body)
 }
 
 /// The body of a segment's first record; with it, the segments before can be removed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SegmentHeader {
+    pub key: ChecksumKey,
     pub vote: Option<Vote>,
     pub purged: Option<LogId>,
     /// The index that the next entry must have; `None` if any will do.
@@ -265,16 +320,23 @@ pub struct SegmentHeader {
 }
 
 impl SegmentHeader {
-    pub const BYTES: usize = 64;
+    pub const BYTES: usize = 80;
 
     pub fn encode(&self) -> Bytes {
         let mut bytes = BytesMut::with_capacity(Self::BYTES);
         bytes.put_u32_le(FORMAT_VERSION);
         bytes.put_u32_le(0);
+        bytes.put_slice(&self.key.0);
         LogIdOrVote::of_vote(self.vote).put(&mut bytes);
         LogIdOrVote::of(self.purged).put(&mut bytes);
         bytes.put_u64_le(self.next.unwrap_or(u64::MAX));
         bytes.freeze()
+    }
+
+    /// The key that a segment's first bytes claim, unchecked: the checksums of that record are computed with it. No client's bytes
+    /// ever lie there.
+    pub(super) fn claimed_key(record: &[u8]) -> ChecksumKey {
+        ChecksumKey(record[HEADER_BYTES + 8..][..16].try_into().expect("sixteen bytes"))
     }
 
     /// `Err` with the version if this program doesn't know it.
@@ -284,15 +346,18 @@ impl SegmentHeader {
             return Err(version);
         }
         bytes.advance(4);
+        let key = ChecksumKey(bytes.get_u128().to_be_bytes());
         let (vote, purged) = (LogIdOrVote::get(&mut bytes).vote(), LogIdOrVote::get(&mut bytes).log_id());
         let next = bytes.get_u64_le();
-        Ok(Self { vote, purged, next: (next != u64::MAX).then_some(next) })
+        Ok(Self { key, vote, purged, next: (next != u64::MAX).then_some(next) })
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const KEY: ChecksumKey = ChecksumKey::new([1; 16]);
 
     fn sample(body: &Body) -> Vec<u8> {
         let header = Header {
@@ -302,11 +367,11 @@ mod tests {
             group: 0,
             kind: Kind::Entry,
             body_bytes: body.len() as u32,
-            body_checksum: body.checksum(),
+            body_checksum: body.checksum(KEY),
             subject: log_id(2, 1, 9).into(),
             committed: LogIdOrVote::NONE,
         };
-        let mut bytes = [&header.encode()[..], body.header(), &body.payload].concat();
+        let mut bytes = [&header.encode(KEY)[..], body.header(), &body.payload].concat();
         bytes.resize(record_bytes(body.len()) as usize, 0);
         bytes
     }
@@ -315,7 +380,7 @@ mod tests {
     fn a_record_reads_back_as_it_was_written() {
         let body = Body { header: Some([7; 32]), payload: Bytes::from_static(b"payload") };
         let bytes = sample(&body);
-        let found = parse(&bytes, 3, 640, 0).unwrap();
+        let found = parse(&bytes, KEY, 3, 640, 0).unwrap();
         assert_eq!(found.header.subject.log_id(), Some(log_id(2, 1, 9)));
         assert_eq!(found.header.committed.log_id(), None);
         assert_eq!(found.body(), [&[7; 32][..], b"payload"].concat());
@@ -328,26 +393,42 @@ mod tests {
         for bit in 0..bytes.len() * 8 {
             let mut bytes = bytes.clone();
             bytes[bit / 8] ^= 1 << (bit % 8);
-            assert!(parse(&bytes, 3, 640, 0).is_err(), "bit {bit}");
+            assert!(parse(&bytes, KEY, 3, 640, 0).is_err(), "bit {bit}");
         }
     }
 
     #[test]
     fn a_record_is_invalid_in_any_other_place() {
         let bytes = sample(&Body::default());
-        assert!(parse(&bytes, 3, 640, 0).is_ok());
-        assert_eq!(parse(&bytes, 4, 640, 0).unwrap_err(), RecordError::NoRecord, "an earlier use of the file");
-        assert!(matches!(parse(&bytes, 3, 672, 0), Err(RecordError::Header(_))));
-        assert!(matches!(parse(&bytes, 3, 640, 1), Err(RecordError::Header(_))));
-        assert_eq!(parse(&bytes[..64], 3, 640, 0).unwrap_err(), RecordError::NoRecord);
+        assert!(parse(&bytes, KEY, 3, 640, 0).is_ok());
+        assert!(matches!(parse(&bytes, KEY, 4, 640, 0), Err(RecordError::Header(_))), "an earlier use of the file");
+        assert!(matches!(parse(&bytes, KEY, 3, 672, 0), Err(RecordError::Header(_))));
+        assert!(matches!(parse(&bytes, KEY, 3, 640, 1), Err(RecordError::Header(_))));
+        assert_eq!(parse(&bytes[..64], KEY, 3, 640, 0).unwrap_err(), RecordError::NoRecord);
+    }
+
+    #[test]
+    fn a_record_is_invalid_under_any_other_key() {
+        assert!(parse_header(&sample(&Body::default()), ChecksumKey::new([2; 16]), 3, 640, 0).is_err());
+        assert_eq!(format!("{KEY:?}"), "ChecksumKey { .. }");
+    }
+
+    /// A torn write can leave a client's earlier bytes behind a new header.
+    #[test]
+    fn another_body_with_the_same_crc_is_noticed() {
+        const CRC_POLYNOMIAL: [u8; 5] = [0xf1, 0x76, 0xec, 0x05, 0x01];
+        let mut bytes = sample(&Body { header: None, payload: Bytes::from_static(&[0; 5]) });
+        assert_eq!(crc32c::crc32c(&[0; 5]), crc32c::crc32c(&CRC_POLYNOMIAL));
+        bytes[HEADER_BYTES..][..5].copy_from_slice(&CRC_POLYNOMIAL);
+        assert_eq!(parse(&bytes, KEY, 3, 640, 0).unwrap_err(), RecordError::Body);
     }
 
     #[test]
     fn a_segment_header_reads_back_as_it_was_written() {
         let vote = Vote { leader_id: LeaderId { term: 4, node_id: 2 }, committed: true };
         for head in [
-            SegmentHeader { vote: None, purged: None, next: None },
-            SegmentHeader { vote: Some(vote), purged: Some(log_id(1, 2, 3)), next: Some(17) },
+            SegmentHeader { key: KEY, vote: None, purged: None, next: None },
+            SegmentHeader { key: KEY, vote: Some(vote), purged: Some(log_id(1, 2, 3)), next: Some(17) },
         ] {
             assert_eq!(SegmentHeader::parse(&head.encode()), Ok(head));
         }

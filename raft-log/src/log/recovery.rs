@@ -29,6 +29,7 @@
 //! * What was acknowledged is recovered, or recovery fails.
 //! * Nothing is cut off unless two reads agree on it, and nothing is written back that was not verified as it was read.
 //! * What was cut off never reappears: the records behind an invalid one are overwritten before anything new is written there.
+//! * No bytes that a client chose, in current or earlier bodies, change what is recovered (`testing/hostile_bodies.rs`).
 //! * What is recovered is durable before it is used.
 //! * The cost is bounded by the log that was not purged.
 
@@ -45,8 +46,8 @@ use super::{
     cache::Cache,
     index::{EntryLocation, Index},
     record::{
-        ALIGNMENT, Body, HEADER_BYTES, Header, Kind, LogIdOrVote, ParsedRecord, RecordError, SegmentHeader, parse,
-        parse_header, record_bytes,
+        ALIGNMENT, Body, ChecksumKey, HEADER_BYTES, Header, Kind, LogIdOrVote, ParsedRecord, RecordError,
+        SegmentHeader, parse, parse_header, record_bytes,
     },
     segment::{self, Name, Segment, Spares},
     sync_times::SyncTimes,
@@ -69,13 +70,13 @@ pub(super) fn open(
     blocking: Arc<dyn Blocking>,
     fatal: Fatal,
 ) -> Result<Arc<Log>, StoreError> {
-    let LogSetup { dir, group, config, must_exist } = setup;
+    let LogSetup { dir, group, config, must_exist, new_key } = setup;
     let folder = Folder { vfs: &*vfs, dir: &dir, group };
     create_dir_durable(&*vfs, &dir).map_err(|error| StoreError::io("make the log's folder", &dir, error))?;
     let listing = folder.list()?;
     let recovered = match folder.repair(folder.scan_and_confirm(&listing, must_exist)?)? {
         Some(recovered) => recovered,
-        None => folder.begin(config.segment_bytes)?,
+        None => folder.begin(new_key, config.segment_bytes)?,
     };
     folder.remove(&listing, &recovered.segments)?;
 
@@ -165,8 +166,8 @@ pub fn replace_entry(vfs: &dyn Vfs, dir: &Path, group: u32, entry: &Entry) -> Re
         (LogIdOrVote::from(entry.log_id), body.len()),
         "only an entry of the same log id and length leaves the records behind it where they are"
     );
-    let new = Header { body_checksum: body.checksum(), ..old };
-    let record = [&new.encode()[..], body.header(), &body.payload].concat();
+    let new = Header { body_checksum: body.checksum(file.key), ..old };
+    let record = [&new.encode(file.key)[..], body.header(), &body.payload].concat();
     image.bytes[offset as usize..][..record.len()].copy_from_slice(&record);
     replace_file(vfs, &file.path, &image.bytes).map_err(|error| StoreError::io("replace", &file.path, error))
 }
@@ -221,6 +222,8 @@ struct SegmentFile {
     path: PathBuf,
     /// The position of its first byte, from its header; `None` if it has no valid one.
     head: Option<u64>,
+    /// From its header; unchecked if that is invalid.
+    key: ChecksumKey,
 }
 
 impl SegmentFile {
@@ -349,15 +352,16 @@ impl Folder<'_> {
         let mut bytes = vec![0; record_bytes(SegmentHeader::BYTES) as usize];
         let read = self.vfs.open(&path, OpenMode::Read).and_then(|file| file.read_at(&mut bytes, 0));
         read.map_err(|error| StoreError::io("read", &path, error))?;
+        let key = SegmentHeader::claimed_key(&bytes);
         let head = claimed_position(&bytes)
-            .and_then(|start| parse(&bytes, sequence, start, self.group).ok())
+            .and_then(|start| parse(&bytes, key, sequence, start, self.group).ok())
             .filter(|found| found.header.kind == Kind::SegmentHeader);
         if let Some(Err(version)) = head.as_ref().map(|found| SegmentHeader::parse(found.body())) {
             let reason = format!("unknown log format {version}; run the version that wrote it, or a newer one");
             return Err(StoreError::Refused { path, reason });
         }
         let head = head.map(|found| found.header.position);
-        Ok(SegmentFile { sequence, path, head })
+        Ok(SegmentFile { sequence, path, head, key })
     }
 
     /// Reads a segment into `bytes`: reused memory is cheaper than new memory.
@@ -380,7 +384,10 @@ impl Folder<'_> {
         must_exist: bool,
     ) -> Result<Option<SegmentFile>, StoreError> {
         let Some(place) = files.iter().position(|file| file.head.is_none()) else { return Ok(None) };
-        let (older, headless) = files.split_at(place);
+        let (older, headless) = files.split_at_mut(place);
+        if let Some(before) = older.last() {
+            headless[0].key = before.key;
+        }
         let beyond = self.look_beyond(&self.load(&headless[0], Vec::new())?, 0);
         let durable_before = match older.last() {
             Some(before) => before.start() + self.first_bad(&self.load(before, Vec::new())?),
@@ -404,7 +411,7 @@ impl Folder<'_> {
 
     fn parse<'a>(&self, image: &'a Image<'_>, offset: u64) -> Result<ParsedRecord<'a>, RecordError> {
         let bytes = image.bytes.get(offset as usize..).unwrap_or_default();
-        parse(bytes, image.file.sequence, image.file.start() + offset, self.group)
+        parse(bytes, image.file.key, image.file.sequence, image.file.start() + offset, self.group)
     }
 
     /// Replays one segment; returns the position where it ends. All but the newest must reach the `next` one's start.
@@ -442,7 +449,8 @@ impl Folder<'_> {
         }
     }
 
-    /// Searches for valid headers of this segment's records behind `offset`, where there is no valid record.
+    /// Searches for valid headers of this segment's records behind `offset`, where there is no valid record. Most of what lies
+    /// there was chosen by clients, who can't forge a header without the key.
     fn look_beyond(&self, image: &Image<'_>, offset: u64) -> Beyond {
         let mut beyond = Beyond { durable: 0, end: offset };
         let mut offset = offset as usize;
@@ -450,12 +458,11 @@ impl Folder<'_> {
             let bytes = &image.bytes[offset..];
             let position = claimed_position(bytes).unwrap_or(u64::MAX);
             let in_place = image.file.head.is_none_or(|start| start + offset as u64 == position);
-            match in_place.then(|| parse_header(bytes, image.file.sequence, position, self.group)) {
+            match in_place.then(|| parse_header(bytes, image.file.key, image.file.sequence, position, self.group)) {
                 Some(Ok(header)) => {
                     beyond.durable = beyond.durable.max(header.durable);
                     beyond.end = beyond.end.max(offset as u64 + record_bytes(header.body_bytes as usize));
-                    // A valid record's body is not searched: a client chose its bytes.
-                    let whole = parse(bytes, image.file.sequence, position, self.group).is_ok();
+                    let whole = parse(bytes, image.file.key, image.file.sequence, position, self.group).is_ok();
                     offset +=
                         if whole { record_bytes(header.body_bytes as usize) as usize } else { ALIGNMENT as usize };
                 }
@@ -498,17 +505,17 @@ impl Folder<'_> {
 
     fn open(&self, segment: SegmentFile) -> Result<Arc<Segment>, StoreError> {
         let start = segment.start();
-        let SegmentFile { sequence, path, .. } = segment;
+        let SegmentFile { sequence, path, key, .. } = segment;
         let file = self.vfs.open(&path, OpenMode::Write).map_err(|error| StoreError::io("open", &path, error))?;
-        Ok(Arc::new(Segment { sequence, start, path, file }))
+        Ok(Arc::new(Segment { sequence, start, key, path, file }))
     }
 
     /// Creates the first segment, durable when this returns.
-    fn begin(&self, segment_bytes: u64) -> Result<Recovered, StoreError> {
-        let segment = segment::create(self.vfs, self.dir, None, 1, 0, segment_bytes)?;
+    fn begin(&self, key: ChecksumKey, segment_bytes: u64) -> Result<Recovered, StoreError> {
+        let segment = segment::create(self.vfs, self.dir, None, 1, 0, key, segment_bytes)?;
         let filled = segment::fill(&*segment.file, segment_bytes);
         filled.map_err(|error| StoreError::io("fill a log segment", &segment.path, error))?;
-        let payload = SegmentHeader { vote: None, purged: None, next: None }.encode();
+        let payload = SegmentHeader { key, vote: None, purged: None, next: None }.encode();
         let body = Body { header: None, payload };
         let header = Header {
             segment: 1,
@@ -517,11 +524,11 @@ impl Folder<'_> {
             group: self.group,
             kind: Kind::SegmentHeader,
             body_bytes: body.len() as u32,
-            body_checksum: body.checksum(),
+            body_checksum: body.checksum(key),
             subject: LogIdOrVote::NONE,
             committed: LogIdOrVote::NONE,
         };
-        let written = segment.file.write_all_at(&[&header.encode()[..], &body.payload].concat(), 0);
+        let written = segment.file.write_all_at(&[&header.encode(key)[..], &body.payload].concat(), 0);
         written.map_err(|error| StoreError::io("write", &segment.path, error))?;
         segment.sync()?;
         Ok(Recovered { segments: vec![Arc::new(segment)], replay: Replay::default(), end: header.end() })
@@ -580,7 +587,7 @@ impl Replay {
             self.index = Index::new(head.next, head.purged);
             return Ok(());
         }
-        let here = SegmentHeader { vote: self.vote, purged: self.index.purged(), next: self.index.next() };
+        let here = SegmentHeader { vote: self.vote, purged: self.index.purged(), next: self.index.next(), ..head };
         (head == here)
             .then_some(())
             .ok_or_else(|| format!("the segment's header is {head:?}, the records before it give {here:?}"))

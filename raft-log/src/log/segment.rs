@@ -1,7 +1,7 @@
 //! Segment files: creates, names and reuses them.
 //!
 //! ```text
-//! 000000000007.log       the seventh segment ever; its number is in each of its records
+//! 000000000007.log       the seventh segment ever; its number is under the checksum of each of its records
 //! spare-000000000003     prepared for reuse: zeros, or an older segment that was purged
 //! ```
 //!
@@ -9,7 +9,7 @@
 //! allocated already, so a sync doesn't wait for the file system's own journal.
 //!
 //! Invariants
-//! * A number is used once. Records contain their segment's number, so a reused file's old records are never taken for new ones.
+//! * A number is used once. Checksums cover the segment's number, so a reused file's old records are never taken for new ones.
 //! * A name is durable before anything is written into the file.
 //! * A file that is being read is not reused.
 
@@ -19,7 +19,7 @@ use std::{
     sync::Arc,
 };
 
-use super::Log;
+use super::{Log, record::ChecksumKey};
 use crate::{
     blocking::Lane,
     error::StoreError,
@@ -33,6 +33,8 @@ pub(crate) struct Segment {
     pub(super) sequence: u64,
     /// The position of the file's first byte.
     pub(super) start: u64,
+    /// The same for all segments of a log.
+    pub(super) key: ChecksumKey,
     pub(super) path: PathBuf,
     pub(super) file: Box<dyn VfsFile>,
 }
@@ -83,6 +85,7 @@ pub(super) fn create(
     spare: Option<PathBuf>,
     sequence: u64,
     start: u64,
+    key: ChecksumKey,
     segment_bytes: u64,
 ) -> Result<Segment, StoreError> {
     let path = segment_path(dir, sequence);
@@ -101,7 +104,7 @@ pub(super) fn create(
         Ok(file)
     };
     let file = make().map_err(|error| StoreError::io("make a log segment", &path, error))?;
-    Ok(Segment { sequence, start, path, file })
+    Ok(Segment { sequence, start, key, path, file })
 }
 
 impl Spares {

@@ -186,11 +186,11 @@ impl SegmentWriter {
             group,
             kind: record.kind,
             body_bytes: record.body.len() as u32,
-            body_checksum: record.body.checksum(),
+            body_checksum: record.body.checksum(self.current.key),
             subject: record.subject,
             committed: record.committed,
         };
-        self.gather.push(&header.encode(), record.position, &record.body);
+        self.gather.push(&header.encode(self.current.key), record.position, &record.body);
     }
 
     /// Writes everything that was staged, in one call. A page that it begins is filled up with zeros: to write a part of one that isn't
@@ -315,7 +315,8 @@ impl Log {
         writer.sync(head.position)?;
         let spare = self.spares().take();
         let bytes = self.config.segment_bytes;
-        let next = segment::create(&*self.vfs, &self.dir, spare, head.segment, head.position, bytes)?;
+        let next =
+            segment::create(&*self.vfs, &self.dir, spare, head.segment, head.position, writer.current.key, bytes)?;
         writer.current = Arc::new(next);
         writer.spare_wanted = false;
         self.memory().segments.push(writer.current.clone());

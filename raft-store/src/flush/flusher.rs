@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use jangbu_ledger::{Frozen, JournalEvent, TransferId};
+use jangbu_ledger::{Frozen, HashKey, JournalEvent, TransferId};
 use jangbu_raft_log::error::StoreError;
 use prost::Message as _;
 
@@ -15,11 +15,11 @@ use crate::{
     flushed_state::FlushedState,
     journal::{self, raise_floor},
     runs::{
-        BURNT, Catalogue, Pair, RunKind, RunWriter, SideKey, history_key, id_key,
+        BURNT, Catalogue, Pair, RunKind, RunWriter, SideKey, history_key,
         merge::{Merges, delete_between},
         pair, sort,
     },
-    schema::{self, ADMIN, CATALOGUE, EVENTS_PER_PAGE, Family, RunPart, STATE_HEADER, TAIL},
+    schema::{self, ADMIN, CATALOGUE, EVENTS_PER_PAGE, Family, HASH_KEY, RunPart, STATE_HEADER, TAIL},
 };
 
 /// Flushes one open state, and merges its index runs.
@@ -50,7 +50,7 @@ impl Flusher {
         let mut batch = WriteBatch::new();
         let tail = write_journal(before, &input.frozen, &mut batch);
         let mut catalogue = before.catalogue.clone();
-        let flushed = write_runs(&input.frozen, &mut catalogue, &mut batch);
+        let flushed = write_runs(&input.frozen, before.hash_key, &mut catalogue, &mut batch);
         write_rows(&input, &mut batch);
         for (number, payload) in input.accounts {
             batch.put_sealed(Family::Accounts, &schema::accounts_page(number), payload);
@@ -59,6 +59,7 @@ impl Flusher {
             batch.put_sealed(Family::Meta, ADMIN, control);
         }
         batch.put_sealed(Family::Meta, CATALOGUE, catalogue.encode());
+        batch.put_sealed(Family::Meta, HASH_KEY, before.hash_key.secret().to_vec());
         batch.put_sealed(Family::Meta, STATE_HEADER, input.header.encode());
         engine.write(batch)?;
         engine.flush()?;
@@ -70,6 +71,7 @@ impl Flusher {
             engine,
             header: input.header,
             catalogue,
+            hash_key: before.hash_key,
             tail: tail.events,
             tail_floor: tail.floor,
             open_pendings: before.open_pendings.after(&input.frozen),
@@ -115,12 +117,12 @@ fn write_page(page: u64, events: &[JournalEvent], floor: &mut u64, batch: &mut W
 }
 
 /// Writes one run of each kind that has pairs; returns the number of pairs of each.
-fn write_runs(frozen: &Frozen, catalogue: &mut Catalogue, batch: &mut WriteBatch) -> [u64; 3] {
+fn write_runs(frozen: &Frozen, key: HashKey, catalogue: &mut Catalogue, batch: &mut WriteBatch) -> [u64; 3] {
     let transfers = || frozen.events.iter().zip(frozen.first.0..).filter(|(event, _)| event.kind.records_transfer());
 
     let mut ids = Vec::with_capacity(frozen.events.len() + frozen.burnt.len());
-    ids.extend(transfers().map(|(event, number)| pair(id_key(event.transfer.id), number)));
-    ids.extend(frozen.burnt.iter().map(|id| pair(id_key(*id), BURNT)));
+    ids.extend(transfers().zip(&frozen.id_hashes).map(|((_, number), hash)| pair(hash.0, number)));
+    ids.extend(frozen.burnt.iter().map(|id| pair(key.hash(id.0).0, BURNT)));
 
     let mut history = Vec::with_capacity(frozen.events.len() * 2);
     for (event, number) in transfers() {
@@ -165,7 +167,8 @@ fn write_rows(input: &FlushInput, batch: &mut WriteBatch) {
         batch.delete(Family::Rows, &schema::expiry_row(*at, *pending));
     }
     for (at, pending) in &frozen.expiries_added {
-        batch.put_sealed(Family::Rows, &schema::expiry_row(*at, *pending), Vec::new());
+        let ledger = frozen.events[(pending.0 - frozen.first.0) as usize].transfer.ledger;
+        batch.put_sealed(Family::Rows, &schema::expiry_row(*at, *pending), ledger.to_le_bytes().to_vec());
     }
     for record in &input.audit {
         batch.put_sealed(Family::Rows, &schema::audit_row(record.number), record.encode_to_vec());

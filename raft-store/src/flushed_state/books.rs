@@ -31,10 +31,10 @@ impl FlushedState {
     pub fn restore_books(&self) -> Result<Books, StoreError> {
         let (mut accounts, ids) = self.stored_accounts()?;
         let (rolled, mut books) =
-            self.join(|| self.roll_forward(0, &mut accounts), move || Books::with_account_ids(&ids));
+            self.join(|| self.roll_forward(0, &mut accounts), move || Books::with_account_ids(self.hash_key, &ids));
         rolled?;
         books.restore_accounts(accounts);
-        self.expiries(&mut |at, pending| books.restore_expiry(at, pending))?;
+        self.expiries(&mut |at, pending, ledger| books.restore_expiry(at, pending, ledger))?;
         books.restore_head(self.header.head.clone());
         Ok(books)
     }
@@ -65,7 +65,7 @@ impl FlushedState {
             let mut ids = Vec::with_capacity(count - first);
             accounts::read(self.engine.as_ref(), &self.header, first..first + places.len(), &mut |records| {
                 let places = places[ids.len()..][..records.len()].iter_mut().zip(records);
-                ids.extend(places.map(|(place, record)| IdHash::of(place.write(Account::decode(record)).id.0)));
+                ids.extend(places.map(|(place, record)| self.hash_key.hash(place.write(Account::decode(record)).id.0)));
             })?;
             assert_eq!(ids.len(), places.len(), "all accounts are read, or it is an error");
             Ok::<_, StoreError>(ids)
@@ -87,7 +87,7 @@ impl FlushedState {
             return (one(), other());
         }
         thread::scope(|scope| {
-            let other = scope.spawn(other);
+            let other = scope.spawn(|| crate::panics::critical(other));
             (one(), other.join().unwrap_or_else(|cause| panic::resume_unwind(cause)))
         })
     }

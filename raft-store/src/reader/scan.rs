@@ -25,9 +25,10 @@ impl StateReader {
             (state.point(), state.books.head().next_event)
         };
         let (min, max) = (filter.timestamp_min, filter.timestamp_max);
-        // An imported transfer is recorded later than its own timestamp says, never earlier.
-        let first = if min == 0 { EventNumber(0) } else { self.first_event_at(min, end).await? };
-        let last = if max == 0 { end } else { self.first_transfer_after(max, end).await? };
+        // The scan begins at a transfer of the range, so it has a cursor however many expiries follow.
+        let first = if min == 0 { EventNumber(0) } else { self.first_transfer_at(min, end).await? };
+        let last = if max == 0 { end } else { self.first_transfer_at(max + 1, end).await? };
+        let last = self.end_of_transfers(last).await?;
         let matches = move |event: &JournalEvent| event.kind.records_transfer() && filter.matches(&event.transfer);
         let page = self.scan(first, last, filter.is_reversed(), filter.limit as usize, matches).await?;
         Ok(Read { at, value: page.map(|event| event.transfer) })
@@ -73,6 +74,7 @@ impl StateReader {
     ) -> Result<Page<JournalEvent>, StoreError> {
         let scan = self.run_scan(first, end, reversed, limit, matches).await?;
         let scanned_to = if scan.has_stopped_early() { scan.last_timestamp } else { 0 };
+        assert_eq!(scanned_to != 0, scan.has_stopped_early(), "a scan begins at a transfer");
         Ok(Page { items: scan.items, scanned_to })
     }
 
@@ -115,14 +117,51 @@ impl StateReader {
         self.on_disk(move || flushed.first_event_at(timestamp)).await.map(|number| number.min(end))
     }
 
-    /// A number at or below `end` such that no transfer from it on has a timestamp up to `timestamp`.
-    async fn first_transfer_after(&self, timestamp: u64, end: EventNumber) -> Result<EventNumber, StoreError> {
-        let flushed = self.loaded_state().flushed.clone();
-        if flushed.header.head.last_transfer_timestamp <= timestamp {
-            return Ok(end);
-        }
-        self.on_disk(move || flushed.first_transfer_at(timestamp + 1)).await.map(|number| number.min(end))
+    /// The first transfer whose own timestamp is not before `timestamp`; `end` if there is none below it. Log time can't find it: an imported
+    /// transfer is recorded later than its own timestamp says.
+    async fn first_transfer_at(&self, timestamp: u64, end: EventNumber) -> Result<EventNumber, StoreError> {
+        let flushed = {
+            let state = self.loaded_state();
+            if state.flushed.header.head.last_transfer_timestamp < timestamp {
+                return Ok(first_recent_transfer_at(&state, timestamp, end));
+            }
+            state.flushed.clone()
+        };
+        self.on_disk(move || flushed.first_transfer_at(timestamp)).await.map(|number| number.min(end))
     }
+
+    /// The number behind the last transfer below `end`.
+    async fn end_of_transfers(&self, end: EventNumber) -> Result<EventNumber, StoreError> {
+        let (flushed, end) = {
+            let state = self.loaded_state();
+            let first = state.books.recent_first();
+            if let Some(last) = (first.0..end.0).rfind(|number| recent_transfer(&state, *number).is_some()) {
+                return Ok(EventNumber(last + 1));
+            }
+            (state.flushed.clone(), end.min(first))
+        };
+        self.on_disk(move || flushed.end_of_transfers(end)).await
+    }
+}
+
+/// The transfer that an event in memory records; `None` for an expiry.
+fn recent_transfer(state: &ReplicaState, number: u64) -> Option<&Transfer> {
+    let event = event_in_memory(state, EventNumber(number));
+    event.kind.records_transfer().then_some(&event.transfer)
+}
+
+/// Binary search among the transfers in memory, which steps over expiries.
+fn first_recent_transfer_at(state: &ReplicaState, timestamp: u64, end: EventNumber) -> EventNumber {
+    let (mut low, mut high, mut found) = (state.books.recent_first().0, end.0, end);
+    while low < high {
+        let middle = low + (high - low) / 2;
+        match (middle..high).find_map(|number| Some((number, recent_transfer(state, number)?))) {
+            Some((number, transfer)) if transfer.timestamp < timestamp => low = number + 1,
+            Some((number, _)) => (high, found) = (middle, EventNumber(number)),
+            None => high = middle,
+        }
+    }
+    found
 }
 
 /// Binary search: the first number of [first, end) for which `is_it` holds, as it does for all after it.

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, hint::black_box, iter};
 
 use jangbu_ledger::{
-    AccountBalance, AccountFilter, AccountFilterFlags, AccountFlags, Balances, EventKind, EventNumber, IdState,
+    AccountBalance, AccountFilter, AccountFilterFlags, AccountFlags, Balances, EventKind, EventNumber, IdHash, IdState,
     JournalEvent, PendingState, Slot, Transfer, TransferId,
 };
 use jangbu_proto::convert::Refusal;
@@ -53,6 +53,35 @@ impl StateReader {
         }
         let value = ids.iter().filter_map(|id| found.get(id).copied()).collect();
         Ok(Read { at, value })
+    }
+
+    /// Those of `ids` that are used: by a transfer, or burnt.
+    pub async fn used_transfer_ids(&self, ids: &[TransferId]) -> Result<BTreeMap<TransferId, IdState>, StoreError> {
+        let (mut used, mut unknown) = (BTreeMap::new(), Vec::new());
+        let flushed = {
+            let state = self.loaded_state();
+            for id in ids {
+                match state.books.recent_id(*id) {
+                    Some(recent) => used.extend([(*id, recent)]),
+                    None => unknown.push((*id, state.flushed.hash_key.hash(id.0))),
+                }
+            }
+            state.flushed.clone()
+        };
+        let suspects = flushed.suspects(&unknown);
+        if suspects.is_empty() {
+            return Ok(used);
+        }
+        let all = self.on_disk(move || {
+            for id in suspects {
+                used.extend(flushed.find_id(id)?.map(|found| match found {
+                    FoundId::Event(number, _) => (id, IdState::Event(number)),
+                    FoundId::Burnt(_) => (id, IdState::Burnt),
+                }));
+            }
+            Ok(used)
+        });
+        all.await
     }
 
     /// What is known of those that were refused and haven't been created since, in the order of `ids`.
@@ -191,7 +220,10 @@ impl StateReader {
 }
 
 /// The transfers that are in memory, and the ids that aren't.
-fn recent_transfers(state: &ReplicaState, ids: &[TransferId]) -> (BTreeMap<TransferId, Transfer>, Vec<TransferId>) {
+fn recent_transfers(
+    state: &ReplicaState,
+    ids: &[TransferId],
+) -> (BTreeMap<TransferId, Transfer>, Vec<(TransferId, IdHash)>) {
     let mut found = BTreeMap::new();
     let mut unknown = Vec::new();
     for id in ids {
@@ -200,7 +232,7 @@ fn recent_transfers(state: &ReplicaState, ids: &[TransferId]) -> (BTreeMap<Trans
                 found.insert(*id, event_in_memory(state, number).transfer);
             }
             Some(IdState::Burnt) => {}
-            None => unknown.push(*id),
+            None => unknown.push((*id, state.flushed.hash_key.hash(id.0))),
         }
     }
     (found, unknown)

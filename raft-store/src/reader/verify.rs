@@ -1,9 +1,10 @@
 //! Verifies the state: recomputes its digest, and checks the checksums of everything on disk.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use jangbu_ledger::{Digest, EventNumber, Totals};
 use jangbu_raft_log::{blocking::Lane, error::StoreError};
+use tokio::sync::Mutex;
 
 use super::StateReader;
 use crate::{
@@ -31,7 +32,8 @@ pub struct VerifyReport {
 impl StateReader {
     /// Recomputes the digest, at a log index or at the last applied one; waits for an index that is not applied yet. `None`: it is past.
     ///
-    /// The accounts are read between two entries, which delays the later one by 20 to 30 ns per account. The journal is read concurrently.
+    /// The accounts are read between two entries, which delays the later one by 20 to 30 ns per account. The journal is read concurrently,
+    /// by one thread for all verifications.
     pub async fn verify(&self, at_index: Option<u64>) -> Result<Option<VerifyReport>, StoreError> {
         self.loaded().await;
         let asked = self.shared.write().recount_input_at(at_index);
@@ -44,11 +46,12 @@ impl StateReader {
         while from < header.head.next_event.0 {
             let to = (from + RECOUNT_EVENTS).min(header.head.next_event.0);
             let flushed = input.flushed.clone();
-            journal = journal.wrapping_add(self.on_disk(move || recount(&flushed, from, to)).await?);
+            let piece = move || recount(&flushed, from, to);
+            journal = journal.wrapping_add(self.in_turn(&self.recounting, Lane::Read, piece).await?);
             from = to;
         }
         let flushed = input.flushed.clone();
-        let burnt = self.on_disk(move || {
+        let burnt = self.in_turn(&self.recounting, Lane::Read, move || {
             let mut sum = 0u128;
             flushed.burnt_ids(&mut |id| sum = sum.wrapping_add(Digest::of_burnt(id)))?;
             Ok(sum)
@@ -60,18 +63,38 @@ impl StateReader {
         Ok(Some(VerifyReport {
             at: input.at,
             digest_recount: Digest { accounts: input.accounts_digest, journal }.to_bytes(),
-            totals: input.totals,
+            totals: input.totals.clone(),
             accounts_over_limit: input.accounts_over_limit,
             accounts_count: input.accounts_count,
             events_count: input.head.next_event.0,
         }))
     }
 
+    /// The accounts and events that [`Self::verify`] reads between two entries.
+    pub fn recount_records_count(&self) -> u64 {
+        self.shared.read().recount_records_count()
+    }
+
     /// Reads everything that was flushed and verifies the checksums: the engine's own, then each value's. Unlike [`Self::verify`] it covers the
     /// indexes and unreferenced data. Reads the whole state twice, on a thread of its own.
     pub async fn scrub(&self) -> Result<Scrubbed, StoreError> {
         let flushed = self.shared.read().flushed.clone();
-        self.in_lane(Lane::Scrub, move || scrub(&*flushed.engine)).await
+        self.in_turn(&self.scrubbing, Lane::Scrub, move || scrub(&*flushed.engine)).await
+    }
+
+    /// Reads the disk when no other work holds `turn`. A lane does its work even if the caller is gone, so callers wait here instead.
+    async fn in_turn<T: Send + 'static>(
+        &self,
+        turn: &Arc<Mutex<()>>,
+        lane: Lane,
+        work: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
+    ) -> Result<T, StoreError> {
+        let turn = turn.clone().lock_owned().await;
+        let work = move || {
+            let _turn = turn;
+            work()
+        };
+        self.in_lane(lane, work).await
     }
 }
 

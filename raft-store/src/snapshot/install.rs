@@ -11,6 +11,7 @@
 
 use std::{io, path::Path, sync::Arc};
 
+use jangbu_ledger::HashKey;
 use jangbu_raft_log::{
     error::StoreError,
     manifest::{Manifest, hex},
@@ -64,7 +65,7 @@ impl Snapshots {
         let number = self.state_number() + 1;
         let dir = folder.make_state(number)?;
         self.link_files(snapshot, &dir)?;
-        let (flusher, flushed) = open_flushed(folder, number, filter_bytes)?;
+        let (flusher, flushed) = open_flushed(folder, number, filter_bytes, None)?;
         let state = ReplicaState::new(flushed.restore_books()?, flushed.control()?, flushed);
         check_is_described(&state, snapshot.description(), &dir)?;
         // Kept before the switch: then the log is purged up to the state, and a follower that lacks that part needs the snapshot. If a crash comes
@@ -134,7 +135,7 @@ fn check_is_described(state: &ReplicaState, manifest: &Manifest, dir: &Path) -> 
 pub(crate) fn try_open(folder: &GroupFolder, dir: &Path, manifest: &Manifest) -> Result<(), StoreError> {
     let engine = folder.engines.open_read_only(dir)?;
     engine::scrub(&*engine)?;
-    let flushed = Arc::new(FlushedState::open(engine, 0)?);
+    let flushed = Arc::new(FlushedState::open(engine, 0, None)?);
     check_is_described(&ReplicaState::new(flushed.restore_books()?, flushed.control()?, flushed), manifest, dir)
 }
 
@@ -143,6 +144,8 @@ pub(crate) fn open_flushed(
     folder: &GroupFolder,
     number: u64,
     filter_bytes: usize,
+    new_key: Option<HashKey>,
 ) -> Result<(Flusher, Arc<FlushedState>), StoreError> {
-    Flusher::new(FlushedState::open(folder.engines.open(&folder.state(number))?, filter_bytes)?, filter_bytes)
+    let engine = folder.engines.open(&folder.state(number))?;
+    Flusher::new(FlushedState::open(engine, filter_bytes, new_key)?, filter_bytes)
 }

@@ -3,7 +3,11 @@
 use std::path::{Path, PathBuf};
 
 use jangbu_ledger::{ChangeEventsFilter, TransferId};
-use jangbu_raft_store::{StoreError, engine::WriteBatch, schema::Family};
+use jangbu_raft_store::{
+    StoreError,
+    engine::WriteBatch,
+    schema::{Family, HASH_KEY},
+};
 use openraft::storage::RaftStateMachine;
 
 use crate::harness::*;
@@ -139,6 +143,19 @@ fn a_scrub_finds_a_flipped_bit_in_any_value_and_names_its_key() {
         assert!(error.to_string().contains(&format!("{}/{hex}", family.name())), "{error}");
         overwrite(&*engine, family, &key, value);
     }
+}
+
+/// Under a new key every flushed id would look unused.
+#[test]
+fn a_state_without_its_hash_key_is_refused() {
+    let mut replica = filled(Kind::Memory);
+    replica.store = None;
+    let engine = replica.engines.open(&replica.dir.path().join("group-0/state-0")).unwrap();
+    let mut batch = WriteBatch::new();
+    batch.delete(Family::Meta, HASH_KEY);
+    engine.write(batch).unwrap();
+    engine.flush().unwrap();
+    assert!(matches!(replica.try_open(), Err(StoreError::DamagedState(_))));
 }
 
 fn overwrite(engine: &dyn jangbu_raft_store::engine::Engine, family: Family, key: &[u8], value: Vec<u8>) {

@@ -1,6 +1,6 @@
-//! Data of format 1 opens, for ever: the fixture was written by the first release and is never written again.
+//! Data of format 2 opens: an unintended change of the format shows here.
 //!
-//! To make one for a new format: `JANGBU_WRITE_FIXTURE=1 cargo test -p jangbu-raft-store --test state a_fixture`, then state its digest below.
+//! To make one for a new format: `UPDATE_FIXTURES=1 cargo test -p jangbu-raft-store --test state a_fixture`, then state its digest below.
 
 use std::path::{Path, PathBuf};
 
@@ -14,7 +14,7 @@ const SECOND: u64 = 1_000_000_000;
 const DIGEST: &str = "c1c2a8be43f443a965b0ced8ae999141";
 
 fn fixture() -> PathBuf {
-    PathBuf::from("tests/fixtures/format-1")
+    PathBuf::from("tests/fixtures/format-2")
 }
 
 fn write_fixture() {
@@ -49,8 +49,8 @@ fn copy(from: &Path, to: &Path) {
 }
 
 #[test]
-fn a_fixture_of_format_1_opens_and_holds_what_was_put_into_it() {
-    if std::env::var_os("JANGBU_WRITE_FIXTURE").is_some() {
+fn a_fixture_of_format_2_opens_and_holds_what_was_put_into_it() {
+    if std::env::var_os("UPDATE_FIXTURES").is_some() {
         write_fixture();
     }
     let mut replica = Replica::new(Kind::Rocks, tiny());
@@ -62,7 +62,7 @@ fn a_fixture_of_format_1_opens_and_holds_what_was_put_into_it() {
     let store = replica.store();
     assert_eq!(store.folder.identity().cluster_id, Some([7; 16]));
     assert_eq!(store.reader.highest_node_id(), 3);
-    assert_eq!(store.reader.backed_up_at(), 0, "it was not recorded then");
+    assert_eq!(store.reader.backed_up_at(), 0);
     let report = now(store.reader.verify(None)).unwrap().unwrap();
     assert_eq!(report.at.log_index, 14);
     assert_eq!((report.accounts_count, report.events_count), (5, 240));

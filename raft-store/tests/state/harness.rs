@@ -1,6 +1,7 @@
 //! A replica's state without Raft: entries are applied as a log would hand them over, and a crash is a drop.
 
 use std::{
+    cell::Cell,
     collections::{BTreeMap, BTreeSet},
     path::Path,
     sync::Arc,
@@ -14,7 +15,7 @@ use jangbu_proto::{
     entry::NodeInfo,
 };
 use jangbu_raft_store::{
-    Command, Entry, LogConfig, StateConfig, Store, StoreConfig, StoreEnv, StoreError, TypeConfig,
+    Command, Entry, Keys, LogConfig, StateConfig, Store, StoreConfig, StoreEnv, StoreError, TypeConfig,
     blocking::{Blocking, Lane, Work},
     engine::{EngineFactory, memory::MemoryEngines, rocks::RocksEngines},
     log_id,
@@ -141,10 +142,18 @@ pub(crate) fn store_config(dir: &Path, state: StateConfig) -> StoreConfig {
         node_id: 1,
         data_dir: dir.to_owned(),
         new_incarnation: [1; 16],
+        new_keys: other_keys(),
         group: 0,
         log: LogConfig { segment_bytes: 64 << 10, ..LogConfig::default() },
         state,
     }
+}
+
+/// Other keys for each replica and each restart: so every test shows that no result depends on them, and that stored keys are kept.
+fn other_keys() -> Keys {
+    thread_local!(static COUNT: Cell<u128> = const { Cell::new(0) });
+    let count = COUNT.replace(COUNT.get() + 1);
+    Keys::new(count.to_le_bytes(), count.to_le_bytes())
 }
 
 pub(crate) fn apply(store: &mut Store, entry: Entry) -> std::io::Result<Bytes> {

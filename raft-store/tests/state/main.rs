@@ -1,11 +1,13 @@
 //! Tests of a replica's state through its public interface, on both engines.
 
+mod cursors;
 mod damage;
 mod engine_contract;
 mod format;
 mod harness;
 mod model;
 mod readers;
+mod recounts;
 mod restart;
 mod skipped;
 mod snapshots;

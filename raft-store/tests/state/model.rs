@@ -19,7 +19,6 @@ use crate::harness::*;
 const SECOND: u64 = 1_000_000_000;
 
 /// The same requests on books that keep everything in memory.
-#[derive(Default)]
 struct Model {
     books: Books,
 }
@@ -197,8 +196,11 @@ struct Trial {
 
 impl Trial {
     fn new(kind: Kind, config: StateConfig, seed: u64) -> Trial {
-        let mut trial =
-            Trial { replica: Replica::new(kind, config), model: Model::default(), work: Workload::new(seed) };
+        let mut trial = Trial {
+            replica: Replica::new(kind, config),
+            model: Model { books: Books::new(HashKey::new([7; 16])) },
+            work: Workload::new(seed),
+        };
         let accounts = accounts_body(SECOND, &trial.work.new_accounts());
         trial.apply(accounts);
         trial

@@ -331,3 +331,12 @@ fn a_fenced_replica_stops_and_does_not_start_again() {
         other => panic!("{other:?}"),
     }
 }
+
+#[test]
+fn burnt_ids_are_flushed_as_events_are() {
+    let mut replica = Replica::new(Kind::Memory, tiny());
+    let without_accounts: Vec<Transfer> = (1..=100).map(|id| transfer(id, 1, 2, 1)).collect();
+    replica.apply_body(transfers_body(SECOND, &without_accounts));
+    replica.apply(EntryPayload::Blank);
+    assert_eq!(replica.store().reader.flushed_index(), 1);
+}

@@ -79,7 +79,8 @@ async fn requests_that_stop_every_replica_are_marked_and_never_executed() {
         let faulty = examined.faulty.as_ref().expect("an assertion fails");
         assert_eq!((faulty.log_id, examined.last.index), (log_id(1, 1, 4), 5));
         assert_eq!(faulty.failure.as_deref(), Some("log time fits in 63 bits"));
-        assert_eq!(faulty.transfers.iter().map(|transfer| transfer.id.0).collect::<Vec<_>>(), [100, 101, 1]);
+        assert_eq!(faulty.transfers.iter().map(|transfer| transfer.id.0).collect::<Vec<_>>(), [100, 101]);
+        assert_eq!(faulty.existing.iter().map(|transfer| transfer.id.0).collect::<Vec<_>>(), [1], "a retry stands");
         codes.push([code(&examined, 1), code(&examined, 2)]);
         examined.mark_skipped().unwrap();
         drop(examined);

@@ -17,6 +17,7 @@ use jangbu_raft_store::{
     engine::memory::MemoryEngines,
     log_id,
     manifest::{FileInfo, Manifest},
+    schema::{Family, HASH_KEY},
     testing::{CrashVfs, Dice, Survival},
 };
 use openraft::storage::{IOFlushed, RaftLogStorage, RaftStateMachine};
@@ -100,6 +101,47 @@ fn same_answers(one: &mut Replica, other: &mut Replica) {
         let report = now(reader.verify(None)).unwrap().unwrap();
         assert_eq!(report.at.digest, report.digest_recount);
     }
+}
+
+/// The key of a stopped replica's state, and the rows of its index runs.
+fn key_and_runs(replica: &mut Replica, state: &str) -> (Option<Bytes>, Vec<Vec<u8>>) {
+    replica.store = None;
+    let engine = replica.engines.open(&replica.dir.path().join("group-0").join(state)).unwrap();
+    let mut rows = Vec::new();
+    let mut visit = |_: &[u8], value: &[u8]| {
+        rows.push(value.to_vec());
+        Ok(())
+    };
+    engine.scan(Family::Runs, &[], &[0xff; 40], &mut visit).unwrap();
+    (engine.get(Family::Meta, HASH_KEY).unwrap(), rows)
+}
+
+#[test]
+fn replicas_with_different_hash_keys_have_different_runs_and_the_same_results() {
+    let [mut one, mut other] = [(); 2].map(|()| Replica::new(Kind::Memory, tiny()));
+    for replica in [&mut one, &mut other] {
+        work(replica, 1, 20);
+        replica.crash_and_replay();
+        // Half of these exist on disk.
+        work(replica, 201, 20);
+    }
+    assert_eq!(one.replies, other.replies);
+    same_answers(&mut one, &mut other);
+    let (one, other) = (key_and_runs(&mut one, "state-0"), key_and_runs(&mut other, "state-0"));
+    assert!(one.0 != other.0 && one.1 != other.1);
+}
+
+#[test]
+fn the_hash_key_travels_with_a_snapshot() {
+    let [mut leader, mut fresh] = [(); 2].map(|()| Replica::new(Kind::Memory, tiny()));
+    work(&mut leader, 1, 20);
+    transfer_and_install(&leader.snapshot(), fresh.store()).unwrap();
+    fresh.log = leader.log.clone();
+    for replica in [&mut leader, &mut fresh] {
+        work(replica, 201, 20);
+    }
+    same_answers(&mut leader, &mut fresh);
+    assert_eq!(key_and_runs(&mut leader, "state-0").0, key_and_runs(&mut fresh, "state-1").0);
 }
 
 #[test]

@@ -325,7 +325,9 @@ impl Model {
             ac::ID_MUST_NOT_BE_INT_MAX
         } else if let Some(&index) = self.account_index.get(&event.id) {
             let existing = &self.accounts[index];
-            if event.flags != existing.flags {
+            if event.ledger != existing.ledger {
+                ac::EXISTS_WITH_DIFFERENT_LEDGER
+            } else if event.flags != existing.flags {
                 ac::EXISTS_WITH_DIFFERENT_FLAGS
             } else if event.user_data_128 != existing.user_data_128 {
                 ac::EXISTS_WITH_DIFFERENT_USER_DATA_128
@@ -333,8 +335,6 @@ impl Model {
                 ac::EXISTS_WITH_DIFFERENT_USER_DATA_64
             } else if event.user_data_32 != existing.user_data_32 {
                 ac::EXISTS_WITH_DIFFERENT_USER_DATA_32
-            } else if event.ledger != existing.ledger {
-                ac::EXISTS_WITH_DIFFERENT_LEDGER
             } else if event.code != existing.code {
                 ac::EXISTS_WITH_DIFFERENT_CODE
             } else {
@@ -394,6 +394,10 @@ impl Model {
     }
 
     fn compare_with_existing(&self, event: &Transfer, existing: &Transfer) -> u32 {
+        let resolves = event.flags & (tf::POST | tf::VOID) != 0;
+        if event.ledger != existing.ledger && (event.ledger != 0 || !resolves) {
+            return tc::EXISTS_WITH_DIFFERENT_LEDGER;
+        }
         if event.flags != existing.flags {
             return tc::EXISTS_WITH_DIFFERENT_FLAGS;
         }
@@ -403,7 +407,6 @@ impl Model {
         if event.timeout != existing.timeout {
             return tc::EXISTS_WITH_DIFFERENT_TIMEOUT;
         }
-        let resolves = event.flags & (tf::POST | tf::VOID) != 0;
         // What a post or void leaves out is inherited from its pending transfer.
         let held = if resolves {
             self.entries[self.transfer_index[&existing.pending_id]].transfer
@@ -438,9 +441,6 @@ impl Model {
         if or(event.user_data_32.into(), held.user_data_32.into()) != u128::from(existing.user_data_32) {
             return tc::EXISTS_WITH_DIFFERENT_USER_DATA_32;
         }
-        if or(event.ledger.into(), held.ledger.into()) != u128::from(existing.ledger) {
-            return tc::EXISTS_WITH_DIFFERENT_LEDGER;
-        }
         if or(event.code.into(), held.code.into()) != u128::from(existing.code) {
             return tc::EXISTS_WITH_DIFFERENT_CODE;
         }
@@ -464,8 +464,9 @@ impl Model {
         let credit_index = *self.account_index.get(&event.credit_account_id).ok_or(tc::CREDIT_ACCOUNT_NOT_FOUND)?;
         let mut debit = self.accounts[debit_index];
         let mut credit = self.accounts[credit_index];
+        let has_account_here = [debit.ledger, credit.ledger].contains(&event.ledger);
+        refuse_if(!has_account_here, tc::TRANSFER_MUST_HAVE_THE_SAME_LEDGER_AS_ACCOUNTS)?;
         refuse_if(debit.ledger != credit.ledger, tc::ACCOUNTS_MUST_HAVE_THE_SAME_LEDGER)?;
-        refuse_if(event.ledger != debit.ledger, tc::TRANSFER_MUST_HAVE_THE_SAME_LEDGER_AS_ACCOUNTS)?;
         let timestamp = self.import_stamp(now, event, &debit, &credit)?;
         refuse_if(event.flags & tf::IMPORTED != 0 && event.timeout != 0, tc::IMPORTED_EVENT_TIMEOUT_MUST_BE_ZERO)?;
         refuse_if(debit.flags & af::CLOSED != 0, tc::DEBIT_ACCOUNT_ALREADY_CLOSED)?;
@@ -539,8 +540,9 @@ impl Model {
         refuse_if(event.timeout != 0, tc::TIMEOUT_RESERVED_FOR_PENDING_TRANSFER)?;
         let held_place = *self.transfer_index.get(&event.pending_id).ok_or(tc::PENDING_TRANSFER_NOT_FOUND)?;
         let held = self.entries[held_place].transfer;
-        refuse_if(held.flags & tf::PENDING == 0, tc::PENDING_TRANSFER_NOT_PENDING)?;
         let differs = |given: u128, held: u128| given != 0 && given != held;
+        refuse_if(differs(event.ledger.into(), held.ledger.into()), tc::PENDING_TRANSFER_HAS_DIFFERENT_LEDGER)?;
+        refuse_if(held.flags & tf::PENDING == 0, tc::PENDING_TRANSFER_NOT_PENDING)?;
         refuse_if(
             differs(event.debit_account_id, held.debit_account_id),
             tc::PENDING_TRANSFER_HAS_DIFFERENT_DEBIT_ACCOUNT_ID,
@@ -549,7 +551,6 @@ impl Model {
             differs(event.credit_account_id, held.credit_account_id),
             tc::PENDING_TRANSFER_HAS_DIFFERENT_CREDIT_ACCOUNT_ID,
         )?;
-        refuse_if(differs(event.ledger.into(), held.ledger.into()), tc::PENDING_TRANSFER_HAS_DIFFERENT_LEDGER)?;
         refuse_if(differs(event.code.into(), held.code.into()), tc::PENDING_TRANSFER_HAS_DIFFERENT_CODE)?;
         let all = if post { event.amount == AMOUNT_MAX } else { event.amount == 0 };
         let amount = if all { held.amount } else { event.amount };
@@ -665,6 +666,25 @@ impl Model {
 
     pub fn transfer(&self, id: u128) -> Option<&Transfer> {
         self.transfer_index.get(&id).map(|&place| &self.entries[place].transfer)
+    }
+
+    /// The result `exists`, if event `index` of a write is in the ledger with the same body.
+    pub fn repetition(&self, op: &Op, index: usize) -> Option<Outcome> {
+        match op {
+            Op::CreateTransfers(events) => {
+                let existing = self.transfer(events[index].id)?;
+                let status = self.compare_with_existing(&events[index], existing);
+                (status == tc::EXISTS).then_some(Outcome { status, timestamp: existing.timestamp })
+            }
+            Op::CreateAccounts(events) => {
+                let existing = self.account(events[index].id)?;
+                // It may have been closed or reopened since.
+                let flags = events[index].flags & !af::CLOSED | existing.flags & af::CLOSED;
+                let status = self.judge_account(&Account { flags, ..events[index] });
+                (status == ac::EXISTS).then_some(Outcome { status, timestamp: existing.timestamp })
+            }
+            _ => None,
+        }
     }
 
     pub fn events_count(&self) -> usize {

@@ -171,6 +171,17 @@ impl Op {
         }
     }
 
+    /// The indexes of the linked chain that event `index` of a write belongs to; its own, if it belongs to none.
+    pub fn chain_of(&self, index: usize) -> std::ops::Range<usize> {
+        let ends_chain = |index: &usize| match self {
+            Op::CreateAccounts(events) => events[*index].flags & account_flags::LINKED == 0,
+            Op::CreateTransfers(events) => events[*index].flags & transfer_flags::LINKED == 0,
+            _ => true,
+        };
+        let start = (0..index).rfind(ends_chain).map_or(0, |before| before + 1);
+        start..(index..self.events_count()).find(ends_chain).map_or(self.events_count(), |last| last + 1)
+    }
+
     /// The id of event `index` of a write.
     pub fn event_id(&self, index: usize) -> u128 {
         match self {
@@ -241,4 +252,6 @@ pub struct Call {
     pub answer: Answer,
     /// Whether the client may have made more than one attempt.
     pub retried: bool,
+    /// Whether its protocol promises `exists` for each event of a repeated chain, as the HTTP API does.
+    pub resolves_chains: bool,
 }

@@ -18,7 +18,7 @@ impl Cluster<'_> {
             return;
         }
         let now_ns = now_ms * 1_000_000;
-        let can_pay = self.recorder.phase() == Phase::Load && !self.is_replacing();
+        let can_pay = self.recorder.phase() == Phase::Load && !self.is_replacing() && !self.is_growth_interrupted();
         let healthy = if can_pay { self.healthy_majorities(now_ns) } else { Vec::new() };
         let mut data = self.recorder.data();
         self.healthy_since.retain(|majority, from_ns| {

@@ -28,7 +28,7 @@ use super::Cluster;
 use crate::{
     disk::SimDisk,
     environment::{
-        CLIENT_PORT, PEER_PORT, Pace, RESET_STREAM_DURATION, SimBlocking, SimClock, SimEntropy, SimTransport,
+        API_PORT, CLIENT_PORT, PEER_PORT, Pace, RESET_STREAM_DURATION, SimBlocking, SimClock, SimEntropy, SimTransport,
     },
     invariants::{Notice, Program},
     plan::{Engine, Plan},
@@ -219,7 +219,7 @@ fn node_config(plan: &Plan, name: &str, id: u64, data_dir: &Path) -> NodeConfig 
             client: format!("{name}:{CLIENT_PORT}"),
             peer: format!("{name}:{PEER_PORT}"),
             http: None,
-            api: None,
+            api: plan.repeats_chains.then(|| format!("{name}:{API_PORT}")),
         },
         advertise: Advertise::default(),
         tls: Tls::off(),
@@ -240,6 +240,7 @@ fn node_config(plan: &Plan, name: &str, id: u64, data_dir: &Path) -> NodeConfig 
             log_segment_bytes: Some(tuning.segment_bytes),
             log_cache_bytes: Some(tuning.cache_bytes),
             background_load_accounts_min: if tuning.loads_in_background { 0 } else { u32::MAX },
+            disk_free_bytes_min: None,
         },
         logging: Logging::default(),
         tracing: Tracing::default(),

@@ -51,7 +51,7 @@ impl Cluster<'_> {
             }
             Kind::Finalize => self.finalize(),
             Kind::Replace { node } => self.replace_unless_missed(node),
-            Kind::Grow => self.grow(),
+            Kind::Grow => self.grow(None),
 
             Kind::DataCenterLost { of } => self.lose_data_center(of),
             Kind::Partition { first } => self.partition(first),
@@ -60,6 +60,8 @@ impl Cluster<'_> {
             Kind::Bridge { node } => self.leave_a_bridge(node),
             Kind::Ring => self.leave_a_ring(),
             Kind::LeaderAlone => self.leave_leader_alone(),
+            Kind::LeaderDeposed => self.depose_leader(for_ms),
+            Kind::LeaderDeposedGrowing { stage } => self.grow(Some((stage, for_ms))),
             Kind::Swizzle => self.swizzle(for_ms, now_ms),
             Kind::Hold { a, b } => self.hold(a, b),
             Kind::SlowLink { a, b, ms } => self.slow_link(a, b, ms),
@@ -138,6 +140,8 @@ impl Cluster<'_> {
             FollowUp::Restart { place } => self.request_stop(place, now_ms),
             FollowUp::Install { place, knows } => self.install(place, knows, now_ms),
             FollowUp::Finalize => drop(self.finalize()),
+            FollowUp::MuteLeader(deposition) => self.mute_leader(deposition, now_ms),
+            FollowUp::Depose(deposition) => self.depose(deposition, now_ms),
         }
     }
 }

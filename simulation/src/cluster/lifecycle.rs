@@ -6,7 +6,7 @@ use super::{Cluster, STOPPING_MAX_MS, hosts::NodeState, revert::Revert};
 use crate::{
     invariants::{Notice, Program},
     marks,
-    plan::{Engine, ROCKS_FLUSH_EVENTS_MIN, Survival},
+    plan::{Engine, GrowthStage, ROCKS_FLUSH_EVENTS_MIN, Survival},
     recorder::Command,
 };
 
@@ -202,12 +202,19 @@ impl Cluster<'_> {
         data.commands.iter().chain(&data.command_running).any(|command| matches!(command, Command::Replace { .. }))
     }
 
+    /// Whether a deposition may keep some members learners.
+    pub(super) fn is_growth_interrupted(&self) -> bool {
+        let data = self.recorder.data();
+        let is_interrupted = |command: &Command| matches!(command, Command::Grow { deposition: Some(_), .. });
+        data.commands.iter().chain(&data.command_running).any(is_interrupted)
+    }
+
     /// Lets two more nodes join.
-    pub(super) fn grow(&mut self) -> Revert {
+    pub(super) fn grow(&mut self, deposition: Option<(GrowthStage, u64)>) -> Revert {
         let new = [(); 2].map(|()| self.add_node());
         self.usual_latencies();
         self.members.borrow_mut().extend(new);
-        self.recorder.data().commands.push_back(Command::Grow { new });
+        self.recorder.data().commands.push_back(Command::Grow { new, deposition });
         Revert::Nothing
     }
 

@@ -6,7 +6,14 @@ use super::{
     Cluster,
     revert::{FollowUp, Revert},
 };
-use crate::{marks, plan::Target};
+use crate::{
+    actors::deposition::{Deposition, Split},
+    marks,
+    plan::Target,
+};
+
+/// The time for a sync that has hung to end, and for its acknowledgement to arrive.
+const ACKNOWLEDGED_MS: u64 = 20;
 
 impl Cluster<'_> {
     pub(super) fn lose_data_center(&mut self, of: Target) -> Revert {
@@ -62,6 +69,62 @@ impl Cluster<'_> {
         let leader = self.resolve(Target::Leader);
         self.recorder.mark(&marks::LEADER_ALONE);
         self.cut_both(&product(&self.hosts(&[leader]), &self.others(leader)))
+    }
+
+    /// Cuts the leader off with as many followers as leave a majority on the other side.
+    pub(super) fn depose_leader(&mut self, for_ms: u64) -> Revert {
+        let leader = self.resolve(Target::Leader);
+        let mut companions: Vec<usize> =
+            self.members.borrow().iter().copied().filter(|place| *place != leader).collect();
+        self.rng.shuffle(&mut companions);
+        companions.truncate(companions.len() / 2 - 1);
+        let mark = if companions.is_empty() { &marks::DEPOSED_ALONE } else { &marks::DEPOSED_WITH_VOTER };
+        self.split(Deposition { leader, companions, stall_ms: 0, for_ms, mark })
+    }
+
+    /// Schedules the cut that the operator's command has timed, if there is one.
+    pub(super) fn depose_on_request(&mut self, now_ms: u64) {
+        let Some(deposition) = self.recorder.data().deposition.take() else { return };
+        self.begin_fault("leader-deposed-growing", now_ms, 0);
+        if deposition.stall_ms == 0 {
+            return self.later(now_ms, FollowUp::Depose(deposition));
+        }
+        let synced_ms = now_ms + deposition.stall_ms;
+        for place in self.majority_of(&deposition) {
+            self.nodes[place].pace.hang_disk_until(synced_ms * 1_000_000);
+        }
+        self.later(synced_ms, FollowUp::MuteLeader(deposition));
+    }
+
+    /// Cuts the links from the leader to the majority, and soon after those back.
+    pub(super) fn mute_leader(&mut self, deposition: Deposition, now_ms: u64) {
+        let majority = self.hosts(&self.majority_of(&deposition));
+        let revert = self.cut_links(product(&self.hosts(&[deposition.leader]), &majority));
+        self.revert_at(now_ms + deposition.for_ms, revert);
+        self.later(now_ms + ACKNOWLEDGED_MS, FollowUp::Depose(deposition));
+    }
+
+    fn majority_of(&self, Deposition { leader, companions, .. }: &Deposition) -> Vec<usize> {
+        self.members.borrow().iter().copied().filter(|place| place != leader && !companions.contains(place)).collect()
+    }
+
+    pub(super) fn depose(&mut self, deposition: Deposition, now_ms: u64) {
+        let until_ms = now_ms + deposition.for_ms;
+        let revert = self.split(deposition);
+        self.revert_at(until_ms, revert);
+    }
+
+    /// Cuts the links between both sides, and tells the prober.
+    fn split(&mut self, deposition: Deposition) -> Revert {
+        let minority = [&[deposition.leader], &deposition.companions[..]].concat();
+        let majority = self.majority_of(&deposition);
+        let (cut_off, rest) = (self.hosts(&minority), self.hosts(&majority));
+        self.recorder.line("faults", "split", format!("{cut_off:?} from {rest:?}"));
+        let term = self.recorder.data().observations.get(&deposition.leader).map_or(0, |seen| seen.status.term);
+        let split = Split { deposition, majority, began_ns: self.recorder.now_ns(), term };
+        let splits = self.splits.as_ref().expect("a plan with a deposition has a prober");
+        assert!(splits.send(split).is_ok(), "the prober runs as long as the cluster");
+        self.cut_both(&product(&cut_off, &rest))
     }
 
     /// Delays all links of one node after the other, in random order and for random times.

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use super::{Cluster, hosts::NodeState};
 use crate::{
-    coverage::Lasted, disk::DiskFaults, marks, message_faults::SnapshotFault, plan::Survival, recorder::Phase,
+    actors::deposition::Deposition, coverage::Lasted, disk::DiskFaults, marks, message_faults::SnapshotFault,
+    plan::Survival, recorder::Phase,
 };
 
 /// A part of a fault that lasts, and how to revert it.
@@ -54,6 +55,8 @@ pub(super) enum FollowUp {
     Restart { place: usize },
     Install { place: usize, knows: u32 },
     Finalize,
+    MuteLeader(Deposition),
+    Depose(Deposition),
 }
 
 impl Cluster<'_> {

@@ -10,7 +10,7 @@ use std::{
     hash::{DefaultHasher, Hash, Hasher},
 };
 
-use jangbu_raft_store::{Command, Entry, log::Inspection};
+use jangbu_raft_store::{Command, Entry, LeaderId, log::Inspection};
 use openraft::EntryPayload;
 
 use super::{Disks, DurableNode, Invariant, Loss, Observation, voters::Voters};
@@ -18,8 +18,8 @@ use super::{Disks, DurableNode, Invariant, Loss, Observation, voters::Voters};
 /// Nothing proves that the newest entries of a damaged log were synced, so recovery may cut them: as many as one write holds.
 const CUT_ENTRIES_MAX: u64 = 64;
 
-/// Term and content of an entry, by its index.
-type Entries = BTreeMap<u64, (u64, u64)>;
+/// Leader id and content of an entry, by its index. The term wouldn't do: one term can have several leaders.
+type Entries = BTreeMap<u64, (LeaderId, u64)>;
 
 #[derive(Default)]
 pub(super) struct CommittedIsDurable {
@@ -55,14 +55,14 @@ impl Log {
     }
 }
 
-fn content(entry: &Entry) -> (u64, u64) {
+fn content(entry: &Entry) -> (LeaderId, u64) {
     let mut hasher = DefaultHasher::new();
     match &entry.payload {
         EntryPayload::Blank => {}
         EntryPayload::Normal(Command(bytes)) => bytes.hash(&mut hasher),
         EntryPayload::Membership(membership) => format!("{membership:?}").hash(&mut hasher),
     }
-    (entry.log_id.leader_id.term, hasher.finish())
+    (entry.log_id.leader_id, hasher.finish())
 }
 
 impl Invariant for CommittedIsDurable {
@@ -93,6 +93,9 @@ impl Invariant for CommittedIsDurable {
                 _ => {}
             }
         }
+        if !disks.told.is_empty() {
+            self.voters.acknowledge();
+        }
         if let Some(forgotten) = logs.iter().find_map(|log| self.forgotten(log)) {
             return Some(forgotten);
         }
@@ -106,7 +109,7 @@ impl Invariant for CommittedIsDurable {
 impl CommittedIsDurable {
     /// Returns what is wrong with a committed entry.
     fn wrong(&mut self, index: u64, logs: &[Log], robbed: &BTreeSet<u64>) -> Option<String> {
-        let mut copies: BTreeMap<(u64, u64), BTreeSet<u64>> = BTreeMap::new();
+        let mut copies: BTreeMap<(LeaderId, u64), BTreeSet<u64>> = BTreeMap::new();
         let mut holders = robbed.clone();
         for log in logs {
             match log.entries.get(&index) {
@@ -115,8 +118,9 @@ impl CommittedIsDurable {
                 None => {}
             }
         }
-        // A voter that was away may still hold an entry of an old leader; what a quorum holds is what was committed.
-        let most = copies.into_iter().max_by_key(|(_, nodes)| nodes.len());
+        // Nodes that were away may still hold an entry of an old leader, and with learners they may be more than the quorum.
+        let may_be_committed = |nodes: &BTreeSet<u64>| self.voters.could_commit(index, &(nodes | &holders));
+        let most = copies.into_iter().max_by_key(|(entry, nodes)| (may_be_committed(nodes), *entry));
         let proven = most.as_ref().is_some_and(|(_, nodes)| self.voters.could_commit(index, nodes));
         holders.extend(most.iter().flat_map(|(_, nodes)| nodes));
         if !self.voters.could_commit(index, &holders) {
@@ -126,7 +130,7 @@ impl CommittedIsDurable {
         let known = *self.committed.entry(index).or_insert(entry);
         (known != entry).then(|| {
             let (before, now) = (known.0, entry.0);
-            format!("entry {index} was committed in term {before}, and is another one of term {now}")
+            format!("entry {index} was committed by leader {before}, and is another one of leader {now}")
         })
     }
 
@@ -155,7 +159,7 @@ mod tests {
     use super::*;
 
     fn log(node: usize, loss: Loss, entries: impl Iterator<Item = u64>) -> Log {
-        let entries = entries.map(|index| (index, (1, index))).collect();
+        let entries = entries.map(|index| (index, (LeaderId { term: 1, node_id: 1 }, index))).collect();
         Log { node, id: node as u64 + 1, loss, purged: 0, entries }
     }
 
@@ -179,10 +183,22 @@ mod tests {
     fn an_entry_that_changed_was_not_checked() {
         let invariant = invariant(&log(0, Loss::Some, 1..20));
         let mut rotten = log(0, Loss::Some, 1..20);
-        rotten.entries.insert(7, (1, 777));
+        rotten.entries.insert(7, (LeaderId { term: 1, node_id: 1 }, 777));
         assert!(invariant.forgotten(&rotten).is_some());
-        rotten.entries.insert(7, (2, 777));
+        rotten.entries.insert(7, (LeaderId { term: 2, node_id: 1 }, 777));
         assert_eq!(invariant.forgotten(&rotten), None, "Raft put another one there");
+    }
+
+    #[test]
+    fn a_second_leader_of_the_same_term_may_replace_an_entry() {
+        let log_of = |node_id, body: &'static [u8]| {
+            let payload = EntryPayload::Normal(Command(body.into()));
+            let entry = Entry { log_id: jangbu_raft_store::log_id(1, node_id, 1), payload };
+            Log { entries: BTreeMap::from([(1, content(&entry))]), ..log(0, Loss::None, 0..0) }
+        };
+        let invariant = CommittedIsDurable { committed: Entries::new(), ..invariant(&log_of(1, b"first")) };
+        assert_eq!(invariant.forgotten(&log_of(2, b"second")), None);
+        assert!(invariant.forgotten(&log_of(1, b"second")).is_some(), "one leader proposes one entry at an index");
     }
 
     #[test]

@@ -112,6 +112,7 @@ mod tests {
             answered_ns: at_s * S,
             answer,
             retried: false,
+            resolves_chains: false,
         }
     }
 

@@ -17,6 +17,9 @@ type Configuration = Vec<BTreeSet<u64>>;
 pub(super) struct Voters {
     /// By the index of the entry that named them.
     configurations: BTreeMap<u64, Configuration>,
+    /// The indexes of those that were acknowledged to an operator. Any other may be one that a deposed leader never committed, so it
+    /// doesn't replace those before it.
+    acknowledged: BTreeSet<u64>,
 }
 
 impl Voters {
@@ -29,7 +32,8 @@ impl Voters {
             .filter_map(|member| Some(member.node.as_ref()?.node_id))
             .collect();
         let known = self.configurations.values().any(|configuration| configuration.contains(&voters));
-        if status.role == "Leader" && !voters.is_empty() && !known {
+        let is_committed = status.committed_index == status.last_log_index;
+        if status.role == "Leader" && is_committed && !voters.is_empty() && !known {
             self.configurations.entry(status.last_log_index).or_insert_with(|| vec![voters]);
         }
     }
@@ -42,10 +46,16 @@ impl Voters {
         }
     }
 
+    /// Notes that the newest configuration was acknowledged.
+    pub(super) fn acknowledge(&mut self) {
+        self.acknowledged.extend(self.configurations.keys().next_back());
+    }
+
     /// Whether `nodes` were enough to commit the entry at `index`, then or later.
     pub(super) fn could_commit(&self, index: u64, nodes: &BTreeSet<u64>) -> bool {
-        let then = self.configurations.range(..=index).next_back();
-        let later = self.configurations.range(index + 1..);
+        let certain = self.acknowledged.range(..=index).next_back().copied().unwrap_or(0);
+        let then = self.configurations.range(..=certain).next_back();
+        let later = self.configurations.range(certain + 1..);
         self.configurations.is_empty() || then.into_iter().chain(later).any(|(_, sets)| is_quorum(sets, nodes))
     }
 
@@ -66,12 +76,14 @@ mod tests {
     fn voters(configurations: &[(u64, &[&[u64]])]) -> Voters {
         let set = |ids: &&[u64]| ids.iter().copied().collect();
         let sets = |(index, sets): &(u64, &[&[u64]])| (*index, sets.iter().map(set).collect());
-        Voters { configurations: configurations.iter().map(sets).collect() }
+        Voters { configurations: configurations.iter().map(sets).collect(), ..Voters::default() }
     }
 
     #[test]
     fn a_quorum_is_a_majority_of_each_set_of_then_or_later() {
-        let voters = voters(&[(0, &[&[1, 2, 3]]), (10, &[&[1, 2, 3], &[2, 3, 4]]), (11, &[&[2, 3, 4]])]);
+        let mut voters = voters(&[(0, &[&[1, 2, 3]]), (10, &[&[1, 2, 3], &[2, 3, 4]]), (11, &[&[2, 3, 4]])]);
+        assert!(voters.could_commit(11, &[1, 2].into()), "the change may have been truncated");
+        voters.acknowledge();
         let could = |index, nodes: &[u64]| voters.could_commit(index, &nodes.iter().copied().collect());
         assert!(could(5, &[1, 2]), "of its own time");
         assert!(could(5, &[3, 4]), "of those that came later");

@@ -1,4 +1,4 @@
-//! A leader was elected by votes that would survive a power failure of all machines: a quorum of voters has its term or a later
+//! A leader was elected by votes that would survive a power failure of all machines: a quorum of voters has its leader id or a higher
 //! one on disk. Source: Raft, "persistent state"; a vote that is given before it is durable can be given twice.
 //!
 //! A node whose synced data the plan destroyed counts as if it still had its vote.
@@ -10,8 +10,8 @@ use super::{Disks, DurableNode, Invariant, Loss, Observation, voters::Voters};
 #[derive(Default)]
 pub(super) struct VotesAreDurable {
     voters: Voters,
-    /// The highest term in which a leader was seen.
-    term: u64,
+    /// The highest id of a leader that was seen: its term and its node id.
+    leader: (u64, u64),
 }
 
 impl Invariant for VotesAreDurable {
@@ -22,16 +22,21 @@ impl Invariant for VotesAreDurable {
     fn check(&mut self, observation: &Observation) -> Option<String> {
         self.voters.hear(observation);
         if observation.status.role == "Leader" {
-            self.term = self.term.max(observation.status.term);
+            self.leader = self.leader.max((observation.status.term, observation.status.leader_id));
         }
         None
     }
 
     fn check_disks(&mut self, disks: &Disks<'_>) -> Option<String> {
         disks.nodes.iter().filter_map(DurableNode::inspection).for_each(|log| self.voters.read(log));
-        let voted = |node: &&DurableNode| node.loss != Loss::None || node.durable_term() >= self.term;
+        let voted = |node: &&DurableNode| {
+            let vote = node.inspection().and_then(|log| log.vote);
+            let voted_for = vote.map_or((0, 0), |vote| (vote.leader_id.term, vote.leader_id.node_id));
+            node.loss != Loss::None || voted_for >= self.leader
+        };
         let voted: BTreeSet<u64> = disks.nodes.iter().filter(voted).map(|node| node.id).collect();
+        let (term, leader) = self.leader;
         (!self.voters.could_elect(&voted))
-            .then(|| format!("there is a leader in term {}, which is durable only on nodes {voted:?}", self.term))
+            .then(|| format!("node {leader} leads in term {term}, and that vote is durable only on nodes {voted:?}"))
     }
 }

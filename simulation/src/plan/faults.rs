@@ -58,6 +58,17 @@ pub enum End {
     Receiver,
 }
 
+/// When the leader of three voters is deposed while two nodes join, and which nodes it still reaches.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize, PartialEq, Eq)]
+pub enum GrowthStage {
+    /// Before their promotion. It reaches both.
+    Learners,
+    /// When it has just proposed their promotion. It reaches both: in its joint configuration it has a majority of the new voters only.
+    Joint,
+    /// So long after their promotion began. It reaches one old voter, and so a majority of the old voters only.
+    Promoting { after_ms: u64 },
+}
+
 /// The operations by which a node makes something durable.
 pub const STEPS: &[(Act, Place)] = &[
     (Act::Write, Place::Log),
@@ -118,6 +129,13 @@ pub enum Kind {
     Ring,
     /// The leader is cut off from its peers and not from its clients.
     LeaderAlone,
+    /// The leader and the largest minority are cut off, with connections reset and refused, so that the majority elects within the
+    /// old leader's lease. Clients read from that minority (`actors/deposition.rs`).
+    LeaderDeposed,
+    /// The same while two nodes join.
+    LeaderDeposedGrowing {
+        stage: GrowthStage,
+    },
     /// The links of one node after the other are delayed, and released in another order.
     Swizzle,
     /// Messages between two nodes are held back.
@@ -283,7 +301,7 @@ pub enum Kind {
 pub struct Description {
     pub name: &'static str,
     pub about: &'static str,
-    /// 0: only in scenarios.
+    /// 0: not drawn with the others; only in scenarios, or by a rule of its own (`generate.rs`).
     pub weight: u64,
     /// Messages must pass through a relay (`environment/relay.rs`).
     pub needs_relay: bool,
@@ -310,6 +328,8 @@ pub const KINDS: &[Description] = &[
     plain("bridge", "two halves that one node alone connects", 2),
     plain("ring", "each node is connected to its two neighbours only", 2),
     plain("leader-alone", "the leader is cut off from peers, not from clients", 6),
+    plain("leader-deposed", "the leader is cut off with a minority, replaced within its lease, and read from", 0),
+    plain("leader-deposed-growing", "the leader is deposed and read from while two nodes join", 0),
     plain("swizzle", "the links of one node after the other are delayed, and released in another order", 3),
     plain("hold", "messages between two nodes wait", 3),
     plain("slow-link", "a link becomes slow and uneven", 3),
@@ -365,6 +385,8 @@ impl Kind {
             Kind::Bridge { .. } => "bridge",
             Kind::Ring => "ring",
             Kind::LeaderAlone => "leader-alone",
+            Kind::LeaderDeposed => "leader-deposed",
+            Kind::LeaderDeposedGrowing { .. } => "leader-deposed-growing",
             Kind::Swizzle => "swizzle",
             Kind::Hold { .. } => "hold",
             Kind::SlowLink { .. } => "slow-link",
@@ -408,6 +430,11 @@ impl Kind {
 
     pub fn needs_relay(&self) -> bool {
         KINDS.iter().any(|kind| kind.name == self.name() && kind.needs_relay)
+    }
+
+    /// Whether two nodes join.
+    pub(super) fn grows(&self) -> bool {
+        matches!(self, Kind::Grow | Kind::LeaderDeposedGrowing { .. })
     }
 
     /// Whether it concerns the cluster's version.

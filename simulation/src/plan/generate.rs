@@ -1,13 +1,16 @@
 //! Generates a random plan from a seed.
 
 use super::{
-    Act, ClientPlan, Description, End, Engine, Fault, HABITS, Habit, KINDS, Kind, Place, Plan, STEPS, Step, Survival,
-    Target, Tuning,
+    Act, ClientPlan, Description, End, Engine, Fault, GrowthStage, HABITS, Habit, KINDS, Kind, Place, Plan, STEPS,
+    Step, Survival, Target, Tuning,
 };
-use crate::random::Rng;
+use crate::{random::Rng, vouchers::TERMS};
 
 /// Each flush of RocksDB waits for a real disk.
 pub const ROCKS_FLUSH_EVENTS_MIN: usize = 50;
+
+/// The time for the cluster to recover from its last faults, for two nodes to catch up, and for a deposition.
+const GROWTH_MS: u64 = 3_500;
 
 impl Plan {
     /// The plan of a seed.
@@ -39,7 +42,41 @@ impl Plan {
             true => older(nodes, &mut rng),
             false => 0,
         };
-        Plan { engine, tuning, clients, faults, older, ..Plan::quiet(seed, nodes, duration_ms) }
+        let plan = Plan { engine, tuning, clients, faults, older, ..Plan::quiet(seed, nodes, duration_ms) };
+        plan.with_further_callers().with_depositions()
+    }
+
+    fn with_further_callers(self) -> Plan {
+        let mut rng = Rng::new(self.seed, "further callers");
+        let callers_sharing = if rng.percent(35) { rng.range(4, 12) as u32 } else { 0 };
+        let vouchers = Rng::new(self.seed, "uses vouchers").percent(35).then(|| TERMS.into());
+        Plan { callers_sharing, repeats_chains: rng.percent(35), vouchers, ..self }
+    }
+
+    /// A deposition needs a healthy cluster, so it comes before most other faults; and growth comes after all of them, so that they
+    /// meet as many nodes as they were drawn for.
+    fn with_depositions(mut self) -> Plan {
+        let mut rng = Rng::new(self.seed, "depositions");
+        if rng.percent(if self.nodes == 5 { 70 } else { 20 }) {
+            let fault = Fault { at_ms: rng.below(1_000), for_ms: rng.range(500, 1_500), kind: Kind::LeaderDeposed };
+            self.faults.insert(self.faults.partition_point(|other| other.at_ms <= fault.at_ms), fault);
+        }
+        let may_replace = |fault: &Fault| fault.kind.loses_memory() || matches!(fault.kind, Kind::Replace { .. });
+        let growth = Kind::draw("leader-deposed-growing", 3, &mut rng);
+        // Growth makes a run slower. A wrong quorum shows least often in a joint configuration, so only the other stages are halved.
+        let is_joint = growth == Kind::LeaderDeposedGrowing { stage: GrowthStage::Joint };
+        let is_wanted = is_joint || rng.percent(50);
+        if !is_wanted || self.nodes != 3 || self.faults.iter().any(may_replace) {
+            return self;
+        }
+        let end_ms = self.duration_ms;
+        // Of these two, `for_ms` is the time between nodes.
+        let is_rolling = |fault: &Fault| matches!(fault.kind, Kind::RollingRestart | Kind::RollingUpgrade { .. });
+        for fault in self.faults.iter_mut().filter(|fault| !is_rolling(fault)) {
+            fault.for_ms = fault.for_ms.min(end_ms - fault.at_ms);
+        }
+        self.duration_ms += GROWTH_MS;
+        self.with(end_ms, 600, growth)
     }
 }
 
@@ -144,6 +181,13 @@ impl Kind {
             "bridge" => Kind::Bridge { node },
             "ring" => Kind::Ring,
             "leader-alone" => Kind::LeaderAlone,
+            "leader-deposed" => Kind::LeaderDeposed,
+            "leader-deposed-growing" => {
+                // A promotion takes two commits.
+                let promoting = GrowthStage::Promoting { after_ms: rng.below(40) };
+                let stages = [GrowthStage::Learners, GrowthStage::Joint, promoting];
+                Kind::LeaderDeposedGrowing { stage: *rng.pick(&stages) }
+            }
             "swizzle" => Kind::Swizzle,
             "hold" => Kind::Hold { a, b },
             "slow-link" => Kind::SlowLink { a, b, ms: *rng.pick(&[20, 100, 400]) },
@@ -243,6 +287,7 @@ mod tests {
             assert!(plans.iter().any(has), "{habit:?}");
         }
         assert!(plans.iter().any(|plan| plan.engine == Engine::Rocks));
+        assert!(plans.iter().all(|plan| plan.faults.is_sorted_by_key(|fault| fault.at_ms)));
     }
 
     #[test]

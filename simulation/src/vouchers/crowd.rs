@@ -17,9 +17,10 @@ use std::{
 };
 
 use futures_util::future::{join, join_all};
-use jangbu_ledger::{AccountId, CreateTransferStatus as Status, TransferId};
+use jangbu_ledger::CreateTransferStatus as Status;
 use jangbu_vouchers::{
-    chart::{self, Kind, TRUST, code},
+    actor::Actor,
+    chart::{Kind, code},
     ledger::Ledger,
     service::{Failure, PURCHASES_MAX, Payment},
 };
@@ -29,7 +30,7 @@ use tokio::{
 };
 use tokio_util::task::TaskTracker;
 
-use super::{Platform, Service, settle};
+use super::{MERCHANT, OPERATOR_INSTANCE, Platform, Service, repeat};
 use crate::{
     plan::{Crowd, LoadPhase, MEASURING_MS},
     random::Rng,
@@ -69,18 +70,18 @@ struct Tally {
 }
 
 struct Load {
-    platform: Platform,
+    platform: Rc<Platform>,
     plan: Crowd,
     began: Instant,
     /// Each with the bound on purchases and refunds that its HTTP API has.
     instances: Vec<(Service, Semaphore)>,
     rng: RefCell<Rng>,
-    /// Purchases that can be refunded.
-    purchases: RefCell<VecDeque<TransferId>>,
+    /// Purchases that can be refunded: id and person.
+    purchases: RefCell<VecDeque<(u128, u64)>>,
 }
 
 /// Sends the whole load, and checks what was answered. `began`: when the plan's times begin.
-pub(super) async fn run(platform: Platform, plan: Crowd, began: Instant) {
+pub(super) async fn run(platform: Rc<Platform>, plan: Crowd, began: Instant) {
     let instances =
         (1..=plan.instances).map(|number| (platform.service(number), Semaphore::new(PURCHASES_MAX))).collect();
     let rng = RefCell::new(Rng::new(platform.seed, "crowd"));
@@ -152,7 +153,7 @@ impl Load {
         let (request, id, person) = self.draw();
         tally.sent[request as usize].update(|count| count + 1);
         let (now, own) = (Instant::now(), person as usize % self.instances.len());
-        let ask = |instance: usize| self.ask(instance, request, id, wallet(person));
+        let ask = |instance: usize| self.ask(instance, request, id, person);
         let outage = self.plan.outages_ms.iter().find(|outage| own == 0 && now < self.at(outage.end));
         let answer = timeout_at(now + PATIENCE, async {
             let Some(killed_at) = outage.map(|outage| self.at(outage.start)) else { return ask(own).await };
@@ -168,36 +169,37 @@ impl Load {
         }
     }
 
-    fn draw(&self) -> (Request, TransferId, u64) {
+    fn draw(&self) -> (Request, u128, u64) {
         let mut rng = self.rng.borrow_mut();
-        let (id, person) = (TransferId(0x70 << 120 | u128::from(rng.next_u64())), rng.below(self.plan.wallets));
+        let (id, person) = (u128::from(rng.next_u64()), rng.below(self.plan.wallets));
         let [balance, payment, purchase] = self.plan.requests.map(u64::from);
         match rng.below(100) {
             drawn if drawn < balance => (Request::Balance, id, person),
             drawn if drawn < balance + payment => (Request::Payment, id, person),
             drawn if drawn < balance + payment + purchase => (Request::Purchase, id, person),
             _ => match self.purchases.borrow_mut().pop_front() {
-                Some(purchase) => (Request::Refund, purchase, person),
+                Some((purchase, buyer)) => (Request::Refund, purchase, buyer),
                 None => (Request::Purchase, id, person),
             },
         }
     }
 
-    async fn ask(&self, instance: usize, request: Request, id: TransferId, wallet: AccountId) -> Result<(), Failure> {
+    async fn ask(&self, instance: usize, request: Request, id: u128, person: u64) -> Result<(), Failure> {
         let (service, purchases) = &self.instances[instance];
         let permit = matches!(request, Request::Purchase | Request::Refund).then(|| purchases.try_acquire());
         let _permit = permit.transpose().map_err(|_| Failure::Contended)?;
-        let payment = Payment { id, wallet, merchant: Kind::Merchant.account(1), amount: PAYMENT, is_by_card: false };
+        let (wallet, actor) = (wallet(person), Actor::Person(wallet(person)));
+        let payment = Payment { id, wallet, merchant: MERCHANT, amount: PAYMENT, is_by_card: false };
         // The rare ones are boxed: their futures are large.
         match request {
-            Request::Balance => service.balance(wallet).await.map(drop),
-            Request::Payment => service.pay(&payment).await.map(drop),
+            Request::Balance => service.balance(actor, wallet).await.map(drop),
+            Request::Payment => service.pay(actor, &payment).await.map(drop),
             Request::Purchase => {
-                Box::pin(service.purchase(id, wallet, PURCHASE)).await?;
-                self.purchases.borrow_mut().push_back(id);
+                Box::pin(service.purchase(actor, id, wallet, PURCHASE)).await?;
+                self.purchases.borrow_mut().push_back((id, person));
                 Ok(())
             }
-            Request::Refund => Box::pin(service.refund(id)).await.map(drop),
+            Request::Refund => Box::pin(service.refund(actor, id)).await.map(drop),
         }
     }
 
@@ -212,19 +214,18 @@ impl Load {
 
     /// Opens wallets, each with a balance from another operator.
     async fn import(&self, people: Range<u64>, at_once: usize) {
-        let Platform { recorder, scheme, .. } = &self.platform;
-        let (ledger, wallets) = (self.platform.ledger(0), people.map(wallet).collect::<Vec<_>>());
+        let (recorder, chart) = (&self.platform.recorder, self.platform.chart());
+        let (ledger, wallets) = (self.platform.ledger(OPERATOR_INSTANCE), people.map(wallet).collect::<Vec<_>>());
         for wallets in wallets.chunks(at_once) {
-            let opening =
-                |to: &AccountId| chart::transfer(scheme.ledger, TransferId(to.0), TRUST, *to, BALANCE, code::OPENING);
-            let accounts: Vec<_> = wallets.iter().map(|wallet| chart::account(scheme.ledger, *wallet)).collect();
-            let transfers: Vec<_> = wallets.iter().map(opening).collect();
-            let statuses = settle(async || {
-                ledger.open_accounts(&accounts).await?;
+            let opening = |to| chart.transfer(chart.opening_id(to), chart.trust, to, BALANCE, code::OPENING);
+            let accounts: Vec<_> = wallets.iter().map(|wallet| chart.account(Kind::Wallet, *wallet)).collect();
+            let transfers: Vec<_> = accounts.iter().map(|account| opening(account.id)).collect();
+            let statuses = repeat(async || {
+                ledger.create_accounts(&accounts).await?;
                 Ok(ledger.create_transfers(&transfers).await?)
             });
             let is_made = |status: &Status| matches!(status, Status::Created | Status::Exists);
-            if !statuses.await.is_some_and(|statuses| statuses.iter().all(is_made)) {
+            if !statuses.await.is_ok_and(|statuses| statuses.iter().all(is_made)) {
                 return recorder.violation("open_under_overload", "balances could not be imported".into());
             }
         }
@@ -236,6 +237,6 @@ impl Load {
     }
 }
 
-fn wallet(person: u64) -> AccountId {
-    Kind::Wallet.account(u128::from(person) + 1)
+fn wallet(person: u64) -> u128 {
+    u128::from(person) + 1
 }

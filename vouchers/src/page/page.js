@@ -1,10 +1,11 @@
 // The page of a person: balance, history, buying, and paying by a merchant's code.
 //
 // An operation is stored with its id before it is sent, and repeated until its outcome is known, also after the page was closed.
-// So it is done once, whatever fails in between.
+// So it is done once, whatever fails in between. If every attempt was definitely not done, only the page on which it was submitted
+// repeats it, for a short time; then it is forgotten.
 //
-// The code that a merchant shows is this page's address with `?merchant=12&amount=3000`. Who a person is, the platform in front of
-// this page knows; here a wallet is opened by its number.
+// The code that a merchant shows is this page's address with `?merchant=12&amount=3000`. Who a person is, the gateway in front of
+// the service knows; only in development mode is a wallet opened by its number.
 'use strict'
 
 const TEXTS = {
@@ -12,7 +13,7 @@ const TEXTS = {
     title: '디지털 상품권', wallet: '지갑 번호', open: '열기', pay: '결제', buy: '구매', merchant: '가맹점 번호', amount: '금액 (원)',
     history: '이용 내역', language: 'English', held: '카드 결제 대기', arriving: '구매 처리 중', now: '최신 잔액',
     ago: (seconds) => `${seconds}초 전 잔액`, old: '잔액이 최신이 아닐 수 있습니다', wait: '확인 중입니다. 다시 누르지 않아도 됩니다.',
-    no_wallet: '아직 구매한 상품권이 없습니다', offline: '연결할 수 없습니다',
+    no_wallet: '아직 구매한 상품권이 없습니다', offline: '연결할 수 없습니다', more: '이전 내역은 표시되지 않습니다',
     done: { pay: '결제했습니다', buy: '구매했습니다' },
     kinds: {
       purchase: '구매', payment: '결제', held: '카드 결제 대기', refund: '환불', discount_returned: '할인 반환', return: '결제 취소',
@@ -21,14 +22,14 @@ const TEXTS = {
     reasons: {
       insufficient_balance: '잔액이 부족합니다', no_such_merchant: '없는 가맹점입니다', no_such_wallet: '아직 구매한 상품권이 없습니다',
       holding_cap: '보유 한도를 넘습니다', purchase_limit: '이번 달 구매 한도를 넘습니다', budget_used_up: '할인 예산이 모두 소진되었습니다',
-      bank_refused: '은행에서 출금되지 않았습니다', other: '처리되지 않았습니다',
+      bank_refused: '은행에서 출금되지 않았습니다', cancelled: '결제가 취소되었습니다', refunded: '환불되었습니다', other: '처리되지 않았습니다',
     },
   },
   en: {
     title: 'Digital vouchers', wallet: 'Wallet number', open: 'Open', pay: 'Pay', buy: 'Buy', merchant: 'Merchant number', amount: 'Amount (won)',
     history: 'History', language: '한국어', held: 'Held for card payments', arriving: 'Purchases in progress', now: 'Up to date',
     ago: (seconds) => `As of ${seconds} s ago`, old: 'This balance may be out of date', wait: 'Waiting for the outcome. No need to try again.',
-    no_wallet: 'No vouchers bought yet', offline: 'No connection',
+    no_wallet: 'No vouchers bought yet', offline: 'No connection', more: 'Older transactions aren’t shown',
     done: { pay: 'Paid', buy: 'Bought' },
     kinds: {
       purchase: 'Purchase', payment: 'Payment', held: 'Held for a card payment', refund: 'Refund', discount_returned: 'Discount returned',
@@ -37,18 +38,26 @@ const TEXTS = {
     reasons: {
       insufficient_balance: 'Your balance is too low', no_such_merchant: 'There is no such merchant', no_such_wallet: 'No vouchers bought yet',
       holding_cap: 'You would hold more than is allowed', purchase_limit: 'You would buy more than is allowed this month',
-      budget_used_up: 'The budget for discounts is used up', bank_refused: 'Your bank hasn’t paid', other: 'It was refused',
+      budget_used_up: 'The budget for discounts is used up', bank_refused: 'Your bank hasn’t paid',
+      cancelled: 'The payment was cancelled', refunded: 'The purchase was refunded', other: 'It was refused',
     },
   },
 }
 
 const REFRESH_MS = 5_000
 const REPEAT_MS = 1_000
+const GIVE_UP_MS = 120_000
 
 const find = (id) => document.getElementById(id)
 const address = new URLSearchParams(location.search)
 let language = localStorage.language ?? (navigator.language.startsWith('ko') ? 'ko' : 'en')
-let wallet = localStorage.wallet
+const isDev = 'dev' in document.querySelector('main').dataset
+let wallet = isDev ? localStorage.wallet : undefined
+/** Until when an operation that is definitely not done is sent again. Not stored, so it ends with the page. */
+let giveUpAt = 0
+/** Where the open operation is stored; people may share a device. */
+const stored = () => `operation ${wallet}`
+const load = () => JSON.parse(localStorage.getItem(stored()))
 const text = () => TEXTS[language]
 const won = (amount) => new Intl.NumberFormat(language, { style: 'currency', currency: 'KRW' }).format(BigInt(amount))
 
@@ -67,23 +76,36 @@ function newId() {
 
 async function call(method, path, body) {
   const headers = body ? { 'content-type': 'application/json' } : {}
+  if (isDev) headers['voucher-actor'] = `person:${wallet}`
   const answer = await fetch(path, { method, headers, body: body && JSON.stringify(body), signal: AbortSignal.timeout(15_000) })
-  return { ...(await answer.json()), status: answer.status }
+  return { ...(await answer.json()), code: answer.status }
+}
+
+/** Asks whom the gateway has authenticated. */
+async function signIn() {
+  const { actor } = await call('GET', '/v1/actor').catch(() => ({}))
+  if (wallet || !actor?.startsWith('person:')) return
+  wallet = actor.slice('person:'.length)
+  find('home').hidden = false
+  settle()
 }
 
 async function refresh() {
+  if (!wallet && !isDev) await signIn()
   if (!wallet) return
   try {
     const found = await call('GET', `/v1/wallets/${wallet}`)
-    if (found.status === 200) {
+    if (found.code === 200) {
       find('balance').textContent = won(found.balance)
       const seconds = Math.ceil(found.age_ms / 1_000)
       find('age').textContent = seconds <= 2 ? text().now : seconds > 86_400 ? text().old : text().ago(seconds)
       const open = ['held', 'arriving'].filter((what) => found[what] !== '0').map((what) => `${text()[what]} ${won(found[what])}`)
       find('open').textContent = open.join(' · ')
       const history = await call('GET', `/v1/wallets/${wallet}/transactions?limit=50`)
-      if (history.status === 200) find('history').replaceChildren(...history.transactions.map(line))
-    } else if (found.status === 404) {
+      if (history.code !== 200) return
+      find('history').replaceChildren(...history.transactions.map(line))
+      find('more').hidden = !history.has_more
+    } else if (found.code === 404) {
       find('balance').textContent = won(0)
       find('age').textContent = text().no_wallet
     }
@@ -99,31 +121,48 @@ function line({ kind, amount, at }) {
   return item
 }
 
+/** Counts the attempts that may have been done. Another tab may have stored another operation meanwhile. */
+function countInDoubt(path, change) {
+  const operation = load()
+  if (operation?.path === path) localStorage[stored()] = JSON.stringify({ ...operation, inDoubt: operation.inDoubt + change })
+}
+
 /** Repeats the stored operation until its outcome is known. */
 async function settle() {
-  const operation = localStorage.operation && JSON.parse(localStorage.operation)
+  const operation = load()
   for (const button of document.querySelectorAll('#home button')) button.disabled = Boolean(operation)
-  if (!operation) return
-  find('outcome').textContent = text().wait
-  const { what, path, body } = operation
-  const answer = await call('PUT', path, body).catch(() => ({}))
-  const isDone = answer.status === 200 || answer.status === 201
-  if (!isDone && answer.done !== 'not_by_this_call' && answer.status !== 400) {
-    setTimeout(settle, REPEAT_MS)
+  if (!operation) {
+    if (find('outcome').textContent === text().wait) find('outcome').textContent = '' // another tab has finished it
     return
   }
-  delete localStorage.operation
+  if (operation.inDoubt === 0 && Date.now() > giveUpAt) return finish(operation, {})
+  find('outcome').textContent = text().wait
+  const { path, body } = operation
+  countInDoubt(path, 1)
+  const answer = await call('PUT', path, body).catch(() => ({}))
+  if ([200, 201, 400].includes(answer.code) || answer.done === 'not_by_this_call') return finish(operation, answer)
+  if (answer.done === 'no') countInDoubt(path, -1)
+  setTimeout(settle, REPEAT_MS)
+}
+
+/** Forgets an operation, and shows its outcome. */
+async function finish({ what, path, body }, answer) {
+  if (load()?.path === path) localStorage.removeItem(stored())
+  // A repetition reports the present state, which may be `cancelled` or `refunded`.
+  const isDone = answer.status === 'paid' || answer.status === 'done'
   const reasons = text().reasons
-  find('outcome').textContent = isDone ? `${text().done[what]}: ${won(body.amount)}` : (reasons[answer.reason] ?? reasons.other)
+  const outcome = isDone ? `${text().done[what]}: ${won(body.amount)}` : (reasons[answer.reason ?? answer.status] ?? reasons.other)
+  find('outcome').textContent = body.merchant ? `${outcome} · ${text().merchant} ${body.merchant}` : outcome
   await Promise.all([settle(), refresh()])
 }
 
 function submit(form, path) {
   find(form).addEventListener('submit', (event) => {
     event.preventDefault()
-    if (localStorage.operation) return
+    if (localStorage[stored()]) return
     const body = { wallet, ...Object.fromEntries(new FormData(event.target)) }
-    localStorage.operation = JSON.stringify({ what: form, path: `${path}/${newId()}`, body })
+    localStorage[stored()] = JSON.stringify({ what: form, path: `${path}/${newId()}`, body, inDoubt: 0 })
+    giveUpAt = Date.now() + GIVE_UP_MS
     event.target.reset()
     settle()
   })
@@ -131,7 +170,7 @@ function submit(form, path) {
 
 function show() {
   translate()
-  find('enter').hidden = Boolean(wallet)
+  find('enter').hidden = !isDev || Boolean(wallet)
   find('home').hidden = !wallet
   refresh()
 }

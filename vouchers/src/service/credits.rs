@@ -1,30 +1,40 @@
 //! Money that a wallet gets without buying it: compensations, and payments that are returned.
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use jangbu_client::{AccountId, CreateTransferStatus as Status};
+use jangbu_client::CreateTransferStatus as Status;
 
-use super::{ATTEMPTS_MAX, BUDGET_USED_UP, Failure, Vouchers, refused};
+use super::{ATTEMPTS_MAX, BUDGET_USED_UP, Failure, Vouchers, authorize, check_amount, is_taken};
 use crate::{
+    actor::Actor,
     bank::Bank,
-    chart::{SUBSIDY, code, computed_id},
+    chart::code,
     ledger::Ledger,
     rules::{Credit, Refusal},
 };
 
 /// Keeps the ledger busy, and leaves capacity for payments.
 const COMPENSATIONS_AT_ONCE: usize = 64;
+/// Bounds the time of one call.
+const WALLETS_MAX: usize = 10_000;
+
+const MERCHANT_SHORT: Refusal =
+    Refusal { reason: "merchant_balance", detail: "the merchant's account holds less than the payment" };
 
 impl<L: Ledger, B: Bank> Vouchers<L, B> {
-    /// Pays people from the public budget, each once for a campaign. Returns the wallets that were refused.
+    /// Pays people from the public budget, each once for this id. Returns the wallets that were refused; a repetition tries them again.
     pub async fn compensate(
         &self,
-        campaign: u128,
-        wallets: &[AccountId],
+        actor: Actor,
+        id: u128,
+        wallets: &[u128],
         amount: u128,
-    ) -> Result<Vec<(AccountId, Refusal)>, Failure> {
+    ) -> Result<Vec<(u128, Refusal)>, Failure> {
+        authorize(actor == Actor::Operator, "only the operator pays compensations")?;
+        check_amount(amount)?;
+        self.claim_campaign(id, wallets, amount).await?;
         let paid = stream::iter(wallets.iter().copied()).map(async |wallet| {
-            let once = computed_id(&format!("compensation {campaign}"), wallet.0, 0);
-            let credit = Credit { from: SUBSIDY, amount, code: code::COMPENSATION, once };
+            let claim = self.chart.claim(self.chart.compensation_id(self.chart.wallet(wallet), id), id);
+            let credit = Credit { from: self.chart.subsidy, amount, code: code::COMPENSATION, claim };
             match self.credit(wallet, &credit).await {
                 Ok(()) => Ok(None),
                 Err(Failure::Refused(refusal)) => Ok(Some((wallet, refusal))),
@@ -35,24 +45,55 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         paid.buffer_unordered(COMPENSATIONS_AT_ONCE).try_filter_map(async |refused| Ok(refused)).try_collect().await
     }
 
+    /// Binds the id of a compensation to its amount and its set of wallets.
+    async fn claim_campaign(&self, id: u128, wallets: &[u128], amount: u128) -> Result<(), Failure> {
+        let claim = self.chart.claim(self.chart.campaign_id(id), self.chart.digest("body", &body(wallets, amount)?));
+        match self.create(claim).await? {
+            Status::Created | Status::Exists => Ok(()),
+            Status::ExistsWithDifferentUserData128 => Err(Failure::Conflict("exists_with_different_fields")),
+            status => Err(Failure::unexpected(&claim, status)),
+        }
+    }
+
     /// Credits a wallet once.
-    pub(super) async fn credit(&self, wallet: AccountId, credit: &Credit) -> Result<(), Failure> {
+    pub(super) async fn credit(&self, wallet: u128, credit: &Credit) -> Result<(), Failure> {
         for _ in 0..ATTEMPTS_MAX {
             let past = self.read(wallet).await?;
             let today = self.today();
-            let refusal = match past.credit(credit, self.scheme.on(today), today, self.new_id()) {
-                Ok(transfers) => match self.create_chain(&transfers).await? {
-                    Ok(()) | Err((1, _)) => return Ok(()),
-                    Err((2, _)) => continue,
-                    Err((_, Status::ExceedsCredits)) => BUDGET_USED_UP,
-                    Err((_, status)) => refused(status),
-                },
-                Err(refusal) => refusal,
+            let transfers = match past.credit(credit, self.scheme.on(today), today, self.new_id()) {
+                Ok(transfers) => transfers,
+                Err(refusal) => {
+                    // Perhaps because it was made already.
+                    let made = self.look_up(&[credit.claim]).await?.get(&credit.claim)?;
+                    return made.map(drop).ok_or(refusal.into());
+                }
             };
-            // Perhaps because it was done already.
-            let is_done = !self.ledger.transfers(&[credit.once]).await?.is_empty();
-            return if is_done { Ok(()) } else { Err(refusal.into()) };
+            match self.create_chain(&transfers).await? {
+                Ok(()) | Err((0, Status::Exists)) => return Ok(()),
+                Err((1, Status::ExceedsCredits)) if credit.code == code::RETURN => return Err(MERCHANT_SHORT.into()),
+                Err((1, Status::ExceedsCredits)) => return Err(BUDGET_USED_UP.into()),
+                // The client library has retried a refusal; the next attempt learns its reason.
+                Err((1, Status::IdAlreadyFailed)) => {}
+                Err((1, status)) => return Err(Failure::of_status(&transfers[1], status)),
+                // Another chain took the mark.
+                Err((2, status)) if is_taken(status) => {}
+                Err((index, status)) => return Err(Failure::unexpected(&transfers[index], status)),
+            }
         }
         Err(Failure::Contended)
     }
+}
+
+/// Checks the wallets of a compensation, and encodes its body so that their order doesn't matter.
+fn body(wallets: &[u128], amount: u128) -> Result<Vec<u8>, Failure> {
+    let invalid = |reason| Err(Failure::Invalid { field: "wallets", reason });
+    if !(1..=WALLETS_MAX).contains(&wallets.len()) {
+        return invalid("must name 1 to 10,000 wallets");
+    }
+    let mut sorted = wallets.to_vec();
+    sorted.sort_unstable();
+    if sorted.windows(2).any(|pair| pair[0] == pair[1]) {
+        return invalid("names a wallet twice");
+    }
+    Ok([amount].into_iter().chain(sorted).flat_map(u128::to_be_bytes).collect())
 }

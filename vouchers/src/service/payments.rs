@@ -1,79 +1,186 @@
 //! Payments to merchants, by code and by card.
+//!
+//! ```text
+//! by code ───────────────────► paid ──cancel: returned──► cancelled ◄── cancel before the payment arrives
+//! by card ─► held ─capture───────┘                           ▲
+//!             └──────────── cancel: voided; or expired ──────┘
+//! ```
+//!
+//! A payment is a chain of two transfers. The id of the money is derived from the wallet and the caller's id, so a person uses an id
+//! once. The id of the *claim* before it is also derived from the merchant. A cancel burns or finds only the claim: so it stops a
+//! payment that is still on its way, and a merchant can neither block nor see a payment to another.
 
-use jangbu_client::{AccountId, CreateTransferStatus as Status, Transfer, TransferFlags, TransferId};
+use jangbu_client::{CreateTransferStatus as Status, Transfer, TransferFlags};
 
-use super::{Failure, Made, NO_WALLET, Vouchers, refused};
+use super::{Burnt, Failure, Made, Vouchers, authorize, check_amount, is_taken};
 use crate::{
+    actor::Actor,
     bank::Bank,
-    chart::{code, computed_id, post, void},
+    chart::{chain, code},
     ledger::Ledger,
-    rules::{Credit, NOTHING, Refusal},
+    rules::{Credit, Refusal},
 };
 
 /// A card payment is captured within days; after a week its money is free again. In seconds.
 const CARD_TIMEOUT: u32 = 7 * 24 * 3_600;
 
 const NO_MONEY: Refusal = Refusal { reason: "insufficient_balance", detail: "the wallet holds less than that" };
+const NO_WALLET: Refusal = Refusal { reason: "no_such_wallet", detail: "there is no such wallet" };
 const NO_MERCHANT: Refusal = Refusal { reason: "no_such_merchant", detail: "there is no such merchant" };
-const NOT_HELD: Refusal = Refusal { reason: "not_held", detail: "no card payment is held under this id any more" };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Payment {
-    pub id: TransferId,
-    pub wallet: AccountId,
-    pub merchant: AccountId,
+    pub id: u128,
+    pub wallet: u128,
+    pub merchant: u128,
     pub amount: u128,
     /// Only held, until it is captured.
     pub is_by_card: bool,
 }
 
-impl<L: Ledger, B: Bank> Vouchers<L, B> {
-    /// Pays a merchant, or holds the money for a card payment.
-    pub async fn pay(&self, payment: &Payment) -> Result<Made, Failure> {
-        if payment.amount == 0 {
-            return Err(NOTHING.into());
+/// Names a payment.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct PaymentKey {
+    pub id: u128,
+    pub wallet: u128,
+    pub merchant: u128,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum PaymentState {
+    Held,
+    Paid,
+    /// It doesn't stand and never will; also a hold that has expired.
+    Cancelled,
+}
+
+impl Payment {
+    pub fn key(&self) -> PaymentKey {
+        PaymentKey { id: self.id, wallet: self.wallet, merchant: self.merchant }
+    }
+}
+
+impl PaymentState {
+    pub fn name(self) -> &'static str {
+        match self {
+            PaymentState::Held => "held",
+            PaymentState::Paid => "paid",
+            PaymentState::Cancelled => "cancelled",
         }
-        let (flags, timeout) =
-            if payment.is_by_card { (TransferFlags::PENDING, CARD_TIMEOUT) } else { Default::default() };
-        let transfer = self.transfer(payment.id, payment.wallet, payment.merchant, payment.amount, code::PAYMENT);
-        match self.create(Transfer { flags, timeout, ..transfer }).await? {
-            Status::Created => Ok(Made::Now),
-            Status::Exists => Ok(Made::Before),
-            Status::ExceedsCredits => Err(NO_MONEY.into()),
-            Status::DebitAccountNotFound => Err(NO_WALLET.into()),
-            Status::CreditAccountNotFound => Err(NO_MERCHANT.into()),
-            status if is_conflict(status) => Err(Failure::Conflict(status.name())),
-            status => Err(refused(status).into()),
+    }
+}
+
+impl<L: Ledger, B: Bank> Vouchers<L, B> {
+    /// Pays a merchant, or holds the money for a card payment. A repetition returns the present state.
+    pub async fn pay(&self, actor: Actor, payment: &Payment) -> Result<(Made, PaymentState), Failure> {
+        authorize(actor == Actor::Person(payment.wallet), "only the holder of a wallet pays from it")?;
+        check_amount(payment.amount)?;
+        let [claim, money] = self.payment_transfers(payment.key(), payment.amount);
+        let (money, state) = match payment.is_by_card {
+            true => (Transfer { flags: TransferFlags::PENDING, timeout: CARD_TIMEOUT, ..money }, PaymentState::Held),
+            false => (money, PaymentState::Paid),
+        };
+        match self.create_chain(&chain([claim, money])).await? {
+            Ok(()) => Ok((Made::Now, state)),
+            Err((0, Status::IdAlreadyFailed)) => Ok((Made::Before, PaymentState::Cancelled)),
+            Err((0, Status::Exists)) => self.repeat_payment(payment, &money).await,
+            Err((0, status)) => Err(Failure::unexpected(&claim, status)),
+            Err((_, Status::ExceedsCredits)) => Err(NO_MONEY.into()),
+            Err((_, Status::DebitAccountNotFound)) => Err(NO_WALLET.into()),
+            Err((_, Status::CreditAccountNotFound)) => Err(NO_MERCHANT.into()),
+            Err((_, status)) if is_taken(status) => Err(Failure::Conflict("exists_with_different_fields")),
+            Err((_, status)) => Err(Failure::of_status(&money, status)),
         }
     }
 
-    /// Completes a card payment.
-    pub async fn capture(&self, id: TransferId) -> Result<(), Failure> {
-        // With its code: an open purchase is posted only after the bank has paid.
-        match self.create(Transfer { code: code::PAYMENT, ..post(self.new_id(), id) }).await? {
-            Status::Created | Status::PendingTransferAlreadyPosted => Ok(()),
-            _ => Err(NOT_HELD.into()),
+    async fn repeat_payment(&self, payment: &Payment, money: &Transfer) -> Result<(Made, PaymentState), Failure> {
+        // The payment stands, perhaps by this call: no error may say that nothing was done.
+        let found = self.find_payment(payment.key()).await.map_err(Failure::partly_done)?;
+        let (found, state) = found.ok_or_else(|| Failure::unexpected(money, Status::Exists))?;
+        if (found.amount, found.flags) != (money.amount, money.flags) {
+            return Err(Failure::Conflict("exists_with_different_fields"));
+        }
+        Ok((Made::Before, state))
+    }
+
+    /// Completes a card payment, and returns its state then: paid, or cancelled.
+    pub async fn capture(&self, actor: Actor, key: PaymentKey) -> Result<PaymentState, Failure> {
+        authorize_payee(actor, key)?;
+        let (money, state) = self.find_payment(key).await?.ok_or(Failure::NotFound)?;
+        if state != PaymentState::Held {
+            return Ok(state);
+        }
+        let post = self.chart.post(&money);
+        match self.create(post).await? {
+            Status::Created => Ok(PaymentState::Paid),
+            Status::PendingTransferAlreadyVoided | Status::PendingTransferExpired => Ok(PaymentState::Cancelled),
+            // Another call was faster, and a cancel may have followed it.
+            Status::Exists => {
+                Ok(self.find_payment(key).await.map_err(Failure::partly_done)?.ok_or(Failure::NotFound)?.1)
+            }
+            status => Err(Failure::of_status(&post, status)),
         }
     }
 
     /// Makes sure that a payment doesn't stand: it is never made, or its money is released or given back.
-    pub async fn cancel_payment(&self, id: TransferId) -> Result<(), Failure> {
-        let payment = match self.burn(id).await {
-            Ok(None) | Err(Failure::Conflict(_)) => return Ok(()),
-            Ok(Some(payment)) if payment.code == code::PAYMENT => payment,
-            Ok(Some(_)) => return Err(Failure::Conflict("exists_with_different_code")),
-            Err(error) => return Err(error),
-        };
-        if payment.flags.contains(TransferFlags::PENDING)
-            && self.create(void(self.new_id(), id)).await? != Status::PendingTransferAlreadyPosted
-        {
+    pub async fn cancel_payment(&self, actor: Actor, key: PaymentKey) -> Result<(), Failure> {
+        authorize_payee(actor, key)?;
+        let [claim, _] = self.payment_transfers(key, 0);
+        if let Burnt::Now | Burnt::Before = self.burn(claim.id).await? {
             return Ok(());
         }
-        let (from, amount, once) = (payment.credit_account_id, payment.amount.0, computed_id("return", id.0, 0));
-        self.credit(payment.debit_account_id, &Credit { from, amount, code: code::RETURN, once }).await
+        let (money, state) =
+            self.find_payment(key).await?.ok_or_else(|| Failure::unexpected(&claim, Status::Exists))?;
+        if state == PaymentState::Cancelled {
+            return Ok(());
+        }
+        if state == PaymentState::Held {
+            let void = self.chart.void(&money);
+            match self.create(void).await? {
+                Status::Created | Status::Exists | Status::PendingTransferExpired => return Ok(()),
+                Status::PendingTransferAlreadyPosted => {}
+                status => return Err(Failure::unexpected(&void, status)),
+            }
+        }
+        let (from, amount, claim) = (money.credit_account_id, money.amount.0, self.return_claim(&money));
+        self.credit(key.wallet, &Credit { from, amount, code: code::RETURN, claim }).await
+    }
+
+    /// Returns the money of a payment and its state, if the payment was made to this merchant.
+    async fn find_payment(&self, key: PaymentKey) -> Result<Option<(Transfer, PaymentState)>, Failure> {
+        let [claim, money] = self.payment_transfers(key, 0);
+        let (post, void, returned) = (self.chart.post(&money), self.chart.void(&money), self.return_claim(&money));
+        let found = self.look_up(&[claim, money, post, void, returned]).await?;
+        if found.get(&claim)?.is_none() {
+            return Ok(None);
+        }
+        let money = found.require(&money)?;
+        let state = if found.get(&void)?.is_some() || found.get(&returned)?.is_some() {
+            PaymentState::Cancelled
+        } else if found.get(&post)?.is_some() || !money.flags.contains(TransferFlags::PENDING) {
+            PaymentState::Paid
+        } else if money.expires_at().is_some_and(|at| at <= found.log_time) {
+            PaymentState::Cancelled
+        } else {
+            PaymentState::Held
+        };
+        Ok(Some((money, state)))
+    }
+
+    /// The claim and the money of a payment.
+    fn payment_transfers(&self, key: PaymentKey, amount: u128) -> [Transfer; 2] {
+        let (wallet, merchant) = (self.chart.wallet(key.wallet), self.chart.merchant(key.merchant));
+        let money = self.chart.payment(wallet, merchant, key.id, amount);
+        [self.chart.claim(self.chart.claim_id(money.id, merchant), key.id), money]
+    }
+
+    fn return_claim(&self, money: &Transfer) -> Transfer {
+        self.chart.claim(self.chart.return_id(money.id), money.user_data_128)
     }
 }
 
-fn is_conflict(status: Status) -> bool {
-    status == Status::IdAlreadyFailed || status.name().starts_with("exists_with_different")
+/// Never the payer, who would keep the goods and take the money back.
+fn authorize_payee(actor: Actor, key: PaymentKey) -> Result<(), Failure> {
+    let is_allowed = actor == Actor::Merchant(key.merchant) || actor == Actor::Operator;
+    authorize(is_allowed, "only its merchant or the operator captures or cancels a payment")
 }

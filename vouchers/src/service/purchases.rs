@@ -5,18 +5,25 @@
 //!                  └──► refused, or no answer ────► given up
 //! ```
 
-use jangbu_client::{AccountId, CreateTransferStatus as Status, Transfer, TransferId};
+use jangbu_client::{CreateTransferStatus as Status, Transfer};
 
-use super::{ATTEMPTS_MAX, BUDGET_USED_UP, Failure, Made, Vouchers, refused};
-use crate::{
-    bank::Bank,
-    chart::{NUMBER_MAX, PAYABLE, TRUST, chain, code, computed_id, post, void},
-    ledger::Ledger,
-    rules::{Refusal, discount_of, refund_of},
+use super::{
+    ATTEMPTS_MAX, BUDGET_USED_UP, Burnt, Failure, Made, Vouchers, authorize, check_amount, is_closed, is_taken,
 };
+use crate::{actor::Actor, bank::Bank, chart::chain, ledger::Ledger, rules::Refusal, terms::Day};
 
 const BANK_REFUSED: Refusal =
     Refusal { reason: "bank_refused", detail: "the bank hasn't paid, and nothing is charged" };
+
+/// A purchase that the bank has paid for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Purchase {
+    pub amount: u128,
+    /// The state's share of `amount`.
+    pub subsidy: u128,
+    pub day: Day,
+    pub is_refunded: bool,
+}
 
 /// What a person gets back.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -26,10 +33,31 @@ pub struct Refunded {
     pub is_paid_out: bool,
 }
 
+impl Purchase {
+    fn of(transfer: &Transfer, is_refunded: bool) -> Purchase {
+        let (amount, subsidy, day) = (transfer.amount.0, transfer.user_data_64.into(), Day(transfer.user_data_32));
+        Purchase { amount, subsidy, day, is_refunded }
+    }
+
+    /// What the person pays.
+    pub fn price(&self) -> u128 {
+        self.amount - self.subsidy
+    }
+}
+
 impl<L: Ledger, B: Bank> Vouchers<L, B> {
-    /// Sells vouchers: the person's bank pays the price, the state the rest.
-    pub async fn purchase(&self, id: TransferId, wallet: AccountId, amount: u128) -> Result<(Made, Transfer), Failure> {
-        let mut stale = self.read_stale(wallet).await?;
+    /// Sells vouchers: the person's bank pays the price, the state the rest. A repetition returns the present state.
+    pub async fn purchase(
+        &self,
+        actor: Actor,
+        id: u128,
+        wallet: u128,
+        amount: u128,
+    ) -> Result<(Made, Purchase), Failure> {
+        authorize(actor == Actor::Person(wallet), "only the holder of a wallet buys for it")?;
+        check_amount(amount)?;
+        let asked = self.chart.purchase(self.chart.wallet(wallet), id, amount);
+        let mut stale = self.read_stale(asked.credit_account_id).await?;
         for _ in 0..ATTEMPTS_MAX {
             let (past, is_stale) = match stale.take() {
                 Some(past) => (past, true),
@@ -39,19 +67,21 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
             let transfers = match past.purchase(id, amount, self.scheme.on(today), today) {
                 Ok(transfers) => transfers,
                 Err(_) if is_stale => continue,
-                Err(refusal) => return self.refuse_purchase(id, wallet, amount, refusal).await,
+                Err(refusal) => return self.refuse_purchase(&asked, wallet, refusal).await,
             };
             match self.create_chain(&transfers).await? {
                 Ok(()) => {
-                    self.finish_purchase(&transfers[1]).await.map_err(Failure::partly_done)?;
-                    return Ok((Made::Now, transfers[1]));
+                    self.finish_purchase(&transfers[1], wallet).await.map_err(Failure::partly_done)?;
+                    return Ok((Made::Now, Purchase::of(&transfers[1], false)));
                 }
+                Err((0, Status::ExceedsCredits | Status::IdAlreadyFailed)) => {
+                    return self.refuse_purchase(&asked, wallet, BUDGET_USED_UP).await;
+                }
+                Err((0 | 1, status)) if is_taken(status) => return self.repeat_purchase(&asked, wallet).await,
+                Err((1, status)) => return Err(Failure::of_status(&asked, status)),
                 // Another chain took the mark.
-                Err((2, _)) => {}
-                Err((_, status)) => {
-                    let refusal = if status == Status::ExceedsCredits { BUDGET_USED_UP } else { refused(status) };
-                    return self.refuse_purchase(id, wallet, amount, refusal).await;
-                }
+                Err((2, status)) if is_taken(status) => {}
+                Err((index, status)) => return Err(Failure::unexpected(&transfers[index], status)),
             }
         }
         Err(Failure::Contended)
@@ -60,86 +90,108 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
     /// Makes a refusal final, unless the purchase was made by an earlier call.
     async fn refuse_purchase(
         &self,
-        id: TransferId,
-        wallet: AccountId,
-        amount: u128,
+        asked: &Transfer,
+        wallet: u128,
         refusal: Refusal,
-    ) -> Result<(Made, Transfer), Failure> {
-        let Some(found) = self.burn(id).await? else { return Err(refusal.into()) };
-        if (found.credit_account_id, found.amount.0, found.code) != (wallet, amount, code::PURCHASE) {
+    ) -> Result<(Made, Purchase), Failure> {
+        match self.burn(asked.id).await? {
+            Burnt::Now => Err(refusal.into()),
+            Burnt::Before => Err(Failure::Conflict(Status::IdAlreadyFailed.name())),
+            Burnt::No => self.repeat_purchase(asked, wallet).await,
+        }
+    }
+
+    /// Continues a purchase that was reserved before.
+    async fn repeat_purchase(&self, asked: &Transfer, wallet: u128) -> Result<(Made, Purchase), Failure> {
+        let (post, refund) =
+            (self.chart.post(asked), self.chart.refund(asked.credit_account_id, asked.user_data_128, 0));
+        let found = self.look_up(&[*asked, post, refund]).await.map_err(|error| Failure::from(error).partly_done())?;
+        let purchase = found.require(asked)?;
+        if purchase.amount != asked.amount {
             return Err(Failure::Conflict("exists_with_different_fields"));
         }
-        let is_posted = self.ledger.transfers(&[posted(id)]).await.map(|found| !found.is_empty());
-        if !is_posted.map_err(|error| Failure::from(error).partly_done())? {
-            self.finish_purchase(&found).await.map_err(Failure::partly_done)?;
+        if found.get(&post)?.is_none() {
+            self.finish_purchase(&purchase, wallet).await.map_err(Failure::partly_done)?;
         }
-        Ok((Made::Before, found))
+        Ok((Made::Before, Purchase::of(&purchase, found.get(&refund)?.is_some())))
     }
 
     /// Lets the bank pay for a reserved purchase.
-    async fn finish_purchase(&self, purchase: &Transfer) -> Result<(), Failure> {
-        let (id, wallet) = (purchase.id, purchase.credit_account_id.0 % NUMBER_MAX);
-        let price = purchase.amount.0 - u128::from(purchase.user_data_64);
-        if self.bank.take(id.0, wallet, price).await? {
-            let discount = discount_of(id);
-            let both = chain([post(posted(discount), discount), post(posted(id), id)]);
-            if matches!(self.create_chain(&both).await?, Ok(()) | Err((_, Status::Exists))) {
-                return Ok(());
+    async fn finish_purchase(&self, purchase: &Transfer, wallet: u128) -> Result<(), Failure> {
+        if self.bank.take(purchase.id.0, wallet, Purchase::of(purchase, false).price()).await? {
+            let both = chain([self.chart.post(&self.chart.discount(purchase)), self.chart.post(purchase)]);
+            match self.create_chain(&both).await? {
+                Ok(()) | Err((0, Status::Exists)) => return Ok(()),
+                // It was given up in the meantime, or has expired.
+                Err((_, Status::PendingTransferAlreadyVoided | Status::PendingTransferExpired)) => {}
+                // The wallet was closed in the meantime, which also burns the id of the post.
+                Err((1, status)) if is_closed(status) || status == Status::IdAlreadyFailed => {}
+                Err((index, status)) => return Err(Failure::unexpected(&both[index], status)),
             }
-            // It was given up in the meantime, or has expired.
         }
-        self.give_up_purchase(id).await?;
+        self.give_up_purchase(purchase).await?;
         Err(BANK_REFUSED.into())
     }
 
     /// Releases what is reserved for a purchase, and makes sure that the bank keeps nothing. Leaves one that is complete.
-    pub(crate) async fn give_up_purchase(&self, id: TransferId) -> Result<(), Failure> {
-        let release = |id| void(self.new_id(), id);
-        let both = chain([release(discount_of(id)), release(id)]);
-        if let Err((_, Status::PendingTransferAlreadyPosted)) = self.create_chain(&both).await? {
-            return Ok(());
+    pub(crate) async fn give_up_purchase(&self, purchase: &Transfer) -> Result<(), Failure> {
+        let both = chain([self.chart.void(&self.chart.discount(purchase)), self.chart.void(purchase)]);
+        match self.create_chain(&both).await? {
+            Ok(()) | Err((0, Status::Exists | Status::PendingTransferExpired)) => {}
+            Err((0, Status::PendingTransferAlreadyPosted)) => return Ok(()),
+            Err((index, status)) => return Err(Failure::unexpected(&both[index], status)),
         }
-        self.bank.give_back(id.0).await?;
-        self.create(self.transfer(paid_out(id), PAYABLE, TRUST, 0, code::PAY_OUT)).await?;
-        Ok(())
+        self.bank.give_back(purchase.id.0).await?;
+        self.record(self.chart.pay_out(purchase, 0)).await
     }
 
-    /// Takes back what is left of a purchase, by the terms of its day.
-    pub async fn refund(&self, purchase: TransferId) -> Result<Refunded, Failure> {
+    /// Takes back what is left of one of the actor's purchases, by the terms of its day.
+    pub async fn refund(&self, actor: Actor, id: u128) -> Result<Refunded, Failure> {
+        let Actor::Person(wallet) = actor else {
+            return Err(Failure::Forbidden("only the person who made a purchase has it refunded"));
+        };
+        let account = self.chart.wallet(wallet);
+        let (purchase, refund) = (self.chart.purchase(account, id, 0), self.chart.refund(account, id, 0));
+        let paid_out = self.chart.pay_out(&refund, 0);
         for _ in 0..ATTEMPTS_MAX {
-            let found = self.ledger.transfers(&[purchase, refund_of(purchase)]).await?;
-            let bought = match found[..] {
-                [bought] if bought.code == code::PURCHASE => bought,
-                [_, refund] => return self.pay_out(&refund).await.map_err(Failure::partly_done),
-                _ => return Err(Failure::NotFound),
-            };
-            let past = self.read(bought.credit_account_id).await?;
-            let refund = past.refund(purchase, &self.scheme, self.today(), self.new_id())?;
-            if self.create_chain(&refund).await?.is_ok() {
-                return self.pay_out(&refund[2]).await.map_err(Failure::partly_done);
+            let found = self.look_up(&[purchase, refund, paid_out]).await?;
+            found.get(&purchase)?.ok_or(Failure::NotFound)?;
+            match (found.get(&refund)?, found.get(&paid_out)?) {
+                (Some(refund), Some(_)) => return Ok(Refunded { amount: refund.amount.0, is_paid_out: true }),
+                (Some(refund), None) => return self.pay_out(&refund, wallet).await.map_err(Failure::partly_done),
+                (None, _) => {}
             }
-            // A payment or another chain came in between.
+            let past = self.read(wallet).await?;
+            let transfers = match past.refund(id, &self.scheme, self.today(), self.new_id()) {
+                Ok(transfers) => transfers,
+                // A refusal has no chain that would notice a concurrent change, such as this very refund by another call.
+                Err(refusal) => match self.ledger.transfers(&[refund.id, past.next_mark_id()]).await?.value[..] {
+                    [] => return Err(refusal.into()),
+                    _ => continue,
+                },
+            };
+            match self.create_chain(&transfers).await? {
+                Ok(()) | Err((0, Status::Exists)) => {
+                    return self.pay_out(&transfers[2], wallet).await.map_err(Failure::partly_done);
+                }
+                // A payment came in between.
+                Err((0, Status::ExceedsCredits | Status::IdAlreadyFailed)) => {}
+                Err((0, status)) => return Err(Failure::of_status(&transfers[0], status)),
+                // Another chain has made the refund, or taken the mark.
+                Err((2 | 4, status)) if is_taken(status) => {}
+                Err((index, status)) => return Err(Failure::unexpected(&transfers[index], status)),
+            }
         }
         Err(Failure::Contended)
     }
 
     /// Lets the bank pay what is owed for a refund.
-    pub(crate) async fn pay_out(&self, refund: &Transfer) -> Result<Refunded, Failure> {
-        let (amount, wallet) = (refund.amount.0, refund.debit_account_id.0 % NUMBER_MAX);
+    pub(crate) async fn pay_out(&self, refund: &Transfer, wallet: u128) -> Result<Refunded, Failure> {
+        let amount = refund.amount.0;
         if self.bank.pay_out(refund.id.0, wallet, amount).await.is_err() {
             return Ok(Refunded { amount, is_paid_out: false });
         }
-        self.create(self.transfer(paid_out(refund.id), PAYABLE, TRUST, amount, code::PAY_OUT)).await?;
+        self.record(self.chart.pay_out(refund, amount)).await?;
         Ok(Refunded { amount, is_paid_out: true })
     }
-}
-
-/// The transfer that completes a reserved one.
-pub fn posted(id: TransferId) -> TransferId {
-    computed_id("post", id.0, 0)
-}
-
-/// The transfer that notes what the bank has paid out for a refund; nothing, for a purchase that was given up.
-pub fn paid_out(id: TransferId) -> TransferId {
-    computed_id("pay out", id.0, 0)
 }

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Tests the page of the voucher service in a browser, on a cluster of three nodes on this machine.
+# Tests the voucher service, its commands and its page in a browser, on a cluster of three nodes with TLS on this machine.
 #
 #   vouchers/tests/page/run.sh            half a minute; the programs must be built
 #   vouchers/tests/page/run.sh FOLDER     also leaves pictures there

@@ -2,17 +2,16 @@
 
 use std::time::Duration;
 
-use jangbu_client::TransferId;
 use jangbu_vouchers::{
-    chart::Kind,
+    actor::Actor,
     service::{Failure, Payment},
 };
 
 use crate::world::{Manners, Service, World};
 
-const PURCHASE: TransferId = TransferId(1);
-const PAYMENT: TransferId = TransferId(2);
-const CARD: TransferId = TransferId(3);
+const PURCHASE: u128 = 1;
+const PAYMENT: u128 = 2;
+const CARD: u128 = 3;
 const WALLETS: [u128; 3] = [7, 8, 9];
 
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -28,19 +27,17 @@ enum Operation {
 
 impl Operation {
     async fn run(self, service: &Service) -> Result<(), Failure> {
-        let wallet = Kind::Wallet.account(WALLETS[0]);
-        let payment =
-            |id, is_by_card| Payment { id, wallet, merchant: Kind::Merchant.account(1), amount: 35_000, is_by_card };
+        let (wallet, holder, shop) = (WALLETS[0], Actor::Person(WALLETS[0]), Actor::Merchant(1));
+        let payment = |id, is_by_card| Payment { id, wallet, merchant: 1, amount: 35_000, is_by_card };
         match self {
-            Operation::Purchase => service.purchase(PURCHASE, wallet, 50_000).await.map(drop),
-            Operation::Pay => service.pay(&payment(PAYMENT, false)).await.map(drop),
-            Operation::PayByCard => service.pay(&payment(CARD, true)).await.map(drop),
-            Operation::Capture => service.capture(CARD).await,
-            Operation::Cancel => service.cancel_payment(PAYMENT).await,
-            Operation::Refund => service.refund(PURCHASE).await.map(drop),
+            Operation::Purchase => service.purchase(holder, PURCHASE, wallet, 50_000).await.map(drop),
+            Operation::Pay => service.pay(holder, &payment(PAYMENT, false)).await.map(drop),
+            Operation::PayByCard => service.pay(holder, &payment(CARD, true)).await.map(drop),
+            Operation::Capture => service.capture(shop, payment(CARD, true).key()).await.map(drop),
+            Operation::Cancel => service.cancel_payment(shop, payment(PAYMENT, false).key()).await,
+            Operation::Refund => service.refund(holder, PURCHASE).await.map(drop),
             Operation::Compensate => {
-                let wallets = WALLETS.map(|number| Kind::Wallet.account(number));
-                let refused = service.compensate(5, &wallets, 10_000).await?;
+                let refused = service.compensate(Actor::Operator, 5, &WALLETS, 10_000).await?;
                 assert!(refused.is_empty());
                 Ok(())
             }
@@ -89,7 +86,7 @@ async fn an_interrupted_operation_is_done_once_when_it_is_repeated() {
         for each in operation.after().iter().chain([&operation]) {
             each.run(&service).await.expect("nothing disturbs it");
         }
-        let expected = undisturbed.audit(&service.scheme, true);
+        let expected = undisturbed.audit(&service, true);
         let mut steps = 0;
         while let Some(world) = interrupted(operation, steps + 1, Manners::default()).await {
             steps += 1;
@@ -97,7 +94,7 @@ async fn an_interrupted_operation_is_done_once_when_it_is_repeated() {
             for _ in 0..2 {
                 operation.run(&service).await.unwrap_or_else(|error| panic!("{operation:?}, step {steps}: {error}"));
             }
-            let report = world.audit(&service.scheme, true);
+            let report = world.audit(&service, true);
             assert!(report.breaches.is_empty(), "{operation:?}, step {steps}: {report:#?}");
             let sums = |report: &jangbu_vouchers::audit::Report| {
                 (report.in_trust, report.owed_to_people, report.owed_to_merchants, report.left_of_budgets)
@@ -120,7 +117,7 @@ async fn an_interrupted_operation_that_no_one_repeats_is_finished_or_reversed() 
                 world.wait(Duration::from_secs(60));
                 let service = world.service().await;
                 service.recover(0).await.expect("nothing disturbs it");
-                let report = world.audit(&service.scheme, true);
+                let report = world.audit(&service, true);
                 assert!(report.breaches.is_empty(), "{operation:?}, step {steps}: {report:#?}");
                 assert_eq!(report.owed_by_refunds, 0, "{operation:?}, step {steps}");
                 let again = service.recover(0).await.expect("nothing disturbs it");
@@ -134,10 +131,10 @@ async fn an_interrupted_operation_that_no_one_repeats_is_finished_or_reversed() 
 async fn a_bank_that_says_yes_after_we_gave_up_gives_the_money_back() {
     let world = World::new(1);
     let service = world.service().await;
-    let wallet = Kind::Wallet.account(WALLETS[0]);
+    let (wallet, holder) = (WALLETS[0], Actor::Person(WALLETS[0]));
     // Each answer is lost: the bank's as well.
     world.behave(Manners { bank_is_silent: true, ..Manners::default() });
-    let bought = service.purchase(PURCHASE, wallet, 50_000).await;
+    let bought = service.purchase(holder, PURCHASE, wallet, 50_000).await;
     assert!(matches!(bought, Err(Failure::PartlyDone(_))), "{bought:?}");
     world.wait(Duration::from_secs(60));
     let waiting = service.recover(0).await.expect("the ledger answers");
@@ -145,12 +142,13 @@ async fn a_bank_that_says_yes_after_we_gave_up_gives_the_money_back() {
 
     // The request arrives at last.
     world.behave(Manners::default());
-    jangbu_vouchers::bank::Bank::take(&world, PURCHASE.0, WALLETS[0], 45_000).await.expect("it answers");
-    assert!(!world.audit(&service.scheme, true).breaches.is_empty(), "the bank has money that no one is owed");
+    let id = service.chart.purchase_id(service.chart.wallet(wallet), PURCHASE);
+    jangbu_vouchers::bank::Bank::take(&world, id.0, wallet, 45_000).await.expect("it answers");
+    assert!(!world.audit(&service, true).breaches.is_empty(), "the bank has money that no one is owed");
     assert_eq!(service.recover(0).await.expect("all answer").given_up, 1);
-    assert_eq!(world.audit(&service.scheme, true).breaches, [""; 0]);
+    assert_eq!(world.audit(&service, true).breaches, [""; 0]);
 
-    let repeated = service.purchase(PURCHASE, wallet, 50_000).await;
+    let repeated = service.purchase(holder, PURCHASE, wallet, 50_000).await;
     assert!(matches!(repeated, Err(Failure::Refused(refusal)) if refusal.reason == "bank_refused"), "{repeated:?}");
-    assert_eq!(world.audit(&service.scheme, true).breaches, [""; 0]);
+    assert_eq!(world.audit(&service, true).breaches, [""; 0]);
 }

@@ -4,10 +4,12 @@
 //! |---|---|
 //! | `scripts` | the scheme's terms, as scripts that people can read |
 //! | `races` | many clients change one wallet at once |
+//! | `hostile` | callers and other writers try to take or block what isn't theirs |
 //! | `interruptions` | the service ends between any two steps of any operation |
 //!
-//! Every test ends with an audit of all that happened, and a comparison with the bank's own books.
+//! Tests end with an audit of all that happened, and a comparison with the bank's own books.
 
+mod hostile;
 mod interruptions;
 mod races;
 mod scripts;

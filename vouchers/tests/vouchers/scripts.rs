@@ -7,11 +7,10 @@
 use std::{error::Error, fmt::Write as _, path::Path, time::Duration};
 
 use goldenscript::{ArgumentConsumer, Command, Context};
-use jangbu_client::{AccountId, TransferId};
 use jangbu_vouchers::{
-    chart::{Kind, NUMBER_MAX},
+    actor::Actor,
     recovery::ABANDONED_AFTER,
-    service::{Failure, Made, Payment},
+    service::{Failure, Made, Payment, PaymentKey},
 };
 use tokio::runtime::Runtime;
 
@@ -27,6 +26,9 @@ fn each_script_gives_what_is_written_below_it() {
     }
     assert!(count > 0);
 }
+
+/// The merchant of all payments.
+const SHOP: u128 = 1;
 
 struct Script {
     runtime: Runtime,
@@ -51,27 +53,33 @@ impl Script {
         let output = match command.name.as_str() {
             // buy P1 ann 50000
             "buy" => {
-                let (id, wallet, amount) = (name(&mut words)?, wallet(&mut words)?, number(&mut words)?);
-                let bought = self.service.purchase(TransferId(id), wallet, amount).await;
-                told(bought.map(|(made, purchase)| {
-                    let discount = purchase.user_data_64;
-                    format!("{}paid {}, discount {discount}", again(made), purchase.amount.0 - u128::from(discount))
+                let (id, wallet, amount) = (name(&mut words)?, name(&mut words)?, number(&mut words)?);
+                let bought = self.service.purchase(Actor::Person(wallet), id, wallet, amount).await;
+                told(bought.map(|(made, purchase)| match purchase.is_refunded {
+                    true => format!("{}refunded", again(made)),
+                    false => format!("{}paid {}, discount {}", again(made), purchase.price(), purchase.subsidy),
                 }))
             }
-            // pay T1 ann 3000; card T1 ann 3000; capture T1; cancel T1
+            // pay T1 ann 3000; card T1 ann 3000
             "pay" | "card" => {
-                let (id, wallet, amount) = (TransferId(name(&mut words)?), wallet(&mut words)?, number(&mut words)?);
-                let (merchant, is_by_card) = (Kind::Merchant.account(1), command.name == "card");
-                let made = self.service.pay(&Payment { id, wallet, merchant, amount, is_by_card }).await;
-                told(made.map(|made| format!("{}{}", again(made), if is_by_card { "held" } else { "paid" })))
+                let (id, wallet, amount) = (name(&mut words)?, name(&mut words)?, number(&mut words)?);
+                let payment = Payment { id, wallet, merchant: SHOP, amount, is_by_card: command.name == "card" };
+                let made = self.service.pay(Actor::Person(wallet), &payment).await;
+                told(made.map(|(made, state)| format!("{}{}", again(made), state.name())))
             }
-            "capture" => told(self.service.capture(TransferId(name(&mut words)?)).await.map(|()| "paid".into())),
+            // capture T1 ann; cancel T1 ann: by the merchant
+            "capture" => {
+                let state = self.service.capture(Actor::Merchant(SHOP), key(&mut words)?).await;
+                told(state.map(|state| state.name().into()))
+            }
             "cancel" => {
-                told(self.service.cancel_payment(TransferId(name(&mut words)?)).await.map(|()| "cancelled".into()))
+                let cancelled = self.service.cancel_payment(Actor::Merchant(SHOP), key(&mut words)?).await;
+                told(cancelled.map(|()| "cancelled".into()))
             }
-            // refund P1
+            // refund P1 ann
             "refund" => {
-                let refunded = self.service.refund(TransferId(name(&mut words)?)).await;
+                let (id, wallet) = (name(&mut words)?, name(&mut words)?);
+                let refunded = self.service.refund(Actor::Person(wallet), id).await;
                 told(refunded.map(|refunded| {
                     format!("{} {}", refunded.amount, if refunded.is_paid_out { "paid out" } else { "owed" })
                 }))
@@ -81,30 +89,34 @@ impl Script {
                 let (campaign, amount) = (name(&mut words)?, number(&mut words)?);
                 let mut wallets = Vec::new();
                 while let Some(word) = words.next_pos() {
-                    wallets.push(Kind::Wallet.account(id(word)));
+                    wallets.push(id(word));
                 }
-                let refused = self.service.compensate(campaign, &wallets, amount).await?;
-                let refused: Vec<_> =
-                    refused.iter().map(|(wallet, why)| format!("{} {}", shown(wallet), why.reason)).collect();
-                format!("refused: {refused:?}")
+                let refused = self.service.compensate(Actor::Operator, campaign, &wallets, amount).await;
+                told(refused.map(|refused| {
+                    let refused = refused.iter().map(|(wallet, why)| format!("{} {}", shown(*wallet), why.reason));
+                    format!("refused: {:?}", refused.collect::<Vec<_>>())
+                }))
             }
             // wallet ann: its balance and its lots, oldest first
             "wallet" => {
-                let wallet = wallet(&mut words)?;
-                let balance = self.service.balance(wallet).await?.value.ok_or("there is no such wallet")?;
+                let wallet = name(&mut words)?;
+                let balance = self.service.balance(Actor::Person(wallet), wallet).await?;
+                let balance = balance.value.ok_or("there is no such wallet")?;
                 let mut output = format!("{} held {} arriving {}", balance.available, balance.held, balance.arriving);
                 for lot in self.service.read(wallet).await?.lots.iter().rev() {
                     write!(output, "\n  {} of {} from {}", lot.rest, lot.amount, lot.day.0)?;
                 }
                 output
             }
-            // history ann
+            // history ann 20: up to so many lines
             "history" => {
-                let history = self.service.history(wallet(&mut words)?, 100).await?.value;
+                let (wallet, limit) = (name(&mut words)?, number(&mut words)? as u32);
+                let history = self.service.history(Actor::Person(wallet), wallet, limit).await?.value;
                 let line = |movement: &jangbu_vouchers::statement::Movement| {
                     format!("{}{} {}", if movement.is_credit { "+" } else { "-" }, movement.amount, movement.kind)
                 };
-                history.iter().map(line).collect::<Vec<_>>().join("\n")
+                let more = history.has_more.then(|| "and more".to_string());
+                history.movements.iter().map(line).chain(more).collect::<Vec<_>>().join("\n")
             }
             // bank refuses; bank silent; bank answers
             "bank" => {
@@ -143,7 +155,7 @@ impl goldenscript::Runner for Script {
     }
 
     fn end_script(&mut self) -> Result<(), Box<dyn Error>> {
-        let breaches = self.world.audit(&self.service.scheme, false).breaches;
+        let breaches = self.world.audit(&self.service, false).breaches;
         if breaches.is_empty() { Ok(()) } else { Err(format!("{breaches:#?}").into()) }
     }
 }
@@ -165,8 +177,8 @@ fn id(word: &str) -> u128 {
     word.bytes().fold(0, |id, letter| id << 8 | u128::from(letter))
 }
 
-fn shown(wallet: &AccountId) -> String {
-    let letters = (wallet.0 % NUMBER_MAX).to_be_bytes();
+fn shown(wallet: u128) -> String {
+    let letters = wallet.to_be_bytes();
     letters.into_iter().skip_while(|letter| *letter == 0).map(char::from).collect()
 }
 
@@ -174,8 +186,8 @@ fn name(words: &mut ArgumentConsumer<'_>) -> Result<u128, Box<dyn Error>> {
     Ok(id(words.next_pos().ok_or("a name is missing")?))
 }
 
-fn wallet(words: &mut ArgumentConsumer<'_>) -> Result<AccountId, Box<dyn Error>> {
-    Ok(Kind::Wallet.account(name(words)?))
+fn key(words: &mut ArgumentConsumer<'_>) -> Result<PaymentKey, Box<dyn Error>> {
+    Ok(PaymentKey { id: name(words)?, wallet: name(words)?, merchant: SHOP })
 }
 
 fn number(words: &mut ArgumentConsumer<'_>) -> Result<u128, Box<dyn Error>> {

@@ -12,14 +12,15 @@ use std::{
 };
 
 use jangbu_client::{
-    Account, AccountFilter, AccountId, Amount, ChangeEvent, ClientError, CreateTransferStatus, Page, Read, ReadAt,
-    Transfer, TransferId,
+    Account, AccountFilter, AccountId, Amount, ClientError, CreateAccountStatus, CreateTransferStatus, Page, Read,
+    ReadAt, Transfer, TransferId,
 };
-use jangbu_ledger::{Books, EventNumber, IdState, JournalEvent, Side};
+use jangbu_ledger::{Books, EventNumber, HashKey, IdState};
 use jangbu_vouchers::{
     audit::{Audit, Report},
-    bank::{Bank, NoAnswer, SimulatedBank},
+    bank::{Bank, NoAnswer, SimulatedBank, Statement},
     ledger::Ledger,
+    secret::Secret,
     service::Vouchers,
     terms::Scheme,
 };
@@ -68,7 +69,7 @@ pub(crate) struct Manners {
 impl World {
     pub(crate) fn new(seed: u64) -> World {
         World(Arc::new(Inner {
-            books: Mutex::new(Books::new()),
+            books: Mutex::new(Books::new(HashKey::new([1; 16]))),
             bank: SimulatedBank::default(),
             manners: Mutex::default(),
             random: Mutex::new(StdRng::seed_from_u64(seed)),
@@ -79,13 +80,18 @@ impl World {
         }))
     }
 
-    /// A new instance of the service, with merchants 1 to 9.
-    pub(crate) async fn service(&self) -> Service {
+    /// A new instance of the service that hasn't touched the ledger yet.
+    pub(crate) fn instance(&self, secret: &Secret) -> Service {
         let (clock, entropy) = (self.clone(), self.clone());
         let scheme = Scheme::parse(include_str!("../../terms.toml")).expect("the terms are right");
         let clock = Arc::new(move || clock.now());
         let entropy = Arc::new(move || entropy.random(0..u64::MAX));
-        let service = Vouchers::new(self.clone(), self.clone(), scheme, clock, entropy);
+        Vouchers::new(self.clone(), self.clone(), scheme, secret, clock, entropy)
+    }
+
+    /// A new instance of the service, with merchants 1 to 9.
+    pub(crate) async fn service(&self) -> Service {
+        let service = self.instance(&Secret::new([1; 32]));
         let manners = self.behave(Manners::default());
         service.set_up(&(1..10).collect::<Vec<_>>()).await.expect("it can be repeated");
         self.behave(manners);
@@ -120,14 +126,20 @@ impl World {
     }
 
     /// Checks the rules over all that happened; `bank`: also that the bank has moved just what the ledger says.
-    pub(crate) fn audit(&self, scheme: &Scheme, with_bank: bool) -> Report {
+    pub(crate) fn audit(&self, service: &Service, with_bank: bool) -> Report {
         let books = self.books();
-        let mut audit = Audit::new(scheme);
+        let mut audit = Audit::new(&service.scheme, &service.chart);
         for number in 0.. {
             let Some(event) = books.recent_event(EventNumber(number)) else { break };
-            audit.event(&change_event(&books, event));
+            if event.kind.records_transfer() {
+                audit.transfer(&event.transfer);
+            }
         }
         audit.finish(with_bank.then(|| self.0.bank.statement()))
+    }
+
+    pub(crate) fn bank_statement(&self) -> Statement {
+        self.0.bank.statement()
     }
 
     /// The books, after all that has expired by now.
@@ -194,8 +206,13 @@ impl World {
 }
 
 impl Ledger for World {
-    async fn open_accounts(&self, accounts: &[Account]) -> Result<(), ClientError> {
-        self.write(|books, time| books.create_accounts(time, accounts, &mut Vec::new())).await
+    async fn create_accounts(&self, accounts: &[Account]) -> Result<Vec<CreateAccountStatus>, ClientError> {
+        let create = |books: &mut Books, time| {
+            let mut results = Vec::new();
+            books.create_accounts(time, accounts, &mut results);
+            results.iter().map(|result| result.status).collect()
+        };
+        self.write(create).await
     }
 
     async fn create_transfers(&self, transfers: &[Transfer]) -> Result<Vec<CreateTransferStatus>, ClientError> {
@@ -217,12 +234,17 @@ impl Ledger for World {
         self.read(|books| ids.iter().filter_map(|id| books.account(*id)).map(outdated).collect()).await
     }
 
-    async fn transfers(&self, ids: &[TransferId]) -> Result<Vec<Transfer>, ClientError> {
+    async fn oldest_account(&self, ledger: u32, code: u16) -> Result<Option<Account>, ClientError> {
+        let is_it = |account: &&Account| (account.ledger, account.code) == (ledger, code);
+        Ok(self.read(|books| books.accounts().iter().find(is_it).copied()).await?.value)
+    }
+
+    async fn transfers(&self, ids: &[TransferId]) -> Result<Read<Vec<Transfer>>, ClientError> {
         let transfer = |books: &Books, id: &TransferId| match books.recent_id(*id)? {
             IdState::Event(number) => Some(books.recent_event(number)?.transfer),
             IdState::Burnt => None,
         };
-        Ok(self.read(|books| ids.iter().filter_map(|id| transfer(books, id)).collect()).await?.value)
+        self.read(|books| ids.iter().filter_map(|id| transfer(books, id)).collect()).await
     }
 
     async fn account_transfers(&self, filter: &AccountFilter) -> Result<Read<Page<Transfer>>, ClientError> {
@@ -257,17 +279,6 @@ impl Bank for World {
     async fn pay_out(&self, id: u128, _wallet: u128, amount: u128) -> Result<(), NoAnswer> {
         self.ask_bank(|bank, _| bank.pay_out(id, amount)).await
     }
-}
-
-fn change_event(books: &Books, event: &JournalEvent) -> ChangeEvent {
-    let account = |side: &Side| {
-        let mut account = *books.account_at(side.slot);
-        account.set_balances(side.balances);
-        account
-    };
-    let (debit_account, credit_account) = (account(&event.debit), account(&event.credit));
-    let JournalEvent { timestamp, kind, transfer, .. } = *event;
-    ChangeEvent { timestamp, kind, transfer, debit_account, credit_account }
 }
 
 /// The posted balance of an account.

@@ -8,7 +8,7 @@ use jangbu_proto::{convert::Consistency, reason};
 use tokio::time::{sleep, timeout};
 
 use super::*;
-use crate::fake::{Act, Cluster, LEDGER_NOT_GRANTED, payment};
+use crate::fake::{Act, Cluster, LEDGER_AT_ITS_QUOTA, LEDGER_NOT_GRANTED, payment};
 
 /// How long answers take.
 const ANSWER: Duration = Duration::from_millis(50);
@@ -105,6 +105,53 @@ async fn no_call_is_refused_because_of_another() {
         "{refused:?}"
     );
     assert!(outcomes.into_iter().map(status).all(|status| status == CreateTransferStatus::Created));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_call_that_is_queued_again_after_a_refusal_keeps_its_deadline() {
+    let cluster = Cluster::start(1).await;
+    let refusal = reason::malformed(&jangbu_proto::Malformed::new("transfers[0].code", "is odd"));
+    cluster.nodes[0].script([Act::FailLate(5 * ANSWER, refusal), Act::Slow(LATE + ANSWER), Act::Hang]);
+    let (patient, deadline) = (cluster.client(), 9 * ANSWER);
+    let client = patient.with_deadline(deadline);
+    // Made while the first call is sent again, it gets the slots before the second.
+    tokio::spawn(async move {
+        sleep(5 * ANSWER + ANSWER / 2).await;
+        patient.create_transfers(&[payment(3, 1)]).await
+    });
+    let (calls, started) = ([[payment(1, 1)], [payment(2, 1)]], Instant::now());
+    let outcomes = join_all(calls.iter().map(|transfers| client.create_transfers(transfers))).await;
+    assert!(started.elapsed() < deadline + ANSWER, "{:?}", started.elapsed());
+    assert!(matches!(outcomes[..], [Ok(_), Err(ClientError::Overloaded { .. })]), "{outcomes:?}");
+}
+
+/// The outcomes of a payment and of a transfer beyond its quota, which share a batch.
+async fn beside_a_full_ledger(cluster: &Cluster) -> [Outcome<Created<CreateTransferStatus>>; 2] {
+    let client = cluster.client();
+    let calls = [[payment(1, 1)], [Transfer { ledger: LEDGER_AT_ITS_QUOTA, ..payment(2, 1) }]];
+    join_all(calls.iter().map(|transfers| client.create_transfers(transfers))).await.try_into().unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_call_beyond_its_quota_is_refused_alone_and_no_call_is_resent() {
+    let cluster = Cluster::start(1).await;
+    let [paid, refused] = beside_a_full_ledger(&cluster).await;
+    assert_eq!(status(paid), CreateTransferStatus::Created);
+    assert_eq!(refused, Err(ClientError::at_limit(reason::QUOTA_EXCEEDED)));
+    cluster.nodes[0].script([Act::Fail(reason::status(tonic::Code::FailedPrecondition, reason::LOW_DISK_SPACE, ""))]);
+    for outcome in beside_a_full_ledger(&cluster).await {
+        assert!(matches!(&outcome, Err(ClientError::NotAllowed { reason, .. }) if reason == reason::LOW_DISK_SPACE));
+    }
+    assert_eq!(cluster.nodes[0].received().len(), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_quota_does_not_resolve_an_attempt_in_doubt() {
+    let cluster = Cluster::start(1).await;
+    cluster.nodes[0].script([Act::Fail(crate::fake::unknown())]);
+    let [paid, in_doubt] = beside_a_full_ledger(&cluster).await;
+    assert_eq!(status(paid), CreateTransferStatus::Created);
+    assert!(matches!(&in_doubt, Err(ClientError::OutcomeUnknown { ids, .. }) if *ids == [2]), "{in_doubt:?}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -67,6 +67,19 @@ async fn requests_without_a_reply_when_a_node_dies_are_submitted_to_another() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_request_that_crosses_the_end_of_an_idle_stream_counts_as_never_sent() {
+    let cluster = Cluster::start(1).await;
+    let idle = || Act::EndStream(reason::status(tonic::Code::DeadlineExceeded, reason::NOT_PROPOSED, "idle"));
+    let stream = stream(&cluster);
+    cluster.nodes[0].script([idle()]);
+    let reply = stream.submit_transfers(&[payment(1, 1)]).await.unwrap().await.unwrap();
+    assert_eq!((statuses(&reply), reply.resubmitted), (vec![CreateTransferStatus::Created], false));
+    cluster.nodes[0].script([idle(), Act::Fail(reason::malformed(&jangbu_proto::Malformed::new("records", "no")))]);
+    let outcome = stream.submit_transfers(&[payment(2, 1)]).await.unwrap().await;
+    assert!(matches!(outcome, Err(ClientError::InvalidRequest(_))), "the outcome is known: {outcome:?}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_stream_survives_many_deaths() {
     let mut cluster = Cluster::start(3).await;
     let stream = stream(&cluster);

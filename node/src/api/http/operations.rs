@@ -450,7 +450,8 @@ struct ChangeEvents {
     read_at: ReadAtView,
 }
 
-/// Answers as soon as there are events after `after`, or when `wait` is over.
+/// Answers as soon as there are events after `after`, or when `wait` is over; also after a scan that has reached its
+/// limit, so that each such scan counts as a call.
 async fn get_change_events(
     service: &LedgerService,
     mut call: CallContext,
@@ -465,6 +466,7 @@ async fn get_change_events(
     if wait > WAIT_MAX {
         return Err(Malformed::new("wait", format!("is longer than {WAIT_MAX:?}")).into());
     }
+    let _polling = (!wait.is_zero()).then(|| service.start_long_poll(&call.caller)).transpose()?;
     let arrived = Instant::now();
     let (wait_until, time_limit) = (arrived + wait, call.deadline.saturating_duration_since(arrived));
     loop {
@@ -476,19 +478,21 @@ async fn get_change_events(
             _ => of_parameter(invalid),
         })?;
         let (at, page) = service.get_granted_change_events(&call, consistency, filter).await?;
-        let last = page.items.last().map_or(after, |event| event.timestamp);
-        after = last.max(page.scanned_to);
-        if !page.items.is_empty() || Instant::now() >= wait_until || stop.is_cancelled() {
+        after = match (page.scanned_to, page.items.last()) {
+            // Every event of that state was examined, and later ones have later timestamps.
+            (0, None) => after.max(at.timestamp),
+            (0, Some(last)) => last.timestamp,
+            (scanned_to, _) => scanned_to,
+        };
+        if !page.items.is_empty() || page.scanned_to != 0 || Instant::now() >= wait_until || stop.is_cancelled() {
             let next_after = after.to_string();
             return Ok(ok(&ChangeEvents { events: views(&page.items), next_after, read_at: at.into() }));
         }
-        if page.scanned_to == 0 {
-            tokio::select! {
-                biased;
-                () = stop.cancelled() => {}
-                () = sleep_until(wait_until) => {}
-                () = service.applied_past(at.log_index) => sleep(EVENTS_PAUSE).await,
-            }
+        tokio::select! {
+            biased;
+            () = stop.cancelled() => {}
+            () = sleep_until(wait_until) => {}
+            () = service.applied_past(at.log_index) => sleep(EVENTS_PAUSE).await,
         }
     }
 }

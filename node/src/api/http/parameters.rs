@@ -13,6 +13,9 @@ use jangbu_proto::{
 /// As many results as a page has if the caller doesn't say.
 const LIMIT_DEFAULT: u32 = 100;
 
+/// More than any route has. They are counted first: parsed, an empty one takes many times its two bytes.
+const PARAMETERS_MAX: usize = 32;
+
 pub struct Parameters {
     path: String,
     unread: Vec<(String, String)>,
@@ -35,6 +38,9 @@ pub struct Window {
 
 impl Parameters {
     pub fn of(uri: &Uri) -> Result<Self, Malformed> {
+        if uri.query().is_some_and(|query| query.split('&').count() > PARAMETERS_MAX) {
+            return Err(Malformed::new("query", format!("has more than {PARAMETERS_MAX} parameters")));
+        }
         let Query(unread) = Query::try_from_uri(uri).map_err(|error| Malformed::new("query", error.to_string()))?;
         Ok(Self { path: uri.path().to_owned(), unread, read: Vec::new(), absent: Vec::new() })
     }
@@ -159,6 +165,13 @@ fn duration(text: &str) -> Result<Duration, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn too_many_parameters_are_refused_before_they_are_parsed() {
+        let of = |count| Parameters::of(&format!("/v1/transfers?{}", vec!["a"; count].join("&")).parse().unwrap());
+        assert!(of(PARAMETERS_MAX).is_ok());
+        assert_eq!(of(PARAMETERS_MAX + 1).err().map(|refusal| refusal.field).as_deref(), Some("query"));
+    }
 
     fn parameters(uri: &str) -> Parameters {
         Parameters::of(&uri.parse().expect("a URL")).expect("a query")

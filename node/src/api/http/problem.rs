@@ -157,6 +157,10 @@ impl From<CallError> for Problem {
                 let problem = new(StatusCode::TOO_MANY_REQUESTS, reason::OVERLOADED, Done::No).retry_after(retry_after);
                 Self { retry_after_ms: Some(retry_after.as_millis() as u64), ..problem }
             }
+            // Clients retry 429 and 5xx, which is useless until an operator has made room.
+            CallError::Precondition { reason: limit @ (reason::QUOTA_EXCEEDED | reason::LOW_DISK_SPACE), .. } => {
+                new(StatusCode::FORBIDDEN, limit, Done::No)
+            }
             CallError::Unavailable { reason, .. } | CallError::Precondition { reason, .. } => {
                 new(StatusCode::SERVICE_UNAVAILABLE, reason, Done::No).retry_after(UNAVAILABLE_RETRY)
             }
@@ -236,6 +240,8 @@ mod tests {
             (CallError::NotProposed, 503, "NOT_PROPOSED"),
             (CallError::unauthenticated(reason::NO_IDENTITY, ""), 401, "NO_IDENTITY"),
             (CallError::denied(reason::ROLE_MISSING, ""), 403, "ROLE_MISSING"),
+            (CallError::precondition(reason::QUOTA_EXCEEDED, ""), 403, "QUOTA_EXCEEDED"),
+            (CallError::precondition(reason::LOW_DISK_SPACE, ""), 403, "LOW_DISK_SPACE"),
         ];
         for (error, code, reason) in errors {
             let (status, problem, has_retry_after) = problem(error);

@@ -12,7 +12,7 @@ use tonic::{Status, Streaming};
 use super::{LedgerApi, StreamCaller};
 use crate::{api::status::to_status, service::CallContext};
 
-/// A stream keeps the buffers of its largest messages, which no limit of the connection counts; so it mustn't stay for ever.
+/// A stream keeps the buffers of its largest messages until it ends.
 const AGE_MAX: Duration = Duration::from_secs(5);
 
 /// Ends with the first error, when it is old, or when the node stops.

@@ -2,17 +2,21 @@
 //!
 //! Invariants
 //! * A window bounds the requests in flight; while it is full nothing more is read, so HTTP/2's flow control stops the sender.
-//! * A refused request leaves the stream open. A message that can't be decoded ends it with the reason, and so does a node
-//!   that stops: after all requests that were read have been answered. So nothing was done for the others.
+//! * A refused request leaves the stream open. A message that can't be decoded ends it with the reason, and so do a node
+//!   that stops and a client that sends nothing: after all requests that were read have been answered. So nothing was done for
+//!   the others.
 //!
 //! Not here: batching (`group/write/batcher.rs`), how a stream carries a failure (`proto::reason::failure`).
 
+use bytes::Bytes;
 use futures_util::{StreamExt, stream, stream::BoxStream};
 use jangbu_proto::{
     convert,
     jangbu::v1::{self, submit_reply::Outcome},
     reason,
 };
+use jangbu_transport::Charge;
+use prost::Message as _;
 use tokio::sync::mpsc;
 use tonic::{Status, Streaming};
 
@@ -20,6 +24,9 @@ use super::{LedgerApi, StreamCaller, applied_at};
 use crate::{admission::shutting_down, api::status::to_status, service::CallContext};
 
 type Reply = Result<v1::SubmitReply, Status>;
+
+/// What a queued reply takes beside its message: its slot, or the future that waits for one.
+const QUEUED_REPLY_BYTES: usize = 2 * 1024;
 
 pub(super) fn serve(
     api: LedgerApi,
@@ -31,14 +38,14 @@ pub(super) fn serve(
     let (replies, outgoing) = mpsc::channel(window);
     let tasks = api.process.clients.tracker.clone();
     tasks.spawn(run(api, caller, requests, replies, window));
-    Box::pin(stream::unfold(outgoing, |mut outgoing| async { Some((outgoing.recv().await?, outgoing)) }))
+    Box::pin(stream::unfold(outgoing, |mut outgoing| async { Some((outgoing.recv().await?.0, outgoing)) }))
 }
 
 async fn run(
     api: LedgerApi,
     caller: StreamCaller,
     requests: Streaming<v1::SubmitRequest>,
-    replies: mpsc::Sender<Reply>,
+    replies: mpsc::Sender<(Reply, Option<Charge>)>,
     window: usize,
 ) {
     let closing = &api.process.clients.stop;
@@ -47,7 +54,9 @@ async fn run(
         .scan((), |(), request| std::future::ready(request.map_err(|status| unreadable = Some(status)).ok()))
         .take_until(closing.cancelled());
     let answering = requests.for_each_concurrent(window, |request| async {
-        let _ = replies.send(Ok(answer(&api, &caller, request).await)).await;
+        let reply = answer(&api, &caller, request).await;
+        let charge = caller.connection.charge(QUEUED_REPLY_BYTES + reply.encoded_len());
+        let _ = replies.send((Ok(reply), Some(charge))).await;
     });
     tokio::select! {
         biased;
@@ -56,11 +65,13 @@ async fn run(
         () = answering => {}
     }
     if let Some(status) = unreadable.or_else(|| closing.is_cancelled().then(|| to_status(shutting_down()))) {
-        let _ = replies.send(Err(status)).await;
+        let _ = replies.send((Err(status), None)).await;
     }
 }
 
-async fn answer(api: &LedgerApi, caller: &StreamCaller, request: v1::SubmitRequest) -> v1::SubmitReply {
+async fn answer(api: &LedgerApi, caller: &StreamCaller, mut request: v1::SubmitRequest) -> v1::SubmitReply {
+    // Admission counts the records, and a slice would keep all of a message that is padded with unknown fields.
+    request.records = Bytes::copy_from_slice(&request.records);
     let (tag, deadline_ms) = (request.tag, request.deadline_ms);
     let work = async |call: CallContext| api.service.create(&call, convert::submitted(request)?).await;
     let created = api.answer_message("submit", caller, deadline_ms, work).await;

@@ -115,7 +115,7 @@ pub fn open(key: Option<&Key>, name: &str, object: &[u8]) -> Result<Vec<u8>, &'s
         (0, None) => {
             let (payload, expected) = body.split_last_chunk::<TAIL_BYTES>().ok_or("it is truncated")?;
             if checksum(name, payload) != *expected {
-                return Err("checksum mismatch: it was damaged, truncated, or belongs under another name");
+                return Err("checksum mismatch: it was damaged, truncated, or belongs to another name or cluster");
             }
             Ok(payload.to_vec())
         }
@@ -124,7 +124,7 @@ pub fn open(key: Option<&Key>, name: &str, object: &[u8]) -> Result<Vec<u8>, &'s
             let cipher = key.cipher(salt, name);
             let opened = cipher.open_in_place(nonce(), Aad::empty(), &mut body);
             let length = opened
-                .map_err(|_| "authentication failed: it was damaged, truncated, or belongs under another name")?
+                .map_err(|_| "authentication failed: it was damaged, truncated, or belongs to another name or cluster")?
                 .len();
             body.truncate(length);
             Ok(body)

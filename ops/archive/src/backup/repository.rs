@@ -9,8 +9,9 @@
 //!
 //! Invariants
 //! * An object is complete or absent; its size is checked after it was stored, and a failed put is retried.
-//! * Objects are never changed, only removed (`jangbu backup prune`).
-//! * Every object is protected together with its name (`encryption.rs`). Damage is reported by name, never skipped.
+//! * An intact object is never changed, only removed (`jangbu backup prune`).
+//! * Every object is protected together with its name and the marker's cluster id (`encryption.rs`), so neither the marker nor an
+//!   object can be exchanged for another cluster's. Damage is reported by name.
 //!
 //! Not here: what the objects contain (`segment.rs`, `ops/src/backup/catalog.rs`).
 
@@ -26,7 +27,7 @@ use super::{
 use crate::failure::{Failure, Kind};
 
 const MARKER: &str = "jangbu-backup";
-const FORMAT: u32 = 1;
+const FORMAT: u32 = 2;
 
 /// A short outage of the storage must not end a backup of hours. (The S3 client also retries within each attempt.)
 const ATTEMPTS: u32 = 4;
@@ -37,47 +38,136 @@ const OBJECT_BYTES_MAX: u64 = 64 << 20;
 
 /// Describes the repository; the only object that is never encrypted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Marker {
+struct Marker {
     format: u32,
     /// Hexadecimal.
-    pub cluster_id: String,
+    cluster_id: String,
     /// Empty: nothing is encrypted.
     key_fingerprint: String,
 }
 
+/// A folder or a bucket whose marker hasn't been read: it may hold a repository.
+pub struct Place(Repository);
+
+impl Place {
+    /// `place`: a folder, or s3://bucket/prefix with the usual AWS_ variables in the environment. A folder is created with the first
+    /// object.
+    pub fn at(place: &str, key_file: Option<&Path>) -> Result<Place, Failure> {
+        let key = key_file.map(Key::from_file).transpose()?;
+        let Some((scheme, rest)) = place.split_once("://") else {
+            if Path::new(place).is_file() {
+                return Err(unusable(place, "it is a file"));
+            }
+            return Ok(Place(Repository::over(Storage::Folder(place.into()), key, place)));
+        };
+        if scheme != "s3" {
+            return Err(unusable(place, format!("unknown storage `{scheme}`")));
+        }
+        let bucket = s3::bucket(rest).map_err(|error| unusable(place, error))?;
+        Ok(Place(Repository::over(bucket, key, place)))
+    }
+
+    /// `None`: there are no backups here. Refuses a key other than the repository's.
+    pub async fn open(&self) -> Result<Option<Repository>, Failure> {
+        let Place(unopened) = self;
+        let Some(object) = unopened.read(MARKER).await? else { return Ok(None) };
+        let payload = encryption::open(None, MARKER, &object).map_err(|why| unopened.damaged(MARKER, why))?;
+        let marker: Marker =
+            serde_json::from_slice(&payload).map_err(|error| unopened.damaged(MARKER, &error.to_string()))?;
+        let place = &unopened.place;
+        if marker.format != FORMAT {
+            let why =
+                format!("{place} has backups of format {}, and this program reads format {FORMAT}", marker.format);
+            return Err(Failure::new(Kind::Conflict, why)
+                .advise("use the version of jangbu that wrote them; for new backups, name another place"));
+        }
+        let refuse = |why: String, advice: &str| Err(Failure::new(Kind::Denied, why).advise(advice));
+        match (marker.key_fingerprint.as_str(), self.key_fingerprint().as_str()) {
+            (theirs, ours) if theirs == ours => Ok(Some(self.of_cluster(marker.cluster_id))),
+            (theirs, "") => {
+                refuse(format!("{place} is encrypted with key {theirs}"), "name the key's file with --key-file")
+            }
+            ("", _) => refuse(
+                format!("a key was given, but the marker of {place} says that it isn't encrypted"),
+                "if these backups were made with a key, the storage was tampered with: neither write to it nor restore from it",
+            ),
+            (theirs, ours) => refuse(
+                format!("{place} is encrypted with key {theirs}, and this is key {ours}"),
+                "name the file of the key that it was made with",
+            ),
+        }
+    }
+
+    /// Opens a repository that must exist.
+    pub async fn existing(&self) -> Result<Repository, Failure> {
+        self.open().await?.ok_or_else(|| {
+            Failure::usage(format!("{}: there are no backups here", self.0.place))
+                .advise("make one: jangbu backup run PLACE")
+        })
+    }
+
+    /// Creates the repository of a cluster, or opens it if it is this cluster's.
+    pub async fn claim(&self, cluster_id: &str) -> Result<Repository, Failure> {
+        let Place(unopened) = self;
+        match self.open().await? {
+            Some(repository) => repository.check_cluster(cluster_id).map(|()| repository),
+            None => {
+                unopened.storage.create().await.map_err(|error| unusable(&unopened.place, error))?;
+                let marker = Marker {
+                    format: FORMAT,
+                    cluster_id: cluster_id.to_owned(),
+                    key_fingerprint: self.key_fingerprint(),
+                };
+                let json = serde_json::to_vec(&marker).map_err(std::io::Error::other)?;
+                unopened.write(MARKER, encryption::seal(None, MARKER, &json)).await?;
+                Ok(self.of_cluster(marker.cluster_id))
+            }
+        }
+    }
+
+    fn key_fingerprint(&self) -> String {
+        self.0.key.as_ref().map(Key::fingerprint).unwrap_or_default()
+    }
+
+    fn of_cluster(&self, cluster_id: String) -> Repository {
+        Repository { cluster_id, ..self.0.clone() }
+    }
+}
+
+/// The backups of one cluster, opened through a [`Place`].
 #[derive(Clone)]
 pub struct Repository {
     storage: Arc<Storage>,
     key: Option<Key>,
     /// As named on the command line.
     place: String,
+    /// Hexadecimal.
+    cluster_id: String,
     pause: Duration,
 }
 
 impl Repository {
-    /// `place`: a folder, or s3://bucket/prefix with the usual AWS_ variables in the environment. A folder is created with the first
-    /// object.
-    pub fn at(place: &str, key_file: Option<&Path>) -> Result<Repository, Failure> {
-        let key = key_file.map(Key::from_file).transpose()?;
-        let Some((scheme, rest)) = place.split_once("://") else {
-            if Path::new(place).is_file() {
-                return Err(unusable(place, "it is a file"));
-            }
-            return Ok(Repository::over(Storage::Folder(place.into()), key, place));
-        };
-        if scheme != "s3" {
-            return Err(unusable(place, format!("unknown storage `{scheme}`")));
-        }
-        let bucket = s3::bucket(rest).map_err(|error| unusable(place, error))?;
-        Ok(Repository::over(bucket, key, place))
-    }
-
     fn over(storage: Storage, key: Option<Key>, place: &str) -> Repository {
-        Repository { storage: Arc::new(storage), key, place: place.to_owned(), pause: PAUSE }
+        Repository { storage: Arc::new(storage), key, place: place.to_owned(), cluster_id: String::new(), pause: PAUSE }
     }
 
     pub fn place(&self) -> &str {
         &self.place
+    }
+
+    /// Hexadecimal.
+    pub fn cluster_id(&self) -> &str {
+        &self.cluster_id
+    }
+
+    /// Fails unless these are the backups of that cluster.
+    pub fn check_cluster(&self, cluster_id: &str) -> Result<(), Failure> {
+        if self.cluster_id == cluster_id {
+            return Ok(());
+        }
+        let why =
+            format!("{} holds backups of cluster {}, and this is cluster {cluster_id}", self.place, self.cluster_id);
+        Err(Failure::new(Kind::Conflict, why).advise("name another place for this cluster"))
     }
 
     /// The full name of an object, for messages.
@@ -85,75 +175,22 @@ impl Repository {
         format!("{}/{name}", self.place.trim_end_matches('/'))
     }
 
-    /// `None`: there are no backups here. Refuses a key other than the repository's.
-    pub async fn marker(&self) -> Result<Option<Marker>, Failure> {
-        let Some(object) = self.read(MARKER).await? else { return Ok(None) };
-        let payload = encryption::open(None, MARKER, &object).map_err(|why| self.damaged(MARKER, why))?;
-        let marker: Marker =
-            serde_json::from_slice(&payload).map_err(|error| self.damaged(MARKER, &error.to_string()))?;
-        if marker.format != FORMAT {
-            return Err(Failure::new(Kind::Conflict, format!("{}: unknown format {}", self.place, marker.format)));
-        }
-        let (theirs, ours) = (&marker.key_fingerprint, self.key.as_ref().map(Key::fingerprint).unwrap_or_default());
-        if *theirs == ours {
-            return Ok(Some(marker));
-        }
-        let refuse = |why: String, advice: &str| Err(Failure::new(Kind::Denied, why).advise(advice));
-        match (theirs.as_str(), ours.as_str()) {
-            (theirs, "") => {
-                refuse(format!("{} is encrypted with key {theirs}", self.place), "name the key's file with --key-file")
-            }
-            ("", _) => {
-                refuse(format!("{} isn't encrypted", self.place), "leave --key-file away, or name another place")
-            }
-            (theirs, ours) => refuse(
-                format!("{} is encrypted with key {theirs}, and this is key {ours}", self.place),
-                "name the file of the key that it was made with",
-            ),
-        }
-    }
-
-    /// The marker of a repository that must exist.
-    pub async fn existing(&self) -> Result<Marker, Failure> {
-        self.marker().await?.ok_or_else(|| {
-            Failure::usage(format!("{}: there are no backups here", self.place))
-                .advise("make one: jangbu backup run PLACE")
-        })
-    }
-
-    /// Creates the repository of a cluster, or checks that it is this cluster's.
-    pub async fn claim(&self, cluster_id: &str) -> Result<(), Failure> {
-        match self.marker().await? {
-            Some(marker) if marker.cluster_id == cluster_id => Ok(()),
-            Some(marker) => Err(Failure::new(
-                Kind::Conflict,
-                format!(
-                    "{} holds backups of cluster {}, and this is cluster {cluster_id}",
-                    self.place, marker.cluster_id
-                ),
-            )
-            .advise("name another place for this cluster")),
-            None => {
-                self.storage.create().await.map_err(|error| unusable(&self.place, error))?;
-                let key_fingerprint = self.key.as_ref().map(Key::fingerprint).unwrap_or_default();
-                let marker = Marker { format: FORMAT, cluster_id: cluster_id.to_owned(), key_fingerprint };
-                let json = serde_json::to_vec(&marker).map_err(std::io::Error::other)?;
-                self.write(MARKER, encryption::seal(None, MARKER, &json)).await
-            }
-        }
-    }
-
     /// Durable when it returns, as far as the storage keeps its promise.
     pub async fn put(&self, name: &str, payload: &[u8]) -> Result<(), Failure> {
-        self.write(name, encryption::seal(self.key.as_ref(), name, payload)).await
+        self.write(name, encryption::seal(self.key.as_ref(), &self.sealed_name(name), payload)).await
     }
 
-    /// A missing or damaged object is an error that names it.
+    /// A missing or damaged object is an error of [`Kind::Unhealthy`] that names it.
     pub async fn get(&self, name: &str) -> Result<Vec<u8>, Failure> {
         let object = self.read(name).await?.ok_or_else(|| {
             Failure::new(Kind::Unhealthy, format!("{} is missing", self.named(name))).advise(DAMAGE_ADVICE)
         })?;
-        encryption::open(self.key.as_ref(), name, &object).map_err(|why| self.damaged(name, why))
+        encryption::open(self.key.as_ref(), &self.sealed_name(name), &object).map_err(|why| self.damaged(name, why))
+    }
+
+    /// The name that an object's key or checksum is derived from.
+    fn sealed_name(&self, name: &str) -> String {
+        format!("{}\0{name}", self.cluster_id)
     }
 
     /// Succeeds if there is no such object.
@@ -408,39 +445,58 @@ mod tests {
 
     #[tokio::test]
     async fn a_place_belongs_to_one_cluster() {
-        let (repository, _) = testing::repository();
-        assert!(repository.existing().await.is_err());
-        repository.claim("aa").await.unwrap();
-        repository.claim("aa").await.unwrap();
-        assert_eq!(repository.existing().await.unwrap().cluster_id, "aa");
-        let refused = repository.claim("bb").await.unwrap_err();
-        assert_eq!(refused.kind, Kind::Conflict);
+        let place = Place(testing::repository().0);
+        assert!(place.existing().await.is_err());
+        place.claim("aa").await.unwrap();
+        place.claim("aa").await.unwrap();
+        assert_eq!(place.existing().await.unwrap().cluster_id(), "aa");
+        assert_eq!(place.claim("bb").await.err().unwrap().kind, Kind::Conflict);
     }
 
     #[tokio::test]
     async fn a_key_that_is_not_the_places_is_refused_before_anything_is_read() {
-        let folder = tempfile_folder();
-        let key_file = |digit: &str| {
-            let path = folder.join(format!("{digit}.key"));
-            std::fs::write(&path, digit.repeat(64)).unwrap();
-            path
-        };
-        let place = folder.join("repository").display().to_string();
-        let repository = Repository::at(&place, Some(&key_file("a"))).unwrap();
-        repository.claim("aa").await.unwrap();
-        repository.put("log/1", b"money").await.unwrap();
-        for (key, word) in [(None, "--key-file"), (Some(key_file("b")), "it was made with")] {
-            let refused = Repository::at(&place, key.as_deref()).unwrap().marker().await.unwrap_err();
+        let folder = tempfile_folder("keys");
+        let place = |digit| place_in(&folder, "repository", digit);
+        place(Some("a")).claim("aa").await.unwrap().put("log/1", b"money").await.unwrap();
+        for (key, word) in [(None, "--key-file"), (Some("b"), "it was made with")] {
+            let refused = place(key).open().await.err().unwrap();
             assert_eq!(refused.kind, Kind::Denied);
             assert!(refused.advice.unwrap().contains(word));
         }
-        let again = Repository::at(&place, Some(&key_file("a"))).unwrap();
-        assert_eq!(again.get("log/1").await.unwrap(), b"money");
+        assert_eq!(place(Some("a")).existing().await.unwrap().get("log/1").await.unwrap(), b"money");
         std::fs::remove_dir_all(folder).unwrap();
     }
 
-    fn tempfile_folder() -> std::path::PathBuf {
-        let folder = std::env::temp_dir().join(format!("jangbu-repository-{}", std::process::id()));
+    #[tokio::test]
+    async fn objects_are_refused_beside_the_marker_of_another_cluster_or_of_a_plain_repository() {
+        let folder = tempfile_folder("markers");
+        let staging = place_in(&folder, "staging", Some("a"));
+        staging.claim("bb").await.unwrap().put("log/1", b"money").await.unwrap();
+        place_in(&folder, "production", Some("a")).claim("aa").await.unwrap();
+        place_in(&folder, "plain", None).claim("bb").await.unwrap();
+        let take_marker_of =
+            |name: &str| std::fs::copy(folder.join(name).join(MARKER), folder.join("staging").join(MARKER));
+
+        take_marker_of("production").unwrap();
+        let refused = staging.existing().await.unwrap().get("log/1").await.unwrap_err();
+        assert!(refused.message.contains("authentication failed"), "{refused}");
+        take_marker_of("plain").unwrap();
+        assert!(staging.open().await.err().unwrap().advice.unwrap().contains("tampered with"));
+        std::fs::remove_dir_all(folder).unwrap();
+    }
+
+    /// A subfolder, with a key that repeats one digit.
+    fn place_in(folder: &Path, name: &str, digit: Option<&str>) -> Place {
+        let key_file = digit.map(|digit| {
+            let path = folder.join(format!("{digit}.key"));
+            std::fs::write(&path, digit.repeat(64)).unwrap();
+            path
+        });
+        Place::at(&folder.join(name).display().to_string(), key_file.as_deref()).unwrap()
+    }
+
+    fn tempfile_folder(test: &str) -> std::path::PathBuf {
+        let folder = std::env::temp_dir().join(format!("jangbu-repository-{test}-{}", std::process::id()));
         std::fs::create_dir_all(&folder).unwrap();
         folder
     }

@@ -1,0 +1,74 @@
+//! The keyed hash (SipHash-1-3) of every table and filter that is indexed by a value that a client chose.
+//!
+//! With a public hash function a client can compute ids that share a bucket, and then each lookup compares all of them, on every
+//! replica. Without the key it can't.
+//!
+//! Invariants
+//! * No result, change event or digest depends on the key: replicas may have different ones.
+//! * The key is never printed.
+//!
+//! Not here: drawing the key, and keeping it with the files that depend on it (the store).
+
+use core::{fmt, hash::BuildHasher};
+
+use siphasher::sip::SipHasher13;
+
+/// The secret key of the hash.
+#[derive(Clone, Copy)]
+pub struct HashKey(SipHasher13);
+
+/// The keyed hash of an account's or a transfer's id.
+#[derive(Clone, Copy, Debug)]
+pub struct IdHash(pub u64);
+
+impl HashKey {
+    /// Where clients choose ids, `secret` must be random.
+    pub fn new(secret: [u8; 16]) -> HashKey {
+        HashKey(SipHasher13::new_with_key(&secret))
+    }
+
+    pub fn secret(&self) -> [u8; 16] {
+        self.0.key()
+    }
+
+    /// The same on every machine: the store's files hold these hashes.
+    #[inline]
+    pub fn hash(&self, id: u128) -> IdHash {
+        IdHash(self.0.hash(&id.to_le_bytes()))
+    }
+}
+
+impl BuildHasher for HashKey {
+    type Hasher = SipHasher13;
+
+    fn build_hasher(&self) -> SipHasher13 {
+        self.0
+    }
+}
+
+impl fmt::Debug for HashKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("HashKey").finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::{collections::BTreeSet, format, vec::Vec};
+
+    use super::*;
+
+    #[test]
+    fn ids_that_share_a_bucket_under_one_key_are_spread_under_another() {
+        let bucket = |key: HashKey, id: u128| key.hash(id).0 % 1_024;
+        let (known, secret) = (HashKey::new([0; 16]), HashKey::new([1; 16]));
+        let colliding: Vec<u128> = (0..).filter(|id| bucket(known, *id) == 0).take(100).collect();
+        let buckets: BTreeSet<u64> = colliding.iter().map(|id| bucket(secret, *id)).collect();
+        assert!(buckets.len() > 85, "{} buckets for 100 ids", buckets.len());
+    }
+
+    #[test]
+    fn the_key_is_not_printed() {
+        assert_eq!(format!("{:?}", HashKey::new([7; 16])), "HashKey { .. }");
+    }
+}

@@ -1,0 +1,48 @@
+//! Counts what stays in memory, in all and by ledger: accounts, and open pending transfers with a timeout.
+//!
+//! Invariants
+//! * No result and no digest depends on it.
+//! * It lists exactly the ledgers that have an account, so a refused event leaves no entry.
+//!
+//! Not here: the quotas (`control`), and what is refused beyond them (`node/src/group/quotas.rs`).
+
+use alloc::collections::BTreeMap;
+
+/// The counts of one ledger, or of all.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Counts {
+    pub accounts: u64,
+    /// Open pending transfers with a timeout.
+    pub expiries: u64,
+}
+
+/// The counts of all ledgers together, and of each.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Usage {
+    total: Counts,
+    ledgers: BTreeMap<u32, Counts>,
+}
+
+impl Usage {
+    pub fn total(&self) -> Counts {
+        self.total
+    }
+
+    pub fn of(&self, ledger: u32) -> Counts {
+        self.ledgers.get(&ledger).copied().unwrap_or_default()
+    }
+
+    /// The ledgers that have an account, ascending.
+    pub fn ledgers(&self) -> impl ExactSizeIterator<Item = u32> {
+        self.ledgers.keys().copied()
+    }
+
+    pub(crate) fn change(&mut self, ledger: u32, change: impl Fn(&mut Counts)) {
+        change(&mut self.total);
+        let counts = self.ledgers.entry(ledger).or_default();
+        change(counts);
+        if *counts == Counts::default() {
+            self.ledgers.remove(&ledger);
+        }
+    }
+}

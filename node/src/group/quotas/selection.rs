@@ -1,0 +1,338 @@
+//! Selects the events of a request that a limit refuses, so that its other events go on. Pure.
+//!
+//! Events take the room that is left in their order. A refused event is replaced by a blank record, which the rules refuse without a
+//! trace, so the others keep their places and timestamps. The reply then gets the status of the refusal.
+//!
+//! Invariants
+//! * An event whose id is used is never refused.
+//! * A chain is refused as a whole. One with a used id creates nothing anyway: only its events before that id are blanked.
+//! * A post or void is refused only with its chain, or if it would burn its id: its pending transfer was refused in this request,
+//!   or disk space is low and the pending transfer doesn't exist, or is to be posted on a closed account.
+//! * After a refused import no new event is admitted: its later timestamp would lock the refused one out for good.
+//!
+//! An event counts in the ledger that it names. If that isn't the ledger of its accounts, the rules refuse it.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+};
+
+use jangbu_ledger::{Account, AccountFlags, CreateTransferStatus as Status, Transfer, TransferFlags, Usage};
+use jangbu_proto::{
+    batch::{EventResult, Operation, RECORD_BYTES, Replies, RepliesBuilder, ReplyView},
+    cluster::v1::Resource,
+    convert::{unpack_accounts, unpack_transfers},
+    reason,
+    request::PackedRequest,
+};
+use jangbu_raft_store::control::Quotas;
+
+use super::{is_new, left, resource_of};
+
+/// The ids that are used, and whether each exists; if not, it is burnt.
+pub(super) type UsedIds = BTreeMap<u128, bool>;
+
+/// What the selection needs of an account or a transfer.
+pub(super) struct Event {
+    pub(super) id: u128,
+    /// Of a post or void.
+    pub(super) pending_id: Option<u128>,
+    is_post: bool,
+    ledger: u32,
+    is_counted: bool,
+    is_linked: bool,
+    is_imported: bool,
+}
+
+impl Event {
+    pub(super) fn all_of(request: &PackedRequest) -> Vec<Event> {
+        match request.operation {
+            Operation::CreateAccounts => unpack_accounts(&request.records).map(Event::of_account).collect(),
+            Operation::CreateTransfers => unpack_transfers(&request.records).map(Event::of_transfer).collect(),
+        }
+    }
+
+    fn of_account(account: Account) -> Event {
+        Event {
+            id: account.id.0,
+            pending_id: None,
+            is_post: false,
+            ledger: account.ledger,
+            is_counted: true,
+            is_linked: account.flags.contains(AccountFlags::LINKED),
+            is_imported: account.flags.contains(AccountFlags::IMPORTED),
+        }
+    }
+
+    fn of_transfer(transfer: Transfer) -> Event {
+        let resolving = TransferFlags::POST_PENDING_TRANSFER.with(TransferFlags::VOID_PENDING_TRANSFER);
+        Event {
+            id: transfer.id.0,
+            pending_id: transfer.flags.intersects(resolving).then_some(transfer.pending_id.0),
+            is_post: transfer.flags.contains(TransferFlags::POST_PENDING_TRANSFER),
+            ledger: transfer.ledger,
+            is_counted: transfer.is_pending_with_timeout(),
+            is_linked: transfer.flags.contains(TransferFlags::LINKED),
+            is_imported: transfer.flags.contains(TransferFlags::IMPORTED),
+        }
+    }
+}
+
+/// Why an event is refused.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Limit {
+    /// Of a ledger, or without one of all together.
+    Quota(Resource, Option<u32>),
+    DiskSpace,
+}
+
+impl Limit {
+    pub(super) fn reason(self) -> &'static str {
+        match self {
+            Limit::Quota(..) => reason::QUOTA_EXCEEDED,
+            Limit::DiskSpace => reason::LOW_DISK_SPACE,
+        }
+    }
+
+    fn status(self) -> Status {
+        match self {
+            Limit::Quota(..) => Status::QuotaExceeded,
+            Limit::DiskSpace => Status::LowDiskSpace,
+        }
+    }
+}
+
+impl fmt::Display for Limit {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Limit::Quota(resource, ledger) => {
+                let scope = ledger.map_or("the cluster".to_owned(), |ledger| format!("ledger {ledger}"));
+                let resource = resource.name();
+                write!(f, "{scope} has reached its quota of {resource}; an operator can raise it: jangbu quota set")
+            }
+            Limit::DiskSpace => f.write_str("no quorum of the nodes has disk space left; an operator must add some"),
+        }
+    }
+}
+
+/// What a request may still create.
+pub(super) struct Room {
+    resource: Resource,
+    pub(super) is_disk_low: bool,
+    /// While disk space is low: the pending transfers of the request that have a closed account.
+    pub(super) closed_pendings: BTreeSet<u128>,
+    total_left: u64,
+    ledgers_left: u64,
+    left_by_ledger: BTreeMap<u32, u64>,
+    /// The request's ledgers that have no account yet.
+    new_ledgers: BTreeSet<u32>,
+    /// The ledgers and ids that have taken room: repeated within the request, they take no more.
+    taken: BTreeSet<(u32, u128)>,
+}
+
+impl Room {
+    pub(super) fn new(quotas: &Quotas, usage: &Usage, request: &PackedRequest, is_disk_low: bool) -> Room {
+        let resource = resource_of(request.operation);
+        let left_in = |ledger| (ledger, left(quotas, usage, resource, Some(ledger)));
+        Room {
+            resource,
+            is_disk_low,
+            closed_pendings: BTreeSet::new(),
+            total_left: left(quotas, usage, resource, None),
+            ledgers_left: left(quotas, usage, Resource::Ledgers, None),
+            left_by_ledger: request.ledgers.iter().map(left_in).collect(),
+            new_ledgers: request.ledgers.iter().filter(|ledger| is_new(usage, resource, *ledger)).collect(),
+            taken: BTreeSet::new(),
+        }
+    }
+
+    /// Takes the room for an event with a new id, or returns the limit that refuses it.
+    fn take(&mut self, event: &Event, used: &UsedIds) -> Result<(), Limit> {
+        let resolves = event.pending_id.is_some_and(|pending_id| {
+            used.get(&pending_id) == Some(&true) && !(event.is_post && self.closed_pendings.contains(&pending_id))
+        });
+        if self.is_disk_low && !resolves {
+            return Err(Limit::DiskSpace);
+        }
+        if !event.is_counted || self.taken.contains(&(event.ledger, event.id)) {
+            return Ok(());
+        }
+        let ledger_left = self.left_by_ledger.entry(event.ledger).or_default();
+        if *ledger_left == 0 {
+            return Err(Limit::Quota(self.resource, Some(event.ledger)));
+        }
+        if self.total_left == 0 {
+            return Err(Limit::Quota(self.resource, None));
+        }
+        if self.new_ledgers.contains(&event.ledger) {
+            self.ledgers_left = self.ledgers_left.checked_sub(1).ok_or(Limit::Quota(Resource::Ledgers, None))?;
+            self.new_ledgers.remove(&event.ledger);
+        }
+        *ledger_left -= 1;
+        self.total_left -= 1;
+        self.taken.insert((event.ledger, event.id));
+        Ok(())
+    }
+}
+
+pub(super) fn select(events: &[Event], used: &UsedIds, mut room: Room) -> Refused {
+    let mut refused = Refused::default();
+    let (mut refused_ids, mut refused_import) = (BTreeMap::new(), None);
+    let mut first = 0;
+    for chain in events.chunk_by(|event, _| event.is_linked) {
+        let new_count = chain.iter().take_while(|event| !used.contains_key(&event.id)).count();
+        let cause = chain[..new_count].iter().enumerate().find_map(|(place, event)| {
+            let of_pending = event.pending_id.and_then(|pending_id| refused_ids.get(&pending_id).copied());
+            let limit = refused_import.or(of_pending).or_else(|| room.take(event, used).err());
+            limit.map(|limit| (place, limit))
+        });
+        if let Some((cause, limit)) = cause {
+            let is_new_chain = new_count == chain.len();
+            for (place, event) in chain[..new_count].iter().enumerate() {
+                refused.0.insert(first + place, (is_new_chain && place == cause).then_some(limit));
+                refused_ids.insert(event.id, limit);
+            }
+            refused_import = refused_import.or((is_new_chain && chain[0].is_imported).then_some(limit));
+        }
+        first += chain.len();
+    }
+    refused
+}
+
+/// The refused events of a request, by index, each with its limit; without one, it fails with its chain.
+#[derive(Debug, Default)]
+pub struct Refused(BTreeMap<usize, Option<Limit>>);
+
+impl Refused {
+    pub(super) fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(super) fn first_limit(&self) -> Option<Limit> {
+        self.0.values().find_map(|limit| *limit)
+    }
+
+    /// Replaces these events by records without an id. The flag `imported` stays: the first event has it for the whole request.
+    pub(super) fn blank(&self, request: &mut PackedRequest, events: &[Event]) {
+        let mut records = request.records.to_vec();
+        let places = records.as_chunks_mut::<RECORD_BYTES>().0;
+        for &index in self.0.keys() {
+            let place = &mut places[index];
+            match (request.operation, events[index].is_imported) {
+                (_, false) => place.fill(0),
+                (Operation::CreateAccounts, true) => {
+                    Account { flags: AccountFlags::IMPORTED, ..Account::default() }.encode(place);
+                }
+                (Operation::CreateTransfers, true) => {
+                    Transfer { flags: TransferFlags::IMPORTED, ..Transfer::default() }.encode(place);
+                }
+            }
+        }
+        request.records = records.into();
+    }
+
+    /// Puts the statuses of these events into the reply to the blanked request. Their codes are the same for accounts and transfers.
+    pub fn mark(&self, reply: ReplyView) -> ReplyView {
+        if self.is_empty() {
+            return reply;
+        }
+        let marked = |(index, result): (usize, EventResult)| match self.0.get(&index) {
+            Some(limit) => {
+                EventResult { status: limit.map_or(Status::LinkedEventFailed, Limit::status).code(), ..result }
+            }
+            None => result,
+        };
+        let mut replies = RepliesBuilder::new();
+        replies.push(reply.timestamp, reply.results().enumerate().map(marked));
+        Replies::parse(replies.finish()).expect("it was built here").into_views().remove(0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FULL: Option<Limit> = Some(Limit::Quota(Resource::Pendings, Some(1)));
+    const DISK: Option<Limit> = Some(Limit::DiskSpace);
+
+    /// Room for so many in ledger 1, and for ten in ledger 2 and in all. Id 100 exists, and 101 is burnt.
+    fn refused(events: &[Event], left: u64, is_disk_low: bool) -> Vec<(usize, Option<Limit>)> {
+        let room = Room {
+            resource: Resource::Pendings,
+            is_disk_low,
+            closed_pendings: BTreeSet::new(),
+            total_left: 10,
+            ledgers_left: 0,
+            left_by_ledger: BTreeMap::from([(1, left), (2, 10)]),
+            new_ledgers: BTreeSet::new(),
+            taken: BTreeSet::new(),
+        };
+        select(events, &UsedIds::from([(100, true), (101, false)]), room).0.into_iter().collect()
+    }
+
+    fn payment(id: u128) -> Event {
+        Event {
+            id,
+            pending_id: None,
+            is_post: false,
+            ledger: 1,
+            is_counted: false,
+            is_linked: false,
+            is_imported: false,
+        }
+    }
+
+    fn hold(id: u128) -> Event {
+        Event { is_counted: true, ..payment(id) }
+    }
+
+    fn post(id: u128, pending_id: u128) -> Event {
+        Event { pending_id: Some(pending_id), ..payment(id) }
+    }
+
+    fn linked(event: Event) -> Event {
+        Event { is_linked: true, ..event }
+    }
+
+    #[test]
+    fn only_new_events_beyond_the_quota_are_refused() {
+        let events = [hold(1), hold(2), payment(3), hold(100), hold(101), post(4, 100), Event { ledger: 2, ..hold(5) }];
+        assert_eq!(refused(&events, 1, false), [(1, FULL)]);
+    }
+
+    #[test]
+    fn a_repeated_id_takes_room_once_in_each_ledger() {
+        assert_eq!(refused(&[hold(1), hold(1)], 1, false), []);
+        assert_eq!(refused(&[Event { ledger: 2, ..hold(1) }, hold(1)], 0, false), [(1, FULL)]);
+    }
+
+    #[test]
+    fn a_chain_is_refused_as_a_whole_and_a_used_id_in_it_gets_its_result() {
+        let events = [linked(payment(1)), linked(hold(2)), payment(3), payment(4)];
+        assert_eq!(refused(&events, 0, false), [(0, None), (1, FULL), (2, None)]);
+        assert_eq!(refused(&[linked(hold(100)), hold(1)], 0, false), []);
+        assert_eq!(refused(&[linked(hold(1)), payment(101)], 0, false), [(0, None)]);
+    }
+
+    #[test]
+    fn the_post_of_a_refused_hold_does_not_burn_its_id() {
+        assert_eq!(refused(&[hold(1), post(2, 1), post(3, 99)], 0, false), [(0, FULL), (1, FULL)]);
+    }
+
+    #[test]
+    fn no_import_overtakes_a_refused_one() {
+        let imported = |event| Event { is_imported: true, ..event };
+        let events = [hold(1), Event { ledger: 2, ..hold(2) }, hold(100)].map(imported);
+        assert_eq!(refused(&events, 0, false), [(0, FULL), (1, FULL)]);
+    }
+
+    #[test]
+    fn low_disk_space_admits_only_used_ids_and_posts_of_what_exists() {
+        let events = [payment(1), payment(100), payment(101), post(2, 100), post(3, 101), post(4, 99)];
+        assert_eq!(refused(&events, 10, true), [(0, DISK), (4, DISK), (5, DISK)]);
+    }
+}

@@ -1,0 +1,97 @@
+//! Decides whether a caller that this node doesn't know may be a member that joined while this node was away.
+//!
+//! Such a member may lead by now, and this node can only learn of it from that very member. But a certificate alone doesn't make
+//! a member. So an unknown caller is refused, and this node asks the voters that it knows for their membership:
+//!
+//! ```text
+//! a quorum has the same membership   no later one is committed       unknown callers stay refused
+//! otherwise                          this node may have missed one   their retries are let in, for Raft's calls only
+//! ```
+//!
+//! Invariants
+//! * A node that reaches a quorum with its own membership lets no unknown caller in.
+//! * No call waits for the voters, and callers can't make this node ask more often than every [`PAUSE`].
+//!
+//! Not here: which calls are Raft's, and removed nodes, which are known (`envelope.rs`).
+
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use futures_util::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
+use jangbu_proto::{cluster::v1::DigestsRequest, entry::NodeInfo};
+use jangbu_raft_store::{LogId, Raft, panics::poisoned, type_config::StoredMembership};
+use openraft::async_runtime::WatchReceiver;
+use tokio::{
+    sync::Notify,
+    time::{Instant, sleep, timeout},
+};
+
+use super::{Peers, Purpose, convert};
+
+/// A voter that takes longer counts as unreachable. Long enough for a busy machine.
+const ASK_LIMIT: Duration = Duration::from_secs(2);
+
+/// Between two rounds of asking.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// For how long a round lets unknown callers in: longer than a candidate waits between two requests for a vote.
+const DOUBT_LIMIT: Duration = Duration::from_secs(10);
+
+#[derive(Default)]
+pub struct Newcomers {
+    called: Notify,
+    /// The membership that no quorum confirmed in the last round, and when that round ended.
+    doubted: Mutex<Option<(LogId, Instant)>>,
+}
+
+impl Newcomers {
+    /// Whether there may be members beyond those of `membership`, by the last round. Starts another round.
+    pub fn are_possible(&self, membership: &StoredMembership) -> bool {
+        self.called.notify_one();
+        let doubted = *self.doubted.lock().unwrap_or_else(poisoned);
+        doubted.is_some_and(|(id, at)| Some(id) == *membership.log_id() && at.elapsed() < DOUBT_LIMIT)
+    }
+
+    /// Asks the voters whenever an unknown node has called.
+    pub async fn run(self: Arc<Self>, raft: Raft, peers: Arc<Peers>) {
+        loop {
+            self.called.notified().await;
+            let membership = raft.server_metrics().borrow_watched().membership_config.clone();
+            let doubted = if is_current(&membership, &peers).await { None } else { *membership.log_id() };
+            *self.doubted.lock().unwrap_or_else(poisoned) = doubted.map(|id| (id, Instant::now()));
+            sleep(PAUSE).await;
+        }
+    }
+}
+
+/// Whether a quorum of its voters has no other membership. Blocks on them until that is decided.
+async fn is_current(membership: &StoredMembership, peers: &Peers) -> bool {
+    let (mut agreeing, mut answers) = (BTreeSet::new(), FuturesUnordered::new());
+    let mut possible: BTreeSet<u64> = membership.voter_ids().collect();
+    for (&id, node) in membership.nodes().filter(|(id, _)| possible.contains(id)) {
+        if id == peers.common.identity.node_id {
+            agreeing.insert(id);
+        } else {
+            answers.push(membership_at(peers, id, node).map(move |theirs| (id, theirs)).boxed());
+        }
+    }
+    let is_quorum = |nodes: &BTreeSet<u64>| {
+        membership.get_joint_config().iter().all(|voters| voters.intersection(nodes).count() > voters.len() / 2)
+    };
+    while is_quorum(&possible) && !is_quorum(&agreeing) {
+        let Some((id, theirs)) = answers.next().await else { break };
+        let _changed = if theirs == *membership.log_id() { agreeing.insert(id) } else { possible.remove(&id) };
+    }
+    is_quorum(&agreeing)
+}
+
+/// The log id of a peer's newest membership; `None`: it has none, or doesn't answer.
+async fn membership_at(peers: &Peers, id: u64, node: &NodeInfo) -> Option<LogId> {
+    let link = peers.link(id, node, Purpose::Control);
+    let request = DigestsRequest { envelope: Some(link.envelope()) };
+    let reply = timeout(ASK_LIMIT, link.client().ok()?.digests(request)).await.ok()?.ok()?;
+    reply.into_inner().membership.map(convert::log_id_from_wire)
+}

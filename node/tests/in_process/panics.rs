@@ -1,0 +1,72 @@
+//! A panic in a call ends that call alone; one in the node's own work is critical, and ends `jangbud`.
+//!
+//! Not here: the exit of the process (`tests/cluster/skip_entry.rs`).
+
+use std::sync::{
+    Arc, Mutex,
+    atomic::{AtomicBool, Ordering},
+};
+
+use futures_util::future::BoxFuture;
+use jangbu_node::Environment;
+use jangbu_proto::{
+    cluster::v1::TakeSnapshotRequest,
+    jangbu::v1::{ChangeEventsFilter, GetChangeEventsRequest},
+};
+use jangbu_raft_store::{
+    blocking::{Blocking, Lane, Work},
+    panics::is_critical,
+};
+
+use crate::harness::Cluster;
+
+#[derive(Default)]
+struct Bug {
+    is_armed: AtomicBool,
+    /// For each piece of work: its lane, and whether a panic of the task that queued it would be critical.
+    queued: Mutex<Vec<(Lane, bool)>>,
+}
+
+/// Lanes in which every query panics while the bug is armed.
+struct FaultyLanes(Arc<dyn Blocking>, Arc<Bug>);
+
+impl Blocking for FaultyLanes {
+    fn run(&self, lane: Lane, work: Work) -> BoxFuture<'static, ()> {
+        let FaultyLanes(lanes, bug) = self;
+        if !bug.is_armed.load(Ordering::Relaxed) {
+            return lanes.run(lane, work);
+        }
+        bug.queued.lock().unwrap().push((lane, is_critical()));
+        lanes.run(lane, if lane == Lane::Read { Box::new(|| panic!("a bug in a query")) } else { work })
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_panic_in_a_query_ends_its_call_and_the_node_goes_on() {
+    let bug = Arc::new(Bug::default());
+    let planted = bug.clone();
+    let world = move |_| {
+        let mut environment = Environment::production();
+        environment.store.blocking = Arc::new(FaultyLanes(environment.store.blocking, planted.clone()));
+        environment
+    };
+    let cluster = Cluster::in_world(1, |_| {}, world).await;
+    cluster.open_accounts().await;
+    let mut ledger = cluster.ledger(1).await;
+    let events =
+        GetChangeEventsRequest { filter: Some(ChangeEventsFilter { limit: 1, ..Default::default() }), read: None };
+
+    bug.is_armed.store(true, Ordering::Relaxed);
+    ledger.get_change_events(events).await.expect_err("the query panics");
+    assert!(cluster.try_http(1, "GET", "/v1/events", None).await.is_none(), "the query panics");
+    cluster.pay(1, 1, 5).await;
+    cluster.operator(1).await.take_snapshot(TakeSnapshotRequest {}).await.expect("the state is flushed");
+    bug.is_armed.store(false, Ordering::Relaxed);
+
+    assert_eq!(ledger.get_change_events(events).await.expect("the connection is open").into_inner().events.len(), 1);
+    assert_eq!(cluster.try_http(1, "GET", "/v1/events", None).await.map(|answer| answer.status), Some(200));
+    let queued = bug.queued.lock().unwrap();
+    let of = |wanted: Lane| queued.iter().filter(move |(lane, _)| *lane == wanted).map(|(_, is_critical)| *is_critical);
+    assert_eq!(of(Lane::Read).collect::<Vec<_>>(), [false, false], "the tasks of the two calls");
+    assert_eq!(of(Lane::Flush).next(), Some(true), "the task of the state machine");
+}

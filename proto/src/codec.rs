@@ -1,0 +1,166 @@
+//! The gRPC codec of all services: prost's, after a check of the lengths of a request's lists.
+//!
+//! An empty element takes two bytes in a message, and up to 200 when it is decoded. So the elements are counted first.
+//!
+//! Invariants
+//! * Every list in a request of `jangbu.v1.Ledger` is in [`list_of`]; a test compares that with the descriptors.
+//!
+//! Not here: requests of operators, which are limited to a few KiB (`node/src/ports.rs`).
+
+use std::{any::TypeId, marker::PhantomData};
+
+use bytes::Buf as _;
+use prost::{
+    Message,
+    encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field},
+};
+use tonic::{
+    Status,
+    codec::{BufferSettings, Codec, DecodeBuf, Decoder},
+};
+use tonic_prost::{ProstDecoder, ProstEncoder};
+
+use crate::{Malformed, batch::EVENTS_MAX, convert::FILTERS_MAX, jangbu::v1, reason};
+
+/// Encodes `T` and decodes `U`. `build.rs` puts it into the generated clients and servers.
+pub(crate) struct CheckedCodec<T, U>(PhantomData<(T, U)>);
+
+impl<T, U> Default for CheckedCodec<T, U> {
+    fn default() -> Self {
+        Self(PhantomData)
+    }
+}
+
+impl<T: Message + 'static, U: Message + Default + 'static> Codec for CheckedCodec<T, U> {
+    type Encode = T;
+    type Decode = U;
+    type Encoder = ProstEncoder<T>;
+    type Decoder = CheckedDecoder<U>;
+
+    fn encoder(&mut self) -> Self::Encoder {
+        ProstEncoder::new(BufferSettings::default())
+    }
+
+    fn decoder(&mut self) -> Self::Decoder {
+        CheckedDecoder(ProstDecoder::new(BufferSettings::default()))
+    }
+}
+
+pub(crate) struct CheckedDecoder<U>(ProstDecoder<U>);
+
+impl<U: Message + Default + 'static> Decoder for CheckedDecoder<U> {
+    type Item = U;
+    type Error = Status;
+
+    fn decode(&mut self, message: &mut DecodeBuf<'_>) -> Result<Option<U>, Status> {
+        // tonic's buffer is contiguous.
+        check_lists::<U>(message.chunk()).map_err(|malformed| reason::malformed(&malformed))?;
+        self.0.decode(message)
+    }
+}
+
+/// A repeated field of messages.
+struct List {
+    name: &'static str,
+    /// The numbers of the fields that lead to it, and its own.
+    path: &'static [u32],
+    count_max: usize,
+}
+
+fn list_of(message: TypeId) -> Option<List> {
+    let lists: [(TypeId, &str, &[u32], usize); 6] = [
+        (TypeId::of::<v1::CreateAccountsRequest>(), "accounts", &[1], EVENTS_MAX),
+        (TypeId::of::<v1::CreateTransfersRequest>(), "transfers", &[1], EVENTS_MAX),
+        (TypeId::of::<v1::LookupAccountsRequest>(), "ids", &[1], EVENTS_MAX),
+        (TypeId::of::<v1::LookupTransfersRequest>(), "ids", &[1], EVENTS_MAX),
+        (TypeId::of::<v1::GetAccountTransfersRequest>(), "further_filters", &[3], FILTERS_MAX - 1),
+        (TypeId::of::<v1::HistoriesRequest>(), "further_filters", &[1, 3], FILTERS_MAX - 1),
+    ];
+    let (_, name, path, count_max) = lists.into_iter().find(|(known, ..)| *known == message)?;
+    Some(List { name, path, count_max })
+}
+
+fn check_lists<M: 'static>(message: &[u8]) -> Result<(), Malformed> {
+    let Some(List { name, path, count_max }) = list_of(TypeId::of::<M>()) else { return Ok(()) };
+    // An element takes two bytes at least.
+    if message.len() > 2 * count_max && count(message, path) > count_max {
+        return Err(Malformed::new(name, format!("holds more than {count_max}")));
+    }
+    Ok(())
+}
+
+/// Counts the elements at `path`, up to the first malformed field: prost stops there as well, and reports it.
+fn count(mut message: &[u8], path: &[u32]) -> usize {
+    let Some((number, rest)) = path.split_first() else { return 1 };
+    let mut elements = 0;
+    while let Ok((found, wire_type)) = decode_key(&mut message) {
+        if (found, wire_type) == (*number, WireType::LengthDelimited) {
+            let length = decode_varint(&mut message).ok().and_then(|length| usize::try_from(length).ok());
+            let Some((field, after)) = length.and_then(|length| message.split_at_checked(length)) else { break };
+            // A message field that occurs several times is merged: its lists add up.
+            elements += count(field, rest);
+            message = after;
+        } else if skip_field(wire_type, found, &mut message, DecodeContext::default()).is_err() {
+            break;
+        }
+    }
+    elements
+}
+
+#[cfg(test)]
+mod tests {
+    use prost_types::{FileDescriptorProto, FileDescriptorSet, field_descriptor_proto::Label};
+
+    use super::*;
+
+    /// The paths of all repeated fields in a message, at any depth.
+    fn lists_in(file: &FileDescriptorProto, type_name: &str) -> Vec<Vec<u32>> {
+        let message = file.message_type.iter().find(|message| type_name == format!(".jangbu.v1.{}", message.name()));
+        let mut paths = Vec::new();
+        for field in message.iter().flat_map(|message| &message.field) {
+            let own = (field.label() == Label::Repeated).then(Vec::new);
+            let below = own.into_iter().chain(lists_in(file, field.type_name()));
+            paths.extend(below.map(|path| [vec![field.number() as u32], path].concat()));
+        }
+        paths
+    }
+
+    #[test]
+    fn every_list_in_a_request_of_the_ledger_is_counted() {
+        let files = FileDescriptorSet::decode(crate::CLIENT_API_DESCRIPTORS).unwrap().file;
+        let file = files.iter().find(|file| file.package() == "jangbu.v1").unwrap();
+        for method in &file.service[0].method {
+            let request = match method.name() {
+                "CreateAccounts" => TypeId::of::<v1::CreateAccountsRequest>(),
+                "CreateTransfers" => TypeId::of::<v1::CreateTransfersRequest>(),
+                "LookupAccounts" => TypeId::of::<v1::LookupAccountsRequest>(),
+                "LookupTransfers" => TypeId::of::<v1::LookupTransfersRequest>(),
+                "GetAccountTransfers" => TypeId::of::<v1::GetAccountTransfersRequest>(),
+                "Histories" => TypeId::of::<v1::HistoriesRequest>(),
+                _ => TypeId::of::<()>(),
+            };
+            let counted = Vec::from_iter(list_of(request).map(|list| list.path.to_vec()));
+            assert_eq!(lists_in(file, method.input_type()), counted, "{}", method.name());
+        }
+    }
+
+    #[test]
+    fn a_list_that_is_too_long_is_refused_however_it_is_encoded() {
+        let check = check_lists::<v1::CreateTransfersRequest>;
+        // Plain; with overlong varints; between unknown fields and groups.
+        for element in [&[0x0a, 0][..], &[0x8a, 0, 0x80, 0], &[0x0a, 0, 0x78, 1, 0x7b, 0x0a, 0, 0x7c]] {
+            let full = element.repeat(EVENTS_MAX);
+            assert_eq!(v1::CreateTransfersRequest::decode(&full[..]).unwrap().transfers.len(), EVENTS_MAX);
+            assert_eq!(check(&full), Ok(()));
+            assert_eq!(check(&[&full[..], element].concat()).unwrap_err().field, "transfers");
+            assert!(check(&[&full[..], element, &[0xff][..]].concat()).is_err(), "before a malformed end");
+        }
+    }
+
+    #[test]
+    fn the_lists_of_merged_messages_add_up() {
+        let (check, query) = (check_lists::<v1::HistoriesRequest>, [0x0a, 2, 0x1a, 0]);
+        assert_eq!(check(&query.repeat(FILTERS_MAX - 1)), Ok(()));
+        assert_eq!(check(&query.repeat(FILTERS_MAX)).unwrap_err().field, "further_filters");
+    }
+}

@@ -1,0 +1,55 @@
+//! Distinguishes the panics that end the process from those that end one call.
+//!
+//! Work is *critical* if the replica can't go on without it: the tasks of Raft and of the state machine (`runtime.rs`), the lanes that
+//! write (`blocking.rs`), a node's background tasks. The panic hook of `jangbud` asks [`is_critical`], and ends the process before anything
+//! is unwound. Any other panic unwinds to the end of its task, which is one call or one connection.
+//!
+//! Without that hook the mark has no effect, so `skip-entry` and the simulator handle panics in their own ways.
+//!
+//! Invariants
+//! * The mark isn't inherited: a task that critical work spawns for a call or a connection is not critical.
+//! * A call that panics under a shared lock poisons it, and the next use of the lock is a critical panic ([`poisoned`]).
+
+use std::sync::PoisonError;
+
+tokio::task_local! {
+    static CRITICAL: ();
+}
+
+/// Whether a panic here and now must end the process.
+pub fn is_critical() -> bool {
+    CRITICAL.try_with(|()| ()).is_ok()
+}
+
+/// Runs `work` as critical.
+pub fn critical<T>(work: impl FnOnce() -> T) -> T {
+    CRITICAL.sync_scope((), work)
+}
+
+/// Marks a future as critical.
+pub fn critical_task<F: Future>(task: F) -> impl Future<Output = F::Output> {
+    CRITICAL.scope((), task)
+}
+
+/// Raises a critical panic for a poisoned lock, whichever task finds it: `mutex.lock().unwrap_or_else(poisoned)`.
+pub fn poisoned<T>(_: PoisonError<T>) -> T {
+    critical(|| panic!("a lock is poisoned: an earlier panic may have left its data inconsistent"))
+}
+
+#[cfg(test)]
+mod tests {
+    use openraft_rt::AsyncRuntime as _;
+
+    use super::*;
+    use crate::runtime::Runtime;
+
+    #[tokio::test]
+    async fn a_task_of_raft_is_critical_and_a_task_that_it_spawns_is_not() {
+        let task = Runtime::spawn(async {
+            let spawned = tokio::spawn(async { is_critical() }).await.unwrap();
+            (is_critical(), spawned)
+        });
+        assert_eq!(task.await.unwrap(), (true, false));
+        assert!(!is_critical());
+    }
+}

@@ -1,0 +1,181 @@
+//! Callers that share one client, so that it batches their calls (`client/src/client/batching.rs`).
+//!
+//! They call at nearly the same moments, with different deadlines and consistencies, and cancel some calls. Each call is recorded by
+//! itself, so the auditor checks its results as if it had been sent alone. What the auditor can't see is checked here.
+//!
+//! Invariants
+//! * A call ends by its own deadline, and isn't timed out by a much shorter one of another call.
+//! * An unknown outcome names the ids of its own call.
+//! * A call is refused as malformed only if it is refused alone, too.
+//! * A read with bounded staleness shows all that the client had seen before.
+
+use std::{cell::Cell, time::Duration};
+
+use futures_util::{FutureExt as _, future::join_all};
+use jangbu_client::{Client, ClientConfig, ClientError};
+use tokio::time::{sleep, timeout};
+
+use super::{CallerConfig, ask, burst, small_payment};
+use crate::{
+    auditor::records::*,
+    client_adapter, marks,
+    plan::{ClientPlan, Habit},
+    random::Rng,
+    recorder::{Phase, Recorder},
+    time::now_ns,
+    workload::{Generator, SharedWorkload},
+};
+
+/// All callers begin their calls within a few milliseconds after each multiple of this.
+const BEAT_MS: u64 = 300;
+
+/// Timers and the simulated clock have steps of a millisecond.
+const SLACK: Duration = Duration::from_millis(2);
+
+const HABITS: &[Habit] = &[
+    Habit::Pay,
+    Habit::Pay,
+    Habit::TwoPhase,
+    Habit::TwoPhase,
+    Habit::Chain,
+    Habit::Balance,
+    Habit::Import,
+    Habit::Conflict,
+    Habit::Nonsense,
+];
+
+struct Callers {
+    recorder: Recorder,
+    config: CallerConfig,
+    workload: SharedWorkload,
+    client: Client,
+    /// Sends each call by itself.
+    unbatched: Client,
+    /// The highest log index in an answer so far.
+    seen: Cell<u64>,
+    /// When the last write was answered, and its log index.
+    last_written: Cell<(u64, u64)>,
+}
+
+/// Runs `count` callers, numbered from `config.number`, until the load ends.
+pub async fn callers(recorder: Recorder, config: CallerConfig, count: u32, workload: SharedWorkload) {
+    let client = config.connect(config.client_config());
+    let unbatched = config.connect(ClientConfig { batching: false, ..config.client_config() });
+    let numbers = config.number..config.number + count;
+    let (seen, last_written) = Default::default();
+    let callers = Callers { recorder, config, workload, client, unbatched, seen, last_written };
+    callers.recorder.data().callers_running += 1;
+    join_all(numbers.map(|number| callers.run(number))).await;
+    callers.recorder.data().callers_running -= 1;
+}
+
+impl Callers {
+    async fn run(&self, number: u32) {
+        let plan = ClientPlan { habits: HABITS.into(), think_ms: 0, events_max: 3 };
+        let mut generator = Generator::new(number, plan, self.config.seed, self.workload.clone());
+        let mut rng = Rng::new(self.config.seed, &format!("sharing {number}"));
+        while self.recorder.phase() <= Phase::Load {
+            let late_ms = *rng.pick(&[0, 0, 1, 4]);
+            sleep(Duration::from_millis(BEAT_MS - now_ns() / 1_000_000 % BEAT_MS + late_ms)).await;
+            for _ in 0..rng.range(1, 2) {
+                if !self.recorder.is_under_load() {
+                    break;
+                }
+                match rng.below(50) {
+                    0 => burst(&self.recorder, &self.client, &self.config, &mut generator, &self.workload).await,
+                    1 => self.cancel_at_once(number, generator.id()),
+                    _ => self.call(number, generator.small_request(), &mut rng).await,
+                }
+            }
+        }
+    }
+
+    /// A call that is dropped while it is queued must never be sent.
+    fn cancel_at_once(&self, number: u32, id: u128) {
+        let (op, level) = (Op::CreateTransfers(vec![small_payment(id)]), Level::Linearizable);
+        let answer = client_adapter::call(&self.client, &op, level).now_or_never();
+        let answer = answer.unwrap_or_else(|| Answer::Unavailable("cancelled before it was sent".into()));
+        self.record(number, op, level, now_ns(), answer);
+    }
+
+    async fn call(&self, number: u32, (op, level): (Op, Level), rng: &mut Rng) {
+        // In one beat of six, deadlines are about as long as an answer takes, and similar enough to share a batch.
+        let is_hurried = (now_ns() / 1_000_000 / BEAT_MS).is_multiple_of(6);
+        let deadline = match rng.percent(75) {
+            true if is_hurried => Duration::from_millis(rng.range(4, 16)),
+            true => self.config.deadline,
+            false => Duration::from_millis(*rng.pick(&[20, 60, 300, 3_000])),
+        };
+        let is_cancelled = rng.percent(4);
+        let patience = if is_cancelled { Duration::from_millis(rng.range(1, 10)) } else { deadline + SLACK };
+        let (invoked_ns, seen) = (now_ns(), self.seen.get());
+        let client = self.client.with_deadline(deadline);
+        let answer = match timeout(patience, client_adapter::try_call(&client, &op, level)).await {
+            Ok(Ok(answer)) => answer,
+            Ok(Err(error)) => {
+                self.check_error(&op, &error, Duration::from_nanos(now_ns() - invoked_ns), deadline);
+                client_adapter::failed(error)
+            }
+            Err(_) if is_cancelled => {
+                self.recorder.mark(&marks::CALL_CANCELLED);
+                Answer::Unknown("cancelled".into())
+            }
+            Err(_) => {
+                let text = format!("{} is still open after its deadline of {deadline:?}", op.name());
+                self.recorder.violation("a_call_has_its_own_deadline", text);
+                Answer::Unknown("abandoned".into())
+            }
+        };
+        if let (Level::Bounded { .. }, Answer::Read { log_index, .. }) = (level, &answer)
+            && *log_index < seen
+        {
+            let text = format!("{} read at log index {log_index}; its client had seen {seen}", op.name());
+            self.recorder.violation("a_session_is_monotone", text);
+        }
+        let is_malformed = matches!(answer, Answer::Malformed(_));
+        self.record(number, op.clone(), level, invoked_ns, answer);
+        if is_malformed {
+            self.check_malformed(number, op, level).await;
+        }
+    }
+
+    fn check_error(&self, op: &Op, error: &ClientError, took: Duration, deadline: Duration) {
+        // A batch ends at the earliest deadline of its calls, which have between half and twice the time of the newest.
+        if error.to_string().contains("no reply in time") && took + SLACK < deadline / 4 {
+            let text = format!("{} timed out after {took:?} of {deadline:?}", op.name());
+            self.recorder.violation("a_call_has_its_own_deadline", text);
+        }
+        let own_ids: Vec<u128> = (0..op.events_count()).map(|index| op.event_id(index)).collect();
+        match error {
+            ClientError::OutcomeUnknown { ids, .. } if op.is_write() && *ids != own_ids => {
+                let text = format!("an unknown outcome names the ids {ids:?}; the call was {op:?}");
+                self.recorder.violation("a_call_has_its_own_errors", text);
+            }
+            ClientError::Overloaded { .. } => self.recorder.mark(&marks::CALL_NOT_SENT),
+            _ => {}
+        }
+    }
+
+    async fn check_malformed(&self, number: u32, op: Op, level: Level) {
+        self.recorder.mark(&marks::CALL_MALFORMED);
+        let text = format!("{op:?} was refused as malformed, and is answered when it is sent alone");
+        let alone = ask(&self.recorder, &self.unbatched, number, op, level, self.config.attempts_max > 1).await;
+        if matches!(alone, Answer::Written { .. } | Answer::Read { .. }) {
+            self.recorder.violation("a_call_has_its_own_errors", text);
+        }
+    }
+
+    fn record(&self, number: u32, op: Op, level: Level, invoked_ns: u64, answer: Answer) {
+        let answered_ns = now_ns();
+        if let Answer::Written { log_index, .. } | Answer::Read { log_index, .. } = answer {
+            self.seen.set(self.seen.get().max(log_index));
+            if op.is_write() && self.last_written.replace((answered_ns, log_index)) == (answered_ns, log_index) {
+                self.recorder.mark(&marks::CALLS_BATCHED);
+            }
+        }
+        self.workload.borrow_mut().learn(&op, &answer);
+        let (retried, resolves_chains) = (self.config.attempts_max > 1, false);
+        let call = Call { client: number, op, level, invoked_ns, answered_ns, answer, retried, resolves_chains };
+        self.recorder.call(call);
+    }
+}

@@ -1,0 +1,284 @@
+//! A caller of some ledgers sees nothing of the others, and calls that wait are limited and end with their credential.
+
+use std::sync::Arc;
+
+use futures_util::{StreamExt as _, stream::FuturesUnordered};
+use jangbu_ledger::{Account, AccountId, Transfer};
+use jangbu_proto::{
+    cluster::v1::{
+        AuditRequest, CreateTokenRequest, EntryId, ListTokensRequest, ReadLogRequest, RevokeTokenRequest, Role, Token,
+        VerifyRequest,
+    },
+    jangbu::v1 as wire,
+    reason,
+    token::BearerToken,
+};
+use jangbu_tests::{
+    ACCOUNTS, Certs, Cluster, DEADLINE, LEDGER, NodeClient, Process, Settings, Sizes, jangbu, open_accounts, payment,
+    until,
+};
+use jangbu_transport::Transport;
+use serde_json::{Value, json};
+use tokio::{
+    io::{AsyncReadExt as _, AsyncWriteExt as _},
+    net::TcpStream,
+    time::timeout,
+};
+use tonic::{Code, Request, Status};
+
+use crate::{
+    access_control::{bearer, create, knows_tokens},
+    http::call,
+};
+
+/// The tenant's ledger and its account. The test accounts and their payments are of another ledger.
+const OWN: u32 = LEDGER + 1;
+const OWN_ACCOUNT: AccountId = AccountId(901);
+
+/// One node with both ledgers.
+struct Bank {
+    cluster: Cluster,
+    certs: Certs,
+    /// Has every role, and all ledgers.
+    root: NodeClient,
+}
+
+impl Bank {
+    async fn open() -> Bank {
+        let cluster = Cluster::start_with(Settings { nodes_count: 1, sizes: Sizes::Small, tls: true }).await;
+        let certs = cluster.certs.clone().expect("it is secured");
+        let root = certs.transport(Some(certs.client("tenants-root", "writer,auditor,admin", "all")));
+        let root = NodeClient::new(root, &cluster.node(1).addresses.client);
+        knows_tokens(&cluster).await;
+        open_accounts(&cluster, 1).await;
+        let own = Account { id: OWN_ACCOUNT, ledger: OWN, code: 1, ..Account::default() };
+        root.create_accounts(&[own], DEADLINE).await.expect("it serves");
+        Bank { cluster, certs, root }
+    }
+
+    /// A new token; without `ledgers`, of all.
+    async fn token(&self, name: &str, role: &str, ledgers: &[u32]) -> Arc<dyn Transport> {
+        create(&self.root, &bearer(name), role, ledgers.to_vec(), 0).await;
+        self.certs.transport_with_token(&bearer(name))
+    }
+
+    async fn client(&self, name: &str, role: &str, ledgers: &[u32]) -> NodeClient {
+        NodeClient::new(self.token(name, role, ledgers).await, &self.cluster.node(1).addresses.client)
+    }
+
+    async fn revoke(&self, name: &str) {
+        self.root.operator().revoke_token(RevokeTokenRequest { token_id: name.into() }).await.expect("it exists");
+    }
+
+    async fn pay(&self, count: usize) {
+        let transfers: Vec<Transfer> = (0..count)
+            .map(|_| Transfer { debit_account_id: ACCOUNTS[0], credit_account_id: ACCOUNTS[1], ..payment(1) })
+            .collect();
+        self.root.create_transfers(&transfers, DEADLINE).await.expect("it serves");
+    }
+
+    async fn get(&self, caller: &Arc<dyn Transport>, path: &str) -> (u16, Value) {
+        call(caller, &self.cluster.node(1).addresses.api, "get", path, "").await.expect("an answer")
+    }
+}
+
+#[track_caller]
+fn assert_refused<T>(answer: Result<T, Status>, expected: &str) {
+    let Err(status) = answer else { panic!("it was not refused with {expected}") };
+    assert_eq!(reason::details(&status).reason, expected, "{status:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_auditor_of_one_ledger_sees_no_totals_digests_or_tokens_of_another() {
+    let bank = Bank::open().await;
+    bank.token("other", "reader", &[LEDGER]).await;
+    bank.token("both", "reader", &[LEDGER, OWN]).await;
+    bank.token("all", "reader", &[]).await;
+    let auditor = bank.client("own", "auditor", &[OWN]).await;
+
+    let (seen, whole) = (auditor.verify(false).await.unwrap(), bank.root.verify(false).await.unwrap());
+    assert_eq!(seen.totals.iter().map(|totals| totals.ledger).collect::<Vec<_>>(), [OWN]);
+    assert_eq!(whole.totals.len(), 2);
+    assert!(seen.digest == seen.digest_recount && seen.digest != whole.digest);
+    assert_eq!(auditor.status().await.unwrap().digest, seen.digest);
+    assert_refused(auditor.verify(true).await, reason::LEDGER_NOT_GRANTED);
+    assert_refused(
+        auditor.operator().audit(AuditRequest { from_number: 1, limit: 10 }).await,
+        reason::LEDGER_NOT_GRANTED,
+    );
+
+    for (client, expected) in [(&auditor, &["own"][..]), (&bank.root, &["all", "both", "other", "own"])] {
+        let tokens = client.operator().list_tokens(ListTokensRequest {}).await.unwrap().into_inner().tokens;
+        assert_eq!(tokens.iter().map(|token| token.token_id.as_str()).collect::<Vec<_>>(), expected);
+        assert!(tokens.iter().all(|token| token.secret_hash.is_empty()));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_admin_of_one_ledger_creates_and_revokes_only_tokens_of_that_ledger() {
+    let bank = Bank::open().await;
+    bank.token("other", "writer", &[LEDGER]).await;
+    let admin = bank.client("admin", "admin", &[OWN]).await;
+    let create = async |ledgers: &[u32]| {
+        let (token_id, secret_hash, role) = ("new".into(), vec![7; 32].into(), Role::Writer.into());
+        let token = Token { token_id, secret_hash, role, ledgers: ledgers.to_vec(), ..Token::default() };
+        admin.operator().create_token(CreateTokenRequest { token: Some(token) }).await
+    };
+    let revoke = async |name: &str| admin.operator().revoke_token(RevokeTokenRequest { token_id: name.into() }).await;
+    for ledgers in [&[][..], &[0], &[LEDGER], &[OWN, LEDGER]] {
+        assert_refused(create(ledgers).await, reason::LEDGER_NOT_GRANTED);
+    }
+    for name in ["other", "absent"] {
+        assert_refused(revoke(name).await, reason::LEDGER_NOT_GRANTED);
+    }
+    assert_eq!(create(&[OWN; 2]).await.unwrap_err().code(), Code::InvalidArgument, "a token has a bounded size");
+    create(&[OWN]).await.expect("it is of its ledger");
+    revoke("new").await.expect("it is of its ledger");
+    for number in 2..200 {
+        bank.token(&format!("own-{number}"), "reader", &[OWN]).await;
+    }
+    assert_refused(create(&[OWN]).await, reason::QUOTA_EXCEEDED);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn waiting_verifications_are_limited_and_end_with_their_token() {
+    let bank = Bank::open().await;
+    let auditor = bank.client("own", "auditor", &[OWN]).await;
+    // That of the revocation.
+    let log_index = bank.root.status().await.unwrap().applied_index + 1;
+    let verify = async |_| {
+        let mut request = Request::new(VerifyRequest { log_index, deep: false });
+        request.set_timeout(DEADLINE);
+        auditor.operator().verify(request).await
+    };
+    let mut calls: FuturesUnordered<_> = (0..20).map(verify).collect();
+    while calls.len() > 2 {
+        assert_eq!(calls.next().await.unwrap().unwrap_err().code(), Code::ResourceExhausted);
+    }
+    bank.root.verify(false).await.expect("other identities can verify");
+    bank.revoke("own").await;
+    while let Some(answer) = calls.next().await {
+        assert_refused(answer, reason::IDENTITY_REVOKED);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn long_polls_are_limited_and_end_with_their_token() {
+    let bank = Bank::open().await;
+    let (reader, other) = (bank.token("own", "reader", &[OWN]).await, bank.token("other", "reader", &[OWN]).await);
+    let mut polls: FuturesUnordered<_> = (0..17).map(|_| bank.get(&reader, "/v1/events?wait=20s")).collect();
+    assert_eq!(polls.next().await.unwrap().0, 429, "the other 16 wait");
+    assert_eq!(bank.get(&other, "/v1/events?wait=1ms").await.0, 200, "other identities can poll");
+    bank.revoke("own").await;
+    while let Some((status, body)) = polls.next().await {
+        assert_eq!((status, &body["reason"]), (401, &json!(reason::IDENTITY_REVOKED)), "{body}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_cursor_of_change_events_advances_over_other_ledgers() {
+    let bank = Bank::open().await;
+    let reader = bank.token("own", "reader", &[OWN]).await;
+    bank.pay(10).await;
+    let (_, body) = bank.get(&reader, "/v1/events?after=0").await;
+    assert_eq!((&body["events"], &body["next_after"]), (&json!([]), &body["read_at"]["timestamp"]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_log_stream_of_a_backup_ends_with_its_token() {
+    let bank = Bank::open().await;
+    let operator = bank.client("backup", "operator", &[]).await;
+    let status = bank.root.status().await.unwrap();
+    let after = EntryId { term: status.term, node_id: status.leader_id, index: status.applied_index };
+    let request = ReadLogRequest { after: Some(after), follow: true };
+    let mut log = operator.operator().read_log(request).await.expect("it may").into_inner();
+    bank.revoke("backup").await;
+    let ended = async {
+        while log.message().await?.is_some() {}
+        Ok::<_, Status>(())
+    };
+    assert_refused(timeout(DEADLINE, ended).await.expect("the stream ends"), reason::IDENTITY_REVOKED);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_long_history_of_another_ledger_has_no_cursor() {
+    let bank = Bank::open().await;
+    let reader = bank.token("own", "reader", &[OWN]).await;
+    let account_id = Some(wire::Uint128 { high: (ACCOUNTS[0].0 >> 64) as u64, low: ACCOUNTS[0].0 as u64 });
+    let filter = Some(wire::AccountFilter { account_id, code: 999, limit: 10, flags: 3, ..Default::default() });
+    let scanned_to = async |client: &NodeClient| {
+        let request = wire::GetAccountTransfersRequest { filter, ..Default::default() };
+        client.ledger().get_account_transfers(request).await.unwrap().into_inner().scanned_to
+    };
+    while scanned_to(&bank.root).await == 0 {
+        bank.pay(8_000).await;
+    }
+    assert_eq!(scanned_to(&NodeClient::new(reader.clone(), &bank.cluster.node(1).addresses.client)).await, 0);
+    for list in ["transfers", "balances"] {
+        let (status, body) = bank.get(&reader, &format!("/v1/accounts/{}/{list}?code=999", ACCOUNTS[0].0)).await;
+        assert_eq!((status, body.get("next")), (200, None), "{body}");
+    }
+}
+
+/// The status and the body of a browser's request to a console.
+async fn browse(address: &str, token: &BearerToken, call: &str) -> (u16, String) {
+    let mut stream = TcpStream::connect(address).await.expect("it listens");
+    let headers =
+        format!("host: {address}\r\nconnection: close\r\nauthorization: Bearer {}", token.to_secret().reveal());
+    stream.write_all(format!("GET /api/{call} HTTP/1.1\r\n{headers}\r\n\r\n").as_bytes()).await.expect("it reads");
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await.expect("it answers");
+    let (head, body) = response.split_once("\r\n\r\n").expect("a response");
+    (head.split(' ').nth(1).and_then(|status| status.parse().ok()).expect("a status"), body.to_owned())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_console_shows_a_token_only_its_names_and_an_invented_token_nothing() {
+    let mut bank = Bank::open().await;
+    bank.token("own", "auditor", &[OWN]).await;
+    bank.token("all", "reader", &[]).await;
+    let file = |name: &str| bank.certs.dir.join(name).display().to_string();
+    let (names, authority) = (file("names.toml"), file("client-authority.crt"));
+    let ledgers = format!("[ledgers.{OWN}]\ncurrency = 'own'\n[ledgers.{LEDGER}]\ncurrency = 'foreign'\n");
+    let accounts = format!("[accounts]\n{} = 'own cash'\n{} = 'foreign cash'\n", OWN_ACCOUNT.0, ACCOUNTS[0].0);
+    std::fs::write(&names, ledgers + &accounts).expect("it is written");
+    let node = bank.cluster.node(1).addresses.client.clone();
+    let arguments = [
+        "console",
+        "--listen",
+        "127.0.0.1:0",
+        "--names",
+        &names,
+        "--ca",
+        &authority,
+        "--endpoints",
+        &node,
+        "--timeout",
+        "2s",
+    ];
+    let console = Process::start(&jangbu(), &arguments, &bank.certs.dir.join("console.log"));
+    let address = until("the console listens", async || {
+        Some(console.output().split_once("http://")?.1.split_once('/')?.0.to_owned())
+    })
+    .await;
+
+    let (status, session) = browse(&address, &bearer("own"), "session").await;
+    assert!(status == 200 && session.contains("own cash") && !session.contains("foreign"), "{session}");
+    assert!(browse(&address, &bearer("all"), "session").await.1.contains("foreign cash"));
+    let invented = bearer("invented");
+    assert_eq!(browse(&address, &invented, "status").await.0, 401);
+
+    bank.cluster.kill_all();
+    let own = bearer("own");
+    let (session, status, find, known) = tokio::join!(
+        browse(&address, &invented, "session"),
+        browse(&address, &invented, "status"),
+        browse(&address, &invented, "find/1"),
+        browse(&address, &own, "status"),
+    );
+    for (status, body) in [session, status, find] {
+        assert!(status == 503 && !body.contains("cash") && !body.contains(&node), "{status} {body}");
+    }
+    assert!(known.0 == 200 && known.1.contains("no_answer"), "a token that was accepted sees the outage: {known:?}");
+    console.kill();
+}

@@ -1,0 +1,149 @@
+//! Admits an HTTP request to a listener: checks where it comes from, finds its actor, and reads its input strictly.
+//!
+//! Invariants
+//! * The actor is believed only of a caller that has the listener's token. Only development mode has no token.
+//! * The operator acts on the operator's listener only, and no other actor does.
+//! * No page of another site can make a call through a browser.
+//! * Input that a route doesn't take is refused, never dropped.
+
+use std::{net::IpAddr, time::Duration};
+
+use axum::{
+    body::{Bytes, to_bytes},
+    extract::{FromRequest, Query, Request},
+    http::{HeaderMap, request::Parts, uri::Authority},
+};
+use serde::de::DeserializeOwned;
+use tokio::time::timeout;
+
+use super::Listener;
+use crate::{actor::Actor, problem::Problem, secret::Secret};
+
+/// A body is a few numbers.
+const BODY_BYTES_MAX: usize = 1_024;
+/// 10,000 wallets of 39 digits.
+const OPERATOR_BODY_BYTES_MAX: usize = 512 * 1_024;
+const BODY_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Who may call a listener.
+pub struct Access {
+    /// True: only the operator. False: only people and merchants.
+    pub is_for_operator: bool,
+    /// The gateway's bearer token. `None`: development mode.
+    pub token: Option<Secret>,
+    /// The host names that callers use, besides those of loopback.
+    pub hosts: Vec<String>,
+}
+
+impl Access {
+    fn actor(&self, headers: &HeaderMap) -> Result<Actor, Problem> {
+        self.check_origin(headers)?;
+        self.check_token(headers)?;
+        let actor = header(headers, "voucher-actor")?;
+        let actor = actor.ok_or_else(|| Problem::unauthenticated("the header Voucher-Actor must name the actor"))?;
+        let actor: Actor = actor.parse().map_err(|error: String| Problem::malformed("Voucher-Actor", error))?;
+        if (actor == Actor::Operator) != self.is_for_operator {
+            return Err(Problem::forbidden("the operator, and only the operator, uses the operator's listener"));
+        }
+        Ok(actor)
+    }
+
+    /// A browser says from which site a request comes, and by which name it has found this one.
+    fn check_origin(&self, headers: &HeaderMap) -> Result<(), Problem> {
+        let host = header(headers, "host")?.unwrap_or_default();
+        if !host.parse::<Authority>().is_ok_and(|authority| self.is_own(authority.host())) {
+            return Err(Problem::forbidden("the service doesn't answer to this Host: see its option --host"));
+        }
+        let is_same = |origin: &str| origin.split_once("://").is_some_and(|(_, origin)| origin == host);
+        let is_same_site = matches!(header(headers, "sec-fetch-site")?, None | Some("same-origin" | "none"));
+        if !is_same_site || !header(headers, "origin")?.is_none_or(is_same) {
+            return Err(Problem::forbidden("the request comes from another site"));
+        }
+        Ok(())
+    }
+
+    fn is_own(&self, name: &str) -> bool {
+        let is_loopback = name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok_and(|address| address.is_loopback());
+        is_loopback || name == "localhost" || self.hosts.iter().any(|own| own.eq_ignore_ascii_case(name))
+    }
+
+    fn check_token(&self, headers: &HeaderMap) -> Result<(), Problem> {
+        let Some(token) = &self.token else { return Ok(()) };
+        match header(headers, "authorization")?.and_then(|value| value.split_once(' ')) {
+            Some((scheme, sent))
+                if scheme.eq_ignore_ascii_case("bearer") && Secret::parse(sent).is_ok_and(|sent| sent == *token) =>
+            {
+                Ok(())
+            }
+            _ => Err(Problem::unauthenticated("the request lacks the bearer token of this listener's gateway")),
+        }
+    }
+}
+
+/// A request that was admitted. Each method returns its actor, and refuses the input that it doesn't return.
+pub(super) struct Call {
+    actor: Actor,
+    head: Parts,
+    body: Bytes,
+}
+
+impl FromRequest<Listener> for Call {
+    type Rejection = Problem;
+
+    async fn from_request(request: Request, listener: &Listener) -> Result<Call, Problem> {
+        let (head, body) = request.into_parts();
+        let actor = listener.access.actor(&head.headers)?;
+        let bytes_max = if listener.access.is_for_operator { OPERATOR_BODY_BYTES_MAX } else { BODY_BYTES_MAX };
+        let body = timeout(BODY_TIMEOUT, to_bytes(body, bytes_max)).await;
+        let body = body.map_err(|_| Problem::malformed("body", "hasn't arrived in time"))?;
+        Ok(Call { actor, head, body: body.map_err(|error| Problem::malformed("body", error))? })
+    }
+}
+
+impl Call {
+    pub(super) fn without_input(self) -> Result<Actor, Problem> {
+        self.refuse_query()?;
+        self.refuse_body()?;
+        Ok(self.actor)
+    }
+
+    pub(super) fn with_query<T: DeserializeOwned>(self) -> Result<(Actor, T), Problem> {
+        self.refuse_body()?;
+        let query = Query::<T>::try_from_uri(&self.head.uri);
+        Ok((self.actor, query.map_err(|error| Problem::malformed("query", error.body_text()))?.0))
+    }
+
+    pub(super) fn with_body<T: DeserializeOwned>(self) -> Result<(Actor, T), Problem> {
+        self.refuse_query()?;
+        // serde would also take an array of the fields' values.
+        if !self.body.trim_ascii_start().starts_with(b"{") {
+            return Err(Problem::malformed("body", "must be a JSON object"));
+        }
+        let media_type = header(&self.head.headers, "content-type")?.and_then(|value| value.split(';').next());
+        if !media_type.is_some_and(|name| name.trim().eq_ignore_ascii_case("application/json")) {
+            return Err(Problem::not_json());
+        }
+        Ok((self.actor, serde_json::from_slice(&self.body).map_err(|error| Problem::malformed("body", error))?))
+    }
+
+    fn refuse_query(&self) -> Result<(), Problem> {
+        match self.head.uri.query() {
+            None | Some("") => Ok(()),
+            Some(_) => Err(Problem::malformed("query", "this route takes no parameters")),
+        }
+    }
+
+    fn refuse_body(&self) -> Result<(), Problem> {
+        if self.body.is_empty() { Ok(()) } else { Err(Problem::malformed("body", "this route takes none")) }
+    }
+}
+
+/// Returns a header's only value. Of two, one may be the gateway's and one the caller's.
+fn header<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<&'a str>, Problem> {
+    let mut values = headers.get_all(name).iter();
+    match (values.next(), values.next()) {
+        (None, _) => Ok(None),
+        (Some(value), None) => value.to_str().map(Some).map_err(|error| Problem::malformed(name, error)),
+        (Some(_), Some(_)) => Err(Problem::malformed(name, "must be sent once")),
+    }
+}

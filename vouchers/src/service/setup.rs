@@ -1,0 +1,57 @@
+//! Prepares the ledger, and checks that the secret is the one that it was prepared with.
+//!
+//! With another secret, every retry would get new ids and pay again. The check value is the id of the oldest account with the code
+//! `Kind::SecretCheck`. It is found by ledger and code, not by a known id, so no writer of another ledger can take its place.
+
+use jangbu_client::{Account, CreateTransferStatus as Status, EVENTS_MAX};
+
+use super::{Failure, Vouchers, is_taken};
+use crate::{
+    bank::Bank,
+    chart::{Kind, code},
+    ledger::Ledger,
+};
+
+impl<L: Ledger, B: Bank> Vouchers<L, B> {
+    /// Records the check value, opens the service's accounts and those of merchants, and pays the budgets in. May be repeated.
+    pub async fn set_up(&self, merchants: &[u128]) -> Result<(), Failure> {
+        match self.check_secret().await {
+            Err(Failure::NotSetUp) => {
+                self.open_accounts(&[self.secret_check()]).await?;
+                // A setup with another secret may have come first.
+                self.check_secret().await?;
+            }
+            checked => checked?,
+        }
+        let chart = &self.chart;
+        let merchants = merchants.iter().map(|number| chart.account(Kind::Merchant, *number));
+        let accounts: Vec<Account> = chart.own_accounts().chain(merchants).collect();
+        for accounts in accounts.chunks(EVENTS_MAX) {
+            self.open_accounts(accounts).await?;
+        }
+        for budget in &self.scheme.budgets {
+            let id = chart.budget_id(&budget.name);
+            let transfer = chart.transfer(id, chart.trust, chart.subsidy, budget.amount.into(), code::BUDGET);
+            match self.create(transfer).await? {
+                Status::Created | Status::Exists => {}
+                status if is_taken(status) => return Err(Failure::Conflict("a budget's amount can't be changed")),
+                status => return Err(Failure::unexpected(&transfer, status)),
+            }
+        }
+        Ok(())
+    }
+
+    /// Compares the secret with the check value in the ledger. Needs no quorum if there is one.
+    pub async fn check_secret(&self) -> Result<(), Failure> {
+        let expected = self.secret_check();
+        match self.ledger.oldest_account(expected.ledger, expected.code).await? {
+            Some(found) if found.id == expected.id => Ok(()),
+            Some(_) => Err(Failure::WrongSecret),
+            None => Err(Failure::NotSetUp),
+        }
+    }
+
+    fn secret_check(&self) -> Account {
+        self.chart.account(Kind::SecretCheck, 0)
+    }
+}

@@ -1,0 +1,202 @@
+//! Callers who choose their ids and reach for what isn't theirs, writers of other ledgers, and a ledger that was tampered with.
+
+use jangbu_client::{Account, AccountFlags, CreateAccountStatus, CreateTransferStatus, Transfer, TransferId};
+use jangbu_vouchers::{
+    actor::Actor,
+    chart::{Chart, Kind, code},
+    ledger::Ledger,
+    secret::Secret,
+    service::{Failure, Made, Payment, PaymentState},
+};
+
+use crate::world::{Manners, Service, World};
+
+const ANN: Actor = Actor::Person(7);
+const EVE: Actor = Actor::Person(8);
+const SHOP: Actor = Actor::Merchant(1);
+const OTHER_SHOP: Actor = Actor::Merchant(2);
+
+/// Ann's payment to the shop.
+const PAYMENT: Payment = Payment { id: 100, wallet: 7, merchant: 1, amount: 3_000, is_by_card: false };
+
+/// Ann has bought 50,000 under the id 1.
+async fn world() -> (World, Service) {
+    let world = World::new(0);
+    let service = world.service().await;
+    service.purchase(ANN, 1, 7, 50_000).await.expect("nothing disturbs it");
+    (world, service)
+}
+
+/// Writes to the ledger past the service.
+async fn plant(world: &World, transfer: Transfer) {
+    assert_eq!(world.create_transfers(&[transfer]).await.expect("it answers"), [CreateTransferStatus::Created]);
+}
+
+async fn available(service: &Service, wallet: u128) -> u128 {
+    service.balance(Actor::Operator, wallet).await.expect("it answers").value.expect("it exists").available
+}
+
+fn is_forbidden<T>(outcome: Result<T, Failure>) -> bool {
+    matches!(outcome, Err(Failure::Forbidden(_)))
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_actor_touches_only_what_is_its_own() {
+    let (world, service) = world().await;
+    let held = Payment { is_by_card: true, ..PAYMENT };
+    service.pay(ANN, &held).await.expect("it is her wallet");
+    let before = world.audit(&service, true).transfers;
+    // Among them the merchant with Ann's number, and the person with the shop's.
+    for actor in [ANN, EVE, Actor::Person(1), SHOP, OTHER_SHOP, Actor::Merchant(7), Actor::Operator] {
+        if actor != ANN {
+            assert!(is_forbidden(service.purchase(actor, 2, 7, 1_000).await), "{actor}");
+            assert!(is_forbidden(service.pay(actor, &Payment { id: 2, ..PAYMENT }).await), "{actor}");
+            assert!(
+                matches!(service.refund(actor, 1).await, Err(Failure::Forbidden(_) | Failure::NotFound)),
+                "{actor}"
+            );
+        }
+        if ![SHOP, Actor::Operator].contains(&actor) {
+            assert!(is_forbidden(service.capture(actor, held.key()).await), "{actor}");
+            assert!(is_forbidden(service.cancel_payment(actor, held.key()).await), "{actor}");
+        }
+        if ![ANN, Actor::Operator].contains(&actor) {
+            assert!(is_forbidden(service.balance(actor, 7).await), "{actor}");
+            assert!(is_forbidden(service.history(actor, 7, 20).await), "{actor}");
+        }
+        if actor != Actor::Operator {
+            assert!(is_forbidden(service.compensate(actor, 2, &[7], 1_000).await), "{actor}");
+        }
+    }
+    assert_eq!(world.audit(&service, true).transfers, before);
+    assert_eq!(service.capture(Actor::Operator, held.key()).await.ok(), Some(PaymentState::Paid));
+    service.cancel_payment(Actor::Operator, held.key()).await.expect("the operator may");
+    assert_eq!(available(&service, 7).await, 50_000);
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_actor_occupies_burns_or_probes_the_id_of_another() {
+    let (world, service) = world().await;
+    let to_other_shop = Payment { merchant: 2, ..PAYMENT };
+    let interfere = async || {
+        service.purchase(EVE, PAYMENT.id, 8, 10_000).await.expect("the id is hers as well");
+        service.pay(EVE, &Payment { wallet: 8, ..PAYMENT }).await.expect("the id is hers as well");
+        service.cancel_payment(OTHER_SHOP, to_other_shop.key()).await.expect("it is a payment to this merchant");
+        assert!(matches!(service.capture(OTHER_SHOP, to_other_shop.key()).await, Err(Failure::NotFound)));
+    };
+    interfere().await;
+    assert_eq!(service.pay(ANN, &PAYMENT).await.ok(), Some((Made::Now, PaymentState::Paid)));
+    interfere().await;
+    assert_eq!(service.pay(ANN, &PAYMENT).await.ok(), Some((Made::Before, PaymentState::Paid)));
+    assert!(matches!(service.pay(ANN, &Payment { merchant: 3, ..PAYMENT }).await, Err(Failure::Conflict(_))));
+    assert_eq!((available(&service, 7).await, available(&service, 8).await), (47_000, 7_000));
+    assert_eq!(world.audit(&service, true).breaches, [""; 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_caller_who_knows_the_ids_in_the_ledger_can_neither_steal_nor_block() {
+    let (world, service) = world().await;
+    let (chart, wallet) = (&service.chart, service.chart.wallet(7));
+    let (purchase, payment) = (chart.purchase_id(wallet, PAYMENT.id), chart.payment_id(wallet, PAYMENT.id));
+    let derived = [
+        chart.refund_id(TransferId(PAYMENT.id)),
+        chart.refund_id(purchase),
+        chart.refund_id(payment),
+        chart.refund_id(chart.purchase_id(wallet, 1)),
+        chart.return_id(payment),
+        chart.compensation_id(wallet, 5),
+        chart.mark_id(wallet, 2),
+    ];
+    service.pay(ANN, &PAYMENT).await.expect("she has the money");
+    for TransferId(id) in derived {
+        let held = Payment { id, amount: 40_000, is_by_card: true, ..PAYMENT };
+        service.pay(ANN, &held).await.expect("it is an id like any other");
+        assert!(matches!(service.refund(ANN, PAYMENT.id).await, Err(Failure::NotFound)));
+        service.cancel_payment(SHOP, held.key()).await.expect("it is released");
+    }
+    assert_eq!(world.bank_statement().paid_out, 0);
+    service.cancel_payment(SHOP, PAYMENT.key()).await.expect("it is returned");
+    assert_eq!(service.compensate(Actor::Operator, 5, &[7], 1_000).await.ok(), Some(Vec::new()));
+    assert_eq!(service.refund(ANN, 1).await.ok().map(|refunded| refunded.amount), Some(45_000));
+    assert_eq!(available(&service, 7).await, 1_000);
+    assert_eq!(world.audit(&service, true).breaches, [""; 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_huge_amount_reveals_no_balance_of_a_merchant() {
+    let (_, service) = world().await;
+    let probe = service.pay(ANN, &Payment { amount: u128::MAX - 1, ..PAYMENT }).await;
+    assert!(matches!(probe, Err(Failure::Invalid { field: "amount", .. })), "{probe:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_writer_of_another_ledger_takes_neither_a_wallet_nor_the_check_value() {
+    let world = World::new(0);
+    let guess = Chart::new(410, &Secret::new([0; 32]));
+    let squatters = [(Kind::SecretCheck, 0), (Kind::Own, 1), (Kind::Merchant, 1), (Kind::Wallet, 7)];
+    let squatters = squatters.map(|(kind, number)| Account { ledger: 700, ..guess.account(kind, number) });
+    assert_eq!(world.create_accounts(&squatters).await.expect("it answers"), [CreateAccountStatus::Created; 4]);
+    let service = world.service().await;
+    service.purchase(ANN, 1, 7, 50_000).await.expect("her wallet has another id");
+    service.pay(ANN, &PAYMENT).await.expect("so has the merchant");
+    let wallets = world.accounts(&[service.chart.wallet(7)]).await.expect("it answers");
+    assert_eq!(wallets[0].user_data_128, 7, "its number is readable");
+}
+
+#[tokio::test(start_paused = true)]
+async fn another_secret_is_refused() {
+    let world = World::new(0);
+    let other = world.instance(&Secret::new([2; 32]));
+    assert!(matches!(other.check_secret().await, Err(Failure::NotSetUp)));
+    let service = world.service().await;
+    assert!(matches!(other.check_secret().await, Err(Failure::WrongSecret)));
+    assert!(matches!(other.set_up(&[1]).await, Err(Failure::WrongSecret)));
+    service.check_secret().await.expect("it is the secret of the setup");
+    assert_eq!(world.audit(&service, true).transfers, 1, "the budget is paid in once");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_foreign_transfer_under_a_derived_id_stops_the_operation() {
+    let (world, service) = world().await;
+    let (chart, wallet) = (&service.chart, service.chart.wallet(7));
+    service.pay(ANN, &PAYMENT).await.expect("she has the money");
+    let refund = chart.refund_id(chart.purchase_id(wallet, 1));
+    let returned = chart.return_id(chart.payment_id(wallet, PAYMENT.id));
+    for id in [refund, returned, chart.compensation_id(wallet, 5)] {
+        plant(&world, chart.transfer(id, wallet, chart.merchant(1), 1_000, code::PAYMENT)).await;
+    }
+    assert!(matches!(service.refund(ANN, 1).await, Err(Failure::Unexpected(_))));
+    assert!(matches!(service.cancel_payment(SHOP, PAYMENT.key()).await, Err(Failure::Unexpected(_))));
+    assert!(matches!(service.compensate(Actor::Operator, 5, &[7], 1_000).await, Err(Failure::Unexpected(_))));
+    assert_eq!(world.bank_statement().paid_out, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_imported_wallet_without_its_limit_or_its_number_is_refused() {
+    let (world, service) = world().await;
+    let unlimited = Account { flags: AccountFlags::NONE, ..service.chart.account(Kind::Wallet, 8) };
+    let unnumbered = Account { user_data_128: 0, ..service.chart.account(Kind::Wallet, 9) };
+    world.create_accounts(&[unlimited, unnumbered]).await.expect("it answers");
+    for wallet in [8, 9] {
+        assert!(matches!(service.purchase(Actor::Person(wallet), 1, wallet, 1_000).await, Err(Failure::Unexpected(_))));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_audit_finds_a_forged_refund_without_the_bank() {
+    let (world, service) = world().await;
+    let (chart, wallet) = (&service.chart, service.chart.wallet(7));
+    // The ledger refuses the payout of a forged refund while nothing else is owed. Then the payment is its only trace.
+    let forged = chart.refund_id(chart.purchase_id(wallet, 100));
+    plant(&world, chart.transfer(forged, wallet, chart.merchant(1), 1_000, code::PAYMENT)).await;
+    let breaches = world.audit(&service, false).breaches;
+    assert!(breaches.len() == 1 && breaches[0].contains("no transfer with this id"), "{breaches:?}");
+
+    // Otherwise the payout takes what is owed to another person.
+    service.purchase(EVE, 1, 8, 50_000).await.expect("nothing disturbs it");
+    world.behave(Manners { bank_is_silent: true, ..Manners::default() });
+    service.refund(EVE, 1).await.expect("it is owed");
+    plant(&world, chart.transfer(chart.pay_out_id(forged), chart.payable, chart.trust, 1_000, code::PAY_OUT)).await;
+    let breaches = world.audit(&service, false).breaches;
+    assert!(breaches.len() == 2 && breaches[1].contains("what no refund owes"), "{breaches:?}");
+}
