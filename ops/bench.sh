@@ -14,7 +14,7 @@ root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 . "$root/ops/prepare.sh"
 
 prepare_build
-install_packages postgresql etcd-server
+need pg_lsclusters:postgresql etcd:etcd-server
 (cd "$root" && build --bin jangbu-bench --bin jangbud)
 
 # In a folder that the user `postgres` can get to: it refuses to run as root.

@@ -14,6 +14,6 @@ cd "$root"
 . "$root/ops/prepare.sh"
 
 prepare_build
-install_packages iproute2 nftables e2fsprogs
+need ip:iproute2 nft:nftables mkfs.ext4:e2fsprogs
 build --bins
 as_root "$CARGO_TARGET_DIR/release/jangbu-faults" "$@"

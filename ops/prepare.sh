@@ -9,17 +9,24 @@ cache="${XDG_CACHE_HOME:-$HOME/.cache}/jangbu"
 say() { printf '\n== %s\n' "$*" >&2; }
 fail() { printf 'error: %s\n' "$1" >&2; [ $# -lt 2 ] || printf '  -> %s\n' "$2" >&2; exit 1; }
 
-# apt packages, where they are missing and apt is there.
-install_packages() {
-    local missing=() package
-    for package in "$@"; do
-        dpkg-query -W -f='${Status}' "$package" 2>/dev/null | grep -q 'ok installed' || missing+=("$package")
+has_apt() { command -v apt-get >/dev/null; }
+
+# Each argument is COMMAND:PACKAGE, or one word for both. Installs the Debian packages of the commands that are missing.
+need() {
+    local missing=() wanted
+    for wanted in "$@"; do
+        PATH=$PATH:/usr/sbin:/sbin command -v "${wanted%:*}" >/dev/null || missing+=("${wanted#*:}")
     done
-    [ ${#missing[@]} -gt 0 ] || return 0
-    say "installing ${missing[*]}"
+    [ ${#missing[@]} -eq 0 ] || install_packages "${missing[@]}"
+}
+
+# On a Linux without apt, names the packages instead.
+install_packages() {
+    has_apt || fail "these are missing (by their names in Debian): $*" "install them, and run this again"
+    say "installing $*"
     as_root apt-get update -q || true # an old list of packages is often good enough
     as_root env DEBIAN_FRONTEND=noninteractive apt-get install -q -y --no-install-recommends \
-        -o Acquire::Retries=5 -o DPkg::Lock::Timeout=120 "${missing[@]}"
+        -o Acquire::Retries=5 -o DPkg::Lock::Timeout=120 "$@"
 }
 
 as_root() {
@@ -32,6 +39,7 @@ as_root() {
 install_promtool() {
     PATH="$PATH:$cache/promtool"
     ! command -v promtool >/dev/null || return 0
+    has_apt || install_packages prometheus
     say "fetching promtool"
     local download
     download=$(mktemp -d)
@@ -45,11 +53,19 @@ install_promtool() {
     rm -r "$download"
 }
 
+# Where bindgen looks for it.
+has_libclang() {
+    local directory
+    for directory in ${LIBCLANG_PATH:-} /usr/lib*/ /usr/lib*/llvm*/lib*/ /usr/lib/*-linux-*/ /usr/local/lib*/; do
+        if compgen -G "$directory/libclang.so*" >/dev/null; then return 0; fi
+    done
+    return 1
+}
+
 # A C++ compiler for RocksDB, and libclang for its bindings.
 prepare_build() {
-    command -v dpkg-query >/dev/null ||
-        fail "this is no Debian or Ubuntu" "install a C++ compiler and libclang by hand, and comment this line out"
-    install_packages build-essential libclang-dev
+    need c++:build-essential
+    has_libclang || install_packages libclang-dev
     if ! command -v cargo >/dev/null && [ -x "${CARGO_HOME:-$HOME/.cargo}/bin/cargo" ]; then
         PATH="${CARGO_HOME:-$HOME/.cargo}/bin:$PATH"
     fi

@@ -13,7 +13,7 @@ root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 clients=${1:-16} batch=${2:-1}
 
 prepare_build
-install_packages linux-perf
+need perf:linux-perf
 (cd "$root" && build --bins >&2)
 jangbu=$CARGO_TARGET_DIR/release/jangbu
 work=$(mktemp -d)

@@ -1,77 +1,173 @@
 #!/usr/bin/env bash
-# All checks and tests, as CI runs them: format, lints, every test in the release profile, what a transfer may cost, and a
-# set of simulated seeds.
+# Runs the tests, in tiers. Times are for two cores, when everything is built.
 #
-#   ops/test.sh            everything
-#   ops/test.sh NAME…      only tests whose name contains one of the words (format and lints as well)
+#   ops/test.sh            before a commit: format, unit, golden and property tests, a failover with real processes, and ten
+#                          simulated seeds. No root, no browser; 4 minutes
+#   ops/test.sh SUITE…     slower suites:
+#       lint       clippy, the examples in the documentation, the fuzz targets' build, shared features, alert rules
+#       cluster    end-to-end tests with real processes; as root also partitions, and full and hanging disks
+#       sdk        the libraries for Python, TypeScript and Java, and the OpenAPI document
+#       web        the console and the voucher page, in a browser
+#       budget     instructions, allocations and bytes written for each transfer
+#       sim        every scenario of the simulation, and four minutes of seeds
+#   ops/test.sh all        the default and all of these, as CI runs them; 20 minutes
+#   ops/test.sh nightly    fresh seeds with openraft's assertions, planted bugs, fuzzing, all faults; hours, and needs root
+#
+# One test: cargo test --release -p CRATE NAME. The exit code is 1 if a stage failed, 2 for an unknown suite.
 set -euo pipefail
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 cd "$root"
 # shellcheck source=ops/prepare.sh
 . "$root/ops/prepare.sh"
 
-prepare_build
-install_packages valgrind iproute2 nftables e2fsprogs
-install_promtool
-cargo fmt --version >/dev/null 2>&1 || rustup component add rustfmt
-cargo clippy --version >/dev/null 2>&1 || rustup component add clippy
+FAILOVER=failover::payments_go_on_when_the_leader_is_killed_under_load
 
-say "1/7 format, and whether the simulation's planted bugs still fit the sources"
-cargo fmt --all --check
-simulation/bugs.sh --check
-
-say "2/7 build"
-build --all-targets
-# A crate by itself is made of the packages of the whole, or half of the tree is built again for it.
-for package in jangbu-client jangbu-node jangbu-ops; do
-    anew=$(cargo build --release --locked -p "$package" 2>&1 | grep -E 'Compiling|^error' || true)
-    [ -z "$anew" ] || fail "cargo build -p $package builds again what the whole workspace has built: $anew" \
-        "give workspace-hack/Cargo.toml the features that these packages lack there"
-done
-
-say "3/7 lints"
-cargo clippy --release --locked --workspace --all-targets -- -D warnings
-# The fuzz targets are a workspace of their own, for another compiler.
-cargo check --release --locked --manifest-path fuzz/Cargo.toml
-
-say "4/7 tests"
-[ "$(id -u)" -eq 0 ] || say "SKIPPED: partitions, and full and hanging disks, are NOT tested: only root may make them"
-report=$(mktemp)
-trap 'rm -f "$report"' EXIT
-status=0
-if cargo nextest --version >/dev/null 2>&1; then
-    cargo nextest run --release --locked --workspace --no-fail-fast "$@" 2>&1 | tee "$report" || status=$?
-    cargo test --release --locked --workspace --doc --no-fail-fast -- "$@" 2>&1 | tee -a "$report" || status=$?
-else
-    cargo test --release --locked --workspace --no-fail-fast -- "$@" 2>&1 | tee "$report" || status=$?
-fi
-
-# From `Summary [ 1.2s] 10 tests run: 10 passed, 1 skipped` and `test result: ok. 10 passed; 0 failed; …`.
-awk '
-    /^ *Summary \[/ { for (i = 1; i < NF; i++) { if ($(i + 1) ~ /^passed/) passed += $i; if ($(i + 1) ~ /^failed/) failed += $i } }
-    /^test result:/ { passed += $4; failed += $6 }
-    END { printf "\n%d passed, %d failed\n", passed, failed }
-' "$report"
-
-# Like the tests in Rust (.config/nextest.toml), those with real processes are retried once, and say so.
-run() {
-    "$@" && return
-    say "FAILED, so it runs once more; if it passes, it is flaky: $1"
-    "$@" || status=$?
+suite_default() {
+    stage "format" check_format
+    stage "planted bugs fit the sources" simulation/bugs.sh --check
+    build_for --bins --tests
+    stage "unit, golden and property tests" rust_tests --exclude jangbu-tests --lib --bins --tests
+    stage "failover" rust_tests --test cluster "$FAILOVER"
+    stage "ten seeds" "$binaries/jangbu-sim" run --seeds 0..10
 }
 
-if [ "$#" -eq 0 ]; then
-    run sdk/test.sh
-    run ops/tests/console/run.sh
-    run vouchers/tests/page/run.sh
-    say "5/7 alerts: the rules, and what each fires on"
-    promtool check rules ops/deploy/prometheus/alerts.yaml || status=$?
-    promtool test rules ops/deploy/prometheus/alerts.test.yaml || status=$?
-    say "6/7 budgets: instructions, allocations and bytes written for each transfer (under a minute)"
-    "${CARGO_TARGET_DIR:-target}/release/jangbu-budget" || status=$?
-    say "7/7 simulation (eight minutes; more seeds are for the night)"
-    simulation="${CARGO_TARGET_DIR:-target}/release/jangbu-sim"
-    "$simulation" run --scenario all --seeds 0..1 || status=$?
-    "$simulation" run --seeds 0..400 --minutes 4 || status=$?
-fi
+suite_lint() {
+    stage "clippy" clippy
+    # The fuzz targets are a workspace of their own, for another compiler.
+    stage "fuzz targets compile" cargo check --release --locked --manifest-path fuzz/Cargo.toml
+    build_for --bins
+    stage "shared features" check_features
+    stage "examples in the documentation" cargo test --release --locked --workspace --doc --no-fail-fast
+    stage "alert rules" check_alerts
+}
+
+suite_cluster() {
+    if [ "$(id -u)" -eq 0 ]; then
+        need ip:iproute2 nft:nftables mkfs.ext4:e2fsprogs
+    else
+        say "SKIPPED: partitions, and full and hanging disks, are NOT tested: only root may make them"
+    fi
+    build_for --bins --tests
+    stage "end-to-end tests" rust_tests --test cluster
+}
+
+suite_sdk() {
+    build_for --bins
+    stage "libraries" retried sdk/test.sh
+}
+
+suite_web() {
+    build_for --bins
+    stage "console" retried ops/tests/console/run.sh
+    stage "voucher page" retried vouchers/tests/page/run.sh
+}
+
+suite_budget() {
+    need valgrind
+    build_for --bins
+    stage "budgets" "$binaries/jangbu-budget"
+}
+
+suite_sim() {
+    build_for --bins
+    stage "scenarios" "$binaries/jangbu-sim" run --scenario all --seeds 0..1
+    stage "seeds" "$binaries/jangbu-sim" run --seeds 10..400 --minutes 4
+}
+
+suite_all() {
+    local suite
+    for suite in default lint cluster sdk web budget sim; do "suite_$suite"; done
+}
+
+suite_nightly() {
+    local first=$((RANDOM * 100000))
+    stage "all faults" ops/faults.sh
+    stage "fuzzing" env -u CARGO_TARGET_DIR fuzz/run.sh 600
+    stage "planted bugs" simulation/bugs.sh
+    build_for --bin jangbu-sim --config simulation/gate.toml
+    stage "seeds from $first, with assertions" "$binaries/jangbu-sim" run --seeds "$first..$((first + 100000))" --minutes 60
+}
+
+check_format() {
+    cargo fmt --version >/dev/null 2>&1 || rustup component add rustfmt
+    cargo fmt --all --check
+}
+
+clippy() {
+    cargo clippy --version >/dev/null 2>&1 || rustup component add clippy
+    cargo clippy --release --locked --workspace --all-targets -- -D warnings
+}
+
+# A crate by itself must be made of the packages of the whole, or half of the tree is built again for it.
+check_features() {
+    local package anew
+    for package in jangbu-client jangbu-node jangbu-ops; do
+        anew=$(cargo build --release --locked -p "$package" 2>&1 | grep -E 'Compiling|^error' || true)
+        [ -z "$anew" ] || fail "cargo build -p $package builds again what the whole workspace has built: $anew" \
+            "give workspace-hack/Cargo.toml the features that these packages lack there"
+    done
+}
+
+check_alerts() {
+    install_promtool
+    promtool check rules ops/deploy/prometheus/alerts.yaml
+    promtool test rules ops/deploy/prometheus/alerts.test.yaml
+}
+
+# nextest, if it is installed, runs the tests of all binaries side by side.
+rust_tests() {
+    local runner=(test)
+    ! cargo nextest --version >/dev/null 2>&1 || runner=(nextest run)
+    cargo "${runner[@]}" --release --locked --workspace --no-fail-fast "$@"
+}
+
+# Like the tests in Rust (.config/nextest.toml), those with real processes are retried, and say so.
+retried() {
+    "$@" && return
+    say "FAILED, so it runs once more; if it passes, it is flaky: $1"
+    "$@"
+}
+
+# Builds these targets, unless this run has. Nothing can be tested without them.
+build_for() {
+    [[ $built != *" $* "* ]] || return 0
+    built+=" $* "
+    stage "build $*" build "$@"
+    [ "$outcome" = passed ] || exit 1
+}
+
+# Runs a command, which ends at its first error, and notes its outcome and time. Later stages run even if it failed.
+stage() {
+    local name=$1 started=$SECONDS line
+    shift
+    say "$name"
+    set +e
+    (set -e; "$@")
+    # shellcheck disable=SC2181 # in a condition, `set -e` would be ignored
+    if [ $? -eq 0 ]; then outcome=passed; else outcome=FAILED status=1; fi
+    set -e
+    printf -v line '%-6s %3d min %02d s  %s' "$outcome" $(((SECONDS - started) / 60)) $(((SECONDS - started) % 60)) "$name"
+    echo "$line" >&2
+    summary+=("$line")
+}
+
+print_summary() {
+    say "summary"
+    printf '%s\n' "${summary[@]}"
+    printf '       %3d min %02d s  in all\n' $((SECONDS / 60)) $((SECONDS % 60))
+}
+
+[ $# -gt 0 ] || set -- default
+for suite in "$@"; do
+    declare -F "suite_$suite" >/dev/null && continue
+    sed -n '2,/^set /s/^# \?//p' "$root/ops/test.sh"
+    [ "$suite" != --help ] && [ "$suite" != -h ] || exit 0
+    printf '\nerror: there is no suite %s\n' "$suite" >&2
+    exit 2
+done
+
+prepare_build
+binaries=$CARGO_TARGET_DIR/release built='' status=0 summary=()
+trap print_summary EXIT
+for suite in "$@"; do "suite_$suite"; done
 exit "$status"

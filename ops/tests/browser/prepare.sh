@@ -7,10 +7,8 @@
 # folder removed.
 prepare_browser_test() {
     local program
-    command -v node >/dev/null || install_packages nodejs
-    command -v npm >/dev/null || install_packages npm
-    command -v chromium >/dev/null || install_packages chromium
-    install_packages fonts-noto-cjk # without it, Hangul is empty boxes
+    need node:nodejs npm chromium fc-list:fontconfig
+    [ -n "$(fc-list :lang=ko)" ] || install_packages fonts-noto-cjk # without it, Hangul is empty boxes
 
     PROGRAMS=${CARGO_TARGET_DIR:-$cache/target}/release
     for program in "$@"; do
