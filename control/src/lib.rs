@@ -9,6 +9,7 @@
 //! * Each audit record carries the hash of the one before (`proto::audit_chain`).
 //! * The texts of refusals are under that hash, so they are part of the format: nodes of two program versions must write the same.
 //! * The version only rises. A command of a version that this program doesn't know stops the replica.
+//! * A tenant (an admin of some ledgers) and the admins that descend from it share one limit of tokens.
 //! * Memory holds the tokens, the quotas and the records since the last flush; the audit trail itself is on disk.
 //!
 //! Not here: who may send a command (`node`), and the rules of money (`ledger`).
@@ -18,7 +19,7 @@ mod quotas;
 use std::collections::BTreeMap;
 
 use jangbu_proto::{
-    audit_chain,
+    Malformed, audit_chain,
     cluster::v1::{AdminCommand, AdminState, AuditRecord, Note, Role, Token, admin_command::Command},
     token,
 };
@@ -45,6 +46,18 @@ pub const NOTE_SKIPPED: &str = "skip-entry";
 
 /// The number of tokens, revoked ones included.
 pub const TOKENS_MAX: usize = 10_000;
+
+/// The last tokens, which only admins of all ledgers can create.
+const TOKENS_RESERVED: usize = 1_000;
+
+/// The tokens of one tenant: years of monthly rotation, and a fiftieth of all.
+const TENANT_TOKENS_MAX: usize = 200;
+
+/// More than the local currencies of a country; it bounds the list of all tokens to some 13 MiB.
+const TOKEN_LEDGERS_MAX: usize = 256;
+
+/// The longest text in a command: the addresses of a dozen members fit, and the five texts of a note fit into an entry.
+pub const TEXT_BYTES_MAX: usize = 4 << 10;
 
 /// The audit note on a backup in `place` that reaches to entry `log_index`.
 pub fn backup_note(log_index: u64, place: &str) -> Note {
@@ -170,6 +183,20 @@ impl ControlState {
         Ok(self.recent.last().expect("it was recorded a moment ago"))
     }
 
+    /// Returns the refusal that [`Self::apply`] would record now for a command on tokens or quotas. Also refuses the command of a
+    /// revoked token, which a node that lags may have forwarded.
+    pub fn check(&self, command: &AdminCommand) -> Result<(), String> {
+        if self.token_of(&command.actor).is_some_and(|token| token.revoked_at > 0) {
+            return Err(format!("{} is revoked", command.actor));
+        }
+        match &command.command {
+            Some(Command::CreateToken(create)) => self.check_create(create.token.as_ref().unwrap_or(&Token::default())),
+            Some(Command::RevokeToken(revoke)) => self.check_revoke(&revoke.token_id),
+            Some(Command::SetQuota(quota)) => self.quotas.check(quota),
+            Some(Command::Note(_) | Command::RaiseVersion(_)) | None => Ok(()),
+        }
+    }
+
     fn raise_version(&mut self, version: u32) -> Result<(), String> {
         if version <= self.version {
             return Err(format!("the cluster is at version {} already", self.version));
@@ -179,26 +206,57 @@ impl ControlState {
     }
 
     fn create_token(&mut self, token: Token, timestamp: u64) -> Result<(), String> {
-        check_token(&token)?;
+        self.check_create(&token)?;
+        let tenant = self.tenant_of(&token.tenant).to_owned();
+        let token = Token { created_at: timestamp, revoked_at: 0, tenant, ..token };
+        self.tokens.insert(token.token_id.clone(), token);
+        Ok(())
+    }
+
+    fn check_create(&self, token: &Token) -> Result<(), String> {
+        check_token(token).map_err(|malformed| malformed.to_string())?;
+        // Before the limits: a retry learns that its token exists.
         if self.tokens.contains_key(&token.token_id) {
             return Err(format!("token_id: {} was used before", token.token_id));
         }
         if self.tokens.len() >= TOKENS_MAX {
             return Err(format!("there are {TOKENS_MAX} tokens already"));
         }
-        let token = Token { created_at: timestamp, revoked_at: 0, ..token };
-        self.tokens.insert(token.token_id.clone(), token);
+        let tenant = self.tenant_of(&token.tenant);
+        if tenant.is_empty() {
+            return Ok(());
+        }
+        if self.tokens.len() >= TOKENS_MAX - TOKENS_RESERVED {
+            return Err(format!("only an admin of all ledgers can create the last {TOKENS_RESERVED} tokens"));
+        }
+        if self.tokens().filter(|token| token.tenant == tenant).count() >= TENANT_TOKENS_MAX {
+            return Err(format!(
+                "this tenant has created {TENANT_TOKENS_MAX} tokens; ask an admin of all ledgers for a new admin token"
+            ));
+        }
         Ok(())
     }
 
+    /// The tenant that a caller belongs to: that of its token, if a tenant created it; otherwise the caller itself.
+    fn tenant_of<'a>(&'a self, caller: &'a str) -> &'a str {
+        self.token_of(caller).map(|own| own.tenant.as_str()).filter(|tenant| !tenant.is_empty()).unwrap_or(caller)
+    }
+
+    fn token_of(&self, caller: &str) -> Option<&Token> {
+        self.token(caller.strip_prefix(token::NAME_PREFIX)?)
+    }
+
     fn revoke_token(&mut self, id: &str, timestamp: u64) -> Result<(), String> {
-        match self.tokens.get_mut(id) {
+        self.check_revoke(id)?;
+        self.tokens.get_mut(id).expect("it was found a moment ago").revoked_at = timestamp;
+        Ok(())
+    }
+
+    fn check_revoke(&self, id: &str) -> Result<(), String> {
+        match self.token(id) {
             None => Err(format!("token_id: there is no token {id}")),
             Some(token) if token.revoked_at > 0 => Err(format!("token_id: {id} is revoked already")),
-            Some(token) => {
-                token.revoked_at = timestamp;
-                Ok(())
-            }
+            Some(_) => Ok(()),
         }
     }
 
@@ -258,13 +316,43 @@ impl ControlState {
     }
 }
 
-fn check_token(token: &Token) -> Result<(), String> {
-    token::check_id(&token.token_id).map_err(|_| "token_id: takes 1 to 64 letters, digits, '-' and '_'")?;
+/// Checks that every field of a command is bounded and has no control characters. Called before it is proposed: the audit trail
+/// keeps a command whole, even a refused one.
+pub fn check_fields(command: &AdminCommand) -> Result<(), Malformed> {
+    check_text("actor", &command.actor)?;
+    check_text("address", &command.address)?;
+    match &command.command {
+        Some(Command::Note(Note { action, detail, outcome })) => {
+            check_text("action", action)?;
+            check_text("detail", detail)?;
+            check_text("outcome", outcome)
+        }
+        Some(Command::CreateToken(create)) => check_token(create.token.as_ref().unwrap_or(&Token::default())),
+        Some(Command::RevokeToken(revoke)) => token::check_id(&revoke.token_id),
+        Some(Command::RaiseVersion(_) | Command::SetQuota(_)) => Ok(()),
+        None => Err(Malformed::new("command", "is missing")),
+    }
+}
+
+fn check_text(field: &str, text: &str) -> Result<(), Malformed> {
+    if text.len() > TEXT_BYTES_MAX || text.contains(char::is_control) {
+        return Err(Malformed::new(field, format!("takes at most {TEXT_BYTES_MAX} bytes, and no control characters")));
+    }
+    Ok(())
+}
+
+fn check_token(token: &Token) -> Result<(), Malformed> {
+    token::check_id(&token.token_id)?;
+    check_text("tenant", &token.tenant)?;
     if token.secret_hash.len() != token::HASH_BYTES {
-        return Err(format!("secret_hash: takes {} bytes", token::HASH_BYTES));
+        return Err(Malformed::new("secret_hash", format!("takes {} bytes", token::HASH_BYTES)));
+    }
+    let ledgers = &token.ledgers;
+    if ledgers.len() > TOKEN_LEDGERS_MAX || (1..ledgers.len()).any(|at| ledgers[..at].contains(&ledgers[at])) {
+        return Err(Malformed::new("ledgers", format!("takes at most {TOKEN_LEDGERS_MAX}, each once")));
     }
     match token.role() {
-        Role::Unspecified => Err("role: is unspecified".into()),
+        Role::Unspecified => Err(Malformed::new("role", "is unspecified")),
         _ => Ok(()),
     }
 }
@@ -290,8 +378,13 @@ mod tests {
     }
 
     fn token(id: &str) -> Vec<u8> {
+        token_by("", id)
+    }
+
+    fn token_by(tenant: &str, id: &str) -> Vec<u8> {
         let token = Token {
             token_id: id.into(),
+            tenant: tenant.into(),
             secret_hash: vec![7; 32].into(),
             role: Role::Writer.into(),
             ..Token::default()
@@ -330,6 +423,35 @@ mod tests {
         assert_eq!(control.token("shop").unwrap().revoked_at, 1_300);
         assert_eq!(apply(&mut control, &revoke("shop")).refused, "token_id: shop is revoked already");
         assert_eq!(apply(&mut control, &revoke("x")).refused, "token_id: there is no token x");
+    }
+
+    #[test]
+    fn a_tenant_and_the_admins_that_it_creates_share_one_limit_of_tokens() {
+        let mut control = ControlState::default();
+        let mut create = |by: &str, id: &str| apply(&mut control, &token_by(by, id)).refused;
+        assert_eq!(create("", "0"), "");
+        for number in 0..TENANT_TOKENS_MAX {
+            assert_eq!(create(&format!("token:{number}"), &(number + 1).to_string()), "");
+        }
+        for by in ["token:0", "token:1", "token:200"] {
+            assert!(create(by, "more").starts_with("this tenant has created 200 tokens"), "{by}");
+        }
+        assert_eq!(create("token:199", "200"), "token_id: 200 was used before");
+        assert_eq!(create("another", "of-another"), "");
+        assert_eq!(create("", "successor"), "");
+        assert_eq!(create("token:successor", "more"), "");
+    }
+
+    #[test]
+    fn the_last_tokens_are_reserved_for_admins_of_all_ledgers() {
+        let mut control = ControlState::default();
+        for number in 0..TOKENS_MAX {
+            if number == TOKENS_MAX - TOKENS_RESERVED {
+                assert!(apply(&mut control, &token_by("shop", "more")).refused.starts_with("only an admin of all"));
+            }
+            assert_eq!(apply(&mut control, &token(&number.to_string())).refused, "");
+        }
+        assert_eq!(apply(&mut control, &token("more")).refused, "there are 10000 tokens already");
     }
 
     #[test]

@@ -53,18 +53,26 @@ impl Quotas {
 
     /// Sets a quota, or without a maximum returns it to its default. A maximum may be below the usage.
     pub(crate) fn set(&mut self, quota: Quota) -> Result<(), String> {
+        self.check(&quota)?;
         let key = (quota.resource(), quota.ledger);
-        match (key, quota.max) {
-            ((Resource::Unspecified, _), _) => return Err("resource: is unspecified".into()),
-            ((Resource::Ledgers, Some(_)), _) => return Err("ledger: the quota of ledgers is of the cluster".into()),
-            (_, Some(max)) if max > MAX_MAX => return Err(format!("max: {max} is above {MAX_MAX}")),
-            (_, Some(_)) if self.0.len() >= QUOTAS_MAX && !self.0.contains_key(&key) => {
-                return Err(format!("{QUOTAS_MAX} quotas are set already"));
-            }
-            (_, Some(max)) => self.0.insert(key, max),
-            (_, None) => self.0.remove(&key),
+        match quota.max {
+            Some(max) => self.0.insert(key, max),
+            None => self.0.remove(&key),
         };
         Ok(())
+    }
+
+    pub(crate) fn check(&self, quota: &Quota) -> Result<(), String> {
+        let key = (quota.resource(), quota.ledger);
+        match (key, quota.max) {
+            ((Resource::Unspecified, _), _) => Err("resource: is unspecified".into()),
+            ((Resource::Ledgers, Some(_)), _) => Err("ledger: the quota of ledgers is of the cluster".into()),
+            (_, Some(max)) if max > MAX_MAX => Err(format!("max: {max} is above {MAX_MAX}")),
+            (_, Some(_)) if self.0.len() >= QUOTAS_MAX && !self.0.contains_key(&key) => {
+                Err(format!("{QUOTAS_MAX} quotas are set already"))
+            }
+            _ => Ok(()),
+        }
     }
 
     pub(crate) fn of(set: Vec<Quota>) -> Quotas {

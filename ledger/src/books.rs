@@ -310,12 +310,21 @@ impl Books {
 
     /// Iterates over the change events of an account that are in memory, newest first.
     pub fn history(&self, slot: Slot) -> impl Iterator<Item = (EventNumber, &JournalEvent)> {
-        let mut link = self.last_events.get(slot.index()).copied().unwrap_or(Link::NONE);
+        self.history_from(slot, self.last_events.get(slot.index()).copied().unwrap_or(Link::NONE).number())
+    }
+
+    /// Continues [`Self::history`] at an event of that account. Empty if the event is no longer in memory.
+    pub fn history_from(
+        &self,
+        slot: Slot,
+        mut next: Option<EventNumber>,
+    ) -> impl Iterator<Item = (EventNumber, &JournalEvent)> {
         core::iter::from_fn(move || {
-            let number = link.number()?;
+            let number = next?;
             let (event, links) =
                 self.recent_event_and_links(number).or_else(|| self.flushed.as_ref()?.event(number))?;
-            link = if links.debit_slot == slot { links.debit } else { links.credit };
+            let link = if links.debit_slot == slot { links.debit } else { links.credit };
+            next = link.number();
             Some((number, event))
         })
     }

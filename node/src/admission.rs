@@ -2,7 +2,9 @@
 //!
 //! The bounds are on requests, bytes and time: when the oldest request has waited too long, more arrives than gets done, and a
 //! longer queue would only delay every caller. Posts and voids go before new payments, and those before imports: imports may
-//! use half of the capacity, new payments nine tenths, and the rest is reserved for what releases held money.
+//! use half of the capacity, new payments nine tenths, and the rest is reserved for what releases held money. Callers
+//! that were granted only some ledgers have a much smaller bound of their own: a full request of repeated ids takes the replicas a
+//! tenth of a second, and a queue of those would keep all other ledgers out.
 //!
 //! Invariants
 //! * A refusal means that nothing was done: `RESOURCE_EXHAUSTED`, with a delay before the retry.
@@ -11,6 +13,7 @@
 //! Not here: the order of what was admitted (`group/write/batcher.rs`), limits on connections (`transport`).
 
 use std::{
+    collections::BTreeMap,
     sync::{Arc, Mutex},
     time::Duration,
 };
@@ -34,10 +37,14 @@ fn share_tenths(priority: Priority) -> usize {
     }
 }
 
+/// The first ledger of a caller that was granted only some.
+type Tenant = u32;
+
 /// The capacity for writes.
 pub struct Admission {
     requests_max: usize,
     bytes_max: usize,
+    tenant_bytes_max: usize,
     wait_max: Duration,
     entropy: Arc<dyn Entropy>,
     metrics: Arc<Metrics>,
@@ -49,6 +56,8 @@ pub struct Admission {
 struct Usage {
     requests: usize,
     bytes: usize,
+    /// Only tenants with requests in progress.
+    tenant_bytes: BTreeMap<Tenant, usize>,
     closed: bool,
     /// By priority: since when the oldest request waits although a leader is known; set by the batcher.
     oldest: [Option<Instant>; Priority::ALL.len()],
@@ -68,6 +77,7 @@ pub struct Permit {
     /// Whether another node has admitted the requests.
     pub is_forwarded: bool,
     admission: Arc<Admission>,
+    tenant: Option<Tenant>,
     requests: usize,
     bytes: usize,
 }
@@ -77,6 +87,12 @@ impl Drop for Permit {
         let mut usage = self.admission.usage();
         usage.requests -= self.requests;
         usage.bytes -= self.bytes;
+        if let Some(tenant) = self.tenant {
+            match usage.tenant_bytes.get_mut(&tenant) {
+                Some(bytes) if *bytes > self.bytes => *bytes -= self.bytes,
+                _ => drop(usage.tenant_bytes.remove(&tenant)),
+            }
+        }
         self.admission.metrics.queue(usage.requests, usage.bytes);
         if usage.requests == 0 {
             self.admission.emptied.notify_waiters();
@@ -89,6 +105,7 @@ impl Admission {
         Self {
             requests_max: limits.requests_max,
             bytes_max: limits.requests_bytes_max,
+            tenant_bytes_max: limits.tenant_bytes_max,
             wait_max: limits.queue_wait_max(),
             entropy,
             metrics,
@@ -97,15 +114,22 @@ impl Admission {
         }
     }
 
-    /// Capacity for these requests, or the reason why not.
-    pub fn admit_requests(self: &Arc<Self>, requests: &[PackedRequest]) -> Result<Permit, CallError> {
-        let priority = requests.iter().map(|request| request.priority).max().unwrap_or(Priority::Finish);
-        let bytes = requests.iter().map(|request| BatchBuilder::bytes_of(request.records.len())).sum();
-        self.admit(priority, requests.len(), bytes)
+    /// Capacity for this request, or the reason why not.
+    pub fn admit_request(
+        self: &Arc<Self>,
+        request: &PackedRequest,
+        tenant: Option<Tenant>,
+    ) -> Result<Permit, CallError> {
+        self.admit(request.priority, tenant, BatchBuilder::bytes_of(request.records.len()))
     }
 
-    /// Capacity for a number of requests, which need not be decoded yet.
-    pub fn admit(self: &Arc<Self>, priority: Priority, requests: usize, bytes: usize) -> Result<Permit, CallError> {
+    /// Capacity for a request of this size, which need not be decoded yet.
+    pub fn admit(
+        self: &Arc<Self>,
+        priority: Priority,
+        tenant: Option<Tenant>,
+        bytes: usize,
+    ) -> Result<Permit, CallError> {
         let mut usage = self.usage();
         if usage.closed {
             return Err(shutting_down());
@@ -113,10 +137,13 @@ impl Admission {
         // A capacity too small to be divided is shared by all.
         let share = |whole: usize| whole / 10 * share_tenths(priority) + whole % 10;
         let waited = usage.waited(priority);
-        let full = if usage.requests + requests > share(self.requests_max) {
+        let of_tenant = tenant.and_then(|tenant| usage.tenant_bytes.get(&tenant));
+        let full = if usage.requests >= share(self.requests_max) {
             Some("requests in the queue")
         } else if usage.bytes + bytes > share(self.bytes_max) {
             Some("bytes in the queue")
+        } else if of_tenant.is_some_and(|bytes| *bytes >= share(self.tenant_bytes_max)) {
+            Some("bytes of this ledger in the queue")
         } else if waited > self.wait_max / 10 * share_tenths(priority) as u32 {
             Some("time in the queue")
         } else {
@@ -125,7 +152,12 @@ impl Admission {
         if let Some(what) = full {
             return Err(self.refuse(priority, what, waited));
         }
-        Ok(self.grant(&mut usage, priority, requests, bytes))
+        let mut permit = self.grant(&mut usage, priority, 1, bytes);
+        if let Some(tenant) = tenant {
+            *usage.tenant_bytes.entry(tenant).or_default() += bytes;
+            permit.tenant = Some(tenant);
+        }
+        Ok(permit)
     }
 
     /// Capacity for requests that another node has admitted and forwards. They are never refused for overload: their callers would
@@ -146,7 +178,7 @@ impl Admission {
         usage.requests += requests;
         usage.bytes += bytes;
         self.metrics.queue(usage.requests, usage.bytes);
-        Permit { priority, is_forwarded: false, admission: self.clone(), requests, bytes }
+        Permit { priority, is_forwarded: false, admission: self.clone(), tenant: None, requests, bytes }
     }
 
     /// The refusal of a request because of `what`, after the queue's oldest has `waited` for so long.
@@ -189,4 +221,25 @@ impl Admission {
 /// The answer to calls that arrive while the node stops.
 pub fn shutting_down() -> CallError {
     CallError::unavailable(reason::SHUTTING_DOWN, "this node is stopping; use another")
+}
+
+#[cfg(test)]
+mod tests {
+    use jangbu_proto::batch::{EVENTS_MAX, RECORD_BYTES};
+
+    use super::*;
+    use crate::Environment;
+
+    #[test]
+    fn large_requests_of_one_tenant_leave_capacity_to_the_others() {
+        let entropy = Environment::production().entropy;
+        let admission = Arc::new(Admission::new(&Limits::default(), entropy, Metrics::new(1)));
+        let full = |tenant| admission.admit(Priority::Finish, tenant, EVENTS_MAX * RECORD_BYTES).ok();
+        let admitted: Vec<Permit> = (0..300).map_while(|_| full(Some(700))).collect();
+        assert_eq!(admitted.len(), 2);
+        assert!(admission.admit(Priority::Start, Some(710), RECORD_BYTES).is_ok());
+        assert_eq!((0..10).map_while(|_| full(None)).collect::<Vec<_>>().len(), 10, "callers of all ledgers");
+        drop(admitted);
+        assert!(admission.usage().tenant_bytes.is_empty());
+    }
 }

@@ -160,7 +160,16 @@ impl Authorization {
         named.iter().all(|ledger| self.includes(*ledger))
     }
 
-    /// Refuses to create or revoke a token of ledgers that weren't granted. `None`: the token isn't known here, so it may be of any.
+    /// Refuses to create a token of ledgers that weren't granted.
+    pub fn check_new_token(&self, token: &Token) -> Result<(), CallError> {
+        match token.ledgers.iter().find(|ledger| !self.includes(**ledger)) {
+            _ if self.includes_token(token) => Ok(()),
+            Some(ledger) => Err(self.not_granted(&format!("the caller can't grant ledger {ledger}"))),
+            None => Err(self.not_granted("the caller can't grant all ledgers")),
+        }
+    }
+
+    /// Refuses to revoke a token of ledgers that weren't granted. `None`: the token isn't known here, so it may be of any.
     pub fn check_token(&self, token: Option<&Token>) -> Result<(), CallError> {
         match self.includes_token(token.unwrap_or(&Token::default())) {
             true => Ok(()),
@@ -325,8 +334,9 @@ fn role_missing(grant: &Grant, path: &str, required: Roles) -> CallError {
     let message = if required == Roles::NONE {
         format!("no role allows {rpc}")
     } else {
-        let granted = if grant.roles == Roles::NONE { "none".into() } else { grant.roles.to_string() };
-        format!("{rpc} needs one of the roles {required}; `{}` is granted {granted}", grant.name)
+        let names = |roles: Roles| roles.iter().map(Role::name).collect::<Vec<_>>();
+        let granted = if grant.roles == Roles::NONE { "none".into() } else { names(grant.roles).join(", ") };
+        format!("{rpc} needs the role {}; `{}` is granted {granted}", names(required).join(" or "), grant.name)
     };
     CallError::denied(reason::ROLE_MISSING, message)
 }
@@ -373,6 +383,16 @@ mod tests {
         let refused = check("700").unwrap_err().to_string();
         assert!(refused.contains("event 2 is of ledger 710"), "{refused}");
         assert!(check("").is_err());
+    }
+
+    #[test]
+    fn a_refusal_names_the_missing_ledger_or_roles() {
+        let token = Token { ledgers: vec![700, 710], ..Token::default() };
+        let refused = granted("700").check_new_token(&token).unwrap_err().to_string();
+        assert!(refused.contains("can't grant ledger 710"), "{refused}");
+        let grant = Grant { name: "shop".into(), roles: Roles::NONE, ledgers: Ledgers::All };
+        let refused = role_missing(&grant, "/Status", Roles::of([Role::Operator, Role::Admin])).to_string();
+        assert!(refused.contains("needs the role operator or admin"), "{refused}");
     }
 
     #[test]

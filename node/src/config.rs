@@ -302,6 +302,8 @@ pub struct Limits {
     pub requests_max: usize,
     /// Bytes of records waiting or in flight at once. At least one full request (2 MiB); up to 16 GiB.
     pub requests_bytes_max: usize,
+    /// Of those, the bytes from which callers of only some ledgers are refused, counted by their first ledger. 64 KiB to 16 GiB.
+    pub tenant_bytes_max: usize,
     /// Milliseconds that a new transfer may wait in the queue while a leader is known; then it is refused. 1 to 60,000.
     pub queue_wait_ms_max: u64,
     /// Microseconds that a request may be delayed for batching, at most. While an entry is in flight, the delay is half of what an
@@ -349,6 +351,8 @@ impl Default for Limits {
             overload_control: true,
             requests_max: 20_000,
             requests_bytes_max: 256 << 20,
+            // Two full requests, so that those of three nodes leave some of the leader's entries in flight to other ledgers.
+            tenant_bytes_max: 2_000_000,
             // Longer than it takes to replace a leader that hangs, and as long as most callers wait.
             queue_wait_ms_max: 1_000,
             // Under load, fewer and larger entries increase the throughput. Where an entry takes long because the nodes are far
@@ -554,6 +558,7 @@ impl NodeConfig {
         within("limits.deadline_ms_default", limits.deadline_ms_default, 1, limits.deadline_ms_max)?;
         within("limits.requests_max", limits.requests_max as u64, 1, 1_000_000)?;
         within("limits.requests_bytes_max", limits.requests_bytes_max as u64, 2 << 20, 16 << 30)?;
+        within("limits.tenant_bytes_max", limits.tenant_bytes_max as u64, 64 << 10, 16 << 30)?;
         within("limits.queue_wait_ms_max", limits.queue_wait_ms_max, 1, 60_000)?;
         within("limits.gather_us_max", limits.gather_us_max, 0, 100_000)?;
         within("limits.entries_in_flight_max", limits.entries_in_flight_max as u64, 1, 256)?;

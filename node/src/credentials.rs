@@ -138,7 +138,7 @@ fn grant_of(token: Token) -> Grant {
     ledgers.sort_unstable();
     ledgers.dedup();
     let ledgers = if ledgers.is_empty() { Ledgers::All } else { Ledgers::Only(ledgers) };
-    Grant { name: format!("token:{}", token.token_id), roles, ledgers }
+    Grant { name: format!("{}{}", jangbu_proto::token::NAME_PREFIX, token.token_id), roles, ledgers }
 }
 
 /// The identity that a certificate proves, if it is of this cluster and hasn't expired.

@@ -109,8 +109,14 @@ impl Group {
             entropy: environment.entropy.clone(),
             changing: Default::default(),
         });
-        let administration =
-            Administration { proposer: proposer.clone(), state: state.clone(), membership: membership.clone() };
+        let administration = Administration {
+            proposer: proposer.clone(),
+            state: state.clone(),
+            reader: reader.clone(),
+            membership: membership.clone(),
+            tasks: background.clone(),
+            changing: Default::default(),
+        };
         let snapshots = SnapshotSchedule::new(&config.storage, raft.clone(), log_stats.clone(), applied.clone(), peers);
         let envelope_check = EnvelopeCheck::new(identity.clone(), raft.clone(), state.clone(), process.end.clone());
         let envelope_check = Arc::new(envelope_check);

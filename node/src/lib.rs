@@ -36,6 +36,7 @@ pub mod process;
 pub mod process_stats;
 pub mod service;
 pub mod systemd;
+pub mod tenant_reads;
 pub mod tls;
 pub mod traces;
 

@@ -21,6 +21,7 @@ use crate::{
     identity::Identity,
     metrics::Metrics,
     peers::{PeerNotice, Peers},
+    tenant_reads::TenantReads,
     tls::TlsIdentity,
 };
 
@@ -32,6 +33,7 @@ pub struct Process {
     pub peers: Arc<Peers>,
     pub admission: Arc<Admission>,
     pub concurrency: Arc<ConcurrencyLimit>,
+    pub tenant_reads: Arc<TenantReads>,
     pub clock_skew: Arc<ClockSkew>,
     /// While true, this node reports that it isn't ready and transfers its leadership away.
     pub draining: watch::Sender<bool>,
@@ -62,6 +64,7 @@ impl Process {
             peers: Arc::new(peers),
             admission: Arc::new(Admission::new(limits, environment.entropy.clone(), metrics.clone())),
             concurrency: ConcurrencyLimit::new(latency_target, environment.entropy.clone(), metrics.clone()),
+            tenant_reads: Arc::default(),
             clock_skew: Arc::new(ClockSkew::new(clock, metrics.clone(), limits.clock_skew_max())),
             draining: watch::Sender::new(false),
             end,

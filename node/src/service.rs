@@ -5,13 +5,14 @@
 //!
 //! Invariants
 //! * A caller changes nothing in a ledger that it wasn't granted, and sees its records as if they didn't exist.
+//! * A write is queued only if its credential is still valid after its body has arrived and it was admitted.
 //! * A read is answered only if its credential is still valid after the state was read.
 //!
 //! Not here: what a caller may do (`authorization.rs`), what the accounting rules refuse, which is in the replies.
 
 mod repeated_chain;
 
-use std::{slice, sync::Arc};
+use std::sync::Arc;
 
 use futures_util::future::try_join_all;
 use jangbu_ledger::{
@@ -43,13 +44,14 @@ use crate::{
     },
     identity_limit::{IdentityLimit, IdentityPermit},
     process::Process,
+    tenant_reads::TenantReads,
     traces::TraceContext,
 };
 
 /// What a page of a query counts as, in records looked up: some ten rows, each read from the journal.
 pub const QUERY_ITEMS: usize = 16;
 
-/// Of one call, as many as threads read the disk: a query that waits for one is run even if its caller has gone.
+/// Of one call, as many as threads read the disk, so that other calls get their turn in between.
 const QUERIES_AT_ONCE: usize = 4;
 
 /// Of one identity. Each reads again whenever entries were applied, and a consumer needs one.
@@ -59,6 +61,7 @@ const LONG_POLLS_MAX: usize = 16;
 pub struct LedgerService {
     admission: Arc<Admission>,
     concurrency: Arc<ConcurrencyLimit>,
+    tenant_reads: Arc<TenantReads>,
     batcher: Batcher,
     quotas: Arc<QuotaCheck>,
     reader: Arc<Reader>,
@@ -89,6 +92,7 @@ impl LedgerService {
         Self {
             admission: process.admission.clone(),
             concurrency: process.concurrency.clone(),
+            tenant_reads: process.tenant_reads.clone(),
             batcher: group.batcher.clone(),
             quotas: group.quotas.clone(),
             reader: group.reader.clone(),
@@ -100,16 +104,18 @@ impl LedgerService {
 
     /// Refuses a write that would be refused whatever its priority, for protocols that can ask before they read a body.
     pub fn check_capacity(&self) -> Result<(), CallError> {
-        self.admission.admit(Priority::Finish, 1, 0).map(drop)
+        self.admission.admit(Priority::Finish, None, 0).map(drop)
     }
 
     /// Creates accounts or transfers. Blocks on a quorum.
     pub async fn create(&self, call: &CallContext, mut request: PackedRequest) -> Result<Created, CallError> {
         call.caller.check_request(&request.ledgers)?;
         let _started = self.start(call, Demand::write(&request)).await?;
-        let permit = self.admission.admit_requests(slice::from_ref(&request))?;
+        let tenant = call.caller.ledgers().map(|_| call.caller.own_ledger());
+        let permit = self.admission.admit_request(&request, tenant)?;
         let records = request.records.clone();
         let refused = self.quotas.admit(&mut request, call.deadline).await?;
+        call.caller.check_credential()?;
         let applied = self.batcher.submit(vec![request], permit, call.deadline, call.trace.clone()).await;
         let applied = applied.map_err(|error| match error {
             CallError::OutcomeUnknown { .. } => CallError::OutcomeUnknown { ids: record_ids(&records).collect() },
@@ -133,7 +139,7 @@ impl LedgerService {
             call.caller.check_credential()?;
             found
         } else {
-            self.read(call, consistency, count, self.state.lookup_accounts(ids)).await?
+            self.read_unqueued(call, consistency, count, self.state.lookup_accounts(ids)).await?
         };
         accounts.retain(|account| call.caller.includes(account.ledger));
         Ok((at, accounts))
@@ -175,7 +181,8 @@ impl LedgerService {
         let mut reads = Vec::with_capacity(filters.len());
         for filters in filters.chunks(QUERIES_AT_ONCE) {
             let queries = try_join_all(filters.iter().map(|filter| {
-                self.of_granted_account(&call.caller, filter.account_id, self.state.get_account_transfers(*filter))
+                let query = self.state.get_account_transfers(*filter);
+                self.queued(&call.caller, self.of_granted_account(&call.caller, filter.account_id, query))
             }));
             reads.extend(timeout_at(call.deadline, queries).await.map_err(|_| slow())??);
         }
@@ -233,7 +240,7 @@ impl LedgerService {
         filter: QueryFilter,
     ) -> Result<(ReadAt, Vec<Account>), CallError> {
         call.caller.check_query(filter.ledger)?;
-        self.read(call, consistency, QUERY_ITEMS, self.state.query_accounts(filter)).await
+        self.read_unqueued(call, consistency, QUERY_ITEMS, self.state.query_accounts(filter)).await
     }
 
     pub async fn query_transfers(
@@ -315,8 +322,24 @@ impl LedgerService {
         Ok((started, self.reader.prepare(consistency, call.deadline).await?))
     }
 
-    /// The same, and runs the query.
-    async fn read<T>(
+    /// The same, and runs a query that can go to the disk.
+    fn read<T>(
+        &self,
+        call: &CallContext,
+        consistency: Consistency,
+        items_count: usize,
+        query: impl Future<Output = Result<Read<T>, StoreError>>,
+    ) -> impl Future<Output = Result<(ReadAt, T), CallError>> {
+        self.read_unqueued(call, consistency, items_count, self.queued(&call.caller, query))
+    }
+
+    /// Runs a query in the queue of the caller's tenant.
+    fn queued<T>(&self, caller: &Authorization, query: impl Future<Output = T>) -> impl Future<Output = T> {
+        self.tenant_reads.run(caller.ledgers().map(|_| caller.own_ledger()), query)
+    }
+
+    /// Admits a read and runs its query outside the tenant's queue, which suits accounts: they are all in memory.
+    async fn read_unqueued<T>(
         &self,
         call: &CallContext,
         consistency: Consistency,

@@ -114,7 +114,7 @@ pub const HISTORY_DIFFERS: &str = "HISTORY_DIFFERS";
 /// The cluster's version doesn't support this yet, or a node's program doesn't support the cluster's version.
 pub const WRONG_VERSION: &str = "WRONG_VERSION";
 
-/// An administrative action was refused; the audit trail says why.
+/// An administrative action was refused; the message says why.
 pub const REFUSED: &str = "REFUSED";
 
 /// The files of a snapshot arrived intact, but its state can't be opened (between replicas only).

@@ -20,6 +20,8 @@ use crate::{Malformed, Secret};
 pub const HEADER: &str = "authorization";
 /// Precedes the token in that header.
 pub const SCHEME: &str = "Bearer ";
+/// Precedes a token's id in the name of its bearer. No name in a certificate has a colon.
+pub const NAME_PREFIX: &str = "token:";
 
 /// Starts every token, so that secret scanners find leaked ones.
 const PREFIX: &str = "jangbu.";

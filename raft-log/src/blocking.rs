@@ -25,7 +25,7 @@ use tokio::sync::oneshot;
 
 use crate::panics::critical;
 
-/// Disk reads of a log or state that is not in memory. A few, so that one slow scan does not hold up all others.
+/// Disk reads of state that is not in memory. A few, so that one slow scan does not hold up all others.
 const READ_THREADS: usize = 4;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,17 +40,28 @@ pub enum Lane {
     Snapshot,
     /// Reads that applying an entry needs: old ids. A lane of its own, so that no query delays a payment.
     Apply,
-    /// Reads of what is not in memory, for queries and replication.
+    /// Reads of what is not in memory, for queries and for sending snapshots.
     Read,
     /// Reads of everything, to verify that it is still what was written. Nothing waits behind them.
     Scrub,
     /// The accounts of a large state, at the start.
     Load,
+    /// Reads of entries that have left the log's cache. A commit or an apply may wait for them, so they wait for no query.
+    Entries,
 }
 
 /// All lanes, in the order of their numbers.
-pub const LANES: [Lane; 8] =
-    [Lane::Log, Lane::Spare, Lane::Flush, Lane::Snapshot, Lane::Apply, Lane::Read, Lane::Scrub, Lane::Load];
+pub const LANES: [Lane; 9] = [
+    Lane::Log,
+    Lane::Spare,
+    Lane::Flush,
+    Lane::Snapshot,
+    Lane::Apply,
+    Lane::Read,
+    Lane::Scrub,
+    Lane::Load,
+    Lane::Entries,
+];
 
 impl Lane {
     /// Whether payments don't wait for this lane. One waits for a flush only if the next is due before it has ended, and by then the node

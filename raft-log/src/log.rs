@@ -239,7 +239,7 @@ impl Log {
             return Ok(in_memory);
         }
         let group = self.group;
-        let read = run_blocking(&*self.blocking, Lane::Read, move || {
+        let read = run_blocking(&*self.blocking, Lane::Entries, move || {
             on_disk
                 .iter()
                 .map(|(segment, index, location)| read_entry(segment, group, *index, *location))

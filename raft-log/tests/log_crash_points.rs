@@ -538,3 +538,18 @@ fn segments(disk: &CrashVfs) -> Vec<std::path::PathBuf> {
 fn used(bytes: &[u8]) -> usize {
     bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| (last + 1).next_multiple_of(32))
 }
+
+#[tokio::test]
+async fn entries_are_read_from_the_disk_in_another_lane_than_that_of_queries() {
+    let lanes = ManualLanes::default();
+    let config = LogConfig { cache_bytes: 0, ..config() };
+    let mut log = open_with(config, &CrashVfs::default(), &lanes).await.unwrap();
+    for index in 0..3 {
+        log.append([entry(log_id(1, 1, index), 100)], IOFlushed::noop()).await.unwrap();
+        lanes.drain();
+    }
+    let mut reading = std::pin::pin!(log.try_get_log_entries(0..1));
+    assert!(reading.as_mut().now_or_never().is_none(), "it has left the cache");
+    assert!(lanes.step(Lane::Entries));
+    assert_eq!(reading.await.unwrap().len(), 1);
+}

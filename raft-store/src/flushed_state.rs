@@ -186,9 +186,29 @@ impl FlushedState {
         Ok(end)
     }
 
-    pub fn has_transfer_at(&self, timestamp: u64) -> Result<bool, StoreError> {
-        let number = self.first_transfer_at(timestamp)?;
-        Ok(number < self.header.head.next_event && self.event(number)?.transfer.timestamp == timestamp)
+    /// Returns those of the timestamps, which ascend, that a transfer has. One binary search serves them all, so the pages on its
+    /// way are read once, not once for each.
+    pub fn transfer_timestamps(&self, timestamps: &[u64]) -> Result<Vec<u64>, StoreError> {
+        let tail_page = journal::place(self.tail_first()).0;
+        let (mut searches, mut found) = (vec![(0..tail_page + 1, timestamps)], Vec::new());
+        while let Some((pages, wanted)) = searches.pop() {
+            if wanted.is_empty() {
+                continue;
+            }
+            let middle = pages.start.midpoint(pages.end);
+            if middle == pages.start {
+                let events = self.events_from(journal::first_of_page(middle))?;
+                let transfers = events.iter().filter(|event| event.kind.records_transfer());
+                found.extend(
+                    transfers.map(|event| event.transfer.timestamp).filter(|at| wanted.binary_search(at).is_ok()),
+                );
+                continue;
+            }
+            let floor = if middle == tail_page { self.tail_floor } else { self.page(middle)?.transfer_floor };
+            let (before, behind) = wanted.split_at(wanted.partition_point(|timestamp| *timestamp <= floor));
+            searches.extend([(middle..pages.end, behind), (pages.start..middle, before)]);
+        }
+        Ok(found)
     }
 
     /// Binary search: `holds` is true for the first pages and false for the others. Page 0 if it holds for none.
@@ -269,7 +289,7 @@ impl FlushedState {
     /// Records of the audit trail from `number` on, at most `limit`. Reads the disk.
     pub fn audit(&self, number: u64, limit: usize) -> Result<Vec<AuditRecord>, StoreError> {
         let mut records = Vec::new();
-        for number in number.. {
+        for number in number..=u64::MAX {
             let key = schema::audit_row(number);
             let found =
                 if records.len() < limit { get_sealed(self.engine.as_ref(), Family::Rows, &key)? } else { None };

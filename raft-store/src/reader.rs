@@ -9,8 +9,9 @@
 //!
 //! Invariants
 //! * Events never change once written, so an answer put together from memory and disk is that of the moment the lock was held.
-//! * The lock is held for at most a few thousand events of a scan, or for one account's events in memory: at most those of two flush
-//!   intervals, some tens of nanoseconds each.
+//! * A search of all accounts, or of one account's events in memory, releases the lock and yields after each chunk. So it ends when its
+//!   caller drops it, at a deadline for example.
+//! * Work that waits for the disk is dropped with its caller.
 //! * A query examines at most [`EXAMINED_MAX`] events; a result that ends there says how far it got (`scanned_to`), which lies within
 //!   the range that was asked for: a caller that continues from there makes progress.
 //!
@@ -20,18 +21,21 @@ mod scan;
 mod transfers;
 mod verify;
 
-use std::sync::{Arc, RwLockReadGuard};
+use std::sync::{self, Arc, RwLockReadGuard};
 
 use jangbu_control::Quotas;
-use jangbu_ledger::{Account, AccountId, EventNumber, Head, JournalEvent, QueryFilter, Slot};
-use jangbu_proto::cluster::v1::{AuditRecord, Token};
+use jangbu_ledger::{Account, AccountId, EventNumber, Head, JournalEvent, QueryFilter};
+use jangbu_proto::cluster::v1::{AdminCommand, AuditRecord, Token};
 use jangbu_raft_log::{
     blocking::{Blocking, Lane, run_blocking},
     error::{Fatal, StoreError},
     type_config::LogId,
 };
 pub use scan::EXAMINED_MAX;
-use tokio::sync::{Mutex, watch};
+use tokio::{
+    sync::{Mutex, watch},
+    task::yield_now,
+};
 pub use transfers::Resolution;
 pub use verify::VerifyReport;
 
@@ -42,7 +46,7 @@ use crate::{
     state::{AppliedPoint, ReplicaState, SharedState, StateMark},
 };
 
-/// Accounts that a query examines each time it takes the lock.
+/// Accounts that a query examines each time it takes the lock: some hundreds of microseconds.
 const ACCOUNTS_CHUNK: usize = 16_384;
 
 /// An answer, and the point in the log at which it holds.
@@ -155,6 +159,11 @@ impl StateReader {
         self.shared.read().control.tokens().filter(|token| matches(token)).cloned().collect()
     }
 
+    /// Returns the refusal that a command on tokens or quotas would get if it were applied now.
+    pub fn check_admin(&self, command: &AdminCommand) -> Result<(), String> {
+        self.shared.read().control.check(command)
+    }
+
     /// Reads the quotas and what is used of them, at one log index. A stand-in has the quotas, and no usage.
     pub fn read_quotas<T>(&self, read: impl FnOnce(&Quotas, &jangbu_ledger::Usage) -> T) -> T {
         let state = self.shared.read();
@@ -236,32 +245,50 @@ impl StateReader {
     }
 
     /// Examines all accounts, which are in memory. The fields that a filter compares never change, so matches are found in chunks and then read at
-    /// one moment.
+    /// one moment, together with those among the accounts that were created meanwhile.
     pub async fn query_accounts(&self, filter: QueryFilter) -> Result<Read<Vec<Account>>, StoreError> {
         let limit = filter.limit as usize;
         let count = self.loaded_state().books.accounts_count();
-        let mut found: Vec<Slot> = Vec::new();
+        let mut found: Vec<usize> = Vec::new();
         let mut examined = 0;
         while examined < count && found.len() < limit {
+            if examined > 0 {
+                yield_now().await;
+            }
             let end = (examined + ACCOUNTS_CHUNK).min(count);
             let state = self.loaded_state();
             let matching = (examined..end)
                 .map(|place| if filter.is_reversed() { count - 1 - place } else { place })
-                .filter(|slot| filter.matches_account(&state.books.accounts()[*slot]))
-                .map(|slot| Slot(slot as u32));
+                .filter(|slot| filter.matches_account(&state.books.accounts()[*slot]));
             found.extend(matching.take(limit - found.len()));
             examined = end;
         }
         let state = self.loaded_state();
-        let value = found.into_iter().map(|slot| *state.books.account_at(slot)).collect();
+        let accounts = state.books.accounts();
+        let older = found.into_iter().map(|slot| &accounts[slot]);
+        let newer = accounts[count..].iter().filter(|account| filter.matches_account(account));
+        let value = match filter.is_reversed() {
+            true => newer.rev().chain(older).take(limit).copied().collect(),
+            false => older.chain(newer).take(limit).copied().collect(),
+        };
         Ok(Read { at: state.point(), value })
     }
 
+    /// Reads the disk for a query. This future owns the work until it begins: a lane runs whatever was queued, and cancelled calls are
+    /// not limited in number.
     async fn on_disk<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, StoreError> {
-        self.in_lane(Lane::Read, work).await
+        let owned = Arc::new(sync::Mutex::new(Some(work)));
+        let queued = Arc::downgrade(&owned);
+        let unless_cancelled = move || {
+            let Some(owned) = queued.upgrade() else { return Ok(None) };
+            let work = owned.lock().expect("no work is done under this lock").take();
+            work.map(|work| work()).transpose()
+        };
+        let value = self.in_lane(Lane::Read, unless_cancelled).await?;
+        Ok(value.expect("work is skipped only if this future was dropped"))
     }
 
     /// Reads the disk. Damage stops the replica.

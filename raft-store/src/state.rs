@@ -29,7 +29,8 @@ pub const DIGESTS_MAX: usize = 1_024;
 pub struct StateConfig {
     /// A flush is due after this many events, burnt ids and new accounts. At the default they take about 50 MiB of memory, and twice that during a flush.
     pub flush_events: usize,
-    /// A flush is due after this many bytes of applied log, which a restart has to replay.
+    /// A flush is due after this many bytes of applied log, which a restart has to replay. It limits refused and repeated events, which
+    /// gather nothing but may each read the disk: the default is twice the log of `flush_events` transfers.
     pub flush_log_bytes: u64,
     /// Memory for Bloom filters over transfer ids: two bytes per id. Ids beyond it are looked up on disk, unless they grow with time.
     pub filter_bytes: usize,
@@ -43,7 +44,7 @@ impl Default for StateConfig {
     fn default() -> StateConfig {
         StateConfig {
             flush_events: 128 << 10,
-            flush_log_bytes: 256 << 20,
+            flush_log_bytes: 32 << 20,
             filter_bytes: 64 << 20,
             version_max: VERSION_MAX,
             background_load_accounts_min: None,

@@ -90,7 +90,8 @@ struct DiskLookup {
 /// What was found on the disk.
 #[derive(Default)]
 struct DiskLookupResults {
-    cached: Vec<(EventNumber, Transfer)>,
+    /// Open pending transfers.
+    open: Vec<(EventNumber, Transfer)>,
     found: Vec<(FoundId, Option<PendingState>)>,
     timestamps: Vec<u64>,
 }
@@ -251,7 +252,7 @@ impl StateMachine {
 
     async fn look_up_on_disk(&self, lookup: DiskLookup) -> Result<DiskLookupResults, StoreError> {
         if lookup.ids.is_empty() && lookup.timestamps.is_empty() && lookup.due.is_empty() {
-            return Ok(DiskLookupResults { cached: lookup.cached, ..DiskLookupResults::default() });
+            return Ok(DiskLookupResults { open: lookup.cached, ..DiskLookupResults::default() });
         }
         let flushed = self.shared.read().flushed.clone();
         run_blocking(&*self.blocking, Lane::Apply, move || lookup.run(&flushed)).await
@@ -383,21 +384,21 @@ fn first_of<'a, T>(events: &mut &'a [T], request: &RequestView) -> &'a [T] {
 
 impl DiskLookup {
     /// Reads the disk.
-    fn run(self, flushed: &FlushedState) -> Result<DiskLookupResults, StoreError> {
-        let mut results = DiskLookupResults { cached: self.cached, ..DiskLookupResults::default() };
+    fn run(mut self, flushed: &FlushedState) -> Result<DiskLookupResults, StoreError> {
+        let mut results = DiskLookupResults { open: self.cached, ..DiskLookupResults::default() };
+        self.ids.sort_unstable();
+        self.ids.dedup();
         for id in self.ids {
             if let Some(found) = flushed.find_id(id)? {
                 results.add(flushed, found)?;
             }
         }
-        for number in self.due {
-            results.add(flushed, FoundId::Event(number, Box::new(flushed.event(number)?)))?;
-        }
-        for timestamp in self.timestamps {
-            if flushed.has_transfer_at(timestamp)? {
-                results.timestamps.push(timestamp);
-            }
-        }
+        // What is due is open.
+        self.due.sort_unstable();
+        let due = flushed.events(&self.due)?.into_iter().map(|event| event.transfer);
+        results.open.extend(self.due.into_iter().zip(due));
+        self.timestamps.sort_unstable();
+        results.timestamps = flushed.transfer_timestamps(&self.timestamps)?;
         Ok(results)
     }
 }
@@ -417,7 +418,7 @@ impl DiskLookupResults {
 
 /// Loads what was found into the books. Pendings that were resolved since the last flush are newer there, and stay.
 fn load(state: &mut ReplicaState, results: DiskLookupResults) {
-    for (number, transfer) in results.cached {
+    for (number, transfer) in results.open {
         state.books.load_transfer(number, transfer, Some(PendingState::Open));
     }
     for (found, pending_state) in results.found {

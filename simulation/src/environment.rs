@@ -201,7 +201,7 @@ impl PaceNow {
     fn blocked_until_ns(&self, lane: Lane) -> u64 {
         match lane {
             Lane::Log | Lane::Spare | Lane::Flush | Lane::Snapshot => self.still_until_ns.max(self.disk_hangs_until_ns),
-            Lane::Apply | Lane::Read | Lane::Scrub | Lane::Load => self.still_until_ns,
+            Lane::Apply | Lane::Read | Lane::Scrub | Lane::Load | Lane::Entries => self.still_until_ns,
         }
     }
 }
@@ -256,7 +256,7 @@ impl Pace {
         let PaceNow { rng, slow_ms, .. } = &mut *self.now();
         let usual_us = match lane {
             Lane::Log => rng.range(100, 1_500),
-            Lane::Apply | Lane::Read | Lane::Scrub => rng.range(0, 1_000),
+            Lane::Apply | Lane::Read | Lane::Scrub | Lane::Entries => rng.range(0, 1_000),
             Lane::Spare | Lane::Flush => rng.range(500, 8_000),
             Lane::Snapshot => rng.range(500, 10_000),
             Lane::Load => rng.range(500, 1_500_000),

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use jangbu_ledger::{Account, AccountId, Transfer};
 use jangbu_proto::{
@@ -24,7 +25,7 @@ use tokio::{
     net::TcpStream,
     time::timeout,
 };
-use tonic::{Code, Request, Status};
+use tonic::{Code, Request, Status, codegen::http};
 
 use crate::{
     access_control::{bearer, create, knows_tokens},
@@ -134,10 +135,24 @@ async fn an_admin_of_one_ledger_creates_and_revokes_only_tokens_of_that_ledger()
     assert_eq!(create(&[OWN; 2]).await.unwrap_err().code(), Code::InvalidArgument, "a token has a bounded size");
     create(&[OWN]).await.expect("it is of its ledger");
     revoke("new").await.expect("it is of its ledger");
-    for number in 2..200 {
-        bank.token(&format!("own-{number}"), "reader", &[OWN]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_admin_of_some_ledgers_gets_no_more_tokens_through_further_admins() {
+    let bank = Bank::open().await;
+    let admin = bank.client("admin", "admin", &[OWN, OWN + 1]).await;
+    create(&admin, &bearer("deputy"), "admin", vec![OWN], 0).await;
+    let deputy = bank.certs.transport_with_token(&bearer("deputy"));
+    let deputy = NodeClient::new(deputy, &bank.cluster.node(1).addresses.client);
+    for number in 1..200 {
+        create(&admin, &bearer(&format!("own-{number}")), "reader", vec![OWN + 1], 0).await;
     }
-    assert_refused(create(&[OWN]).await, reason::QUOTA_EXCEEDED);
+    let (token_id, secret_hash, role) = ("more".into(), vec![7; 32].into(), Role::Writer.into());
+    let token = Token { token_id, secret_hash, role, ledgers: vec![OWN], tenant: "forged".into(), ..Token::default() };
+    let more = CreateTokenRequest { token: Some(token) };
+    assert_refused(deputy.operator().create_token(more.clone()).await, reason::REFUSED);
+    let successor = bank.client("successor", "admin", &[OWN]).await;
+    successor.operator().create_token(more).await.expect("it has a limit of its own");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -172,6 +187,39 @@ async fn long_polls_are_limited_and_end_with_their_token() {
     bank.revoke("own").await;
     while let Some((status, body)) = polls.next().await {
         assert_eq!((status, &body["reason"]), (401, &json!(reason::IDENTITY_REVOKED)), "{body}");
+    }
+}
+
+/// Sends the headers of a call, revokes its token, sends its body, and returns the response's status and its gRPC status.
+async fn held_back(bank: &Bank, role: &str, address: &str, path: &str, body: Bytes) -> (u16, Option<Code>) {
+    let name = path.rsplit('/').next().unwrap();
+    let transport = bank.token(name, role, &[]).await;
+    let (mut sender, connection) =
+        h2::client::handshake(transport.connect(address.into()).await.unwrap()).await.unwrap();
+    tokio::spawn(connection);
+    let request = http::Request::post(format!("https://{address}{path}"))
+        .header("content-type", if path.starts_with("/v1/") { "application/json" } else { "application/grpc" })
+        .header("authorization", format!("Bearer {}", transport.token().unwrap().reveal()));
+    let (response, mut sending) = sender.send_request(request.body(()).unwrap(), false).unwrap();
+    // Once a later call on this connection is answered, the node has seen those headers.
+    let later = http::Request::get(format!("https://{address}/v1/")).body(()).unwrap();
+    sender.ready().await.unwrap().send_request(later, true).unwrap().0.await.unwrap();
+    bank.revoke(name).await;
+    sending.send_data(body, true).expect("the call is still open");
+    let response = response.await.unwrap();
+    (response.status().as_u16(), Status::from_header_map(response.headers()).map(|status| status.code()))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_call_whose_body_arrives_after_the_revocation_of_its_token_is_refused() {
+    let bank = Bank::open().await;
+    let addresses = &bank.cluster.node(1).addresses;
+    let accounts = json!({ "accounts": [{ "id": "902", "ledger": OWN, "code": 1 }] }).to_string();
+    assert_eq!(held_back(&bank, "writer", &addresses.api, "/v1/accounts", accounts.into()).await, (401, None));
+    for call in ["CreateToken", "RevokeToken", "SetQuota", "Audit", "Status", "Identify", "Drain", "RemoveMember"] {
+        let (path, empty_message) = (format!("/cluster.v1.Operator/{call}"), Bytes::from_static(&[0; 5]));
+        let (_, code) = held_back(&bank, "admin", &addresses.client, &path, empty_message).await;
+        assert_eq!(code, Some(Code::Unauthenticated), "{call}");
     }
 }
 

@@ -94,7 +94,9 @@ fn explanation(error: &io::Error) -> Option<String> {
 fn tls_explanation(error: &TlsError) -> Option<String> {
     Some(match error {
         TlsError::AlertReceived(Alert::CertificateRequired) => {
-            "the node requires a client certificate: use one that its authority has signed".into()
+            "the node requires a client certificate: use one that its authority has signed; to accept a token alone, the node \
+             needs tls.client_certificates = \"optional\""
+                .into()
         }
         TlsError::AlertReceived(Alert::CertificateExpired) => {
             "the client certificate has expired: get a new one".into()

@@ -59,6 +59,13 @@ pub fn authorization_of<T>(request: &Request<T>) -> Authorization {
     request.extensions().get().cloned().expect("every port has an authorizer")
 }
 
+/// The same, if its credential is still valid: it was checked at the headers, and the message may have been held back since.
+pub fn valid_authorization_of<T>(request: &Request<T>) -> Result<Authorization, Status> {
+    let authorization = authorization_of(request);
+    authorization.check_credential().map_err(to_status)?;
+    Ok(authorization)
+}
+
 pub fn peer_identity_of<T>(request: &Request<T>) -> PeerIdentity {
     *request.extensions().get().expect("every port has an authorizer")
 }

@@ -59,7 +59,7 @@ const GATHER: Duration = Duration::from_millis(100);
 
 /// The staleness at which the log isn't served: longer than an election. A replica that is cut off looks like an idle cluster, and its
 /// reader would archive nothing without noticing.
-const STALENESS_MAX: Duration = Duration::from_secs(5);
+const LOG_STALENESS_MAX: Duration = Duration::from_secs(5);
 
 /// Concurrent calls: a backup and its log, and one of each whose lost client hasn't been noticed yet.
 const READERS_MAX: usize = 4;
@@ -163,14 +163,14 @@ impl BackupApi {
                 return Ok(());
             }
             sleep(GATHER).await;
-            if timeout(STALENESS_MAX / 5, self.group.applied.past(after.index)).await == Ok(false) {
+            if timeout(LOG_STALENESS_MAX / 5, self.group.applied.past(after.index)).await == Ok(false) {
                 return Err(crate::admission::shutting_down());
             }
         }
     }
 
     fn check_fresh(&self) -> Result<(), CallError> {
-        if self.group.reader.staleness().is_some_and(|staleness| staleness <= STALENESS_MAX) {
+        if self.group.reader.staleness().is_some_and(|staleness| staleness <= LOG_STALENESS_MAX) {
             return Ok(());
         }
         Err(CallError::unavailable(reason::STALE, "this replica may lack the newest entries; use another node"))

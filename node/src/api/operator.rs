@@ -21,7 +21,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{
-    authentication::{authorization_of, forward_for},
+    authentication::{forward_for, valid_authorization_of},
     backup::BackupApi,
     deadline,
     status::to_status,
@@ -41,12 +41,6 @@ const FINALIZE_LIMIT: Duration = Duration::from_secs(5);
 /// Between attempts to raise it.
 const FINALIZE_PAUSE: Duration = Duration::from_millis(50);
 
-/// More than the local currencies of a country; it bounds the list of all tokens to some 13 MiB.
-const TOKEN_LEDGERS_MAX: usize = 256;
-
-/// The tokens up to which an admin of some ledgers may create more: years of monthly rotation, and a fiftieth of all.
-const TENANT_TOKENS_MAX: usize = 200;
-
 #[derive(Clone)]
 pub struct OperatorApi {
     pub process: Arc<Process>,
@@ -62,7 +56,7 @@ pub struct OperatorApi {
 macro_rules! at_the_leader {
     ($service:ident, $request:ident, $method:ident, |$caller:ident, $asked:ident, $deadline:ident| $here:expr) => {{
         let $deadline = deadline($request.metadata(), &$service.process.config.limits);
-        let access = authorization_of(&$request);
+        let access = valid_authorization_of(&$request)?;
         match $service.route(&access).map_err(to_status)? {
             None => {
                 let $caller = actor(&access);
@@ -98,7 +92,7 @@ impl Operator for OperatorApi {
             applied_index: applied.log_index,
             snapshot_index: index(&metrics.snapshot),
             purged_index: index(&metrics.purged),
-            digest: digest_for(&authorization_of(&request), applied.digest),
+            digest: digest_for(&valid_authorization_of(&request)?, applied.digest),
             last_timestamp: applied.timestamp,
             accounts_count: self.group.state.accounts_count(),
             events_count: head.next_event.0,
@@ -117,7 +111,11 @@ impl Operator for OperatorApi {
         }))
     }
 
-    async fn identify(&self, _: Request<v1::IdentifyRequest>) -> Result<Response<v1::IdentifyReply>, Status> {
+    async fn identify(&self, request: Request<v1::IdentifyRequest>) -> Result<Response<v1::IdentifyReply>, Status> {
+        // Nodes, which call it on the peer port, have none.
+        if request.extensions().get::<Authorization>().is_some() {
+            valid_authorization_of(&request)?;
+        }
         Ok(Response::new(v1::IdentifyReply {
             node: Some(convert::node_to_wire(self.process.identity.node_id, &self.process.identity.info)),
             cluster_id: self.cluster_id(),
@@ -131,7 +129,7 @@ impl Operator for OperatorApi {
         request: Request<v1::InitializeRequest>,
     ) -> Result<Response<v1::MembershipReply>, Status> {
         let deadline = deadline(request.metadata(), &self.process.config.limits);
-        let access = authorization_of(&request);
+        let access = valid_authorization_of(&request)?;
         let (caller, addresses) = (actor(&access), request.into_inner().peer_addresses);
         self.group.membership.initialize(&addresses, deadline).await.map_err(to_status)?;
         // A new cluster has no older version to return to.
@@ -180,7 +178,7 @@ impl Operator for OperatorApi {
         request: Request<v1::LocateMembersRequest>,
     ) -> Result<Response<v1::LocateMembersReply>, Status> {
         let deadline = deadline(request.metadata(), &self.process.config.limits);
-        let caller = actor(&authorization_of(&request));
+        let caller = actor(&valid_authorization_of(&request)?);
         let addresses = request.into_inner().peer_addresses;
         self.group.membership.locate(&addresses, deadline).await.map_err(to_status)?;
         tracing::info!(caller = caller.name, ?addresses, "members are reached at new addresses");
@@ -236,10 +234,15 @@ impl Operator for OperatorApi {
 
     async fn create_token(
         &self,
-        request: Request<v1::CreateTokenRequest>,
+        mut request: Request<v1::CreateTokenRequest>,
     ) -> Result<Response<v1::AuditRecord>, Status> {
         // Here: the leader doesn't learn the ledgers of a forwarded call's caller.
-        self.may_create(&authorization_of(&request), request.get_ref().token.as_ref()).map_err(to_status)?;
+        let creator = valid_authorization_of(&request)?;
+        if creator.forwarded_by().is_none() {
+            let token = request.get_mut().token.get_or_insert_default();
+            creator.check_new_token(token).map_err(to_status)?;
+            token.tenant = if creator.ledgers().is_some() { creator.name().to_owned() } else { String::new() };
+        }
         at_the_leader!(self, request, create_token, |caller, asked, deadline| {
             self.group.administration.create_token(&caller, asked.token.unwrap_or_default(), deadline).await
         })
@@ -250,7 +253,7 @@ impl Operator for OperatorApi {
         request: Request<v1::RevokeTokenRequest>,
     ) -> Result<Response<v1::AuditRecord>, Status> {
         let token = self.group.state.token(&request.get_ref().token_id);
-        authorization_of(&request).check_token(token.as_ref()).map_err(to_status)?;
+        valid_authorization_of(&request)?.check_token(token.as_ref()).map_err(to_status)?;
         at_the_leader!(self, request, revoke_token, |caller, asked, deadline| {
             self.group.administration.revoke_token(&caller, asked.token_id, deadline).await
         })
@@ -260,9 +263,12 @@ impl Operator for OperatorApi {
         &self,
         request: Request<v1::ListTokensRequest>,
     ) -> Result<Response<v1::ListTokensReply>, Status> {
-        let caller = authorization_of(&request);
+        let caller = valid_authorization_of(&request)?;
         let mut tokens = self.group.state.tokens(|token| caller.includes_token(token));
-        tokens.iter_mut().for_each(|token| token.secret_hash.clear());
+        for token in &mut tokens {
+            token.secret_hash.clear();
+            token.tenant.clear();
+        }
         Ok(Response::new(v1::ListTokensReply { tokens }))
     }
 
@@ -277,20 +283,21 @@ impl Operator for OperatorApi {
         request: Request<v1::ListQuotasRequest>,
     ) -> Result<Response<v1::ListQuotasReply>, Status> {
         check_loaded(&self.group.state).map_err(to_status)?;
-        let (access, mut quotas) = (authorization_of(&request), self.group.quotas.list());
+        let (access, mut quotas) = (valid_authorization_of(&request)?, self.group.quotas.list());
         let ledger_of = |usage: &v1::QuotaUsage| usage.quota?.ledger.filter(|ledger| *ledger != EACH_LEDGER);
         quotas.retain(|usage| ledger_of(usage).is_none_or(|ledger| access.includes(ledger)));
         Ok(Response::new(v1::ListQuotasReply { quotas }))
     }
 
     async fn audit(&self, request: Request<v1::AuditRequest>) -> Result<Response<v1::AuditReply>, Status> {
+        valid_authorization_of(&request)?;
         let asked = request.into_inner();
         self.audit_trail(asked).await.map(Response::new).map_err(to_status)
     }
 
     async fn drain(&self, request: Request<v1::DrainRequest>) -> Result<Response<v1::DrainReply>, Status> {
         let deadline = deadline(request.metadata(), &self.process.config.limits);
-        let caller = actor(&authorization_of(&request));
+        let caller = actor(&valid_authorization_of(&request)?);
         let undrain = request.into_inner().undrain;
         let action = if undrain { "node undrain" } else { "node drain" };
         let drained = self
@@ -309,7 +316,7 @@ impl Operator for OperatorApi {
 
     async fn verify(&self, request: Request<v1::VerifyRequest>) -> Result<Response<v1::VerifyReply>, Status> {
         let deadline = deadline(request.metadata(), &self.process.config.limits);
-        let caller = authorization_of(&request);
+        let caller = valid_authorization_of(&request)?;
         self.verified(&caller, request.into_inner(), deadline).await.map(Response::new).map_err(to_status)
     }
 
@@ -318,7 +325,7 @@ impl Operator for OperatorApi {
         request: Request<v1::TakeSnapshotRequest>,
     ) -> Result<Response<v1::TakeSnapshotReply>, Status> {
         let deadline = deadline(request.metadata(), &self.process.config.limits);
-        let caller = actor(&authorization_of(&request));
+        let caller = actor(&valid_authorization_of(&request)?);
         check_loaded(&self.group.state).map_err(to_status)?;
         let taken = self
             .group
@@ -341,7 +348,7 @@ impl Operator for OperatorApi {
         &self,
         request: Request<Streaming<v1::ReadSnapshotRequest>>,
     ) -> Result<Response<Self::ReadSnapshotStream>, Status> {
-        let access = authorization_of(&request);
+        let access = valid_authorization_of(&request)?;
         let deadline = deadline(request.metadata(), &self.process.config.limits);
         let (index, replies) = self.backup.snapshot(&access, request.into_inner()).await.map_err(to_status)?;
         let detail = format!("as of entry {index}");
@@ -352,7 +359,7 @@ impl Operator for OperatorApi {
     type ReadLogStream = ReceiverStream<Result<v1::ReadLogReply, Status>>;
 
     async fn read_log(&self, request: Request<v1::ReadLogRequest>) -> Result<Response<Self::ReadLogStream>, Status> {
-        let access = authorization_of(&request);
+        let access = valid_authorization_of(&request)?;
         let deadline = deadline(request.metadata(), &self.process.config.limits);
         let asked = request.into_inner();
         let index = asked.after.as_ref().map_or(0, |after| after.index);
@@ -366,7 +373,7 @@ impl Operator for OperatorApi {
         &self,
         request: Request<v1::RecordBackupRequest>,
     ) -> Result<Response<v1::AuditRecord>, Status> {
-        let access = authorization_of(&request);
+        let access = valid_authorization_of(&request)?;
         let deadline = deadline(request.metadata(), &self.process.config.limits);
         let v1::RecordBackupRequest { log_index, place } = request.into_inner();
         let recorded = self.group.administration.record_backup(&actor(&access), log_index, &place, deadline).await;
@@ -375,22 +382,6 @@ impl Operator for OperatorApi {
 }
 
 impl OperatorApi {
-    /// Refuses a token of other ledgers, an oversized one, and one more of a tenant that has its share: tokens are kept for ever.
-    fn may_create(&self, caller: &Authorization, token: Option<&v1::Token>) -> Result<(), CallError> {
-        caller.check_token(token)?;
-        let ledgers = token.map_or(&[][..], |token| &token.ledgers);
-        if ledgers.len() > TOKEN_LEDGERS_MAX || (1..ledgers.len()).any(|at| ledgers[..at].contains(&ledgers[at])) {
-            return Err(Malformed::new("ledgers", format!("takes at most {TOKEN_LEDGERS_MAX}, each once")).into());
-        }
-        let count = || self.group.state.tokens(|token| caller.includes_token(token)).len();
-        if caller.ledgers().is_some() && count() >= TENANT_TOKENS_MAX {
-            let message =
-                format!("these ledgers have {TENANT_TOKENS_MAX} tokens; an admin of all ledgers can create more");
-            return Err(CallError::precondition(reason::QUOTA_EXCEEDED, message));
-        }
-        Ok(())
-    }
-
     /// The connection to the leader; `None`: this node leads.
     fn route(&self, access: &Authorization) -> Result<Option<Arc<Link>>, CallError> {
         if let Some(peer) = access.forwarded_by() {

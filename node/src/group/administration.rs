@@ -9,6 +9,7 @@
 //!   there is no trail. The creation of a cluster is recorded afterwards.
 //! * An action on one node (drain, snapshot) is recorded in the same way if a quorum takes the record in time; it is done in any
 //!   case, because it may be needed where there is no quorum. So is reading the whole state (backup, export).
+//! * A change of tokens or quotas that the state refuses gets no entry, so the limits of tokens also bound a tenant's entries.
 //! * The cluster version is raised only when every member reports that its program knows the new one.
 //!
 //! Not here: what the actions mean (`jangbu_control`), who may request them (`authorization.rs`).
@@ -17,7 +18,6 @@ use std::{sync::Arc, time::Duration};
 
 use jangbu_proto::{
     Malformed,
-    batch::ADMIN_BYTES_MAX,
     cluster::v1::{
         AdminCommand, AuditRecord, CreateToken, FinalizeUpgradeReply, Note, Quota, RaiseVersion, RecordRequest,
         RevokeToken, Token, admin_command::Command,
@@ -26,19 +26,24 @@ use jangbu_proto::{
 };
 use jangbu_raft_store::{
     StateReader,
-    control::{NOTE_DONE, VERSION_WITH_ADMIN, backup_note},
+    control::{NOTE_DONE, TEXT_BYTES_MAX, VERSION_WITH_ADMIN, backup_note, check_fields},
 };
 use prost::Message as _;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::{
+    sync::{Mutex, oneshot},
+    time::{Instant, sleep, timeout_at},
+};
 
 use crate::{
     error::CallError,
     group::{
         leadership::Route,
         membership::Membership,
+        read_index::Reader,
         write::proposer::{Proposer, Unapplied},
     },
     peers::Purpose,
+    process::Tasks,
 };
 
 /// The caller on whose behalf an action is recorded.
@@ -64,7 +69,11 @@ const RECORD_PAUSE: Duration = Duration::from_millis(20);
 pub struct Administration {
     pub proposer: Arc<Proposer>,
     pub state: StateReader,
+    pub reader: Arc<Reader>,
     pub membership: Arc<Membership>,
+    pub tasks: Tasks,
+    /// Held from the check of a change until its entry is applied or lost.
+    pub changing: Arc<Mutex<()>>,
 }
 
 impl Administration {
@@ -148,6 +157,8 @@ impl Administration {
     /// [`RECORD_LIMIT`]. Blocks on a quorum.
     pub async fn record(&self, caller: &Actor, note: Note, deadline: Instant) -> Result<AuditRecord, CallError> {
         let command = self.command(caller, Command::Note(note));
+        // Here too: a refusal by another node would look like an unknown outcome.
+        check_fields(&command)?;
         let leader_until = deadline.min(Instant::now() + RECORD_LIMIT);
         loop {
             match self.record_once(command.clone(), deadline).await {
@@ -201,9 +212,7 @@ impl Administration {
         token: Token,
         deadline: Instant,
     ) -> Result<AuditRecord, CallError> {
-        self.must_have_admin()?;
-        let command = Command::CreateToken(CreateToken { token: Some(token) });
-        self.propose(self.command(caller, command), deadline).await
+        self.change(caller, Command::CreateToken(CreateToken { token: Some(token) }), deadline).await
     }
 
     pub async fn revoke_token(
@@ -212,14 +221,35 @@ impl Administration {
         token_id: String,
         deadline: Instant,
     ) -> Result<AuditRecord, CallError> {
-        self.must_have_admin()?;
-        let command = Command::RevokeToken(RevokeToken { token_id });
-        self.propose(self.command(caller, command), deadline).await
+        self.change(caller, Command::RevokeToken(RevokeToken { token_id }), deadline).await
     }
 
     pub async fn set_quota(&self, caller: &Actor, quota: Quota, deadline: Instant) -> Result<AuditRecord, CallError> {
+        self.change(caller, Command::SetQuota(quota), deadline).await
+    }
+
+    /// Proposes a change of tokens or quotas, unless the state refuses it; on the leader. Blocks on a quorum.
+    async fn change(&self, caller: &Actor, command: Command, deadline: Instant) -> Result<AuditRecord, CallError> {
         self.must_have_admin()?;
-        self.propose(self.command(caller, Command::SetQuota(quota)), deadline).await
+        let command = self.command(caller, command);
+        check_fields(&command)?;
+        if self.state.check_admin(&command).is_err() {
+            // A new leader may have yet to apply the token that is revoked.
+            self.reader.check(deadline).await?;
+        }
+        // One at a time, or concurrent duplicates would all pass the check.
+        let turn =
+            timeout_at(deadline, self.changing.clone().lock_owned()).await.map_err(|_| CallError::NotProposed)?;
+        self.state.check_admin(&command).map_err(|refused| CallError::precondition(reason::REFUSED, refused))?;
+        let (proposer, command) = (self.proposer.clone(), command.encode_to_vec());
+        let (sender, receiver) = oneshot::channel();
+        // In a task, so that a cancelled call doesn't release the lock while its entry is in flight.
+        self.tasks.spawn(async move {
+            let proposed = proposer.administer(&command).await;
+            drop(turn);
+            let _ = sender.send(proposed);
+        });
+        answer(async { receiver.await.unwrap_or(Err(Unapplied::Unknown)) }, deadline).await
     }
 
     /// Raises the cluster's version as far as every member's program allows; with `dry_run`, only reports what it would do.
@@ -271,27 +301,30 @@ impl Administration {
 
     /// On the leader only.
     async fn propose(&self, command: AdminCommand, deadline: Instant) -> Result<AuditRecord, CallError> {
+        check_fields(&command)?;
         let command = command.encode_to_vec();
-        if command.len() > ADMIN_BYTES_MAX {
-            let reason = format!("takes {} bytes; {ADMIN_BYTES_MAX} are allowed", command.len());
-            return Err(Malformed::new("action", reason).into());
-        }
-        let proposed = timeout_at(deadline, self.proposer.administer(&command)).await;
-        let record = match proposed {
-            Ok(Ok(record)) => record,
-            Ok(Err(Unapplied::NotProposed)) => {
-                return Err(CallError::unavailable(reason::NOT_LEADER, "the leader has changed; try again"));
-            }
-            Ok(Err(Unapplied::Unknown)) | Err(_) => return Err(CallError::outcome_unknown()),
-        };
-        match record.refused.as_str() {
-            "" => Ok(record),
-            refused => Err(CallError::precondition(reason::REFUSED, refused)),
-        }
+        answer(self.proposer.administer(&command), deadline).await
     }
 }
 
-/// The outcome as it is recorded.
+/// Waits for the record of a proposed command; a refusal in it is an error.
+async fn answer(
+    proposed: impl Future<Output = Result<AuditRecord, Unapplied>>,
+    deadline: Instant,
+) -> Result<AuditRecord, CallError> {
+    match timeout_at(deadline, proposed).await {
+        Ok(Ok(record)) if record.refused.is_empty() => Ok(record),
+        Ok(Ok(record)) => Err(CallError::precondition(reason::REFUSED, record.refused)),
+        Ok(Err(Unapplied::NotProposed)) => {
+            Err(CallError::unavailable(reason::NOT_LEADER, "the leader has changed; try again"))
+        }
+        Ok(Err(Unapplied::Unknown)) | Err(_) => Err(CallError::outcome_unknown()),
+    }
+}
+
+/// The outcome as it is recorded: cut to a text that [`check_fields`] accepts, as the action can no longer be refused.
 fn outcome_of<T>(done: &Result<T, CallError>) -> String {
-    done.as_ref().err().map_or_else(|| NOTE_DONE.to_owned(), ToString::to_string)
+    let outcome = done.as_ref().err().map_or_else(|| NOTE_DONE.to_owned(), ToString::to_string);
+    // A character has at most four bytes.
+    outcome.replace(char::is_control, " ").chars().take(TEXT_BYTES_MAX / 4).collect()
 }

@@ -10,7 +10,7 @@ use std::{sync::Arc, time::Duration};
 use jangbu_raft_store::StateReader;
 use tokio::{
     sync::watch,
-    time::{sleep, timeout},
+    time::{Instant, sleep, timeout},
 };
 
 use crate::{
@@ -30,6 +30,10 @@ const LOOK_EVERY_MAX: Duration = Duration::from_secs(1);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// A leader without a quorum must not wait for one pulse for ever.
 const PULSE_LIMIT: Duration = Duration::from_secs(5);
+
+/// While more is due than a pulse takes, the next waits so many times as long as the last one took. Back to back, they would leave
+/// no time for payments, and slower replicas would fall ever further behind. Nothing can be posted while it waits to expire.
+const BACKLOG_PAUSE_FACTOR: u32 = 3;
 
 pub struct Expiry {
     pub proposer: Arc<Proposer>,
@@ -57,11 +61,14 @@ impl Expiry {
         match due_at.map(|at| at.saturating_sub(log_time)) {
             Some(0) => {
                 self.metrics.pulses.inc();
+                let began = Instant::now();
                 let pulse = timeout(PULSE_LIMIT, self.proposer.expire()).await;
                 let moved_on = matches!(pulse, Ok(ProposalOutcome::Applied(_))) && self.state.next_expiry() != due_at;
                 // Many may be due at one instant; even so, a pulse that changes nothing must not be repeated at once.
                 if !moved_on {
                     sleep(RETRY_PAUSE).await;
+                } else if self.state.next_expiry().is_some_and(|next| next <= log_time) {
+                    sleep(began.elapsed() * BACKLOG_PAUSE_FACTOR).await;
                 }
                 true
             }

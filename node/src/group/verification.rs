@@ -1,8 +1,8 @@
-//! Admits and paces the verifications of this replica, so that no pattern of them stalls payments.
+//! Admits and paces the verifications of this replica.
 //!
-//! A verification recounts the accounts and events in memory between two entries, and no entry is applied meanwhile. So the recounts
-//! are rate-limited by their size, and only a few verifications may wait or run at once. Callers of some ledgers share one budget, and
-//! callers of all ledgers another: tenants can't keep an operator from verifying.
+//! A verification recounts the accounts and events in memory between two entries, and no entry is applied meanwhile: each one pauses
+//! the replica in proportion to its accounts. So the recounts are rate-limited by their size, and only a few verifications may wait or run
+//! at once. Callers of some ledgers share one budget, and callers of all ledgers another: tenants can't keep an operator from verifying.
 //!
 //! Not here: the recount itself, and its reads of the disk (`raft-store/src/reader/verify.rs`).
 
@@ -21,7 +21,7 @@ use crate::{authorization::Authorization, error::CallError, identity_limit::Iden
 const OPEN_PER_IDENTITY_MAX: usize = 2;
 const OPEN_MAX: usize = 8;
 
-/// The time between two recounts, for each account and event in them. A recount takes some tens of nanoseconds for each: a few percent.
+/// The time between two recounts, for each account and event in them. Far longer than recounting one, so entries are applied most of the time.
 const INTERVAL_NS_PER_RECORD: u64 = 2_000;
 
 /// Recounts that may follow another without that interval: `jangbu verify --deep` makes two, and more if its first index is past.

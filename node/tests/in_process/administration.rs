@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use jangbu_proto::audit_chain;
 use jangbu_proto::cluster::v1::{
     AdminCommand, AuditRecord, AuditRequest, CreateTokenRequest, DrainRequest, FinalizeUpgradeRequest,
-    ListTokensRequest, MoveLeaderRequest, RevokeTokenRequest, Role, TakeSnapshotRequest, Token, admin_command::Command,
+    ListTokensRequest, MoveLeaderRequest, RecordBackupRequest, RevokeTokenRequest, Role, SetQuotaRequest,
+    TakeSnapshotRequest, Token, admin_command::Command,
 };
 use jangbu_raft_store::control::VERSION_MAX;
 use prost::Message as _;
@@ -96,10 +98,35 @@ async fn a_token_is_known_and_revoked_on_every_node() {
     assert_eq!((refused.code(), reason(&refused).as_str()), (Code::FailedPrecondition, "REFUSED"), "made once");
     cluster.operator(3).await.revoke_token(RevokeTokenRequest { token_id: "shop-1".into() }).await.unwrap();
     for id in 1..=3 {
-        trail_of(&cluster, id, 5).await;
+        trail_of(&cluster, id, 4).await;
         let tokens = cluster.operator(id).await.list_tokens(ListTokensRequest {}).await.unwrap().into_inner().tokens;
         assert!(matches!(&tokens[..], [token] if token.token_id == "shop-1" && token.revoked_at > 0), "{tokens:?}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn malformed_refused_and_concurrently_repeated_commands_leave_no_record() {
+    let cluster = Cluster::of(1).await;
+    let before = trail(&cluster, 1).await.len();
+    let operator = cluster.operator(1).await;
+    let create = async |token: Token| operator.clone().create_token(CreateTokenRequest { token: Some(token) }).await;
+    let revoke = async |id: &str| operator.clone().revoke_token(RevokeTokenRequest { token_id: id.into() }).await;
+    let (secret_hash, role) = (vec![7; 32].into(), Role::Writer.into());
+    let token = Token { token_id: "shop".into(), secret_hash, role, ..Token::default() };
+    for malformed in [
+        create(Token { token_id: "x".repeat(9_000), ..token.clone() }).await,
+        create(Token { secret_hash: vec![7; 9_000].into(), ..token.clone() }).await,
+        revoke("a\nb").await,
+        operator.clone().record_backup(RecordBackupRequest { log_index: 1, place: "a\nb".into() }).await,
+    ] {
+        assert_eq!(malformed.unwrap_err().code(), Code::InvalidArgument);
+    }
+    assert_eq!(reason(&revoke("shop").await.unwrap_err()), "REFUSED");
+    assert_eq!(reason(&operator.clone().set_quota(SetQuotaRequest { quota: None }).await.unwrap_err()), "REFUSED");
+    let created = join_all((0..20).map(|_| create(token.clone()))).await;
+    let revoked = join_all((0..20).map(|_| revoke("shop"))).await;
+    assert_eq!([created, revoked].map(|answers| answers.iter().flatten().count()), [1, 1]);
+    assert_eq!(trail(&cluster, 1).await.len(), before + 2);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -216,6 +216,27 @@ async fn a_deposed_leader_that_gets_no_entries_from_its_successor_keeps_no_calle
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn short_deadlines_do_not_fill_the_log_faster_than_it_is_applied() {
+    let (cluster, faults) = adjusted(|config| {
+        long_leases(config);
+        config.limits.entries_in_flight_max = 1;
+    })
+    .await;
+    let leader = cluster.leader(1).await;
+    faults.iter().for_each(|faults| faults.let_disk_hang(true));
+    for first in [10_000, 20_000, 30_000] {
+        let transfers = (first..first + 8_000).map(|id| payment(id, 1)).collect();
+        let mut request = Request::new(CreateTransfersRequest { transfers });
+        request.set_timeout(Duration::from_millis(200));
+        cluster.ledger(leader).await.create_transfers(request).await.expect_err("nothing is committed");
+    }
+    faults.iter().for_each(|faults| faults.let_disk_hang(false));
+    cluster.pay(leader, 1, 1).await;
+    let paid = cluster.paid(leader, None).await.expect("a read");
+    assert!(paid <= 8_001, "{paid} were paid, so more than one entry was in flight");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_leader_whose_disk_hangs_says_so_and_hands_over() {
     let (cluster, faults) = cluster().await;
     let sick = cluster.leader(1).await;

@@ -13,7 +13,7 @@ use crate::{flushed_state::FlushedState, journal, state::ReplicaState};
 pub const EXAMINED_MAX: usize = 65_536;
 
 /// Events that a scan examines each time it takes the lock: some tens of microseconds.
-const MEMORY_CHUNK: usize = 4_096;
+pub(super) const MEMORY_CHUNK: usize = 4_096;
 
 /// Events that a scan reads from disk in one piece of work: other queries wait in the same lane.
 const DISK_CHUNK: usize = 4_096;

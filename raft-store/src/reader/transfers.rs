@@ -1,6 +1,11 @@
 //! Finds transfers by their ids, and those of an account.
 
-use std::{collections::BTreeMap, hint::black_box, iter};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    hint::black_box,
+    iter,
+    sync::Arc,
+};
 
 use jangbu_ledger::{
     AccountBalance, AccountFilter, AccountFilterFlags, AccountFlags, Balances, EventKind, EventNumber, IdHash, IdState,
@@ -8,8 +13,12 @@ use jangbu_ledger::{
 };
 use jangbu_proto::convert::Refusal;
 use jangbu_raft_log::error::StoreError;
+use tokio::task::yield_now;
 
-use super::{Page, Read, StateReader, event_in_memory, scan::EXAMINED_MAX};
+use super::{
+    Page, Read, StateReader, event_in_memory,
+    scan::{EXAMINED_MAX, MEMORY_CHUNK},
+};
 use crate::{
     flushed_state::{FlushedState, FoundId},
     runs::{Cursor, RunKind, SideKey, history_key, pair},
@@ -150,17 +159,22 @@ impl StateReader {
 
     /// `debit`: the account that `pending` debits.
     async fn resolution_of(&self, pending: EventNumber, debit: Slot) -> Result<Read<Option<Resolution>>, StoreError> {
-        let (at, recent, flushed) = {
+        let (at, recent, walk, mut flushed) = {
             let state = self.loaded_state();
-            let recent = state
-                .books
-                .recent_pending_state(pending)
-                .map(|resolved| Resolution { state: resolved, by: recent_resolving_transfer(&state, pending, debit) });
-            (state.point(), recent, state.flushed.clone())
+            (state.point(), state.books.recent_pending_state(pending), Walk::new(&state, debit), state.flushed.clone())
         };
+        let by_transfer = matches!(recent, Some(PendingState::Posted | PendingState::Voided));
+        let mut by = None;
+        if by_transfer {
+            let visit = |event: &JournalEvent| {
+                by = (event.pending == Some(pending)).then_some(event.transfer);
+                by.is_none()
+            };
+            flushed = self.walk_history(walk, visit).await.1;
+        }
         let resolution = match recent {
-            Some(recent) => recent,
-            None => self.on_disk(move || resolution_on_disk(&flushed, pending, debit)).await?,
+            Some(state) if !by_transfer || by.is_some() => Resolution { state, by },
+            _ => self.on_disk(move || resolution_on_disk(&flushed, pending, debit)).await?,
         };
         Ok(Read { at, value: Some(resolution) })
     }
@@ -180,7 +194,7 @@ impl StateReader {
         row: impl Fn(Slot, &JournalEvent) -> T,
     ) -> Result<Read<Page<T>>, StoreError> {
         let limit = filter.limit as usize;
-        let (at, slot, recent, before, flushed) = {
+        let (at, slot, walk) = {
             let state = self.loaded_state();
             let account = state
                 .books
@@ -189,10 +203,23 @@ impl StateReader {
             let Some(slot) = account else {
                 return Ok(Read { at: state.point(), value: Page::whole(Vec::new()) });
             };
-            let recent = recent_account_events(&state, slot, &filter);
-            let recent: Vec<T> = recent.into_iter().map(|event| row(slot, event)).collect();
-            (state.point(), slot, recent, state.books.history_first(), state.flushed.clone())
+            prefetch_history(&state, slot, limit.min(EVENTS_AT_ONCE));
+            (state.point(), slot, Walk::new(&state, slot))
         };
+        // In the filter's order, up to its limit.
+        let mut recent = VecDeque::new();
+        let visit = |event: &JournalEvent| {
+            if event.kind.records_transfer() && filter.matches(&event.transfer) {
+                match filter.is_reversed() {
+                    true => recent.push_back(row(slot, event)),
+                    false => recent.push_front(row(slot, event)),
+                }
+                recent.truncate(limit);
+            }
+            event.timestamp >= filter.timestamp_min && !(filter.is_reversed() && recent.len() == limit)
+        };
+        let (before, flushed) = self.walk_history(walk, visit).await;
+        let recent = Vec::from(recent);
         let is_all_in_memory = before == EventNumber(0) || slot.0 >= flushed.header.accounts_count;
         let value = if is_all_in_memory {
             Page::whole(recent)
@@ -217,6 +244,52 @@ impl StateReader {
         };
         Ok(Read { at, value })
     }
+
+    /// Visits an account's events in memory, newest first, while `visit` returns true. Returns the event before which the account's older
+    /// events are on disk, and a flushed state that holds them: a flush may take them out of memory between two chunks.
+    async fn walk_history(
+        &self,
+        mut walk: Walk,
+        mut visit: impl FnMut(&JournalEvent) -> bool,
+    ) -> (EventNumber, Arc<FlushedState>) {
+        loop {
+            {
+                let state = self.loaded_state();
+                walk.step(&state, &mut visit);
+                if walk.next.is_none() {
+                    return (state.books.history_first().min(walk.visited_from), state.flushed.clone());
+                }
+            }
+            yield_now().await;
+        }
+    }
+}
+
+/// A walk in progress through an account's events in memory.
+struct Walk {
+    slot: Slot,
+    /// `None`: it has ended.
+    next: Option<EventNumber>,
+    /// The account's events from this one on were visited, or are newer than the walk.
+    visited_from: EventNumber,
+}
+
+impl Walk {
+    fn new(state: &ReplicaState, slot: Slot) -> Walk {
+        let next = state.books.history(slot).next().map(|(number, _)| number);
+        Walk { slot, next, visited_from: state.books.head().next_event }
+    }
+
+    fn step(&mut self, state: &ReplicaState, visit: &mut impl FnMut(&JournalEvent) -> bool) {
+        let mut events = state.books.history_from(self.slot, self.next.take());
+        for (number, event) in events.by_ref().take(MEMORY_CHUNK) {
+            self.visited_from = number;
+            if !visit(event) {
+                return;
+            }
+        }
+        self.next = events.next().map(|(number, _)| number);
+    }
 }
 
 /// The transfers that are in memory, and the ids that aren't.
@@ -236,13 +309,6 @@ fn recent_transfers(
         }
     }
     (found, unknown)
-}
-
-/// The transfer in memory that posted or voided a pending one.
-fn recent_resolving_transfer(state: &ReplicaState, pending: EventNumber, debit: Slot) -> Option<Transfer> {
-    let mut events = state.books.history(debit).take_while(|(number, _)| *number > pending).map(|(_, event)| event);
-    // An expiry names the pending transfer, too, and repeats it.
-    events.find(|event| event.pending == Some(pending) && event.kind.records_transfer()).map(|event| event.transfer)
 }
 
 /// What became of a pending transfer before the last flush.
@@ -270,29 +336,16 @@ fn resolution_on_disk(flushed: &FlushedState, pending: EventNumber, debit: Slot)
     Ok(Resolution { state, by: None })
 }
 
-/// The account's matching transfers in memory, in the filter's order, up to its limit.
-fn recent_account_events<'a>(state: &'a ReplicaState, slot: Slot, filter: &AccountFilter) -> Vec<&'a JournalEvent> {
-    let limit = filter.limit as usize;
-    // Loads the first ones into the processor's cache in a short loop, so that the misses overlap.
-    let first = state.books.history(slot).take(limit.min(EVENTS_AT_ONCE));
+/// Loads an account's newest events into the processor's cache in a short loop, so that the misses overlap.
+fn prefetch_history(state: &ReplicaState, slot: Slot, count: usize) {
+    let first = state.books.history(slot).take(count);
     black_box(
         first
             .fold(0, |bits, (_, event)| bits ^ event.timestamp ^ event.transfer.id.0 as u64 ^ event.transfer.timestamp),
     );
-    let newest_first = state
-        .books
-        .history(slot)
-        .map(|(_, event)| event)
-        .take_while(|event| event.timestamp >= filter.timestamp_min)
-        .filter(|event| event.kind.records_transfer() && filter.matches(&event.transfer));
-    if filter.is_reversed() {
-        return newest_first.take(limit).collect();
-    }
-    let all: Vec<&JournalEvent> = newest_first.collect();
-    all.into_iter().rev().take(limit).collect()
 }
 
-/// The same before an event, on disk, by the index runs.
+/// The account's matching transfers before an event, in the filter's order, from the disk by the index runs.
 fn account_events_on_disk(
     flushed: &FlushedState,
     before: EventNumber,

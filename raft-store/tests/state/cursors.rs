@@ -1,8 +1,13 @@
 //! Queries that examine more events than one call may: their cursors lead to every match once, and then to the end.
+//! Those that search much memory let entries be applied meanwhile.
 
-use std::ops::Range;
+use std::{ops::Range, pin::pin};
 
-use jangbu_ledger::{Account, AccountFlags, EVENTS_MAX, QueryFilter, QueryFilterFlags, Transfer, TransferFlags};
+use futures_util::FutureExt as _;
+use jangbu_ledger::{
+    Account, AccountFilter, AccountFilterFlags, AccountFlags, AccountId, EVENTS_MAX, QueryFilter, QueryFilterFlags,
+    Transfer, TransferFlags, TransferId,
+};
 use jangbu_raft_store::{StateConfig, reader::EXAMINED_MAX};
 
 use crate::harness::*;
@@ -92,4 +97,67 @@ fn a_list_of_imported_transfers_continues_at_their_own_timestamps() {
         assert_eq!(list(replica, 0, first as u64), [first], "{place}");
         replica.snapshot();
     }
+}
+
+/// Runs a query, and `meanwhile` when it first yields.
+fn interrupted<T>(query: impl Future<Output = T>, meanwhile: impl FnOnce()) -> T {
+    let mut query = pin!(query);
+    assert!(query.as_mut().now_or_never().is_none(), "it yields");
+    meanwhile();
+    now(query)
+}
+
+#[test]
+fn a_query_of_many_accounts_yields_and_includes_those_created_meanwhile() {
+    let wanted = |id| Account { code: WANTED, ..account(id) };
+    for (flags, expected) in [(QueryFilterFlags::NONE, [1, 50_000]), (QueryFilterFlags::REVERSED, [50_000, 1])] {
+        let replica = &mut replica(&[wanted(1)]);
+        for accounts in (2..20_000).map(account).collect::<Vec<_>>().chunks(EVENTS_MAX) {
+            replica.apply_body(accounts_body(2 * SECOND, accounts));
+        }
+        let reader = replica.store().reader.clone();
+        let query = reader.query_accounts(QueryFilter { code: WANTED, limit: 10, flags, ..Default::default() });
+        let read = interrupted(query, || {
+            replica.apply_body(accounts_body(3 * SECOND, &[wanted(50_000)]));
+        });
+        assert_eq!(read.unwrap().value.iter().map(|account| account.id.0).collect::<Vec<_>>(), expected);
+    }
+}
+
+/// Creates a wanted transfer, and takes all earlier ones out of memory.
+fn create_and_flush(replica: &mut Replica) {
+    for id in 50_000..50_003 {
+        create(replica, 9 * SECOND, id..id + 1, wanted);
+        replica.snapshot();
+    }
+}
+
+#[test]
+fn a_query_of_a_busy_account_yields_and_finds_what_was_flushed_meanwhile() {
+    let debits = AccountFilterFlags::DEBITS;
+    for (flags, expected) in [(debits, [1, 9_999]), (debits.with(AccountFilterFlags::REVERSED), [9_999, 1])] {
+        let replica = &mut replica(&[account(1), account(2)]);
+        create(replica, 2 * SECOND, 1..10_000, |id| match id {
+            1 | 9_999 => wanted(id),
+            _ => transfer(id, 1, 2, 1),
+        });
+        let reader = replica.store().reader.clone();
+        let filter = AccountFilter { account_id: AccountId(1), code: WANTED, limit: 10, flags, ..Default::default() };
+        let page = interrupted(reader.get_account_transfers(filter), || create_and_flush(replica)).unwrap().value;
+        assert_eq!(page.items.iter().map(|transfer| transfer.id.0).collect::<Vec<_>>(), expected);
+    }
+}
+
+#[test]
+fn the_search_for_a_post_yields_and_finds_it_if_it_was_flushed_meanwhile() {
+    let replica = &mut replica(&[account(1), account(2)]);
+    let (pending_id, flags) = (TransferId(1), TransferFlags::POST_PENDING_TRANSFER);
+    create(replica, 2 * SECOND, 1..5_000, |id| match id {
+        1 => Transfer { flags: TransferFlags::PENDING, ..transfer(id, 1, 2, 1) },
+        2 => Transfer { pending_id, flags, ..transfer(id, 1, 2, 1) },
+        _ => transfer(id, 1, 2, 1),
+    });
+    let reader = replica.store().reader.clone();
+    let resolution = interrupted(reader.resolution(pending_id), || create_and_flush(replica)).unwrap().value;
+    assert_eq!(resolution.unwrap().by.unwrap().id, TransferId(2));
 }

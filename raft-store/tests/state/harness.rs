@@ -4,6 +4,7 @@ use std::{
     cell::Cell,
     collections::{BTreeMap, BTreeSet},
     path::Path,
+    pin::pin,
     sync::Arc,
 };
 
@@ -55,9 +56,10 @@ impl Blocking for Inline {
     }
 }
 
-/// Waits for a future that only ever waits for [`Inline`].
+/// Waits for a future that only ever yields, or waits for [`Inline`].
 pub(crate) fn now<T>(future: impl Future<Output = T>) -> T {
-    future.now_or_never().expect("inline work is done at once")
+    let mut future = pin!(future);
+    (0..1_000).find_map(|_| future.as_mut().now_or_never()).expect("inline work is done at once")
 }
 
 pub(crate) fn tiny() -> StateConfig {

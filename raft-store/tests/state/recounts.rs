@@ -1,4 +1,4 @@
-//! What verifications cost when they are many, or their callers are gone.
+//! What verifications and queries cost when they are many, or their callers are gone.
 
 use std::sync::{Arc, Mutex};
 
@@ -36,4 +36,16 @@ fn cancelled_verifications_leave_one_piece_of_work_in_each_lane() {
         assert!(store.reader.scrub().now_or_never().is_none());
     }
     assert_eq!(std::mem::take(&mut *lanes.0.lock().unwrap()).len(), 2);
+}
+
+#[test]
+fn a_cancelled_query_leaves_no_work_that_holds_the_state() {
+    let (dir, vfs, lanes) = (tempfile::tempdir().unwrap(), Arc::new(StdVfs), Arc::new(Stalled::default()));
+    let env = StoreEnv { log_vfs: vfs.clone(), state_vfs: vfs, engines: engines(Kind::Rocks), blocking: lanes.clone() };
+    let store = now(jangbu_raft_store::open(store_config(dir.path(), tiny()), env)).unwrap();
+    assert!(store.reader.audit(1, 1).now_or_never().is_none());
+    drop(store);
+    // RocksDB keeps its directory locked while any work holds it.
+    assert!(open(dir.path(), engines(Kind::Rocks), tiny()).is_ok());
+    assert_eq!(std::mem::take(&mut *lanes.0.lock().unwrap()).len(), 1);
 }

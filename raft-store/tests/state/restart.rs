@@ -10,7 +10,10 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::FutureExt;
-use jangbu_ledger::{AccountFilter, AccountFilterFlags, AccountId, EVENTS_MAX, Transfer, TransferFlags, TransferId};
+use jangbu_ledger::{
+    Account, AccountFilter, AccountFilterFlags, AccountFlags, AccountId, EVENTS_MAX, Transfer, TransferFlags,
+    TransferId,
+};
 use jangbu_raft_store::{
     Command, Entry, StateConfig, StoreEnv, StoreError,
     accounts::ACCOUNTS_PER_STRIPE,
@@ -135,6 +138,47 @@ fn counting_replica() -> (Replica, Arc<AtomicU64>) {
 fn history(account: u128) -> AccountFilter {
     let flags = AccountFilterFlags::DEBITS.with(AccountFilterFlags::CREDITS);
     AccountFilter { account_id: AccountId(account), limit: 100, flags, ..AccountFilter::default() }
+}
+
+#[test]
+fn imported_accounts_share_one_search_for_transfers_with_their_timestamps() {
+    let (mut replica, rows) = counting_replica();
+    let pages = 100 * 50 / 32;
+    (0..100).for_each(|entry| plain_entry(&mut replica, entry));
+    let (first, last) = (SECOND + 1, replica.store().reader.applied().timestamp);
+    replica.snapshot();
+    replica.crash_and_replay();
+    rows.store(0, Ordering::Relaxed);
+    let imported = |timestamp| Account { flags: AccountFlags::IMPORTED, timestamp, ..account(timestamp.into()) };
+    let accounts: Vec<_> = (first..=last).rev().map(imported).collect();
+    replica.apply_body(accounts_body(2 * SECOND, &accounts));
+    let read = rows.load(Ordering::Relaxed);
+    assert!(read <= 2 * pages, "{read} reads of {pages} pages");
+    let ids = accounts.iter().map(|account| account.id).collect();
+    assert_eq!(now(replica.store().reader.lookup_accounts(ids)).unwrap().value, [], "a transfer has each timestamp");
+}
+
+#[test]
+fn an_id_that_is_repeated_within_an_entry_is_read_once() {
+    let (mut replica, rows) = counting_replica();
+    plain_entry(&mut replica, 0);
+    replica.snapshot();
+    replica.crash_and_replay();
+    rows.store(0, Ordering::Relaxed);
+    replica.apply_body(transfers_body(SECOND, &[transfer(1, 1, 2, 1); 90]));
+    assert_eq!(rows.load(Ordering::Relaxed), 2, "a page of the run and one of the journal");
+}
+
+#[test]
+fn an_expiry_of_many_holds_reads_each_page_once() {
+    let (mut replica, rows) = counting_replica();
+    let hold = |id| Transfer { flags: TransferFlags::PENDING, timeout: 1, ..transfer(id, 1, 2, 1) };
+    replica.apply_body(transfers_body(SECOND, &(1..=96).map(hold).collect::<Vec<_>>()));
+    replica.snapshot();
+    replica.crash_and_replay();
+    rows.store(0, Ordering::Relaxed);
+    replica.apply_body(pulse_body(3 * SECOND));
+    assert_eq!((rows.load(Ordering::Relaxed), replica.store().reader.next_expiry()), (3, None));
 }
 
 #[test]

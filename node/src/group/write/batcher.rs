@@ -26,6 +26,7 @@
 //! Invariants
 //! * A submission is proposed only if its caller still waits: either the caller gives up or the batcher claims it, never both
 //!   ([`Ticket`]). So `NOT_PROPOSED` is true.
+//! * Callers that leave don't free an entry's place, or their capacity, before it has had the time to be applied.
 //! * Requests keep their boundaries, and those of one submission stay together in one entry.
 //! * What another node has forwarded is proposed here or returned to that node, never forwarded again.
 //!
@@ -91,6 +92,10 @@ const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
 /// What callers that were just answered may need beyond the time of an entry to be back, through another node and on a busy machine.
 const RETURN_TIME: Duration = Duration::from_millis(2);
+
+/// How long an entry is awaited at least, for each of its events: many times what the most expensive event takes to apply. If
+/// large entries were given up at their callers' deadlines, short deadlines would fill the log faster than it is applied.
+const AWAITED_PER_EVENT: Duration = Duration::from_millis(1);
 
 /// Accepts requests, from clients and from nodes that forward them. Cheap to clone.
 #[derive(Clone)]
@@ -652,6 +657,8 @@ impl Gatherer {
 async fn settle(dispatcher: &Dispatcher, route: Route, mut entry: Vec<Submission>) -> (bool, Vec<Submission>) {
     let observer = EntryObserver::sent(!matches!(route, Route::Here), entry.iter_mut().map(|work| &mut work.trace));
     let deadline = entry.iter().map(|work| work.deadline).max().expect("an entry has submissions");
+    let events_count: usize = entry.iter().map(|work| work.size.events).sum();
+    let deadline = deadline.max(Instant::now() + AWAITED_PER_EVENT * events_count as u32);
     let mut builder = BatchBuilder::new();
     for request in entry.iter().flat_map(|work| &work.requests) {
         builder.push(request.operation, &request.records);
