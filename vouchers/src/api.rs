@@ -3,7 +3,7 @@
 //! ```text
 //! public listener       PUT  /v1/purchases/{id}     POST /v1/purchases/{id}/refund
 //!                       PUT  /v1/payments/{id}      GET  /v1/actor, and the page
-//! both                  POST /v1/payments/{id}/capture, …/cancel
+//! both                  GET  /v1/payments/{id}      POST /v1/payments/{id}/capture, …/cancel
 //!                       GET  /v1/wallets/{number}, …/transactions
 //! operator's listener   POST /v1/compensations/{id}
 //! ```
@@ -52,7 +52,7 @@ use crate::{
     bank::http::HttpBank,
     json,
     problem::Problem,
-    service::{Made, Payment, PaymentKey, PaymentState, Vouchers},
+    service::{Made, Payment, PaymentKey, PaymentState, Receipt, Vouchers},
     terms::Day,
 };
 
@@ -90,6 +90,7 @@ pub async fn serve(
 ) -> io::Result<()> {
     let common = Router::new()
         .route("/livez", get(|| async { "ok\n" }))
+        .route("/v1/payments/{id}", get(receipt))
         .route("/v1/payments/{id}/capture", post(capture))
         .route("/v1/payments/{id}/cancel", post(cancel))
         .route("/v1/wallets/{number}", get(balance))
@@ -157,10 +158,10 @@ enum Method {
     Card,
 }
 
-/// Of a capture or a cancel.
+/// The body of a capture or a cancel, and the query that reads a payment.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct PartiesBody {
+struct Parties {
     wallet: Number,
     merchant: Number,
 }
@@ -224,16 +225,24 @@ async fn pay(State(Listener { api, .. }): State<Listener>, Path(id): Path<String
     Ok(made_answer(made, payment_json(id, state)))
 }
 
-async fn capture(State(Listener { api, .. }): State<Listener>, Path(id): Path<String>, call: Call) -> Answer {
-    let (id, (actor, body)) = (operation(&id)?, call.with_body::<PartiesBody>()?);
+async fn receipt(State(Listener { api, .. }): State<Listener>, Path(id): Path<String>, call: Call) -> Answer {
+    let (id, (actor, query)) = (operation(&id)?, call.with_query::<Parties>()?);
+    // A step of a sale, which waits for a quorum as no inquiry does.
     let _permit = admit(&api.payments)?;
-    let state =
+    let key = PaymentKey { id, wallet: query.wallet.0, merchant: query.merchant.0 };
+    Ok(answer(StatusCode::OK, receipt_json(id, api.vouchers.receipt(actor, key).await?)))
+}
+
+async fn capture(State(Listener { api, .. }): State<Listener>, Path(id): Path<String>, call: Call) -> Answer {
+    let (id, (actor, body)) = (operation(&id)?, call.with_body::<Parties>()?);
+    let _permit = admit(&api.payments)?;
+    let receipt =
         api.vouchers.capture(actor, PaymentKey { id, wallet: body.wallet.0, merchant: body.merchant.0 }).await?;
-    Ok(answer(StatusCode::OK, payment_json(id, state)))
+    Ok(answer(StatusCode::OK, receipt_json(id, receipt)))
 }
 
 async fn cancel(State(Listener { api, wallets, .. }): State<Listener>, Path(id): Path<String>, call: Call) -> Answer {
-    let (id, (actor, body)) = (operation(&id)?, call.with_body::<PartiesBody>()?);
+    let (id, (actor, body)) = (operation(&id)?, call.with_body::<Parties>()?);
     let _wallet_permit = wallets.admit(actor, body.wallet.0)?;
     let _permit = admit(&api.payments)?;
     api.vouchers.cancel_payment(actor, PaymentKey { id, wallet: body.wallet.0, merchant: body.merchant.0 }).await?;
@@ -313,6 +322,10 @@ fn answer(status: StatusCode, body: Value) -> Response {
 
 fn payment_json(id: u128, state: PaymentState) -> Value {
     json!({"id": id.to_string(), "status": state.name()})
+}
+
+fn receipt_json(id: u128, Receipt { state, amount, at }: Receipt) -> Value {
+    json!({"id": id.to_string(), "status": state.name(), "amount": amount.to_string(), "at": at.to_string()})
 }
 
 fn operation(id: &str) -> Result<u128, Problem> {

@@ -251,6 +251,7 @@ impl Past {
         let reserved = self.reserved.iter().filter(|other| Day(other.user_data_32).month() == day.month());
         let bought = self.bought.get(&day.month()).unwrap_or(&0) + reserved.map(|other| other.amount.0).sum::<u128>();
         let (terms, discount) = (scheme.on(day), u128::from(purchase.user_data_64));
+        rule(purchase.amount.0 >= terms.purchase_minimum.into(), "the purchase is below the minimum")?;
         rule(bought <= terms.purchase_limit.into(), "the monthly limit is exceeded")?;
         rule(discount == terms.subsidy(purchase.amount.0), "the discount isn't that of the terms")
     }

@@ -2,7 +2,9 @@
 //!
 //! Invariants
 //! * Each movement has an id and is made at most once, however often it is asked for.
-//! * After `give_back`, money is neither taken under that id nor kept.
+//! * An id belongs to the wallet and amount of its first order. An order with others moves nothing, and the first one doesn't
+//!   count for it: a ledger that has lost entries accepts an id again.
+//! * After `give_back`, money is neither taken for that order nor kept.
 
 pub mod http;
 
@@ -15,32 +17,38 @@ use serde::{Deserialize, Serialize};
 
 use crate::json::{number, read_number};
 
-/// The bank hasn't answered in time. It may or may not have done what it was asked for.
+/// The bank hasn't answered in time, or hasn't confirmed a movement that is owed. It may or may not have done what it was asked for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the bank hasn't answered")]
 pub struct NoAnswer;
 
 pub trait Bank {
-    /// Takes money from a person's bank account. False: refused, for ever.
+    /// Takes money from a person's bank account. False: refused, for ever; also if the id has another wallet or amount.
     fn take(&self, id: u128, wallet: u128, amount: u128) -> impl Future<Output = Result<bool, NoAnswer>>;
 
-    /// Gives back what was taken under this id, or makes sure that nothing ever is.
-    fn give_back(&self, id: u128) -> impl Future<Output = Result<(), NoAnswer>>;
+    /// Gives back what was taken under this id, wallet and amount, or makes sure that nothing ever is.
+    fn give_back(&self, id: u128, wallet: u128, amount: u128) -> impl Future<Output = Result<(), NoAnswer>>;
 
-    /// Pays money into a person's bank account.
+    /// Pays money into a person's bank account. Fails if the id has another wallet or amount.
     fn pay_out(&self, id: u128, wallet: u128, amount: u128) -> impl Future<Output = Result<(), NoAnswer>>;
 }
 
 /// The books of a simulated bank.
 #[derive(Debug, Default)]
 pub struct SimulatedBank {
-    movements: Mutex<BTreeMap<u128, Movement>>,
+    movements: Mutex<BTreeMap<u128, (Order, Movement)>>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Order {
+    wallet: u128,
+    amount: u128,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Movement {
-    Taken(u128),
-    PaidOut(u128),
+    Taken,
+    PaidOut,
     Refused,
     GivenBack,
 }
@@ -55,28 +63,33 @@ pub struct Statement {
 }
 
 impl SimulatedBank {
-    fn movements(&self) -> MutexGuard<'_, BTreeMap<u128, Movement>> {
+    fn movements(&self) -> MutexGuard<'_, BTreeMap<u128, (Order, Movement)>> {
         self.movements.lock().expect("nothing here panics while it holds the lock")
     }
 
     /// Takes money, or refuses if `is_refused`; the first answer counts.
-    pub fn take(&self, id: u128, amount: u128, is_refused: bool) -> bool {
-        let first = if is_refused { Movement::Refused } else { Movement::Taken(amount) };
-        matches!(self.movements().entry(id).or_insert(first), Movement::Taken(_))
+    pub fn take(&self, id: u128, wallet: u128, amount: u128, is_refused: bool) -> bool {
+        let (order, first) = (Order { wallet, amount }, if is_refused { Movement::Refused } else { Movement::Taken });
+        *self.movements().entry(id).or_insert((order, first)) == (order, Movement::Taken)
     }
 
-    pub fn give_back(&self, id: u128) {
-        self.movements().insert(id, Movement::GivenBack);
+    pub fn give_back(&self, id: u128, wallet: u128, amount: u128) {
+        let (order, mut movements) = (Order { wallet, amount }, self.movements());
+        if movements.get(&id).is_none_or(|(first, _)| *first == order) {
+            movements.insert(id, (order, Movement::GivenBack));
+        }
     }
 
-    pub fn pay_out(&self, id: u128, amount: u128) {
-        self.movements().insert(id, Movement::PaidOut(amount));
+    /// False: the id belongs to another order.
+    pub fn pay_out(&self, id: u128, wallet: u128, amount: u128) -> bool {
+        let paid = (Order { wallet, amount }, Movement::PaidOut);
+        *self.movements().entry(id).or_insert(paid) == paid
     }
 
     pub fn statement(&self) -> Statement {
-        self.movements().values().fold(Statement::default(), |sums, movement| match movement {
-            Movement::Taken(amount) => Statement { taken: sums.taken + amount, ..sums },
-            Movement::PaidOut(amount) => Statement { paid_out: sums.paid_out + amount, ..sums },
+        self.movements().values().fold(Statement::default(), |sums, (order, movement)| match movement {
+            Movement::Taken => Statement { taken: sums.taken + order.amount, ..sums },
+            Movement::PaidOut => Statement { paid_out: sums.paid_out + order.amount, ..sums },
             Movement::Refused | Movement::GivenBack => sums,
         })
     }

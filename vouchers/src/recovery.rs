@@ -124,15 +124,15 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
 
     async fn settle_one(&self, mark: &Transfer) -> Result<(), Failure> {
         let (wallet, id) = (mark.credit_account_id, mark.user_data_128);
+        let account = self.ledger.accounts(&[wallet]).await?.pop().ok_or(Failure::NotFound)?;
+        let number = self.checked_wallet(account)?.user_data_128;
         if mark.code == code::PURCHASE {
             let purchase = self.chart.purchase(wallet, id, 0);
             let purchase = self.look_up(&[purchase]).await?.require(&purchase)?;
-            return self.give_up_purchase(&purchase).await;
+            return self.give_up_purchase(&purchase, number).await;
         }
         let refund = self.chart.refund(wallet, id, 0);
         let refund = self.look_up(&[refund]).await?.require(&refund)?;
-        let account = self.ledger.accounts(&[wallet]).await?.pop().ok_or(Failure::NotFound)?;
-        let number = self.checked_wallet(account)?.user_data_128;
         if self.pay_out(&refund, number).await?.is_paid_out { Ok(()) } else { Err(NoAnswer.into()) }
     }
 }

@@ -43,6 +43,7 @@ const fn refusal(reason: &'static str, detail: &'static str) -> Refusal {
 }
 
 pub const HOLDING_CAP: Refusal = refusal("holding_cap", "the wallet would hold more than it may");
+pub const PURCHASE_MINIMUM: Refusal = refusal("purchase_minimum", "the amount is below the smallest purchase");
 pub const PURCHASE_LIMIT: Refusal = refusal("purchase_limit", "the person would buy more than is allowed in a month");
 pub const IN_PROGRESS: Refusal =
     refusal("in_progress", "a purchase or a card payment of this wallet is in progress: try again when it is over");
@@ -74,7 +75,8 @@ pub struct Wallet<'a> {
     pub holding: u128,
     pub bought_this_month: u128,
     is_purchase_open: bool,
-    is_payment_open: bool,
+    /// For card payments that are open.
+    held: u128,
 }
 
 /// The newest credits of a wallet, newest first. They must have been read *before* the account: a chain in between then takes the
@@ -98,7 +100,7 @@ impl<'a> Wallet<'a> {
             holding: account.credits_posted.0 + account.credits_pending.0 - account.debits_posted.0,
             bought_this_month: 0,
             is_purchase_open: false,
-            is_payment_open: !account.debits_pending.is_zero(),
+            held: account.debits_pending.0,
         };
         let mut unexplained = account.credits_posted.0 - account.debits_posted.0;
         let (mut posted, mut voided, mut refunded) = (BTreeSet::new(), BTreeSet::new(), BTreeMap::new());
@@ -140,6 +142,9 @@ impl<'a> Wallet<'a> {
 
     /// Reserves the subsidy and the money of a purchase until the bank has answered. The chain: discount, purchase, mark.
     pub fn purchase(&self, id: u128, amount: u128, terms: &Terms, today: Day) -> Result<Vec<Transfer>, Refusal> {
+        if amount < terms.purchase_minimum.into() {
+            return Err(PURCHASE_MINIMUM);
+        }
         self.check_cap(amount, terms)?;
         if self.bought_this_month + amount > terms.purchase_limit.into() {
             return Err(PURCHASE_LIMIT);
@@ -157,10 +162,14 @@ impl<'a> Wallet<'a> {
     /// Gives back what is left of a purchase: all that was paid if it is new and unused, else its share of the rest once enough is
     /// used. `new_id`: was never used. The chain: check, its void, refund, discount, mark.
     pub fn refund(&self, id: u128, scheme: &Scheme, today: Day, new_id: TransferId) -> Result<Vec<Transfer>, Refusal> {
-        if self.is_purchase_open || self.is_payment_open {
+        if self.is_purchase_open {
             return Err(IN_PROGRESS);
         }
         let index = self.lots.iter().position(|lot| lot.purchase == Some(id)).ok_or(NOT_REFUNDABLE)?;
+        // A capture takes the oldest money: this lot's, once the older lots are spent. The chain's check counts holds too.
+        if self.held > self.lots[index + 1..].iter().map(|lot| lot.rest).sum::<u128>() {
+            return Err(IN_PROGRESS);
+        }
         let (lot, chart) = (&self.lots[index], self.chart);
         let terms = scheme.on(lot.day);
         let used = lot.amount - lot.rest;

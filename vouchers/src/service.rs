@@ -11,7 +11,7 @@
 //! * Every operation checks its actor before it reads or writes anything.
 //! * The service may end between any two steps. What it leaves is in the ledger, and is finished by a repetition or by
 //!   `recovery.rs`.
-//! * A purchase or payment that was refused can't be carried out later under the same id.
+//! * A purchase or payment that was refused can't be carried out later under the same id and amount.
 //! * Money comes from the wallet that was named, or from nowhere: no other source ever stands in.
 //! * A record or a status that the protocol doesn't explain ends the operation, with `Failure::Unexpected`.
 //!
@@ -24,7 +24,7 @@ mod setup;
 
 use std::collections::BTreeMap;
 
-pub use payments::{Payment, PaymentKey, PaymentState};
+pub use payments::{Payment, PaymentKey, PaymentState, Receipt};
 pub use purchases::{Purchase, Refunded};
 
 use jangbu_client::{

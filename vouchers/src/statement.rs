@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use jangbu_client::{AccountFilter, AccountFilterFlags, AccountId, Transfer, TransferFlags};
+use jangbu_client::{AccountFilter, AccountFilterFlags, AccountId, EVENTS_MAX, Transfer, TransferFlags};
 
 use crate::{
     actor::Actor,
@@ -65,25 +65,36 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         Ok(Aged { age_ms: read.at.staleness_ns.div_ceil(1_000_000), value: balance })
     }
 
-    /// Returns up to `limit` movements.
+    /// Returns up to `limit` movements, from the newest `EVENTS_MAX` transfers at most.
     pub async fn history(&self, actor: Actor, wallet: u128, limit: u32) -> Result<Aged<History>, Failure> {
         authorize_reader(actor, wallet)?;
         if !(1..=HISTORY_LIMIT_MAX).contains(&limit) {
             return Err(Failure::Invalid { field: "limit", reason: "must be 1 to 1,000" });
         }
         let flags = [AccountFilterFlags::DEBITS, AccountFilterFlags::CREDITS, AccountFilterFlags::REVERSED];
-        let filter = AccountFilter {
+        let mut filter = AccountFilter {
             account_id: self.chart.wallet(wallet),
             limit: TRANSFERS_PER_MOVEMENT * limit + 1,
             flags: flags.into_iter().collect(),
             ..AccountFilter::default()
         };
-        let read = self.ledger.statement(&filter).await?;
-        let mut movements = self.movements(filter.account_id, &read.value.items, read.at.timestamp);
-        let is_page_cut = read.value.scanned_to != 0 || read.value.items.len() == filter.limit as usize;
-        let has_more = is_page_cut || movements.len() > limit as usize;
-        movements.truncate(limit as usize);
-        Ok(Aged { age_ms: read.at.staleness_ns.div_ceil(1_000_000), value: History { movements, has_more } })
+        loop {
+            let read = self.ledger.statement(&filter).await?;
+            let mut movements = self.movements(filter.account_id, &read.value.items, read.at.timestamp);
+            let is_page_full = read.value.items.len() == filter.limit as usize;
+            // Holds and purchases that came to nothing fill a page and give no line. The larger page starts at the newest transfer
+            // again, because another replica, with another state, may answer it.
+            if is_page_full && movements.len() <= limit as usize && filter.limit < EVENTS_MAX as u32 {
+                filter.limit = (4 * filter.limit).min(EVENTS_MAX as u32);
+                continue;
+            }
+            let has_more = is_page_full || read.value.scanned_to != 0 || movements.len() > limit as usize;
+            movements.truncate(limit as usize);
+            return Ok(Aged {
+                age_ms: read.at.staleness_ns.div_ceil(1_000_000),
+                value: History { movements, has_more },
+            });
+        }
     }
 
     /// `transfers`: newest first.

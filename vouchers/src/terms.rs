@@ -38,6 +38,8 @@ pub struct Terms {
     #[serde(deserialize_with = "day")]
     pub from: Day,
     pub discount_percent: u8,
+    /// The least that a person may buy at once.
+    pub purchase_minimum: u64,
     /// The most that a person may buy in a calendar month.
     pub purchase_limit: u64,
     /// The most that a wallet may hold.
@@ -76,12 +78,12 @@ impl Day {
     }
 
     pub fn plus_days(self, days: u16) -> Day {
-        self.date().map_or(self, |date| Day::of(date + Duration::days(days.into())))
+        self.date().map_or(self, |date| Day::of(date.saturating_add(Duration::days(days.into()))))
     }
 
     /// The same day so many years later; 29 February becomes 1 March.
     pub fn plus_years(self, years: u8) -> Day {
-        let later = Day(self.0 + u32::from(years) * 10_000);
+        let later = Day(self.0.saturating_add(u32::from(years) * 10_000));
         if later.date().is_some() { later } else { Day(later.0 / 10_000 * 10_000 + 301) }
     }
 }
@@ -154,6 +156,12 @@ fn day<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Day, D::Error> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_day_from_any_user_data_can_be_advanced() {
+        assert!(Day(99_991_231).plus_days(7) >= Day(99_991_231));
+        assert!(Day(u32::MAX).plus_years(5) >= Day(99_991_231));
+    }
 
     const FILE: &str = include_str!("../terms.toml");
 

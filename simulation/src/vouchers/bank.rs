@@ -22,6 +22,8 @@ pub(super) struct Movement {
 /// Everything by the id of its order.
 #[derive(Debug, Clone, Default)]
 pub(super) struct BankBooks {
+    /// The first order of each id.
+    orders: BTreeMap<u128, Movement>,
     /// `None`: refused or given back, for ever.
     withdrawals: BTreeMap<u128, Option<Movement>>,
     pub(super) paid_out: BTreeMap<u128, Movement>,
@@ -40,22 +42,32 @@ impl BankBooks {
         Statement { taken: sum(&self.taken()), paid_out: sum(&self.paid_out) }
     }
 
+    /// Whether the order has the person and amount of the first one with its id.
+    fn admit(&mut self, id: u128, order: Movement) -> bool {
+        let is_same = *self.orders.entry(id).or_insert(order) == order;
+        if !is_same {
+            self.altered.push(id);
+        }
+        is_same
+    }
+
     fn take(&mut self, id: u128, order: Movement) -> bool {
-        let first = *self.withdrawals.entry(id).or_insert((!id.is_multiple_of(REFUSED_ONE_IN)).then_some(order));
-        if first.is_some_and(|first| first != order) {
-            self.altered.push(id);
-        }
-        first.is_some()
+        let first = (!id.is_multiple_of(REFUSED_ONE_IN)).then_some(order);
+        self.admit(id, order) && self.withdrawals.entry(id).or_insert(first).is_some()
     }
 
-    fn give_back(&mut self, id: u128) {
-        self.withdrawals.insert(id, None);
+    fn give_back(&mut self, id: u128, order: Movement) {
+        if self.admit(id, order) {
+            self.withdrawals.insert(id, None);
+        }
     }
 
-    fn pay_out(&mut self, id: u128, order: Movement) {
-        if *self.paid_out.entry(id).or_insert(order) != order {
-            self.altered.push(id);
+    fn pay_out(&mut self, id: u128, order: Movement) -> Result<(), NoAnswer> {
+        if !self.admit(id, order) {
+            return Err(NoAnswer);
         }
+        self.paid_out.insert(id, order);
+        Ok(())
     }
 }
 
@@ -93,11 +105,11 @@ impl Bank for ForgetfulBank {
         self.ask(|books| books.take(id, Movement { person, amount })).await
     }
 
-    async fn give_back(&self, id: u128) -> Result<(), NoAnswer> {
-        self.ask(|books| books.give_back(id)).await
+    async fn give_back(&self, id: u128, person: u128, amount: u128) -> Result<(), NoAnswer> {
+        self.ask(|books| books.give_back(id, Movement { person, amount })).await
     }
 
     async fn pay_out(&self, id: u128, person: u128, amount: u128) -> Result<(), NoAnswer> {
-        self.ask(|books| books.pay_out(id, Movement { person, amount })).await
+        self.ask(|books| books.pay_out(id, Movement { person, amount })).await?
     }
 }

@@ -3,10 +3,13 @@
 //! Each round takes a new wallet, gives it a few lots, and mostly fills it to just below the holding cap or the monthly limit. Then
 //! it sends bursts of requests that compete: for the remaining room, for one lot, or for one payment. Some are repeated, also with
 //! another amount, and some instances end in the middle.
+//!
+//! Bursts seldom put a payment between a refund's read and its chain while a newer lot could cover it. So a few other rounds, on
+//! wallets and instances of their own, send streams of payments during a refund.
 
-use std::time::Duration;
+use std::{ops::Range, time::Duration};
 
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use jangbu_vouchers::{actor::Actor, chart::code, rules::HOLDING_CAP, service::PaymentState, terms::Scheme};
 use tokio::time::{sleep, timeout};
 
@@ -49,6 +52,13 @@ const MIXES: &[&[Operation]] = &[
 const REPEATED_PERCENT: u64 = 20;
 const KILLED_PERCENT: u64 = 10;
 
+/// The wallets of the rounds with streams: above the attacker's, which takes its victims from the bursts.
+const STREAM_WALLETS: Range<u128> = 2_000_000..2_000_005;
+/// The first instance refunds, and each of the others sends a stream.
+const STREAM_INSTANCES: Range<u64> = 11..14;
+/// One after the other, they outlast the three reads of a refund.
+const STREAM_PAYMENTS_COUNT: u64 = 6;
+
 struct Round<'a> {
     instances: &'a [Instance<'a>],
     rng: Rng,
@@ -62,8 +72,12 @@ struct Round<'a> {
 
 /// Plays rounds until the load ends.
 pub(super) async fn run(platform: &Platform) {
-    let instances: Vec<Instance> = (1..=INSTANCES_COUNT).map(|number| Instance::new(platform, number)).collect();
     let unit = holding_cap(&platform.scheme) / u128::from(UNITS_IN_CAP);
+    join(run_bursts(platform, unit), run_streams(platform, unit)).await;
+}
+
+async fn run_bursts(platform: &Platform, unit: u128) {
+    let instances: Vec<Instance> = (1..=INSTANCES_COUNT).map(|number| Instance::new(platform, number)).collect();
     for wallet in (1u128..).take_while(|_| platform.is_running()) {
         let mut rng = Rng::new(platform.seed, &format!("wallet {wallet}"));
         let room = rng.range(1, 3);
@@ -76,7 +90,34 @@ pub(super) async fn run(platform: &Platform) {
     }
 }
 
+async fn run_streams(platform: &Platform, unit: u128) {
+    let instances: Vec<Instance> = STREAM_INSTANCES.map(|number| Instance::new(platform, number)).collect();
+    for wallet in STREAM_WALLETS.take_while(|_| platform.is_running()) {
+        let rng = Rng::new(platform.seed, &format!("wallet {wallet}"));
+        let mut round = Round { instances: &instances, rng, wallet, unit, room: 0, sent: Vec::new() };
+        round.pay_during_refund().await;
+    }
+}
+
 impl Round<'_> {
+    /// Refunds the oldest lot while small payments take from it. It is used far enough to stay refundable after each of them.
+    async fn pay_during_refund(&mut self) {
+        let refund = self.request(Refund, self.new_id(), 0);
+        for (operation, units) in [(Purchase, 5), (Pay, 4), (Compensate, 1)] {
+            if self.send_alone(operation, units).await == 0 {
+                return;
+            }
+        }
+        let payment = Request::new(Pay, self.new_id(), self.wallet, MERCHANT, self.unit / 100);
+        let streams = self.instances[1..].iter().map(|instance| async move {
+            for turn in 0..STREAM_PAYMENTS_COUNT {
+                let id = payment.id + u128::from(instance.number * STREAM_PAYMENTS_COUNT + turn);
+                instance.send_until_answered(Request { id, ..payment }).await;
+            }
+        });
+        join(send_and_mark(&self.instances[0], refund), join_all(streams)).await;
+    }
+
     async fn prepare(&mut self) {
         let mut bought = 0;
         for _ in 0..self.rng.range(1, 2) {

@@ -145,7 +145,7 @@ impl<'a> Instance<'a> {
             Operation::Purchase => service.purchase(actor, id, wallet, amount).await.map(|_| Response::Done)?,
             Operation::Refund => Response::Refunded(service.refund(actor, id).await?.amount),
             Operation::Pay | Operation::Hold => Response::Payment(service.pay(actor, &payment).await?.1),
-            Operation::Capture => Response::Payment(service.capture(actor, payment.key()).await?),
+            Operation::Capture => Response::Payment(service.capture(actor, payment.key()).await?.state),
             Operation::Cancel => {
                 service.cancel_payment(actor, payment.key()).await?;
                 Response::Payment(PaymentState::Cancelled)

@@ -92,7 +92,7 @@ async fn move_money(
     body: Bytes,
 ) -> Result<&'static str, (StatusCode, String)> {
     let id = json::id(&id).map_err(bad_request)?;
-    let movement: Movement = serde_json::from_slice(&body).map_err(bad_request)?;
+    let Movement { wallet, amount } = serde_json::from_slice(&body).map_err(bad_request)?;
     let settings = *server.settings.lock().expect("nothing panics while it holds the lock");
     // A sleep of no time lasts until the timer's next tick: a millisecond or two.
     if settings.delay_ms > 0 {
@@ -109,15 +109,12 @@ async fn move_money(
     }
     let (is_late, is_refused) = (falls_below(settings.late_percent), falls_below(settings.refuse_percent));
     let is_done = match what.as_str() {
-        "take" => server.books.take(id, movement.amount, is_refused),
+        "take" => server.books.take(id, wallet, amount, is_refused),
         "give_back" => {
-            server.books.give_back(id);
+            server.books.give_back(id, wallet, amount);
             true
         }
-        "pay_out" => {
-            server.books.pay_out(id, movement.amount);
-            true
-        }
+        "pay_out" => server.books.pay_out(id, wallet, amount),
         _ => return Err(bad_request("a movement is take, give_back or pay_out")),
     };
     if is_late {
@@ -148,6 +145,15 @@ impl HttpBank {
         self.call(request.body(Full::new(body.into())).map_err(|_| NoAnswer)?).await
     }
 
+    /// Asks for a movement that is owed. After a refusal it still is, and recovery asks again.
+    async fn pay(&self, id: u128, what: &str, wallet: u128, amount: u128) -> Result<(), NoAnswer> {
+        if self.ask(id, what, wallet, amount).await? {
+            return Ok(());
+        }
+        tracing::warn!(%id, what, "the bank has refused a movement that is owed");
+        Err(NoAnswer)
+    }
+
     pub async fn statement(&self) -> Result<Statement, NoAnswer> {
         let request = Request::get(format!("http://{}/statement", self.address));
         self.call(request.body(Full::default()).map_err(|_| NoAnswer)?).await
@@ -156,6 +162,9 @@ impl HttpBank {
     async fn call<T: DeserializeOwned>(&self, request: Request<Full<Bytes>>) -> Result<T, NoAnswer> {
         let answer = async {
             let answer = self.client.request(request).await.map_err(|_| NoAnswer)?;
+            if answer.status() != StatusCode::OK {
+                return Err(NoAnswer);
+            }
             let body = answer.into_body().collect().await.map_err(|_| NoAnswer)?.to_bytes();
             serde_json::from_slice(&body).map_err(|_| NoAnswer)
         };
@@ -168,11 +177,50 @@ impl Bank for HttpBank {
         self.ask(id, "take", wallet, amount).await
     }
 
-    async fn give_back(&self, id: u128) -> Result<(), NoAnswer> {
-        self.ask(id, "give_back", 0, 0).await.map(drop)
+    async fn give_back(&self, id: u128, wallet: u128, amount: u128) -> Result<(), NoAnswer> {
+        self.pay(id, "give_back", wallet, amount).await
     }
 
     async fn pay_out(&self, id: u128, wallet: u128, amount: u128) -> Result<(), NoAnswer> {
-        self.ask(id, "pay_out", wallet, amount).await.map(drop)
+        self.pay(id, "pay_out", wallet, amount).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn only_a_confirmed_movement_counts_as_done() {
+        for (status, body, taken) in [
+            (StatusCode::OK, "true", Ok(true)),
+            (StatusCode::OK, "false", Ok(false)),
+            (StatusCode::OK, "{}", Err(NoAnswer)),
+            (StatusCode::ACCEPTED, "true", Err(NoAnswer)),
+            (StatusCode::BAD_GATEWAY, "false", Err(NoAnswer)),
+        ] {
+            let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let bank = HttpBank::new(socket.local_addr().unwrap().to_string());
+            let router: Router = Router::new().fallback(move || async move { (status, body) });
+            tokio::spawn(axum::serve(socket, router).into_future());
+            let paid = if taken == Ok(true) { Ok(()) } else { Err(NoAnswer) };
+            let found = (bank.take(1, 7, 900).await, bank.give_back(1, 7, 900).await, bank.pay_out(2, 7, 900).await);
+            assert_eq!(found, (taken, paid, paid), "{status} {body}");
+        }
+    }
+
+    #[tokio::test]
+    async fn an_id_counts_only_for_its_first_wallet_and_amount() {
+        let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let bank = HttpBank::new(socket.local_addr().unwrap().to_string());
+        tokio::spawn(serve(socket, Arc::new(|| 0)));
+        for (wallet, amount, is_first) in [(7, 900, true), (7, 901, false), (8, 900, false), (7, 900, true)] {
+            assert_eq!(bank.take(1, wallet, amount).await, Ok(is_first));
+            assert_eq!(bank.pay_out(2, wallet, amount).await.is_ok(), is_first);
+        }
+        for (wallet, amount, taken) in [(7, 901, 900), (8, 900, 900), (7, 900, 0)] {
+            assert_eq!(bank.give_back(1, wallet, amount).await, Ok(()));
+            assert_eq!(bank.statement().await, Ok(Statement { taken, paid_out: 900 }));
+        }
     }
 }

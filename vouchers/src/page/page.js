@@ -14,6 +14,7 @@ const TEXTS = {
     history: '이용 내역', language: 'English', held: '카드 결제 대기', arriving: '구매 처리 중', now: '최신 잔액',
     ago: (seconds) => `${seconds}초 전 잔액`, old: '잔액이 최신이 아닐 수 있습니다', wait: '확인 중입니다. 다시 누르지 않아도 됩니다.',
     no_wallet: '아직 구매한 상품권이 없습니다', offline: '연결할 수 없습니다', more: '이전 내역은 표시되지 않습니다',
+    signed_out: '다시 로그인한 뒤 페이지를 새로 고쳐 주세요',
     done: { pay: '결제했습니다', buy: '구매했습니다' },
     kinds: {
       purchase: '구매', payment: '결제', held: '카드 결제 대기', refund: '환불', discount_returned: '할인 반환', return: '결제 취소',
@@ -22,6 +23,7 @@ const TEXTS = {
     reasons: {
       insufficient_balance: '잔액이 부족합니다', no_such_merchant: '없는 가맹점입니다', no_such_wallet: '아직 구매한 상품권이 없습니다',
       holding_cap: '보유 한도를 넘습니다', purchase_limit: '이번 달 구매 한도를 넘습니다', budget_used_up: '할인 예산이 모두 소진되었습니다',
+      purchase_minimum: '최소 구매 금액보다 적습니다',
       bank_refused: '은행에서 출금되지 않았습니다', cancelled: '결제가 취소되었습니다', refunded: '환불되었습니다', other: '처리되지 않았습니다',
     },
   },
@@ -30,6 +32,7 @@ const TEXTS = {
     history: 'History', language: '한국어', held: 'Held for card payments', arriving: 'Purchases in progress', now: 'Up to date',
     ago: (seconds) => `As of ${seconds} s ago`, old: 'This balance may be out of date', wait: 'Waiting for the outcome. No need to try again.',
     no_wallet: 'No vouchers bought yet', offline: 'No connection', more: 'Older transactions aren’t shown',
+    signed_out: 'Sign in again, then reload this page',
     done: { pay: 'Paid', buy: 'Bought' },
     kinds: {
       purchase: 'Purchase', payment: 'Payment', held: 'Held for a card payment', refund: 'Refund', discount_returned: 'Discount returned',
@@ -38,13 +41,15 @@ const TEXTS = {
     reasons: {
       insufficient_balance: 'Your balance is too low', no_such_merchant: 'There is no such merchant', no_such_wallet: 'No vouchers bought yet',
       holding_cap: 'You would hold more than is allowed', purchase_limit: 'You would buy more than is allowed this month',
-      budget_used_up: 'The budget for discounts is used up', bank_refused: 'Your bank hasn’t paid',
+      budget_used_up: 'The budget for discounts is used up', bank_refused: 'Your bank hasn’t paid', purchase_minimum: 'The amount is below the smallest purchase',
       cancelled: 'The payment was cancelled', refunded: 'The purchase was refunded', other: 'It was refused',
     },
   },
 }
 
 const REFRESH_MS = 5_000
+/** A balance is called up to date while it is no older than this, and while its refresh takes no longer. */
+const FRESH_MS = 2_000
 const REPEAT_MS = 1_000
 const GIVE_UP_MS = 120_000
 
@@ -58,6 +63,7 @@ let giveUpAt = 0
 /** Where the open operation is stored; people may share a device. */
 const stored = () => `operation ${wallet}`
 const load = () => JSON.parse(localStorage.getItem(stored()))
+const isDenied = (code) => code === 401 || code === 403
 const text = () => TEXTS[language]
 const won = (amount) => new Intl.NumberFormat(language, { style: 'currency', currency: 'KRW' }).format(BigInt(amount))
 
@@ -78,7 +84,9 @@ async function call(method, path, body) {
   const headers = body ? { 'content-type': 'application/json' } : {}
   if (isDev) headers['voucher-actor'] = `person:${wallet}`
   const answer = await fetch(path, { method, headers, body: body && JSON.stringify(body), signal: AbortSignal.timeout(15_000) })
-  return { ...(await answer.json()), code: answer.status }
+  // A gateway's own denial may not be JSON.
+  const fields = await answer.json().catch((error) => (isDenied(answer.status) ? {} : Promise.reject(error)))
+  return { ...fields, code: answer.status }
 }
 
 /** Asks whom the gateway has authenticated. */
@@ -93,25 +101,38 @@ async function signIn() {
 async function refresh() {
   if (!wallet && !isDev) await signIn()
   if (!wallet) return
+  const askedAt = Date.now()
+  const overdue = setTimeout(() => (find('age').textContent = text().old), FRESH_MS)
   try {
-    const found = await call('GET', `/v1/wallets/${wallet}`)
+    const found = await call('GET', `/v1/wallets/${wallet}`).finally(() => clearTimeout(overdue))
     if (found.code === 200) {
       find('balance').textContent = won(found.balance)
-      const seconds = Math.ceil(found.age_ms / 1_000)
-      find('age').textContent = seconds <= 2 ? text().now : seconds > 86_400 ? text().old : text().ago(seconds)
+      const seconds = Math.ceil((found.age_ms + Date.now() - askedAt) / 1_000)
+      find('age').textContent = seconds * 1_000 <= FRESH_MS ? text().now : seconds > 86_400 ? text().old : text().ago(seconds)
       const open = ['held', 'arriving'].filter((what) => found[what] !== '0').map((what) => `${text()[what]} ${won(found[what])}`)
       find('open').textContent = open.join(' · ')
       const history = await call('GET', `/v1/wallets/${wallet}/transactions?limit=50`)
+      if (isDenied(history.code)) clearWallet('', text().signed_out)
       if (history.code !== 200) return
       find('history').replaceChildren(...history.transactions.map(line))
       find('more').hidden = !history.has_more
     } else if (found.code === 404) {
-      find('balance').textContent = won(0)
-      find('age').textContent = text().no_wallet
+      clearWallet(won(0), text().no_wallet)
+    } else if (isDenied(found.code)) {
+      clearWallet('', text().signed_out)
+    } else {
+      find('age').textContent = text().old
     }
   } catch {
     find('age').textContent = text().offline
   }
+}
+
+function clearWallet(balance, why) {
+  find('balance').textContent = balance
+  find('age').textContent = why
+  for (const id of ['open', 'history']) find(id).replaceChildren()
+  find('more').hidden = true
 }
 
 function line({ kind, amount, at }) {

@@ -54,6 +54,15 @@ pub enum PaymentState {
     Cancelled,
 }
 
+/// A payment as the ledger has it. The payer chose its amount and its id, so a merchant compares it with the sale.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Receipt {
+    pub state: PaymentState,
+    pub amount: u128,
+    /// When the payer made it, in nanoseconds since the Unix epoch.
+    pub at: u64,
+}
+
 impl Payment {
     pub fn key(&self) -> PaymentKey {
         PaymentKey { id: self.id, wallet: self.wallet, merchant: self.merchant }
@@ -103,14 +112,26 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         Ok((Made::Before, state))
     }
 
-    /// Completes a card payment, and returns its state then: paid, or cancelled.
-    pub async fn capture(&self, actor: Actor, key: PaymentKey) -> Result<PaymentState, Failure> {
-        authorize_payee(actor, key)?;
+    /// Reads a payment, with a quorum.
+    pub async fn receipt(&self, actor: Actor, key: PaymentKey) -> Result<Receipt, Failure> {
+        let readers = [Actor::Person(key.wallet), Actor::Merchant(key.merchant), Actor::Operator];
+        authorize(readers.contains(&actor), "only its payer, its merchant or the operator reads a payment")?;
         let (money, state) = self.find_payment(key).await?.ok_or(Failure::NotFound)?;
-        if state != PaymentState::Held {
-            return Ok(state);
+        Ok(Receipt { state, amount: money.amount.0, at: money.timestamp })
+    }
+
+    /// Completes a card payment. Its state then is paid, or cancelled.
+    pub async fn capture(&self, actor: Actor, key: PaymentKey) -> Result<Receipt, Failure> {
+        authorize_payee(actor, key)?;
+        let (money, mut state) = self.find_payment(key).await?.ok_or(Failure::NotFound)?;
+        if state == PaymentState::Held {
+            state = self.post_hold(key, &money).await?;
         }
-        let post = self.chart.post(&money);
+        Ok(Receipt { state, amount: money.amount.0, at: money.timestamp })
+    }
+
+    async fn post_hold(&self, key: PaymentKey, money: &Transfer) -> Result<PaymentState, Failure> {
+        let post = self.chart.post(money);
         match self.create(post).await? {
             Status::Created => Ok(PaymentState::Paid),
             Status::PendingTransferAlreadyVoided | Status::PendingTransferExpired => Ok(PaymentState::Cancelled),

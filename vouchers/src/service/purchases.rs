@@ -10,7 +10,14 @@ use jangbu_client::{CreateTransferStatus as Status, Transfer};
 use super::{
     ATTEMPTS_MAX, BUDGET_USED_UP, Burnt, Failure, Made, Vouchers, authorize, check_amount, is_closed, is_taken,
 };
-use crate::{actor::Actor, bank::Bank, chart::chain, ledger::Ledger, rules::Refusal, terms::Day};
+use crate::{
+    actor::Actor,
+    bank::Bank,
+    chart::chain,
+    ledger::Ledger,
+    rules::{PURCHASE_MINIMUM, Refusal},
+    terms::Day,
+};
 
 const BANK_REFUSED: Refusal =
     Refusal { reason: "bank_refused", detail: "the bank hasn't paid, and nothing is charged" };
@@ -56,6 +63,10 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
     ) -> Result<(Made, Purchase), Failure> {
         authorize(actor == Actor::Person(wallet), "only the holder of a wallet buys for it")?;
         check_amount(amount)?;
+        // No terms allow it, so it is no repetition of a purchase that was made, and its id needn't be burnt.
+        if self.scheme.terms.iter().all(|terms| amount < terms.purchase_minimum.into()) {
+            return Err(PURCHASE_MINIMUM.into());
+        }
         let asked = self.chart.purchase(self.chart.wallet(wallet), id, amount);
         let mut stale = self.read_stale(asked.credit_account_id).await?;
         for _ in 0..ATTEMPTS_MAX {
@@ -129,19 +140,19 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
                 Err((index, status)) => return Err(Failure::unexpected(&both[index], status)),
             }
         }
-        self.give_up_purchase(purchase).await?;
+        self.give_up_purchase(purchase, wallet).await?;
         Err(BANK_REFUSED.into())
     }
 
     /// Releases what is reserved for a purchase, and makes sure that the bank keeps nothing. Leaves one that is complete.
-    pub(crate) async fn give_up_purchase(&self, purchase: &Transfer) -> Result<(), Failure> {
+    pub(crate) async fn give_up_purchase(&self, purchase: &Transfer, wallet: u128) -> Result<(), Failure> {
         let both = chain([self.chart.void(&self.chart.discount(purchase)), self.chart.void(purchase)]);
         match self.create_chain(&both).await? {
             Ok(()) | Err((0, Status::Exists | Status::PendingTransferExpired)) => {}
             Err((0, Status::PendingTransferAlreadyPosted)) => return Ok(()),
             Err((index, status)) => return Err(Failure::unexpected(&both[index], status)),
         }
-        self.bank.give_back(purchase.id.0).await?;
+        self.bank.give_back(purchase.id.0, wallet, Purchase::of(purchase, false).price()).await?;
         self.record(self.chart.pay_out(purchase, 0)).await
     }
 

@@ -162,6 +162,19 @@ for (const [locale, bought, paid, refused] of [
   });
 }
 
+test("a balance that can't be refreshed isn't called up to date, and is removed when access is denied", { timeout: 2 * DEADLINE_MS }, async () => {
+  await expect(201, "person:11", "PUT /v1/purchases/1", { wallet: "11", amount: "50000" });
+  const { page, shows, end } = await signedIn("en-US", "11");
+  await shows("history", "50,000");
+  await page.route("**/v1/wallets/11", (route) => route.fulfill({ status: 503, json: {} }));
+  await shows("age", "may be out of date");
+  await shows("balance", "50,000");
+  await page.route("**/v1/wallets/11", (route) => route.fulfill({ status: 401, body: "<p>Unauthorized" }));
+  await shows("age", "Sign in again");
+  assert.deepEqual(await page.locator("#balance, #history").allTextContents(), ["", ""]);
+  await end();
+});
+
 test("development mode lets the page choose its person, on loopback only", { timeout: 2 * DEADLINE_MS }, async () => {
   const words = ["serve", ...ledger("writer"), "--bank", bank.address];
   assert.match(vouchers([...words, "--dev", "--listen", "0.0.0.0:0"]).stderr, /isn't on loopback/);
@@ -234,7 +247,9 @@ test("every operation works with a token for one ledger, and refuses input that 
   ]) await expect(400, ...words);
   await expect(403, person, "POST /v1/payments/1/cancel", parties);
 
-  assert.equal((await expect(200, shop, "POST /v1/payments/1/capture", parties)).status, "paid");
+  const held = await expect(200, shop, "GET /v1/payments/1?wallet=30&merchant=12");
+  const captured = await expect(200, shop, "POST /v1/payments/1/capture", parties);
+  assert.deepEqual([held.status, held.amount, captured.status, captured.amount, captured.at], ["held", "10000", "paid", "10000", held.at]);
   await expect(200, shop, "POST /v1/payments/1/cancel", parties);
   await expect(200, "operator", "POST /v1/payments/2/cancel", parties);
   for (const id of [1, 2]) assert.equal((await expect(200, person, `PUT /v1/payments/${id}`, card)).status, "cancelled");

@@ -60,6 +60,9 @@ async fn each_actor_touches_only_what_is_its_own() {
             assert!(is_forbidden(service.capture(actor, held.key()).await), "{actor}");
             assert!(is_forbidden(service.cancel_payment(actor, held.key()).await), "{actor}");
         }
+        if ![ANN, SHOP, Actor::Operator].contains(&actor) {
+            assert!(is_forbidden(service.receipt(actor, held.key()).await), "{actor}");
+        }
         if ![ANN, Actor::Operator].contains(&actor) {
             assert!(is_forbidden(service.balance(actor, 7).await), "{actor}");
             assert!(is_forbidden(service.history(actor, 7, 20).await), "{actor}");
@@ -69,9 +72,23 @@ async fn each_actor_touches_only_what_is_its_own() {
         }
     }
     assert_eq!(world.audit(&service, true).transfers, before);
-    assert_eq!(service.capture(Actor::Operator, held.key()).await.ok(), Some(PaymentState::Paid));
+    assert_eq!(service.capture(Actor::Operator, held.key()).await.expect("the operator may").state, PaymentState::Paid);
     service.cancel_payment(Actor::Operator, held.key()).await.expect("the operator may");
     assert_eq!(available(&service, 7).await, 50_000);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_merchant_sees_the_amount_and_time_that_the_payer_authorized() {
+    let (world, service) = world().await;
+    let (held, before) = (Payment { amount: 1, is_by_card: true, ..PAYMENT }, world.now());
+    assert!(matches!(service.receipt(SHOP, held.key()).await, Err(Failure::NotFound)));
+    service.pay(ANN, &held).await.expect("it is her wallet");
+    let read = service.receipt(SHOP, held.key()).await.expect("it is a payment to this merchant");
+    assert_eq!((read.state, read.amount, read.at >= before), (PaymentState::Held, 1, true));
+    let captured = service.capture(SHOP, held.key()).await.expect("it is held");
+    assert_eq!((captured.state, captured.amount, captured.at), (PaymentState::Paid, 1, read.at));
+    let to_other_shop = Payment { merchant: 2, ..held };
+    assert!(matches!(service.receipt(OTHER_SHOP, to_other_shop.key()).await, Err(Failure::NotFound)));
 }
 
 #[tokio::test(start_paused = true)]
@@ -178,7 +195,10 @@ async fn an_imported_wallet_without_its_limit_or_its_number_is_refused() {
     let unnumbered = Account { user_data_128: 0, ..service.chart.account(Kind::Wallet, 9) };
     world.create_accounts(&[unlimited, unnumbered]).await.expect("it answers");
     for wallet in [8, 9] {
-        assert!(matches!(service.purchase(Actor::Person(wallet), 1, wallet, 1_000).await, Err(Failure::Unexpected(_))));
+        assert!(matches!(
+            service.purchase(Actor::Person(wallet), 1, wallet, 10_000).await,
+            Err(Failure::Unexpected(_))
+        ));
     }
 }
 

@@ -152,3 +152,25 @@ async fn a_bank_that_says_yes_after_we_gave_up_gives_the_money_back() {
     assert!(matches!(repeated, Err(Failure::Refused(refusal)) if refusal.reason == "bank_refused"), "{repeated:?}");
     assert_eq!(world.audit(&service, true).breaches, [""; 0]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_withdrawal_that_the_ledger_has_lost_pays_for_no_larger_purchase() {
+    let world = World::new(1);
+    let service = world.service().await;
+    let (wallet, holder) = (WALLETS[0], Actor::Person(WALLETS[0]));
+    let id = service.chart.purchase_id(service.chart.wallet(wallet), PURCHASE);
+    jangbu_vouchers::bank::Bank::take(&world, id.0, wallet, 9_000).await.expect("it answers");
+    let bought = service.purchase(holder, PURCHASE, wallet, 50_000).await;
+    assert!(matches!(bought, Err(Failure::Refused(refusal)) if refusal.reason == "bank_refused"), "{bought:?}");
+    assert_eq!(world.bank_statement().taken, 9_000, "the lost purchase may have been spent or refunded");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_purchase_below_the_minimum_is_refused_without_a_call_to_the_ledger() {
+    let world = World::new(1);
+    let service = world.service().await;
+    world.behave(Manners { kill_at: 1, ..Manners::default() });
+    let bought = world.until_killed(service.purchase(Actor::Person(7), PURCHASE, 7, 9_999)).await;
+    let Some(Err(Failure::Refused(refusal))) = bought else { panic!("{bought:?}") };
+    assert_eq!(refusal.reason, "purchase_minimum");
+}

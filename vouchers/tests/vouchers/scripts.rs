@@ -69,8 +69,8 @@ impl Script {
             }
             // capture T1 ann; cancel T1 ann: by the merchant
             "capture" => {
-                let state = self.service.capture(Actor::Merchant(SHOP), key(&mut words)?).await;
-                told(state.map(|state| state.name().into()))
+                let receipt = self.service.capture(Actor::Merchant(SHOP), key(&mut words)?).await;
+                told(receipt.map(|receipt| receipt.state.name().into()))
             }
             "cancel" => {
                 let cancelled = self.service.cancel_payment(Actor::Merchant(SHOP), key(&mut words)?).await;

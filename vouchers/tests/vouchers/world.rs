@@ -268,16 +268,16 @@ impl Ledger for World {
 }
 
 impl Bank for World {
-    async fn take(&self, id: u128, _wallet: u128, amount: u128) -> Result<bool, NoAnswer> {
-        self.ask_bank(|bank, manners| bank.take(id, amount, manners.bank_refuses)).await
+    async fn take(&self, id: u128, wallet: u128, amount: u128) -> Result<bool, NoAnswer> {
+        self.ask_bank(|bank, manners| bank.take(id, wallet, amount, manners.bank_refuses)).await
     }
 
-    async fn give_back(&self, id: u128) -> Result<(), NoAnswer> {
-        self.ask_bank(|bank, _| bank.give_back(id)).await
+    async fn give_back(&self, id: u128, wallet: u128, amount: u128) -> Result<(), NoAnswer> {
+        self.ask_bank(|bank, _| bank.give_back(id, wallet, amount)).await
     }
 
-    async fn pay_out(&self, id: u128, _wallet: u128, amount: u128) -> Result<(), NoAnswer> {
-        self.ask_bank(|bank, _| bank.pay_out(id, amount)).await
+    async fn pay_out(&self, id: u128, wallet: u128, amount: u128) -> Result<(), NoAnswer> {
+        self.ask_bank(|bank, _| bank.pay_out(id, wallet, amount)).await?.then_some(()).ok_or(NoAnswer)
     }
 }
 
