@@ -12,12 +12,7 @@ sdk=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 cd "$sdk"
 # shellcheck source=ops/prepare.sh
 . "$sdk/../ops/prepare.sh"
-command -v python3 >/dev/null || install_packages python3
-command -v openssl >/dev/null || install_packages openssl
-command -v node >/dev/null || install_packages nodejs
-command -v javac >/dev/null || install_packages default-jdk-headless
-command -v npm >/dev/null || install_packages npm
-command -v curl >/dev/null || install_packages curl
+need python3 openssl node:nodejs javac:default-jdk-headless npm curl
 python3 -c 'import ensurepip' 2>/dev/null || install_packages python3-venv
 
 programs=$(cd .. && realpath -m "${CARGO_TARGET_DIR:-$cache/target}/release")
@@ -73,7 +68,7 @@ start_cluster() {
         jangbu dev start --timeout 60s | sed -n 's/^  curl /curl -sS --fail --retry 5 /p' | sh -e >paid
         grep -q '"amount":"50000"' paid || fail "the curl lines of jangbu dev start don't pay: $(cat paid)"
         jangbu upgrade finalize --timeout 60s >/dev/null # a slow start may leave the first version, without tokens
-        jangbu token create shop --role writer --ledgers 410 --out token --timeout 60s >/dev/null
+        jangbu token create shop --role writer --ledgers 700 --out token --timeout 60s >/dev/null
         jangbu token create contract --role writer --ledgers all --out token-of-all --timeout 60s >/dev/null
     )
     export CLUSTER=$work/jangbu-dev JANGBU_CA=$work/jangbu-dev/certs/client-authority.crt JANGBU_TOKEN
@@ -90,6 +85,7 @@ test_scripts() {
     vectors/node.py --only '^(?!05|06|07|10|17|18|19)' node --conditions=browser typescript/test/vectors.js
     node typescript/test/abort.js >"$work/report" || { cat "$work/report"; exit 1; }
     python3 python/tests/fork.py
+    python3 python/tests/arguments.py
 
     say "planted bugs: the doubt is forgotten; a retry has a new id"
     planted python src/jangbu/_client.py 's/in_doubt |= failed/in_doubt = failed/' 04

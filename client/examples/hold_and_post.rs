@@ -20,7 +20,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         credit_account_id: AccountId(2),
         amount: Amount(50_000),
         timeout: 3_600, // seconds; a hold that is neither posted nor voided by then expires
-        ledger: 410,
+        ledger: 700,
         code: 1,
         flags: TransferFlags::PENDING,
         ..Transfer::default()
@@ -29,7 +29,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         id: TransferId(client.next_id()),
         pending_id: hold.id,
         amount: Amount(30_000),
-        ledger: 410, // a client that is granted some ledgers must name it
+        ledger: 700, // a client that is granted some ledgers must name it
         flags: TransferFlags::POST_PENDING_TRANSFER,
         ..Transfer::default() // accounts and code are those of the hold
     };

@@ -1,7 +1,7 @@
 // Opens two accounts and pays from one to the other.
 //
 //     jangbu dev start
-//     jangbu cert client shop --roles writer --ledgers 410 --dir jangbu-dev/certs
+//     jangbu cert client shop --roles writer --ledgers 700 --dir jangbu-dev/certs
 //     export JANGBU_CA=jangbu-dev/certs/client-authority.crt
 //     export JANGBU_CERT=jangbu-dev/certs/client-shop.crt JANGBU_KEY=jangbu-dev/certs/client-shop.key
 //     cargo run --release -p jangbu-client --example pay -- HOST:PORT…        (client ports, as in `jangbu cluster status`)
@@ -20,7 +20,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let config = ClientConfig { transport: Arc::new(tls), ..ClientConfig::default() };
     let client = Client::connect(env::args().skip(1), config)?;
 
-    let account = |id| Account { id: AccountId(id), ledger: 410, code: 1, ..Account::default() };
+    let account = |id| Account { id: AccountId(id), ledger: 700, code: 1, ..Account::default() };
     client.create_accounts(&[account(1), account(2)]).await?;
 
     let payment = Transfer {
@@ -29,7 +29,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         debit_account_id: AccountId(1),
         credit_account_id: AccountId(2),
         amount: Amount(50_000),
-        ledger: 410,
+        ledger: 700,
         code: 1,
         ..Transfer::default()
     };

@@ -19,7 +19,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         debit_account_id: AccountId(1),
         credit_account_id: AccountId(2),
         amount: Amount(50_000),
-        ledger: 410,
+        ledger: 700,
         code: 1,
         ..Transfer::default()
     };

@@ -12,7 +12,7 @@ def dev(*words):
 
 
 NODES = [node["api"] for node in dev("start")["nodes"]]
-#: Of a writer of ledger 410; for contract.py, of all ledgers.
+#: Of a writer of ledger 700; for contract.py, of all ledgers.
 SETTINGS = {"nodes": NODES, "ca": os.environ["JANGBU_CA"], "token": os.environ["JANGBU_TOKEN"]}
 
 if __name__ == "__main__":

@@ -50,8 +50,8 @@ def resolved(part):
 def seed():
     """The ids are those of the document's examples."""
     client = jangbu.Client(**cluster.SETTINGS, timeout=60)
-    client.create_accounts([jangbu.Account(id=id, ledger=410, code=1, flags=("history",)) for id in (1001, 1002)])
-    fields = {"debit_account_id": 1001, "credit_account_id": 1002, "amount": 5000, "ledger": 410, "code": 1}
+    client.create_accounts([jangbu.Account(id=id, ledger=700, code=1, flags=("history",)) for id in (1001, 1002)])
+    fields = {"debit_account_id": 1001, "credit_account_id": 1002, "amount": 5000, "ledger": 700, "code": 1}
     for more in [
         {"id": 1001, "flags": ("pending",), "timeout": 3600},
         {"id": 1002, "flags": ("post_pending_transfer",), "pending_id": 1001},

@@ -38,7 +38,7 @@ class Request:
         return f"{self.node} {self.method} {self.path}"
 
 
-TRANSFER = {"debit_account_id": "1", "credit_account_id": "2", "amount": "50000", "ledger": 410, "code": 1}
+TRANSFER = {"debit_account_id": "1", "credit_account_id": "2", "amount": "50000", "ledger": 700, "code": 1}
 
 
 def expanded(answer):

@@ -57,13 +57,13 @@ class Books:
         self.client = client
         bank, self.payer, self.payee = (client.next_id() for _ in range(3))
         for id, flags in ((bank, ()), (self.payer, ("debits_must_not_exceed_credits",)), (self.payee, ())):
-            client.create_account(jangbu.Account(id=id, ledger=410, code=1, flags=flags))
+            client.create_account(jangbu.Account(id=id, ledger=700, code=1, flags=flags))
         self.funds = self.transfer(PAYMENTS * AMOUNT, debit_account_id=bank, credit_account_id=self.payer)
         client.create_transfer(self.funds)
 
     def transfer(self, amount, **fields):
         fields = {"debit_account_id": self.payer, "credit_account_id": self.payee, **fields}
-        return jangbu.Transfer(id=self.client.next_id(), amount=amount, ledger=410, code=1, **fields)
+        return jangbu.Transfer(id=self.client.next_id(), amount=amount, ledger=700, code=1, **fields)
 
     def received(self):
         """The payee's balance, as one of the nodes knows it without a quorum."""

@@ -18,7 +18,8 @@ import time
 import urllib.error
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor, as_completed
-from urllib.parse import urlencode
+from contextlib import closing
+from urllib.parse import urlencode, urlsplit
 
 import cluster
 import jangbu
@@ -72,6 +73,12 @@ class Service:
         except (OSError, http.client.HTTPException):
             return None
 
+    def status(self, target):
+        """The HTTP status of a POST to exactly this path and query."""
+        with closing(http.client.HTTPConnection(urlsplit(self.url).netloc, timeout=30)) as connection:
+            connection.request("POST", target)
+            return connection.getresponse().status
+
     def kill(self):
         self.process.send_signal(signal.SIGKILL)
         self.process.wait()
@@ -105,6 +112,13 @@ def scripted(command, data):
         assert len(ledger.transfers) == 1, f"paid {len(ledger.transfers)} times: {list(ledger.transfers)}"
         assert until_paid(service, "A-2") == "paid"
         assert len(ledger.transfers) == 2, "another order is another payment"
+        assert until_paid(service, "%41-2") == "paid"
+        paths = ["/orders/A-3/", "/orders/", "/orders/A/3", "/other/A-3", "//", "/orders/%FF", "/orders/A%09.%0A3"]
+        targets = [f"{path}?{urlencode(ORDER)}" for path in paths]
+        targets += [f"/orders/A-3?{urlencode({**ORDER, name: 0})}" for name in ORDER]
+        for target in targets:
+            assert service.status(target) in (400, 404, 422), f"{target} must be refused"
+        assert len(ledger.transfers) == 2, "neither another spelling nor a malformed order is a payment"
     finally:
         service.kill()
 
@@ -113,7 +127,7 @@ def on_cluster(command, data):
     """The service is killed when it has answered the first of many orders."""
     with jangbu.Client(**cluster.SETTINGS, timeout=60) as client, ThreadPoolExecutor(20) as customers:
         ids = [client.next_id(), client.next_id()]
-        client.create_accounts([jangbu.Account(id=id, ledger=410, code=1) for id in ids])
+        client.create_accounts([jangbu.Account(id=id, ledger=700, code=1) for id in ids])
         ORDER.update({"from": str(ids[0]), "to": str(ids[1])})
         numbers = [f"B-{number}" for number in range(40)]
         service = Service(command, data, cluster.NODES)

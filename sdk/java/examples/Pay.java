@@ -19,8 +19,8 @@ class Pay {
         try (Client client = settings.token(System.getenv("JANGBU_TOKEN")).build()) {
             BigInteger payer = BigInteger.ONE;
             BigInteger payee = BigInteger.TWO;
-            client.createAccount(Account.builder(payer).ledger(410).code(1).build());
-            client.createAccount(Account.builder(payee).ledger(410).code(1).build());
+            client.createAccount(Account.builder(payer).ledger(700).code(1).build());
+            client.createAccount(Account.builder(payee).ledger(700).code(1).build());
 
             // Store the id with your order before you pay: whatever happens then, a retry with it never moves money
             // twice.
@@ -29,7 +29,7 @@ class Pay {
                     .debitAccountId(payer)
                     .creditAccountId(payee)
                     .amount(50_000)
-                    .ledger(410)
+                    .ledger(700)
                     .code(1)
                     .build()));
         }

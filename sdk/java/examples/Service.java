@@ -18,6 +18,8 @@ import java.util.Map;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.Executors;
 import java.util.concurrent.TimeUnit;
+import java.util.regex.Matcher;
+import java.util.regex.Pattern;
 import java.util.stream.Collectors;
 
 /**
@@ -101,7 +103,7 @@ class Service {
                     .debitAccountId(order.from)
                     .creditAccountId(order.to)
                     .amount(order.amount)
-                    .ledger(410)
+                    .ledger(700)
                     .code(1)
                     .build());
             return orders.store(order.with("paid")).state;
@@ -133,17 +135,18 @@ class Service {
 
     void handle(HttpExchange exchange) throws IOException {
         int status = 400;
-        String reply = "POST from, to and amount as whole numbers below 2^128";
+        String reply = "POST /orders/NUMBER with from, to and amount as whole numbers from 1 to 2^128 - 1";
         // Checked before it is stored: an order that can't be paid would stay open for ever.
         Map<String, BigInteger> query = Arrays.stream(String.valueOf(exchange.getRequestURI().getQuery()).split("&"))
                 .filter(pair -> pair.matches("(from|to|amount)=\\d+"))
                 .map(pair -> pair.split("="))
                 .collect(Collectors.toMap(pair -> pair[0], pair -> new BigInteger(pair[1])));
-        boolean isValid = query.size() == 3 && query.values().stream().allMatch(number -> number.bitLength() <= 128);
-        if (exchange.getRequestMethod().equals("POST") && isValid) {
-            String path = exchange.getRequestURI().getRawPath();
-            String number = path.substring(path.lastIndexOf('/') + 1);
-            reply = pay(number, query.get("from"), query.get("to"), query.get("amount"));
+        boolean isValid = query.size() == 3
+                && query.values().stream().allMatch(number -> number.signum() > 0 && number.bitLength() <= 128);
+        // The path is decoded, and a tab or a line break in it would forge a line of the journal.
+        Matcher path = Pattern.compile("/orders/([\\w-]+)").matcher(exchange.getRequestURI().getPath());
+        if (exchange.getRequestMethod().equals("POST") && path.matches() && isValid) {
+            reply = pay(path.group(1), query.get("from"), query.get("to"), query.get("amount"));
             // 202: "we are on it, ask again", and never "it failed".
             status = reply.equals("paid") ? 200 : reply.equals("open") ? 202 : 409;
         }

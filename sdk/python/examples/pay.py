@@ -7,9 +7,9 @@ import jangbu
 
 with jangbu.Client(sys.argv[1:], ca=os.getenv("JANGBU_CA"), token=os.getenv("JANGBU_TOKEN")) as client:
     for id in (1, 2):
-        client.create_account(jangbu.Account(id=id, ledger=410, code=1))
+        client.create_account(jangbu.Account(id=id, ledger=700, code=1))
     # Store the id with your order before you pay: whatever happens then, a retry with it never moves money twice.
     payment = jangbu.Transfer(
-        id=client.next_id(), debit_account_id=1, credit_account_id=2, amount=50_000, ledger=410, code=1
+        id=client.next_id(), debit_account_id=1, credit_account_id=2, amount=50_000, ledger=700, code=1
     )
     print(client.create_transfer(payment))

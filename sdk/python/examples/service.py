@@ -21,7 +21,7 @@ from contextlib import closing
 from typing import Annotated
 
 import uvicorn
-from fastapi import FastAPI, Query
+from fastapi import FastAPI, Path, Query
 from fastapi.responses import PlainTextResponse
 
 import jangbu
@@ -63,7 +63,7 @@ class Orders:
             debit_account_id=int(payer),
             credit_account_id=int(payee),
             amount=int(amount),
-            ledger=410,
+            ledger=700,
             code=1,
         )
         try:
@@ -89,13 +89,13 @@ class Orders:
 
 
 def application(orders):
-    app = FastAPI()
+    app = FastAPI(redirect_slashes=False)
 
     # Not `async`: the client blocks, so FastAPI must run this in a thread. The numbers are checked before they are
     # stored: an order that can't be sent would stay open for ever.
     @app.post("/orders/{number}")
     def pay(
-        number: str,
+        number: Annotated[str, Path(pattern="^[A-Za-z0-9_-]+$")],
         payer: Annotated[int, Query(alias="from", gt=0, lt=2**128)],
         payee: Annotated[int, Query(alias="to", gt=0, lt=2**128)],
         amount: Annotated[int, Query(gt=0, lt=2**128)],

@@ -13,7 +13,7 @@ import jangbu  # noqa: E402
 from node import Node  # noqa: E402
 
 node = Node(0, lambda request: "created")
-payment = jangbu.Transfer(id=7, debit_account_id=1, credit_account_id=2, amount=5, ledger=410, code=1)
+payment = jangbu.Transfer(id=7, debit_account_id=1, credit_account_id=2, amount=5, ledger=700, code=1)
 with jangbu.Client([f"http://{node.address}"]) as client:
     client.create_transfer(payment)
     client.create_transfer(payment)

@@ -12,6 +12,7 @@
 
 import { existsSync, fdatasyncSync, openSync, readFileSync, writeSync } from "node:fs";
 import { createServer } from "node:http";
+import { unescape } from "node:querystring";
 
 import { Client, JangbuError, Refused } from "jangbu";
 
@@ -57,7 +58,7 @@ async function settle(order) {
     debitAccountId: BigInt(order.from),
     creditAccountId: BigInt(order.to),
     amount: BigInt(order.amount),
-    ledger: 410,
+    ledger: 700,
     code: 1,
   };
   try {
@@ -86,15 +87,17 @@ async function settleOpen() {
 }
 
 createServer(async (request, response) => {
-  const url = new URL(request.url ?? "", "http://localhost");
-  const { from = "", to = "", amount = "" } = Object.fromEntries(url.searchParams);
+  // Neither `new URL` nor `decodeURIComponent`: they throw on what a caller may send.
+  const [, target = "", query] = /^([^?]*)(.*)$/.exec(request.url ?? "") ?? [];
+  const [, number] = /^\/orders\/([\w-]+)$/.exec(unescape(target)) ?? [];
+  const { from = "", to = "", amount = "" } = Object.fromEntries(new URLSearchParams(query));
   // Checked before it is stored: an order that can't be paid would stay open for ever.
-  const isNumber = (text) => /^\d+$/.test(text) && BigInt(text) < 2n ** 128n;
-  if (request.method !== "POST" || ![from, to, amount].every(isNumber)) {
-    response.writeHead(400).end("POST from, to and amount as whole numbers below 2^128");
+  const isNumber = (text) => /^\d+$/.test(text) && BigInt(text) > 0n && BigInt(text) < 2n ** 128n;
+  if (request.method !== "POST" || !number || ![from, to, amount].every(isNumber)) {
+    response.writeHead(400).end("POST /orders/NUMBER with from, to and amount as whole numbers from 1 to 2^128 - 1");
     return;
   }
-  const state = await pay(url.pathname.split("/").at(-1), { from, to, amount });
+  const state = await pay(number, { from, to, amount });
   // 202: "we are on it, ask again", and never "it failed".
   response.writeHead({ paid: 200, open: 202 }[state] ?? 409).end(state);
 }).listen(Number(port), "127.0.0.1");

@@ -15,7 +15,7 @@ import { Connections } from "#platform";
 
 import { AT_LIMIT, InvalidRequest, NotAllowed, OutcomeUnknown, Overloaded, Refused, Unavailable } from "./errors.js";
 import { IdGenerator } from "./ids.js";
-import { fromJson, refuseUnknown, toField, toJson } from "./records.js";
+import { fromJson, refuseUnknown, toDecimal, toJson } from "./records.js";
 
 // The most attempts of a call that reach a node: one for each of a small cluster.
 const ATTEMPTS_MAX = 3;
@@ -56,6 +56,7 @@ export class Client {
     for (const [name, limit] of Object.entries({ timeoutMs, attemptTimeoutMs })) {
       if (!(Number.isFinite(limit) && limit > 0)) throw new InvalidRequest(name, "must be a number above 0");
     }
+    if (!/^[\w.]+$/.test(read)) throw new InvalidRequest("read", "must be linearizable, local, or such as 500ms");
     this.#settings = { timeoutMs, attemptTimeoutMs, read };
     const token = tokenText?.trim(); // its file ends with a newline
     if (token && /[^!-~]/.test(token)) throw new InvalidRequest("token", "has characters that no token has");
@@ -143,8 +144,8 @@ export class Client {
     return this.#lookup("transfers", ids, options);
   }
 
-  accountTransfers(id, filter, options) {
-    return this.#list(`/v1/accounts/${id}/transfers`, "transfers", filter, options);
+  async *accountTransfers(id, filter, options) {
+    yield* this.#list(`/v1/accounts/${toDecimal("id", id)}/transfers`, "transfers", filter, options);
   }
 
   queryAccounts(filter, options) {
@@ -156,12 +157,13 @@ export class Client {
   }
 
   async *events(after = 0n, { waitMs = 10_000, signal } = {}) {
+    if (!(Number.isInteger(waitMs) && waitMs >= 0)) throw new InvalidRequest("waitMs", "must be a whole number");
     const parse = (page) => {
       if (!(page.nextAfter >= after)) throw new TypeError("the cursor went back");
       return { events: page.events.map(withId("transfer")), nextAfter: page.nextAfter };
     };
     while (true) {
-      const path = `/v1/events?after=${after}&wait=${waitMs}ms&read=${this.#settings.read}`;
+      const path = `/v1/events?after=${toDecimal("after", after)}&wait=${waitMs}ms&read=${this.#settings.read}`;
       const page = await this.#call("GET", path, parse, { waitMs, signal });
       yield page;
       after = page.nextAfter;
@@ -170,16 +172,17 @@ export class Client {
 
   async #get(name, id, options) {
     const parse = (body) => ({ ...withId(name)(body)[name], ...(body.pending && { pending: body.pending }) });
+    const path = `/v1/${name}s/${toDecimal("id", id)}?read=${this.#settings.read}`;
     try {
-      return await this.#call("GET", `/v1/${name}s/${id}?read=${this.#settings.read}`, parse, options);
+      return await this.#call("GET", path, parse, options);
     } catch (error) {
       if (error instanceof Absent) return undefined;
       throw error;
     }
   }
 
-  #lookup(name, ids, options) {
-    const body = { ids: ids.map(String) };
+  async #lookup(name, ids, options) {
+    const body = { ids: ids.map((id) => toDecimal("ids", id)) };
     const parse = (answer) => answer[name].map(withId());
     return this.#call("POST", `/v1/${name}/lookup?read=${this.#settings.read}`, parse, { ...options, body });
   }

@@ -175,7 +175,7 @@ export class InvalidRequest extends JangbuError {
   readonly field: string;
 }
 
-/** The credentials don't allow the call, and nothing was done. `reason` is one of docs/security.md. */
+/** The credentials or a limit of the cluster don't allow the call, and nothing was done. `reason` is one of docs/security.md. */
 export class NotAllowed extends JangbuError {
   readonly reason: string;
 }

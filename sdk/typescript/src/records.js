@@ -53,11 +53,13 @@ function keysOf(record) {
   return new Set([...Object.keys(record), ...keys]);
 }
 
-export function toField([name, value]) {
-  if (!WIDE.has(name)) return [name, value];
+const toField = ([name, value]) => [name, WIDE.has(name) ? toDecimal(name, value) : value];
+
+/** A value of 64 or 128 bits, for a body or a URL. */
+export function toDecimal(name, value) {
   // A number may have been rounded already.
   if (typeof value !== "bigint") throw new InvalidRequest(name, `must be a bigint such as 5n, and is ${value}`);
-  return [name, value.toString()];
+  return value.toString();
 }
 
 /** An answer. Fields that this version doesn't know stay as they are. */

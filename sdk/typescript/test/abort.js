@@ -13,7 +13,7 @@ test("an aborted write that was sent is in doubt; anything else ends with the si
   await new Promise((resolve) => silent.on("listening", resolve));
   const client = new Client(`http://127.0.0.1:${silent.address().port}`);
   t.after(() => (client.close(), silent.close()));
-  const transfer = { id: 7n, debitAccountId: 1n, creditAccountId: 2n, amount: 5n, ledger: 410, code: 1 };
+  const transfer = { id: 7n, debitAccountId: 1n, creditAccountId: 2n, amount: 5n, ledger: 700, code: 1 };
 
   abort = new AbortController();
   await assert.rejects(client.createTransfer(transfer, { signal: abort.signal }), (error) => {
@@ -38,7 +38,7 @@ test("a time limit that is no number would never end a call", () => {
 
 test("nothing of a request is dropped: a hold must not become a payment", async () => {
   const client = new Client("127.0.0.1:1", { timeoutMs: 50 });
-  const transfer = { id: 7n, debitAccountId: 1n, creditAccountId: 2n, amount: 5n, ledger: 410, code: 1 };
+  const transfer = { id: 7n, debitAccountId: 1n, creditAccountId: 2n, amount: 5n, ledger: 700, code: 1 };
   const refused = (field, ...call) => assert.rejects(client.createTransfer(...call), { name: "InvalidRequest", field });
   await refused("pending", { ...transfer, pending: true });
   await refused("pending", transfer, { pending: true });
@@ -51,4 +51,18 @@ test("nothing of a request is dropped: a hold must not become a payment", async 
   }
   assert.deepEqual(toJson(Object.assign(new Hold(), transfer)).flags, ["pending"]);
   assert.throws(() => new Client("127.0.0.1:1", { timeout: 5 }), { name: "InvalidRequest", field: "timeout" });
+});
+
+test("a read checks its arguments as a write does", async () => {
+  const client = new Client("127.0.0.1:1", { timeoutMs: 50 });
+  const refused = (field, call) => assert.rejects(call, { name: "InvalidRequest", field });
+  for (const id of [2 ** 53, "1/../3"]) {
+    await refused("id", client.getAccount(id));
+    await refused("id", client.getTransfer(id));
+    await refused("id", client.accountTransfers(id).next());
+    await refused("ids", client.lookupAccounts([id]));
+    await refused("after", client.events(id).next());
+  }
+  await refused("waitMs", client.events(0n, { waitMs: "1ms#" }).next());
+  assert.throws(() => new Client("127.0.0.1:1", { read: "local#" }), { name: "InvalidRequest", field: "read" });
 });

@@ -17,6 +17,7 @@ from __future__ import annotations
 import http.client
 import json
 import random
+import re
 import ssl
 import time
 from collections.abc import Iterator, Mapping, Sequence
@@ -27,7 +28,7 @@ from urllib.parse import urlencode
 from ._errors import AT_LIMIT, InvalidRequest, NotAllowed, OutcomeUnknown, Overloaded, Refused, Unavailable
 from ._ids import IdGenerator
 from ._node import Node, NotSent
-from ._records import Account, Created, Events, Transfer
+from ._records import Account, Created, Events, Transfer, checked_int
 
 T = TypeVar("T")
 R = TypeVar("R", Account, Transfer)
@@ -101,6 +102,8 @@ class Client:
         self._headers = {"Accept": "application/json", "Content-Type": "application/json"}
         if token:
             self._headers["Authorization"] = f"Bearer {token}"
+        if not re.fullmatch(r"[\w.]+", read, re.ASCII):
+            raise InvalidRequest("read", "must be linearizable, local, or such as 500ms")
         self._timeout, self._attempt_timeout, self._read = timeout, attempt_timeout, read
         self._ids = IdGenerator()
 
@@ -193,7 +196,7 @@ class Client:
         """An account's statement: its transfers, each with `balance_after`. Filters: `since`, `until` (nanoseconds
         since 1970), `reversed`.
         """
-        return self._list(f"/v1/accounts/{id}/transfers", "transfers", Transfer, limit, filters)
+        return self._list(f"/v1/accounts/{checked_int('id', id)}/transfers", "transfers", Transfer, limit, filters)
 
     def query_accounts(self, *, limit: int | None = None, **filters: Filter) -> Iterator[Account]:
         """Accounts by `ledger`, `code`, `user_data_128`, `_64`, `_32`, `since`, `until`; `reversed`: the newest
@@ -220,7 +223,7 @@ class Client:
             return events
 
         while True:
-            path = f"/v1/events?after={after}&wait={_milliseconds(wait)}&read={self._read}"
+            path = f"/v1/events?after={checked_int('after', after)}&wait={_milliseconds(wait)}&read={self._read}"
             page = self._call("GET", path, parse, wait=wait)
             yield page
             after = page.next_after
@@ -231,7 +234,7 @@ class Client:
             return record.from_json({**body[name], **fate})
 
         try:
-            return self._call("GET", f"/v1/{name}s/{id}?read={self._read}", parse)
+            return self._call("GET", f"/v1/{name}s/{checked_int('id', id)}?read={self._read}", parse)
         except _Absent:
             return None
 
@@ -239,14 +242,18 @@ class Client:
         def parse(body: Mapping[str, Any]) -> list[R]:
             return [record.from_json(each) for each in body[name]]
 
-        return self._call("POST", f"/v1/{name}/lookup?read={self._read}", parse, {"ids": [str(id) for id in ids]})
+        request = {"ids": [str(checked_int("ids", id)) for id in ids]}
+        return self._call("POST", f"/v1/{name}/lookup?read={self._read}", parse, request)
 
     def _list(
         self, path: str, name: str, record: type[R], limit: int | None, filters: dict[str, Filter]
     ) -> Iterator[R]:
-        query: dict[str, Any] = {key: str(value).lower() for key, value in filters.items()}
+        query: dict[str, Any] = {
+            key: str(value).lower() if isinstance(value, bool) else checked_int(key, value)
+            for key, value in filters.items()
+        }
         if limit is not None:
-            query["limit"] = min(limit, _PAGE_MAX)
+            query["limit"] = min(checked_int("limit", limit), _PAGE_MAX)
 
         def parse(body: Mapping[str, Any]) -> Mapping[str, Any]:
             if body.get("next") and not body["next"].startswith(f"{path}?"):

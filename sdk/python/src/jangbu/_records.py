@@ -29,10 +29,9 @@ class _Record:
                 raise InvalidRequest(field.name, f"is set by the ledger, not in a request{advice}")
             if field.name == "flags":
                 body["flags"] = value if isinstance(value, str) else list(value)
-            elif type(value) is not int:  # 0.1 + 0.2 is no amount, and neither is True
-                raise InvalidRequest(field.name, f"must be an int, and is {value!r}")
             else:
-                body[field.name] = value if field.name in self._NARROW else str(value)
+                number = checked_int(field.name, value)
+                body[field.name] = number if field.name in self._NARROW else str(number)
         return body
 
     @classmethod
@@ -40,6 +39,13 @@ class _Record:
         """The record in an answer. Fields that this version doesn't know are ignored."""
         names = [field.name for field in fields(cls) if field.name in body]  # type: ignore[arg-type]
         return cls(**{name: _value(name, body[name]) for name in names})
+
+
+def checked_int(name: str, value: object) -> int:
+    """A number for a body or a URL."""
+    if type(value) is not int:  # 0.1 + 0.2 is no amount, and neither is True
+        raise InvalidRequest(name, f"must be an int, and is {value!r}")
+    return value
 
 
 def _value(name: str, value: Any) -> Any:

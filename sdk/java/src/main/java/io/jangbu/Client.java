@@ -156,6 +156,9 @@ public final class Client implements AutoCloseable {
          * {@code 500ms}.
          */
         public Builder read(String consistency) {
+            if (!consistency.matches("[\\w.]+")) {
+                throw new InvalidRequest("read", "must be linearizable, local, or such as 500ms");
+            }
             read = consistency;
             return this;
         }
@@ -342,7 +345,7 @@ public final class Client implements AutoCloseable {
         }
         query.put("read", settings.read);
         String first = query.entrySet().stream()
-                .map(entry -> entry.getKey() + "=" + URLEncoder.encode("" + entry.getValue(), StandardCharsets.UTF_8))
+                .map(entry -> encoded(entry.getKey()) + "=" + encoded(entry.getValue()))
                 .collect(Collectors.joining("&", path + "?", ""));
         Function<String, Page<R>> fetch = url -> read(url, null, answer -> {
             String next = (String) answer.get("next");
@@ -353,6 +356,10 @@ public final class Client implements AutoCloseable {
                         fetch.apply(first), Objects::nonNull, page -> page.path == null ? null : fetch.apply(page.path))
                 .flatMap(page -> page.records.stream());
         return filter.get("limit") instanceof Number limit ? records.limit(limit.longValue()) : records;
+    }
+
+    private static String encoded(Object value) {
+        return URLEncoder.encode("" + value, StandardCharsets.UTF_8);
     }
 
     private static <R extends Record> List<R> list(Map<String, Object> answer, String name, Class<R> type) {

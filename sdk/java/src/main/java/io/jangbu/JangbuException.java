@@ -33,7 +33,7 @@ public abstract sealed class JangbuException extends RuntimeException {
         }
     }
 
-    /** The credentials don't allow the call, and nothing was done. */
+    /** The credentials or a limit of the cluster don't allow the call, and nothing was done. */
     public static final class NotAllowed extends JangbuException {
         private final String reason;
 
