@@ -17,6 +17,6 @@ pub fn import_csv(bytes: &[u8]) {
     assert!(plan.refused.iter().all(|row| !row.reason.is_empty()), "each refused row has a reason");
     if plan.refused.is_empty() {
         assert!(plan.transfers.len() as u64 >= plan.rows_count, "no row is lost");
-        let _ = (plan.control_totals(), plan.sums(), plan.end_balances_that_differ(|_| 0));
+        let _ = (plan.control_totals(), plan.sums().map(|sums| plan.end_balances_that_differ(&sums)));
     }
 }

@@ -21,8 +21,8 @@ use crate::{
 pub enum Command {
     /// Create an account. Repeated with the same attributes, it succeeds and changes nothing.
     #[command(after_help = "Examples:
-  jangbu account create --ledger 410 --code 1
-  jangbu account create --id 1001 --ledger 410 --code 1 --debits-must-not-exceed-credits --history")]
+  jangbu account create --ledger 700 --code 1
+  jangbu account create --id 1001 --ledger 700 --code 1 --debits-must-not-exceed-credits --history")]
     Create(CreateArgs),
     /// Show accounts by id, with their balances.
     #[command(after_help = "Examples:\n  jangbu account show 1001 1002\n  jangbu account show 1001 --read local")]
@@ -39,7 +39,7 @@ pub enum Command {
   jangbu account history 1001 --balances      for accounts with the flag `history`")]
     History(HistoryArgs),
     /// List accounts by their attributes, in order of creation.
-    #[command(after_help = "Example:\n  jangbu account list --ledger 410 --limit 20")]
+    #[command(after_help = "Example:\n  jangbu account list --ledger 700 --limit 20")]
     List(ListArgs),
 }
 

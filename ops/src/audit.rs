@@ -128,7 +128,7 @@ impl Command {
 }
 
 async fn list(global: &Global, from: Option<u64>, last: u64) -> Result<(), Failure> {
-    let (operator, _) = nodes::any(global).await?;
+    let operator = nodes::reachable(global).await?;
     let is_part = from.is_none();
     let from = match from {
         Some(from) => from,

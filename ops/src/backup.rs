@@ -50,8 +50,8 @@ A place belongs to one cluster. S3: AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AW
     /// Read a whole backup, and report what is missing or damaged.
     #[command(
         after_help = "Exit code 3: something is missing or damaged. `jangbu backup drill` proves more: it restores the newest backup and starts a
-node with it. With --endpoints, both also compare the end of the backup with what the cluster has recorded of this place: without, a
-backup whose newest objects were deleted looks complete."
+node with it. Both also compare the end of the backup with what the cluster has recorded of this place, and fail
+if there is no record. Without a cluster (--endpoints ''), a backup whose newest objects were deleted looks complete."
     )]
     Verify(PlaceArguments),
     /// Remove old full backups, and everything that only they need.

@@ -45,17 +45,28 @@ impl Global {
         }
     }
 
-    /// The credentials that were named, or those in ./jangbu-dev if all endpoints belong to that cluster.
+    /// Whether there is a cluster to ask, for commands that also work without one. `--endpoints ''` says that there is none.
+    pub fn has_cluster(&self) -> Result<bool, Failure> {
+        match self.endpoints.is_empty() {
+            true => Ok(local_cluster()?.is_some()),
+            false => Ok(self.endpoints.iter().any(|address| !address.trim().is_empty())),
+        }
+    }
+
+    /// The credentials that were named. If all endpoints belong to the cluster in ./jangbu-dev, the defaults are those of that cluster.
     pub fn credentials(&self) -> Result<Credentials, Failure> {
-        if !self.credentials.are_none() {
+        if self.credentials.ca.is_some() {
             return Ok(self.credentials.clone());
         }
         let endpoints = self.endpoints()?;
         match local_cluster()? {
             Some(cluster) if endpoints.iter().all(|endpoint| cluster.client_addresses().contains(endpoint)) => {
-                Ok(cluster.credentials())
+                match self.credentials.are_none() {
+                    true => Ok(cluster.credentials()),
+                    false => Ok(Credentials { ca: cluster.credentials().ca, ..self.credentials.clone() }),
+                }
             }
-            _ => Ok(Credentials::default()),
+            _ => Ok(self.credentials.clone()),
         }
     }
 
@@ -104,7 +115,8 @@ pub fn failure(error: ClientError) -> Failure {
             .advise("it may have been done: repeat it with the same ids, which is always safe"),
         ClientError::NotAllowed { reason, .. } if is_denial(&reason) => credentials::denied(message),
         ClientError::NotAllowed { reason, .. } if reason == jangbu_client::reason::QUOTA_EXCEEDED => {
-            Failure::new(Kind::Conflict, message).advise("see `jangbu quota show`; raise the quota, and repeat this")
+            Failure::new(Kind::Conflict, message)
+                .advise("an operator can see the quota (jangbu quota show) and raise it; then repeat this")
         }
         ClientError::NotAllowed { .. } => Failure::new(Kind::Conflict, message),
         ClientError::InvalidReply(_) => Failure::general(message)

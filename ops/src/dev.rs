@@ -231,11 +231,12 @@ struct Killed {
 
 fn started_text(started: &Started) -> String {
     let rows = started.nodes.iter().map(|node| {
-        [node.id.to_string(), node.data_center.clone(), node.client.clone(), format!("http://{}/metrics", node.http)]
+        let (api, metrics) = (node.api.clone().unwrap_or_else(|| "-".into()), format!("http://{}/metrics", node.http));
+        [node.id.to_string(), node.data_center.clone(), node.client.clone(), api, metrics]
     });
     format!(
         "{}\n\nready after {} ms; `jangbu` finds the cluster in this folder; elsewhere, set:\n  export JANGBU_ENDPOINTS={}",
-        output::table(&["node", "data centre", "endpoint", "metrics"], rows),
+        output::table(&["node", "data centre", "endpoint (gRPC)", "HTTP API", "metrics"], rows),
         started.ready_after_ms,
         output::shell_word(started.endpoints.join(",")),
     ) + &started.exports
@@ -262,9 +263,9 @@ fn curl(cluster: &LocalCluster) -> String {
         |(name, file): (&str, Option<PathBuf>)| Some(format!(" {name} {}", output::shell_word(file?.display())));
     let options: String = named.into_iter().filter_map(option).collect();
     let curl = format!("curl{options} -H 'content-type: application/json'");
-    let account = |id| format!(r#"{{"id": "{id}", "ledger": 410, "code": 1}}"#);
+    let account = |id| format!(r#"{{"id": "{id}", "ledger": 700, "code": 1}}"#);
     let accounts = format!(r#"{{"accounts": [{}, {}]}}"#, account(1), account(2));
-    let payment = r#"{"debit_account_id": "1", "credit_account_id": "2", "amount": "50000", "ledger": 410, "code": 1}"#;
+    let payment = r#"{"debit_account_id": "1", "credit_account_id": "2", "amount": "50000", "ledger": 700, "code": 1}"#;
     let id = jangbu_client::id();
     format!(
         "\n\nover HTTP, open two accounts and pay (docs/http.md):\n  {curl} {scheme}://{api}/v1/accounts -d '{accounts}'\n  \

@@ -45,7 +45,7 @@ from and go to account 9000:
   2026-12-02;Coffee;4.50;;2,508.00
 is loaded by
   jangbu import statement.csv --format csv --scale 2 --amounts 1,234.56 \\
-    --set debit_account_id=41 --set credit_account_id=9000 --set ledger=410 --set code=1 \\
+    --set debit_account_id=41 --set credit_account_id=9000 --set ledger=700 --set code=1 \\
     --map amount=Out --map reverse_amount=In \\
     --id-from debit_account_id --id-from Date --id-from Balance
 Where one column has both directions, with a minus for what was paid out:

@@ -286,7 +286,7 @@ async fn create_accounts(arguments: &Arguments, client: &Client, timeout: Durati
             |status: &CreateAccountStatus| matches!(status, CreateAccountStatus::Created | CreateAccountStatus::Exists);
         if let Some(status) = created.results.iter().map(|result| result.status).find(|status| !is_there(status)) {
             return Err(Failure::new(Kind::Conflict, format!("the accounts can't be created: {}", status.name()))
-                .advise("use another --ledger, or check its quota: jangbu quota show"));
+                .advise("use another --ledger, or ask an operator to check its quota (jangbu quota show)"));
         }
     }
     Ok(())

@@ -47,6 +47,21 @@ pub async fn any(global: &Global) -> Result<(Operator, StatusReply), Failure> {
     Err(last)
 }
 
+/// As [`any`], or else a node that denies the caller its status: the error of the next call then names that call and its roles.
+pub async fn reachable(global: &Global) -> Result<Operator, Failure> {
+    let endpoints = global.endpoints()?;
+    let (mut last, mut denying) = (no_answer(endpoints.iter().map(String::as_str)), None);
+    for endpoint in endpoints {
+        let operator = global.operator(&endpoint)?;
+        match operator.status().await {
+            Ok(_) => return Ok(operator),
+            Err(failure) if failure.kind == Kind::Denied => denying = Some(operator),
+            Err(failure) => last = failure,
+        }
+    }
+    denying.ok_or(last)
+}
+
 /// The leader: only it changes membership and leadership.
 pub async fn leader(global: &Global) -> Result<(Operator, StatusReply), Failure> {
     let (operator, status) = any(global).await?;

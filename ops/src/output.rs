@@ -2,6 +2,7 @@
 //!
 //! Invariants
 //! * When the reader closes the pipe (`| head`), the command ends without an error.
+//! * Control characters are escaped, as text from a node, a file or a backup may be hostile. A row of a table is one line.
 
 use std::io::{self, Write as _};
 
@@ -9,7 +10,7 @@ use clap::ValueEnum;
 use comfy_table::{ContentArrangement, Table, presets};
 use serde::Serialize;
 
-use crate::error::Failure;
+use crate::{error::Failure, text::printable};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum Output {
@@ -36,7 +37,7 @@ pub fn json_line<T: Serialize>(value: &T) -> Result<(), Failure> {
 /// Writes a line to standard output.
 pub fn line(text: &str) -> Result<(), Failure> {
     let mut stdout = io::stdout().lock();
-    match writeln!(stdout, "{text}").and_then(|()| stdout.flush()) {
+    match writeln!(stdout, "{}", printable(text)).and_then(|()| stdout.flush()) {
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => std::process::exit(0),
         other => Ok(other?),
     }
@@ -53,7 +54,7 @@ pub fn note_more(output: Output, what: &str, arguments: &str) {
 
 /// Writes a line to standard error, beside the result.
 pub fn note(text: impl AsRef<str>) {
-    let _ = writeln!(io::stderr().lock(), "{}", text.as_ref()); // there is no other place to report it
+    let _ = writeln!(io::stderr().lock(), "{}", printable(text.as_ref())); // there is no other place to report it
 }
 
 /// Quotes a word of a printed command as a shell needs it, if it does: paths may have spaces.
@@ -75,7 +76,7 @@ where
     table.load_style(presets::NOTHING).set_content_arrangement(ContentArrangement::Disabled);
     table.set_header(heading.iter().map(|name| name.to_uppercase()));
     for row in rows {
-        table.add_row(row);
+        table.add_row(row.into_iter().map(|text| cell(&text)));
     }
     trimmed(&table)
 }
@@ -85,9 +86,13 @@ pub fn pairs<'a>(rows: impl IntoIterator<Item = (&'a str, String)>) -> String {
     let mut table = Table::new();
     table.load_style(presets::NOTHING).set_content_arrangement(ContentArrangement::Disabled);
     for (name, value) in rows {
-        table.add_row([name.to_string(), value]);
+        table.add_row([cell(name), cell(&value)]);
     }
     trimmed(&table)
+}
+
+fn cell(text: &str) -> String {
+    printable(text).replace('\n', "\\n").replace('\t', "\\t")
 }
 
 fn trimmed(table: &Table) -> String {
@@ -101,6 +106,16 @@ fn trimmed(table: &Table) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_cell_controls_no_terminal_and_adds_no_row() {
+        let hostile = "장부\u{1b}[2J\u{9b}\u{202e}\r\n2";
+        let escaped = r"장부\u001b[2J\u009b\u202e\u000d\n2";
+        assert_eq!(table(&["who"], [[hostile.to_owned()]]), format!("WHO\n{escaped}"));
+        assert!(pairs([("who", hostile.to_owned())]).ends_with(escaped));
+        let json = printable(&serde_json::to_string(hostile).unwrap());
+        assert_eq!(serde_json::from_str::<String>(&json).unwrap(), hostile);
+    }
 
     #[test]
     fn a_printed_word_is_read_by_a_shell_as_it_was() {

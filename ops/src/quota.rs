@@ -107,7 +107,7 @@ impl Row {
 
 impl Command {
     pub async fn run(self, global: &Global) -> Result<(), Failure> {
-        let (operator, _) = nodes::any(global).await?;
+        let operator = nodes::reachable(global).await?;
         match self {
             Command::Show { ledger } => {
                 let rows = rows(&operator.list_quotas().await?.quotas, ledger);

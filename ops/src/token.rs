@@ -197,7 +197,7 @@ impl Command {
             Command::Create(options) => create(global, options).await,
             Command::List => list(global).await,
             Command::Revoke { name } => {
-                let (operator, _) = nodes::any(global).await?;
+                let operator = nodes::reachable(global).await?;
                 operator.revoke_token(name.clone()).await?;
                 output::note(format!(
                     "token {name} is revoked: each node refuses it as soon as it has applied the change"
@@ -209,7 +209,7 @@ impl Command {
 }
 
 async fn create(global: &Global, options: Create) -> Result<(), Failure> {
-    let (operator, _) = nodes::any(global).await?;
+    let operator = nodes::reachable(global).await?;
     let made =
         BearerToken::new(&options.name, rand::random()).map_err(|malformed| Failure::usage(malformed.to_string()))?;
     let expires_at = options.expires.at(now_ns())?;
@@ -273,7 +273,7 @@ fn write_new(path: &Path, token: &str) -> Result<(), Failure> {
 }
 
 async fn list(global: &Global) -> Result<(), Failure> {
-    let (operator, _) = nodes::any(global).await?;
+    let operator = nodes::reachable(global).await?;
     let now = now_ns();
     let tokens: Vec<Token> =
         operator.list_tokens().await?.tokens.into_iter().map(|token| Token::new(token, now)).collect();

@@ -20,9 +20,9 @@ use crate::{
 pub enum Command {
     /// Transfer an amount from one account to another, or reserve it with --pending.
     #[command(after_help = "Examples:
-  jangbu transfer create --from 1001 --to 1002 --amount 5000 --ledger 410 --code 1
-  jangbu transfer create --id 77 --from 1001 --to 1002 --amount 5000 --ledger 410 --code 1
-  jangbu transfer create --from 1001 --to 1002 --amount 5000 --ledger 410 --code 1 --pending --expires-after 60
+  jangbu transfer create --from 1001 --to 1002 --amount 5000 --ledger 700 --code 1
+  jangbu transfer create --id 77 --from 1001 --to 1002 --amount 5000 --ledger 700 --code 1
+  jangbu transfer create --from 1001 --to 1002 --amount 5000 --ledger 700 --code 1 --pending --expires-after 60
 Repeated with the same --id, it transfers the amount only once.")]
     Create(CreateArgs),
     /// Show transfers by id.
@@ -39,7 +39,7 @@ Repeated with the same --id, it transfers the amount only once.")]
     /// Void a pending transfer, which releases its amount.
     Void(VoidArgs),
     /// List transfers by their attributes, in order of creation.
-    #[command(after_help = "Example:\n  jangbu transfer list --ledger 410 --reversed --limit 10")]
+    #[command(after_help = "Example:\n  jangbu transfer list --ledger 700 --reversed --limit 10")]
     List(ListArgs),
 }
 

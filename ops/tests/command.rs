@@ -149,6 +149,17 @@ fn an_import_names_the_flag_or_the_command_that_decides() {
 }
 
 #[test]
+fn control_characters_are_escaped_in_results_and_errors() {
+    let rows = "id,debit_account_id,credit_account_id,amount,ledger,code\n1,10,20,5\u{1b}[2J,700,1\n";
+    let file = Sample::new("escape.csv", rows);
+    for path in [file.path(), "no-such-\u{1b}[2J"] {
+        let output = jangbu(&["import", path, "--format", "csv", "--dry-run"]);
+        let printed = stdout(&output) + &stderr(&output);
+        assert!(printed.contains("[2J") && !printed.contains('\u{1b}'), "{printed:?}");
+    }
+}
+
+#[test]
 fn completions_are_for_every_common_shell() {
     for shell in ["bash", "zsh", "fish"] {
         assert!(stdout(&jangbu(&["completion", shell])).contains("jangbu"), "{shell}");

@@ -240,6 +240,8 @@ async fn a_token_made_by_command_pays_in_its_ledger_at_every_node_until_it_is_re
     }
     let lookup = ["--ca", &ca, "--token-file", &file, "account", "show", "1"];
     exits(WELL, &cluster, &lookup);
+    let denied = exits(DENIED, &cluster, &["--ca", &ca, "--token-file", &file, "quota", "set", "accounts", "9"]);
+    assert!(String::from_utf8_lossy(&denied.stderr).contains("SetQuota needs the role"), "{denied:?}");
 
     // A client never sends a token in plain text, and a node accepts none there.
     exits(USAGE, &cluster, &["--token-file", &file, "account", "show", "1"]);

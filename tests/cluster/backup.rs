@@ -586,6 +586,12 @@ async fn a_gap_or_a_deleted_end_fails_restore_and_drill_and_a_damaged_record_blo
     let into = bank.place.with_file_name("into").display().to_string();
     let aside = bank.place.with_file_name("aside");
     exits(WELL, &bank.cluster, &["backup", "verify", &place]);
+    let respelled = format!("{place}/../backups/.");
+    exits(WELL, &bank.cluster, &["backup", "verify", &respelled]);
+    fs::rename(&bank.place, &aside).expect("it is there");
+    let moved = exits(UNHEALTHY, &bank.cluster, &["backup", "verify", &aside.display().to_string()]);
+    assert!(String::from_utf8_lossy(&moved.stderr).contains("no record of a backup"), "{moved:?}");
+    fs::rename(&aside, &bank.place).expect("it is there");
 
     let before_last = &segments[segments.len() - 2];
     fs::rename(before_last, &aside).expect("it is there");
@@ -605,7 +611,7 @@ async fn a_gap_or_a_deleted_end_fails_restore_and_drill_and_a_damaged_record_blo
     let last = segments.last().expect("there are some");
     fs::rename(last, &aside).expect("it is there");
     for command in ["verify", "drill"] {
-        let refused = exits(UNHEALTHY, &bank.cluster, &["backup", command, &place]);
+        let refused = exits(UNHEALTHY, &bank.cluster, &["backup", command, &respelled]);
         assert!(String::from_utf8_lossy(&refused.stderr).contains("but it was archived to entry"), "{refused:?}");
     }
     fs::rename(&aside, last).expect("it is there");

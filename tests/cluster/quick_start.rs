@@ -124,6 +124,7 @@ async fn an_import_killed_in_the_middle_goes_on_where_it_was_and_creates_nothing
     assert_eq!(report["end_balances_that_differ"], Value::Array(Vec::new()));
     let report = json(&exits(WELL, &cluster, &[&import[..], &["-o", "json"]].concat()));
     assert_eq!(loaded(&report, "transfers_created"), 0, "all of it was there");
+    assert!(said(&exits(WELL, &cluster, &import)).contains("no transfer was created"));
     cluster.until_serving().await;
     assert_eq!(cluster.status(1).await.events_count, ROWS);
     exits(WELL, &cluster, &["verify", "--audit", "--timeout", "60s"]);
@@ -196,7 +197,7 @@ async fn a_dev_cluster_accepts_a_token_alone_and_refuses_a_client_without_creden
         assert_eq!(output.status.code(), Some(WELL), "{arguments:?}: {}", complaint(&output));
         output
     };
-    well(&["dev", "start", "--nodes", "1"]);
+    assert!(said(&well(&["dev", "start", "--nodes", "1"])).contains("HTTP API"));
     well(&["upgrade", "finalize"]);
     well(&["token", "create", "shop", "--role", "reader", "--ledgers", "7", "--out", "shop.token"]);
     let status = json(&well(&["cluster", "status", "-o", "json"]));
@@ -204,6 +205,14 @@ async fn a_dev_cluster_accepts_a_token_alone_and_refuses_a_client_without_creden
     let stranger = ["--endpoints", endpoint, "--ca", "jangbu-dev/certs/client-authority.crt"];
     let ask = ["account", "list", "--ledger", "7"];
     well(&[&stranger[..], &["--token-file", "shop.token"], &ask].concat());
+    well(&[&["--token-file", "shop.token"][..], &ask].concat());
+    let not_granted = jangbu(&["--token-file", "shop.token", "account", "list", "--ledger", "8"]);
+    assert_eq!(not_granted.status.code(), Some(DENIED), "only the authority is a default");
+    let elsewhere = jangbu(&[&["--endpoints", "127.0.0.1:1", "--token-file", "shop.token"][..], &ask].concat());
+    assert_eq!(elsewhere.status.code(), Some(USAGE), "{}", complaint(&elsewhere));
+    well(&["backup", "run", "backup"]);
+    assert!(!said(&well(&["backup", "verify", "backup"])).contains("not compared"));
+    assert!(said(&well(&["backup", "verify", "backup", "--endpoints", ""])).contains("not compared"));
     let refused = jangbu(&[&stranger[..], &ask].concat());
     assert_eq!(refused.status.code(), Some(DENIED), "{}", complaint(&refused));
     assert!(complaint(&refused).contains("--token-file"), "{}", complaint(&refused));

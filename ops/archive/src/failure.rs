@@ -6,6 +6,8 @@
 
 use std::{io::Write as _, path::Path, process::ExitCode};
 
+use crate::text::printable;
+
 /// Why a command did not succeed. The number is the exit code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
@@ -91,11 +93,11 @@ impl Failure {
         let mut stderr = std::io::stderr().lock();
         // There is no other place to report that standard error is closed.
         let _ = match self.kind.is_signal() {
-            true => writeln!(stderr, "{}", self.message),
-            false => writeln!(stderr, "error: {}", self.message),
+            true => writeln!(stderr, "{}", printable(&self.message)),
+            false => writeln!(stderr, "error: {}", printable(&self.message)),
         };
         if let Some(advice) = &self.advice {
-            let _ = writeln!(stderr, "  -> {advice}");
+            let _ = writeln!(stderr, "  -> {}", printable(advice));
         }
         self.kind.exit_code()
     }

@@ -74,7 +74,7 @@ pub fn duration(text: &str) -> Result<std::time::Duration, String> {
         _ => return Err(format!("`{text}`: write a duration as 500ms, 5s, 2m or 1h")),
     };
     let thousandths = decimal(digits, 3).map_err(|_| format!("`{text}`: write a duration as 500ms, 5s, 2m or 1h"))?;
-    let ms = thousandths * scale_ms / 1_000;
+    let ms = thousandths.saturating_mul(scale_ms) / 1_000;
     u64::try_from(ms).map(std::time::Duration::from_millis).map_err(|_| format!("`{text}` is too long"))
 }
 
@@ -109,6 +109,21 @@ pub fn timestamp_text(nanoseconds: u64) -> String {
         .ok()
         .and_then(|moment| moment.format(&Rfc3339).ok())
         .unwrap_or_else(|| nanoseconds.to_string())
+}
+
+/// Escapes the characters that control a terminal or the direction of text, except line feed and tab. The escapes are those of JSON,
+/// so JSON keeps its meaning.
+pub fn printable(text: &str) -> String {
+    let mut printable = String::with_capacity(text.len());
+    for character in text.chars() {
+        let is_directional = matches!(character, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+        if is_directional || (character.is_control() && !matches!(character, '\n' | '\t')) {
+            let _ = write!(printable, "\\u{:04x}", u32::from(character)); // writing to a String cannot fail
+        } else {
+            printable.push(character);
+        }
+    }
+    printable
 }
 
 pub fn hex(bytes: &[u8]) -> String {
@@ -175,6 +190,7 @@ mod tests {
         assert_eq!(decimal(".5", 2), Ok(50));
         assert_eq!(decimal("1.500", 2), Ok(150), "trailing zeros lose nothing");
         assert_eq!(decimal("170141183460469231731687303715884105727", 0), Ok(i128::MAX));
+        assert!(duration(&"9".repeat(35)).is_err());
     }
 
     #[test]

@@ -19,17 +19,17 @@ use crate::{
     nodes, text,
 };
 
-/// A log index. `None`: no cluster was named, or it has no record of this place.
+/// A log index. `None`: it wasn't compared.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 pub struct RecordedEnd(Option<u64>);
 
 impl RecordedEnd {
-    /// Asks the cluster at `--endpoints`, if there are any. Fails if it doesn't answer, or if these aren't its backups.
+    /// Asks the cluster, if there is one. Fails if it doesn't answer, or has no record of these backups.
     pub async fn ask(global: &Global, repository: &Repository) -> Result<RecordedEnd, Failure> {
-        if global.endpoints.iter().all(|endpoint| endpoint.trim().is_empty()) {
+        if !global.has_cluster()? {
             return Ok(RecordedEnd(None));
         }
-        newest_record(global, repository).await.map(RecordedEnd).map_err(|failure| {
+        newest_record(global, repository).await.map(|index| RecordedEnd(Some(index))).map_err(|failure| {
             Failure::new(failure.kind, format!("the end of the backup wasn't compared with the cluster: {failure}"))
                 .advise("to check the backup by itself, repeat the command with --endpoints ''")
         })
@@ -52,13 +52,14 @@ impl fmt::Display for RecordedEnd {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
             Some(index) => write!(f, "to entry {}", text::grouped(index)),
-            None => write!(f, "not compared: needs --endpoints, and the place as it was named for `backup run`"),
+            None => write!(f, "not compared: needs a cluster (--endpoints) with a record of this place"),
         }
     }
 }
 
 /// Searches the audit trail backwards.
-async fn newest_record(global: &Global, repository: &Repository) -> Result<Option<u64>, Failure> {
+async fn newest_record(global: &Global, repository: &Repository) -> Result<u64, Failure> {
+    let place = repository.canonical_place()?;
     let (operator, status) = nodes::any(global).await?;
     repository.check_cluster(&text::hex(&status.cluster_id))?;
     let mut last = operator.audit(1, 1).await?.records_count;
@@ -66,15 +67,15 @@ async fn newest_record(global: &Global, repository: &Repository) -> Result<Optio
         let count = last.min(RECORDS_MAX as u64);
         last -= count;
         let page = operator.audit(last + 1, count as u32).await?.records;
-        if let Some(index) = page.iter().rev().find_map(|record| archived_to(record, repository.place())) {
-            return Ok(Some(index));
+        if let Some(index) = page.iter().rev().find_map(|record| archived_to(record, &place)) {
+            return Ok(index);
         }
     }
-    Ok(None)
+    Err(Failure::new(Kind::Unhealthy, format!("its audit trail has no record of a backup in {place}")))
 }
 
 fn archived_to(record: &AuditRecord, place: &str) -> Option<u64> {
     let Command::Note(note) = AdminCommand::decode(&record.command[..]).ok()?.command? else { return None };
     let (index, recorded_place) = backup_of(&note)?;
-    (recorded_place.trim_end_matches('/') == place.trim_end_matches('/')).then_some(index)
+    (recorded_place == place).then_some(index)
 }

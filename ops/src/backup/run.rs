@@ -456,7 +456,10 @@ impl LogArchiver<'_> {
     /// Records the backup in the cluster, for the metrics of all nodes and the audit trail. The backup is valid without that.
     async fn record_in_cluster(&mut self, source: &SnapshotSource) {
         self.recorded_at = tokio::time::Instant::now();
-        let recorded = source.operator.record_backup(self.archived_to(), self.repository.place().to_owned()).await;
+        let recorded = match self.repository.canonical_place() {
+            Ok(place) => source.operator.record_backup(self.archived_to(), place).await,
+            Err(failure) => Err(failure),
+        };
         if let Err(failure) = recorded {
             self.line.suspend(|| output::note(format!("the backup isn't recorded in the cluster: {failure}")));
         }

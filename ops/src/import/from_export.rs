@@ -29,13 +29,13 @@ use jangbu_archive::export::{
 };
 use jangbu_client::Client;
 use jangbu_ledger::{
-    Account, AccountFlags, AccountId, Amount, Balances, CreateAccountStatus, CreateTransferStatus, EVENTS_MAX,
-    QueryFilter, Transfer, TransferFlags, TransferId,
+    Account, AccountFlags, AccountId, Amount, Balances, CreateAccountStatus, EVENTS_MAX, QueryFilter, Transfer,
+    TransferFlags, TransferId,
 };
 use serde::Serialize;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::run::{record_progress, request_length, retry};
+use super::run::{Outcome, create_transfers, record_progress, request_length, retry};
 use crate::{
     error::{Failure, Kind},
     output::{self, Output},
@@ -223,7 +223,7 @@ impl Import<'_> {
         record_progress(&bar);
         let mut counts = Counts::default();
         let is_linked = |account: &Account| account.flags.contains(AccountFlags::LINKED);
-        // One that is closed was closed by its transfer, in an interrupted import.
+        // One that is closed was closed by its transfer, in an interrupted import. `compare` checks all fields of every account.
         let exists = |account: &Account, status| match status {
             CreateAccountStatus::ExistsWithDifferentFlags => self.closed_later.contains(&account.id),
             status => status == CreateAccountStatus::Exists,
@@ -259,19 +259,12 @@ impl Import<'_> {
         let mut requests =
             Requests::new(history(self.rows()?, self.rows()?, salt_of(self.manifest)), self.options.batch);
         while let Some(transfers) = requests.next(is_linked)? {
-            let created = retry(self.options.patience, || self.client.create_transfers(&transfers)).await?;
-            let results = transfers.iter().zip(&created.results);
-            let chains = exists_with_chain(
-                results
-                    .clone()
-                    .map(|(transfer, result)| (is_linked(transfer), result.status == CreateTransferStatus::Exists)),
-            );
-            for ((transfer, result), chain_exists) in results.zip(chains) {
-                match result.status {
-                    CreateTransferStatus::Created => counts.created += 1,
-                    CreateTransferStatus::Exists => counts.exists += 1,
-                    CreateTransferStatus::LinkedEventFailed if chain_exists => counts.exists += 1,
-                    status => return Err(refused("transfer", transfer.id.0, status.name())),
+            let outcomes = create_transfers(self.client, &transfers, self.options.patience).await?;
+            for (transfer, outcome) in transfers.iter().zip(outcomes) {
+                match outcome {
+                    Outcome::Created(_) => counts.created += 1,
+                    Outcome::Exists(_) => counts.exists += 1,
+                    Outcome::Refused(status) => return Err(refused("transfer", transfer.id.0, status)),
                 }
             }
             bar.inc(transfers.len() as u64);

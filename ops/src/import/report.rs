@@ -69,8 +69,7 @@ impl Loaded {
 
 impl Report {
     pub fn of(plan: &Plan, arguments: &Arguments) -> Report {
-        let differ =
-            |sums: BTreeMap<_, Sums>| plan.end_balances_that_differ(|id| sums.get(&id).map_or(0, Sums::balance));
+        let differ = |sums: BTreeMap<_, Sums>| plan.end_balances_that_differ(&sums);
         Report {
             file: arguments.file.display().to_string(),
             dry_run: arguments.dry_run,
@@ -147,10 +146,14 @@ impl Loaded {
         let counted =
             |created: u64, there: u64| format!("{} ({} already there)", text::grouped(created), text::grouped(there));
         let (compared, different) = (text::grouped(self.balances_compared), self.balances_different.len());
+        let sums = match self.transfers_created {
+            0 => "none: no transfer was created".into(),
+            _ => format!("{compared} accounts, {different} different"),
+        };
         [
             ("accounts created", counted(self.accounts_created, self.accounts_already_there)),
             ("transfers created", counted(self.transfers_created, self.transfers_already_there)),
-            ("sums compared", format!("{compared} accounts, {different} different")),
+            ("sums compared", sums),
             ("took", format!("{:.2} s", self.seconds)),
         ]
     }

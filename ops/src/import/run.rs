@@ -66,14 +66,14 @@ pub async fn run(
     }
     loaded.balances_compared = added.len() as u64;
     loaded.balances_different = missing_sums(&added, &before, &after);
-    let balances = balances_at(client, plan, &after, newest(&created), patience).await?;
+    let sums = sums_at(client, plan, &after, newest(&created), patience).await?;
     loaded.seconds = began.elapsed().as_secs_f64();
-    Ok((loaded, plan.end_balances_that_differ(|id| balances.get(&id).copied().unwrap_or(0))))
+    Ok((loaded, plan.end_balances_that_differ(&sums)))
 }
 
 /// What became of an event; where it is in the ledger, with its timestamp there.
 #[derive(Clone, Copy, Debug)]
-enum Outcome {
+pub enum Outcome {
     Created(u64),
     Exists(u64),
     Refused(&'static str),
@@ -147,7 +147,8 @@ async fn create_accounts(client: &Client, accounts: &[Account], patience: Durati
     Ok(accounts.iter().zip(&results).map(outcome).collect())
 }
 
-async fn create_transfers(
+/// Blocks on a quorum. A chain that exists fails as a whole, so its transfers are looked up and compared.
+pub async fn create_transfers(
     client: &Client,
     transfers: &[Transfer],
     patience: Duration,
@@ -156,19 +157,18 @@ async fn create_transfers(
     let results = retry(patience, || client.create_transfers(transfers)).await?.results;
     stop_at_limit(results.iter().map(|result| result.status.code()))?;
     let unclear = transfers.iter().zip(&results).filter(|(_, result)| result.status == LinkedEventFailed);
-    let unclear: Vec<TransferId> = unclear.map(|(transfer, _)| transfer.id).collect();
-    let found = match unclear.is_empty() {
-        true => Vec::new(),
-        false => retry(patience, || client.lookup_transfers(&unclear)).await?.value,
-    };
-    let mut found = found.into_iter().peekable();
+    let unclear = unclear.flat_map(|(transfer, _)| [transfer.id, transfer.pending_id]);
+    let unclear: Vec<TransferId> = unclear.filter(|id| *id != TransferId::ZERO).collect();
+    let mut found = BTreeMap::new();
+    for ids in unclear.chunks(EVENTS_MAX) {
+        let read = retry(patience, || client.lookup_transfers(ids)).await?;
+        found.extend(read.value.into_iter().map(|transfer| (transfer.id, transfer)));
+    }
     let outcome = |(transfer, result): (&Transfer, &CreateResult<CreateTransferStatus>)| match result.status {
         Created => Outcome::Created(result.timestamp),
         Exists => Outcome::Exists(result.timestamp),
-        status => match found.next_if(|found| found.id == transfer.id) {
-            Some(found) if is_same_transfer(transfer, &found) => Outcome::Exists(found.timestamp),
-            _ => Outcome::Refused(status.name()),
-        },
+        LinkedEventFailed => repetition(transfer, &found).unwrap_or(Outcome::Refused(LinkedEventFailed.name())),
+        status => Outcome::Refused(status.name()),
     };
     Ok(transfers.iter().zip(&results).map(outcome).collect())
 }
@@ -188,14 +188,15 @@ fn is_same_account(account: &Account, found: &Account) -> bool {
     created == *account || created == Account { flags: account.flags.with(AccountFlags::CLOSED), ..*account }
 }
 
-/// Whether `found` moves the money as the file says. The ledger decides the amount of some transfers.
-fn is_same_transfer(transfer: &Transfer, found: &Transfer) -> bool {
-    const DECIDED: TransferFlags = TransferFlags::POST_PENDING_TRANSFER
-        .with(TransferFlags::VOID_PENDING_TRANSFER)
-        .with(TransferFlags::BALANCING_DEBIT)
-        .with(TransferFlags::BALANCING_CREDIT);
-    let meaning = |of: &Transfer| (of.flags, of.pending_id, of.debit_account_id, of.credit_account_id);
-    meaning(transfer) == meaning(found) && (transfer.amount == found.amount || transfer.flags.intersects(DECIDED))
+/// Compares a transfer with the one of its id as the ledger does, if there is one. `found` also has the pending transfer of a post or
+/// void.
+fn repetition(transfer: &Transfer, found: &BTreeMap<TransferId, Transfer>) -> Option<Outcome> {
+    let existing = found.get(&transfer.id)?;
+    let pending = if transfer.pending_id == TransferId::ZERO { existing } else { found.get(&transfer.pending_id)? };
+    Some(match transfer.status_of_repetition(existing, || pending) {
+        CreateTransferStatus::Exists => Outcome::Exists(existing.timestamp),
+        status => Outcome::Refused(status.name()),
+    })
 }
 
 /// What was posted to accounts by the log time of the read.
@@ -229,25 +230,26 @@ fn missing_sums(added: &BTreeMap<AccountId, Sums>, before: &Posted, after: &Post
     added.iter().filter_map(compare).collect()
 }
 
-/// The balances of the accounts for which the file records one, as of the import's last transfer: what was posted later is
+/// The sums of the accounts for which the file records a balance, as of the import's last transfer: what was posted later is
 /// subtracted. `timestamp`: 0 if there is no such transfer; then they are those of now.
-async fn balances_at(
+async fn sums_at(
     client: &Client,
     plan: &Plan,
     posted: &Posted,
     timestamp: u64,
     patience: Duration,
-) -> Result<BTreeMap<AccountId, i128>, Failure> {
-    let mut balances = BTreeMap::new();
+) -> Result<BTreeMap<AccountId, Sums>, Failure> {
+    let mut found = BTreeMap::new();
     for recorded in &plan.recorded {
-        let Some((sums, read_at)) = posted.get(&recorded.account_id) else { continue };
-        let mut balance = sums.balance();
-        if balance != recorded.balance && timestamp != 0 {
-            balance -= posted_between(client, recorded.account_id, timestamp + 1, *read_at, patience).await?.balance();
+        let Some((mut sums, read_at)) = posted.get(&recorded.account_id).copied() else { continue };
+        if sums.balance() != Some(recorded.balance) && timestamp != 0 {
+            let later = posted_between(client, recorded.account_id, timestamp + 1, read_at, patience).await?;
+            sums.debits = sums.debits.saturating_sub(later.debits);
+            sums.credits = sums.credits.saturating_sub(later.credits);
         }
-        balances.insert(recorded.account_id, balance);
+        found.insert(recorded.account_id, sums);
     }
-    Ok(balances)
+    Ok(found)
 }
 
 /// The sums of an account's transfers from one timestamp to another, both included.
@@ -382,11 +384,23 @@ mod tests {
         assert!(!is_same_account(&Account { code: 2, ..account }, &found));
         let closed = Account { flags: AccountFlags::CLOSED, ..account };
         assert!(is_same_account(&closed, &found) && !is_same_account(&closed, &account));
+    }
 
-        let transfer = Transfer { amount: Amount(5), flags: TransferFlags::LINKED, ..Transfer::default() };
-        assert!(is_same_transfer(&transfer, &Transfer { timestamp: 5, ..transfer }));
-        assert!(!is_same_transfer(&transfer, &Transfer { amount: Amount(6), ..transfer }));
-        let balancing = Transfer { flags: TransferFlags::BALANCING_DEBIT, ..transfer };
-        assert!(is_same_transfer(&balancing, &Transfer { amount: Amount(3), ..balancing }));
+    #[test]
+    fn a_transfer_of_a_chain_exists_only_with_all_its_fields() {
+        let flags = TransferFlags::PENDING;
+        let held = Transfer { id: TransferId(1), amount: Amount(5), ledger: 1, code: 1, flags, ..Transfer::default() };
+        let flags = TransferFlags::POST_PENDING_TRANSFER;
+        let post = Transfer { id: TransferId(2), pending_id: held.id, flags, ..held };
+        let found = BTreeMap::from([(held.id, held), (post.id, post)]);
+        let exists = |transfer: Transfer| matches!(repetition(&transfer, &found), Some(Outcome::Exists(_)));
+        for transfer in [held, post] {
+            assert!(exists(transfer));
+            assert!(!exists(Transfer { id: TransferId(3), ..transfer }));
+            assert!(!exists(Transfer { amount: Amount(4), ..transfer }));
+            assert!(!exists(Transfer { code: 2, ..transfer }));
+            assert!(!exists(Transfer { user_data_64: 2, ..transfer }));
+        }
+        assert!(exists(Transfer { amount: Amount::MAX, code: 0, ..post }), "it inherits them");
     }
 }

@@ -18,8 +18,8 @@ use std::collections::{HashMap, HashSet};
 use jangbu_client::ChangeEvent;
 use jangbu_ledger::{Account, AccountId, EventKind, Transfer, TransferId};
 
-/// An account's four sums; signed, so that a wrong one is reported instead of overflowing.
-type Sums = [i128; 4];
+/// An account's four sums, or changes to them. All arithmetic is modulo 2^128, as an amount may take all 128 bits.
+type Sums = [u128; 4];
 
 #[derive(Default)]
 pub struct Replay {
@@ -35,7 +35,7 @@ pub struct Replay {
     /// Whether the first event is included, so that every account begins at zero.
     from_the_start: bool,
     /// Amounts of open pending transfers.
-    holds: HashMap<TransferId, i128>,
+    holds: HashMap<TransferId, u128>,
     last_timestamp: u64,
     pub events_count: u64,
     /// Acknowledged transfers without an event.
@@ -118,21 +118,23 @@ impl Replay {
 
     /// By how much an event changes the pending and the posted sums. `None`: it resolves a pending transfer from before the first event,
     /// whose amount is unknown.
-    fn effect(&mut self, event: &ChangeEvent) -> Option<[i128; 2]> {
-        let amount = event.transfer.amount.0 as i128;
+    fn effect(&mut self, event: &ChangeEvent) -> Option<[u128; 2]> {
+        let amount = event.transfer.amount.0;
         match event.kind {
             EventKind::SinglePhase => Some([0, amount]),
             EventKind::Pending => {
                 self.holds.insert(event.transfer.id, amount);
                 Some([amount, 0])
             }
-            EventKind::Posted => self.release(event, event.transfer.pending_id).map(|held| [-held, amount]),
-            EventKind::Voided => self.release(event, event.transfer.pending_id).map(|held| [-held, 0]),
-            EventKind::Expired => self.release(event, event.transfer.id).map(|held| [-held, 0]),
+            EventKind::Posted => {
+                self.release(event, event.transfer.pending_id).map(|held| [held.wrapping_neg(), amount])
+            }
+            EventKind::Voided => self.release(event, event.transfer.pending_id).map(|held| [held.wrapping_neg(), 0]),
+            EventKind::Expired => self.release(event, event.transfer.id).map(|held| [held.wrapping_neg(), 0]),
         }
     }
 
-    fn release(&mut self, event: &ChangeEvent, hold: TransferId) -> Option<i128> {
+    fn release(&mut self, event: &ChangeEvent, hold: TransferId) -> Option<u128> {
         let held = self.holds.remove(&hold);
         if held.is_none() {
             if self.from_the_start {
@@ -148,7 +150,7 @@ impl Replay {
 
 fn sums(account: &Account) -> Sums {
     [account.debits_pending, account.debits_posted, account.credits_pending, account.credits_posted]
-        .map(|amount| amount.0 as i128)
+        .map(|amount| amount.0)
 }
 
 #[cfg(test)]
@@ -244,6 +246,21 @@ mod tests {
         let audit = audited(&[], &events);
         assert!(audit.unexplained.is_empty() && audit.doubled.is_empty(), "{:?}", audit.unexplained);
         assert_eq!((audit.events_count, audit.out_of_order_count), (6, 0));
+    }
+
+    #[test]
+    fn holds_of_any_amount_are_followed() {
+        for amount in [1 << 127, u128::MAX] {
+            let held = event(EventKind::Pending, transfer(1, amount), [amount, 0, 0, 0], [0, 0, amount, 0]);
+            let resolve = Transfer { pending_id: TransferId(1), ..transfer(2, amount) };
+            for end in [
+                event(EventKind::Posted, resolve, [0, amount, 0, 0], [0, 0, 0, amount]),
+                event(EventKind::Voided, resolve, [0; 4], [0; 4]),
+                event(EventKind::Expired, transfer(1, amount), [0; 4], [0; 4]),
+            ] {
+                assert!(audited(&[], &[ChangeEvent { timestamp: 1, ..held }, end]).unexplained.is_empty());
+            }
+        }
     }
 
     #[test]

@@ -155,6 +155,20 @@ impl Repository {
         &self.place
     }
 
+    /// The place, however it was spelled: a folder's absolute path without links, or a bucket's URL without spare slashes.
+    pub fn canonical_place(&self) -> Result<String, Failure> {
+        match self.place.strip_prefix("s3://") {
+            Some(rest) => {
+                let parts: Vec<&str> = rest.split('/').filter(|part| !part.is_empty()).collect();
+                Ok(format!("s3://{}", parts.join("/")))
+            }
+            None => match std::fs::canonicalize(&self.place) {
+                Ok(path) => Ok(path.display().to_string()),
+                Err(error) => Err(Failure::unreadable(Path::new(&self.place), &error)),
+            },
+        }
+    }
+
     /// Hexadecimal.
     pub fn cluster_id(&self) -> &str {
         &self.cluster_id

@@ -91,8 +91,12 @@ pub fn plan(transfers: &str, accounts: Option<&str>, reading: &Reading) -> Plan 
             Ok(())
         });
     }
+    // Ids must not depend on the order or the case in which columns are named, nor on how often.
+    let mut reading = reading.clone();
+    reading.id_from.sort_by_key(|name| name.to_lowercase());
+    reading.id_from.dedup_by_key(|name| name.to_lowercase());
     let mut lines = BTreeMap::new();
-    each_row(File::Transfers, transfers, reading, &mut plan, |plan, line, row| {
+    each_row(File::Transfers, transfers, &reading, &mut plan, |plan, line, row| {
         let transfer = transfer(row)?;
         check_notation(&mut notations, row, "debit_account_id")?;
         check_notation(&mut notations, row, "credit_account_id")?;
@@ -346,7 +350,7 @@ impl Columns {
             let advice = match file {
                 File::Accounts => "",
                 File::Transfers => {
-                    ". To name a column: --map id=COLUMN; a value for all rows: --set ledger=410; the columns that make an id: \
+                    ". To name a column: --map id=COLUMN; a value for all rows: --set ledger=700; the columns that make an id: \
                      --id-from COLUMN. `jangbu import --help` shows how to load a bank's statement"
                 }
             };
@@ -459,9 +463,9 @@ mod tests {
             (7, 2, "210000")
         );
         let sums = plan.sums().unwrap();
-        assert_eq!(sums[&AccountId(20)].balance(), -190_000);
-        assert_eq!(sums.values().map(|sums| sums.balance()).sum::<i128>(), 0, "debits equal credits");
-        let differ = plan.end_balances_that_differ(|id| sums[&id].balance());
+        assert_eq!(sums[&AccountId(20)].balance(), Some(-190_000));
+        assert_eq!(sums.values().map(|sums| sums.balance().unwrap()).sum::<i128>(), 0, "debits equal credits");
+        let differ = plan.end_balances_that_differ(&sums);
         let [differs] = &differ[..] else { panic!("one differs") };
         assert_eq!((&*differs.account_id, &*differs.balance, &*differs.difference), ("30", "2000.00", "0.10"));
     }
@@ -557,6 +561,18 @@ mod tests {
         assert_eq!(reasons(&both), [(2, "amount: this row has more than one")]);
         let twice = plan_of(&STATEMENT.replace(";;;;", "2026-12-01;fee;10;;\"12,500\""));
         assert_eq!(reasons(&twice), [(4, "the columns of --id-from are as on line 3: name one more that differs")]);
+    }
+
+    #[test]
+    fn derived_ids_ignore_the_order_case_and_repetition_of_names() {
+        let id = |names: &[&str]| {
+            let id_from = names.iter().map(|name| name.to_string()).collect();
+            let statement = STATEMENT.replace("거래일자", "Date").replace("잔액", "Rest");
+            plan(&statement, None, &Reading { id_from, ..statement_reading() }).transfers[0].1.id
+        };
+        let expected = id(&["debit_account_id", "Date", "Rest"]);
+        assert_eq!(id(&["Rest", "Date", "debit_account_id"]), expected);
+        assert_eq!(id(&["date", "Rest", "debit_account_id", "DATE"]), expected);
     }
 
     #[test]

@@ -9,7 +9,7 @@
 
 use std::{collections::BTreeMap, fmt};
 
-use jangbu_ledger::{Account, AccountId, Transfer, TransferFlags};
+use jangbu_ledger::{Account, AccountId, Sum, Transfer, TransferFlags};
 use serde::Serialize;
 
 use crate::text;
@@ -80,9 +80,10 @@ pub struct Sums {
 }
 
 impl Sums {
-    /// Credits less debits.
-    pub fn balance(&self) -> i128 {
-        self.credits.wrapping_sub(self.debits) as i128
+    /// Credits less debits. `None` if it is beyond what a file can record.
+    pub fn balance(&self) -> Option<i128> {
+        let size = i128::try_from(self.credits.abs_diff(self.debits)).ok()?;
+        Some(if self.credits < self.debits { -size } else { size })
     }
 }
 
@@ -128,13 +129,13 @@ pub struct EndBalance {
 
 impl Plan {
     pub fn control_totals(&self) -> ControlTotals {
-        let mut ledgers: BTreeMap<u32, (u64, u128)> = BTreeMap::new();
+        let mut ledgers: BTreeMap<u32, (u64, Sum)> = BTreeMap::new();
         for (_, transfer) in &self.transfers {
             let (count, amount) = ledgers.entry(transfer.ledger).or_default();
             *count += 1;
-            *amount = amount.saturating_add(transfer.amount.0);
+            amount.add(transfer.amount);
         }
-        let total = |(ledger, (transfers, amount)): (u32, (u64, u128))| LedgerTotal {
+        let total = |(ledger, (transfers, amount)): (u32, (u64, Sum))| LedgerTotal {
             ledger,
             transfers,
             amount: amount.to_string(),
@@ -154,16 +155,18 @@ impl Plan {
         Some(sums)
     }
 
-    /// The recorded balances that differ from `balance`.
-    pub fn end_balances_that_differ(&self, balance: impl Fn(AccountId) -> i128) -> Vec<EndBalance> {
-        let money = |value: i128| text::decimal_text(value, self.scale);
+    /// The recorded balances that differ from those of `sums`, where a missing account has 0.
+    pub fn end_balances_that_differ(&self, sums: &BTreeMap<AccountId, Sums>) -> Vec<EndBalance> {
+        let money = |value: Option<i128>| {
+            value.map_or_else(|| "out of range".into(), |value| text::decimal_text(value, self.scale))
+        };
         let compare = |recorded: &RecordedBalance| {
-            let balance = balance(recorded.account_id);
-            (recorded.balance != balance).then(|| EndBalance {
+            let balance = sums.get(&recorded.account_id).map_or(Some(0), Sums::balance);
+            (Some(recorded.balance) != balance).then(|| EndBalance {
                 account_id: recorded.account_id.to_string(),
-                recorded: money(recorded.balance),
+                recorded: money(Some(recorded.balance)),
                 balance: money(balance),
-                difference: money(recorded.balance.saturating_sub(balance)),
+                difference: money(balance.and_then(|balance| recorded.balance.checked_sub(balance))),
             })
         };
         self.recorded.iter().filter_map(compare).collect()
@@ -175,6 +178,16 @@ mod tests {
     use jangbu_ledger::Amount;
 
     use super::*;
+
+    #[test]
+    fn large_sums_neither_wrap_nor_saturate() {
+        let transfer = Transfer { amount: Amount::MAX, ..Transfer::default() };
+        let recorded = vec![RecordedBalance { account_id: AccountId(1), balance: -1 }];
+        let plan = Plan { transfers: vec![(2, transfer), (3, transfer)], recorded, ..Plan::default() };
+        let sums = BTreeMap::from([(AccountId(1), Sums { debits: 0, credits: u128::MAX })]);
+        assert_eq!(plan.end_balances_that_differ(&sums)[0].balance, "out of range");
+        assert_eq!(plan.control_totals().ledgers[0].amount, format!("1 x 2^128 + {}", u128::MAX - 1));
+    }
 
     #[test]
     fn sums_are_unknown_once_a_transfer_depends_on_the_ledger() {
