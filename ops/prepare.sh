@@ -53,6 +53,18 @@ install_promtool() {
     rm -r "$download"
 }
 
+# From conda-forge where there is micromamba; building it takes minutes.
+install_cargo_deny() {
+    PATH="$PATH:$cache/cargo-deny/bin"
+    ! command -v cargo-deny >/dev/null || return 0
+    say "installing cargo-deny"
+    if command -v micromamba >/dev/null; then
+        micromamba create -q -y -p "$cache/cargo-deny" -c conda-forge cargo-deny=0.19
+    else
+        (cd / && env -u CARGO_TARGET_DIR cargo install --locked --debug --root "$cache/cargo-deny" cargo-deny@0.19)
+    fi
+}
+
 # Where bindgen looks for it.
 has_libclang() {
     local directory

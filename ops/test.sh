@@ -4,14 +4,14 @@
 #   ops/test.sh            before a commit: format, unit, golden and property tests, a failover with real processes, and ten
 #                          simulated seeds. No root, no browser; 4 minutes
 #   ops/test.sh SUITE…     slower suites:
-#       lint       clippy, the examples in the documentation, the fuzz targets' build, shared features, alert rules
+#       lint       clippy, rustdoc and its examples, licences and duplicates of dependencies, alert rules
 #       cluster    end-to-end tests with real processes; as root also partitions, and full and hanging disks
 #       sdk        the libraries for Python, TypeScript and Java, and the OpenAPI document
 #       web        the console and the voucher page, in a browser
 #       budget     instructions, allocations and bytes written for each transfer
 #       sim        every scenario of the simulation, and four minutes of seeds
 #   ops/test.sh all        the default and all of these, as CI runs them; 20 minutes
-#   ops/test.sh nightly    fresh seeds with openraft's assertions, planted bugs, fuzzing, all faults; hours, and needs root
+#   ops/test.sh nightly    advisories, all faults, fuzzing, planted bugs, fresh seeds with openraft's assertions; hours, as root
 #
 # One test: cargo test --release -p CRATE NAME. The exit code is 1 if a stage failed, 2 for an unknown suite.
 set -euo pipefail
@@ -35,7 +35,10 @@ suite_lint() {
     stage "clippy" clippy
     # The fuzz targets are a workspace of their own, for another compiler.
     stage "fuzz targets compile" cargo check --release --locked --manifest-path fuzz/Cargo.toml
-    build_for --bins
+    stage "the client library by itself" check_client
+    stage "documentation" cargo doc --release --locked --workspace --lib --no-deps --config 'build.rustdocflags=["-Dwarnings"]'
+    stage "licences, duplicate and banned crates" deny licenses bans sources
+    build_for --bins --tests
     stage "shared features" check_features
     stage "examples in the documentation" cargo test --release --locked --workspace --doc --no-fail-fast
     stage "alert rules" check_alerts
@@ -81,6 +84,7 @@ suite_all() {
 
 suite_nightly() {
     local first=$((RANDOM * 100000))
+    stage "security advisories" deny advisories
     stage "all faults" ops/faults.sh
     stage "fuzzing" env -u CARGO_TARGET_DIR fuzz/run.sh 600
     stage "planted bugs" simulation/bugs.sh
@@ -102,10 +106,23 @@ clippy() {
 check_features() {
     local package anew
     for package in jangbu-client jangbu-node jangbu-ops; do
-        anew=$(cargo build --release --locked -p "$package" 2>&1 | grep -E 'Compiling|^error' || true)
-        [ -z "$anew" ] || fail "cargo build -p $package builds again what the whole workspace has built: $anew" \
+        anew=$(cargo test --no-run --release --locked -p "$package" --lib 2>&1 | grep -E 'Compiling|^error' || true)
+        [ -z "$anew" ] || fail "cargo test -p $package builds again what the whole workspace has built: $anew" \
             "give workspace-hack/Cargo.toml the features that these packages lack there"
     done
+}
+
+# As its users get it: without the features and packages of the rest of the workspace.
+check_client() {
+    local inherited
+    inherited=$(cargo tree --locked -p jangbu-client --edges normal --prefix none | grep -E '^(workspace-hack|openraft|opentelemetry)' || true)
+    [ -z "$inherited" ] || fail "jangbu-client depends on $inherited"
+    cargo check --release --locked -p jangbu-client
+}
+
+deny() {
+    install_cargo_deny
+    cargo deny --locked check --config .config/deny.toml "$@"
 }
 
 check_alerts() {
@@ -118,7 +135,7 @@ check_alerts() {
 rust_tests() {
     local runner=(test)
     ! cargo nextest --version >/dev/null 2>&1 || runner=(nextest run)
-    cargo "${runner[@]}" --release --locked --workspace --no-fail-fast "$@"
+    cargo "${runner[@]}" --release --locked --workspace --no-fail-fast "$@" 2>&1 | tee -a "$report"
 }
 
 # Like the tests in Rust (.config/nextest.toml), those with real processes are retried, and say so.
@@ -155,6 +172,10 @@ print_summary() {
     say "summary"
     printf '%s\n' "${summary[@]}"
     printf '       %3d min %02d s  in all\n' $((SECONDS / 60)) $((SECONDS % 60))
+    # From `Summary [ 1.2s] 10 tests run: 10 passed, 1 skipped` and `test result: ok. 10 passed; 0 failed; …`.
+    awk '/^ *Summary \[|^test result:/ { for (i = 1; i < NF; i++) count[substr($(i + 1), 1, 6)] += $i }
+        END { if (NR) printf "\n%d passed, %d failed\n", count["passed"], count["failed"] }' "$report"
+    rm "$report"
 }
 
 [ $# -gt 0 ] || set -- default
@@ -167,7 +188,7 @@ for suite in "$@"; do
 done
 
 prepare_build
-binaries=$CARGO_TARGET_DIR/release built='' status=0 summary=()
+binaries=$CARGO_TARGET_DIR/release report=$(mktemp) built='' status=0 summary=()
 trap print_summary EXIT
 for suite in "$@"; do "suite_$suite"; done
 exit "$status"
