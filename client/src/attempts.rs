@@ -8,7 +8,7 @@ use jangbu_proto::{convert::Consistency, less_answer_margin};
 use tokio::time::Instant;
 use tonic::Request;
 
-/// What a call does. It decides whether a call in doubt is retried, and which other calls show that a node still answers.
+/// What a call does. It decides which other calls show that a node still answers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
     Read,
@@ -18,12 +18,10 @@ pub(crate) enum Kind {
     Write,
     /// A write that only posts and voids pending transfers. An overloaded node admits these for longest.
     Finish,
-    /// Changes the cluster. Each attempt may have an effect, so a call in doubt isn't retried.
-    Change,
 }
 
 impl Kind {
-    pub(crate) const COUNT: usize = 5;
+    pub(crate) const COUNT: usize = 4;
 
     pub(crate) fn of_read(consistency: Consistency) -> Self {
         if consistency == Consistency::Linearizable { Self::Read } else { Self::StaleRead }

@@ -12,17 +12,15 @@ use std::{
     time::Duration,
 };
 
-use futures_util::future::try_join_all;
 use jangbu_ledger::{
-    Account, AccountBalance, AccountFilter, AccountId, ChangeEventsFilter, CreateAccountStatus, CreateResult,
+    Account, AccountBalance, AccountFilter, AccountId, Balances, ChangeEventsFilter, CreateAccountStatus, CreateResult,
     CreateTransferStatus, QueryFilter, Transfer, TransferFlags, TransferId,
 };
 use jangbu_proto::{
     CLIENT_REPLY_BYTES_MAX, Malformed,
-    convert::{self, ChangeEvent, Consistency, CreateStatus},
+    convert::{self, ChangeEvents, Consistency, CreateStatus, PendingOutcome},
     jangbu::v1::{self, AppliedAt, ReadAt, ledger_client::LedgerClient},
     reason,
-    retried_chain::{self, Record},
 };
 use jangbu_transport::{Channel, Http2Settings, TcpTransport, Transport};
 use tokio::time::Instant;
@@ -206,21 +204,14 @@ impl Client {
 impl Client {
     /// Creates accounts; blocks on a quorum. An id that exists already gets `exists`, or the first field that differs.
     pub async fn create_accounts(&self, accounts: &[Account]) -> Result<Created<CreateAccountStatus>, ClientError> {
-        let deadline = Instant::now() + self.deadline;
+        let ids = || -> Vec<u128> { accounts.iter().map(|account| account.id.0).collect() };
         let send = |node: Arc<Endpoint>, limit: TimeLimit| {
             let request = limit.request(convert::accounts_to_wire(accounts));
             async move { stub(&node).create_accounts(request).await }
         };
-        let reply = self.write(Kind::Write, accounts, send).await?;
-        let mut created = self.created(reply.value.applied_at, &reply.value.results, accounts.len())?;
-        let unresolved = unresolved(accounts, &created.results, reply.in_doubt);
-        if !unresolved.is_empty() {
-            let ids: Vec<_> = unresolved.iter().map(|index| accounts[*index].id).collect();
-            let reader = self.until(deadline).with_consistency(Consistency::Linearizable);
-            let found = reader.lookup_accounts_now(&ids).await.map_err(|error| outcome_unknown(accounts, error))?;
-            retried_chain::resolve(accounts, &unresolved, &found.value, &mut created.results);
-        }
-        admitted(accounts, Reply { value: created, in_doubt: reply.in_doubt })
+        let reply = self.write(Kind::Write, ids, send).await?;
+        let created = self.created(reply.value.applied_at, &reply.value.results, accounts.len())?;
+        admitted(ids, Reply { value: created, in_doubt: reply.in_doubt })
     }
 
     /// Creates transfers; blocks on a quorum. An id that exists already gets `exists`, or the first field that differs; one
@@ -232,7 +223,7 @@ impl Client {
         };
         let all_finish = !transfers.is_empty() && transfers.iter().all(finishes);
         let batcher = if all_finish { &self.shared.finishing_transfers } else { &self.shared.other_transfers };
-        admitted(transfers, batcher.call(self, transfers).await?)
+        admitted(|| transfer_ids(transfers), batcher.call(self, transfers).await?)
     }
 
     /// Creates transfers with one request, and its retries.
@@ -241,43 +232,23 @@ impl Client {
         kind: Kind,
         transfers: &[Transfer],
     ) -> Result<Reply<Created<CreateTransferStatus>>, ClientError> {
-        let deadline = Instant::now() + self.deadline;
         let send = |node, limit| streamed::create_transfers(node, limit, transfers);
-        let reply = self.write(kind, transfers, send).await?;
-        let mut created = self.created(reply.value.applied_at, &reply.value.results, transfers.len())?;
-        let unresolved = unresolved(transfers, &created.results, reply.in_doubt);
-        if !unresolved.is_empty() {
-            let ids: Vec<_> = unresolved.iter().map(|index| transfers[*index].id).collect();
-            let reader = self.until(deadline).with_consistency(Consistency::Linearizable);
-            let found = reader.lookup_with_pending(&ids).await.map_err(|error| outcome_unknown(transfers, error))?;
-            retried_chain::resolve(transfers, &unresolved, &found, &mut created.results);
-        }
+        let reply = self.write(kind, || transfer_ids(transfers), send).await?;
+        let created = self.created(reply.value.applied_at, &reply.value.results, transfers.len())?;
         Ok(Reply { value: created, in_doubt: reply.in_doubt })
     }
 
-    /// Looks up transfers, and the pending ones that they post or void: with a second request, as both may not fit into one.
-    async fn lookup_with_pending(&self, ids: &[TransferId]) -> Result<Vec<Transfer>, ClientError> {
-        let deadline = Instant::now() + self.deadline;
-        let mut found = self.lookup_transfers(ids).await?.value;
-        let pending_ids: Vec<_> =
-            found.iter().map(|transfer| transfer.pending_id).filter(|id| *id != TransferId::ZERO).collect();
-        if !pending_ids.is_empty() {
-            found.extend(self.until(deadline).lookup_transfers(&pending_ids).await?.value);
-        }
-        Ok(found)
-    }
-
-    async fn write<R: Record, T, F>(
+    async fn write<T, F>(
         &self,
         kind: Kind,
-        events: &[R],
+        ids: impl FnOnce() -> Vec<u128>,
         send: impl FnMut(Arc<Endpoint>, TimeLimit) -> F,
     ) -> Result<Reply<T>, ClientError>
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
         let reply = self.shared.retrier.call(self.retry_policy(), kind, send).await;
-        reply.map_err(|failed| failed.write_error(|| events.iter().map(Record::id).collect()))
+        reply.map_err(|failed| failed.write_error(ids))
     }
 
     fn created<S: CreateStatus>(
@@ -321,17 +292,30 @@ impl Client {
     pub async fn lookup_transfers(&self, ids: &[TransferId]) -> Result<Read<Vec<Transfer>>, ClientError> {
         let send = |node: Arc<Endpoint>, limit: TimeLimit, read| {
             let ids = convert::ids_to_wire(ids.iter().map(|id| id.0));
-            let request = limit.request(v1::LookupTransfersRequest { ids, read, refused: false });
+            let request = limit.request(v1::LookupTransfersRequest { ids, read, ..Default::default() });
             async move { stub(&node).lookup_transfers(request).await }
         };
         self.read(send, |reply| (reply.read_at, convert::transfers(&reply.transfers))).await
+    }
+
+    /// A transfer and, if it is a pending one, what became of it. `None`: there is no such transfer.
+    pub async fn get_transfer(
+        &self,
+        id: TransferId,
+    ) -> Result<Read<Option<(Transfer, Option<PendingOutcome>)>>, ClientError> {
+        let send = |node: Arc<Endpoint>, limit: TimeLimit, read| {
+            let ids = convert::ids_to_wire([id.0]);
+            let request = limit.request(v1::LookupTransfersRequest { ids, read, refused: false, with_outcome: true });
+            async move { stub(&node).lookup_transfers(request).await }
+        };
+        self.read(send, |reply| (reply.read_at, convert::transfer_with_outcome(&reply))).await
     }
 
     /// Why transfers were refused, as far as the answering node remembers. For people: it resolves no unknown outcome.
     pub async fn lookup_refusals(&self, ids: &[TransferId]) -> Result<Read<Vec<convert::Refusal>>, ClientError> {
         let send = |node: Arc<Endpoint>, limit: TimeLimit, read| {
             let ids = convert::ids_to_wire(ids.iter().map(|id| id.0));
-            let request = limit.request(v1::LookupTransfersRequest { ids, read, refused: true });
+            let request = limit.request(v1::LookupTransfersRequest { ids, read, refused: true, with_outcome: false });
             async move { stub(&node).lookup_transfers(request).await }
         };
         self.read(send, |reply| (reply.read_at, convert::refusals(&reply.refusals))).await
@@ -344,25 +328,36 @@ impl Client {
         Ok(batcher.call(self, &[*filter]).await?.remove(0))
     }
 
-    /// A page for each filter: with one request, unless the node is too old for that.
+    /// A page for each filter, with one request and its retries.
     pub(crate) async fn get_account_transfers_now(
         &self,
         filters: &[AccountFilter],
     ) -> Result<Vec<Read<Page<Transfer>>>, ClientError> {
-        let deadline = Instant::now() + self.deadline;
-        let mut pages = self.account_pages(filters).await?;
-        let client = self.until(deadline);
-        let rest = filters[pages.len()..].chunks(1).map(|filter| client.account_pages(filter));
-        pages.extend(try_join_all(rest.collect::<Vec<_>>()).await?.into_iter().flatten());
-        Ok(pages)
-    }
-
-    /// The pages of the first filters, at least one.
-    async fn account_pages(&self, filters: &[AccountFilter]) -> Result<Vec<Read<Page<Transfer>>>, ClientError> {
         let send = |node, limit, read| streamed::get_account_transfers(node, limit, read, filters);
         // The first page is of the oldest state.
         let decode = |pages: Vec<ReceivedPage>| (pages.first().and_then(|(at, _)| *at), Ok(pages));
-        self.read(send, decode).await?.value.into_iter().map(|(at, page)| self.seen(at, page)).collect()
+        let pages = self.read(send, decode).await?.value;
+        if pages.len() != filters.len() {
+            return Err(ClientError::InvalidReply(Malformed::new("pages", "must be one for each filter")));
+        }
+        pages.into_iter().map(|(at, page)| self.seen(at, page)).collect()
+    }
+
+    /// The transfers of one account, each with the account's balances right after it, whatever its flags.
+    pub async fn get_account_statement(
+        &self,
+        filter: &AccountFilter,
+    ) -> Result<Read<Page<(Transfer, Balances)>>, ClientError> {
+        let filter = Some(convert::account_filter_to_wire(filter));
+        let send = |node: Arc<Endpoint>, limit: TimeLimit, read| {
+            let query = v1::GetAccountTransfersRequest { filter, read, with_balances: true, ..Default::default() };
+            let request = limit.request(query);
+            async move { stub(&node).get_account_transfers(request).await }
+        };
+        let page = |reply: v1::TransfersReply| {
+            (reply.read_at, convert::statement(&reply).map(|items| Page { items, scanned_to: reply.scanned_to }))
+        };
+        self.read(send, page).await
     }
 
     /// The balances of one account after each of its transfers; empty for accounts without the flag `history`.
@@ -401,15 +396,18 @@ impl Client {
         self.read(send, |reply| transfers_page(&reply)).await
     }
 
-    /// All changes of balances, gap-free and in the order in which they happened. To follow them, continue from the last
-    /// timestamp + 1.
-    pub async fn get_change_events(&self, filter: &ChangeEventsFilter) -> Result<Read<Vec<ChangeEvent>>, ClientError> {
+    /// All changes of balances in the ledgers that the client may access, gap-free and in the order in which they happened.
+    /// To follow them, continue from [`ChangeEvents::next_after`] + 1.
+    pub async fn get_change_events(&self, filter: &ChangeEventsFilter) -> Result<Read<ChangeEvents>, ClientError> {
         let filter = Some(convert::change_events_filter_to_wire(filter));
         let send = |node: Arc<Endpoint>, limit: TimeLimit, read| {
             let request = limit.request(v1::GetChangeEventsRequest { filter, read });
             async move { stub(&node).get_change_events(request).await }
         };
-        self.read(send, |reply| (reply.read_at, convert::change_events(&reply.events))).await
+        let page = |v1::ChangeEventsReply { read_at, events, next_after }: v1::ChangeEventsReply| {
+            (read_at, convert::change_events(&events).map(|events| ChangeEvents { events, next_after }))
+        };
+        self.read(send, page).await
     }
 
     /// Whether transfers of unknown outcome exist, in the order of `ids`. Always linearizable.
@@ -472,7 +470,7 @@ impl Client {
     }
 
     pub(crate) fn retry_policy(&self) -> RetryPolicy {
-        RetryPolicy { deadline: self.deadline, attempts_max: self.shared.attempts_max, is_hedged: true }
+        RetryPolicy { deadline: self.deadline, attempts_max: self.shared.attempts_max }
     }
 }
 
@@ -501,28 +499,27 @@ fn not_before(floor: &SessionToken, at: Option<ReadAt>) -> Result<(), Status> {
     }
 }
 
-/// Only a request in doubt can have created its own chain before.
-fn unresolved<R: Record>(events: &[R], results: &[CreateResult<R::Status>], in_doubt: bool) -> Vec<usize> {
-    if in_doubt { retried_chain::unresolved(events, results) } else { Vec::new() }
+fn transfer_ids(transfers: &[Transfer]) -> Vec<u128> {
+    transfers.iter().map(|transfer| transfer.id.0).collect()
 }
 
 /// Handles events that the node didn't admit at a limit. Their ids aren't burnt, so after an attempt in doubt they may still be
 /// created. If they are the whole call, which a batch has hidden from the node, it gets the error that it would have had alone.
-fn admitted<R: Record>(events: &[R], reply: Reply<Created<R::Status>>) -> Result<Created<R::Status>, ClientError> {
+fn admitted<S: CreateStatus>(
+    ids: impl FnOnce() -> Vec<u128>,
+    reply: Reply<Created<S>>,
+) -> Result<Created<S>, ClientError> {
     let results = &reply.value.results;
-    let limit_of = |result: &CreateResult<R::Status>| reason::of_not_admitted(result.status.code());
+    let limit_of = |result: &CreateResult<S>| reason::of_not_admitted(result.status.code());
     let Some(limit) = results.iter().find_map(limit_of) else { return Ok(reply.value) };
     let error = ClientError::at_limit(limit);
     if reply.in_doubt {
-        return Err(outcome_unknown(events, error));
+        return Err(ClientError::OutcomeUnknown { ids: ids(), message: error.to_string() });
     }
-    let is_refused = |result: &CreateResult<_>| limit_of(result).is_some() || result.status == R::LINKED_EVENT_FAILED;
+    // The code is the same for accounts and transfers.
+    let with_chain = CreateTransferStatus::LinkedEventFailed.code();
+    let is_refused = |result: &CreateResult<S>| limit_of(result).is_some() || result.status.code() == with_chain;
     if results.iter().all(is_refused) { Err(error) } else { Ok(reply.value) }
-}
-
-/// The lookup that would have resolved a retried chain has failed.
-fn outcome_unknown<R: Record>(events: &[R], error: ClientError) -> ClientError {
-    ClientError::OutcomeUnknown { ids: events.iter().map(Record::id).collect(), message: error.to_string() }
 }
 
 #[cfg(test)]

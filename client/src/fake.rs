@@ -19,7 +19,6 @@ use futures_util::{
 use jangbu_ledger::{Account, AccountId, Amount, Books, HashKey, Transfer, TransferId};
 use jangbu_proto::{
     batch::{Operation, Replies, RepliesBuilder, ReplyView},
-    cluster::v1 as cluster,
     convert,
     jangbu::v1::{
         self,
@@ -67,6 +66,9 @@ pub(crate) const LEDGER_NOT_GRANTED: u32 = 9;
 
 /// Transfers of this ledger get the status `quota_exceeded`.
 pub(crate) const LEDGER_AT_ITS_QUOTA: u32 = 8;
+
+/// Transfers of this ledger get a status of a newer node.
+pub(crate) const LEDGER_OF_A_NEW_RULE: u32 = 99;
 
 /// What a node does with a request.
 #[derive(Clone)]
@@ -188,8 +190,7 @@ impl Cluster {
         let node = self.nodes[index].clone();
         let settings = Http2Settings::default();
         let service = LedgerServer::new(node.clone());
-        let operator = cluster::operator_server::OperatorServer::new(node.clone());
-        let server = server(&settings).add_service(service).add_service(operator);
+        let server = server(&settings).add_service(service);
         let serving = async move {
             let forever = std::future::pending();
             serve(server, listener, &settings, Arc::default(), forever, Duration::ZERO).await.expect("nothing ends it");
@@ -341,6 +342,9 @@ impl Node {
                 for (_, result) in events.iter().zip(&mut results).filter(|(it, _)| it.ledger == LEDGER_AT_ITS_QUOTA) {
                     result.status = jangbu_ledger::CreateTransferStatus::QuotaExceeded;
                 }
+                for (_, result) in events.iter().zip(&mut results).filter(|(it, _)| it.ledger == LEDGER_OF_A_NEW_RULE) {
+                    result.status = jangbu_ledger::CreateTransferStatus::Unknown(99);
+                }
                 replies.push(time, results.iter().map(convert::event_result));
             }
         }
@@ -408,11 +412,9 @@ impl Ledger for Node {
     ) -> Result<Response<v1::TransfersReply>, Status> {
         self.lock().lookups_count += 1;
         let filters = convert::account_filters(request.get_ref()).map_err(|refusal| reason::malformed(&refusal))?;
-        // Each page shows which filter it is for. Like an older node, it leaves some unanswered.
-        let mut replies = filters
-            .iter()
-            .take(8)
-            .map(|filter| convert::transfers_reply(self.read_at(), &[], 77 + filter.timestamp_min));
+        // Each page shows which filter it is for.
+        let mut replies =
+            filters.iter().map(|filter| convert::transfers_reply(self.read_at(), &[], 77 + filter.timestamp_min));
         let first = replies.next().unwrap();
         Ok(Response::new(v1::TransfersReply { further_replies: replies.collect(), ..first }))
     }
@@ -443,7 +445,7 @@ impl Ledger for Node {
         _: Request<v1::GetChangeEventsRequest>,
     ) -> Result<Response<v1::ChangeEventsReply>, Status> {
         // A node of another version.
-        Ok(Response::new(v1::ChangeEventsReply { read_at: None, events: Vec::new() }))
+        Ok(Response::new(v1::ChangeEventsReply::default()))
     }
 
     type SubmitStream = BoxStream<'static, Result<v1::SubmitReply, Status>>;
@@ -464,12 +466,17 @@ impl Ledger for Node {
 
     type HistoriesStream = BoxStream<'static, Result<v1::HistoriesReply, Status>>;
 
-    /// Like an older node.
     async fn histories(
         &self,
-        _: Request<Streaming<v1::HistoriesRequest>>,
+        request: Request<Streaming<v1::HistoriesRequest>>,
     ) -> Result<Response<Self::HistoriesStream>, Status> {
-        Err(Status::unimplemented(""))
+        let at = self.read_at();
+        let replies = request.into_inner().map(move |request| -> Result<_, Status> {
+            let filters = convert::account_filters(&request?.query.unwrap()).unwrap();
+            let pages = filters.iter().map(|filter| convert::packed_transfers(at, &[], 77 + filter.timestamp_min));
+            Ok(v1::HistoriesReply { pages: pages.collect() })
+        });
+        Ok(Response::new(replies.boxed()))
     }
 }
 
@@ -492,87 +499,6 @@ fn recorded(books: &Books, id: u128) -> Option<Transfer> {
     match books.recent_id(TransferId(id))? {
         jangbu_ledger::IdState::Event(number) => books.recent_event(number).map(|event| event.transfer),
         jangbu_ledger::IdState::Burnt => None,
-    }
-}
-
-/// Methods that all follow the script, as `#[tonic::async_trait]` would write them.
-macro_rules! scripted {
-    ($($method:ident($request:ident) -> $reply:ident,)*) => {
-        $(fn $method<'a, 'b>(
-            &'a self,
-            request: Request<cluster::$request>,
-        ) -> BoxFuture<'b, Result<Response<cluster::$reply>, Status>>
-        where
-            'a: 'b,
-            Self: 'b,
-        {
-            Box::pin(async move { self.operated(&request).await })
-        })*
-    };
-}
-
-#[tonic::async_trait]
-impl cluster::operator_server::Operator for Node {
-    scripted! {
-        initialize(InitializeRequest) -> MembershipReply,
-        add_member(AddMemberRequest) -> MembershipReply,
-        update_member(UpdateMemberRequest) -> MembershipReply,
-        locate_members(LocateMembersRequest) -> LocateMembersReply,
-        promote_member(PromoteMemberRequest) -> MembershipReply,
-        remove_member(RemoveMemberRequest) -> MembershipReply,
-        move_leader(MoveLeaderRequest) -> MoveLeaderReply,
-        verify(VerifyRequest) -> VerifyReply,
-        take_snapshot(TakeSnapshotRequest) -> TakeSnapshotReply,
-        record_backup(RecordBackupRequest) -> AuditRecord,
-        identify(IdentifyRequest) -> IdentifyReply,
-        drain(DrainRequest) -> DrainReply,
-        finalize_upgrade(FinalizeUpgradeRequest) -> FinalizeUpgradeReply,
-        create_token(CreateTokenRequest) -> AuditRecord,
-        revoke_token(RevokeTokenRequest) -> AuditRecord,
-        list_tokens(ListTokensRequest) -> ListTokensReply,
-        set_quota(SetQuotaRequest) -> AuditRecord,
-        list_quotas(ListQuotasRequest) -> ListQuotasReply,
-        audit(AuditRequest) -> AuditReply,
-    }
-
-    async fn status(&self, _: Request<cluster::StatusRequest>) -> Result<Response<cluster::StatusReply>, Status> {
-        Ok(Response::new(cluster::StatusReply { role: "Leader".into(), ..Default::default() }))
-    }
-
-    type ReadSnapshotStream = BoxStream<'static, Result<cluster::ReadSnapshotReply, Status>>;
-
-    async fn read_snapshot(
-        &self,
-        _: Request<Streaming<cluster::ReadSnapshotRequest>>,
-    ) -> Result<Response<Self::ReadSnapshotStream>, Status> {
-        Ok(Response::new(Box::pin(stream::empty())))
-    }
-
-    type ReadLogStream = BoxStream<'static, Result<cluster::ReadLogReply, Status>>;
-
-    async fn read_log(&self, _: Request<cluster::ReadLogRequest>) -> Result<Response<Self::ReadLogStream>, Status> {
-        Ok(Response::new(Box::pin(stream::empty())))
-    }
-}
-
-impl Node {
-    async fn operated<M, R: Default>(&self, request: &Request<M>) -> Result<Response<R>, Status> {
-        let act = {
-            let mut state = self.lock();
-            state.received.push(received(request, Bytes::new()));
-            state.acts.pop_front()
-        };
-        match act {
-            None | Some(Act::Slow(_)) => Ok(Response::new(R::default())),
-            Some(Act::Fail(status) | Act::DoAndFail(status) | Act::FailLate(_, status) | Act::EndStream(status)) => {
-                Err(status)
-            }
-            Some(Act::DoAndDie) => {
-                self.die();
-                std::future::pending().await
-            }
-            Some(Act::Hang | Act::DoLate(_)) => std::future::pending().await,
-        }
     }
 }
 

@@ -11,7 +11,6 @@
 //! |---|---|
 //! | [`Client`] | the nine operations of the ledger; tries another node if one fails, and batches concurrent calls |
 //! | [`PackedStream`] | many requests in flight, for high throughput |
-//! | [`OperatorClient`] | operates a cluster |
 //! | [`IdGenerator`], [`id`] | time-ordered ids |
 //!
 //! A service chooses the id of a transfer, stores it, and only then sends the request. From then on a retry is always safe.
@@ -36,7 +35,6 @@ mod error;
 #[cfg(test)]
 mod fake;
 mod id_generator;
-mod operator;
 mod response_time;
 mod retry;
 mod session;
@@ -48,19 +46,18 @@ pub use environment::{Clock, Entropy, system_clock, system_entropy};
 pub use error::ClientError;
 pub use id_generator::{IdGenerator, id};
 pub use jangbu_ledger::{
-    Account, AccountBalance, AccountFilter, AccountFilterFlags, AccountFlags, AccountId, Amount, ChangeEventsFilter,
-    CreateAccountStatus, CreateResult, CreateTransferStatus, EventKind, QueryFilter, QueryFilterFlags, Transfer,
-    TransferFlags, TransferId,
+    Account, AccountBalance, AccountFilter, AccountFilterFlags, AccountFlags, AccountId, Amount, Balances,
+    ChangeEventsFilter, CreateAccountStatus, CreateResult, CreateTransferStatus, EventKind, PendingState, QueryFilter,
+    QueryFilterFlags, Transfer, TransferFlags, TransferId,
 };
 pub use jangbu_proto::{
     Malformed, Secret,
     batch::{EVENTS_MAX, Operation},
-    convert::{ChangeEvent, Consistency, Refusal},
+    convert::{ChangeEvent, ChangeEvents, Consistency, PendingOutcome, Refusal},
     jangbu::v1::{AppliedAt, ReadAt},
     reason,
 };
 pub use jangbu_transport::{
     CertificateFiles, ClientAuth, Http2Settings, TcpTransport, TlsCredentials, TlsFiles, TlsTransport, Transport,
 };
-pub use operator::OperatorClient;
 pub use session::SessionToken;

@@ -79,8 +79,6 @@ pub(crate) struct RetryPolicy {
     pub(crate) deadline: Duration,
     /// Of attempts that reach a node.
     pub(crate) attempts_max: u32,
-    /// Whether another node is asked as well while one is silent.
-    pub(crate) is_hedged: bool,
 }
 
 #[derive(Debug)]
@@ -272,7 +270,6 @@ impl Retrier {
             && retry_at < call.deadline
             && (attempts.in_flight.is_empty() || is_one_of_several || self.has_alternative(attempts))
             && attempts.received_count < call.policy.attempts_max
-            && !(attempts.in_doubt && call.kind == Kind::Change)
             && (is_cheap || self.may_retry(failure.next, is_first_doubt));
         if may_retry {
             call.retry_at = Some(retry_at);
@@ -296,8 +293,7 @@ impl Retrier {
     fn may_hedge<F>(&self, call: &Call<F>) -> bool {
         let next = self.next_node(&call.attempts);
         // One attempt is left for a retry: when another leader was elected, nodes report unknown outcomes.
-        call.policy.is_hedged
-            && (!self.endpoints.has_never_replied(next) || self.is_worth_a_handshake(call))
+        (!self.endpoints.has_never_replied(next) || self.is_worth_a_handshake(call))
             && call.attempts.received_count + u32::from(!call.attempts.in_doubt) < call.policy.attempts_max
             && self.has_alternative(&call.attempts)
             && self.may_leave(call.attempts.in_flight[0].node, next)
@@ -438,7 +434,7 @@ pub(crate) fn classify(status: &Status) -> FailedAttempt {
         // Of tonic, with no text or with that of an HTTP status.
         (Code::Unimplemented, "") => {
             let message = "it doesn't serve this call: use a node's client port (listen.client), not its peer or HTTP \
-                           port; or its program is too old";
+                           port";
             let error = ClientError::NotAllowed { reason: String::new(), message: message.to_owned() };
             FailedAttempt::nothing_done(Next::Stop, error)
         }

@@ -308,7 +308,6 @@ impl ControlState {
             last_hash: state.last_hash[..].try_into().ok()?,
             tokens: state.tokens.into_iter().map(|token| (token.token_id.clone(), token)).collect(),
             quotas: Quotas::of(state.quotas),
-            // Also 0 if it was flushed by an earlier program, which didn't record it.
             backed_up_at: state.backed_up_at,
             recent: Vec::new(),
             frozen: 0,

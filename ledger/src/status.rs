@@ -5,6 +5,7 @@
 //!
 //! Invariants
 //! * A number never changes its meaning and is never reused (18 of the transfers' is retired).
+//! * Only `created` and `exists` mean that the event stands; a new status is always a refusal.
 //! * A status of the rules depends on the ledger's state and the request alone, never on the machine. No rule returns
 //!   `quota_exceeded` or `low_disk_space`: a node sets them for events that it didn't admit, and they are in no log.
 //!
@@ -25,15 +26,16 @@ macro_rules! statuses {
     ($(#[$doc:meta])* $type:ident { $($status:ident = $code:literal $name:literal,)+ }) => {
         $(#[$doc])*
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-        #[repr(u32)]
         pub enum $type {
-            $($status = $code,)+
+            $($status,)+
             /// Not admitted: it would exceed a quota. This attempt did nothing, and the id remains usable.
-            QuotaExceeded = 1_000,
+            QuotaExceeded,
             /// Not admitted: no quorum has disk space. This attempt did nothing, and the id remains usable.
-            LowDiskSpace = 1_001,
+            LowDiskSpace,
             /// The event took effect.
-            Created = u32::MAX,
+            Created,
+            /// Refused by a newer node, with a code that this version doesn't know. No rule returns it.
+            Unknown(u32),
         }
 
         impl $type {
@@ -41,7 +43,13 @@ macro_rules! statuses {
             pub const ALL: &'static [$type] = &[$($type::$status,)+ $type::Created];
 
             pub const fn code(self) -> u32 {
-                self as u32
+                match self {
+                    $($type::$status => $code,)+
+                    $type::QuotaExceeded => 1_000,
+                    $type::LowDiskSpace => 1_001,
+                    $type::Created => u32::MAX,
+                    $type::Unknown(code) => code,
+                }
             }
 
             pub const fn from_code(code: u32) -> Option<$type> {
@@ -60,13 +68,17 @@ macro_rules! statuses {
                     $type::QuotaExceeded => "quota_exceeded",
                     $type::LowDiskSpace => "low_disk_space",
                     $type::Created => "created",
+                    $type::Unknown(_) => "unknown_status",
                 }
             }
         }
 
         impl fmt::Display for $type {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.pad(self.name())
+                match self {
+                    $type::Unknown(code) => write!(f, "{}_{code}", self.name()),
+                    _ => f.pad(self.name()),
+                }
             }
         }
     };
@@ -238,5 +250,6 @@ mod tests {
     fn a_status_prints_as_its_name() {
         assert_eq!(alloc::format!("{}", CreateTransferStatus::PendingTransferExpired), "pending_transfer_expired");
         assert_eq!(alloc::format!("{}", CreateAccountStatus::Created), "created");
+        assert_eq!(alloc::format!("{}", CreateAccountStatus::Unknown(99)), "unknown_status_99");
     }
 }

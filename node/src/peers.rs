@@ -59,11 +59,7 @@ use tokio::{
 use tonic::{Code, Status};
 
 use self::{acknowledgements::Acknowledgements, snapshot_sender::OutgoingSnapshots};
-use crate::{
-    config::Timings,
-    environment::{Clock, Environment},
-    identity::Identity,
-};
+use crate::{config::Timings, environment::Environment, identity::Identity};
 
 /// The only Raft group at present. Every path, record and call names it already.
 pub const GROUP: u32 = 0;
@@ -106,7 +102,6 @@ struct Located {
 pub struct Common {
     pub identity: Arc<Identity>,
     pub timings: Timings,
-    pub clock: Arc<dyn Clock>,
     pub acknowledgements: Acknowledgements,
     pub outgoing_snapshots: Arc<OutgoingSnapshots>,
     /// Set while this leader lets another node lead: it sends no entries, heartbeats or snapshots (`group/watchdog.rs`).
@@ -156,7 +151,6 @@ impl Peers {
         let common = Common {
             identity,
             timings,
-            clock: environment.clock.clone(),
             acknowledgements: Acknowledgements::default(),
             outgoing_snapshots: Arc::default(),
             is_silent: AtomicBool::default(),

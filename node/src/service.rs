@@ -6,6 +6,7 @@
 //! Invariants
 //! * A caller changes nothing in a ledger that it wasn't granted, and sees its records as if they didn't exist.
 //! * A write is queued only if its credential is still valid after its body has arrived and it was admitted.
+//! * Once a write is applied, its only error is "outcome unknown".
 //! * A read is answered only if its credential is still valid after the state was read.
 //!
 //! Not here: what a caller may do (`authorization.rs`), what the accounting rules refuse, which is in the replies.
@@ -16,19 +17,17 @@ use std::sync::Arc;
 
 use futures_util::future::try_join_all;
 use jangbu_ledger::{
-    Account, AccountBalance, AccountFilter, AccountId, Balances, ChangeEventsFilter, QueryFilter, Transfer,
-    TransferFlags, TransferId,
+    Account, AccountBalance, AccountFilter, AccountId, Balances, ChangeEventsFilter, CreateAccountStatus,
+    CreateTransferStatus, PendingState, QueryFilter, Transfer, TransferFlags, TransferId,
 };
 use jangbu_proto::{
-    batch::ReplyView,
-    convert::{ChangeEvent, Consistency, Refusal, record_ids},
+    batch::{Operation, ReplyView},
+    convert::{ChangeEvents, Consistency, PendingOutcome, Refusal, record_ids},
     reason,
     request::{PackedRequest, Priority},
 };
-use jangbu_raft_store::{Page, Read, Resolution, StateReader, StoreError};
+use jangbu_raft_store::{Page, Read, StateReader, StoreError};
 use tokio::time::{Instant, timeout_at};
-
-pub use repeated_chain::EventOutcome;
 
 use crate::{
     admission::Admission,
@@ -76,6 +75,33 @@ pub struct Created {
     pub log_index: u64,
     pub term: u64,
     pub reply: ReplyView,
+    operation: Operation,
+}
+
+impl Created {
+    /// One per event, in the request's order.
+    pub fn outcomes(&self) -> Vec<EventOutcome> {
+        let name = |code| status_name(self.operation, code);
+        self.reply
+            .results()
+            .map(|result| EventOutcome { status: name(result.status), timestamp: result.timestamp })
+            .collect()
+    }
+}
+
+/// The result of one event, whichever kind.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct EventOutcome {
+    /// The name of its status.
+    pub status: &'static str,
+    pub timestamp: u64,
+}
+
+impl EventOutcome {
+    /// Whether the event stands in the ledger, by this request or an earlier one.
+    pub fn stands(&self) -> bool {
+        self.status == CreateTransferStatus::Created.name() || self.status == CreateTransferStatus::Exists.name()
+    }
 }
 
 /// On whose behalf a call is made, and when it must be answered.
@@ -107,22 +133,29 @@ impl LedgerService {
         self.admission.admit(Priority::Finish, None, 0).map(drop)
     }
 
-    /// Creates accounts or transfers. Blocks on a quorum.
+    /// Creates accounts or transfers. Blocks on a quorum; for a linked chain that is sent again, twice.
     pub async fn create(&self, call: &CallContext, mut request: PackedRequest) -> Result<Created, CallError> {
         call.caller.check_request(&request.ledgers)?;
-        let _started = self.start(call, Demand::write(&request)).await?;
+        let started = self.start(call, Demand::write(&request)).await?;
         let tenant = call.caller.ledgers().map(|_| call.caller.own_ledger());
         let permit = self.admission.admit_request(&request, tenant)?;
-        let records = request.records.clone();
+        let (operation, records) = (request.operation, request.records.clone());
+        let outcome_unknown = || CallError::OutcomeUnknown { ids: record_ids(&records).collect() };
         let refused = self.quotas.admit(&mut request, call.deadline).await?;
         call.caller.check_credential()?;
         let applied = self.batcher.submit(vec![request], permit, call.deadline, call.trace.clone()).await;
         let applied = applied.map_err(|error| match error {
-            CallError::OutcomeUnknown { .. } => CallError::OutcomeUnknown { ids: record_ids(&records).collect() },
+            CallError::OutcomeUnknown { .. } => outcome_unknown(),
             error => error,
         })?;
-        let reply = refused.mark(applied.replies.into_iter().next().expect("one request, one reply"));
-        Ok(Created { log_index: applied.log_index, term: applied.term, reply })
+        let mut reply = refused.mark(applied.replies.into_iter().next().expect("one request, one reply"));
+        if repeated_chain::has_failed_chain(&reply) {
+            // The lookup is admitted by itself. Boxed, so that the usual write doesn't carry its state.
+            drop(started);
+            let corrected = Box::pin(self.correct_repeated_chains(call, operation, &records, reply)).await;
+            reply = corrected.map_err(|_| outcome_unknown())?;
+        }
+        Ok(Created { log_index: applied.log_index, term: applied.term, reply, operation })
     }
 
     pub async fn lookup_accounts(
@@ -207,7 +240,7 @@ impl LedgerService {
         call: &CallContext,
         consistency: Consistency,
         id: TransferId,
-    ) -> Result<(ReadAt, Option<(Transfer, Option<Resolution>)>), CallError> {
+    ) -> Result<(ReadAt, Option<(Transfer, Option<PendingOutcome>)>), CallError> {
         let query = async {
             let Read { at, value } = self.state.lookup_transfers(vec![id]).await?;
             let Some(transfer) = value.into_iter().find(|transfer| call.caller.includes(transfer.ledger)) else {
@@ -220,7 +253,15 @@ impl LedgerService {
             let Read { at, value: resolution } = self.state.resolution(id).await?;
             Ok::<_, StoreError>(Read { at, value: Some((transfer, resolution)) })
         };
-        self.read(call, consistency, 1, query).await
+        let (at, mut found) = self.read(call, consistency, 1, query).await?;
+        // What is due can't be posted any more, whether or not the ledger has released it yet.
+        if let Some((pending, Some(outcome))) = &mut found
+            && outcome.state == PendingState::Open
+            && pending.expires_at().is_some_and(|expires_at| expires_at <= at.timestamp)
+        {
+            outcome.state = PendingState::Expired;
+        }
+        Ok((at, found))
     }
 
     pub async fn get_account_balances(
@@ -253,25 +294,23 @@ impl LedgerService {
         self.read(call, consistency, QUERY_ITEMS, self.state.query_transfers(filter)).await
     }
 
+    /// The change events of the ledgers that the caller was granted, with a cursor that advances over those of others.
     pub async fn get_change_events(
         &self,
         call: &CallContext,
         consistency: Consistency,
         filter: ChangeEventsFilter,
-    ) -> Result<(ReadAt, Vec<ChangeEvent>), CallError> {
-        call.caller.check_all_ledgers()?;
-        self.read(call, consistency, QUERY_ITEMS, self.state.change_events(filter)).await
-    }
-
-    /// The change events of the ledgers that the caller was granted. The page's `scanned_to` is the time of an event.
-    pub async fn get_granted_change_events(
-        &self,
-        call: &CallContext,
-        consistency: Consistency,
-        filter: ChangeEventsFilter,
-    ) -> Result<(ReadAt, Page<ChangeEvent>), CallError> {
+    ) -> Result<(ReadAt, ChangeEvents), CallError> {
         let ledgers = call.caller.ledgers().map(<[u32]>::to_vec);
-        self.read(call, consistency, QUERY_ITEMS, self.state.change_events_of(filter, ledgers)).await
+        let (at, page) = self.read(call, consistency, QUERY_ITEMS, self.state.change_events(filter, ledgers)).await?;
+        let reached = match (page.scanned_to, page.items.last()) {
+            // Every event of that state was examined, and later ones have later timestamps.
+            (0, None) => at.timestamp.max(filter.timestamp_min.saturating_sub(1)),
+            (0, Some(last)) => last.timestamp,
+            (scanned_to, _) => scanned_to,
+        };
+        let next_after = if filter.timestamp_max == 0 { reached } else { reached.min(filter.timestamp_max) };
+        Ok((at, ChangeEvents { events: page.items, next_after }))
     }
 
     /// Admits a call that waits for change events.
@@ -351,6 +390,15 @@ impl LedgerService {
         call.caller.check_credential()?;
         Ok((self.reader.read_at(&permit, &at)?, value))
     }
+}
+
+/// A leader of a newer version may answer with a code that has no name here.
+fn status_name(operation: Operation, code: u32) -> &'static str {
+    let name = match operation {
+        Operation::CreateAccounts => CreateAccountStatus::from_code(code).map(CreateAccountStatus::name),
+        Operation::CreateTransfers => CreateTransferStatus::from_code(code).map(CreateTransferStatus::name),
+    };
+    name.unwrap_or("unknown")
 }
 
 fn slow() -> CallError {

@@ -52,7 +52,7 @@ impl Arguments {
             let page = tokio::select! {
                 biased;
                 () = shutdown.requested() => break,
-                page = page(&client, since, left) => page,
+                page = page(&client, &mut since, left) => page,
             };
             let events = match page {
                 // `--follow` continues after an election.
@@ -67,28 +67,33 @@ impl Arguments {
             }
             left -= events.len() as u64;
             match events.last() {
-                Some(last) => since = last.timestamp + 1,
+                Some(_) => {}
                 None if self.follow => _ = shutdown.requested_within(POLL_INTERVAL).await,
                 None => break,
             }
         }
-        match global.output {
-            Output::Table => output::note(format!("to continue from here: jangbu events --since {since}")),
-            Output::Json if left == 0 && page(&client, since, 1).await.is_ok_and(|next| !next.is_empty()) => {
-                output::note_more(global.output, "", &format!("--since {since}"));
-            }
-            Output::Json => {}
+        let mut ahead = since;
+        if matches!(global.output, Output::Table) {
+            output::note(format!("to continue from here: jangbu events --since {since}"));
+        } else if left == 0 && page(&client, &mut ahead, 1).await.is_ok_and(|next| !next.is_empty()) {
+            output::note_more(global.output, "", &format!("--since {since}"));
         }
         // Only a signal ends `--follow`: that is success.
         if self.follow { Ok(()) } else { shutdown.check() }
     }
 }
 
-/// The next events from `timestamp_min` on; empty at the end.
-pub async fn page(client: &Client, timestamp_min: u64, limit: u64) -> Result<Vec<ChangeEvent>, Failure> {
+/// Returns the next events from `since` on, and advances it past them and those of other ledgers. Empty at the end.
+pub async fn page(client: &Client, since: &mut u64, limit: u64) -> Result<Vec<ChangeEvent>, Failure> {
     let limit = limit.min(EVENTS_MAX as u64) as u32;
-    let filter = ChangeEventsFilter { timestamp_min, timestamp_max: 0, limit };
-    Ok(client.get_change_events(&filter).await.map_err(connection::failure)?.value)
+    loop {
+        let filter = ChangeEventsFilter { timestamp_min: *since, timestamp_max: 0, limit };
+        let read = client.get_change_events(&filter).await.map_err(connection::failure)?;
+        *since = read.value.next_after + 1;
+        if !read.value.events.is_empty() || *since > read.at.timestamp {
+            return Ok(read.value.events);
+        }
+    }
 }
 
 fn print(format: Output, event: &ChangeEvent) -> Result<(), Failure> {

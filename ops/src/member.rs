@@ -90,8 +90,8 @@ impl Command {
 /// Adds new nodes. `promote`: waits until they have caught up, and makes voters of all of them in one change.
 pub async fn add(global: &Global, peers: Vec<String>, promote: bool) -> Result<MembershipReply, Failure> {
     let (leader, _) = nodes::leader(global).await?;
-    let reply = leader.add_members(peers.clone()).await?;
-    let nodes = added_ids(&reply, &peers)?;
+    let reply = leader.add_members(peers).await?;
+    let nodes = reply.node_ids.clone();
     if !promote {
         return Ok(reply);
     }
@@ -146,15 +146,6 @@ async fn elect_at_new_addresses(global: &Global, peers: &[String]) -> Result<Ope
         }
         sleep(POLL_INTERVAL).await;
     }
-}
-
-/// The ids of the nodes that answered at `peers` and were added. They may be listed under other addresses, which they advertise.
-pub fn added_ids(reply: &MembershipReply, peers: &[String]) -> Result<Vec<u64>, Failure> {
-    if reply.node_ids.len() == peers.len() {
-        return Ok(reply.node_ids.clone());
-    }
-    Err(Failure::general("the leader runs an older program, and added one node at most")
-        .advise("see which: jangbu member list; update all nodes first, or add and promote the others one by one"))
 }
 
 /// A learner that lacks at most so many entries is promoted; the rest arrives during the membership change.

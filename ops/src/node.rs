@@ -294,9 +294,8 @@ struct Drained {
 async fn add_voter(global: &Global, peer: &str, replaced: u64, wait: Duration) -> Result<(), Failure> {
     let (leader, _) = nodes::leader(global).await?;
     // Repeated, this succeeds and changes nothing.
-    let peers = [peer.to_owned()];
-    let reply = leader.add_members(peers.to_vec()).await?;
-    let id = member::added_ids(&reply, &peers)?[0];
+    let reply = leader.add_members(vec![peer.to_owned()]).await?;
+    let id = *reply.node_ids.first().ok_or_else(|| Failure::general("the leader's reply names no added node"))?;
     if id == replaced {
         return Err(Failure::usage(format!("the node at {peer} is node {id} itself"))
             .advise("name the peer address of the new node, which has a new id and an empty data_dir"));

@@ -130,7 +130,6 @@ pub struct NodeStatus {
     pub learners: Vec<u64>,
     pub ready: bool,
     pub not_ready_because: String,
-    /// 0 of a program from before cluster versions.
     pub cluster_version: u32,
     pub draining: bool,
     /// Empty: payments get through from this node.

@@ -208,16 +208,8 @@ pub fn failure(address: &str, status: &Status) -> Failure {
             Failure::new(Kind::Unavailable, format!("{address}: no answer in time ({})", status.message()))
                 .advise("use a longer --timeout, or see which nodes answer: jangbu cluster health")
         }
-        (Code::Unimplemented, _) => Failure::new(
-            Kind::Conflict,
-            format!(
-                "{address} doesn't support this call: it isn't a node's client port, or the node's program is older"
-            ),
-        )
-        .advise(
-            "name client ports (listen.client) in --endpoints; an older node: upgrade it first, or transfer leadership \
-             to an upgraded one: jangbu leader move NODE",
-        ),
+        (Code::Unimplemented, _) => Failure::new(Kind::Conflict, format!("{address} doesn't support this call"))
+            .advise("name client ports (listen.client) in --endpoints"),
         (Code::InvalidArgument, _) => Failure::new(Kind::Usage, message),
         (Code::Unauthenticated | Code::PermissionDenied, _) => credentials::denied(message),
         (Code::FailedPrecondition | Code::AlreadyExists | Code::Aborted | Code::NotFound, _) => {

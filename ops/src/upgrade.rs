@@ -7,11 +7,7 @@ use clap::Subcommand;
 use jangbu_proto::cluster::v1::FinalizeUpgradeReply;
 use serde::Serialize;
 
-use crate::{
-    connection::Global,
-    error::{Failure, Kind},
-    nodes, output,
-};
+use crate::{connection::Global, error::Failure, nodes, output};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -76,15 +72,11 @@ impl Upgrade {
 
 impl Command {
     pub async fn run(self, global: &Global) -> Result<(), Failure> {
-        let (dry_run, asks_for_change) = match self {
-            Command::Status => (true, false),
-            Command::Finalize { dry_run } => (dry_run, true),
+        let dry_run = match self {
+            Command::Status => true,
+            Command::Finalize { dry_run } => dry_run,
         };
-        let (leader, status) = nodes::leader(global).await?;
-        if asks_for_change && status.cluster_version_max == 0 {
-            return Err(Failure::new(Kind::Conflict, "the leader's program is too old to change versions")
-                .advise("transfer leadership to an upgraded node: jangbu leader move NODE"));
-        }
+        let (leader, _) = nodes::leader(global).await?;
         let upgrade = Upgrade::new(leader.finalize_upgrade(dry_run).await?, dry_run);
         output::show(global.output, &upgrade, Upgrade::text)
     }

@@ -113,9 +113,10 @@ async fn audited(client: &Client, acknowledged: Vec<Transfer>, events: u64) -> R
     loop {
         let mut since = 0;
         loop {
-            let events = events::page(client, since, u64::MAX).await?;
-            let Some(last) = events.last() else { break };
-            since = last.timestamp + 1;
+            let events = events::page(client, &mut since, u64::MAX).await?;
+            if events.is_empty() {
+                break;
+            }
             events.iter().for_each(|event| audit.event(event));
             bar.set_message(format!("{} events checked", text::grouped(audit.events_count)));
         }

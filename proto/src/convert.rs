@@ -4,7 +4,7 @@
 //! * A value that is converted to a message and back is the same.
 //! * An error names the path of the field as the client wrote it: `transfers[3].code`, `filter.limit`.
 //! * What the rules of the ledger check isn't checked here: an id of zero passes, and gets a status.
-//! * A request's amount that isn't set is never taken for zero. In replies it is: older nodes leave zero out.
+//! * A request's amount that isn't set is never taken for zero. In replies it is.
 //!
 //! Not here: gRPC statuses (`reason`), the body of a log entry (`batch`).
 
@@ -21,14 +21,15 @@ pub use node::{bytes_16, node_from_wire, node_to_wire};
 pub use number::{u128_from_wire, u128_to_wire};
 pub use read::{
     Consistency, FILTERS_MAX, STALENESS_MAX, account_filter, account_filter_to_wire, account_filters,
-    change_events_filter, change_events_filter_to_wire, consistency, consistency_to_wire, ids, ids_to_wire,
-    may_share_a_call, query_filter, query_filter_to_wire,
+    change_events_filter, change_events_filter_to_wire, consistency, consistency_to_wire, id_for_outcome, ids,
+    ids_to_wire, may_share_a_call, query_filter, query_filter_to_wire,
 };
 pub use record::{account_from_wire, account_to_wire, transfer_from_wire, transfer_to_wire};
 pub use reply::{
-    ChangeEvent, CreateStatus, Refusal, accounts, accounts_reply, applied, applied_at, balances, balances_reply,
-    change_events, change_events_reply, create_accounts_reply, create_transfers_reply, event_result, packed_transfers,
-    refusals, refusals_reply, results, results_of, transfers, transfers_of_packed, transfers_reply, view_of_applied,
+    ChangeEvent, ChangeEvents, CreateStatus, PendingOutcome, Refusal, accounts, accounts_reply, applied, applied_at,
+    balances, balances_reply, change_events, change_events_reply, create_accounts_reply, create_transfers_reply,
+    event_result, outcome_reply, packed_transfers, refusals, refusals_reply, results, results_of, statement,
+    statement_reply, transfer_with_outcome, transfers, transfers_of_packed, transfers_reply, view_of_applied,
 };
 pub(crate) use request::AMOUNT_NOT_SET;
 pub use request::{

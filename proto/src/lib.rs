@@ -7,7 +7,6 @@
 //! convert              messages to ledger types and back
 //! json                 the same records in JSON
 //! request              a client's request, packed and summarised
-//! retried_chain        what became of a linked chain that is sent again
 //! batch                the body of a log entry, and its replies
 //! entry                a log entry, on disk and between replicas
 //! reason               error reasons, and what a client should do about each
@@ -34,7 +33,6 @@ mod quota;
 mod reader;
 pub mod reason;
 pub mod request;
-pub mod retried_chain;
 mod secret;
 pub mod token;
 

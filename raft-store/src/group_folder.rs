@@ -143,10 +143,7 @@ impl GroupFolder {
             .ok()
             .and_then(|text| text.strip_suffix('\n')?.strip_prefix("state-"))
             .and_then(|text| text.split(' ').next()?.parse().ok())
-            .filter(|number| {
-                // Without a checksum: written by an earlier version.
-                name_with_checksum(*number).as_bytes() == bytes || format!("state-{number}\n").as_bytes() == bytes
-            });
+            .filter(|number| name_with_checksum(*number).as_bytes() == bytes);
         number.map(Some).ok_or_else(|| StoreError::damaged(&pointer, 0, "it names no state, or its checksum is wrong"))
     }
 

@@ -36,7 +36,6 @@ use tokio::{
     sync::{Mutex, watch},
     task::yield_now,
 };
-pub use transfers::Resolution;
 pub use verify::VerifyReport;
 
 use crate::{

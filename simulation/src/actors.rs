@@ -1,20 +1,29 @@
 //! The programs that use the cluster during a run: clients, an operator, and those that set up, watch and check.
 //!
-//! Each runs on a simulated host of its own and uses `jangbu_client`, as a program would.
+//! Each runs on a simulated host of its own and uses `jangbu_client` for the ledger, as a program would.
 //!
 //! Not here: which requests clients send (`workload.rs`), which faults there are (`cluster.rs`).
 
 pub mod deposition;
+mod operator_api;
 pub mod repeated_chains;
 pub mod shared_client;
 
 use std::{cell::RefCell, rc::Rc, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
-use jangbu_client::{Client, ClientConfig, ClientError, OperatorClient};
+use jangbu_client::{Client, ClientConfig};
 use jangbu_node::environment::{Clock, Entropy};
+use jangbu_proto::{
+    cluster::v1::{
+        AddMemberRequest, FinalizeUpgradeRequest, InitializeRequest, MoveLeaderRequest, PromoteMemberRequest,
+        RemoveMemberRequest, StatusRequest, TakeSnapshotRequest, VerifyRequest,
+    },
+    reason,
+};
 use jangbu_raft_store::control::VERSION_MAX;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
+use tonic::Status;
 
 use crate::{
     auditor::{Books, records::*},
@@ -28,6 +37,7 @@ use crate::{
     time::now_ns,
     workload::{Generator, SharedWorkload},
 };
+use operator_api::{Nodes, Stub};
 
 /// A client's configuration; `name` selects its random stream.
 pub fn client_config(seed: u64, name: &str, deadline: Duration, attempts_max: u32) -> ClientConfig {
@@ -55,17 +65,14 @@ pub fn peer_address(node: usize) -> String {
 /// Initializes the cluster and its accounts, then starts the load.
 pub async fn founder(recorder: Recorder, seed: u64, nodes: usize, founding: Vec<Op>, workload: SharedWorkload) {
     let peers: Vec<String> = (0..nodes).map(peer_address).collect();
-    let config = client_config(seed, "founder", Duration::from_secs(3), 1);
-    let operator = OperatorClient::connect([client_address(0)], config.clone()).expect("the address is one");
+    let operator = Nodes::new([0], Duration::from_secs(3), 1);
     // Initializing a cluster also agrees on its first version.
     recorder.hear(&Notice::FinalizeAsked { at_ns: now_ns() });
     loop {
-        match operator.initialize(&peers).await {
+        match operator.call(Stub::initialize, InitializeRequest { peer_addresses: peers.clone() }).await {
             Ok(_) => break,
-            Err(ClientError::NotAllowed { reason, .. }) if reason == jangbu_client::reason::ALREADY_INITIALIZED => {
-                break;
-            }
-            Err(error) => recorder.line("founder", "note", format!("initialize: {error}")),
+            Err(error) if reason::details(&error).reason == reason::ALREADY_INITIALIZED => break,
+            Err(error) => recorder.line("founder", "note", format!("initialize: {}", error.message())),
         }
         sleep(Duration::from_millis(200)).await;
     }
@@ -90,8 +97,8 @@ pub async fn founder(recorder: Recorder, seed: u64, nodes: usize, founding: Vec<
 async fn ask(recorder: &Recorder, client: &Client, number: u32, op: Op, level: Level, retried: bool) -> Answer {
     let invoked_ns = now_ns();
     let answer = client_adapter::call(client, &op, level).await;
-    let (client, answered_ns, resolves_chains) = (number, now_ns(), false);
-    let call = Call { client, op, level, invoked_ns, answered_ns, answer: answer.clone(), retried, resolves_chains };
+    let (client, answered_ns) = (number, now_ns());
+    let call = Call { client, op, level, invoked_ns, answered_ns, answer: answer.clone(), retried };
     recorder.call(call);
     answer
 }
@@ -175,7 +182,7 @@ async fn burst(
     for (op, (answer, retried)) in ops.into_iter().zip(answers) {
         workload.borrow_mut().learn(&op, &answer);
         let (client, level, answered_ns) = (config.number, Level::Linearizable, now_ns());
-        recorder.call(Call { client, op, level, invoked_ns, answered_ns, answer, retried, resolves_chains: false });
+        recorder.call(Call { client, op, level, invoked_ns, answered_ns, answer, retried });
     }
 }
 
@@ -239,18 +246,16 @@ fn small_payment(id: u128) -> Transfer {
 }
 
 /// Polls the status of every node.
-pub async fn watcher(recorder: Recorder, seed: u64, lives: Rc<RefCell<Vec<u64>>>) {
-    let mut operators: Vec<OperatorClient> = Vec::new();
+pub async fn watcher(recorder: Recorder, lives: Rc<RefCell<Vec<u64>>>) {
+    let mut operators: Vec<Nodes> = Vec::new();
     while recorder.phase() != Phase::Done {
         let count = lives.borrow().len();
         for node in operators.len()..count {
-            let config = client_config(seed, &format!("watcher {node}"), Duration::from_millis(80), 1);
-            operators.push(OperatorClient::connect([client_address(node)], config).expect("the address is one"));
+            operators.push(Nodes::new([node], Duration::from_millis(80), 1));
         }
         for (node, operator) in operators.iter().enumerate() {
             let life = lives.borrow()[node];
-            let asked = timeout(Duration::from_millis(100), operator.status()).await;
-            if let Ok(Ok(status)) = asked
+            if let Ok(status) = operator.call(Stub::status, StatusRequest {}).await
                 && lives.borrow()[node] == life
             {
                 recorder.observation(Observation { at_ns: now_ns(), node, life, status });
@@ -262,7 +267,7 @@ pub async fn watcher(recorder: Recorder, seed: u64, lives: Rc<RefCell<Vec<u64>>>
 
 /// Executes the operator's commands of the plan.
 pub async fn operator(recorder: Recorder, seed: u64, ids: Rc<RefCell<Vec<u64>>>, members: Rc<RefCell<Vec<usize>>>) {
-    let config = client_config(seed, "operator", Duration::from_secs(5), 3);
+    let deadline = Duration::from_secs(5);
     while recorder.phase() != Phase::Done {
         sleep(Duration::from_millis(50)).await;
         let command = recorder.data().commands.pop_front();
@@ -277,13 +282,17 @@ pub async fn operator(recorder: Recorder, seed: u64, ids: Rc<RefCell<Vec<u64>>>,
             _ => false,
         };
         let serving = members.iter().copied().filter(|place| !is_new(place));
-        let everyone = OperatorClient::connect(serving.map(client_address), config.clone()).expect("addresses");
+        let everyone = Nodes::new(serving, deadline, members.len().max(3));
         let done = match command {
             Command::Snapshot { node } => {
-                let one = OperatorClient::connect([client_address(node)], config.clone()).expect("the address is one");
-                one.take_snapshot().await.map(|reply| format!("snapshot at {}", reply.log_index))
+                let one = Nodes::new([node], deadline, 3);
+                let taken = one.call(Stub::take_snapshot, TakeSnapshotRequest {}).await;
+                taken.map(|reply| format!("snapshot at {}", reply.log_index))
             }
-            Command::MoveLeader => everyone.move_leader(0).await.map(|reply| format!("leader is {}", reply.leader_id)),
+            Command::MoveLeader => {
+                let moved = everyone.call(Stub::move_leader, MoveLeaderRequest { node_id: 0 }).await;
+                moved.map(|reply| format!("leader is {}", reply.leader_id))
+            }
             Command::Finalize => finalize(&recorder, &everyone).await,
             Command::Replace { old, new } => {
                 let (old_id, new_id) = (ids.borrow()[old], ids.borrow()[new]);
@@ -299,7 +308,7 @@ pub async fn operator(recorder: Recorder, seed: u64, ids: Rc<RefCell<Vec<u64>>>,
         };
         match done {
             Ok(text) => recorder.line("operator", "done", text),
-            Err(error) => recorder.line("operator", "failed", error.to_string()),
+            Err(error) => recorder.line("operator", "failed", error.message().to_owned()),
         }
         recorder.data().command_running = None;
     }
@@ -308,9 +317,10 @@ pub async fn operator(recorder: Recorder, seed: u64, ids: Rc<RefCell<Vec<u64>>>,
 /// Short, because a node that is down delays the others and the operator has more to do.
 const FINALIZE_DEADLINE: Duration = Duration::from_secs(2);
 
-async fn finalize(recorder: &Recorder, everyone: &OperatorClient) -> Result<String, ClientError> {
+async fn finalize(recorder: &Recorder, everyone: &Nodes) -> Result<String, Status> {
     recorder.hear(&Notice::FinalizeAsked { at_ns: now_ns() });
-    let asked = everyone.with_deadline(FINALIZE_DEADLINE).finalize_upgrade(false).await;
+    let request = FinalizeUpgradeRequest { dry_run: false };
+    let asked = everyone.with_deadline(FINALIZE_DEADLINE).call(Stub::finalize_upgrade, request).await;
     recorder.hear(&Notice::FinalizeOver { at_ns: now_ns() });
     let reply = asked?;
     if reply.version > reply.version_before {
@@ -326,29 +336,33 @@ async fn finalize(recorder: &Recorder, everyone: &OperatorClient) -> Result<Stri
 /// Adds a node, promotes it, and removes the one that it replaces. Repeats each step until it is done.
 async fn replace(
     recorder: &Recorder,
-    everyone: &OperatorClient,
+    everyone: &Nodes,
     old_id: u64,
     new_id: u64,
     new: usize,
-) -> Result<String, ClientError> {
+) -> Result<String, Status> {
     let is = |members: &[jangbu_proto::cluster::v1::MemberStatus], id: u64, voter: bool| {
         members
             .iter()
             .any(|member| member.node.as_ref().is_some_and(|node| node.node_id == id) && (member.voter || !voter))
     };
-    let members = async || everyone.status().await.map(|status| status.members).unwrap_or_default();
+    let members =
+        async || everyone.call(Stub::status, StatusRequest {}).await.map(|status| status.members).unwrap_or_default();
     for attempt in 0..200 {
         let now = members().await;
         let (step, done) = if now.is_empty() {
             ("status", Ok(()))
         } else if !is(&now, new_id, false) {
-            ("add", everyone.add_members(&[peer_address(new)]).await.map(drop))
+            let request = AddMemberRequest { peer_addresses: vec![peer_address(new)] };
+            ("add", everyone.call(Stub::add_member, request).await.map(drop))
         } else if !is(&now, new_id, true) {
             let told = || recorder.data().acknowledged_members.push(AcknowledgedMember { id: new_id, voter: true });
-            ("promote", everyone.promote_members(&[new_id]).await.map(|_| told()))
+            let request = PromoteMemberRequest { node_ids: vec![new_id] };
+            ("promote", everyone.call(Stub::promote_member, request).await.map(|_| told()))
         } else if is(&now, old_id, false) {
             let told = || recorder.data().acknowledged_members.push(AcknowledgedMember { id: old_id, voter: false });
-            ("remove", everyone.remove_member(old_id, true).await.map(|_| told()))
+            let request = RemoveMemberRequest { node_id: old_id, force: true };
+            ("remove", everyone.call(Stub::remove_member, request).await.map(|_| told()))
         } else {
             recorder.mark(&marks::REPLACED);
             return Ok(format!("node {old_id} replaced by {new_id}"));
@@ -356,23 +370,20 @@ async fn replace(
         if let Err(error) = done
             && attempt % 10 == 0
         {
-            recorder.line("operator", "retry", format!("{step}: {error}"));
+            recorder.line("operator", "retry", format!("{step}: {}", error.message()));
         }
         sleep(Duration::from_millis(250)).await;
     }
-    Err(ClientError::Unavailable { reason: String::new(), message: "the node could not be replaced".into() })
+    Err(Status::unavailable("the node could not be replaced"))
 }
 
 /// Adds nodes, and promotes all of them in one change. Repeats each step until it is done.
-async fn grow(
-    recorder: &Recorder,
-    everyone: &OperatorClient,
-    new_ids: &[u64],
-    peers: &[String],
-) -> Result<String, ClientError> {
+async fn grow(recorder: &Recorder, everyone: &Nodes, new_ids: &[u64], peers: &[String]) -> Result<String, Status> {
     for _ in 0..200 {
         // Added again, they stay as they are.
-        if everyone.add_members(peers).await.is_ok() && everyone.promote_members(new_ids).await.is_ok() {
+        if everyone.call(Stub::add_member, AddMemberRequest { peer_addresses: peers.to_vec() }).await.is_ok()
+            && everyone.call(Stub::promote_member, PromoteMemberRequest { node_ids: new_ids.to_vec() }).await.is_ok()
+        {
             let member = |id: &u64| AcknowledgedMember { id: *id, voter: true };
             recorder.data().acknowledged_members.extend(new_ids.iter().map(member));
             recorder.mark(&marks::GROWN);
@@ -380,7 +391,7 @@ async fn grow(
         }
         sleep(Duration::from_millis(250)).await;
     }
-    Err(ClientError::Unavailable { reason: String::new(), message: "the nodes could not be added".into() })
+    Err(Status::unavailable("the nodes could not be added"))
 }
 
 /// After all faults have ended: checks that the cluster serves, agrees, and resolves every unknown outcome.
@@ -422,7 +433,7 @@ async fn finish(
     }
     hold_ends(recorder, &client_of(&members, "holder")).await;
     resolve_unknown(recorder, &client_of(&members, "resolver"), workload).await?;
-    agree(recorder, seed, &members).await?;
+    agree(recorder, &members).await?;
     read_books(recorder, seed, &members).await
 }
 
@@ -524,7 +535,7 @@ async fn resolve_unknown(recorder: &Recorder, client: &Client, workload: &Shared
 }
 
 /// Waits until all replicas have applied the same index, and compares a recount of their state with their running digest.
-async fn agree(recorder: &Recorder, seed: u64, members: &[usize]) -> Result<(), String> {
+async fn agree(recorder: &Recorder, members: &[usize]) -> Result<(), String> {
     within("agreement of the replicas", || {
         let data = recorder.data();
         let mut indexes: Vec<u64> = members
@@ -538,10 +549,9 @@ async fn agree(recorder: &Recorder, seed: u64, members: &[usize]) -> Result<(), 
     .await?;
     way_back_was_open(recorder, members);
     for &node in members {
-        let config = client_config(seed, &format!("verifier {node}"), Duration::from_secs(20), 3);
-        let operator = OperatorClient::connect([client_address(node)], config).expect("the address is one");
-        let report =
-            operator.verify(0).await.map_err(|error| format!("n{} could not be verified: {error}", node + 1))?;
+        let operator = Nodes::new([node], Duration::from_secs(20), 3);
+        let report = operator.call(Stub::verify, VerifyRequest { log_index: 0, deep: false }).await;
+        let report = report.map_err(|error| format!("n{} could not be verified: {}", node + 1, error.message()))?;
         if report.digest != report.digest_recount {
             let text = format!("n{} at index {}: the recount differs", node + 1, report.log_index);
             recorder.violation("the_digest_is_what_is_stored", text);

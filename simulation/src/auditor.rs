@@ -256,7 +256,7 @@ impl Judge<'_> {
             }
             _ => unreachable!("only writes are written"),
         };
-        self.resolve_chains(call, results, &mut expected);
+        self.resolve_chains(&history[call].op, timestamp, &mut expected);
         if let Some(index) = (0..results.len()).find(|&index| results[index] != expected[index]) {
             let text = format!(
                 "event {index} of {}: answered {} at {}, should be {} at {}; {}",
@@ -271,24 +271,27 @@ impl Judge<'_> {
         }
     }
 
-    /// A chain that is sent again gets `exists` for one event and `linked_event_failed` for the others. The HTTP API looks these up,
-    /// and the library may have: those that are in the ledger with the same body get `exists`, too.
-    fn resolve_chains(&mut self, call: usize, told: &[Outcome], expected: &mut [Outcome]) {
-        let Call { op, retried, resolves_chains, .. } = &self.history[call];
-        let exists = if matches!(op, Op::CreateAccounts(_)) { codes::account::EXISTS } else { codes::transfer::EXISTS };
-        // The code is the same for accounts and transfers.
-        let is_unresolved = |index: &usize| {
-            expected[*index].status == codes::transfer::LINKED_EVENT_FAILED
-                && expected[op.chain_of(*index)].iter().any(|outcome| outcome.status == exists)
-        };
-        for index in (0..expected.len()).filter(is_unresolved).collect::<Vec<_>>() {
-            match self.model.repetition(op, index) {
-                Some(found) if *resolves_chains || *retried && found == told[index] => {
+    /// Corrects the events of a chain that follow one whose id exists: if their own id existed before them, they get `exists` or
+    /// the field that differs instead of `linked_event_failed`. `timestamp`: that of the request's last event.
+    fn resolve_chains(&mut self, op: &Op, timestamp: u64, expected: &mut [Outcome]) {
+        let is_taken = |outcome: &Outcome| status_name(op, outcome.status).starts_with("EXISTS");
+        for index in 0..expected.len() {
+            // The code is the same for accounts and transfers.
+            if expected[index].status != codes::transfer::LINKED_EVENT_FAILED
+                || !expected[op.chain_of(index).start..index].iter().any(is_taken)
+            {
+                continue;
+            }
+            let event_timestamp = timestamp - (expected.len() - 1 - index) as u64;
+            match self.model.repetition(op, index).filter(|found| found.timestamp < event_timestamp) {
+                Some(found) if status_name(op, found.status) == "EXISTS" => {
                     expected[index] = found;
                     self.verdict.chain_events_found += 1;
                 }
-                None if *resolves_chains => self.verdict.chain_events_changed += 1,
-                _ => {}
+                found => {
+                    expected[index].status = found.map_or(expected[index].status, |found| found.status);
+                    self.verdict.chain_events_changed += 1;
+                }
             }
         }
     }

@@ -65,7 +65,8 @@ pub async fn try_call(client: &Client, op: &Op, level: Level) -> Result<Answer, 
             client.query_transfers(&query_filter(filter)).await.map(|answer| page(answer, transfers))
         }
         Op::ChangeEvents(filter) => {
-            client.get_change_events(&events_filter(filter)).await.map(|answer| read(answer, events))
+            let answer = client.get_change_events(&events_filter(filter)).await;
+            answer.map(|Read { at, value }| read(Read { at, value: value.events }, events))
         }
     }
 }
@@ -94,16 +95,11 @@ pub async fn call_packed(client: &Client, ops: &[Op], deadline: Duration) -> Vec
         answers.push(match answered {
             Ok(reply) => {
                 let outcomes = match op {
-                    Op::CreateAccounts(_) => {
-                        reply.results::<CreateAccountStatus>().map(|results| account_outcomes(&results))
-                    }
-                    _ => reply.results::<CreateTransferStatus>().map(|results| transfer_outcomes(&results)),
+                    Op::CreateAccounts(_) => account_outcomes(&reply.results::<CreateAccountStatus>()),
+                    _ => transfer_outcomes(&reply.results::<CreateTransferStatus>()),
                 };
                 let at = reply.at;
-                let answer = outcomes
-                    .map(|outcomes| written(at.log_index, at.term, at.timestamp, outcomes))
-                    .unwrap_or_else(failed);
-                (answer, reply.resubmitted)
+                (written(at.log_index, at.term, at.timestamp, outcomes), reply.resubmitted)
             }
             Err(error) => (failed(error), true),
         });

@@ -187,7 +187,7 @@ impl<'a> Cluster<'a> {
             self.actor("people", vouchers::people(self.recorder.clone(), self.plan.clone(), scheme));
             self.callers.push("people".into());
         }
-        let watcher = actors::watcher(self.recorder.clone(), seed, self.lives.clone());
+        let watcher = actors::watcher(self.recorder.clone(), self.lives.clone());
         self.actor("watcher", watcher);
         self.actor("operator", actors::operator(self.recorder.clone(), seed, self.ids.clone(), self.members.clone()));
         if let Some(message_faults) = self.message_faults.clone() {

@@ -102,16 +102,7 @@ mod tests {
 
     fn call(invoked_ns: u64, answered_ns: u64, answer: Answer) -> Call {
         let op = Op::LookupAccounts(vec![1]);
-        Call {
-            client: 0,
-            op,
-            level: Level::Linearizable,
-            invoked_ns,
-            answered_ns,
-            answer,
-            retried: false,
-            resolves_chains: false,
-        }
+        Call { client: 0, op, level: Level::Linearizable, invoked_ns, answered_ns, answer, retried: false }
     }
 
     #[test]

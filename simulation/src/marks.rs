@@ -78,7 +78,7 @@ marks! {
     POOR = "a transfer was refused for insufficient balance" within 30;
     CHAIN_UNDONE = "a chain was rolled back" within 30;
     CHAIN_FOUND = "an event of a repeated chain was looked up and found" within 30;
-    CHAIN_CHANGED = "a chain was repeated over HTTP with another body" within 30;
+    CHAIN_CHANGED = "a chain was repeated with another body" within 30;
     CALLS_BATCHED = "callers of one client were answered together" within 30;
     CALL_CANCELLED = "a caller of a shared client cancelled its call" within 30;
     CALL_NOT_SENT = "a shared client refused a call for overload" within 30;

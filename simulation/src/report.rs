@@ -300,7 +300,6 @@ mod tests {
             answered_ns: answered_ms * 1_000_000,
             answer,
             retried: false,
-            resolves_chains: false,
         };
         let invariant = "every_read_is_right";
         let text = "3 rows came, <4> should have";

@@ -462,6 +462,11 @@ async fn a_client_granted_one_ledger_neither_changes_nor_sees_another() {
     };
     let request = wire::GetAccountTransfersRequest { filter: Some(filter), ..Default::default() };
     assert!(shop.ledger().get_account_transfers(request).await.unwrap().into_inner().transfers.is_empty());
+    let request = wire::GetAccountTransfersRequest { filter: Some(filter), with_balances: true, ..Default::default() };
+    assert!(shop.ledger().get_account_transfers(request).await.unwrap().into_inner().balances_after.is_empty());
+    let ids = vec![wire::Uint128 { high: 0, low: 77 }];
+    let request = wire::LookupTransfersRequest { ids, with_outcome: true, ..Default::default() };
+    assert!(shop.ledger().lookup_transfers(request).await.unwrap().into_inner().transfers.is_empty());
     let request = wire::GetAccountBalancesRequest { filter: Some(filter), read: None };
     assert!(shop.ledger().get_account_balances(request).await.unwrap().into_inner().balances.is_empty());
     for (ledger, is_granted) in [(LEDGER, true), (FOREIGN_LEDGER, false), (0, false)] {
@@ -472,7 +477,8 @@ async fn a_client_granted_one_ledger_neither_changes_nor_sees_another() {
     }
     let filter = Some(wire::ChangeEventsFilter { limit: 10, ..Default::default() });
     let events = shop.ledger().get_change_events(wire::GetChangeEventsRequest { filter, read: None }).await;
-    not_granted("all events", events.unwrap_err());
+    let events = events.unwrap().into_inner().events;
+    assert!(!events.is_empty() && events.iter().all(|event| event.transfer.unwrap().ledger == LEDGER), "{events:?}");
     let whole = cluster.client(1).verify(false).await.unwrap();
     assert_eq!(whole.accounts_count, ACCOUNTS.len() as u64 + 2);
     cluster.kill_all();

@@ -74,11 +74,7 @@ async fn every_call_refuses_what_makes_no_sense_and_names_the_field() {
     refuses!(lookup_accounts, "ids", wire::LookupAccountsRequest::default());
     refuses!(lookup_accounts, "ids", wire::LookupAccountsRequest { ids: vec![id(); too_many], read: None });
     refuses!(lookup_transfers, "ids", wire::LookupTransfersRequest::default());
-    refuses!(
-        lookup_transfers,
-        "ids",
-        wire::LookupTransfersRequest { ids: vec![id(); too_many], read: None, refused: false }
-    );
+    refuses!(lookup_transfers, "ids", wire::LookupTransfersRequest { ids: vec![id(); too_many], ..Default::default() });
     for max_ms in [0, 3_600_001] {
         let consistency = wire::read_options::Consistency::BoundedStaleness(wire::BoundedStaleness { max_ms });
         let read = Some(wire::ReadOptions { consistency: Some(consistency) });
@@ -108,6 +104,10 @@ async fn every_call_refuses_what_makes_no_sense_and_names_the_field() {
     for costly in [second(129, 7, 0), second(1, 3, 0), second(1, 7, 5)] {
         refuses!(get_account_transfers, "further_filters[0]", costly);
     }
+    let statements = wire::GetAccountTransfersRequest { with_balances: true, ..further(vec![whole()]) };
+    refuses!(get_account_transfers, "with_balances", statements);
+    let outcomes = wire::LookupTransfersRequest { ids: vec![id(); 2], with_outcome: true, ..Default::default() };
+    refuses!(lookup_transfers, "with_outcome", outcomes);
     let balances = |filter| wire::GetAccountBalancesRequest { filter, read: None };
     refuses!(get_account_balances, "filter", balances(None));
     refuses!(

@@ -116,7 +116,7 @@ async fn a_producer_with_the_client_library_pays_through_the_death_of_its_node_a
 /// Within its deadline the library resolves every request: it repeats those with an unknown outcome.
 async fn settle(history: &History, batch: &[Transfer], ticket: PendingReply) {
     let reply = ticket.await.expect("the cluster heals well within the deadline");
-    for (transfer, result) in batch.iter().zip(reply.results::<CreateTransferStatus>().unwrap()) {
+    for (transfer, result) in batch.iter().zip(reply.results::<CreateTransferStatus>()) {
         history.answered(transfer.id, result.status, result.timestamp);
     }
 }
@@ -136,8 +136,7 @@ fn request(tag: u64, batch: &[Transfer]) -> SubmitRequest {
 
 fn record(history: &History, batch: &[Transfer], applied: &Applied) {
     let (_, reply) = convert::view_of_applied(applied, batch.len()).expect("a node answers with what makes sense");
-    let results: Vec<CreateResult<CreateTransferStatus>> =
-        convert::results_of(&reply).expect("a node answers with known statuses");
+    let results: Vec<CreateResult<CreateTransferStatus>> = convert::results_of(&reply);
     for (transfer, result) in batch.iter().zip(results) {
         history.answered(transfer.id, result.status, result.timestamp);
     }

@@ -10,7 +10,7 @@
 //! ```
 //!
 //! Invariants
-//! * No call waits for a stream to open, or fails because none does: an older server just gets unary calls.
+//! * No call waits for a stream to open, or fails because none does.
 //! * A reply is that to the request which was just sent, never a late one to an earlier request.
 //! * A server that is slow or refuses calls gets unary ones, which it can refuse by their frames (`early_refusal`).
 //!

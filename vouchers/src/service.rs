@@ -110,7 +110,7 @@ impl Failure {
     }
 
     fn unexpected(transfer: &Transfer, status: Status) -> Failure {
-        Failure::Unexpected(format!("transfer {} with code {} got {}", transfer.id, transfer.code, status.name()))
+        Failure::Unexpected(format!("transfer {} with code {} got {status}", transfer.id, transfer.code))
     }
 }
 
@@ -224,7 +224,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         let statuses = self.ledger.create_accounts(accounts).await?;
         for (account, status) in accounts.iter().zip(statuses) {
             if !matches!(status, CreateAccountStatus::Created | CreateAccountStatus::Exists) {
-                return Err(Failure::Unexpected(format!("account {} got {}", account.id, status.name())));
+                return Err(Failure::Unexpected(format!("account {} got {status}", account.id)));
             }
         }
         Ok(())

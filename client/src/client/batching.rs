@@ -12,7 +12,7 @@
 //!
 //! Invariants
 //! * A call's results and errors are those that it would have had alone. What a node refuses because of one call is sent again
-//!   call by call. One exception: if a retried chain can't be looked up, the outcome of its whole batch is unknown.
+//!   call by call. One exception: if a node can't look up a repeated chain, the outcome of its whole batch is unknown.
 //! * A call is answered by its deadline. A batch ends at the earliest deadline of its calls, so only calls with similar deadlines
 //!   share one: none has less than half or more than twice the time of the newest.
 //! * A call that ends before it is sent never is; after that, the others are unaffected. Slots belong to tasks of their own, so a

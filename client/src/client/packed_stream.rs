@@ -14,8 +14,6 @@
 //! Invariants
 //! * Each [`PendingReply`] completes once, by its deadline, even if the stream is dropped before.
 //! * A request is submitted byte for byte the same each time.
-//!
-//! Not here: the results of a linked chain that was submitted twice (see [`PackedReply::resubmitted`]).
 
 use std::{
     collections::BTreeMap,
@@ -83,15 +81,14 @@ pub struct PackedReply {
     /// The log position at which the request was applied; after a retry, that of the last attempt.
     pub at: AppliedAt,
     pub reply: ReplyView,
-    /// Whether it was submitted more than once. Events that the first attempt created then return `exists`. Of a linked
-    /// chain only the first event does, and the others return `linked_event_failed`: look these up.
+    /// Whether it was submitted more than once. Events that the first attempt created then return `exists`.
     pub resubmitted: bool,
 }
 
 impl PackedReply {
     /// One result per event, in the request's order.
-    pub fn results<S: CreateStatus>(&self) -> Result<Vec<CreateResult<S>>, ClientError> {
-        convert::results_of(&self.reply).map_err(ClientError::InvalidReply)
+    pub fn results<S: CreateStatus>(&self) -> Vec<CreateResult<S>> {
+        convert::results_of(&self.reply)
     }
 }
 

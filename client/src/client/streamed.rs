@@ -57,7 +57,7 @@ fn created(reply: v1::SubmitReply, events_count: usize) -> Result<v1::CreateTran
     Ok(convert::create_transfers_reply(at, &reply))
 }
 
-/// Returns the pages of the first filters, at least one: an older node answers only the first.
+/// Returns the pages in the order of `filters`.
 pub(super) async fn get_account_transfers(
     node: Arc<Endpoint>,
     limit: TimeLimit,
@@ -69,8 +69,13 @@ pub(super) async fn get_account_transfers(
         async move { stub.histories(requests).await }
     });
     let mut on_wire = filters.iter().map(convert::account_filter_to_wire);
-    let query = v1::GetAccountTransfersRequest { filter: on_wire.next(), read, further_filters: on_wire.collect() };
-    let mut pages: Vec<_> = match &mut call.stream {
+    let query = v1::GetAccountTransfersRequest {
+        filter: on_wire.next(),
+        read,
+        further_filters: on_wire.collect(),
+        with_balances: false,
+    };
+    let pages: Vec<_> = match &mut call.stream {
         Some(stream) => {
             let request = v1::HistoriesRequest { query: Some(query), deadline_ms: limit.deadline_ms() };
             stream.call(request).await?.pages.iter().map(unpacked_page).collect()
@@ -81,7 +86,6 @@ pub(super) async fn get_account_transfers(
         }
     };
     call.succeeded();
-    pages.truncate(filters.len());
     Ok(Response::new(pages))
 }
 

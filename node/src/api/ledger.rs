@@ -88,8 +88,13 @@ impl Ledger for LedgerApi {
         request: Request<v1::LookupTransfersRequest>,
     ) -> Result<Response<v1::TransfersReply>, Status> {
         let work = async |call: CallContext, asked: v1::LookupTransfersRequest| {
-            let ids = convert::ids(&asked.ids)?.into_iter().map(TransferId).collect();
             let consistency = consistency(asked.read.as_ref())?;
+            if asked.with_outcome {
+                let id = convert::id_for_outcome(&asked)?;
+                let (at, found) = self.service.get_transfer(&call, consistency, id).await?;
+                return Ok(convert::outcome_reply(at.into(), found));
+            }
+            let ids = convert::ids(&asked.ids)?.into_iter().map(TransferId).collect();
             if asked.refused {
                 let (at, refusals) = self.service.lookup_refusals(&call, consistency, ids).await?;
                 return Ok(convert::refusals_reply(at.into(), &refusals));
@@ -105,8 +110,14 @@ impl Ledger for LedgerApi {
         request: Request<v1::GetAccountTransfersRequest>,
     ) -> Result<Response<v1::TransfersReply>, Status> {
         let work = async |call: CallContext, asked: v1::GetAccountTransfersRequest| {
+            let consistency = consistency(asked.read.as_ref())?;
+            if asked.with_balances && asked.further_filters.is_empty() {
+                let filter = convert::account_filter(asked.filter.as_ref())?;
+                let (at, page) = self.service.get_account_statement(&call, consistency, filter).await?;
+                return Ok(convert::statement_reply(at.into(), &page.items, page.scanned_to));
+            }
             let filters = convert::account_filters(&asked)?;
-            let pages = self.service.get_account_transfers(&call, consistency(asked.read.as_ref())?, &filters).await?;
+            let pages = self.service.get_account_transfers(&call, consistency, &filters).await?;
             let mut replies =
                 pages.into_iter().map(|(at, page)| convert::transfers_reply(at.into(), &page.items, page.scanned_to));
             let first = replies.next().expect("a request has a filter");
@@ -158,8 +169,8 @@ impl Ledger for LedgerApi {
     ) -> Result<Response<v1::ChangeEventsReply>, Status> {
         let work = async |call: CallContext, asked: v1::GetChangeEventsRequest| {
             let filter = convert::change_events_filter(asked.filter.as_ref())?;
-            let (at, events) = self.service.get_change_events(&call, consistency(asked.read.as_ref())?, filter).await?;
-            Ok(convert::change_events_reply(at.into(), &events))
+            let (at, page) = self.service.get_change_events(&call, consistency(asked.read.as_ref())?, filter).await?;
+            Ok(convert::change_events_reply(at.into(), &page.events, page.next_after))
         };
         self.answer("get_change_events", request, work).await
     }

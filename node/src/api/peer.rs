@@ -205,7 +205,7 @@ impl PeerApi {
         let deadline = Instant::now() + self.process.peers.common.timings.read_index_max();
         let from = self.group.envelope_check.member(caller, request.envelope.as_ref()).map_err(to_status)?;
         self.must_lead()?;
-        // Older programs send none.
+        // Without a vote, the sender doesn't count towards the quorum.
         let vote = convert::vote_from_wire(request.vote).ok();
         let confirmed = self.group.reader.confirm(from, vote, deadline).await.map_err(to_status)?;
         self.process.peers.send_commit(from);

@@ -326,7 +326,11 @@ impl Membership {
                 let message = format!("node {answering} answers at {}, the address of node {id}", node.peer_address);
                 return Err(CallError::precondition(reason::NODE_IN_USE, message));
             }
-            versions.push(node_version(*id, reply.version, reply.cluster_version_max));
+            versions.push(NodeVersion {
+                node_id: *id,
+                program_version: reply.version,
+                cluster_version_max: reply.cluster_version_max,
+            });
         }
         Ok(versions)
     }
@@ -335,12 +339,11 @@ impl Membership {
     async fn identify(&self, peer_address: &str, deadline: Instant) -> Result<(u64, NodeInfo), CallError> {
         let reply = self.identify_raw(peer_address, deadline).await?;
         let (id, node) = convert::node_from_wire(reply.node.as_ref())?;
-        let reported = node_version(id, reply.version, reply.cluster_version_max);
         let version = self.state.version();
-        if reported.cluster_version_max < version {
+        if reply.cluster_version_max < version {
             let message = format!(
                 "{peer_address}: node {id} runs program {}, which knows cluster versions up to {}; the cluster is at {version}",
-                reported.program_version, reported.cluster_version_max
+                reply.version, reply.cluster_version_max
             );
             return Err(CallError::precondition(reason::WRONG_VERSION, message));
         }
@@ -543,12 +546,6 @@ fn unreachable_node(address: &str, why: &str) -> CallError {
 
 fn stopped(error: impl std::fmt::Display) -> CallError {
     CallError::internal(error.to_string())
-}
-
-/// The version that a node reports.
-fn node_version(node_id: u64, program_version: String, cluster_version_max: u32) -> NodeVersion {
-    // Programs from before cluster versions report none.
-    NodeVersion { node_id, program_version, cluster_version_max: cluster_version_max.max(1) }
 }
 
 #[cfg(test)]

@@ -121,7 +121,7 @@ where
     let common = link.common.clone();
     stream::iter([first]).chain(piggyback_commits(rest, link.commit_wanted.clone())).map(move |request| {
         progress.asked(common.acknowledgements.sending(&request.vote));
-        to_wire(request, envelope.take(), common.clock.wall_ns())
+        to_wire(request, envelope.take())
     })
 }
 
@@ -228,14 +228,13 @@ impl Progress {
     }
 }
 
-pub fn to_wire(request: AppendEntriesRequest<TypeConfig>, envelope: Option<Envelope>, clock_ns: u64) -> AppendRequest {
+pub fn to_wire(request: AppendEntriesRequest<TypeConfig>, envelope: Option<Envelope>) -> AppendRequest {
     AppendRequest {
         envelope,
         vote: Some(convert::vote_to_wire(&request.vote)),
         prev_log_id: request.prev_log_id.as_ref().map(convert::log_id_to_wire),
         leader_commit: request.leader_commit.as_ref().map(convert::log_id_to_wire),
         entries: request.entries.iter().map(entry_to_bytes).collect(),
-        leader_clock_ns: clock_ns,
     }
 }
 
@@ -300,7 +299,7 @@ mod tests {
 
     #[test]
     fn a_request_with_a_hole_is_not_taken_in() {
-        let arrives = |prev, entries: &[u64]| from_wire(to_wire(request(prev, entries), None, 0)).is_ok();
+        let arrives = |prev, entries: &[u64]| from_wire(to_wire(request(prev, entries), None)).is_ok();
         assert!(arrives(Some(7), &[8, 9]) && arrives(None, &[0, 1]) && arrives(Some(7), &[]));
         assert!(!arrives(Some(7), &[9]), "before them");
         assert!(!arrives(Some(7), &[8, 10]), "between them");

@@ -50,7 +50,7 @@ impl Heartbeats {
             return Err(silent());
         }
         let sent = link.common.acknowledgements.sending(&heartbeat.vote);
-        let request = to_wire(heartbeat, None, link.common.clock.wall_ns());
+        let request = to_wire(heartbeat, None);
         let (reply, stream) = match self.idle.take().and_then(Stream::reusable) {
             Some(mut stream) => (stream.call(request).await, stream),
             None => {

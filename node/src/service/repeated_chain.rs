@@ -1,144 +1,174 @@
-//! Recognises the retry of a linked chain that was created before, and answers `exists` for each of its events.
+//! Corrects the results of a linked chain that is sent again: each event gets the status that it would get alone.
 //!
-//! The ledger answers `exists` to the first event of such a chain and `linked_event_failed` to the others, which reads
-//! as if the chain had failed. So the others are looked up, and compared with what was sent as the ledger itself
-//! compares.
+//! The ledger ends a chain at the first event whose id exists, and answers `linked_event_failed` to the others, which reads
+//! as if they had never been created. So the events after it are looked up, and compared as the ledger itself compares:
+//! they get `exists`, or the first field that differs.
 //!
 //! Invariants
-//! * An event gets `exists` only if it stands in the ledger with the same body.
-//! * If that can't be found out, the outcome is unknown: no answer says that nothing stands.
+//! * An event is corrected to `exists` only if it was in the ledger before, with the same body.
+//! * Records of a ledger that the caller wasn't granted aren't compared.
+//! * Nothing is read for a request without such a chain.
 
 use std::collections::BTreeMap;
 
 use jangbu_ledger::{
-    Account, AccountId, CreateAccountStatus, CreateResult, CreateTransferStatus, Transfer, TransferFlags, TransferId,
+    Account, AccountFlags, AccountId, CreateAccountStatus, CreateTransferStatus, Transfer, TransferFlags, TransferId,
 };
 use jangbu_proto::{
-    batch::Operation,
-    convert::{Consistency, CreateStatus, record_ids, results_of, unpack_accounts, unpack_transfers},
-    request::PackedRequest,
-    retried_chain,
+    batch::{EventResult, Operation, Replies, RepliesBuilder, ReplyView},
+    convert::{Consistency, unpack_accounts, unpack_transfers},
 };
 
-use super::{CallContext, Created, LedgerService};
+use super::{CallContext, LedgerService, status_name};
 use crate::error::CallError;
 
-/// The result of one event, whichever kind.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct EventOutcome {
-    /// The name of its status.
-    pub status: &'static str,
-    pub timestamp: u64,
-}
+/// The same for accounts and transfers.
+const LINKED_EVENT_FAILED: u32 = CreateTransferStatus::LinkedEventFailed.code();
 
-impl EventOutcome {
-    /// Whether the event stands in the ledger, by this request or an earlier one.
-    pub fn stands(&self) -> bool {
-        self.status == CreateTransferStatus::Created.name() || self.status == CreateTransferStatus::Exists.name()
-    }
+/// The status of an event whose id exists, and the timestamp of the existing record.
+type Repetition = (u32, u64);
+
+pub(super) fn has_failed_chain(reply: &ReplyView) -> bool {
+    reply.exceptions().any(|exception| exception.result.status == LINKED_EVENT_FAILED)
 }
 
 impl LedgerService {
-    /// Creates accounts or transfers, and returns the outcome of each event. Blocks on a quorum; for a chain that was
-    /// sent before, twice.
-    pub async fn create_or_find(
+    /// Returns the corrected reply to `records`. Blocks on a quorum if they repeat a chain.
+    pub(super) async fn correct_repeated_chains(
         &self,
         call: &CallContext,
-        request: PackedRequest,
-    ) -> Result<(Created, Vec<EventOutcome>), CallError> {
-        let (operation, records) = (request.operation, request.records.clone());
-        let created = self.create(call, request).await?;
-        let outcomes = match operation {
-            Operation::CreateAccounts => self.find_accounts(call, unpack_accounts(&records).collect(), &created).await,
-            Operation::CreateTransfers => {
-                self.find_transfers(call, unpack_transfers(&records).collect(), &created).await
-            }
+        operation: Operation,
+        records: &[u8],
+        reply: ReplyView,
+    ) -> Result<ReplyView, CallError> {
+        let mut results: Vec<EventResult> = reply.results().collect();
+        let unresolved = unresolved(operation, records, &results);
+        if unresolved.is_empty() {
+            return Ok(reply);
+        }
+        let repetitions = match operation {
+            Operation::CreateAccounts => self.compare_accounts(call, records, &unresolved).await?,
+            Operation::CreateTransfers => self.compare_transfers(call, records, &unresolved).await?,
         };
-        // The request itself was answered: only what stood before isn't known.
-        let outcomes = outcomes.map_err(|_| CallError::OutcomeUnknown { ids: record_ids(&records).collect() })?;
-        Ok((created, outcomes))
-    }
-
-    async fn find_accounts(
-        &self,
-        call: &CallContext,
-        events: Vec<Account>,
-        created: &Created,
-    ) -> Result<Vec<EventOutcome>, CallError> {
-        let mut results = results::<CreateAccountStatus>(created)?;
-        let unresolved = retried_chain::unresolved(&events, &results);
-        if !unresolved.is_empty() {
-            let ids: Vec<AccountId> = unresolved.iter().map(|index| events[*index].id).collect();
-            let (_, found) = self.lookup_accounts(call, Consistency::Linearizable, ids).await?;
-            let found: BTreeMap<AccountId, Account> = found.into_iter().map(|found| (found.id, found)).collect();
-            for index in unresolved {
-                let existing = found.get(&events[index].id);
-                let existing = existing
-                    .filter(|existing| events[index].status_of_repetition(existing) == CreateAccountStatus::Exists);
-                if let Some(Account { timestamp, .. }) = existing {
-                    results[index] = CreateResult { status: CreateAccountStatus::Exists, timestamp: *timestamp };
+        for (index, repetition) in unresolved.into_iter().zip(repetitions) {
+            // The lookup reads a later state, which may have records that were created after this event.
+            let event_timestamp = reply.timestamp - (results.len() - 1 - index) as u64;
+            if let Some((status, timestamp)) = repetition.filter(|(_, timestamp)| *timestamp < event_timestamp) {
+                results[index].status = status;
+                if status_name(operation, status) == "exists" {
+                    results[index].timestamp = timestamp;
                 }
             }
         }
-        let outcome = |result: CreateResult<CreateAccountStatus>| EventOutcome {
-            status: result.status.name(),
-            timestamp: result.timestamp,
-        };
-        Ok(results.into_iter().map(outcome).collect())
+        let mut replies = RepliesBuilder::new();
+        replies.push(reply.timestamp, results.into_iter());
+        Ok(Replies::parse(replies.finish()).expect("it was built here").into_views().remove(0))
     }
 
-    async fn find_transfers(
+    async fn compare_accounts(
         &self,
         call: &CallContext,
-        events: Vec<Transfer>,
-        created: &Created,
-    ) -> Result<Vec<EventOutcome>, CallError> {
-        let mut results = results::<CreateTransferStatus>(created)?;
-        let unresolved = retried_chain::unresolved(&events, &results);
-        if !unresolved.is_empty() {
-            let ids = unresolved.iter().flat_map(|index| [events[*index].id, events[*index].pending_id]);
-            let ids: Vec<TransferId> = ids.filter(|id| *id != TransferId::ZERO).collect();
-            let (_, found) = self.lookup_transfers(call, Consistency::Linearizable, ids).await?;
-            let found: BTreeMap<TransferId, Transfer> = found.into_iter().map(|found| (found.id, found)).collect();
-            for index in unresolved {
-                if let Some(timestamp) = repeats(&events[index], &found) {
-                    results[index] = CreateResult { status: CreateTransferStatus::Exists, timestamp };
-                }
-            }
-        }
-        let outcome = |result: CreateResult<CreateTransferStatus>| EventOutcome {
-            status: result.status.name(),
-            timestamp: result.timestamp,
-        };
-        Ok(results.into_iter().map(outcome).collect())
+        records: &[u8],
+        indexes: &[usize],
+    ) -> Result<Vec<Option<Repetition>>, CallError> {
+        let events: Vec<Account> = unpack_accounts(records).collect();
+        let ids: Vec<AccountId> = indexes.iter().map(|index| events[*index].id).collect();
+        let (_, found) = self.lookup_accounts(call, Consistency::Linearizable, ids).await?;
+        let found: BTreeMap<AccountId, Account> = found.into_iter().map(|found| (found.id, found)).collect();
+        Ok(indexes.iter().map(|index| compare_account(&events[*index], &found)).collect())
+    }
+
+    async fn compare_transfers(
+        &self,
+        call: &CallContext,
+        records: &[u8],
+        indexes: &[usize],
+    ) -> Result<Vec<Option<Repetition>>, CallError> {
+        let events: Vec<Transfer> = unpack_transfers(records).collect();
+        let ids = indexes.iter().flat_map(|index| [events[*index].id, events[*index].pending_id]);
+        let ids: Vec<TransferId> = ids.filter(|id| *id != TransferId::ZERO).collect();
+        let (_, found) = self.lookup_transfers(call, Consistency::Linearizable, ids).await?;
+        let found: BTreeMap<TransferId, Transfer> = found.into_iter().map(|found| (found.id, found)).collect();
+        Ok(indexes.iter().map(|index| compare_transfer(&events[*index], &found)).collect())
     }
 }
 
-/// The timestamp of the transfer that this event repeats, if it does.
-fn repeats(event: &Transfer, found: &BTreeMap<TransferId, Transfer>) -> Option<u64> {
-    let existing = found.get(&event.id)?;
-    let resolves = TransferFlags::POST_PENDING_TRANSFER.with(TransferFlags::VOID_PENDING_TRANSFER);
-    // Only a post or void has one; any other is compared without.
-    let pending = match event.flags.intersects(resolves) {
-        true => found.get(&event.pending_id)?,
-        false => existing,
+/// The indexes of the events that failed because an earlier event of their chain has an id that exists.
+fn unresolved(operation: Operation, records: &[u8], results: &[EventResult]) -> Vec<usize> {
+    let linked: Vec<bool> = match operation {
+        Operation::CreateAccounts => {
+            unpack_accounts(records).map(|event| event.flags.contains(AccountFlags::LINKED)).collect()
+        }
+        Operation::CreateTransfers => {
+            unpack_transfers(records).map(|event| event.flags.contains(TransferFlags::LINKED)).collect()
+        }
     };
-    let status = event.status_of_repetition(existing, || pending);
-    (status == CreateTransferStatus::Exists).then_some(existing.timestamp)
+    let (mut unresolved, mut is_repeated) = (Vec::new(), false);
+    for (index, result) in results.iter().enumerate() {
+        if is_repeated && result.status == LINKED_EVENT_FAILED {
+            unresolved.push(index);
+        }
+        is_repeated = linked[index] && (is_repeated || status_name(operation, result.status).starts_with("exists"));
+    }
+    unresolved
 }
 
-fn results<S: CreateStatus>(created: &Created) -> Result<Vec<CreateResult<S>>, CallError> {
-    results_of(&created.reply).map_err(|malformed| CallError::internal(malformed.to_string()))
+fn compare_account(event: &Account, found: &BTreeMap<AccountId, Account>) -> Option<Repetition> {
+    let existing = found.get(&event.id)?;
+    // It may have been closed or reopened between the write and the lookup.
+    let open = |account: &Account| Account { flags: account.flags.without(AccountFlags::CLOSED), ..*account };
+    let status: CreateAccountStatus = open(event).status_of_repetition(&open(existing));
+    Some((status.code(), existing.timestamp))
+}
+
+/// `found` also has the pending transfer of a post or void, from which that inherits its unset fields.
+fn compare_transfer(event: &Transfer, found: &BTreeMap<TransferId, Transfer>) -> Option<Repetition> {
+    let existing = found.get(&event.id)?;
+    let has_pending = event.pending_id != TransferId::ZERO && event.pending_id == existing.pending_id;
+    let pending = if has_pending { found.get(&event.pending_id)? } else { existing };
+    let status = event.status_of_repetition(existing, || pending);
+    Some((status.code(), existing.timestamp))
 }
 
 #[cfg(test)]
 mod tests {
-    use jangbu_ledger::{AccountId, Amount};
+
+    use jangbu_ledger::{Amount, CreateTransferStatus::*};
+    use jangbu_proto::batch::RECORD_BYTES;
 
     use super::*;
 
     #[test]
-    fn an_event_repeats_what_stands_only_with_the_same_body() {
+    fn only_events_after_an_existing_id_of_their_chain_are_looked_up() {
+        let (linked, last) = (TransferFlags::LINKED, TransferFlags::NONE);
+        let chains: [&[_]; 5] = [
+            &[(linked, Exists), (linked, LinkedEventFailed), (last, LinkedEventFailed)],
+            &[(last, Exists)],
+            &[(linked, LinkedEventFailed), (last, Exists)],
+            &[(linked, ExceedsCredits), (last, LinkedEventFailed)],
+            &[(linked, ExistsWithDifferentAmount), (linked, LinkedEventFailed), (linked, LinkedEventChainOpen)],
+        ];
+        let (mut records, mut results) = (Vec::new(), Vec::new());
+        for (flags, status) in chains.concat() {
+            let mut record = [0; RECORD_BYTES];
+            Transfer { flags, ..Transfer::default() }.encode(&mut record);
+            records.extend(record);
+            results.push(EventResult { status: status.code(), timestamp: 1 });
+        }
+        assert_eq!(unresolved(Operation::CreateTransfers, &records, &results), [1, 2, 9]);
+    }
+
+    #[test]
+    fn an_account_that_was_closed_since_exists() {
+        let event = Account { id: AccountId(1), ledger: 1, code: 1, ..Account::default() };
+        let found = BTreeMap::from([(event.id, Account { flags: AccountFlags::CLOSED, timestamp: 5, ..event })]);
+        assert_eq!(compare_account(&event, &found), Some((CreateAccountStatus::Exists.code(), 5)));
+        let changed = compare_account(&Account { code: 2, ..event }, &found);
+        assert_eq!(changed, Some((CreateAccountStatus::ExistsWithDifferentCode.code(), 5)));
+    }
+
+    #[test]
+    fn a_transfer_exists_only_with_the_same_body() {
         let held = Transfer {
             id: TransferId(1),
             debit_account_id: AccountId(10),
@@ -153,12 +183,15 @@ mod tests {
         let (id, pending_id, flags) = (TransferId(2), TransferId(1), TransferFlags::POST_PENDING_TRANSFER);
         let posted = Transfer { id, pending_id, flags, timestamp: 6, ..held };
         let found = BTreeMap::from([(held.id, held), (posted.id, posted)]);
-        assert_eq!(repeats(&Transfer { timestamp: 0, ..held }, &found), Some(5));
-        assert_eq!(repeats(&Transfer { amount: Amount(99), ..held }, &found), None);
-        assert_eq!(repeats(&Transfer { id: TransferId(3), ..held }, &found), None);
+        let compare = |event: Transfer| compare_transfer(&event, &found);
+        assert_eq!(compare(Transfer { timestamp: 0, ..held }), Some((Exists.code(), 5)));
+        assert_eq!(compare(Transfer { amount: Amount(99), ..held }), Some((ExistsWithDifferentAmount.code(), 5)));
+        assert_eq!(compare(Transfer { id: TransferId(3), ..held }), None);
         // What a post leaves out is that of the pending transfer.
         let post = Transfer { id, pending_id, flags, amount: Amount::MAX, ..Transfer::default() };
-        assert_eq!(repeats(&post, &found), Some(6));
-        assert_eq!(repeats(&Transfer { amount: Amount(1), ..post }, &found), None);
+        assert_eq!(compare(post), Some((Exists.code(), 6)));
+        assert_eq!(compare(Transfer { amount: Amount(1), ..post }), Some((ExistsWithDifferentAmount.code(), 6)));
+        let of_another = Transfer { pending_id: TransferId(9), ..post };
+        assert_eq!(compare(of_another), Some((ExistsWithDifferentPendingId.code(), 6)));
     }
 }

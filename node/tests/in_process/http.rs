@@ -20,11 +20,11 @@ const JSON: &str = "content-type: application/json\r\n";
 pub struct Answer {
     pub status: u16,
     head: String,
-    body: Value,
+    pub body: Value,
 }
 
 impl Cluster {
-    async fn http(&self, id: u64, method: &str, path: &str, body: Option<&Value>) -> Answer {
+    pub async fn http(&self, id: u64, method: &str, path: &str, body: Option<&Value>) -> Answer {
         self.try_http(id, method, path, body).await.expect("the node answers")
     }
 
@@ -124,7 +124,7 @@ async fn a_chain_that_is_sent_again_exists_where_it_stands() {
     assert_eq!(again.body["refused_count"], 0);
     // Another amount is another transfer, also behind events that exist.
     let changed = cluster.http(1, "POST", "/v1/transfers", Some(&chain(31))).await;
-    assert_eq!(statuses(&changed), ["exists", "exists", "linked_event_failed"]);
+    assert_eq!(statuses(&changed), ["exists", "exists", "exists_with_different_amount"]);
     assert_eq!(changed.body["refused_count"], 1);
 
     let refused =

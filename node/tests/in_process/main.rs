@@ -18,6 +18,7 @@ mod http;
 mod loading;
 mod membership;
 mod metrics;
+mod one_api;
 mod panics;
 mod payments;
 mod quotas;

@@ -1,8 +1,9 @@
 use std::time::Duration;
 
 use futures_util::{StreamExt, future::join_all, stream};
+use jangbu_ledger::{CreateTransferStatus, TransferFlags};
 use jangbu_proto::{
-    convert::{pack_accounts, pack_transfers},
+    convert::{pack_accounts, pack_transfers, view_of_applied},
     jangbu::v1::{
         Account, CreateAccountsRequest, CreateTransfersRequest, Operation, SubmitRequest, ledger_client::LedgerClient,
         submit_reply::Outcome,
@@ -126,6 +127,34 @@ async fn a_packed_stream_answers_each_request_by_its_tag() {
     seen.sort_unstable();
     assert_eq!(seen, (0..50).chain([99]).collect::<Vec<_>>());
     assert_eq!(cluster.paid(follower, None).await.unwrap(), 500);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_repeated_chain_gets_the_same_results_from_a_call_and_a_stream() {
+    let cluster = Cluster::of(1).await;
+    cluster.open_accounts().await;
+    let chain = |last_amount| {
+        let mut transfers = vec![payment(1, 10), payment(2, 20), payment(3, last_amount)];
+        transfers[..2].iter_mut().for_each(|transfer| transfer.flags = TransferFlags::LINKED.0.into());
+        CreateTransfersRequest { transfers }
+    };
+    let mut ledger = cluster.ledger(1).await;
+    let created = ledger.create_transfers(chain(30)).await.unwrap().into_inner().results;
+    for (last_amount, last) in [(30, EXISTS), (31, CreateTransferStatus::ExistsWithDifferentAmount.code())] {
+        let called = ledger.create_transfers(chain(last_amount)).await.unwrap().into_inner().results;
+        assert_eq!(called.iter().map(|result| result.status).collect::<Vec<_>>(), [EXISTS, EXISTS, last]);
+        assert_eq!(called[1].timestamp, created[1].timestamp);
+
+        let records = pack_transfers(&chain(last_amount)).unwrap().records;
+        let request = SubmitRequest { tag: 1, operation: Operation::CreateTransfers as i32, records, deadline_ms: 0 };
+        let mut replies = ledger.submit(stream::iter([request])).await.unwrap().into_inner();
+        let Some(Outcome::Applied(applied)) = replies.message().await.unwrap().unwrap().outcome else {
+            panic!("the request wasn't applied");
+        };
+        let (_, streamed) = view_of_applied(&applied, 3).unwrap();
+        assert_eq!(streamed.results().map(|result| result.status).collect::<Vec<_>>(), [EXISTS, EXISTS, last]);
+    }
+    assert_eq!(cluster.paid(1, None).await.unwrap(), 60);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -99,7 +99,7 @@ async fn one_call_reads_several_histories() {
     }
     let filter = |id, limit| AccountFilter { account_id: uint(id), limit, flags: 7, ..AccountFilter::default() };
     let further_filters = vec![filter(9, 5), filter(2, 5), filter(1, 1)];
-    let request = GetAccountTransfersRequest { filter: Some(filter(1, 2)), read: None, further_filters };
+    let request = GetAccountTransfersRequest { filter: Some(filter(1, 2)), further_filters, ..Default::default() };
     let reply = cluster.ledger(1).await.get_account_transfers(request).await.unwrap().into_inner();
     let count = |reply: &TransfersReply| reply.transfers.len();
     assert_eq!((count(&reply), reply.further_replies.iter().map(count).collect()), (2, vec![0, 3, 1]));
@@ -114,7 +114,7 @@ async fn the_stream_of_histories_answers_as_calls_do_and_ends_with_its_first_err
     }
     let filter = |id, limit| AccountFilter { account_id: uint(id), limit, flags: 7, ..AccountFilter::default() };
     let further_filters = vec![filter(9, 5), filter(2, 5)];
-    let query = GetAccountTransfersRequest { filter: Some(filter(1, 2)), read: None, further_filters };
+    let query = GetAccountTransfersRequest { filter: Some(filter(1, 2)), further_filters, ..Default::default() };
     let mut ledger = cluster.ledger(1).await;
     let first = ledger.get_account_transfers(query.clone()).await.unwrap().into_inner();
     let typed = [&first].into_iter().chain(&first.further_replies);

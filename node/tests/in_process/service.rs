@@ -63,7 +63,7 @@ async fn service_in(folder: &TempDir) -> (Arc<Process>, LedgerService) {
 async fn create<S: CreateStatus>(service: &LedgerService, operation: Operation, record: [u8; RECORD_BYTES]) -> S {
     let request = PackedRequest::new(operation, record.to_vec().into()).expect("a whole record");
     let created = service.create(&call(), request).await.expect("it is applied");
-    results_of(&created.reply).expect("known statuses")[0].status
+    results_of::<S>(&created.reply)[0].status
 }
 
 fn call() -> CallContext {
@@ -114,6 +114,6 @@ async fn the_service_pays_holds_and_reads_without_a_server() {
     assert_eq!(service.query_accounts(&call, fresh, of_ledger).await.expect("it is read").1.len(), 2);
     assert_eq!(service.query_transfers(&call, fresh, of_ledger).await.expect("it is read").1.items.len(), 2);
     let all = ChangeEventsFilter { limit: 10, ..ChangeEventsFilter::default() };
-    assert_eq!(service.get_change_events(&call, fresh, all).await.expect("it is read").1.len(), 2);
+    assert_eq!(service.get_change_events(&call, fresh, all).await.expect("it is read").1.events.len(), 2);
     process.background.stop.cancel();
 }

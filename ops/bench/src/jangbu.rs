@@ -224,7 +224,7 @@ fn account(number: u64) -> Account {
 }
 
 async fn opened(reply: jangbu_client::PendingReply) -> Result<()> {
-    let results = reply.await.and_then(|reply| reply.results::<CreateAccountStatus>()).map_err(connection::failure)?;
+    let results = reply.await.map_err(connection::failure)?.results::<CreateAccountStatus>();
     let refused = results
         .iter()
         .map(|result| result.status)
@@ -260,7 +260,7 @@ impl JangbuCaller {
 
     async fn attempt(&self, transfers: &[Transfer]) -> Result<Vec<CreateResult<CreateTransferStatus>>, ClientError> {
         match &self.stream {
-            Some(stream) => stream.submit_transfers(transfers).await?.await?.results(),
+            Some(stream) => Ok(stream.submit_transfers(transfers).await?.await?.results()),
             None => Ok(self.client.create_transfers(transfers).await?.results),
         }
     }

@@ -39,8 +39,8 @@ groups:
           runbook_url: docs/runbook/JangbuPaymentsStalled.md
 
       - alert: JangbuQuorumMarginZero
-        # The voters that confirm entries, beyond the majority that is needed. Older nodes only tell whether they are ready.
-        expr: sum by (job) (jangbu_raft_is_healthy_voter or jangbu_ready) - floor(max by (job) (jangbu_raft_voters) / 2) - 1 == 0
+        # The voters that confirm entries, beyond the majority that is needed.
+        expr: sum by (job) (jangbu_raft_is_healthy_voter) - floor(max by (job) (jangbu_raft_voters) / 2) - 1 == 0
         for: 2m
         labels: { severity: warning }
         annotations:

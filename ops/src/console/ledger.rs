@@ -1,23 +1,20 @@
 //! Reads the books for people: accounts, statements with running balances, holds, transfers and what became of them.
 //!
-//! The ledger's calls return transfers without balances. A statement therefore starts from a balance that is known (the
-//! account's now, or that in the change event of a transfer) and goes back in time, undoing one transfer after the other.
-//!
 //! Invariants
 //! * All parts of an answer are of one state of the ledger, which `read_at` names. Only an import that arrives in between
 //!   could show in a part of it.
-//! * A search ends after a bounded number of transfers, and says so if it has found nothing by then.
+//! * The search for open holds ends after a bounded number of transfers, and says so if it has found nothing by then.
 //!
 //! Not here: which node is asked (`viewers.rs`), names and currencies (`names.rs`).
 
 use std::collections::BTreeSet;
 
-use jangbu_client::{ChangeEvent, Client, ClientError, ReadAt, Refusal};
+use jangbu_client::{Client, ClientError, PendingOutcome, ReadAt, Refusal};
 use jangbu_ledger::{
-    Account, AccountFilter, AccountFilterFlags, AccountFlags, AccountId, ChangeEventsFilter, CreateTransferStatus,
+    Account, AccountFilter, AccountFilterFlags, AccountId, Balances, ChangeEventsFilter, CreateTransferStatus,
     EVENTS_MAX, QueryFilter, QueryFilterFlags, Transfer, TransferFlags, TransferId,
 };
-use jangbu_proto::json::{AccountView, ChangeEventView, TransferView, difference};
+use jangbu_proto::json::{AccountView, ChangeEventView, TransferView, difference, pending_state_name};
 use serde::Serialize;
 
 /// Transfers that a search reads at a time, and in all: a second's work for a node.
@@ -106,7 +103,7 @@ pub struct Statement {
 #[derive(Serialize)]
 struct StatementRow {
     transfer: TransferView,
-    balance_after: Option<String>,
+    balance_after: String,
 }
 
 /// Posted debits and credits of an account.
@@ -117,8 +114,8 @@ struct Posted {
 }
 
 impl Posted {
-    fn of(account: &Account) -> Posted {
-        Posted { debits: account.debits_posted.0, credits: account.credits_posted.0 }
+    fn of(balances: Balances) -> Posted {
+        Posted { debits: balances.debits_posted.0, credits: balances.credits_posted.0 }
     }
 
     fn balance(self) -> String {
@@ -149,76 +146,33 @@ pub async fn statement(client: &Client, id: AccountId, period: Period) -> Result
     let now = found.at.timestamp;
     let until = if period.until == 0 { now } else { period.until.min(now) };
     let mut scan = Scan::newest_first(client, id, (period.since, until), period.limit);
-    let transfers = scan.next().await?.unwrap_or_default();
-    let closing = posted_at(client, account, now, until).await?;
-    let mut posted = closing;
-    let mut rows = Vec::new();
-    for transfer in &transfers {
-        if moves_money(transfer) {
-            let balance_after = posted.map(Posted::balance);
-            rows.push(StatementRow { transfer: transfer.into(), balance_after });
-        }
-        posted = posted.map(|posted| posted.before(id, transfer));
-    }
+    let page = scan.next().await?.unwrap_or_default();
+    let closing = match page.first() {
+        Some((_, balances)) => Some(Posted::of(*balances)),
+        None => balances_at(client, id, until).await?.map(Posted::of),
+    };
+    let opening = page.last().map(|(transfer, balances)| Posted::of(*balances).before(id, transfer)).or(closing);
+    let rows = page.iter().filter(|(transfer, _)| moves_money(transfer)).map(|(transfer, balances)| StatementRow {
+        transfer: transfer.into(),
+        balance_after: Posted::of(*balances).balance(),
+    });
     Ok(Some(Statement {
         account: account.into(),
-        rows,
+        rows: rows.collect(),
         closing: closing.map(Posted::balance),
-        opening: posted.map(Posted::balance),
-        next_until: scan.range().map(|(_, until)| until.to_string()),
+        opening: opening.map(Posted::balance),
+        next_until: (!scan.is_done).then(|| scan.filter.timestamp_max.to_string()),
         read_at: found.at.into(),
     }))
 }
 
-/// What was posted to an account at an earlier time. `None`: too much has happened since, and there is no change event to
-/// tell.
-async fn posted_at(client: &Client, account: &Account, now: u64, time: u64) -> Result<Option<Posted>, ClientError> {
-    if time >= now {
-        return Ok(Some(Posted::of(account)));
-    }
-    if account.flags.contains(AccountFlags::HISTORY) {
-        return balance_then(client, account.id, time).await.map(Some);
-    }
-    let Some(last) = Scan::newest_first(client, account.id, (0, time), 1).next().await? else {
-        return Ok(Some(Posted { debits: 0, credits: 0 }));
-    };
-    if let Some(last) = last.first()
-        && let Some(event) = event_of(client, last).await?
-    {
-        let side = if event.debit_account.id == account.id { event.debit_account } else { event.credit_account };
-        return Ok(Some(Posted::of(&side)));
-    }
-    let mut posted = Posted::of(account);
-    let mut newer = Scan::newest_first(client, account.id, (time + 1, now), EVENTS_MAX as u32);
-    while let Some(transfers) = newer.next().await? {
-        posted = transfers.iter().fold(posted, |posted, transfer| posted.before(account.id, transfer));
-        if newer.is_long() {
-            return Ok(None);
-        }
-    }
-    Ok(Some(posted))
+/// An account's balances after its last transfer up to a time. `None`: the node's scan ended before it found one.
+async fn balances_at(client: &Client, id: AccountId, time: u64) -> Result<Option<Balances>, ClientError> {
+    let page = Scan::newest_first(client, id, (0, time), 1).next().await?;
+    Ok(page.map_or(Some(Balances::default()), |page| page.first().map(|(_, balances)| *balances)))
 }
 
-/// What was posted at a time to an account that keeps its balances.
-async fn balance_then(client: &Client, account_id: AccountId, time: u64) -> Result<Posted, ClientError> {
-    let filter = Scan::newest_first(client, account_id, (0, time), 1).filter;
-    let last = client.get_account_balances(&filter).await?.value.items.first().map(|last| last.balances);
-    let last = last.unwrap_or_default();
-    Ok(Posted { debits: last.debits_posted.0, credits: last.credits_posted.0 })
-}
-
-/// The change event that a transfer made, with both accounts right after it. `None`: the caller may not see all ledgers,
-/// or the transfer was imported, and its event has another time.
-async fn event_of(client: &Client, transfer: &Transfer) -> Result<Option<ChangeEvent>, ClientError> {
-    let filter = ChangeEventsFilter { timestamp_min: transfer.timestamp, timestamp_max: 0, limit: 1 };
-    match client.get_change_events(&filter).await {
-        Ok(events) => Ok(events.value.into_iter().find(|event| event.timestamp == transfer.timestamp)),
-        Err(ClientError::NotAllowed { .. }) => Ok(None),
-        Err(error) => Err(error),
-    }
-}
-
-/// Reads an account's transfers page by page.
+/// Reads an account's statement page by page.
 struct Scan<'a> {
     client: &'a Client,
     filter: AccountFilter,
@@ -227,45 +181,38 @@ struct Scan<'a> {
 }
 
 impl<'a> Scan<'a> {
-    fn new(client: &'a Client, filter: AccountFilter) -> Scan<'a> {
-        let sides = AccountFilterFlags::DEBITS.with(AccountFilterFlags::CREDITS);
-        let filter = AccountFilter { flags: filter.flags.with(sides), ..filter };
-        Scan { client, filter, is_done: filter.timestamp_min > filter.timestamp_max, examined: 0 }
-    }
-
     fn newest_first(client: &'a Client, account_id: AccountId, (from, to): (u64, u64), limit: u32) -> Scan<'a> {
-        let (timestamp_min, timestamp_max, flags) = (from, to, AccountFilterFlags::REVERSED);
-        Scan::new(
-            client,
-            AccountFilter { account_id, timestamp_min, timestamp_max, limit, flags, ..AccountFilter::default() },
-        )
+        let flags = AccountFilterFlags::DEBITS.with(AccountFilterFlags::CREDITS).with(AccountFilterFlags::REVERSED);
+        let filter = AccountFilter {
+            account_id,
+            timestamp_min: from,
+            timestamp_max: to,
+            limit,
+            flags,
+            ..AccountFilter::default()
+        };
+        Scan { client, filter, is_done: from > to, examined: 0 }
     }
 
     /// `None`: there are no more. A page may be empty before that.
-    async fn next(&mut self) -> Result<Option<Vec<Transfer>>, ClientError> {
+    async fn next(&mut self) -> Result<Option<Vec<(Transfer, Balances)>>, ClientError> {
         if self.is_done {
             return Ok(None);
         }
-        let page = self.client.get_account_transfers(&self.filter).await?.value;
+        let page = self.client.get_account_statement(&self.filter).await?.value;
         let is_full = page.items.len() >= self.filter.limit as usize;
         let reached = match page.scanned_to {
-            0 => page.items.last().map(|last| last.timestamp).filter(|_| is_full),
+            0 => page.items.last().map(|(last, _)| last.timestamp).filter(|_| is_full),
             scanned_to => Some(scanned_to),
         };
         match reached {
-            Some(reached) if self.filter.is_reversed() => self.filter.timestamp_max = reached - 1,
-            Some(reached) => self.filter.timestamp_min = reached + 1,
+            Some(reached) => self.filter.timestamp_max = reached - 1,
             None => self.is_done = true,
         }
         // 0 would stand for the newest.
         self.is_done |= self.filter.timestamp_max < self.filter.timestamp_min.max(1);
         self.examined += page.items.len() as u32;
         Ok(if page.items.is_empty() && self.is_done { None } else { Some(page.items) })
-    }
-
-    /// What is left to read.
-    fn range(&self) -> Option<(u64, u64)> {
-        (!self.is_done).then_some((self.filter.timestamp_min, self.filter.timestamp_max))
     }
 
     fn is_long(&self) -> bool {
@@ -299,7 +246,7 @@ pub async fn holds(client: &Client, id: AccountId) -> Result<Option<Holds>, Clie
     let mut scan = Scan::newest_first(client, id, (0, now), PAGE);
     while !search.is_complete() && !scan.is_long() {
         let Some(transfers) = scan.next().await? else { break };
-        transfers.iter().for_each(|transfer| search.see(transfer));
+        transfers.iter().for_each(|(transfer, _)| search.see(transfer));
     }
     let hold = |transfer: &Transfer| Hold {
         transfer: transfer.into(),
@@ -388,7 +335,7 @@ pub async fn refusal(client: &Client, id: TransferId) -> Result<Option<RefusalDe
         transfer: transfer.into(),
         refused: status.name(),
         is_final: status.is_transient() || *status == CreateTransferStatus::IdAlreadyFailed,
-        balances: balances(client, transfer).await?.into_iter().map(|side| side.balance_after).collect(),
+        balances: sides(client, transfer, None).await?.into_iter().map(|side| side.balance_after).collect(),
         read_at: found.at.into(),
     }))
 }
@@ -413,65 +360,24 @@ struct Side {
 }
 
 pub async fn transfer(client: &Client, id: TransferId) -> Result<Option<TransferDetails>, ClientError> {
-    let found = client.lookup_transfers(&[id]).await?;
-    let Some(transfer) = found.value.first() else { return Ok(None) };
+    let found = client.get_transfer(id).await?;
+    let Some((transfer, outcome)) = &found.value else { return Ok(None) };
     let resolved = match transfer.pending_id {
         TransferId::ZERO => None,
         pending_id => client.lookup_transfers(&[pending_id]).await?.value.first().copied(),
     };
-    let hold = match transfer.flags.contains(TransferFlags::PENDING) {
-        true => Some(fate(client, transfer, found.at.timestamp).await?),
-        false => None,
-    };
-    let sides = match event_of(client, transfer).await? {
-        Some(event) => sides(&event, resolved.as_ref()),
-        None => balances(client, transfer).await?,
-    };
     Ok(Some(TransferDetails {
-        hold,
+        hold: outcome.map(|PendingOutcome { state, by }| Fate {
+            state: pending_state_name(state),
+            by: by.as_ref().map(TransferView::from),
+            expires_at: transfer.expires_at().map(|expires_at| expires_at.to_string()),
+        }),
         chain: chain(client, transfer).await?.iter().map(TransferView::from).collect(),
-        sides,
+        sides: sides(client, transfer, resolved.as_ref()).await?,
         resolves: resolved.as_ref().map(TransferView::from),
         transfer: transfer.into(),
         read_at: found.at.into(),
     }))
-}
-
-/// Looks for the post or void among later transfers of both accounts: whichever list ends first has shown that there is
-/// none.
-async fn fate(client: &Client, hold: &Transfer, now: u64) -> Result<Fate, ClientError> {
-    let later = |account_id| {
-        let (timestamp_min, timestamp_max) = (hold.timestamp + 1, now);
-        let filter = AccountFilter {
-            account_id,
-            code: hold.code,
-            timestamp_min,
-            timestamp_max,
-            limit: PAGE,
-            ..AccountFilter::default()
-        };
-        Scan::new(client, filter)
-    };
-    let expires_at = hold.expires_at();
-    let fate = |state, by: Option<&Transfer>| Fate {
-        state,
-        by: by.map(TransferView::from),
-        expires_at: expires_at.map(|expires_at| expires_at.to_string()),
-    };
-    let mut scans = [later(hold.debit_account_id), later(hold.credit_account_id)];
-    while !scans.iter().all(Scan::is_long) {
-        for scan in &mut scans {
-            let Some(transfers) = scan.next().await? else {
-                let is_due = expires_at.is_some_and(|expires_at| expires_at <= now);
-                return Ok(fate(if is_due { "expired" } else { "open" }, None));
-            };
-            if let Some(by) = transfers.iter().find(|transfer| transfer.pending_id == hold.id) {
-                let is_void = by.flags.contains(TransferFlags::VOID_PENDING_TRANSFER);
-                return Ok(fate(if is_void { "voided" } else { "posted" }, Some(by)));
-            }
-        }
-    }
-    Ok(fate("unknown", None))
 }
 
 /// The chain of a transfer; empty if it stands alone.
@@ -501,42 +407,31 @@ fn chain_of(transfers: &[Transfer], id: TransferId) -> Vec<Transfer> {
     chain.filter(|chain| chain.len() > 1).map(<[Transfer]>::to_vec).unwrap_or_default()
 }
 
-fn sides(event: &ChangeEvent, resolves: Option<&Transfer>) -> Vec<Side> {
-    let transfer = &event.transfer;
-    let side = |account: &Account, held: u128| {
-        let posted = Posted::of(account);
+/// The debit and the credit account at the time of a transfer. `resolves`: the hold that it posts or voids.
+async fn sides(client: &Client, transfer: &Transfer, resolves: Option<&Transfer>) -> Result<Vec<Side>, ClientError> {
+    let side = |id: AccountId, balances: Balances| {
+        let posted = Posted::of(balances);
+        let held = if id == transfer.debit_account_id { balances.debits_pending.0 } else { balances.credits_pending.0 };
         let held_before = match resolves {
             Some(hold) => held.saturating_add(hold.amount.0),
             None if transfer.flags.contains(TransferFlags::PENDING) => held.saturating_sub(transfer.amount.0),
             None => held,
         };
         Side {
-            balance_before: Some(posted.before(account.id, transfer).balance()),
+            balance_before: Some(posted.before(id, transfer).balance()),
             balance_after: Some(posted.balance()),
             held_before: Some(held_before.to_string()),
             held_after: Some(held.to_string()),
         }
     };
-    let (debit, credit) = (&event.debit_account, &event.credit_account);
-    vec![side(debit, debit.debits_pending.0), side(credit, credit.credits_pending.0)]
-}
-
-/// The sides without their holds, where there is no change event to tell.
-async fn balances(client: &Client, transfer: &Transfer) -> Result<Vec<Side>, ClientError> {
     let ids = [transfer.debit_account_id, transfer.credit_account_id];
-    let accounts = client.lookup_accounts(&ids).await?;
+    let accounts = client.lookup_accounts(&ids).await?.value;
     let mut sides = Vec::new();
     for id in ids {
-        let account = accounts.value.iter().find(|account| account.id == id && account.timestamp < transfer.timestamp);
-        let posted = match account {
-            Some(account) => posted_at(client, account, accounts.at.timestamp, transfer.timestamp).await?,
-            None => None,
-        };
-        sides.push(Side {
-            balance_before: posted.map(|posted| posted.before(id, transfer).balance()),
-            balance_after: posted.map(Posted::balance),
-            ..Side::default()
-        });
+        // A refused transfer may name an account that didn't exist.
+        let existed = accounts.iter().any(|account| account.id == id && account.timestamp < transfer.timestamp);
+        let balances = if existed { balances_at(client, id, transfer.timestamp).await? } else { None };
+        sides.push(balances.map(|balances| side(id, balances)).unwrap_or_default());
     }
     Ok(sides)
 }
@@ -580,10 +475,10 @@ pub async fn events(client: &Client, after: Option<u64>, wanted: EventFilter) ->
     };
     let filter = ChangeEventsFilter { timestamp_min: after + 1, timestamp_max: 0, limit: EVENTS_READ_MAX };
     let read = client.get_change_events(&filter).await?;
-    let last = read.value.last().map_or(after, |event| event.timestamp);
-    let skipped = read.value.len() >= EVENTS_READ_MAX as usize && last + BEHIND_NS_MAX < read.at.timestamp;
+    let (events, last) = (read.value.events, read.value.next_after);
+    let skipped = events.len() >= EVENTS_READ_MAX as usize && last + BEHIND_NS_MAX < read.at.timestamp;
     Ok(Events {
-        events: read.value.iter().filter(|event| wanted.matches(&event.transfer)).map(Into::into).collect(),
+        events: events.iter().filter(|event| wanted.matches(&event.transfer)).map(Into::into).collect(),
         next_after: if skipped { read.at.timestamp } else { last }.to_string(),
         skipped,
         read_at: read.at.into(),
@@ -593,8 +488,12 @@ pub async fn events(client: &Client, after: Option<u64>, wanted: EventFilter) ->
 async fn before_the_latest(client: &Client) -> Result<u64, ClientError> {
     const LATEST: u32 = 20;
     let filter = QueryFilter { limit: LATEST, flags: QueryFilterFlags::REVERSED, ..QueryFilter::default() };
-    let latest = client.query_transfers(&filter).await?;
-    Ok(latest.value.items.last().map_or(0, |transfer| transfer.timestamp.saturating_sub(1)))
+    match client.query_transfers(&filter).await {
+        Ok(latest) => Ok(latest.value.items.last().map_or(0, |transfer| transfer.timestamp.saturating_sub(1))),
+        // A viewer of some ledgers can't query all: it starts from now, which any read tells.
+        Err(ClientError::NotAllowed { .. }) => Ok(client.lookup_accounts(&[AccountId(1)]).await?.at.timestamp),
+        Err(error) => Err(error),
+    }
 }
 
 /// The most transfers of one page of a statement.

@@ -22,7 +22,7 @@ use http::{
     },
 };
 use jangbu_client::{Client, ClientError, reason};
-use jangbu_ledger::{AccountId, ChangeEventsFilter, TIMESTAMP_MAX, TransferId};
+use jangbu_ledger::{AccountId, TIMESTAMP_MAX, TransferId};
 use jangbu_transport::{Handler, RequestBody};
 use serde::Serialize;
 use tokio::task::JoinSet;
@@ -163,8 +163,6 @@ struct Permissions {
     /// Nodes, and whether the books balance.
     see_cluster: bool,
     see_ledger: bool,
-    /// Not only some of them: change events come from all.
-    see_all_ledgers: bool,
 }
 
 impl Console {
@@ -249,13 +247,7 @@ impl Console {
             Err(ClientError::NotAllowed { reason, .. }) if reason == reason::ROLE_MISSING => false,
             Err(error) => return Err(error.clone().into()),
         };
-        let (see_cluster, see_all_ledgers) = tokio::join!(may_see_cluster(&viewer.global), async {
-            match &client {
-                Ok(client) => may_see_all_ledgers(client).await,
-                Err(_) => see_ledger,
-            }
-        });
-        let may = Permissions { see_cluster: see_cluster?, see_ledger, see_all_ledgers };
+        let may = Permissions { see_cluster: may_see_cluster(&viewer.global).await?, see_ledger };
         Ok(Session { version: env!("CARGO_PKG_VERSION"), names: self.names(viewer, client).await?, may })
     }
 
@@ -316,11 +308,6 @@ async fn may_see_cluster(global: &Global) -> Result<bool, Failure> {
         }
     }
     Ok(true)
-}
-
-async fn may_see_all_ledgers(client: &Client) -> bool {
-    let last = ChangeEventsFilter { timestamp_min: TIMESTAMP_MAX, timestamp_max: 0, limit: 1 };
-    !matches!(client.get_change_events(&last).await, Err(ClientError::NotAllowed { .. }))
 }
 
 fn bearer_token(headers: &HeaderMap) -> Option<&str> {

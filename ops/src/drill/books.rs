@@ -34,9 +34,10 @@ impl Books {
         let mut comparison = Comparison::new(payments);
         let mut since = 0;
         loop {
-            let events = events::page(client, since, u64::MAX).await?;
-            let Some(last) = events.last() else { return Ok(comparison.finish()) };
-            since = last.timestamp + 1;
+            let events = events::page(client, &mut since, u64::MAX).await?;
+            if events.is_empty() {
+                return Ok(comparison.finish());
+            }
             events.iter().for_each(|event| comparison.event(event));
         }
     }

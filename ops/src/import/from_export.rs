@@ -232,14 +232,9 @@ impl Import<'_> {
         let mut requests = Requests::new(rows, self.options.batch);
         while let Some(accounts) = requests.next(is_linked)? {
             let created = retry(self.options.patience, || self.client.create_accounts(&accounts)).await?;
-            let results = accounts.iter().zip(&created.results);
-            let chains = exists_with_chain(
-                results.clone().map(|(account, result)| (is_linked(account), exists(account, result.status))),
-            );
-            for ((account, result), chain_exists) in results.zip(chains) {
+            for (account, result) in accounts.iter().zip(&created.results) {
                 match result.status {
                     CreateAccountStatus::Created => counts.created += 1,
-                    CreateAccountStatus::LinkedEventFailed if chain_exists => counts.exists += 1,
                     status if exists(account, status) => counts.exists += 1,
                     status => return Err(refused("account", account.id.0, status.name())),
                 }
@@ -304,23 +299,6 @@ impl Import<'_> {
         created.set_balances(Balances::default());
         created
     }
-}
-
-/// For each event of a request, whether its chain exists already. When a chain is created again, one of its events returns that it
-/// exists, and the others that they failed with it. `events`: is it linked to the next one, does it exist.
-fn exists_with_chain(events: impl Iterator<Item = (bool, bool)>) -> Vec<bool> {
-    let (mut answers, mut chain_length, mut chain_is_there) = (Vec::new(), 0, false);
-    for (is_linked, is_there) in events {
-        chain_length += 1;
-        chain_is_there |= is_there;
-        if !is_linked {
-            answers.resize(answers.len() + chain_length, chain_is_there);
-            (chain_length, chain_is_there) = (0, false);
-        }
-    }
-    // A request always ends with the end of a chain.
-    answers.resize(answers.len() + chain_length, false);
-    answers
 }
 
 /// Compares an account in the ledger with the exported one, apart from the flag `imported`.
@@ -436,12 +414,6 @@ mod tests {
         let voids = events.iter().filter(|event| event.flags.contains(TransferFlags::VOID_PENDING_TRANSFER));
         let ids: BTreeSet<TransferId> = voids.map(|event| event.id).collect();
         assert_eq!(ids, [7 << 64 | 25, 7 << 64 | 99].map(TransferId).into(), "each has its own id, of this export");
-    }
-
-    #[test]
-    fn a_chain_exists_when_one_of_its_events_does() {
-        let events = [(false, true), (true, true), (true, false), (false, false), (true, false), (false, false)];
-        assert_eq!(exists_with_chain(events.into_iter()), [true, true, true, true, false, false]);
     }
 
     #[test]

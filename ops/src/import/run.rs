@@ -21,7 +21,7 @@ use jangbu_archive::import::plan::{self, EndBalance, File, Plan, Sums};
 use jangbu_client::{Client, ClientError, reason};
 use jangbu_ledger::{
     Account, AccountFilter, AccountFilterFlags, AccountFlags, AccountId, Balances, CreateAccountStatus, CreateResult,
-    CreateTransferStatus, EVENTS_MAX, Transfer, TransferFlags, TransferId,
+    CreateTransferStatus, EVENTS_MAX, Transfer, TransferFlags,
 };
 
 use super::report::{DifferentBalance, Loaded, RefusedEvent};
@@ -123,12 +123,12 @@ async fn send<E: Copy>(
 }
 
 async fn create_accounts(client: &Client, accounts: &[Account], patience: Duration) -> Result<Vec<Outcome>, Failure> {
-    use CreateAccountStatus::{Created, Exists, ExistsWithDifferentFlags, LinkedEventFailed};
+    use CreateAccountStatus::{Created, Exists, ExistsWithDifferentFlags};
     let results = retry(patience, || client.create_accounts(accounts)).await?.results;
     stop_at_limit(results.iter().map(|result| result.status.code()))?;
-    // A chain that exists fails as a whole, and an account may have been closed since.
+    // An account may have been closed since.
     let unclear = accounts.iter().zip(&results);
-    let unclear = unclear.filter(|(_, result)| matches!(result.status, LinkedEventFailed | ExistsWithDifferentFlags));
+    let unclear = unclear.filter(|(_, result)| result.status == ExistsWithDifferentFlags);
     let unclear: Vec<AccountId> = unclear.map(|(account, _)| account.id).collect();
     let found = match unclear.is_empty() {
         true => Vec::new(),
@@ -147,30 +147,21 @@ async fn create_accounts(client: &Client, accounts: &[Account], patience: Durati
     Ok(accounts.iter().zip(&results).map(outcome).collect())
 }
 
-/// Blocks on a quorum. A chain that exists fails as a whole, so its transfers are looked up and compared.
+/// Blocks on a quorum.
 pub async fn create_transfers(
     client: &Client,
     transfers: &[Transfer],
     patience: Duration,
 ) -> Result<Vec<Outcome>, Failure> {
-    use CreateTransferStatus::{Created, Exists, LinkedEventFailed};
+    use CreateTransferStatus::{Created, Exists};
     let results = retry(patience, || client.create_transfers(transfers)).await?.results;
     stop_at_limit(results.iter().map(|result| result.status.code()))?;
-    let unclear = transfers.iter().zip(&results).filter(|(_, result)| result.status == LinkedEventFailed);
-    let unclear = unclear.flat_map(|(transfer, _)| [transfer.id, transfer.pending_id]);
-    let unclear: Vec<TransferId> = unclear.filter(|id| *id != TransferId::ZERO).collect();
-    let mut found = BTreeMap::new();
-    for ids in unclear.chunks(EVENTS_MAX) {
-        let read = retry(patience, || client.lookup_transfers(ids)).await?;
-        found.extend(read.value.into_iter().map(|transfer| (transfer.id, transfer)));
-    }
-    let outcome = |(transfer, result): (&Transfer, &CreateResult<CreateTransferStatus>)| match result.status {
+    let outcome = |result: &CreateResult<CreateTransferStatus>| match result.status {
         Created => Outcome::Created(result.timestamp),
         Exists => Outcome::Exists(result.timestamp),
-        LinkedEventFailed => repetition(transfer, &found).unwrap_or(Outcome::Refused(LinkedEventFailed.name())),
         status => Outcome::Refused(status.name()),
     };
-    Ok(transfers.iter().zip(&results).map(outcome).collect())
+    Ok(results.iter().map(outcome).collect())
 }
 
 /// Fails if an event wasn't admitted: transfers that depend on it would burn their ids, and the import couldn't be repeated.
@@ -186,17 +177,6 @@ fn is_same_account(account: &Account, found: &Account) -> bool {
     let mut created = Account { timestamp: 0, ..*found };
     created.set_balances(Balances::default());
     created == *account || created == Account { flags: account.flags.with(AccountFlags::CLOSED), ..*account }
-}
-
-/// Compares a transfer with the one of its id as the ledger does, if there is one. `found` also has the pending transfer of a post or
-/// void.
-fn repetition(transfer: &Transfer, found: &BTreeMap<TransferId, Transfer>) -> Option<Outcome> {
-    let existing = found.get(&transfer.id)?;
-    let pending = if transfer.pending_id == TransferId::ZERO { existing } else { found.get(&transfer.pending_id)? };
-    Some(match transfer.status_of_repetition(existing, || pending) {
-        CreateTransferStatus::Exists => Outcome::Exists(existing.timestamp),
-        status => Outcome::Refused(status.name()),
-    })
 }
 
 /// What was posted to accounts by the log time of the read.
@@ -376,7 +356,7 @@ mod tests {
     }
 
     #[test]
-    fn an_event_of_a_chain_exists_only_as_the_file_has_it() {
+    fn an_account_exists_only_as_the_file_has_it() {
         let account = Account { id: AccountId(1), ledger: 1, code: 1, ..Account::default() };
         let mut found = Account { flags: AccountFlags::CLOSED, timestamp: 5, ..account };
         found.set_balances(Balances { debits_posted: Amount(9), ..Balances::default() });
@@ -384,23 +364,5 @@ mod tests {
         assert!(!is_same_account(&Account { code: 2, ..account }, &found));
         let closed = Account { flags: AccountFlags::CLOSED, ..account };
         assert!(is_same_account(&closed, &found) && !is_same_account(&closed, &account));
-    }
-
-    #[test]
-    fn a_transfer_of_a_chain_exists_only_with_all_its_fields() {
-        let flags = TransferFlags::PENDING;
-        let held = Transfer { id: TransferId(1), amount: Amount(5), ledger: 1, code: 1, flags, ..Transfer::default() };
-        let flags = TransferFlags::POST_PENDING_TRANSFER;
-        let post = Transfer { id: TransferId(2), pending_id: held.id, flags, ..held };
-        let found = BTreeMap::from([(held.id, held), (post.id, post)]);
-        let exists = |transfer: Transfer| matches!(repetition(&transfer, &found), Some(Outcome::Exists(_)));
-        for transfer in [held, post] {
-            assert!(exists(transfer));
-            assert!(!exists(Transfer { id: TransferId(3), ..transfer }));
-            assert!(!exists(Transfer { amount: Amount(4), ..transfer }));
-            assert!(!exists(Transfer { code: 2, ..transfer }));
-            assert!(!exists(Transfer { user_data_64: 2, ..transfer }));
-        }
-        assert!(exists(Transfer { amount: Amount::MAX, code: 0, ..post }), "it inherits them");
     }
 }

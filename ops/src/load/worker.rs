@@ -80,7 +80,7 @@ impl Worker {
         let Some(stream) = &self.stream else {
             return self.client.create_transfers(transfers).await.map(|created| created.results);
         };
-        stream.submit_transfers(transfers).await?.await?.results()
+        Ok(stream.submit_transfers(transfers).await?.await?.results())
     }
 
     fn answered(&mut self, began: Instant, transfers: &[Transfer], results: &[CreateResult<CreateTransferStatus>]) {

@@ -418,7 +418,7 @@ test("a token decides what a team's browser sees", async () => {
   await enter(clerk, token("clerk", "reader", "410"));
   await clerk.see(clerk.words.closing);
   assert.equal(digits(await clerk.page.locator("tr.edge td").first().innerText()), await balanceOf(cluster, wallet(0)));
-  assert.equal(await clerk.page.locator("nav a").count(), 0, "neither nodes nor books nor all events");
+  assert.equal(await clerk.page.locator("nav a").count(), 1, "its events, but neither nodes nor books");
   await inspect(clerk.page, "clerk");
   const search = async (text) => {
     await clerk.page.getByRole("searchbox").fill(text);

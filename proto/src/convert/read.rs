@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use jangbu_ledger::{
     AccountFilter, AccountFilterFlags, AccountId, ChangeEventsFilter, Invalid, QueryFilter, QueryFilterFlags,
+    TransferId,
 };
 
 use super::{
@@ -71,6 +72,14 @@ pub fn ids(ids: &[v1::Uint128]) -> Result<Vec<u128>, Malformed> {
     Ok(ids.iter().map(|id| u128_from_wire(&Some(*id))).collect())
 }
 
+/// The id of a lookup with `with_outcome`. There is only one, as each may search thousands of events on disk.
+pub fn id_for_outcome(request: &v1::LookupTransfersRequest) -> Result<TransferId, Malformed> {
+    match ids(&request.ids)?[..] {
+        [id] if !request.refused => Ok(TransferId(id)),
+        _ => Err(Malformed::new("with_outcome", "needs exactly one id, and excludes `refused`")),
+    }
+}
+
 pub fn ids_to_wire(ids: impl IntoIterator<Item = u128>) -> Vec<v1::Uint128> {
     ids.into_iter().map(uint128).collect()
 }
@@ -83,8 +92,11 @@ pub fn may_share_a_call(filter: &AccountFilter) -> bool {
     filter.flags == flags && filter.limit <= FURTHER_FILTER_LIMIT_MAX && conditions == (0, 0, 0, 0, 0)
 }
 
-/// All filters of a request: 1 to [`FILTERS_MAX`].
+/// All filters of a request for transfers without balances: 1 to [`FILTERS_MAX`].
 pub fn account_filters(request: &v1::GetAccountTransfersRequest) -> Result<Vec<AccountFilter>, Malformed> {
+    if request.with_balances {
+        return Err(Malformed::new("with_balances", "needs a unary call without further filters"));
+    }
     if request.further_filters.len() >= FILTERS_MAX {
         return Err(Malformed::new("further_filters", format!("there are more than {}", FILTERS_MAX - 1)));
     }

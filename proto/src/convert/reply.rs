@@ -2,7 +2,7 @@
 
 use jangbu_ledger::{
     Account, AccountBalance, Amount, Balances, CreateAccountStatus, CreateResult, CreateTransferStatus, EventKind,
-    Transfer, TransferId,
+    PendingState, Transfer, TransferId,
 };
 
 use super::{
@@ -19,15 +19,16 @@ use crate::{
 /// The status of a created account or transfer, as its code.
 pub trait CreateStatus: Copy + Send + Sync + 'static {
     fn code(self) -> u32;
-    fn from_code(code: u32) -> Option<Self>;
+    /// Returns `Unknown` for a code of a newer node.
+    fn from_wire(code: u32) -> Self;
 }
 
 impl CreateStatus for CreateAccountStatus {
     fn code(self) -> u32 {
         CreateAccountStatus::code(self)
     }
-    fn from_code(code: u32) -> Option<Self> {
-        CreateAccountStatus::from_code(code)
+    fn from_wire(code: u32) -> Self {
+        Self::from_code(code).unwrap_or(Self::Unknown(code))
     }
 }
 
@@ -35,8 +36,8 @@ impl CreateStatus for CreateTransferStatus {
     fn code(self) -> u32 {
         CreateTransferStatus::code(self)
     }
-    fn from_code(code: u32) -> Option<Self> {
-        CreateTransferStatus::from_code(code)
+    fn from_wire(code: u32) -> Self {
+        Self::from_code(code).unwrap_or(Self::Unknown(code))
     }
 }
 
@@ -50,6 +51,23 @@ pub struct ChangeEvent {
     pub transfer: Transfer,
     pub debit_account: Account,
     pub credit_account: Account,
+}
+
+/// A page of change events, oldest first.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ChangeEvents {
+    /// May be empty before the end, if only events of other ledgers were examined.
+    pub events: Vec<ChangeEvent>,
+    /// The cursor: every event up to this timestamp was returned, or is of another ledger.
+    pub next_after: u64,
+}
+
+/// What became of a pending transfer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct PendingOutcome {
+    pub state: PendingState,
+    /// The transfer that posted or voided it. `None`: there is none, or too much happened on the account in between.
+    pub by: Option<Transfer>,
 }
 
 /// A transfer that the rules refused.
@@ -111,6 +129,45 @@ pub fn transfers_reply(read_at: v1::ReadAt, transfers: &[Transfer], scanned_to: 
     }
 }
 
+pub fn statement_reply(read_at: v1::ReadAt, rows: &[(Transfer, Balances)], scanned_to: u64) -> v1::TransfersReply {
+    let to_wire = |(transfer, balances): &(Transfer, Balances)| {
+        let balance = AccountBalance { balances: *balances, timestamp: transfer.timestamp };
+        (transfer_to_wire(transfer), balance_to_wire(&balance))
+    };
+    let (transfers, balances_after) = rows.iter().map(to_wire).unzip();
+    v1::TransfersReply { transfers, balances_after, ..transfers_reply(read_at, &[], scanned_to) }
+}
+
+pub fn statement(reply: &v1::TransfersReply) -> Result<Vec<(Transfer, Balances)>, Malformed> {
+    if reply.balances_after.len() != reply.transfers.len() {
+        return Err(Malformed::new("balances_after", "must have one item for each transfer"));
+    }
+    let balances = reply.balances_after.iter().map(|wire| read_balance(wire).balances);
+    Ok(transfers(&reply.transfers)?.into_iter().zip(balances).collect())
+}
+
+pub fn outcome_reply(read_at: v1::ReadAt, found: Option<(Transfer, Option<PendingOutcome>)>) -> v1::TransfersReply {
+    let (transfer, outcome) = found.unzip();
+    let outcome = outcome.flatten().map(|PendingOutcome { state, by }| v1::PendingOutcome {
+        state: state.code().into(),
+        by: by.as_ref().map(transfer_to_wire),
+    });
+    v1::TransfersReply { outcome, ..transfers_reply(read_at, transfer.as_slice(), 0) }
+}
+
+pub fn transfer_with_outcome(
+    reply: &v1::TransfersReply,
+) -> Result<Option<(Transfer, Option<PendingOutcome>)>, Malformed> {
+    let outcome = reply.outcome.as_ref().map(read_outcome).transpose()?;
+    Ok(transfers(&reply.transfers)?.pop().map(|transfer| (transfer, outcome)))
+}
+
+fn read_outcome(wire: &v1::PendingOutcome) -> Result<PendingOutcome, Malformed> {
+    let state = u8::try_from(wire.state).ok().and_then(PendingState::from_code);
+    let state = state.ok_or_else(|| Malformed::new("outcome.state", format!("unknown state {}", wire.state)))?;
+    Ok(PendingOutcome { state, by: wire.by.as_ref().map(transfer_from_wire).transpose()? })
+}
+
 pub fn packed_transfers(read_at: v1::ReadAt, transfers: &[Transfer], scanned_to: u64) -> v1::PackedTransfers {
     v1::PackedTransfers { read_at: Some(read_at), records: packed(transfers, Transfer::encode), scanned_to }
 }
@@ -131,13 +188,10 @@ pub fn refusals_reply(read_at: v1::ReadAt, refusals: &[Refusal]) -> v1::Transfer
 }
 
 pub fn refusals(wire: &[v1::Refusal]) -> Result<Vec<Refusal>, Malformed> {
-    let from_wire = |refusal: &v1::Refusal| {
-        let known = refusal.transfer.as_ref().zip(CreateTransferStatus::from_code(refusal.status));
-        let (transfer, status) =
-            known.ok_or_else(|| Malformed::new("refusals", "has no transfer, or an unknown status"))?;
-        Ok(Refusal { transfer: transfer_from_wire(transfer)?, status })
-    };
-    wire.iter().map(from_wire).collect()
+    read_list("refusals", wire, |refusal| {
+        let transfer = read_part("transfer", &refusal.transfer, transfer_from_wire)?;
+        Ok(Refusal { transfer, status: CreateTransferStatus::from_wire(refusal.status) })
+    })
 }
 
 pub fn balances_reply(read_at: v1::ReadAt, balances: &[AccountBalance], scanned_to: u64) -> v1::AccountBalancesReply {
@@ -158,8 +212,9 @@ fn balance_to_wire(balance: &AccountBalance) -> v1::AccountBalance {
     }
 }
 
-pub fn change_events_reply(read_at: v1::ReadAt, events: &[ChangeEvent]) -> v1::ChangeEventsReply {
-    v1::ChangeEventsReply { read_at: Some(read_at), events: events.iter().map(change_event_to_wire).collect() }
+pub fn change_events_reply(read_at: v1::ReadAt, events: &[ChangeEvent], next_after: u64) -> v1::ChangeEventsReply {
+    let events = events.iter().map(change_event_to_wire).collect();
+    v1::ChangeEventsReply { read_at: Some(read_at), events, next_after }
 }
 
 fn change_event_to_wire(event: &ChangeEvent) -> v1::ChangeEvent {
@@ -177,22 +232,18 @@ pub fn results<S: CreateStatus>(wire: &[v1::Result], events_count: usize) -> Res
     if wire.len() != events_count {
         return Err(Malformed::new("results", format!("has {} results for {events_count} events", wire.len())));
     }
-    let result = |(index, result): (usize, &v1::Result)| {
-        read_result(index, EventResult { status: result.status, timestamp: result.timestamp })
-    };
-    wire.iter().enumerate().map(result).collect()
+    Ok(wire
+        .iter()
+        .map(|result| CreateResult { status: S::from_wire(result.status), timestamp: result.timestamp })
+        .collect())
 }
 
 /// The results of a packed reply.
-pub fn results_of<S: CreateStatus>(reply: &ReplyView) -> Result<Vec<CreateResult<S>>, Malformed> {
-    reply.results().enumerate().map(|(index, result)| read_result(index, result)).collect()
-}
-
-fn read_result<S: CreateStatus>(index: usize, result: EventResult) -> Result<CreateResult<S>, Malformed> {
-    let status = S::from_code(result.status).ok_or_else(|| {
-        Malformed::new(format!("results[{index}].status"), format!("unknown status {}", result.status))
-    })?;
-    Ok(CreateResult { status, timestamp: result.timestamp })
+pub fn results_of<S: CreateStatus>(reply: &ReplyView) -> Vec<CreateResult<S>> {
+    reply
+        .results()
+        .map(|result| CreateResult { status: S::from_wire(result.status), timestamp: result.timestamp })
+        .collect()
 }
 
 /// Decodes a packed stream's reply to a request of `events_count` events.

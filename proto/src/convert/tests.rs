@@ -113,7 +113,7 @@ proptest! {
 
     #[test]
     fn change_events_arrive(events in vec(change_event(), 0..8)) {
-        let reply = over_the_wire(change_events_reply(READ_AT, &events));
+        let reply = over_the_wire(change_events_reply(READ_AT, &events, 0));
         prop_assert_eq!(change_events(&reply.events), Ok(events));
     }
 
@@ -152,7 +152,7 @@ proptest! {
         let packed = over_the_wire(applied(at, &view));
         let (packed_at, packed) = view_of_applied(&packed, sent.len()).expect("it was built so");
         prop_assert_eq!(packed_at, at);
-        prop_assert_eq!(results_of(&packed), Ok(sent));
+        prop_assert_eq!(results_of::<CreateTransferStatus>(&packed), sent);
     }
 }
 
@@ -251,7 +251,7 @@ fn the_largest_messages_stay_within_their_bounds() {
         debit_account: account,
         credit_account: account,
     };
-    let reply = change_events_reply(READ_AT, &vec![event; EVENTS_MAX]);
+    let reply = change_events_reply(READ_AT, &vec![event; EVENTS_MAX], u64::MAX);
     assert!(reply.encoded_len() * 3 < CLIENT_REPLY_BYTES_MAX, "{}", reply.encoded_len());
 }
 
@@ -425,11 +425,22 @@ fn v1_node() -> crate::cluster::v1::NodeInfo {
 }
 
 #[test]
+fn an_unknown_status_is_passed_on_with_its_code() {
+    let sent = [CreateAccountStatus::Unknown(27), CreateAccountStatus::Created];
+    let sent = sent.map(|status| CreateResult { status, timestamp: 1 });
+    let mut replies = RepliesBuilder::new();
+    replies.push(10_000, sent.iter().map(event_result));
+    let view = Replies::parse(replies.finish()).expect("it was built so").into_views().remove(0);
+    assert_eq!(results_of::<CreateAccountStatus>(&view), sent);
+
+    let sent = [Refusal { transfer: Transfer::default(), status: CreateTransferStatus::Unknown(99) }];
+    assert_eq!(refusals(&refusals_reply(v1::ReadAt::default(), &sent).refusals).unwrap(), sent);
+}
+
+#[test]
 fn an_answer_that_is_not_whole_is_refused() {
     let result = |status| v1::Result { timestamp: 1, status };
     assert_eq!(refused(results::<CreateTransferStatus>(&[result(1)], 2)), "results");
-    assert_eq!(refused(results::<CreateTransferStatus>(&[result(1), result(18)], 2)), "results[1].status");
-    assert_eq!(refused(results::<CreateAccountStatus>(&[result(27)], 1)), "results[0].status");
 
     let applied_at = Some(v1::AppliedAt { log_index: 1, term: 1, timestamp: 9 });
     let applied = |applied_at, events_count, exceptions: &'static [u8]| {

@@ -1,6 +1,6 @@
 //! Accounts, transfers and change events as they are written.
 
-use jangbu_ledger::{Account, AccountBalance, EventKind, Transfer};
+use jangbu_ledger::{Account, AccountBalance, EventKind, PendingState, Transfer};
 use serde::Serialize;
 
 use crate::convert::ChangeEvent;
@@ -125,6 +125,15 @@ impl From<&ChangeEvent> for ChangeEventView {
             debit_account: AccountView::from(&event.debit_account),
             credit_account: AccountView::from(&event.credit_account),
         }
+    }
+}
+
+pub fn pending_state_name(state: PendingState) -> &'static str {
+    match state {
+        PendingState::Open => "open",
+        PendingState::Posted => "posted",
+        PendingState::Voided => "voided",
+        PendingState::Expired => "expired",
     }
 }
 

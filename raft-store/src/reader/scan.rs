@@ -34,14 +34,8 @@ impl StateReader {
         Ok(Read { at, value: page.map(|event| event.transfer) })
     }
 
-    /// Oldest first.
-    pub async fn change_events(&self, filter: ChangeEventsFilter) -> Result<Read<Vec<ChangeEvent>>, StoreError> {
-        let read = self.change_events_of(filter, None).await?;
-        Ok(Read { at: read.at, value: read.value.items })
-    }
-
-    /// Those of these ledgers; `None`: of all. `scanned_to` is the time of an event, not of a transfer.
-    pub async fn change_events_of(
+    /// The change events of these ledgers (`None`: of all), oldest first. `scanned_to` is the time of an event, not of a transfer.
+    pub async fn change_events(
         &self,
         filter: ChangeEventsFilter,
         ledgers: Option<Vec<u32>>,

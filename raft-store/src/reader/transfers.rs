@@ -11,7 +11,7 @@ use jangbu_ledger::{
     AccountBalance, AccountFilter, AccountFilterFlags, AccountFlags, Balances, EventKind, EventNumber, IdHash, IdState,
     JournalEvent, PendingState, Slot, Transfer, TransferId,
 };
-use jangbu_proto::convert::Refusal;
+use jangbu_proto::convert::{PendingOutcome, Refusal};
 use jangbu_raft_log::error::StoreError;
 use tokio::task::yield_now;
 
@@ -31,14 +31,6 @@ const RESOLVING_EXAMINED_MAX: usize = 4_096;
 
 /// Events that are read from the journal together. Their pages stay in the engine's cache meanwhile: up to a megabyte.
 const EVENTS_AT_ONCE: usize = 128;
-
-/// What became of a pending transfer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Resolution {
-    pub state: PendingState,
-    /// The transfer that posted or voided it. `None`: there is none, or too much happened on the account in between.
-    pub by: Option<Transfer>,
-}
 
 impl StateReader {
     /// Those that exist, in the order of `ids`.
@@ -135,7 +127,7 @@ impl StateReader {
     }
 
     /// What became of a pending transfer. `None`: the id is not that of one.
-    pub async fn resolution(&self, id: TransferId) -> Result<Read<Option<Resolution>>, StoreError> {
+    pub async fn resolution(&self, id: TransferId) -> Result<Read<Option<PendingOutcome>>, StoreError> {
         let (at, recent, flushed) = {
             let state = self.loaded_state();
             let event = match state.books.recent_id(id) {
@@ -158,7 +150,11 @@ impl StateReader {
     }
 
     /// `debit`: the account that `pending` debits.
-    async fn resolution_of(&self, pending: EventNumber, debit: Slot) -> Result<Read<Option<Resolution>>, StoreError> {
+    async fn resolution_of(
+        &self,
+        pending: EventNumber,
+        debit: Slot,
+    ) -> Result<Read<Option<PendingOutcome>>, StoreError> {
         let (at, recent, walk, mut flushed) = {
             let state = self.loaded_state();
             (state.point(), state.books.recent_pending_state(pending), Walk::new(&state, debit), state.flushed.clone())
@@ -173,7 +169,7 @@ impl StateReader {
             flushed = self.walk_history(walk, visit).await.1;
         }
         let resolution = match recent {
-            Some(state) if !by_transfer || by.is_some() => Resolution { state, by },
+            Some(state) if !by_transfer || by.is_some() => PendingOutcome { state, by },
             _ => self.on_disk(move || resolution_on_disk(&flushed, pending, debit)).await?,
         };
         Ok(Read { at, value: Some(resolution) })
@@ -312,10 +308,10 @@ fn recent_transfers(
 }
 
 /// What became of a pending transfer before the last flush.
-fn resolution_on_disk(flushed: &FlushedState, pending: EventNumber, debit: Slot) -> Result<Resolution, StoreError> {
+fn resolution_on_disk(flushed: &FlushedState, pending: EventNumber, debit: Slot) -> Result<PendingOutcome, StoreError> {
     let state = flushed.pending_state(pending)?;
     if !matches!(state, PendingState::Posted | PendingState::Voided) {
-        return Ok(Resolution { state, by: None });
+        return Ok(PendingOutcome { state, by: None });
     }
     let key = history_key(debit, SideKey::Debit);
     let (first, last) = (pair(key, pending.0 + 1), pair(key, u64::MAX));
@@ -325,15 +321,15 @@ fn resolution_on_disk(flushed: &FlushedState, pending: EventNumber, debit: Slot)
         while let Some(found) = cursor.next(flushed.engine.as_ref())? {
             let event = flushed.event(EventNumber(found.value))?;
             if event.pending == Some(pending) {
-                return Ok(Resolution { state, by: Some(event.transfer) });
+                return Ok(PendingOutcome { state, by: Some(event.transfer) });
             }
             examined += 1;
             if examined == RESOLVING_EXAMINED_MAX {
-                return Ok(Resolution { state, by: None });
+                return Ok(PendingOutcome { state, by: None });
             }
         }
     }
-    Ok(Resolution { state, by: None })
+    Ok(PendingOutcome { state, by: None })
 }
 
 /// Loads an account's newest events into the processor's cache in a short loop, so that the misses overlap.

@@ -366,11 +366,11 @@ impl Trial {
     fn compare_change_events(&mut self) {
         let (timestamp_min, timestamp_max) = self.some_range();
         let filter = ChangeEventsFilter { timestamp_min, timestamp_max, limit: 1 + self.work.dice.below(300) as u32 };
-        let answer = now(self.replica.store().reader.change_events(filter)).unwrap();
+        let answer = now(self.replica.store().reader.change_events(filter, None)).unwrap();
         let expected: Vec<&JournalEvent> =
             self.model.events().filter(|event| filter.matches(event.timestamp)).take(filter.limit as usize).collect();
-        assert_eq!(answer.value.len(), expected.len(), "{filter:?}");
-        for (event, expected) in answer.value.iter().zip(expected) {
+        assert_eq!(answer.value.items.len(), expected.len(), "{filter:?}");
+        for (event, expected) in answer.value.items.iter().zip(expected) {
             assert_eq!(
                 (event.timestamp, event.kind, event.transfer),
                 (expected.timestamp, expected.kind, expected.transfer)

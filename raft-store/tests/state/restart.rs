@@ -339,7 +339,7 @@ fn an_empty_pointer_or_a_lost_state_is_not_a_fresh_start() {
     assert!(matches!(replica.try_open().err(), Some(StoreError::Damaged { .. })));
     std::fs::remove_file(group.join("CURRENT")).unwrap();
     assert!(matches!(replica.try_open().err(), Some(StoreError::Damaged { .. })));
-    std::fs::write(group.join("CURRENT"), "state-7\n").unwrap();
+    std::fs::write(group.join("CURRENT"), "state-7 9d88e96e\n").unwrap();
     assert!(replica.try_open().is_err());
 }
 

@@ -14,10 +14,11 @@
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
-use jangbu_client::{Client, OperatorClient};
+use jangbu_client::Client;
+use jangbu_proto::cluster::v1::{AddMemberRequest, PromoteMemberRequest, StatusRequest};
 use tokio::{sync::mpsc, time::sleep};
 
-use super::{MERCHANT, ask, client_address, client_config, peer_address, small_payment};
+use super::{MERCHANT, Nodes, Stub, ask, client_address, client_config, peer_address, small_payment};
 use crate::{
     auditor::records::*,
     marks::{self, Mark},
@@ -108,18 +109,17 @@ async fn probe(recorder: &Recorder, seed: u64, split: &Split, payment: &mut impl
 pub(super) async fn interrupt_growth(
     recorder: &Recorder,
     seed: u64,
-    everyone: &OperatorClient,
+    everyone: &Nodes,
     members: &[usize],
     new: [usize; 2],
     (stage, for_ms): (GrowthStage, u64),
 ) {
     let Some(leader) = add_learners(recorder, everyone, members.len(), new).await else { return };
     let lasts = Duration::from_millis(for_ms);
-    let config = client_config(seed, "promoter", lasts, 1);
-    let at_leader = OperatorClient::connect([client_address(leader)], config).expect("the address is one");
+    let at_leader = Nodes::new([leader], lasts, 1);
     // Connects, so that the promotion arrives at once.
-    let _ = at_leader.status().await;
-    let new_ids = new.map(|place| recorder.data().ids[&place]);
+    let _ = at_leader.call(Stub::status, StatusRequest {}).await;
+    let promotion = PromoteMemberRequest { node_ids: new.map(|place| recorder.data().ids[&place]).into() };
     let depose = |companions, stall_ms, mark| {
         recorder.data().deposition = Some(Deposition { leader, companions, stall_ms, for_ms, mark });
     };
@@ -131,9 +131,9 @@ pub(super) async fn interrupt_growth(
             sleep(Duration::from_millis(1)).await;
             let status = async {
                 sleep(Duration::from_millis(3 * STALL_MS)).await;
-                at_leader.status().await
+                at_leader.call(Stub::status, StatusRequest {}).await
             };
-            let (promoted, status) = join(at_leader.promote_members(&new_ids), status).await;
+            let (promoted, status) = join(at_leader.call(Stub::promote_member, promotion), status).await;
             if promoted.is_err()
                 && status
                     .is_ok_and(|status| status.role == "Leader" && status.members.iter().all(|member| member.voter))
@@ -149,22 +149,18 @@ pub(super) async fn interrupt_growth(
                 sleep(Duration::from_millis(after_ms)).await;
                 depose(vec![*Rng::new(seed, "companion").pick(&old)], 0, &marks::DEPOSED_PROMOTING);
             };
-            let _ = join(at_leader.promote_members(&new_ids), cut).await;
+            let _ = join(at_leader.call(Stub::promote_member, promotion), cut).await;
         }
     }
     sleep(lasts).await;
 }
 
 /// Returns the leader once all other members have caught up with it; `None` if the load ends before.
-async fn add_learners(
-    recorder: &Recorder,
-    everyone: &OperatorClient,
-    members_count: usize,
-    new: [usize; 2],
-) -> Option<usize> {
+async fn add_learners(recorder: &Recorder, everyone: &Nodes, members_count: usize, new: [usize; 2]) -> Option<usize> {
     let everyone = everyone.with_deadline(Duration::from_secs(1));
     while recorder.phase() == Phase::Load {
-        let is_added = everyone.add_members(&new.map(peer_address)).await.is_ok();
+        let request = AddMemberRequest { peer_addresses: new.map(peer_address).into() };
+        let is_added = everyone.call(Stub::add_member, request).await.is_ok();
         sleep(Duration::from_millis(250)).await;
         let is_followed = |leader: &usize| {
             let data = recorder.data();

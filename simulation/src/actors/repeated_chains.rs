@@ -1,8 +1,7 @@
 //! Callers that send linked chains again, with the same body and with another.
 //!
-//! The ledger answers `linked_event_failed` to most events of a repeated chain. The HTTP API looks them up and answers `exists`
-//! (`node/src/service/repeated_chain.rs`); the library does so after an attempt of unknown outcome (`proto/src/retried_chain.rs`).
-//! So one caller uses each. Their ids are known to no other client.
+//! The ledger answers `linked_event_failed` to most events of a repeated chain, and the node corrects that on every protocol
+//! (`node/src/service/repeated_chain.rs`). One caller uses HTTP and one the library. Their ids are known to no other client.
 //!
 //! Not here: the check of the answers (`auditor.rs`).
 
@@ -89,9 +88,15 @@ impl Caller<'_> {
             Protocol::Library(library) => drop(ask(self.recorder, library, client, op, level, true).await),
             Protocol::Http => {
                 let answer = http_adapter::create(node, &op, deadline).await;
-                let (answered_ns, retried, resolves_chains) = (now_ns(), false, true);
-                let call = Call { client, op, level, invoked_ns, answered_ns, answer, retried, resolves_chains };
-                self.recorder.call(call);
+                self.recorder.call(Call {
+                    client,
+                    op,
+                    level,
+                    invoked_ns,
+                    answered_ns: now_ns(),
+                    answer,
+                    retried: false,
+                });
             }
         }
     }

@@ -174,8 +174,8 @@ impl Callers {
             }
         }
         self.workload.borrow_mut().learn(&op, &answer);
-        let (retried, resolves_chains) = (self.config.attempts_max > 1, false);
-        let call = Call { client: number, op, level, invoked_ns, answered_ns, answer, retried, resolves_chains };
+        let retried = self.config.attempts_max > 1;
+        let call = Call { client: number, op, level, invoked_ns, answered_ns, answer, retried };
         self.recorder.call(call);
     }
 }

@@ -668,20 +668,20 @@ impl Model {
         self.transfer_index.get(&id).map(|&place| &self.entries[place].transfer)
     }
 
-    /// The result `exists`, if event `index` of a write is in the ledger with the same body.
+    /// If the id of event `index` of a write exists: `exists` or the field that differs, and the existing record's timestamp.
     pub fn repetition(&self, op: &Op, index: usize) -> Option<Outcome> {
         match op {
             Op::CreateTransfers(events) => {
                 let existing = self.transfer(events[index].id)?;
                 let status = self.compare_with_existing(&events[index], existing);
-                (status == tc::EXISTS).then_some(Outcome { status, timestamp: existing.timestamp })
+                Some(Outcome { status, timestamp: existing.timestamp })
             }
             Op::CreateAccounts(events) => {
                 let existing = self.account(events[index].id)?;
                 // It may have been closed or reopened since.
                 let flags = events[index].flags & !af::CLOSED | existing.flags & af::CLOSED;
                 let status = self.judge_account(&Account { flags, ..events[index] });
-                (status == ac::EXISTS).then_some(Outcome { status, timestamp: existing.timestamp })
+                Some(Outcome { status, timestamp: existing.timestamp })
             }
             _ => None,
         }

@@ -252,6 +252,4 @@ pub struct Call {
     pub answer: Answer,
     /// Whether the client may have made more than one attempt.
     pub retried: bool,
-    /// Whether its protocol promises `exists` for each event of a repeated chain, as the HTTP API does.
-    pub resolves_chains: bool,
 }

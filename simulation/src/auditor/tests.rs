@@ -154,16 +154,7 @@ struct Run {
 }
 
 fn call(op: Op, at: u64, answer: Answer) -> Call {
-    Call {
-        client: 0,
-        op,
-        level: Level::Linearizable,
-        invoked_ns: at,
-        answered_ns: at + 5,
-        answer,
-        retried: false,
-        resolves_chains: false,
-    }
+    Call { client: 0, op, level: Level::Linearizable, invoked_ns: at, answered_ns: at + 5, answer, retried: false }
 }
 
 fn written(log_index: u64, timestamp: u64, results: Vec<Outcome>) -> Answer {
@@ -319,7 +310,7 @@ fn an_id_said_to_have_failed_needs_an_attempt_that_can_have_failed() {
 
 #[test]
 fn an_event_of_a_repeated_chain_exists_exactly_if_its_body_is_the_same() {
-    let violated_by = |amount, status, resolves_chains: bool| {
+    let violated_by = |amount, status| {
         let mut model = Model::default();
         let accounts = vec![account(1, 0), account(2, 0)];
         let made = model.create_accounts(10, &accounts);
@@ -331,17 +322,16 @@ fn an_event_of_a_repeated_chain_exists_exactly_if_its_body_is_the_same() {
         let history = vec![
             call(Op::CreateAccounts(accounts), 0, written(1, 10, made)),
             call(Op::CreateTransfers(chain(5)), 10, written(2, 20, paid)),
-            Call { resolves_chains, retried: !resolves_chains, ..again },
+            again,
         ];
         violated(&Run { history, books: books_of(&model) })
     };
-    for resolves_chains in [false, true] {
-        assert_eq!(violated_by(5, tc::EXISTS, resolves_chains), [""; 0]);
-        assert_eq!(violated_by(6, tc::LINKED_EVENT_FAILED, resolves_chains), [""; 0]);
-        assert_eq!(violated_by(6, tc::EXISTS, resolves_chains), ["every_answer_is_right"]);
+    for (amount, right) in [(5, tc::EXISTS), (6, tc::EXISTS_WITH_DIFFERENT_AMOUNT)] {
+        for status in [tc::EXISTS, tc::EXISTS_WITH_DIFFERENT_AMOUNT, tc::LINKED_EVENT_FAILED] {
+            let expected = if status == right { vec![] } else { vec!["every_answer_is_right"] };
+            assert_eq!(violated_by(amount, status), expected);
+        }
     }
-    assert_eq!(violated_by(5, tc::LINKED_EVENT_FAILED, false), [""; 0], "the library looks up only when in doubt");
-    assert_eq!(violated_by(5, tc::LINKED_EVENT_FAILED, true), ["every_answer_is_right"]);
 }
 
 /// Found by seeds 20181, 20499, 20628 and 21903: the first of several calls with the id was taken for the one that was

@@ -112,7 +112,6 @@ mod tests {
             answered_ns: at_s * S,
             answer,
             retried: false,
-            resolves_chains: false,
         }
     }
 

@@ -64,7 +64,6 @@ impl Recorded {
             answered_ns: 0,
             answer,
             retried: self.retries,
-            resolves_chains: false,
         };
         let mut open = OpenCall { recorder: &self.recorder, call };
         open.call.answer = client_adapter::call(&self.client, &open.call.op, level).await;

@@ -8,7 +8,7 @@ use jangbu_proto::{convert::Consistency, reason};
 use tokio::time::{sleep, timeout};
 
 use super::*;
-use crate::fake::{Act, Cluster, LEDGER_AT_ITS_QUOTA, LEDGER_NOT_GRANTED, payment};
+use crate::fake::{Act, Cluster, LEDGER_AT_ITS_QUOTA, LEDGER_NOT_GRANTED, LEDGER_OF_A_NEW_RULE, payment};
 
 /// How long answers take.
 const ANSWER: Duration = Duration::from_millis(50);
@@ -143,6 +143,17 @@ async fn a_call_beyond_its_quota_is_refused_alone_and_no_call_is_resent() {
         assert!(matches!(&outcome, Err(ClientError::NotAllowed { reason, .. }) if reason == reason::LOW_DISK_SPACE));
     }
     assert_eq!(cluster.nodes[0].received().len(), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_unknown_status_leaves_the_other_results_of_its_batch() {
+    let cluster = Cluster::start(1).await;
+    let client = cluster.client();
+    let calls = [[payment(1, 1)], [Transfer { ledger: LEDGER_OF_A_NEW_RULE, ..payment(2, 1) }]];
+    let outcomes = join_all(calls.iter().map(|transfers| client.create_transfers(transfers))).await;
+    let statuses: Vec<_> = outcomes.into_iter().map(status).collect();
+    assert_eq!(statuses, [CreateTransferStatus::Created, CreateTransferStatus::Unknown(99)]);
+    assert_eq!(cluster.nodes[0].received().len(), 1);
 }
 
 #[tokio::test(start_paused = true)]
@@ -321,7 +332,7 @@ async fn lookups_that_wait_for_a_leader_hold_back_no_stale_one() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn histories_share_a_request_and_those_that_the_node_ignores_are_read_one_by_one() {
+async fn histories_share_a_request() {
     let cluster = Cluster::start(1).await;
     let client = &cluster.client();
     let pages = join_all((0..10).map(|timestamp_min| async move {
@@ -330,7 +341,7 @@ async fn histories_share_a_request_and_those_that_the_node_ignores_are_read_one_
         client.get_account_transfers(&filter).await.unwrap().value.scanned_to
     }));
     assert_eq!(pages.await, Vec::from_iter(77..87));
-    assert_eq!(cluster.nodes[0].lookups_count(), 3);
+    assert_eq!(cluster.nodes[0].lookups_count(), 1);
 }
 
 /// This runtime runs a task that was just spawned before those that were woken earlier.

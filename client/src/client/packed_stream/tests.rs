@@ -7,7 +7,7 @@ use super::*;
 use crate::fake::{Act, Cluster, drawn_acts, no_leader, payment, unknown};
 
 fn statuses(reply: &PackedReply) -> Vec<CreateTransferStatus> {
-    let results = reply.results::<CreateTransferStatus>().expect("they are statuses of transfers");
+    let results = reply.results::<CreateTransferStatus>();
     results.iter().map(|result| result.status).collect()
 }
 

@@ -14,17 +14,16 @@ use http::{
     header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE},
 };
 use jangbu_ledger::{
-    AccountFilter, AccountFilterFlags, AccountId, Amount, ChangeEventsFilter, Invalid, PendingState, QueryFilter,
-    QueryFilterFlags, Transfer, TransferFlags, TransferId,
+    AccountFilter, AccountFilterFlags, AccountId, Amount, ChangeEventsFilter, Invalid, QueryFilter, QueryFilterFlags,
+    Transfer, TransferFlags, TransferId,
 };
 use jangbu_proto::{
     Malformed,
     batch::Operation as Creation,
-    convert::{Consistency, record_ids, unpack_transfers},
+    convert::{Consistency, PendingOutcome, Refusal, record_ids, unpack_transfers},
     json::{self, AccountView, BalanceView, ChangeEventView, TransferView, difference},
     request::PackedRequest,
 };
-use jangbu_raft_store::Resolution;
 use serde::Serialize;
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
@@ -86,6 +85,7 @@ pub async fn answer(service: &LedgerService, stop: &CancellationToken, call: Cal
         Operation::GetTransfer => get_transfer(service, &context, parameters, id).await,
         Operation::LookupAccounts | Operation::LookupTransfers => {
             let consistency = parameters.consistency()?;
+            let refused = operation == Operation::LookupTransfers && parameters.flag("refused")?;
             parameters.end()?;
             let ids = json::read_ids(&body)?;
             if operation == Operation::LookupAccounts {
@@ -94,6 +94,14 @@ pub async fn answer(service: &LedgerService, stop: &CancellationToken, call: Cal
                 return Ok(ok(&Accounts { accounts: views(&accounts), next: None, read_at: at.into() }));
             }
             let ids = ids.into_iter().map(TransferId).collect();
+            if refused {
+                let (at, refusals) = service.lookup_refusals(&context, consistency, ids).await?;
+                return Ok(ok(&Transfers::<RefusalView> {
+                    transfers: views(&refusals),
+                    next: None,
+                    read_at: at.into(),
+                }));
+            }
             let (at, transfers) = service.lookup_transfers(&context, consistency, ids).await?;
             Ok(ok(&Transfers::<TransferView> { transfers: views(&transfers), next: None, read_at: at.into() }))
         }
@@ -170,7 +178,8 @@ async fn create_one(service: &LedgerService, call: &CallContext, request: Packed
         Creation::CreateAccounts => None,
         Creation::CreateTransfers => unpack_transfers(&request.records).next(),
     };
-    let (created, outcomes) = service.create_or_find(call, request).await?;
+    let created = service.create(call, request).await?;
+    let outcomes = created.outcomes();
     let outcome = outcomes.first().expect("one event, one outcome");
     if !outcome.stands() {
         return Ok(Problem::refused(outcome).into_response());
@@ -219,7 +228,8 @@ struct CreatedMany {
 
 async fn create_many(service: &LedgerService, call: &CallContext, request: PackedRequest) -> Answer {
     let records = request.records.clone();
-    let (created, outcomes) = service.create_or_find(call, request).await?;
+    let created = service.create(call, request).await?;
+    let outcomes = created.outcomes();
     let result = |(id, outcome): (u128, &EventOutcome)| ResultView {
         id: id.to_string(),
         status: outcome.status,
@@ -269,21 +279,12 @@ struct PendingView {
 }
 
 impl PendingView {
-    fn new(pending: &Transfer, resolution: &Resolution, at: &ReadAt) -> Self {
-        let expires_at = pending.expires_at();
-        // What is due can't be posted any more, whether or not the ledger has released it yet.
-        let is_due = expires_at.is_some_and(|expires_at| expires_at <= at.timestamp);
-        let state = match resolution.state {
-            PendingState::Open if !is_due => "open",
-            PendingState::Open | PendingState::Expired => "expired",
-            PendingState::Posted => "posted",
-            PendingState::Voided => "voided",
-        };
+    fn new(pending: &Transfer, PendingOutcome { state, by }: PendingOutcome) -> Self {
         Self {
-            state,
-            by: resolution.by.map(|by| by.id.to_string()),
-            amount: resolution.by.map(|by| by.amount.to_string()),
-            expires_at: expires_at.map(|expires_at| expires_at.to_string()),
+            state: json::pending_state_name(state),
+            by: by.map(|by| by.id.to_string()),
+            amount: by.map(|by| by.amount.to_string()),
+            expires_at: pending.expires_at().map(|expires_at| expires_at.to_string()),
         }
     }
 }
@@ -300,8 +301,8 @@ async fn get_transfer(service: &LedgerService, call: &CallContext, mut parameter
     parameters.end()?;
     let (at, found) = service.get_transfer(call, consistency, TransferId(id)).await?;
     Ok(match found {
-        Some((transfer, resolution)) => {
-            let pending = resolution.map(|resolution| PendingView::new(&transfer, &resolution, &at));
+        Some((transfer, outcome)) => {
+            let pending = outcome.map(|outcome| PendingView::new(&transfer, outcome));
             ok(&Found { transfer: (&transfer).into(), pending, read_at: at.into() })
         }
         None => absent("transfer", id, at),
@@ -332,6 +333,19 @@ struct Transfers<V> {
     read_at: ReadAtView,
 }
 
+#[derive(Serialize)]
+struct RefusalView {
+    #[serde(flatten)]
+    transfer: TransferView,
+    status: &'static str,
+}
+
+impl From<&Refusal> for RefusalView {
+    fn from(refusal: &Refusal) -> Self {
+        Self { transfer: (&refusal.transfer).into(), status: refusal.status.name() }
+    }
+}
+
 /// One line of an account's statement.
 #[derive(Serialize)]
 struct StatementLine {
@@ -352,7 +366,7 @@ fn account_filter(parameters: &mut Parameters, id: u128) -> Result<(Window, Acco
         timestamp_min: window.since,
         timestamp_max: window.until,
         limit: window.limit,
-        flags: AccountFilterFlags::DEBITS.with(AccountFilterFlags::CREDITS).with(if window.reversed {
+        flags: parameters.sides()?.with(if window.reversed {
             AccountFilterFlags::REVERSED
         } else {
             AccountFilterFlags::NONE
@@ -460,7 +474,7 @@ async fn get_change_events(
 ) -> Answer {
     let consistency = parameters.consistency()?;
     let mut after: u64 = parameters.number("after")?;
-    let limit = parameters.limit()?;
+    let (until, limit): (u64, u32) = (parameters.number("until")?, parameters.limit()?);
     let wait = parameters.duration("wait")?.unwrap_or_default();
     parameters.end()?;
     if wait > WAIT_MAX {
@@ -472,21 +486,18 @@ async fn get_change_events(
     loop {
         // Each read has the time limit of a call, however long the request has waited.
         call.deadline = Instant::now() + time_limit;
-        let filter = ChangeEventsFilter { timestamp_min: after.saturating_add(1), timestamp_max: 0, limit };
+        let filter = ChangeEventsFilter { timestamp_min: after.saturating_add(1), timestamp_max: until, limit };
         filter.validate().map_err(|invalid| match invalid.field {
             "timestamp_min" => Malformed::new("after", invalid.reason),
+            "timestamp_max" => Malformed::new("until", "must be above `after`, and below 2^63"),
             _ => of_parameter(invalid),
         })?;
-        let (at, page) = service.get_granted_change_events(&call, consistency, filter).await?;
-        after = match (page.scanned_to, page.items.last()) {
-            // Every event of that state was examined, and later ones have later timestamps.
-            (0, None) => after.max(at.timestamp),
-            (0, Some(last)) => last.timestamp,
-            (scanned_to, _) => scanned_to,
-        };
-        if !page.items.is_empty() || page.scanned_to != 0 || Instant::now() >= wait_until || stop.is_cancelled() {
+        let (at, page) = service.get_change_events(&call, consistency, filter).await?;
+        after = page.next_after;
+        let may_wait = page.events.is_empty() && after >= at.timestamp && (until == 0 || after < until);
+        if !may_wait || Instant::now() >= wait_until || stop.is_cancelled() {
             let next_after = after.to_string();
-            return Ok(ok(&ChangeEvents { events: views(&page.items), next_after, read_at: at.into() }));
+            return Ok(ok(&ChangeEvents { events: views(&page.events), next_after, read_at: at.into() }));
         }
         tokio::select! {
             biased;

@@ -4,6 +4,7 @@ use std::{str::FromStr, time::Duration};
 
 use axum::extract::Query;
 use http::Uri;
+use jangbu_ledger::AccountFilterFlags;
 use jangbu_proto::{
     Malformed,
     convert::{Consistency, STALENESS_MAX},
@@ -86,14 +87,26 @@ impl Parameters {
         Ok(self.parse("limit", parse_number)?.unwrap_or(LIMIT_DEFAULT))
     }
 
-    pub fn window(&mut self) -> Result<Window, Malformed> {
-        let reversed = self.parse("reversed", |text| match text {
-            "true" => Ok(true),
-            "false" => Ok(false),
-            _ => Err("is neither true nor false".to_owned()),
+    /// `false` if it isn't given.
+    pub fn flag(&mut self, name: &'static str) -> Result<bool, Malformed> {
+        let parse = |text: &str| text.parse::<bool>().map_err(|_| "is neither true nor false".to_owned());
+        Ok(self.parse(name, parse)?.unwrap_or_default())
+    }
+
+    /// `side`: an account's debits or its credits; both if it isn't given.
+    pub fn sides(&mut self) -> Result<AccountFilterFlags, Malformed> {
+        let side = self.parse("side", |text| match text {
+            "debit" => Ok(AccountFilterFlags::DEBITS),
+            "credit" => Ok(AccountFilterFlags::CREDITS),
+            _ => Err("is neither debit nor credit".to_owned()),
         })?;
+        Ok(side.unwrap_or(AccountFilterFlags::DEBITS.with(AccountFilterFlags::CREDITS)))
+    }
+
+    pub fn window(&mut self) -> Result<Window, Malformed> {
+        let reversed = self.flag("reversed")?;
         let (since, until) = (self.number("since")?, self.number("until")?);
-        Ok(Window { since, until, limit: self.limit()?, reversed: reversed.unwrap_or_default() })
+        Ok(Window { since, until, limit: self.limit()?, reversed })
     }
 
     /// Refuses parameters that weren't read: an unknown parameter would silently have no effect.

@@ -19,7 +19,7 @@ const PAGES = [
   { path: /^\/accounts\/([^/]+)$/, open: accountPage, title: "account" },
   { path: /^\/transfers\/([^/]+)$/, open: transferPage, title: "transfer" },
   { path: /^\/books$/, open: booksPage, may: "see_cluster", menu: "/books", title: "menu.books" },
-  { path: /^\/events$/, open: eventsPage, may: "see_all_ledgers", menu: "/events", title: "menu.events" },
+  { path: /^\/events$/, open: eventsPage, may: "see_ledger", menu: "/events", title: "menu.events" },
   { path: /^\/runbook\/([\w-]+)$/, open: runbookPage, title: "runbook" },
 ];
 

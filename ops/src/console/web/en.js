@@ -179,7 +179,7 @@ export default {
   "fate.posted": "Held, then paid",
   "fate.voided": "Held, then released: no money moved",
   "fate.expired": "Held, and expired on {until}: no money moved",
-  "fate.unknown": "Held. What became of it would take too long to find",
+  "fate.posted_unknown": "Held, then paid in full or in part: the payment would take too long to find",
   "fate.refused": "Refused: no money moved",
   "refusal.exceeds_credits": "The paying account didn't have enough money. What is held counts as spent.",
   "refusal.exceeds_debits": "The receiving account would have exceeded its limit.",

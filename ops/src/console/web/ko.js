@@ -179,7 +179,7 @@ export default {
   "fate.posted": "보류 후 결제 완료",
   "fate.voided": "보류 후 해제: 돈은 움직이지 않았습니다",
   "fate.expired": "보류가 {until}에 만료: 돈은 움직이지 않았습니다",
-  "fate.unknown": "보류됨. 이후 결과는 찾는 데 너무 오래 걸립니다",
+  "fate.posted_unknown": "보류 후 전액 또는 일부 결제 완료: 결제 내역은 찾는 데 너무 오래 걸립니다",
   "fate.refused": "거절됨: 돈은 움직이지 않았습니다",
   "refusal.exceeds_credits": "보내는 계좌의 잔액이 부족했습니다. 보류 중인 금액은 쓸 수 없습니다.",
   "refusal.exceeds_debits": "받는 계좌의 한도를 넘는 금액이었습니다.",

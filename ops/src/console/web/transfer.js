@@ -25,6 +25,7 @@ function fate({ transfer, hold, resolves }) {
       ? ["", "fate.void"]
       : ["well", resolves ? "fate.post" : "fate.paid"];
   if (hold.state === "open") return ["held", hold.expires_at ? "fate.open_until" : "fate.open"];
+  if (hold.state === "posted" && !hold.by) return ["well", "fate.posted_unknown"];
   return [hold.state === "posted" ? "well" : "", `fate.${hold.state}`];
 }
 

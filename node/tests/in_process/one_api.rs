@@ -1,0 +1,153 @@
+//! gRPC and HTTP give the same answers to the same script.
+//!
+//! Each protocol writes to a cluster of its own. Both then read the same cluster, so that timestamps are equal too.
+
+use jangbu_ledger::{CreateAccountStatus, CreateTransferStatus};
+use jangbu_proto::{
+    convert,
+    jangbu::v1,
+    json::{self, AccountView, BalanceView, ChangeEventView, TransferView},
+};
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use crate::harness::{Cluster, number, uint};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn grpc_and_http_give_the_same_answers() {
+    let (cluster, other) = tokio::join!(Cluster::of(1), Cluster::of(1));
+    let (mut by_grpc, mut by_http) = (Vec::new(), Vec::new());
+    for (path, body) in writes() {
+        by_grpc.extend(write_by_grpc(&cluster, path, &body).await);
+        let answer = other.http(1, "POST", path, Some(&body)).await.body;
+        by_http.extend(answer["results"].as_array().expect("results").iter().map(|result| {
+            let text = |field: &str| result[field].as_str().expect("a string").to_owned();
+            (text("status"), text("timestamp"))
+        }));
+    }
+    assert_eq!(comparable(&by_grpc), comparable(&by_http));
+    let statuses: Vec<&str> = by_grpc.iter().map(|(status, _)| status.as_str()).collect();
+    assert_eq!(statuses[2..8], ["exceeds_credits", "id_already_failed", "created", "created", "exists", "exists"]);
+    assert_eq!(statuses[10..], ["created", "created"]);
+
+    let same = async |path: &str, by_grpc: Value| {
+        let ids = path.contains("lookup").then(|| json!({"ids": ["2", "1", "9", "99"]}));
+        let mut by_http = cluster.http(1, if ids.is_some() { "POST" } else { "GET" }, path, ids.as_ref()).await.body;
+        assert!(by_http.as_object_mut().expect("an object").remove("read_at").is_some(), "{path}: {by_http}");
+        assert_eq!(by_grpc, by_http, "{path}");
+    };
+    let accounts = |reply: v1::AccountsReply| json!({"accounts": views::<_, AccountView>(&convert::accounts(&reply.accounts).expect("accounts"))});
+    let transfers = |reply: v1::TransfersReply| json!({"transfers": views::<_, TransferView>(&convert::transfers(&reply.transfers).expect("transfers"))});
+    let mut grpc = cluster.ledger(1).await;
+
+    let ids = [2, 1, 9, 99].map(number).to_vec();
+    let reply = grpc.lookup_accounts(v1::LookupAccountsRequest { ids: ids.clone(), read: None }).await;
+    same("/v1/accounts/lookup", accounts(ok(reply))).await;
+    let lookup = v1::LookupTransfersRequest { ids, ..Default::default() };
+    same("/v1/transfers/lookup", transfers(ok(grpc.lookup_transfers(lookup.clone()).await))).await;
+
+    let reply = grpc.lookup_transfers(v1::LookupTransfersRequest { refused: true, ..lookup }).await;
+    let refusal = convert::refusals(&ok(reply).refusals).expect("refusals").pop().expect("transfer 9 was refused");
+    let mut refused = json!(TransferView::from(&refusal.transfer));
+    refused["status"] = json!(refusal.status.name());
+    same("/v1/transfers/lookup?refused=true", json!({"transfers": [refused]})).await;
+
+    let request = v1::LookupTransfersRequest { ids: vec![number(3)], with_outcome: true, ..Default::default() };
+    let found = convert::transfer_with_outcome(&ok(grpc.lookup_transfers(request).await)).expect("well-formed");
+    let Some((hold, Some(convert::PendingOutcome { state, by: Some(by) }))) = found else { panic!("{found:?}") };
+    let pending =
+        json!({"state": json::pending_state_name(state), "by": by.id.to_string(), "amount": by.amount.to_string()});
+    assert_eq!(pending, json!({"state": "posted", "by": "4", "amount": "5"}));
+    same("/v1/transfers/3", json!({"transfer": TransferView::from(&hold), "pending": pending})).await;
+
+    let of_account =
+        |id, flags| Some(v1::AccountFilter { account_id: uint(id), limit: 100, flags, ..Default::default() });
+    for (flags, query, rows_count) in [(3, "", 4), (6, "?side=credit&reversed=true", 4), (1, "?side=debit", 0)] {
+        let request =
+            v1::GetAccountTransfersRequest { filter: of_account(2, flags), with_balances: true, ..Default::default() };
+        let mut rows = Vec::new();
+        for (transfer, after) in convert::statement(&ok(grpc.get_account_transfers(request).await)).expect("rows") {
+            let mut row = json!(TransferView::from(&transfer));
+            row["balance_after"] = json!(json::difference(after.credits_posted.0, after.debits_posted.0));
+            rows.push(row);
+        }
+        assert_eq!(rows.len(), rows_count, "{query}");
+        same(&format!("/v1/accounts/2/transfers{query}"), json!({"transfers": rows})).await;
+    }
+    let reply = grpc.get_account_balances(v1::GetAccountBalancesRequest { filter: of_account(1, 3), read: None }).await;
+    let balances = convert::balances(&ok(reply).balances);
+    assert_eq!(balances.len(), 4);
+    same("/v1/accounts/1/balances", json!({"balances": views::<_, BalanceView>(&balances)})).await;
+
+    let filter = Some(v1::QueryFilter { ledger: 700, limit: 100, ..Default::default() });
+    let reply = grpc.query_accounts(v1::QueryAccountsRequest { filter, read: None }).await;
+    same("/v1/accounts?ledger=700", accounts(ok(reply))).await;
+    let reply = grpc.query_transfers(v1::QueryTransfersRequest { filter, read: None }).await;
+    same("/v1/transfers?ledger=700", transfers(ok(reply))).await;
+
+    for (until, events_count, cursor) in [(0, 4, by.timestamp), (hold.timestamp, 3, hold.timestamp), (1, 0, 1)] {
+        let filter = Some(v1::ChangeEventsFilter { timestamp_min: 1, timestamp_max: until, limit: 100 });
+        let reply = ok(grpc.get_change_events(v1::GetChangeEventsRequest { filter, read: None }).await);
+        assert_eq!((reply.events.len(), reply.next_after), (events_count, cursor));
+        let events = views::<_, ChangeEventView>(&convert::change_events(&reply.events).expect("events"));
+        same(&format!("/v1/events?until={until}"), json!({"events": events, "next_after": cursor.to_string()})).await;
+    }
+}
+
+/// Two accounts; a refusal and its burnt id; a chain, repeated, then with another amount; a hold that is posted.
+fn writes() -> Vec<(&'static str, Value)> {
+    let transfer = |id: &str, (from, to): (&str, &str), amount: &str, flags: &[&str]| {
+        json!({
+            "id": id, "debit_account_id": from, "credit_account_id": to, "amount": amount,
+            "ledger": 700, "code": 1, "flags": flags,
+        })
+    };
+    let (there, back) = (("1", "2"), ("2", "1"));
+    let accounts = json!({"accounts": [
+        {"id": "1", "ledger": 700, "code": 1, "flags": ["history"]},
+        {"id": "2", "ledger": 700, "code": 1, "flags": ["debits_must_not_exceed_credits"]},
+    ]});
+    let chain = |amount: &str| vec![transfer("1", there, "10", &["linked"]), transfer("2", there, amount, &[])];
+    let requests = [
+        vec![transfer("9", back, "1", &[])],
+        vec![transfer("9", back, "1", &[])],
+        chain("20"),
+        chain("20"),
+        chain("21"),
+        vec![transfer("3", there, "8", &["pending"])],
+        vec![json!({"id": "4", "pending_id": "3", "amount": "5", "flags": ["post_pending_transfer"]})],
+    ];
+    let transfers = requests.map(|transfers| ("/v1/transfers", json!({"transfers": transfers})));
+    [("/v1/accounts", accounts)].into_iter().chain(transfers).collect()
+}
+
+/// The status and the timestamp of each event.
+async fn write_by_grpc(cluster: &Cluster, path: &str, body: &Value) -> Vec<(String, String)> {
+    let (mut grpc, body) = (cluster.ledger(1).await, body.to_string());
+    if path == "/v1/accounts" {
+        let records = json::read_accounts(body.as_bytes()).expect("accounts").records;
+        let accounts: Vec<_> = convert::unpack_accounts(&records).collect();
+        let reply = ok(grpc.create_accounts(convert::accounts_to_wire(&accounts)).await);
+        let name = |code| CreateAccountStatus::from_code(code).expect("a status").name().to_owned();
+        return reply.results.iter().map(|result| (name(result.status), result.timestamp.to_string())).collect();
+    }
+    let records = json::read_transfers(body.as_bytes()).expect("transfers").records;
+    let transfers: Vec<_> = convert::unpack_transfers(&records).collect();
+    let reply = ok(grpc.create_transfers(convert::transfers_to_wire(&transfers)).await);
+    let name = |code| CreateTransferStatus::from_code(code).expect("a status").name().to_owned();
+    reply.results.iter().map(|result| (name(result.status), result.timestamp.to_string())).collect()
+}
+
+/// Replaces each timestamp by the index of the first result that has it.
+fn comparable(results: &[(String, String)]) -> Vec<(&str, Option<usize>)> {
+    let first = |timestamp: &String| results.iter().position(|(_, other)| other == timestamp);
+    results.iter().map(|(status, timestamp)| (status.as_str(), first(timestamp))).collect()
+}
+
+fn views<'a, T, V: From<&'a T> + Serialize>(items: &'a [T]) -> Value {
+    json!(items.iter().map(V::from).collect::<Vec<_>>())
+}
+
+fn ok<T>(reply: Result<tonic::Response<T>, tonic::Status>) -> T {
+    reply.expect("a reply").into_inner()
+}

@@ -1,0 +1,66 @@
+//! Calls the operator API of simulated nodes through the generated gRPC stub.
+//!
+//! Not here: repeating a step until it is done (`actors.rs`).
+
+use std::{cell::Cell, sync::Arc, time::Duration};
+
+use jangbu_proto::cluster::v1::operator_client::OperatorClient;
+use jangbu_transport::{Channel, channel};
+use tokio::time::{Instant, sleep, timeout_at};
+use tonic::{Code, Request, Response, Status};
+
+use super::client_address;
+use crate::environment::{SimTransport, http2};
+
+pub(super) type Stub = OperatorClient<Channel>;
+
+/// Between two attempts: a node that has just failed gets a moment to recover.
+const PAUSE: Duration = Duration::from_millis(20);
+
+/// Connections to some nodes. Calls go to one of them until it fails, then to the next.
+#[derive(Clone)]
+pub(super) struct Nodes {
+    stubs: Vec<Stub>,
+    failures_count: Cell<usize>,
+    /// Of all attempts of a call together.
+    deadline: Duration,
+    attempts_max: usize,
+}
+
+impl Nodes {
+    pub(super) fn new(places: impl IntoIterator<Item = usize>, deadline: Duration, attempts_max: usize) -> Self {
+        let connect = |place| channel(Arc::new(SimTransport::default()), &client_address(place), &http2());
+        let stubs = places.into_iter().map(|place| Stub::new(connect(place).expect("it is an address"))).collect();
+        Self { stubs, failures_count: Cell::new(0), deadline, attempts_max }
+    }
+
+    pub(super) fn with_deadline(&self, deadline: Duration) -> Self {
+        Self { deadline, ..self.clone() }
+    }
+
+    /// Calls a method of [`Stub`], and retries while nodes are unavailable. Blocks up to the deadline.
+    pub(super) async fn call<M: Clone, T>(
+        &self,
+        method: impl AsyncFn(&mut Stub, Request<M>) -> Result<Response<T>, Status>,
+        message: M,
+    ) -> Result<T, Status> {
+        let deadline = Instant::now() + self.deadline;
+        let mut attempts_count = 0;
+        loop {
+            let mut stub = self.stubs[self.failures_count.get() % self.stubs.len()].clone();
+            let mut request = Request::new(message.clone());
+            request.set_timeout(deadline.saturating_duration_since(Instant::now()));
+            let status = match timeout_at(deadline, method(&mut stub, request)).await {
+                Ok(Ok(reply)) => return Ok(reply.into_inner()),
+                Ok(Err(status)) => status,
+                Err(_) => Status::deadline_exceeded("no reply in time"),
+            };
+            self.failures_count.set(self.failures_count.get() + 1);
+            attempts_count += 1;
+            if status.code() != Code::Unavailable || attempts_count == self.attempts_max {
+                return Err(status);
+            }
+            sleep(PAUSE).await;
+        }
+    }
+}
