@@ -1,17 +1,17 @@
 #!/usr/bin/env bash
 # Tests the client libraries and the HTTP API, on scripted nodes and on a real cluster with TLS. The programs must be built.
 #
-#   sdk/test.sh           all parts
-#   sdk/test.sh --PART…   only these:
-#     --scripts    the scripts of vectors/, and planted bugs that they must find
+#   clients/test.sh           all parts
+#   clients/test.sh --PART…   only these:
+#     --scripts    the scripts of conformance/, and planted bugs that they must find
 #     --payments   10,000 payments with each library while leaders are killed
 #     --packages   builds and installs each package, pays with it, and kills its example service while that pays
 #     --contract   the OpenAPI document against a node, with schemathesis
 set -euo pipefail
-sdk=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
-cd "$sdk"
+clients=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
+cd "$clients"
 # shellcheck source=ops/prepare.sh
-. "$sdk/../ops/prepare.sh"
+. "$clients/../ops/prepare.sh"
 need python3 openssl node:nodejs javac:default-jdk-headless npm curl
 python3 -c 'import ensurepip' 2>/dev/null || install_packages python3-venv
 
@@ -19,7 +19,7 @@ programs=$(cd .. && realpath -m "${CARGO_TARGET_DIR:-$cache/target}/release")
 [ -x "$programs/jangbud" ] || fail "jangbud isn't built" "cargo build --release --workspace --bins"
 venv=$cache/sdk-venv
 if ! cmp -s requirements.txt "$venv/requirements.txt"; then
-    say "installing the tools of sdk/requirements.txt"
+    say "installing the tools of clients/requirements.txt"
     python3 -m venv --clear "$venv"
     "$venv/bin/pip" install --quiet --disable-pip-version-check -r requirements.txt
     cp requirements.txt "$venv"
@@ -28,7 +28,7 @@ fi
 work=$(mktemp -d)
 trap 'jangbu dev stop --dir "$work/jangbu-dev" >/dev/null 2>&1 || true; rm -rf "$work"' EXIT
 unset "${!JANGBU_@}" # never another cluster than this test's
-export PATH="$programs:$venv/bin:$PATH" PYTHONPATH="$sdk/python/src" PYTHONDONTWRITEBYTECODE=1
+export PATH="$programs:$venv/bin:$PATH" PYTHONPATH="$clients/python/src" PYTHONDONTWRITEBYTECODE=1
 # These processes end before the optimizing compiler has paid for itself.
 java=(java -XX:TieredStopAtLevel=1 -XX:+UseSerialGC)
 runner_python=(python3 python/tests/vectors.py)
@@ -46,14 +46,14 @@ planted() { # LANGUAGE FILE EXPRESSION SCRIPT
     mkdir "$copy"
     cp -r "$1" "$copy/"
     sed -i "$3" "$copy/$1/$2"
-    ! cmp -s "$1/$2" "$copy/$1/$2" || fail "the planted bug no longer fits $1/$2: $3" "update it in sdk/test.sh"
+    ! cmp -s "$1/$2" "$copy/$1/$2" || fail "the planted bug no longer fits $1/$2: $3" "update it in clients/test.sh"
     local -n command=runner_$1
     runner=("${command[@]}")
     case $1 in
         java) compile "$copy/java/src" "$copy/classes" && runner=(java -cp "$copy/classes" io.jangbu.Vectors) ;;
         *) runner[1]=$copy/${runner[1]} ;;
     esac
-    if vectors/node.py --only "$4" "${runner[@]}" >"$work/report"; then
+    if conformance/node.py --only "$4" "${runner[@]}" >"$work/report"; then
         fail "the script $4 doesn't find the planted bug in $1: $3"
     fi
     grep -q "^FAILED $4" "$work/report" || fail "the runner of $1 breaks with the planted bug: $3"
@@ -79,10 +79,10 @@ test_scripts() {
     say "scripts"
     for language in python typescript java; do
         local -n runner=runner_$language
-        vectors/node.py "${runner[@]}"
+        conformance/node.py "${runner[@]}"
     done
     # With the `fetch` of browsers, which don't tell whether and how often they have sent a request, and have certificates of their own.
-    vectors/node.py --only '^(?!05|06|07|10|17|18|19)' node --conditions=browser typescript/test/vectors.js
+    conformance/node.py --only '^(?!05|06|07|10|17|18|19)' node --conditions=browser typescript/test/vectors.js
     node typescript/test/abort.js >"$work/report" || { cat "$work/report"; exit 1; }
     python3 python/tests/fork.py
     python3 python/tests/arguments.py
@@ -101,21 +101,21 @@ test_payments() {
     start_cluster
     for language in python typescript java; do
         local -n runner=runner_$language
-        vectors/payments.py "${runner[@]}"
+        conformance/payments.py "${runner[@]}"
     done
 }
 
 test_packages() {
     start_cluster
     local nodes
-    read -ra nodes < <(python3 vectors/cluster.py)
+    read -ra nodes < <(python3 conformance/cluster.py)
 
     say "Python: wheel"
     cp -r python "$work/python" # setuptools builds in the source folder
     pip wheel --quiet --no-index --no-build-isolation --wheel-dir "$work" "$work/python"
     pip install --quiet --no-index --target "$work/site" "$work"/jangbu-*.whl
     PYTHONPATH=$work/site python3 python/examples/pay.py "${nodes[@]}"
-    PYTHONPATH=$work/site vectors/service.py python3 python/examples/service.py
+    PYTHONPATH=$work/site conformance/service.py python3 python/examples/service.py
 
     say "TypeScript: npm package, and its types"
     npm pack --silent --pack-destination "$work" ./typescript >/dev/null
@@ -129,26 +129,26 @@ test_packages() {
             --module nodenext --target es2022 --types node ./*.js
     )
     node "$work/app/pay.js" "${nodes[@]}"
-    vectors/service.py node "$work/app/service.js"
+    conformance/service.py node "$work/app/service.js"
 
     say "Java: jar"
     compile java/src/main "$work/jar"
     jar --create --file "$work/jangbu.jar" -C "$work/jar" .
     CLASSPATH=$work/jangbu.jar compile java/examples "$work/examples"
     "${java[@]}" -cp "$work/jangbu.jar:$work/examples" Pay "${nodes[@]}"
-    vectors/service.py "${java[@]}" -cp "$work/jangbu.jar:$work/examples" Service
+    conformance/service.py "${java[@]}" -cp "$work/jangbu.jar:$work/examples" Service
 }
 
 test_contract() {
     say "the OpenAPI document against a node"
     start_cluster
     # Its generated requests name any ledger.
-    (cd "$work" && JANGBU_TOKEN=$(cat token-of-all) "$sdk/vectors/contract.py")
+    (cd "$work" && JANGBU_TOKEN=$(cat token-of-all) "$clients/conformance/contract.py")
 }
 
 [ $# -gt 0 ] || set -- --scripts --contract --payments --packages
 compile java/src "$work/java"
 for part in "$@"; do
-    declare -F "test_${part#--}" >/dev/null || fail "unknown argument $part" "see the head of sdk/test.sh"
+    declare -F "test_${part#--}" >/dev/null || fail "unknown argument $part" "see the head of clients/test.sh"
     "test_${part#--}"
 done

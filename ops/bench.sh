@@ -7,7 +7,7 @@
 #   ops/bench.sh --help    which rows, which systems, a chart, JSON
 #
 # Wants a machine that does nothing else, and up to 20 GB of disk. PostgreSQL and etcd come from the distribution's packages;
-# the clusters that the packages start by themselves are not touched. What is measured, and how: `jangbu-bench` (ops/bench).
+# the clusters that the packages start by themselves are not touched. What is measured, and how: `jangbu-bench` (tests/lab).
 set -euo pipefail
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 # shellcheck source=ops/prepare.sh

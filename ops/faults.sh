@@ -6,7 +6,7 @@
 #   ops/faults.sh --times 1 --seconds 60 --transfers 8189 frozen   the longest pause in a minute, with requests of 1 MiB
 #
 # A table in Markdown. The exit status is 1 if clients waited longer than they should. Needs root, to make networks and
-# disks of its own, of which nothing is left. What is measured, and how: tests/faults/main.rs.
+# disks of its own, of which nothing is left. What is measured, and how: tests/lab/src/faults.rs.
 set -euo pipefail
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 cd "$root"

@@ -5,7 +5,7 @@
 #   ops/figures.sh failover       one of: failover, reconnect, throughput, history
 #
 # A line per figure as it is measured, on standard error; all of them as JSON on standard output. Takes some minutes and
-# about 10 GB of disk, and wants a machine that does nothing else. Nothing here passes or fails; tests/figures says what is
+# about 10 GB of disk, and wants a machine that does nothing else. Nothing here passes or fails; tests/lab/src/figures says what is
 # measured, and how.
 set -euo pipefail
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)

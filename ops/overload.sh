@@ -8,7 +8,7 @@
 #   ops/overload.sh --help                                 which clients, how many connections, how much CPU for the nodes
 #
 # Wants a machine with two processors that does nothing else, and root, to give the nodes a fifth of one: otherwise one processor
-# can't send 20 times what another one answers. What is measured, and how: ops/bench/src/overload.rs.
+# can't send 20 times what another one answers. What is measured, and how: tests/lab/src/overload.rs.
 set -euo pipefail
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 # shellcheck source=ops/prepare.sh

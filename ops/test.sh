@@ -6,7 +6,7 @@
 #   ops/test.sh SUITE…     slower suites:
 #       lint       clippy, rustdoc and its examples, licences and duplicates of dependencies, alert rules
 #       cluster    end-to-end tests with real processes; as root also partitions, and full and hanging disks
-#       sdk        the libraries for Python, TypeScript and Java, and the OpenAPI document
+#       clients    the libraries for Python, TypeScript and Java, and the OpenAPI document
 #       web        the console and the voucher page, in a browser
 #       budget     instructions, allocations and bytes written for each transfer
 #       sim        every scenario of the simulation, and four minutes of seeds
@@ -34,7 +34,7 @@ suite_default() {
 suite_lint() {
     stage "clippy" clippy
     # The fuzz targets are a workspace of their own, for another compiler.
-    stage "fuzz targets compile" cargo check --release --locked --manifest-path fuzz/Cargo.toml
+    stage "fuzz targets compile" cargo check --release --locked --manifest-path tests/fuzz/Cargo.toml
     stage "the client library by itself" check_client
     stage "documentation" cargo doc --release --locked --workspace --lib --no-deps --config 'build.rustdocflags=["-Dwarnings"]'
     stage "licences, duplicate and banned crates" deny licenses bans sources
@@ -54,15 +54,15 @@ suite_cluster() {
     stage "end-to-end tests" rust_tests --test cluster
 }
 
-suite_sdk() {
+suite_clients() {
     build_for --bins
-    stage "libraries" retried sdk/test.sh
+    stage "libraries" retried clients/test.sh
 }
 
 suite_web() {
     build_for --bins
-    stage "console" retried ops/tests/console/run.sh
-    stage "voucher page" retried vouchers/tests/page/run.sh
+    stage "console" retried ops/cli/tests/console/run.sh
+    stage "voucher page" retried services/vouchers/tests/page/run.sh
 }
 
 suite_budget() {
@@ -79,14 +79,14 @@ suite_sim() {
 
 suite_all() {
     local suite
-    for suite in default lint cluster sdk web budget sim; do "suite_$suite"; done
+    for suite in default lint cluster clients web budget sim; do "suite_$suite"; done
 }
 
 suite_nightly() {
     local first=$((RANDOM * 100000))
     stage "security advisories" deny advisories
     stage "all faults" ops/faults.sh
-    stage "fuzzing" env -u CARGO_TARGET_DIR fuzz/run.sh 600
+    stage "fuzzing" env -u CARGO_TARGET_DIR tests/fuzz/run.sh 600
     stage "planted bugs" simulation/bugs.sh
     build_for --bin jangbu-sim --config simulation/gate.toml
     stage "seeds from $first, with assertions" "$binaries/jangbu-sim" run --seeds "$first..$((first + 100000))" --minutes 60
@@ -108,7 +108,7 @@ check_features() {
     for package in jangbu-client jangbu-node jangbu-ops; do
         anew=$(cargo test --no-run --release --locked -p "$package" --lib 2>&1 | grep -E 'Compiling|^error' || true)
         [ -z "$anew" ] || fail "cargo test -p $package builds again what the whole workspace has built: $anew" \
-            "give workspace-hack/Cargo.toml the features that these packages lack there"
+            "give .config/workspace-hack/Cargo.toml the features that these packages lack there"
     done
 }
 

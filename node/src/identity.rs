@@ -1,6 +1,6 @@
 //! This node's identity: its id, its incarnation and the cluster that it belongs to.
 //!
-//! The data folder stores it (`raft-log/src/identity.rs`). A fresh folder has an incarnation of its own and no cluster; it gets
+//! The data folder stores it (`raft-store/log/src/identity.rs`). A fresh folder has an incarnation of its own and no cluster; it gets
 //! one when a cluster is created from it, or when a peer calls this very incarnation.
 //!
 //! Invariants

@@ -118,7 +118,7 @@ fn main() -> ExitCode {
     end(ended.expect("its panic ends the process").map_err(|error| error.to_string()))
 }
 
-/// Logs every panic, and ends the process at a critical one, before any lock is released (`raft-log/src/panics.rs`).
+/// Logs every panic, and ends the process at a critical one, before any lock is released (`raft-store/log/src/panics.rs`).
 fn on_panic(panic: &PanicHookInfo<'_>) {
     let backtrace = Backtrace::capture();
     let cause = match backtrace.status() {

@@ -5,7 +5,7 @@
 //!
 //! Invariants
 //! * One registry per node: several nodes in one process (a simulation) never share a number.
-//! * Each metric stands in `docs/metrics.md`, with what to do about it (`tests/in_process/metrics.rs` compares them).
+//! * Each metric stands in `docs/reference/metrics.md`, with what to do about it (`tests/in_process/metrics.rs` compares them).
 //!
 //! Not here: the port that serves them (`monitoring.rs`), alerts (`ops/deploy`).
 

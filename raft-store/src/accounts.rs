@@ -1,7 +1,7 @@
 //! Persists accounts: pages of 32 records, of which each flush writes one contiguous range (a stripe).
 //!
 //! All accounts are in memory. With millions of them, writing each one that was touched since the last flush would cost more than everything
-//! else together (docs/decisions/0003). So each flush writes one contiguous stripe in turn, and the pages of new accounts. A restart reads
+//! else together (docs/internals/decisions/0003). So each flush writes one contiguous stripe in turn, and the pages of new accounts. A restart reads
 //! all pages, and then replays the events since the oldest stripe was written, each of which contains the balances of its two accounts.
 //!
 //! Invariants

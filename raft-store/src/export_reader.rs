@@ -5,7 +5,7 @@
 //! * Memory holds one piece at a time, however large the state.
 //! * A reader of everything can recompute the digest.
 //!
-//! Not here: the format that it is written in (`ops/src/export`).
+//! Not here: the format that it is written in (`ops/cli/src/export`).
 
 use std::sync::Arc;
 

@@ -12,7 +12,7 @@
 //! * A folder becomes the state by one rename of `CURRENT`, after everything in it is durable: a crash leaves the old state or the new one.
 //! * What `CURRENT` doesn't name, and what isn't complete, is removed at the next start; only `incoming` is kept, to be resumed.
 //!
-//! Not here: the log (`raft-log/src/log`), and which node the data folder belongs to (`raft-log/src/identity.rs`).
+//! Not here: the log (`raft-store/log/src/log`), and which node the data folder belongs to (`raft-store/log/src/identity.rs`).
 
 use std::{
     path::{Path, PathBuf},

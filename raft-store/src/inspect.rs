@@ -5,7 +5,7 @@
 //! * Nothing of the node's is changed: damage is reported and left as it is. (RocksDB writes its own messages into `LOG` beside the state.)
 //! * What is returned is bounded by the caller.
 //!
-//! Not here: how it is shown (`ops/src/inspect.rs`).
+//! Not here: how it is shown (`ops/cli/src/inspect.rs`).
 
 use std::{ops::Range, path::Path, sync::Arc};
 

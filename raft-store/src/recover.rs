@@ -8,7 +8,7 @@
 //! * Nothing is removed from the log: a membership of this node alone, and an audit record, are appended.
 //! * A folder that is in use, that was fenced, or whose node had no vote is refused.
 //!
-//! Not here: whether there is a better survivor, and whether the other nodes are really lost (`ops/src/recover.rs`).
+//! Not here: whether there is a better survivor, and whether the other nodes are really lost (`ops/cli/src/recover.rs`).
 
 use std::{path::Path, pin::pin, sync::Arc};
 

@@ -13,7 +13,7 @@
 //! * Entries are applied in order and without a gap, each with a log id that may follow the one before.
 //! * A new cluster has an id of its own: the nodes of the old and the new one refuse each other.
 //!
-//! Not here: where the backup is, and which part of it is wanted (`ops/src/backup`).
+//! Not here: where the backup is, and which part of it is wanted (`ops/cli/src/backup`).
 
 use std::{
     collections::{BTreeMap, BTreeSet},

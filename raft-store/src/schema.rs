@@ -5,7 +5,7 @@
 //! | `meta`     | `stamp`                                        | applied log id, membership, head ([`crate::state_header`])   |
 //! | `meta`     | `catalogue`                                    | the runs that are valid ([`crate::runs`])                    |
 //! | `meta`     | `hash_key`                                     | the secret key of the ids' hashes in those runs              |
-//! | `meta`     | `admin`                                        | the cluster's version, tokens, last audit hash (`control/`)  |
+//! | `meta`     | `admin`                                        | the cluster's version, tokens, last audit hash (`control`)   |
 //! | `meta`     | `tail`                                         | the last events, fewer than a page ([`crate::journal`])      |
 //! | `accounts` | page u32 = slot / 32                           | up to 32 accounts of 128 bytes, in slot order                |
 //! | `journal`  | page u64 = event number / 32                   | exactly 32 events                                            |

@@ -14,7 +14,7 @@
 //! * Only requests of clients are skipped: members, cluster version and tokens follow from the other entries.
 //! * An interruption leaves the entry marked, or as it was.
 //!
-//! Not here: comparing the members' codes (`ops/src/skip_entry.rs`).
+//! Not here: comparing the members' codes (`ops/cli/src/skip_entry.rs`).
 
 use std::{
     any::Any,

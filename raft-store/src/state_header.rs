@@ -1,6 +1,6 @@
 //! The header of the durable state: its last applied entry and membership, written in the same atomic batch as the state itself.
 //!
-//! Not here: the identity of the node and its cluster (`raft-log/src/identity.rs`).
+//! Not here: the identity of the node and its cluster (`raft-store/log/src/identity.rs`).
 
 use bytes::Bytes;
 use jangbu_control::{VERSION_MAX, VERSION_MIN};

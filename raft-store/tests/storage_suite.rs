@@ -1,6 +1,6 @@
 //! Runs openraft's own storage test suite on the log and on both engines of the state.
 //!
-//! It tests what openraft relies on. What it leaves out (durability, order, damage) is in `raft-log/tests/log_crash_points.rs` and
+//! It tests what openraft relies on. What it leaves out (durability, order, damage) is in `raft-store/log/tests/log_crash_points.rs` and
 //! `tests/state/`.
 
 use std::sync::Arc;

@@ -32,8 +32,8 @@ struct Story {
 
 /// The shipped plans of `jangbu drill`, which name [`TERMS`].
 const DRILLS: &[(&str, &str)] = &[
-    ("drill-2025-01-10", include_str!("../../ops/drills/2025-01-10.toml")),
-    ("drill-2025-03-01", include_str!("../../ops/drills/2025-03-01.toml")),
+    ("drill-2025-01-10", include_str!("../../tests/drills/2025-01-10.toml")),
+    ("drill-2025-03-01", include_str!("../../tests/drills/2025-03-01.toml")),
 ];
 
 const STORIES: &[Story] = &[
@@ -616,7 +616,7 @@ mod tests {
 
     #[test]
     fn each_shipped_drill_is_a_scenario_with_the_plan_of_its_file() {
-        for file in fs::read_dir("../ops/drills").unwrap() {
+        for file in fs::read_dir("../tests/drills").unwrap() {
             let path = file.unwrap().path();
             let shipped = find(&format!("drill-{}", path.file_stem().unwrap().display())).unwrap();
             let read = Scenario::read(path.to_str().unwrap()).unwrap();

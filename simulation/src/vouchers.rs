@@ -52,7 +52,7 @@ use crate::{
 };
 
 /// The shipped terms.
-pub const TERMS: &str = include_str!("../../vouchers/terms.toml");
+pub const TERMS: &str = include_str!("../../services/vouchers/terms.toml");
 
 /// The merchants: one is honest, the other in league with the attacker.
 const MERCHANT: u128 = 1;

@@ -18,6 +18,6 @@ prepare_browser_test() {
     WORK=$(mktemp -d)
     export PROGRAMS CHROMIUM WORK
     trap '"$PROGRAMS/jangbu" dev stop --dir "$WORK/cluster" >/dev/null 2>&1 || true; rm -rf "$WORK"' EXIT
-    cp "$root"/ops/tests/browser/package*.json "$WORK"
+    cp "$root"/tests/browser/package*.json "$WORK"
     (cd "$WORK" && npm ci --silent --no-audit --no-fund)
 }

@@ -1,6 +1,6 @@
 //! A short drill: what people were told is in the ledger, whatever fails.
 //!
-//! Not here: how fast it was, which a machine that runs other tests beside can't say (docs/drill.md).
+//! Not here: how fast it was, which a machine that runs other tests beside can't say (docs/internals/drill.md).
 
 use std::{fs, process::Command};
 
@@ -11,7 +11,7 @@ use crate::cli::{UNHEALTHY, WELL};
 
 /// Half a minute in which everything happens that a plan can have.
 pub(crate) fn plan() -> String {
-    let terms = concat!(env!("CARGO_MANIFEST_DIR"), "/../vouchers/terms.toml");
+    let terms = concat!(env!("CARGO_MANIFEST_DIR"), "/../services/vouchers/terms.toml");
     format!(
         r#"
 title = "A short drill"

@@ -5,7 +5,7 @@
 //!
 //! Not here: interruptions of a change in progress, command by command (`interrupted_changes.rs`).
 
-#[path = "../../ops/tests/failure_modes/commands.rs"]
+#[path = "../../ops/cli/tests/failure_modes/commands.rs"]
 mod commands;
 
 use std::{

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-/// The exit status of a program that can't run here (`tests/faults/main.rs`).
+/// The exit status of a program that can't run here (`tests/lab/src/faults.rs`).
 const CANNOT_RUN: i32 = 77;
 
 #[test]

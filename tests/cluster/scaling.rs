@@ -1,6 +1,6 @@
 //! Scaling: a cluster grows, shrinks and moves to other machines without an error for its clients.
 //!
-//! By the commands that an operator types, in the order of docs/operations.md.
+//! By the commands that an operator types, in the order of docs/operating/README.md.
 
 use std::{
     process::Command,

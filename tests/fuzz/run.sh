@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
 # Each fuzz target for so many seconds, one after the other, and what came of it.
 #
-#   fuzz/run.sh 600                  all of them
-#   fuzz/run.sh 60 log_record        these
+#   tests/fuzz/run.sh 600                  all of them
+#   tests/fuzz/run.sh 60 log_record        these
 #
 # A line for each target: executions, edges reached, findings. Ends with 1 if there is a finding; its input then lies in
-# fuzz/artifacts/TARGET/. Built as `cargo fuzz` builds, with nightly Rust and AddressSanitizer, into a folder of its own.
+# artifacts/TARGET/. Built as `cargo fuzz` builds, with nightly Rust and AddressSanitizer, into a folder of its own.
 set -euo pipefail
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 cd "$here"

@@ -1,13 +1,13 @@
 #!/usr/bin/env bash
 # A flame graph of three nodes at work, as SVG on standard output: where their CPU time goes, in the kernel too.
 #
-#   ops/profile.sh > flame.svg            16 clients, one transfer a request
-#   ops/profile.sh 4 8189 > flame.svg     4 clients, full requests
+#   tests/lab/profile.sh > flame.svg            16 clients, one transfer a request
+#   tests/lab/profile.sh 4 8189 > flame.svg     4 clients, full requests
 #
 # Wants a machine that does nothing else, and leave to use perf (root, or kernel.perf_event_paranoid at most 1). Takes a
 # quarter of a minute when everything is built. One sample in 5 ms of CPU; width is time, order means nothing.
 set -euo pipefail
-root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
+root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 # shellcheck source=ops/prepare.sh
 . "$root/ops/prepare.sh"
 clients=${1:-16} batch=${2:-1}

@@ -1,7 +1,7 @@
-"""Makes the calls of sdk/vectors with this library: reads a script's client and calls as a line of JSON, writes what
+"""Makes the calls of clients/conformance with this library: reads a script's client and calls as a line of JSON, writes what
 they reported.
 
-../vectors/node.py python3 tests/vectors.py
+../conformance/node.py python3 tests/vectors.py
 """
 
 import json

@@ -25,7 +25,7 @@
 //!   slow, at most a thirtieth are sent to a second one.
 //! * While a node refuses calls for overload, it gets only as many as it asks for.
 //!
-//! Not here: the meaning of accounts, transfers and statuses (`docs/ledger.md`).
+//! Not here: the meaning of accounts, transfers and statuses (`docs/reference/ledger.md`).
 
 mod attempts;
 mod client;

@@ -180,7 +180,7 @@ export class NotAllowed extends JangbuError {
   readonly reason: string;
 }
 
-/** The rules of the ledger say no. `status` is the first reason, as in docs/ledger.md; `results` are those of all
+/** The rules of the ledger say no. `status` is the first reason, as in docs/reference/ledger.md; `results` are those of all
 events. */
 export class Refused extends JangbuError {
   readonly status: string;

@@ -1,8 +1,8 @@
-// Makes the calls of sdk/vectors with this library: reads a script's client and calls as a line of JSON, writes what
+// Makes the calls of clients/conformance with this library: reads a script's client and calls as a line of JSON, writes what
 // they reported.
 //
-//     ../vectors/node.py node test/vectors.js
-//     ../vectors/node.py node --conditions=browser test/vectors.js     with the `fetch` of browsers
+//     ../conformance/node.py node test/vectors.js
+//     ../conformance/node.py node --conditions=browser test/vectors.js     with the `fetch` of browsers
 
 import { readFileSync } from "node:fs";
 import { createInterface } from "node:readline";

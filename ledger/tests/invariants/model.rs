@@ -1,6 +1,6 @@
 //! A plain model of the ledger, against which the rules are tested.
 //!
-//! It is written from docs/ledger.md, shares no code with the rules, and is as simple as possible: it stores what was created, the
+//! It is written from docs/reference/ledger.md, shares no code with the rules, and is as simple as possible: it stores what was created, the
 //! outcome of each pending transfer, and the burnt ids. It computes every balance anew from these, undoes a chain by returning to
 //! a copy of itself, and finds due transfers by searching all.
 //!

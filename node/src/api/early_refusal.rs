@@ -1,6 +1,6 @@
 //! Sheds load before HTTP/2 and gRPC handle a call: decodes its message from the raw frames and asks the concurrency limit.
 //!
-//! Not here: the frames (`transport/src/early_refusal.rs`), the limit (`concurrency_limit.rs`).
+//! Not here: the frames (`proto/transport/src/early_refusal.rs`), the limit (`concurrency_limit.rs`).
 
 use std::{
     sync::{Arc, Mutex},

@@ -17,8 +17,8 @@
 //! * Payments, posts and voids take no lock here while a quorum has disk space.
 //! * At a limit a request costs two rounds of lookups at most, within its own permit and deadline.
 //!
-//! Not here: which events of a request are refused (`quotas/selection.rs`), the maximums (`control/src/quotas.rs`), whether a quorum
-//! has disk space (`disk_space.rs`). Why it is done so: docs/decisions/0030-quotas.md.
+//! Not here: which events of a request are refused (`quotas/selection.rs`), the maximums (`raft-store/control/src/quotas.rs`), whether a quorum
+//! has disk space (`disk_space.rs`). Why it is done so: docs/internals/decisions/0030-quotas.md.
 
 mod selection;
 

@@ -2,7 +2,7 @@
 //!
 //! openraft keeps such a record, too, but matches answers to requests by log id. A notice of a commit has the log id of the entry
 //! before it, so the late answer to that entry counts as one to the notice, and can confirm a leader that was replaced in between
-//! (docs/decisions/0026). Here each answer counts for its own request alone.
+//! (docs/internals/decisions/0026). Here each answer counts for its own request alone.
 //!
 //! Not here: the reads (`group/read_index.rs`).
 

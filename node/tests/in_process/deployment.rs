@@ -123,7 +123,7 @@ fn in_kubernetes_the_default_quotas_fit_into_the_memory() {
     let limit = manifests.container()["resources"]["limits"]["memory"].as_str().and_then(|it| it.strip_suffix("Gi"));
     let limit_bytes = limit.expect("a limit in Gi").parse::<u64>().expect("a number") << 30;
     let max = |resource| Quotas::default().max(resource, None);
-    // As docs/operations.md says.
+    // As docs/operating/README.md says.
     let needed_bytes = 330 * max(Resource::Accounts) + 70 * max(Resource::Pendings) + (1 << 30);
     assert!(needed_bytes < limit_bytes / 10 * 8, "{needed_bytes} bytes would set off the alert at 80 %");
 }

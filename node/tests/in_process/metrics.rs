@@ -50,7 +50,7 @@ async fn exported_under_load() -> BTreeMap<String, String> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_table_of_metrics_is_what_a_running_cluster_exports() {
-    let table = fs::read_to_string(repository().join("docs/metrics.md")).expect("the table is there");
+    let table = fs::read_to_string(repository().join("docs/reference/metrics.md")).expect("the table is there");
     let cells = table.lines().filter_map(|line| line.strip_prefix("| `")?.split_once("` | "));
     let described: BTreeMap<String, String> =
         cells.map(|(name, rest)| (name.to_owned(), rest.split(" |").next().expect("a type").to_owned())).collect();
@@ -77,18 +77,18 @@ fn every_alert_has_its_page_in_the_runbook_and_every_page_its_alert() {
         fs::read_to_string(repository().join("ops/deploy/prometheus/alerts.yaml")).expect("the rules are there");
     let alerts: BTreeSet<String> =
         rules.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")).map(str::to_owned).collect();
-    let pages: BTreeSet<String> = files("docs/runbook", "md")
+    let pages: BTreeSet<String> = files("docs/operating/runbook", "md")
         .iter()
         .map(|page| page.file_stem().expect("a name").to_string_lossy().into_owned())
         // Other pages are procedures without an alert.
         .filter(|name| name.starts_with("Jangbu"))
         .collect();
     assert_eq!(alerts, pages);
-    let contents = fs::read_to_string(repository().join("docs/runbook/README.md")).expect("the list is there");
+    let contents = fs::read_to_string(repository().join("docs/operating/runbook/README.md")).expect("the list is there");
     for alert in &alerts {
-        assert!(rules.contains(&format!("docs/runbook/{alert}.md")), "{alert} doesn't link to its page");
+        assert!(rules.contains(&format!("docs/operating/runbook/{alert}.md")), "{alert} doesn't link to its page");
         assert!(contents.contains(&format!("({alert}.md)")), "the runbook's list lacks {alert}");
-        let page = fs::read_to_string(repository().join(format!("docs/runbook/{alert}.md"))).expect("it is there");
+        let page = fs::read_to_string(repository().join(format!("docs/operating/runbook/{alert}.md"))).expect("it is there");
         for part in ["## What it means", "## What clients see", "## First look", "## What to do", "## Over when"] {
             assert!(page.contains(part), "{alert}.md lacks `{part}`");
         }

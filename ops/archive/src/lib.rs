@@ -10,7 +10,7 @@
 //! Invariants
 //! * Whatever bytes a file holds, reading it ends with a value or with a [`Failure`] that names the file and the field.
 //!
-//! Not here: the commands, which talk to a cluster (`ops/src`); the state inside a snapshot (`raft-store`).
+//! Not here: the commands, which talk to a cluster (`ops/cli/src`); the state inside a snapshot (`raft-store`).
 
 pub mod backup;
 pub mod export;

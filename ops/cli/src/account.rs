@@ -211,7 +211,7 @@ async fn create(args: CreateArgs, global: &Global) -> Result<(), Failure> {
     match result.status {
         CreateAccountStatus::Created | CreateAccountStatus::Exists => Ok(()),
         refused => Err(Failure::new(Kind::Conflict, format!("refused by the ledger's rules: {}", refused.name()))
-            .advise("see the status in docs/ledger.md")),
+            .advise("see the status in docs/reference/ledger.md")),
     }
 }
 

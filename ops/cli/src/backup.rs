@@ -15,7 +15,7 @@
 //! * A restored state has the digest that a node recorded at that index, or the restore fails.
 //! * Every command can be interrupted and repeated.
 //!
-//! Not here: the state and the log themselves (`raft-store`), why it is so (docs/decisions/0015-backup.md).
+//! Not here: the state and the log themselves (`raft-store`), why it is so (docs/internals/decisions/0015-backup.md).
 
 pub mod catalog;
 pub mod prune;

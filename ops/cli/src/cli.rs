@@ -167,7 +167,7 @@ mod tests {
 
     #[test]
     fn every_command_in_the_runbook_is_valid() {
-        let runbook = "../docs/runbook";
+        let runbook = "../../docs/operating/runbook";
         let mut tried = 0;
         for page in std::fs::read_dir(runbook).expect("there is a runbook") {
             let page = page.expect("it can be listed").path();

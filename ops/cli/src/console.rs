@@ -49,7 +49,7 @@ const GRACE: Duration = Duration::from_secs(1);
                                         for a team: each browser asks for a token, which decides what it shows
 
 Without --listen, the pages show what your own credentials allow, to everyone who is logged in on this machine.
-See docs/console.md.")]
+See docs/operating/console.md.")]
 pub struct Arguments {
     /// The port on 127.0.0.1; 0: any free one.
     #[arg(long, value_name = "PORT", default_value_t = 7480, conflicts_with = "listen")]
@@ -63,7 +63,7 @@ pub struct Arguments {
     /// Its private key (PEM).
     #[arg(long, value_name = "FILE", requires = "listen_cert")]
     pub listen_key: Option<PathBuf>,
-    /// Currencies of ledgers, names of codes and accounts (TOML; see docs/console.md).
+    /// Currencies of ledgers, names of codes and accounts (TOML; see docs/operating/console.md).
     #[arg(long, value_name = "FILE", env = "JANGBU_NAMES")]
     pub names: Option<PathBuf>,
 }

@@ -268,7 +268,7 @@ fn curl(cluster: &LocalCluster) -> String {
     let payment = r#"{"debit_account_id": "1", "credit_account_id": "2", "amount": "50000", "ledger": 700, "code": 1}"#;
     let id = jangbu_client::id();
     format!(
-        "\n\nover HTTP, open two accounts and pay (docs/http.md):\n  {curl} {scheme}://{api}/v1/accounts -d '{accounts}'\n  \
+        "\n\nover HTTP, open two accounts and pay (docs/reference/http.md):\n  {curl} {scheme}://{api}/v1/accounts -d '{accounts}'\n  \
          {curl} {scheme}://{api}/v1/transfers/{id} -X PUT -d '{payment}'"
     )
 }

@@ -1,6 +1,6 @@
 //! `jangbu quota`: shows and sets the maximums of what every replica holds in memory.
 //!
-//! Not here: the defaults (`control/src/quotas.rs`), what is refused beyond a quota (`node/src/group/quotas.rs`).
+//! Not here: the defaults (`raft-store/control/src/quotas.rs`), what is refused beyond a quota (`node/src/group/quotas.rs`).
 
 use clap::{Args, Subcommand};
 use jangbu_proto::cluster::v1::{Quota, QuotaUsage, Resource};

@@ -224,7 +224,7 @@ async fn create(client: &Client, transfer: Transfer, global: &Global) -> Result<
         return Ok(());
     }
     Err(Failure::new(Kind::Conflict, format!("refused by the ledger's rules: {}", view.status))
-        .advise("see the status in docs/ledger.md"))
+        .advise("see the status in docs/reference/ledger.md"))
 }
 
 /// The transfer as it was recorded, and the pending one that it resolves, if any. In a void, a post of all and a balancing

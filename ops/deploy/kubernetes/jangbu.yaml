@@ -11,7 +11,7 @@
 #     jangbu-1.jangbu-peers:7401,jangbu-2.jangbu-peers:7401,jangbu-3.jangbu-peers:7401
 #
 # A pod's number is its node's (Kubernetes 1.31 or later numbers them from 1). A node whose volume is lost is refused
-# when it comes back, because it has lost its votes: remove it, and add a pod with the next number (replicas: 4): docs/runbook/JangbuNodeDown.md.
+# when it comes back, because it has lost its votes: remove it, and add a pod with the next number (replicas: 4): docs/operating/runbook/JangbuNodeDown.md.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -178,7 +178,7 @@ spec:
             timeoutSeconds: 3
             failureThreshold: 2
           resources:
-            # Enough for the default quotas: 10 million accounts and as many pending transfers (docs/operations.md, "Quotas").
+            # Enough for the default quotas: 10 million accounts and as many pending transfers (docs/operating/README.md, "Quotas").
             # With less memory, lower them. No CPU limit: a throttled leader misses heartbeats.
             requests: { cpu: "2", memory: 6Gi }
             limits: { memory: 6Gi }

@@ -16,7 +16,7 @@ tests:
           - exp_labels: { severity: warning, job: jangbu, instance: "a:7402" }
             exp_annotations:
               summary: "a:7402 of jangbu doesn't answer"
-              runbook_url: docs/runbook/JangbuNodeDown.md
+              runbook_url: docs/operating/runbook/JangbuNodeDown.md
       - { alertname: JangbuNodeDown, eval_time: 3m, exp_alerts: [] }
 
   - name: an election does not fire, half a minute without a leader does
@@ -36,7 +36,7 @@ tests:
           - exp_labels: { severity: critical, job: jangbu }
             exp_annotations:
               summary: "jangbu has no leader confirmed by a quorum: no payments are possible"
-              runbook_url: docs/runbook/JangbuNoLeader.md
+              runbook_url: docs/operating/runbook/JangbuNoLeader.md
       - { alertname: JangbuNoLeader, eval_time: 3m30s, exp_alerts: [] }
 
   - name: nodes whose leader no quorum confirms don't serve
@@ -55,7 +55,7 @@ tests:
           - exp_labels: { severity: critical, job: jangbu }
             exp_annotations:
               summary: "jangbu has no leader confirmed by a quorum: no payments are possible"
-              runbook_url: docs/runbook/JangbuNoLeader.md
+              runbook_url: docs/operating/runbook/JangbuNoLeader.md
 
   - name: payments that wait under a leader that is heard fire after half a minute
     interval: 30s
@@ -72,7 +72,7 @@ tests:
           - exp_labels: { severity: critical, job: jangbu }
             exp_annotations:
               summary: "jangbu has a leader whose entries don't commit: no payments are possible, balances can be read"
-              runbook_url: docs/runbook/JangbuPaymentsStalled.md
+              runbook_url: docs/operating/runbook/JangbuPaymentsStalled.md
 
   - name: a disk that hangs fires, one that pauses doesn't
     interval: 15s
@@ -86,7 +86,7 @@ tests:
           - exp_labels: { severity: critical, job: jangbu, node: "1" }
             exp_annotations:
               summary: "the disk of node 1 of jangbu has synced nothing for 51s"
-              runbook_url: docs/runbook/JangbuDiskHangs.md
+              runbook_url: docs/operating/runbook/JangbuDiskHangs.md
 
   - name: a cluster whose nodes are all gone has no leader either
     interval: 30s
@@ -101,7 +101,7 @@ tests:
           - exp_labels: { severity: critical, job: jangbu }
             exp_annotations:
               summary: "jangbu has no leader confirmed by a quorum: no payments are possible"
-              runbook_url: docs/runbook/JangbuNoLeader.md
+              runbook_url: docs/operating/runbook/JangbuNoLeader.md
 
   - name: one of three lost leaves no margin, two of five lost as well, one of five does not
     interval: 30s
@@ -127,18 +127,18 @@ tests:
           - exp_labels: { severity: warning, job: jangbu }
             exp_annotations:
               summary: "jangbu stops if it loses another node"
-              runbook_url: docs/runbook/JangbuQuorumMarginZero.md
+              runbook_url: docs/operating/runbook/JangbuQuorumMarginZero.md
       - alertname: JangbuQuorumMarginZero
         eval_time: 4m
         exp_alerts:
           - exp_labels: { severity: warning, job: jangbu }
             exp_annotations:
               summary: "jangbu stops if it loses another node"
-              runbook_url: docs/runbook/JangbuQuorumMarginZero.md
+              runbook_url: docs/operating/runbook/JangbuQuorumMarginZero.md
           - exp_labels: { severity: warning, job: jangbu-five }
             exp_annotations:
               summary: "jangbu-five stops if it loses another node"
-              runbook_url: docs/runbook/JangbuQuorumMarginZero.md
+              runbook_url: docs/operating/runbook/JangbuQuorumMarginZero.md
 
   - name: a node that runs but does not serve fires with its id
     interval: 30s
@@ -153,7 +153,7 @@ tests:
           - exp_labels: { severity: warning, job: jangbu, node: "2" }
             exp_annotations:
               summary: "node 2 of jangbu runs but doesn't serve"
-              runbook_url: docs/runbook/JangbuNodeNotReady.md
+              runbook_url: docs/operating/runbook/JangbuNodeNotReady.md
       - { alertname: JangbuNodeNotReady, eval_time: 4m, exp_alerts: [] }
 
   - name: a rolling restart of three nodes does not fire, ten leaders in a quarter of an hour do
@@ -168,7 +168,7 @@ tests:
           - exp_labels: { severity: warning, job: jangbu-restless }
             exp_annotations:
               summary: "jangbu-restless has changed its leader 30 times in 15 minutes"
-              runbook_url: docs/runbook/JangbuLeaderChanges.md
+              runbook_url: docs/operating/runbook/JangbuLeaderChanges.md
 
   - name: one restart does not fire, three in half an hour do
     interval: 30s
@@ -183,7 +183,7 @@ tests:
           - exp_labels: { severity: warning, job: jangbu, node: "2" }
             exp_annotations:
               summary: "node 2 of jangbu restarts repeatedly"
-              runbook_url: docs/runbook/JangbuRestarts.md
+              runbook_url: docs/operating/runbook/JangbuRestarts.md
 
   - name: JangbuReplicasDiffer fires at the first one, and for an hour
     interval: 30s
@@ -198,7 +198,7 @@ tests:
           - exp_labels: { severity: critical, job: jangbu, node: "2" }
             exp_annotations:
               summary: "replicas of jangbu differ, reported by node 2"
-              runbook_url: docs/runbook/JangbuReplicasDiffer.md
+              runbook_url: docs/operating/runbook/JangbuReplicasDiffer.md
       - { alertname: JangbuReplicasDiffer, eval_time: 70m, exp_alerts: [] }
 
   - name: JangbuSnapshotRefused fires at the first one, and for an hour
@@ -214,7 +214,7 @@ tests:
           - exp_labels: { severity: critical, job: jangbu, node: "2" }
             exp_annotations:
               summary: "node 2 of jangbu received a snapshot that can't be opened"
-              runbook_url: docs/runbook/JangbuSnapshotRefused.md
+              runbook_url: docs/operating/runbook/JangbuSnapshotRefused.md
       - { alertname: JangbuSnapshotRefused, eval_time: 70m, exp_alerts: [] }
 
   - name: internal errors fire at once, refused payments never
@@ -231,7 +231,7 @@ tests:
           - exp_labels: { severity: critical, job: jangbu, node: "1" }
             exp_annotations:
               summary: "node 1 of jangbu has internal errors of its storage or Raft core"
-              runbook_url: docs/runbook/JangbuInternalErrors.md
+              runbook_url: docs/operating/runbook/JangbuInternalErrors.md
       - { alertname: JangbuInternalErrors, eval_time: 8m, exp_alerts: [] }
 
   - name: a wrong clock fires once it lasts
@@ -247,7 +247,7 @@ tests:
           - exp_labels: { severity: critical, job: jangbu, node: "1" }
             exp_annotations:
               summary: "the clock of node 1 of jangbu is wrong; it doesn't lead"
-              runbook_url: docs/runbook/JangbuClockWrong.md
+              runbook_url: docs/operating/runbook/JangbuClockWrong.md
       - { alertname: JangbuClockWrong, eval_time: 3m, exp_alerts: [] }
 
   - name: a clock fires if two nodes see it drift; one alone sees latency
@@ -265,7 +265,7 @@ tests:
           - exp_labels: { severity: warning, job: jangbu, peer: "3" }
             exp_annotations:
               summary: "the clock of node 3 of jangbu drifts"
-              runbook_url: docs/runbook/JangbuClockDrift.md
+              runbook_url: docs/operating/runbook/JangbuClockDrift.md
 
   - name: log time that is ahead fires while most nodes see it
     interval: 30s
@@ -281,7 +281,7 @@ tests:
           - exp_labels: { severity: warning, job: jangbu }
             exp_annotations:
               summary: "log time of jangbu is 10m 0s ahead of the clocks"
-              runbook_url: docs/runbook/JangbuLogTimeAhead.md
+              runbook_url: docs/operating/runbook/JangbuLogTimeAhead.md
       - { alertname: JangbuLogTimeAhead, eval_time: 8m, exp_alerts: [] }
 
   - name: a certificate fires a week before it expires; without one nothing does
@@ -298,7 +298,7 @@ tests:
           - exp_labels: { severity: warning, job: jangbu, node: "1", shown_to: peers }
             exp_annotations:
               summary: "node 1 of jangbu uses a certificate for peers that expires in 6d 22h 0m 0s"
-              runbook_url: docs/runbook/JangbuCertificateExpires.md
+              runbook_url: docs/operating/runbook/JangbuCertificateExpires.md
 
   - name: a backup older than a day fires, and so does a missing one
     interval: 5m
@@ -315,7 +315,7 @@ tests:
           - exp_labels: { severity: warning, job: jangbu }
             exp_annotations:
               summary: "the newest backup of jangbu is more than a day old, or there is none"
-              runbook_url: docs/runbook/JangbuBackupOld.md
+              runbook_url: docs/operating/runbook/JangbuBackupOld.md
 
   - name: lasting unknown outcomes fire, a few of a failover do not
     interval: 30s
@@ -329,7 +329,7 @@ tests:
           - exp_labels: { severity: critical, job: jangbu-slow }
             exp_annotations:
               summary: "1 calls a second to jangbu-slow have an unknown outcome"
-              runbook_url: docs/runbook/JangbuUnknownOutcomes.md
+              runbook_url: docs/operating/runbook/JangbuUnknownOutcomes.md
 
   - name: a node is near its capacity when one kind of its threads is
     interval: 30s
@@ -345,7 +345,7 @@ tests:
           - exp_labels: { severity: warning, job: jangbu, node: "1" }
             exp_annotations:
               summary: "node 1 of jangbu is busy 90% of the time"
-              runbook_url: docs/runbook/JangbuNearCapacity.md
+              runbook_url: docs/operating/runbook/JangbuNearCapacity.md
 
   - name: rejected payments are critical, rejected imports a warning
     interval: 30s
@@ -361,7 +361,7 @@ tests:
           - exp_labels: { severity: critical, job: jangbu }
             exp_annotations:
               summary: "jangbu rejects 1 payments per second"
-              runbook_url: docs/runbook/JangbuSheddingPayments.md
+              runbook_url: docs/operating/runbook/JangbuSheddingPayments.md
 
   - name: lasting rejections of imports fire, payments have their own alert
     interval: 30s
@@ -376,7 +376,7 @@ tests:
           - exp_labels: { severity: warning, job: jangbu-nightly, class: import }
             exp_annotations:
               summary: "jangbu-nightly rejects 1 requests of class import per second"
-              runbook_url: docs/runbook/JangbuSheddingOthers.md
+              runbook_url: docs/operating/runbook/JangbuSheddingOthers.md
 
   - name: slow payments fire after five minutes, slow reads do not
     interval: 30s
@@ -395,7 +395,7 @@ tests:
           - exp_labels: { severity: warning, job: jangbu }
             exp_annotations:
               summary: "one payment in a hundred at jangbu takes longer than 811.5ms"
-              runbook_url: docs/runbook/JangbuPaymentsSlow.md
+              runbook_url: docs/operating/runbook/JangbuPaymentsSlow.md
 
   - name: fast payments do not fire
     interval: 30s
@@ -422,7 +422,7 @@ tests:
           - exp_labels: { severity: warning, job: jangbu, node: "1" }
             exp_annotations:
               summary: "the disk of node 1 of jangbu takes 811.5ms for a sync"
-              runbook_url: docs/runbook/JangbuDiskSlow.md
+              runbook_url: docs/operating/runbook/JangbuDiskSlow.md
 
   - name: a replica that catches up in time does not fire, one that stays behind does
     interval: 30s
@@ -436,7 +436,7 @@ tests:
           - exp_labels: { severity: warning, job: jangbu, node: "1", peer: "3" }
             exp_annotations:
               summary: "node 3 of jangbu is 5000 entries behind"
-              runbook_url: docs/runbook/JangbuReplicaBehind.md
+              runbook_url: docs/operating/runbook/JangbuReplicaBehind.md
 
   - name: a disk that is nearly full or will be by tomorrow fires, a steady one does not
     interval: 30s
@@ -454,11 +454,11 @@ tests:
           - exp_labels: { severity: warning, job: jangbu, node: "1" }
             exp_annotations:
               summary: "the disk of node 1 of jangbu fills up"
-              runbook_url: docs/runbook/JangbuDiskFilling.md
+              runbook_url: docs/operating/runbook/JangbuDiskFilling.md
           - exp_labels: { severity: warning, job: jangbu, node: "2" }
             exp_annotations:
               summary: "the disk of node 2 of jangbu fills up"
-              runbook_url: docs/runbook/JangbuDiskFilling.md
+              runbook_url: docs/operating/runbook/JangbuDiskFilling.md
 
   - name: the last twentieth of a disk is critical
     interval: 30s
@@ -473,7 +473,7 @@ tests:
           - exp_labels: { severity: critical, job: jangbu, node: "1" }
             exp_annotations:
               summary: "node 1 of jangbu has 4% of its disk left, and stops when it is full"
-              runbook_url: docs/runbook/JangbuDiskAlmostFull.md
+              runbook_url: docs/operating/runbook/JangbuDiskAlmostFull.md
 
   - name: a log that is not purged fires, one that soon will be does not
     interval: 30s
@@ -488,7 +488,7 @@ tests:
           - exp_labels: { severity: warning, job: jangbu, node: "1" }
             exp_annotations:
               summary: "node 1 of jangbu keeps 8GiB of log"
-              runbook_url: docs/runbook/JangbuLogNotPurged.md
+              runbook_url: docs/operating/runbook/JangbuLogNotPurged.md
 
   - name: a lack of file descriptors fires
     interval: 30s
@@ -504,7 +504,7 @@ tests:
           - exp_labels: { severity: warning, job: jangbu, node: "1" }
             exp_annotations:
               summary: "node 1 of jangbu has used 90% of its open files"
-              runbook_url: docs/runbook/JangbuFilesShort.md
+              runbook_url: docs/operating/runbook/JangbuFilesShort.md
 
   - name: lost log lines fire for a quarter of an hour
     interval: 30s
@@ -518,7 +518,7 @@ tests:
           - exp_labels: { severity: warning, job: jangbu, node: "1" }
             exp_annotations:
               summary: "node 1 of jangbu loses log lines"
-              runbook_url: docs/runbook/JangbuLogLinesLost.md
+              runbook_url: docs/operating/runbook/JangbuLogLinesLost.md
       - { alertname: JangbuLogLinesLost, eval_time: 20m, exp_alerts: [] }
 
   - name: a quota fires before it refuses anything, and again when it does
@@ -536,7 +536,7 @@ tests:
           - exp_labels: { severity: warning, job: jangbu, resource: accounts, scope: ledger }
             exp_annotations:
               summary: "jangbu has used 90% of a ledger quota of accounts"
-              runbook_url: docs/runbook/JangbuQuotaFilling.md
+              runbook_url: docs/operating/runbook/JangbuQuotaFilling.md
       - { alertname: JangbuLimitReached, eval_time: 2m, exp_alerts: [] }
       - alertname: JangbuLimitReached
         eval_time: 3m
@@ -544,7 +544,7 @@ tests:
           - exp_labels: { severity: critical, job: jangbu, reason: QUOTA_EXCEEDED }
             exp_annotations:
               summary: "jangbu refuses new accounts or transfers: QUOTA_EXCEEDED"
-              runbook_url: docs/runbook/JangbuLimitReached.md
+              runbook_url: docs/operating/runbook/JangbuLimitReached.md
       - { alertname: JangbuLimitReached, eval_time: 10m, exp_alerts: [] }
 
   - name: memory above 80 % of a known limit fires
@@ -563,4 +563,4 @@ tests:
           - exp_labels: { severity: critical, job: jangbu, node: "1" }
             exp_annotations:
               summary: "node 1 of jangbu uses 90% of its memory"
-              runbook_url: docs/runbook/JangbuMemoryShort.md
+              runbook_url: docs/operating/runbook/JangbuMemoryShort.md

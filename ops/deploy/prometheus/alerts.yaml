@@ -16,7 +16,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} of {{ $labels.job }} doesn't answer"
-          runbook_url: docs/runbook/JangbuNodeDown.md
+          runbook_url: docs/operating/runbook/JangbuNodeDown.md
 
       - alert: JangbuNoLeader
         expr: |
@@ -27,7 +27,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.job }} has no leader confirmed by a quorum: no payments are possible"
-          runbook_url: docs/runbook/JangbuNoLeader.md
+          runbook_url: docs/operating/runbook/JangbuNoLeader.md
 
       - alert: JangbuPaymentsStalled
         # The leader is heard, so JangbuNoLeader doesn't see it.
@@ -36,7 +36,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.job }} has a leader whose entries don't commit: no payments are possible, balances can be read"
-          runbook_url: docs/runbook/JangbuPaymentsStalled.md
+          runbook_url: docs/operating/runbook/JangbuPaymentsStalled.md
 
       - alert: JangbuQuorumMarginZero
         # The voters that confirm entries, beyond the majority that is needed.
@@ -45,7 +45,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.job }} stops if it loses another node"
-          runbook_url: docs/runbook/JangbuQuorumMarginZero.md
+          runbook_url: docs/operating/runbook/JangbuQuorumMarginZero.md
 
       - alert: JangbuNodeNotReady
         expr: jangbu_ready == 0
@@ -53,21 +53,21 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "node {{ $labels.node }} of {{ $labels.job }} runs but doesn't serve"
-          runbook_url: docs/runbook/JangbuNodeNotReady.md
+          runbook_url: docs/operating/runbook/JangbuNodeNotReady.md
 
       - alert: JangbuLeaderChanges
         expr: max by (job) (increase(jangbu_raft_leader_changes_total[15m])) > 4
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.job }} has changed its leader {{ $value | humanize }} times in 15 minutes"
-          runbook_url: docs/runbook/JangbuLeaderChanges.md
+          runbook_url: docs/operating/runbook/JangbuLeaderChanges.md
 
       - alert: JangbuRestarts
         expr: changes(process_start_time_seconds{job=~"jangbu.*"}[30m]) > 2
         labels: { severity: warning }
         annotations:
           summary: "node {{ $labels.node }} of {{ $labels.job }} restarts repeatedly"
-          runbook_url: docs/runbook/JangbuRestarts.md
+          runbook_url: docs/operating/runbook/JangbuRestarts.md
 
   - name: jangbu-money
     rules:
@@ -76,21 +76,21 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "replicas of {{ $labels.job }} differ, reported by node {{ $labels.node }}"
-          runbook_url: docs/runbook/JangbuReplicasDiffer.md
+          runbook_url: docs/operating/runbook/JangbuReplicasDiffer.md
 
       - alert: JangbuSnapshotRefused
         expr: increase(jangbu_snapshots_refused_total[1h]) > 0
         labels: { severity: critical }
         annotations:
           summary: "node {{ $labels.node }} of {{ $labels.job }} received a snapshot that can't be opened"
-          runbook_url: docs/runbook/JangbuSnapshotRefused.md
+          runbook_url: docs/operating/runbook/JangbuSnapshotRefused.md
 
       - alert: JangbuInternalErrors
         expr: sum by (job, node) (rate(jangbu_calls_total{code=~"Internal|DataLoss|Unknown"}[5m])) > 0
         labels: { severity: critical }
         annotations:
           summary: "node {{ $labels.node }} of {{ $labels.job }} has internal errors of its storage or Raft core"
-          runbook_url: docs/runbook/JangbuInternalErrors.md
+          runbook_url: docs/operating/runbook/JangbuInternalErrors.md
 
       - alert: JangbuClockWrong
         expr: jangbu_clock_wrong == 1
@@ -98,7 +98,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "the clock of node {{ $labels.node }} of {{ $labels.job }} is wrong; it doesn't lead"
-          runbook_url: docs/runbook/JangbuClockWrong.md
+          runbook_url: docs/operating/runbook/JangbuClockWrong.md
 
       - alert: JangbuClockDrift
         # Seen by one node only, it is network latency; seen by two, it is that peer's clock.
@@ -107,7 +107,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "the clock of node {{ $labels.peer }} of {{ $labels.job }} drifts"
-          runbook_url: docs/runbook/JangbuClockDrift.md
+          runbook_url: docs/operating/runbook/JangbuClockDrift.md
 
       - alert: JangbuLogTimeAhead
         # Two good clocks may differ by a second. The median: one node whose own clock is wrong doesn't decide.
@@ -116,7 +116,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "log time of {{ $labels.job }} is {{ $value | humanizeDuration }} ahead of the clocks"
-          runbook_url: docs/runbook/JangbuLogTimeAhead.md
+          runbook_url: docs/operating/runbook/JangbuLogTimeAhead.md
 
       - alert: JangbuCertificateExpires
         # 0: there is none.
@@ -125,7 +125,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "node {{ $labels.node }} of {{ $labels.job }} uses a certificate for {{ $labels.shown_to }} that expires in {{ $value | humanizeDuration }}"
-          runbook_url: docs/runbook/JangbuCertificateExpires.md
+          runbook_url: docs/operating/runbook/JangbuCertificateExpires.md
 
       - alert: JangbuBackupOld
         # 0 means that there never was one. A nightly backup may take two hours longer than the night before.
@@ -134,7 +134,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "the newest backup of {{ $labels.job }} is more than a day old, or there is none"
-          runbook_url: docs/runbook/JangbuBackupOld.md
+          runbook_url: docs/operating/runbook/JangbuBackupOld.md
 
   - name: jangbu-load
     rules:
@@ -144,7 +144,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $value | humanize }} calls a second to {{ $labels.job }} have an unknown outcome"
-          runbook_url: docs/runbook/JangbuUnknownOutcomes.md
+          runbook_url: docs/operating/runbook/JangbuUnknownOutcomes.md
 
       - alert: JangbuNearCapacity
         expr: max by (job, node) (rate(jangbu_busy_seconds_total[5m])) > 0.8
@@ -152,7 +152,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "node {{ $labels.node }} of {{ $labels.job }} is busy {{ $value | humanizePercentage }} of the time"
-          runbook_url: docs/runbook/JangbuNearCapacity.md
+          runbook_url: docs/operating/runbook/JangbuNearCapacity.md
 
       - alert: JangbuSheddingPayments
         expr: sum by (job) (rate(jangbu_shed_total{class=~"start|finish"}[5m])) > 0
@@ -160,7 +160,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.job }} rejects {{ $value | humanize }} payments per second"
-          runbook_url: docs/runbook/JangbuSheddingPayments.md
+          runbook_url: docs/operating/runbook/JangbuSheddingPayments.md
 
       - alert: JangbuSheddingOthers
         expr: sum by (job, class) (rate(jangbu_shed_total{class=~"import|read"}[5m])) > 0
@@ -168,7 +168,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.job }} rejects {{ $value | humanize }} requests of class {{ $labels.class }} per second"
-          runbook_url: docs/runbook/JangbuSheddingOthers.md
+          runbook_url: docs/operating/runbook/JangbuSheddingOthers.md
 
       - alert: JangbuPaymentsSlow
         expr: |
@@ -178,7 +178,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "one payment in a hundred at {{ $labels.job }} takes longer than {{ $value | humanizeDuration }}"
-          runbook_url: docs/runbook/JangbuPaymentsSlow.md
+          runbook_url: docs/operating/runbook/JangbuPaymentsSlow.md
 
       - alert: JangbuDiskSlow
         expr: |
@@ -187,7 +187,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "the disk of node {{ $labels.node }} of {{ $labels.job }} takes {{ $value | humanizeDuration }} for a sync"
-          runbook_url: docs/runbook/JangbuDiskSlow.md
+          runbook_url: docs/operating/runbook/JangbuDiskSlow.md
 
       - alert: JangbuDiskHangs
         expr: jangbu_log_unsynced_seconds > 5
@@ -195,7 +195,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "the disk of node {{ $labels.node }} of {{ $labels.job }} has synced nothing for {{ $value | humanizeDuration }}"
-          runbook_url: docs/runbook/JangbuDiskHangs.md
+          runbook_url: docs/operating/runbook/JangbuDiskHangs.md
 
       - alert: JangbuReplicaBehind
         expr: jangbu_raft_replication_lag_entries > 1000
@@ -203,7 +203,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "node {{ $labels.peer }} of {{ $labels.job }} is {{ $value }} entries behind"
-          runbook_url: docs/runbook/JangbuReplicaBehind.md
+          runbook_url: docs/operating/runbook/JangbuReplicaBehind.md
 
   - name: jangbu-capacity
     rules:
@@ -215,7 +215,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "the disk of node {{ $labels.node }} of {{ $labels.job }} fills up"
-          runbook_url: docs/runbook/JangbuDiskFilling.md
+          runbook_url: docs/operating/runbook/JangbuDiskFilling.md
 
       - alert: JangbuDiskAlmostFull
         expr: jangbu_disk_free_bytes / jangbu_disk_size_bytes < 0.05
@@ -223,7 +223,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "node {{ $labels.node }} of {{ $labels.job }} has {{ $value | humanizePercentage }} of its disk left, and stops when it is full"
-          runbook_url: docs/runbook/JangbuDiskAlmostFull.md
+          runbook_url: docs/operating/runbook/JangbuDiskAlmostFull.md
 
       - alert: JangbuQuotaFilling
         # Without `for`: one client can fill a quota within a minute.
@@ -231,14 +231,14 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.job }} has used {{ $value | humanizePercentage }} of a {{ $labels.scope }} quota of {{ $labels.resource }}"
-          runbook_url: docs/runbook/JangbuQuotaFilling.md
+          runbook_url: docs/operating/runbook/JangbuQuotaFilling.md
 
       - alert: JangbuLimitReached
         expr: sum by (job, reason) (rate(jangbu_limit_refusals_total[5m])) > 0
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.job }} refuses new accounts or transfers: {{ $labels.reason }}"
-          runbook_url: docs/runbook/JangbuLimitReached.md
+          runbook_url: docs/operating/runbook/JangbuLimitReached.md
 
       - alert: JangbuMemoryShort
         # 0: the limit isn't known.
@@ -247,7 +247,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "node {{ $labels.node }} of {{ $labels.job }} uses {{ $value | humanizePercentage }} of its memory"
-          runbook_url: docs/runbook/JangbuMemoryShort.md
+          runbook_url: docs/operating/runbook/JangbuMemoryShort.md
 
       - alert: JangbuLogNotPurged
         # Half of what a leader may keep for a new node; otherwise it is 192 MiB (storage.snapshot_after_log_bytes, log_bytes_kept).
@@ -256,7 +256,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "node {{ $labels.node }} of {{ $labels.job }} keeps {{ $value | humanize1024 }}B of log"
-          runbook_url: docs/runbook/JangbuLogNotPurged.md
+          runbook_url: docs/operating/runbook/JangbuLogNotPurged.md
 
       - alert: JangbuFilesShort
         expr: process_open_fds{job=~"jangbu.*"} / process_max_fds > 0.8
@@ -264,11 +264,11 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "node {{ $labels.node }} of {{ $labels.job }} has used {{ $value | humanizePercentage }} of its open files"
-          runbook_url: docs/runbook/JangbuFilesShort.md
+          runbook_url: docs/operating/runbook/JangbuFilesShort.md
 
       - alert: JangbuLogLinesLost
         expr: increase(jangbu_log_lines_lost_total[15m]) > 0
         labels: { severity: warning }
         annotations:
           summary: "node {{ $labels.node }} of {{ $labels.job }} loses log lines"
-          runbook_url: docs/runbook/JangbuLogLinesLost.md
+          runbook_url: docs/operating/runbook/JangbuLogLinesLost.md

@@ -1,4 +1,4 @@
-//! Errors of the HTTP API, in the form of the ledger's own (`docs/http.md`): problem details with a `reason`, and whether anything
+//! Errors of the HTTP API, in the form of the ledger's own (`docs/reference/http.md`): problem details with a `reason`, and whether anything
 //! was done.
 
 use std::time::Duration;

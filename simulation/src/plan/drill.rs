@@ -1,6 +1,6 @@
 //! Plans with more load than capacity, and the translation of a plan file of `jangbu drill` into one.
 //!
-//! Not here: the file's format (`ops/src/drill/plan.rs`), how the load is sent (`vouchers/crowd.rs`).
+//! Not here: the file's format (`tests/lab/src/drill/plan.rs`), how the load is sent (`vouchers/crowd.rs`).
 
 use std::{ops::Range, time::Duration};
 

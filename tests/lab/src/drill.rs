@@ -52,8 +52,8 @@ use crate::{
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
-  jangbu drill ops/drills/2025-03-01.toml
-  jangbu drill ops/drills/2025-03-01.toml --without overload-control     the same day, without a defence
+  jangbu drill tests/drills/2025-03-01.toml
+  jangbu drill tests/drills/2025-03-01.toml --without overload-control     the same day, without a defence
   jangbu drill mine.toml --check                                         only check the plan
 
 As root, and with `ip` and `nft`, it makes a network of its own, in which packets are lost. Otherwise processes are paused.")]

@@ -38,7 +38,7 @@ class NotAllowed(Error):
 
 
 class Refused(Error):
-    """The rules of the ledger say no. `status` is the first reason, as in docs/ledger.md.
+    """The rules of the ledger say no. `status` is the first reason, as in docs/reference/ledger.md.
 
     `results`: of a request with several events, one for each. Those `created` or `exists` stand in the ledger.
     """

@@ -1,6 +1,6 @@
 //! The `Histories` stream: `GetAccountTransfers`, request after request, with replies of packed (128-byte) records.
 //!
-//! Not here: the queries (`service.rs`), when a client opens such a stream (`transport/src/call_stream.rs`).
+//! Not here: the queries (`service.rs`), when a client opens such a stream (`proto/transport/src/call_stream.rs`).
 
 use std::{sync::Arc, time::Duration};
 

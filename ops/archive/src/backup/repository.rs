@@ -13,7 +13,7 @@
 //! * Every object is protected together with its name and the marker's cluster id (`encryption.rs`), so neither the marker nor an
 //!   object can be exchanged for another cluster's. Damage is reported by name.
 //!
-//! Not here: what the objects contain (`segment.rs`, `ops/src/backup/catalog.rs`).
+//! Not here: what the objects contain (`segment.rs`, `ops/cli/src/backup/catalog.rs`).
 
 use std::{collections::BTreeMap, path::Path, sync::Arc, time::Duration};
 

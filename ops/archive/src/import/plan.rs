@@ -5,7 +5,7 @@
 //!   what exists already is answered with `exists`.
 //! * Sums are exact integers in the ledger's smallest unit.
 //!
-//! Not here: creating them (`ops/src/import/run.rs`).
+//! Not here: creating them (`ops/cli/src/import/run.rs`).
 
 use std::{collections::BTreeMap, fmt};
 

@@ -51,7 +51,7 @@ const WEB: &[(&str, &str, &[u8])] = web! {
 
 macro_rules! runbook {
     ($($name:literal)*) => {
-        &[$((concat!("runbook/", $name, ".md"), TEXT, include_bytes!(concat!("../../../docs/runbook/", $name, ".md")))),*]
+        &[$((concat!("runbook/", $name, ".md"), TEXT, include_bytes!(concat!("../../../../docs/operating/runbook/", $name, ".md")))),*]
     };
 }
 
@@ -114,7 +114,7 @@ mod tests {
     fn every_file_is_served() {
         assert_eq!(files("src/console/web"), WEB.iter().map(|(name, ..)| (*name).to_owned()).collect());
         let pages = RUNBOOK.iter().map(|(name, ..)| name.trim_start_matches("runbook/").to_owned()).collect();
-        assert_eq!(files("../docs/runbook"), pages);
+        assert_eq!(files("../../docs/operating/runbook"), pages);
     }
 
     fn messages(language: &str) -> Map<String, Value> {

@@ -47,7 +47,7 @@ impl Names {
     pub fn read(path: &Path) -> Result<Names, Failure> {
         let text = std::fs::read_to_string(path).map_err(|error| Failure::unreadable(path, &error))?;
         Names::parse(&text).map_err(|error| {
-            Failure::usage(format!("{}: {error}", path.display())).advise("docs/console.md describes the names file")
+            Failure::usage(format!("{}: {error}", path.display())).advise("docs/operating/console.md describes the names file")
         })
     }
 
@@ -133,7 +133,7 @@ mod tests {
 
     #[test]
     fn the_example_in_the_documentation_is_valid() {
-        let page = include_str!("../../../docs/console.md");
+        let page = include_str!("../../../../docs/operating/console.md");
         let example = page.split("```toml\n").nth(1).and_then(|rest| rest.split("```").next()).expect("an example");
         let names = Names::parse(example).expect("it is valid");
         assert_eq!(names.ledgers["410"].currency, "KRW");

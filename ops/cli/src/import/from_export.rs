@@ -14,7 +14,7 @@
 //! * An interrupted import can be repeated: what exists stays, and what differs is reported.
 //! * Memory holds one request, and the ids of accounts that were closed.
 //!
-//! Not here: the files (`archive/src/export`), what an import can't keep (docs/operations.md).
+//! Not here: the files (`archive/src/export`), what an import can't keep (docs/operating/README.md).
 
 use std::{
     collections::BTreeSet,

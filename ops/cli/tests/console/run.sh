@@ -1,15 +1,15 @@
 #!/usr/bin/env bash
 # Tests `jangbu console` in a browser, on a cluster of three nodes on this machine with 100,000 transfers.
 #
-#   ops/tests/console/run.sh              two to three minutes; the programs must be built
-#   ops/tests/console/run.sh FOLDER       also leaves a picture of each screen there
-#   ops/tests/console/run.sh --document   also renews the two pictures in docs/
-#   ops/tests/console/run.sh --cost       instead, measures what an open tab costs; wants a quiet machine
+#   ops/cli/tests/console/run.sh              two to three minutes; the programs must be built
+#   ops/cli/tests/console/run.sh FOLDER       also leaves a picture of each screen there
+#   ops/cli/tests/console/run.sh --document   also renews the two pictures in docs/
+#   ops/cli/tests/console/run.sh --cost       instead, measures what an open tab costs; wants a quiet machine
 set -euo pipefail
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
-root=$(cd "$here/../../.." && pwd)
-# shellcheck source=ops/tests/browser/prepare.sh
-. "$root/ops/tests/browser/prepare.sh"
+root=$(cd "$here/../../../.." && pwd)
+# shellcheck source=tests/browser/prepare.sh
+. "$root/tests/browser/prepare.sh"
 prepare_browser_test jangbu jangbud
 
 if [ "${1:-}" = --cost ]; then
@@ -21,5 +21,5 @@ export PICTURES=$WORK/pictures
 mkdir -p "$PICTURES"
 node --test --test-reporter=spec "$here/console.test.js"
 if [ "${1:-}" = --document ]; then
-    cp "$PICTURES"/console-*.png "$root/docs/"
+    cp "$PICTURES"/console-*.png "$root/docs/operating/"
 fi

@@ -1,13 +1,13 @@
 #!/usr/bin/env bash
 # Tests the voucher service, its commands and its page in a browser, on a cluster of three nodes with TLS on this machine.
 #
-#   vouchers/tests/page/run.sh            half a minute; the programs must be built
-#   vouchers/tests/page/run.sh FOLDER     also leaves pictures there
+#   services/vouchers/tests/page/run.sh            half a minute; the programs must be built
+#   services/vouchers/tests/page/run.sh FOLDER     also leaves pictures there
 set -euo pipefail
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
-root=$(cd "$here/../../.." && pwd)
-# shellcheck source=ops/tests/browser/prepare.sh
-. "$root/ops/tests/browser/prepare.sh"
+root=$(cd "$here/../../../.." && pwd)
+# shellcheck source=tests/browser/prepare.sh
+. "$root/tests/browser/prepare.sh"
 prepare_browser_test jangbu jangbud jangbu-vouchers
 
 PICTURES=$(realpath -m "${1:-$WORK/pictures}")

@@ -130,7 +130,7 @@ impl Plan {
         let text = fs::read_to_string(path).map_err(|error| Failure::unreadable(path, &error))?;
         let mut plan = Plan::parse(&text).map_err(|wrong| {
             Failure::usage(format!("{}: {wrong}", path.display()))
-                .advise("docs/drill.md describes the fields; ops/drills has examples")
+                .advise("docs/internals/drill.md describes the fields; tests/drills has examples")
         })?;
         plan.terms = path.parent().unwrap_or(Path::new("")).join(&plan.terms);
         match plan.terms.is_file() {

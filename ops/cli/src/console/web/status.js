@@ -5,7 +5,7 @@ import { line } from "./chart.js";
 import { dateTime, duration, group, rate, t } from "./format.js";
 import { reading, rich, shown } from "./parts.js";
 
-/** Each sample costs every node a TLS handshake and its metrics (docs/console.md). */
+/** Each sample costs every node a TLS handshake and its metrics (docs/operating/console.md). */
 const PAUSE_MS = 10_000;
 /** Rates take two samples, at least so far apart (cluster.rs). */
 const FIRST_PAUSE_MS = 2000;

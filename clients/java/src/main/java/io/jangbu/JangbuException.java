@@ -59,7 +59,7 @@ public abstract sealed class JangbuException extends RuntimeException {
             this.results = results;
         }
 
-        /** The first reason, as in docs/ledger.md. */
+        /** The first reason, as in docs/reference/ledger.md. */
         public String status() {
             return status;
         }

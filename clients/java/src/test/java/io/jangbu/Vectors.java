@@ -15,7 +15,7 @@ import java.util.List;
 import java.util.Map;
 
 /**
- * Makes the calls of sdk/vectors with this library: reads a script's client and calls as a line of JSON, writes what
+ * Makes the calls of clients/conformance with this library: reads a script's client and calls as a line of JSON, writes what
  * they reported.
  */
 @SuppressWarnings("unchecked")
