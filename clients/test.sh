@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Tests the client libraries and the HTTP API, on scripted nodes and on a real cluster with TLS. The programs must be built.
+# Tests the client libraries and the HTTP API, on scripted nodes and on a real cluster with TLS. The binaries must be built.
 #
 #   clients/test.sh           all parts
 #   clients/test.sh --PART…   only these:
@@ -15,8 +15,8 @@ cd "$clients"
 need python3 openssl node:nodejs javac:default-jdk-headless npm curl
 python3 -c 'import ensurepip' 2>/dev/null || install_packages python3-venv
 
-programs=$(cd .. && realpath -m "${CARGO_TARGET_DIR:-$cache/target}/release")
-[ -x "$programs/jangbud" ] || fail "jangbud isn't built" "cargo build --release --workspace --bins"
+binaries=$(cd .. && realpath -m "${CARGO_TARGET_DIR:-$cache/target}/release")
+[ -x "$binaries/jangbud" ] || fail "jangbud isn't built" "cargo build --release --workspace --bins"
 venv=$cache/sdk-venv
 if ! cmp -s requirements.txt "$venv/requirements.txt"; then
     say "installing the tools of clients/requirements.txt"
@@ -28,7 +28,7 @@ fi
 work=$(mktemp -d)
 trap 'jangbu dev stop --dir "$work/jangbu-dev" >/dev/null 2>&1 || true; rm -rf "$work"' EXIT
 unset "${!JANGBU_@}" # never another cluster than this test's
-export PATH="$programs:$venv/bin:$PATH" PYTHONPATH="$clients/python/src" PYTHONDONTWRITEBYTECODE=1
+export PATH="$binaries:$venv/bin:$PATH" PYTHONPATH="$clients/python/src" PYTHONDONTWRITEBYTECODE=1
 # These processes end before the optimizing compiler has paid for itself.
 java=(java -XX:TieredStopAtLevel=1 -XX:+UseSerialGC)
 runner_python=(python3 python/tests/vectors.py)
@@ -111,7 +111,7 @@ test_packages() {
     read -ra nodes < <(python3 conformance/cluster.py)
 
     say "Python: wheel"
-    cp -r python "$work/python" # setuptools builds in the source folder
+    cp -r python "$work/python" # setuptools builds in the source directory
     pip wheel --quiet --no-index --no-build-isolation --wheel-dir "$work" "$work/python"
     pip install --quiet --no-index --target "$work/site" "$work"/jangbu-*.whl
     PYTHONPATH=$work/site python3 python/examples/pay.py "${nodes[@]}"

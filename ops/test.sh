@@ -85,7 +85,7 @@ suite_all() {
 suite_nightly() {
     local first=$((RANDOM * 100000))
     stage "security advisories" deny advisories
-    stage "all faults" ops/faults.sh
+    stage "all faults" tests/lab/run.sh faults
     stage "fuzzing" env -u CARGO_TARGET_DIR tests/fuzz/run.sh 600
     stage "planted bugs" simulation/bugs.sh
     build_for --bin jangbu-sim --config simulation/gate.toml

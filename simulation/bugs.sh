@@ -34,7 +34,7 @@ pub fn planted(bug: &str) -> bool {
 }
 RUST
 echo 'pub use jangbu_ledger::planted;' >>proto/src/lib.rs # for the crates that don't know the ledger
-# A name of its own: both builds leave their program in the same folder.
+# A name of its own: both builds leave their binary in the same directory.
 sed -i 's/^name = "jangbu-sim"$/name = "jangbu-sim-bugs"/' simulation/Cargo.toml
 # What is as it was the last time keeps its time, so that cargo doesn't build it again.
 find . -type f | while read -r file; do

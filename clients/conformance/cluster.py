@@ -1,4 +1,4 @@
-"""The real cluster that clients/test.sh has started in the folder $CLUSTER. As a program, prints its nodes."""
+"""The real cluster that clients/test.sh has started in the directory $CLUSTER. As a script, prints its nodes."""
 
 import json
 import os

@@ -6,7 +6,7 @@
 * A node names the parameters, fields and flags that its code reads when it refuses an unknown one: they are the
   document's.
 * Answers have no field that the document lacks.
-* schemathesis makes requests from the document, valid and invalid, and checks the answers against it. Each route must
+* schemathesis makes requests from the document, valid and invalid, and checks the responses against it. Each route must
   answer one with 2xx, and with records in its list: an empty list fits any schema.
 """
 

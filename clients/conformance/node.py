@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Scripted nodes: plays the scripts of this folder against a client library, and checks what it asked and reported.
+"""Scripted nodes: plays the scripts of this directory against a client library, and checks what it asked and reported.
 
     node.py COMMAND…               all scripts; exit code 1 if any fails
     node.py --only REGEX COMMAND…  only those whose name matches
@@ -21,7 +21,7 @@ import time
 from pathlib import Path
 from urllib.parse import parse_qsl, urlencode, urlsplit
 
-FOLDER = Path(__file__).parent
+DIRECTORY = Path(__file__).parent
 
 
 class Request:
@@ -42,7 +42,7 @@ TRANSFER = {"debit_account_id": "1", "credit_account_id": "2", "amount": "50000"
 
 
 def expanded(answer):
-    """A script's answer without its abbreviations."""
+    """A script's response without its abbreviations."""
     if answer in ("created", "exists"):
         body = {"status": answer, "timestamp": "1766000000000000001", "log_index": "7", "amount": TRANSFER["amount"]}
         return {"status": 201 if answer == "created" else 200, "json": body}
@@ -144,15 +144,15 @@ class Node:
 class Credentials:
     """An authority, the certificates of a node and of a client, and another authority that has issued neither."""
 
-    def __init__(self, folder):
-        self.folder = folder
+    def __init__(self, directory):
+        self.directory = directory
         for name in ("ca", "other-ca"):
             self.issue(name, "keyUsage=critical,keyCertSign,cRLSign")
         for name in ("node", "client"):
             self.issue(name, "subjectAltName=IP:127.0.0.1", "basicConstraints=critical,CA:false", issuer="ca")
         self.node = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-        self.node.load_cert_chain(f"{folder}/node.pem", f"{folder}/node.key")
-        self.node.load_verify_locations(f"{folder}/ca.pem")
+        self.node.load_cert_chain(f"{directory}/node.pem", f"{directory}/node.key")
+        self.node.load_verify_locations(f"{directory}/ca.pem")
         self.node.verify_mode = ssl.CERT_REQUIRED
 
     def issue(self, name, *extensions, issuer=None):
@@ -161,12 +161,12 @@ class Credentials:
         command += [part for extension in extensions for part in ("-addext", extension)]
         if issuer:
             command += ["-CA", f"{issuer}.pem", "-CAkey", f"{issuer}.key"]
-        subprocess.run(command, cwd=self.folder, check=True, capture_output=True)
+        subprocess.run(command, cwd=self.directory, check=True, capture_output=True)
 
     def files(self, client):
         """The client's settings, with the paths of the files that they name."""
         return {
-            key: f"{self.folder}/{value}" if key in ("ca", "certificate", "key") else value
+            key: f"{self.directory}/{value}" if key in ("ca", "certificate", "key") else value
             for key, value in client.items()
         }
 
@@ -237,10 +237,10 @@ class Script:
 def play(command, only=""):
     """Returns the names of the scripts that failed."""
     failed = []
-    paths = sorted(path for path in FOLDER.glob("*.json") if re.search(only, path.stem))
+    paths = sorted(path for path in DIRECTORY.glob("*.json") if re.search(only, path.stem))
     runner = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
-    with tempfile.TemporaryDirectory() as folder:
-        credentials = Credentials(folder)
+    with tempfile.TemporaryDirectory() as directory:
+        credentials = Credentials(directory)
         for path in paths:
             script = Script(path, credentials)
             watchdog = threading.Timer(30, runner.kill)

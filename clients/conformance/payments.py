@@ -45,7 +45,7 @@ def pay(run, transfers):
         reports = run([{"call": "create_transfer", "transfer": transfer.to_json()} for transfer in transfers])
         for transfer, report in zip(transfers, reports):
             outcome = report.get("status") or report["error"]
-            # From the first unknown outcome on, only a status of the ledger is an answer.
+            # From the first unknown outcome on, only a status of the ledger is a response.
             if "status" in report or not (is_in_doubt or outcome == "OutcomeUnknown"):
                 outcomes[transfer.id] = outcome
         transfers, is_in_doubt = [transfer for transfer in transfers if transfer.id not in outcomes], True

@@ -94,7 +94,7 @@ def until_paid(service, number):
 
 
 def scripted(command, data):
-    """The transfer is made, its answer is lost, and the service dies before it could store an outcome."""
+    """The transfer is made, its response is lost, and the service dies before it could store an outcome."""
     ledger = Ledger()
     ledger.is_silent = True
     service = Service(command, data, [f"http://{ledger.node.address}"])
@@ -144,9 +144,9 @@ def on_cluster(command, data):
 
 def main():
     command = sys.argv[1:] or sys.exit(__doc__)
-    with tempfile.TemporaryDirectory() as folder:
-        scripted(command, f"{folder}/scripted")
-        on_cluster(command, f"{folder}/real")
+    with tempfile.TemporaryDirectory() as directory:
+        scripted(command, f"{directory}/scripted")
+        on_cluster(command, f"{directory}/real")
     print(f"every order was paid once: {' '.join(command)}")
 
 

@@ -120,7 +120,7 @@ impl Books {
     }
 
     /// Books with nothing but a head, to be shown while the real ones are restored. No request may be made to them.
-    pub fn stand_in(key: HashKey, head: Head) -> Books {
+    pub fn placeholder(key: HashKey, head: Head) -> Books {
         Books { head, ..Books::new(key) }
     }
 

@@ -218,7 +218,7 @@ impl Admission {
     }
 }
 
-/// The answer to calls that arrive while the node stops.
+/// The response to calls that arrive while the node stops.
 pub fn shutting_down() -> CallError {
     CallError::unavailable(reason::SHUTTING_DOWN, "this node is stopping; use another")
 }

@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn a_timeout_that_makes_no_sense_is_none() {
+    fn a_malformed_timeout_is_ignored() {
         for text in ["", "5", "m", "123456789S", "-1S", "5x"] {
             assert_eq!(left(text), None, "{text}");
         }

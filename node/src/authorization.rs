@@ -249,7 +249,7 @@ impl RateLimit {
         let next = (*due).max(now) + self.interval;
         let ahead = next.saturating_duration_since(now);
         if ahead > Duration::from_secs(1) {
-            let what = "more calls than this caller may make (limits.identity_calls_per_second)";
+            let what = "this caller's rate limit is exceeded (limits.identity_calls_per_second)";
             return Err(CallError::Overloaded { what, retry_after: ahead - Duration::from_secs(1) });
         }
         *due = next;
@@ -362,14 +362,14 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_in_the_table_is_refused_to_all() {
+    fn an_unlisted_rpc_is_denied_to_every_caller() {
         for path in ["", "/", "/jangbu.v1.Ledger", "/jangbu.v1.Ledger/Steal", "/cluster.v1.Peer/Forward"] {
             assert_eq!(required_roles(path), RequiredRoles::AnyOf(Roles::NONE), "{path}");
         }
     }
 
     #[test]
-    fn records_of_another_ledger_are_refused_by_their_place() {
+    fn records_of_another_ledger_are_refused_by_index() {
         let mut records = Vec::new();
         for ledger in [700, 700, 710] {
             let mut record = [0; Transfer::BYTES];
@@ -404,7 +404,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_caller_may_make_a_seconds_worth_at_once_and_then_so_many_a_second() {
+    async fn the_rate_limit_allows_a_burst_of_one_second() {
         let rate_limit = RateLimit::new(10);
         let burst = (0..100).filter(|_| rate_limit.take().is_ok()).count();
         assert_eq!(burst, 10);

@@ -69,7 +69,7 @@ impl ClockSkew {
         match majority {
             Some(offset_ns) if changed => tracing::error!(
                 behind_seconds = offset_ns as f64 / 1e9,
-                "this node's clock differs from those of a majority: it doesn't lead until the clock is corrected"
+                "this node's clock differs from those of a majority: it declines leadership until the clock is corrected"
             ),
             None if changed => tracing::info!("this node's clock is correct again"),
             _ => {}
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_node_that_never_had_the_right_time_and_knows_it_has_no_timestamps() {
+    fn timestamps_are_withheld_only_if_the_clock_is_wrong_and_was_never_confirmed() {
         let clock_skew = ClockSkew::new(Arc::new(Still), Metrics::new(1), Duration::from_secs(1));
         let compare = |offset_ns| clock_skew.judge(clock_skew.read(), &[(2, offset_ns), (3, offset_ns)].into(), 3);
         assert!(clock_skew.timestamp().is_some(), "before the first comparison");
@@ -165,7 +165,7 @@ mod tests {
     #[test]
     fn a_clock_that_makes_a_majority_with_others_is_confirmed() {
         assert!(is_confirmed_by(&[900, 5_000], 3, MAX));
-        assert!(is_confirmed_by(&[-900], 3, MAX), "the third gave no answer");
+        assert!(is_confirmed_by(&[-900], 3, MAX), "the third gave no response");
         assert!(is_confirmed_by(&[], 1, MAX), "it is alone");
         assert!(!is_confirmed_by(&[1_100], 3, MAX), "two that differ");
         assert!(!is_confirmed_by(&[0], 5, MAX));
@@ -173,16 +173,16 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_within_the_bound_of_another_is_right_enough() {
+    fn skew_within_the_bound_is_tolerated() {
         assert_eq!(contradicted_by(&[0, 5_000], 3, MAX), None);
         assert_eq!(contradicted_by(&[500, 1_400], 3, MAX), None);
         assert_eq!(contradicted_by(&[-1_500, -700], 3, MAX), None);
     }
 
     #[test]
-    fn where_no_majority_agrees_all_go_on() {
+    fn without_a_majority_no_clock_is_rejected() {
         assert_eq!(contradicted_by(&[5_000, -5_000], 3, MAX), None, "three clocks, three times");
-        assert_eq!(contradicted_by(&[5_000], 3, MAX), None, "the third gave no answer");
+        assert_eq!(contradicted_by(&[5_000], 3, MAX), None, "the third gave no response");
         assert_eq!(contradicted_by(&[], 1, MAX), None);
         assert_eq!(contradicted_by(&[5_000], 2, MAX), None);
     }

@@ -1,6 +1,6 @@
-//! An adaptive limit on concurrent work for clients: what a node begins, it can answer in time.
+//! An adaptive limit on concurrent work for clients: it admits only requests that can meet the latency target.
 //!
-//! By Little's law, work in progress = work done per second × the time that it takes. So the limit falls while answers take
+//! By Little's law, work in progress = work done per second × the time that it takes. So the limit falls while responses take
 //! longer than a target, and rises while they are faster. It follows the machine, the mix of calls and everything else that
 //! runs there, and has no setting.
 //!
@@ -62,7 +62,7 @@ const GAIN: f64 = 0.2;
 /// The most by which a tick raises the limit.
 const GROWTH_MAX: f64 = 1.25;
 
-/// While answers are late, the limit is at most so many times the work that is done within the target. More than 1, because
+/// While responses are late, the limit is at most so many times the work that is done within the target. More than 1, because
 /// calls end in batches: on average less is in progress than may be.
 const HEADROOM: f64 = 1.5;
 
@@ -80,7 +80,7 @@ const PACED_CALLS: f64 = 8.0;
 const PACE_PART: f64 = 0.7;
 const PACE_MAX: Duration = Duration::from_millis(80);
 
-/// While they are paced, each waits for the answer to the one before, at most so long.
+/// While they are paced, each waits for the response to the one before, at most so long.
 const PACE_UNANSWERED: Duration = Duration::from_millis(110);
 
 /// How often connections are read only to refuse calls, for each call that is answered, …
@@ -89,13 +89,13 @@ const REFUSING_READS: f64 = 0.3;
 const REFUSING_READS_MAX: f64 = 0.7;
 
 /// The most that one connection adds to the others' pauses: while hardly any call ends, the node waits for something else than
-/// its processor.
+/// its CPU.
 const PAUSE_STEP_MAX: Duration = Duration::from_millis(10);
 
 /// Most callers wait for a second, so after a longer pause even posts and voids are too late.
 const PAUSE_LONG: Duration = Duration::from_millis(700);
 
-/// A node closes a connection whose answer to its ping it hasn't read within ten seconds.
+/// A node closes a connection whose response to its ping it hasn't read within ten seconds.
 const PAUSE_MAX: Duration = Duration::from_secs(8);
 
 /// Under overload, one new connection is admitted for so many that are answered: a handshake costs as much as some five.
@@ -190,12 +190,12 @@ pub struct Refused {
 
 impl From<Refused> for CallError {
     fn from(Refused { retry_after }: Refused) -> Self {
-        Self::Overloaded { what: "more calls than this node can answer in time", retry_after }
+        Self::Overloaded { what: "more calls than this node can serve within its latency target", retry_after }
     }
 }
 
 impl ConcurrencyLimit {
-    /// `target`: how long answers may take on average. `None`: nothing is limited.
+    /// `target`: how long responses may take on average. `None`: nothing is limited.
     pub fn new(target: Option<Duration>, entropy: Arc<dyn Entropy>, metrics: Arc<Metrics>) -> Arc<Self> {
         let state = target.map(|target| Mutex::new(State::new(target)));
         Arc::new(Self { entropy, metrics, is_refusing: false.into(), takes_turns: false.into(), state })
@@ -207,7 +207,7 @@ impl ConcurrencyLimit {
     }
 
     /// The same, but waits for capacity for a moment, in order of arrival. For callers with a connection for each call: a refusal would
-    /// cost half as much as an answer, and free the connection for the next call.
+    /// cost half as much as a response, and free the connection for the next call.
     pub async fn start_or_wait(self: &Arc<Self>, demand: Demand, deadline: Instant) -> Result<Permit, Refused> {
         let Some(demand) = demand.waiting() else { return self.start(demand) };
         let turn = self.lock().filter(|state| !state.started.has_capacity(demand, state.limit)).map(|mut state| {
@@ -257,7 +257,7 @@ impl ConcurrencyLimit {
         self.is_refusing.load(Ordering::Relaxed)
     }
 
-    /// The least time between two entries, and between two read rounds; zero while answers are fast. Each is a round between
+    /// The least time between two entries, and between two read rounds; zero while responses are fast. Each is a round between
     /// the nodes, and Raft's threads come first: unpaced, they leave little time to those of the clients.
     ///
     /// `for_peer`: what another node asks for was paced there.

@@ -30,7 +30,7 @@ const RESERVED_DESCRIPTORS: usize = 1_500;
 pub struct NodeConfig {
     /// This node's id: 1 or more, never used by another node of the cluster, past or present.
     pub node_id: u64,
-    /// The folder of everything this node keeps. One process at a time.
+    /// The directory of everything this node keeps. One process at a time.
     pub data_dir: PathBuf,
     /// The name of this node's data centre, for operators and for placement. At most 64 bytes.
     #[serde(default)]
@@ -218,8 +218,8 @@ pub struct Timings {
     pub snapshot_progress_timeout: Duration,
     /// How often, at least, a replica asks for the leader's commit index, so that it knows its own staleness.
     pub freshness_interval: Duration,
-    /// How long answers may take on average before calls are refused for overload. Well above the two round trips and the sync
-    /// that a lone call takes; the slowest answers take twice the average and more.
+    /// How long responses may take on average before calls are refused for overload. Well above the two round trips and the sync
+    /// that a lone call takes; the slowest responses take twice the average and more.
     pub latency_target: Duration,
 }
 
@@ -319,7 +319,7 @@ pub struct Limits {
     pub message_bytes_max: usize,
     /// Milliseconds to finish what is in flight when stopping. 0 to 600,000.
     pub drain_ms_max: u64,
-    /// Threads that serve clients, and a third as many for Raft and other nodes. 1 to 1,024; three quarters of the processors if it
+    /// Threads that serve clients, and a third as many for Raft and other nodes. 1 to 1,024; three quarters of the CPUs if it
     /// isn't set.
     pub worker_threads: Option<usize>,
     /// Milliseconds that this node's clock may differ from what a majority agrees on before it transfers its leadership away.
@@ -332,13 +332,13 @@ pub struct Limits {
     /// Bytes that all connections of a port for clients hold together: requests being received, buffers of streams, unread
     /// responses. Beyond it, connections of the identity that holds the most are closed. 64 MiB to 1 TiB.
     pub connections_bytes_max: usize,
-    /// Milliseconds that a client may leave an answer unread before its connection is cut, or a request unfinished or a stream
+    /// Milliseconds that a client may leave a response unread before its connection is cut, or a request unfinished or a stream
     /// idle before its call is ended. 100 to 3,600,000.
     pub unread_ms_max: u64,
     /// Calls and packed requests that one caller (a certificate's name; without TLS, an address) may make in a second, and as
     /// many at once. 0: no bound; up to 1,000,000.
     pub identity_calls_per_second: u32,
-    /// The newest cluster version that this node takes part in: what its program knows, or less, to test an upgrade and its
+    /// The newest cluster version that this node takes part in: what its binary supports, or less, to test an upgrade and its
     /// rollback. 1 to what it knows.
     pub cluster_version_max: u32,
 }
@@ -370,9 +370,9 @@ impl Default for Limits {
             connections_max: 10_000,
             // A fifth of them: several services often share an address, but no address needs all connections.
             connections_per_address_max: 2_000,
-            // A hundred full batches on their way in, and as many of the largest answers on their way out.
+            // A hundred full batches on their way in, and as many of the largest responses on their way out.
             connections_bytes_max: 256 << 20,
-            // As long as the slowest honest link takes for the largest answer: 16 MiB at 5 Mbit/s.
+            // As long as the slowest honest link takes for the largest response: 16 MiB at 5 Mbit/s.
             unread_ms_max: 30_000,
             // A useful limit depends on the callers; admission limits the total.
             identity_calls_per_second: 0,
@@ -502,7 +502,7 @@ pub enum LogFormat {
 pub struct Http2Overrides {
     /// How long a reset stream is remembered. The library measures it in real time.
     pub reset_stream_duration: Option<Duration>,
-    /// Answers carry a constant `date`.
+    /// Responses carry a constant `date`.
     pub fixed_date: bool,
 }
 
@@ -734,7 +734,7 @@ mod tests {
     }
 
     #[test]
-    fn the_smallest_file_is_enough() {
+    fn a_minimal_configuration_is_valid() {
         let config = read(SMALLEST).unwrap();
         assert_eq!(config.network, Network::Loopback);
         assert_eq!(config.limits, Limits::default());
@@ -780,7 +780,7 @@ mod tests {
     }
 
     #[test]
-    fn the_environment_wins_over_the_file_and_flags_over_both() {
+    fn flags_override_the_environment_which_overrides_the_file() {
         let environment = [("JANGBU__NODE_ID", "2"), ("JANGBU__LIMITS__REQUESTS_MAX", "7"), ("HOME", "/")]
             .map(|(name, value)| (name.to_owned(), value.to_owned()));
         let flags = [("node_id".to_owned(), "3".to_owned()), ("network".to_owned(), "metro".to_owned())];
@@ -795,7 +795,7 @@ mod tests {
     }
 
     #[test]
-    fn plain_text_is_said_in_so_many_words() {
+    fn plain_text_must_be_configured_explicitly() {
         let unset = SMALLEST.replace("mode = \"off\"", "");
         assert!(read(&unset).unwrap_err().starts_with("tls.mode is not set"));
         let beyond = SMALLEST.replace("127.0.0.1:7400", "10.0.0.1:7400");
@@ -819,7 +819,7 @@ mod tests {
     }
 
     #[test]
-    fn a_collector_is_at_an_address_in_plain_text() {
+    fn the_tracing_endpoint_must_be_plain_http() {
         let with = |setting: &str| read(&format!("{SMALLEST}\n[tracing]\n{setting}"));
         assert!(with("endpoint = \"http://127.0.0.1:4317\"").is_ok());
         for endpoint in ["https://127.0.0.1:4317", "127.0.0.1:4317", "http://nowhere"] {

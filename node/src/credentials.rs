@@ -1,4 +1,4 @@
-//! Verifies what callers show to prove their identity: certificates of this cluster, and bearer tokens.
+//! Verifies callers' credentials: certificates of this cluster, and bearer tokens.
 //!
 //! Invariants
 //! * A credential is valid for as long as it isn't expired or revoked: also on a connection, and in a stream, that began before.

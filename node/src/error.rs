@@ -1,4 +1,4 @@
-//! Two kinds of failure: a call that can't be answered, and a node that can't go on.
+//! Error types: errors of one call, and fatal errors of the node.
 //!
 //! Not here: the mapping to gRPC codes (`api/status.rs`), and what the accounting rules refuse, which is no error at all.
 
@@ -14,7 +14,7 @@ pub enum CallError {
     #[error("{0}")]
     Malformed(#[from] Malformed),
     /// More load than capacity. Nothing was done; retry after `retry_after`.
-    #[error("overloaded: {what}; come back in {retry_after:?}")]
+    #[error("overloaded: {what}; retry in {retry_after:?}")]
     Overloaded { what: &'static str, retry_after: Duration },
     /// The cluster can't answer now. Nothing was done; retry, here or at another node.
     #[error("{message}")]
@@ -23,7 +23,7 @@ pub enum CallError {
     #[error("the deadline passed before the request was proposed; nothing was done")]
     NotProposed,
     /// The request was proposed, and whether it was applied isn't known here. Retrying with the same ids resolves it.
-    #[error("the outcome is unknown; ask again with the same ids to resolve it")]
+    #[error("the outcome is unknown; retry with the same ids to resolve it")]
     OutcomeUnknown {
         /// Of the accounts or transfers; none for an administrative action.
         ids: Vec<u128>,
@@ -42,7 +42,7 @@ pub enum CallError {
     Precondition { reason: Reason, message: String },
     /// The store or the Raft core has failed. If they can't be trusted any more, the process ends for the same reason (node.rs); a
     /// snapshot's file that couldn't be read ends the call alone. The log of this node shows which.
-    #[error("an error inside this node: {message}")]
+    #[error("internal error: {message}")]
     Internal { message: String },
 }
 
@@ -110,12 +110,12 @@ pub enum NodeError {
     RaftStopped(String),
     #[error("{0}")]
     Fenced(String),
-    /// The cluster knows another data folder under this node's id.
+    /// The cluster knows another data directory under this node's id.
     #[error("{0}")]
     Disowned(String),
     #[error(
         "node {node} was removed from the cluster ({how}). Don't start it again. To use this machine again, give it a new \
-         node_id and an empty data_dir, start it, and type: jangbu member add"
+         node_id and an empty data_dir, start it, and run: jangbu member add"
     )]
     Removed { node: u64, how: String },
 }

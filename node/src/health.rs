@@ -7,7 +7,7 @@
 //! Whether payments get through is another question ([`Health::payments_fail_because`]): the leader's heartbeats can arrive while its
 //! entries don't, and then balances must go on being answered.
 //!
-//! There are two checks of readiness. [`Health::not_ready_because`] costs nothing and rests on the last answer of a quorum,
+//! There are two checks of readiness. [`Health::not_ready_because`] costs nothing and rests on the last response of a quorum,
 //! which may be [`STALENESS_MAX`] old: for metrics, gRPC health and `Status`. [`Health::check`] performs a linearizable read,
 //! within [`PROOF_LIMIT`]: for `/readyz`.
 
@@ -70,8 +70,7 @@ impl Health {
     pub fn payments_fail_because(&self) -> Option<String> {
         let stalled = self.group.reader.commits_stalled();
         let limit = self.process.peers.common.timings.takeover_max();
-        let stall =
-            || (stalled > limit).then(|| format!("entries have waited for {stalled:.1?} and none was committed"));
+        let stall = || (stalled > limit).then(|| format!("commits have stalled for {stalled:.1?}"));
         self.not_ready_because().or_else(stall)
     }
 
@@ -82,7 +81,7 @@ impl Health {
 
     /// Conditions that an operator should fix before they stop this node.
     pub fn warnings(&self) -> Vec<String> {
-        let disk = self.disk_hangs_for().map(|unsynced| format!("its disk has synced nothing for {unsynced:.1?}"));
+        let disk = self.disk_hangs_for().map(|unsynced| format!("its disk has stalled for {unsynced:.1?}"));
         let space = self.group.disk_space.is_low_here().then(|| "its disk is almost full".to_owned());
         let certificates = tls::expiry_warnings(&self.process.metrics, &*self.process.environment.clock);
         disk.into_iter().chain(space).chain(certificates).collect()

@@ -1,10 +1,10 @@
 //! This node's identity: its id, its incarnation and the cluster that it belongs to.
 //!
-//! The data folder stores it (`raft-store/log/src/identity.rs`). A fresh folder has an incarnation of its own and no cluster; it gets
+//! The data directory stores it (`raft-store/log/src/identity.rs`). A fresh directory has an incarnation of its own and no cluster; it gets
 //! one when a cluster is created from it, or when a peer calls this very incarnation.
 //!
 //! Invariants
-//! * A node joins one cluster, once. A wiped folder is another incarnation, which the cluster refuses under the old id.
+//! * A node joins one cluster, once. A wiped directory is another incarnation, which the cluster refuses under the old id.
 //!
 //! Not here: the identity that peers must prove (`peers/envelope.rs`), certificates (`tls.rs`).
 
@@ -12,7 +12,7 @@ use std::sync::{Arc, OnceLock};
 
 use jangbu_proto::entry::NodeInfo;
 use jangbu_raft_store::{
-    DataFolder, StoreError,
+    DataDirectory, StoreError,
     blocking::{Blocking, Lane, run_blocking},
 };
 use tokio::sync::Mutex;
@@ -21,16 +21,16 @@ pub struct Identity {
     pub node_id: u64,
     pub info: NodeInfo,
     cluster_id: OnceLock<[u8; 16]>,
-    folder: DataFolder,
+    directory: DataDirectory,
     blocking: Arc<dyn Blocking>,
     /// Two peers may call a fresh node at once.
     joining: Mutex<()>,
 }
 
 impl Identity {
-    pub fn new(node_id: u64, info: NodeInfo, folder: DataFolder, blocking: Arc<dyn Blocking>) -> Self {
-        let cluster_id = folder.identity().cluster_id.map(OnceLock::from).unwrap_or_default();
-        Self { node_id, info, cluster_id, folder, blocking, joining: Mutex::new(()) }
+    pub fn new(node_id: u64, info: NodeInfo, directory: DataDirectory, blocking: Arc<dyn Blocking>) -> Self {
+        let cluster_id = directory.identity().cluster_id.map(OnceLock::from).unwrap_or_default();
+        Self { node_id, info, cluster_id, directory, blocking, joining: Mutex::new(()) }
     }
 
     /// `None`: fresh.
@@ -44,8 +44,8 @@ impl Identity {
         if let Some(joined) = self.cluster_id() {
             return Ok(joined == cluster_id);
         }
-        let folder = self.folder.clone();
-        run_blocking(&*self.blocking, Lane::Snapshot, move || folder.join(cluster_id)).await?;
+        let directory = self.directory.clone();
+        run_blocking(&*self.blocking, Lane::Snapshot, move || directory.join(cluster_id)).await?;
         tracing::info!(cluster_id = %hex(&cluster_id), "this node has joined a cluster");
         Ok(*self.cluster_id.get_or_init(|| cluster_id) == cluster_id)
     }

@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_that_is_stepped_alone_moves_nothing() {
+    fn an_unconfirmed_clock_step_does_not_move_log_time() {
         for off in [3_600, -3_600, 9 * 3_600, 2, -2] {
             let log_time = confirmed();
             for uptime in 1..20 {
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn log_time_that_is_ahead_goes_on_a_tenth_slower_until_the_clocks_have_caught_up() {
+    fn log_time_slews_by_a_tenth_until_the_clocks_catch_up() {
         let mut log_time = LogTime::default();
         log_time.confirm(clock(0, 600));
         log_time.reach(log_time.now(clock(0, 600)), clock(0, 600));
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_leader_goes_on_from_the_log_time_of_the_one_before() {
+    fn a_new_leader_continues_its_predecessors_log_time() {
         let mut log_time = confirmed();
         log_time.reach(START + HOUR, clock(10, 0));
         assert_eq!(log_time.now(clock(20, 0)), START + HOUR + 9 * SECOND);
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_was_started_with_a_wrong_clock_and_stamped_nothing_is_right_when_its_clock_is() {
+    fn unused_log_time_follows_a_clock_corrected_after_start() {
         let mut log_time = LogTime::default();
         log_time.reach(START, clock(1, 9 * 3_600));
         assert_eq!(log_time.now(clock(1, 9 * 3_600)), START + 9 * HOUR + SECOND);
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn no_order_of_readings_and_no_clock_takes_it_back() {
+    fn log_time_is_monotonic() {
         let mut log_time = confirmed();
         let mut before = 0;
         for (uptime, off) in [(5, 0), (4, 0), (6, -500_000), (6, 500_000), (3, 0), (7, 0)] {
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn frequent_entries_do_not_change_its_pace() {
+    fn frequent_entries_do_not_change_the_rate_of_log_time() {
         let (mut often, mut once) = (confirmed(), confirmed());
         for log_time in [&mut often, &mut once] {
             log_time.reach(START + HOUR, clock(0, 0));

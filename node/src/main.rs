@@ -54,8 +54,8 @@ static LOG_WRITER: Mutex<Option<WorkerGuard>> = Mutex::new(None);
                   Examples:\n  jangbud --config /etc/jangbu/node.toml\n  \
                   jangbud --config node.toml --set network=metro --set limits.requests_max=5000\n  \
                   jangbud --config node.toml --check\n\n\
-                  SIGTERM and SIGINT drain: the leadership is handed over, calls in flight end, exit 0.\n\
-                  Under systemd (Type=notify, WatchdogSec) it reports when its ports are open, and that it is alive."
+                  SIGTERM and SIGINT drain: leadership is transferred, calls in flight finish, exit code 0.\n\
+                  Under systemd (Type=notify, WatchdogSec) it reports readiness once its ports are open, and pings the watchdog."
 )]
 struct Arguments {
     /// The configuration file (TOML).
@@ -64,7 +64,7 @@ struct Arguments {
     /// Overrides one setting; may be given several times.
     #[arg(long, value_name = "KEY=VALUE", value_parser = setting)]
     set: Vec<(String, String)>,
-    /// Checks the configuration, prints what is wrong with it, and exits.
+    /// Checks the configuration, prints its errors, and exits.
     #[arg(long)]
     check: bool,
 }
@@ -77,7 +77,7 @@ fn setting(text: &str) -> Result<(String, String), String> {
 /// Exit codes: 0 stopped as asked, 1 the node can't go on, 2 the configuration is wrong.
 fn main() -> ExitCode {
     keep_large_blocks();
-    // The data folder holds every transfer: only the node's user may read it.
+    // The data directory holds every transfer: only the node's user may read it.
     // SAFETY: umask only sets a number of this process.
     unsafe { libc::umask(0o077) };
     let arguments = Arguments::parse();
@@ -89,7 +89,7 @@ fn main() -> ExitCode {
         }
     };
     if arguments.check {
-        println!("{}: this configuration is good", arguments.config.display());
+        println!("{}: this configuration is valid", arguments.config.display());
         return ExitCode::SUCCESS;
     }
     let term = Term::default();
@@ -103,7 +103,7 @@ fn main() -> ExitCode {
     let (core, clients) = match runtimes {
         Ok(runtimes) => runtimes,
         Err(error) => {
-            eprintln!("jangbud: no threads: {error}");
+            eprintln!("jangbud: can't start threads: {error}");
             return ExitCode::FAILURE;
         }
     };
@@ -126,10 +126,10 @@ fn on_panic(panic: &PanicHookInfo<'_>) {
         _ => panic.to_string(),
     };
     if is_critical() {
-        tracing::error!(cause, "this node can't go on");
+        tracing::error!(cause, "fatal error: this node stops");
         end(Err(cause));
     }
-    tracing::error!(cause, "a panic has ended one call or connection; this is a bug, please report it");
+    tracing::error!(cause, "a panic has aborted one call or connection; this is a bug, please report it");
 }
 
 /// Flushes the log, prints the error if there is one, and ends the process.
@@ -154,8 +154,8 @@ fn runtime(name: &str, threads: usize, on_start: fn()) -> std::io::Result<Runtim
 /// The steps of an entry follow one another, so a second thread for Raft is mostly woken in vain.
 const CLIENT_THREADS_PER_RAFT_THREAD: usize = 3;
 
-/// The nice value of the threads that serve clients: where processors are short, Raft gets half as much again as they do.
-/// With more, its rounds leave them too little, and answers are later.
+/// The nice value of the threads that serve clients: where CPUs are short, Raft gets half as much again as they do.
+/// With more, its rounds leave them too little, and responses are later.
 const CLIENTS_NICENESS: i32 = 2;
 
 fn give_way() {
@@ -171,7 +171,7 @@ fn fit_connections_to_open_files(config: &mut NodeConfig) {
         tracing::warn!(
             allowed,
             connections_max,
-            "too few open files are allowed for limits.connections_max, which is lowered: raise the limit \
+            "the open file limit is too low for limits.connections_max, which is lowered: raise the limit \
              (LimitNOFILE, ulimit -n), or set a lower connections_max"
         );
         config.limits.connections_max = connections_max;
@@ -189,13 +189,10 @@ fn print_error(message: String) {
     let _ = is_printed.recv_timeout(Duration::from_secs(1));
 }
 
-/// Of clients. Unless configured, they and those of Raft are as many as processors: more would mostly wake each other.
+/// Of clients. Unless configured, they and those of Raft are as many as CPUs: more would mostly wake each other.
 fn worker_threads(config: &NodeConfig) -> usize {
-    let processors = std::thread::available_parallelism().map_or(1, |count| count.get());
-    config
-        .limits
-        .worker_threads
-        .unwrap_or((processors - processors.div_ceil(CLIENT_THREADS_PER_RAFT_THREAD + 1)).max(1))
+    let cpus = std::thread::available_parallelism().map_or(1, |count| count.get());
+    config.limits.worker_threads.unwrap_or((cpus - cpus.div_ceil(CLIENT_THREADS_PER_RAFT_THREAD + 1)).max(1))
 }
 
 /// Ends the process without running RocksDB's global destructors: its threads may still be at work, and one that takes a

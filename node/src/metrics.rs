@@ -279,14 +279,9 @@ impl Metrics {
 
     fn register(&self, registry: &mut Registry) {
         let version = Info::new([("version", env!("CARGO_PKG_VERSION"))]);
-        registry.register("build", "The version of this program", version);
-        registry.register("calls", "Calls answered, by method and code", self.calls.clone());
-        registry.register_with_unit(
-            "call_duration",
-            "Time to answer a call",
-            Unit::Seconds,
-            self.call_duration.clone(),
-        );
+        registry.register("build", "The version of this binary", version);
+        registry.register("calls", "Calls completed, by method and code", self.calls.clone());
+        registry.register_with_unit("call_duration", "Call latency", Unit::Seconds, self.call_duration.clone());
         registry.register("shed", "Requests refused before any work, by class", self.shed.clone());
         registry.register(
             "limit_refusals",
@@ -297,20 +292,24 @@ impl Metrics {
         registry.register_with_unit("queue", "Their records", Unit::Bytes, self.queue_bytes.clone());
         registry.register_with_unit(
             "queue_wait",
-            "Time from a write's arrival to its entry",
+            "Queueing time of a write, from arrival to its log entry",
             Unit::Seconds,
             self.queue_wait.clone(),
         );
-        registry.register("entries", "Entries sent off, here or to the leader", self.entries.clone());
+        registry.register("entries", "Entries proposed here or forwarded to the leader", self.entries.clone());
         registry.register("entry_events", "Events in an entry", self.entry_events.clone());
         registry.register("entry_requests", "Requests in an entry", self.entry_requests.clone());
         registry.register_with_unit(
             "clock_offset",
-            "A peer's wall clock less this node's",
+            "Clock offset: a peer's wall clock minus this node's",
             Unit::Seconds,
             self.clock_offset.clone(),
         );
-        registry.register("digest_mismatches", "Replicas found to differ; must be 0", self.digest_mismatches.clone());
+        registry.register(
+            "digest_mismatches",
+            "Digest mismatches between replicas; must be 0",
+            self.digest_mismatches.clone(),
+        );
         registry.register(
             "clock_wrong",
             "1 while a majority's clocks differ from this node's; must be 0",
@@ -321,10 +320,10 @@ impl Metrics {
             "Snapshots from other nodes that can't be opened; must be 0",
             self.snapshots_refused.clone(),
         );
-        registry.register("pulses", "Pulses proposed to expire what is due", self.pulses.clone());
+        registry.register("pulses", "Entries proposed to expire pending transfers", self.pulses.clone());
         registry.register(
             "raft_leader_changes",
-            "Leaders that this node has known, one after the other, including the first",
+            "Leader changes seen by this node, including the first election",
             self.leader_changes.clone(),
         );
         registry.register_with_unit(
@@ -393,25 +392,25 @@ impl RaftGauges {
     fn register(&self, registry: &mut Registry) {
         registry.register_with_unit(
             "busy",
-            "For how long a thread had work to do, on average; without a processor, too",
+            "Mean busy time per thread, including time waiting for a CPU",
             Unit::Seconds,
             self.busy.clone(),
         );
         registry.register("ready", "1 if linearizable reads can be served here", self.ready.clone());
-        registry.register("payments_pass", "1 if payments get through from here", self.payments_pass.clone());
-        registry.register("raft_is_leader", "1 if this node leads", self.is_leader.clone());
+        registry.register("payments_pass", "1 if writes through this node can commit", self.payments_pass.clone());
+        registry.register("raft_is_leader", "1 if this node is the leader", self.is_leader.clone());
         registry.register("raft_has_leader", "1 if this node knows a leader", self.has_leader.clone());
         registry.register("raft_term", "The current term", self.term.clone());
-        registry.register("raft_last_log_index", "The last entry in this log", self.last_log_index.clone());
-        registry.register("raft_committed_index", "The last entry known to be committed", self.committed_index.clone());
-        registry.register("raft_applied_index", "The last entry applied here", self.applied_index.clone());
-        registry.register("raft_snapshot_index", "The last entry in the newest snapshot", self.snapshot_index.clone());
-        registry.register("raft_purged_index", "The last entry purged from this log", self.purged_index.clone());
+        registry.register("raft_last_log_index", "Index of the last entry in this log", self.last_log_index.clone());
+        registry.register("raft_committed_index", "Commit index known to this node", self.committed_index.clone());
+        registry.register("raft_applied_index", "Index of the last applied entry", self.applied_index.clone());
+        registry.register("raft_snapshot_index", "Index of the newest snapshot", self.snapshot_index.clone());
+        registry.register("raft_purged_index", "Index of the last purged entry", self.purged_index.clone());
         registry.register("raft_is_healthy_voter", "1 if it counts towards a quorum", self.is_healthy_voter.clone());
         registry.register("raft_voters", "Voters in the membership", self.voters.clone());
         registry.register_with_unit(
             "staleness",
-            "Upper bound of how long ago the state here was the newest; -1: not known since the start",
+            "Replica staleness, as an upper bound; -1: unknown since the start",
             Unit::Seconds,
             self.staleness.clone(),
         );
@@ -437,19 +436,24 @@ impl RaftGauges {
         );
         registry.register(
             "quota_usage_ratio",
-            "The used part of a quota: of the cluster, or of the fullest ledger",
+            "Quota usage of the cluster, or of the fullest ledger",
             self.quota_ratios.clone(),
         );
-        registry.register_with_unit("log_unpurged", "The replicated log on disk", Unit::Bytes, self.log_bytes.clone());
+        registry.register_with_unit(
+            "log_unpurged",
+            "Size of the replicated log on disk",
+            Unit::Bytes,
+            self.log_bytes.clone(),
+        );
         registry.register_with_unit(
             "log_sync_duration",
-            "Time of one sync of the replicated log to its disk",
+            "Sync latency of the replicated log",
             Unit::Seconds,
             self.log_syncs.clone(),
         );
         registry.register_with_unit(
             "log_unsynced",
-            "For how long the disk has synced nothing although records wait",
+            "Duration of the current stall of the log's sync",
             Unit::Seconds,
             self.log_unsynced.clone(),
         );
@@ -460,7 +464,7 @@ impl RaftGauges {
         );
         registry.register(
             "raft_replication_lag_entries",
-            "Entries a peer has yet to receive; known to the leader",
+            "Replication lag of a peer, in entries; reported by the leader",
             self.replication_lag.clone(),
         );
     }
@@ -515,10 +519,10 @@ impl ProcessGauges {
             Unit::Bytes,
             limit,
         );
-        process.register_with_unit("cpu", "CPU used, by all threads", Unit::Seconds, self.cpu.clone());
+        process.register_with_unit("cpu", "CPU time of all threads", Unit::Seconds, self.cpu.clone());
         process.register_with_unit("resident_memory", "Memory in use", Unit::Bytes, self.resident.clone());
-        process.register("open_fds", "Open files and connections", self.open_fds.clone());
-        process.register("max_fds", "How many may be open", self.max_fds.clone());
+        process.register("open_fds", "Open file descriptors", self.open_fds.clone());
+        process.register("max_fds", "Limit on open file descriptors", self.max_fds.clone());
         process.register_with_unit(
             "start_time",
             "When the process was started, since the Unix epoch",

@@ -1,4 +1,4 @@
-//! The life of a node: opens its store and its ports, serves, drains and stops.
+//! The lifecycle of a node: opens its store and its ports, serves, drains and stops.
 //!
 //! ```text
 //! stop ─► not ready any more ─► leadership transferred ─► client port closes, its calls end ─► tasks, Raft, store
@@ -40,7 +40,7 @@ use crate::{
 /// How long the last tasks may take to end once they are stopped.
 const TASKS_LIMIT: Duration = Duration::from_secs(2);
 
-/// For the last answers to leave by the peer port, and for the nodes that still forward here to learn that they shouldn't.
+/// For the last responses to leave by the peer port, and for the nodes that still forward here to learn that they shouldn't.
 const PEERS_NOTICE: Duration = Duration::from_millis(100);
 
 /// The most that one transfer of the leadership is waited for, so that the rest of the drain has time left.
@@ -51,7 +51,7 @@ const BALANCERS_NOTICE: Duration = Duration::from_millis(100);
 
 /// Runs a node until `stop`; ends with an error when it can't go on.
 ///
-/// Boxed, here and in [`Node`]: the code of an async function is generated where it is awaited, so every program and
+/// Boxed, here and in [`Node`]: the code of an async function is generated where it is awaited, so every binary and
 /// every test would otherwise compile the whole node again.
 pub fn run(
     config: NodeConfig,
@@ -88,7 +88,7 @@ impl Node {
         let mut store = jangbu_raft_store::open(store_config(&config, &environment), environment.store.clone()).await?;
         store.ensure_snapshot_covers_purged_log().await?;
         let info = node_info(&config, &listeners, &store);
-        let identity = Identity::new(config.node_id, info, store.folder.clone(), environment.store.blocking.clone());
+        let identity = Identity::new(config.node_id, info, store.directory.clone(), environment.store.blocking.clone());
         let (end, endings) = mpsc::unbounded_channel();
         let (notify, notices) = mpsc::channel(NOTICES_MAX);
         let process = Arc::new(Process::new(config, environment, identity, tls.as_deref(), notify, end));
@@ -148,9 +148,9 @@ impl Node {
             () = stop.cancelled() => Ok(()),
         };
         if let Err(cause) = &ended {
-            tracing::error!(%cause, "this node can't go on");
+            tracing::error!(%cause, "fatal error: this node stops");
         }
-        // A node that was removed can be trusted with what it has begun: the answer to the removal itself, if it led.
+        // A node that was removed can be trusted with what it has begun: the response to the removal itself, if it led.
         if matches!(ended, Ok(()) | Err(NodeError::Removed { .. })) {
             self.drain().await;
         }
@@ -197,7 +197,7 @@ impl Node {
             sleep(PEERS_NOTICE).await;
         };
         if timeout_at(deadline, answered).await.is_err() {
-            tracing::warn!("some calls were cut off");
+            tracing::warn!("some calls were aborted");
         }
     }
 
@@ -250,7 +250,7 @@ fn store_config(config: &NodeConfig, environment: &Environment) -> StoreConfig {
 }
 
 fn node_info(config: &NodeConfig, listeners: &Listeners, store: &Store) -> NodeInfo {
-    let identity = store.folder.identity();
+    let identity = store.directory.identity();
     NodeInfo {
         peer_address: config.advertise.peer.clone().unwrap_or_else(|| listeners.peer.address.clone()),
         client_address: config.advertise.client.clone().unwrap_or_else(|| listeners.client.address.clone()),

@@ -1,4 +1,4 @@
-//! What exists once per process, for all Raft groups and ports: configuration, identity, peers, admission, metrics.
+//! The per-process state, shared by all Raft groups and ports: configuration, identity, peers, admission, metrics.
 //!
 //! Not here: what belongs to one group (`group.rs`), starting and stopping (`node.rs`).
 

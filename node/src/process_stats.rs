@@ -62,9 +62,9 @@ fn boot_seconds() -> f64 {
     boot.and_then(|seconds| seconds.trim().parse().ok()).unwrap_or(0.0)
 }
 
-/// Since Linux 6.2 it is the folder's size, which spares listing thousands of connections at each scrape.
+/// Since Linux 6.2 it is the directory's size, which spares listing thousands of connections at each scrape.
 fn open_fds() -> u64 {
-    match fs::metadata("/proc/self/fd").map_or(0, |folder| folder.len()) {
+    match fs::metadata("/proc/self/fd").map_or(0, |directory| directory.len()) {
         0 => fs::read_dir("/proc/self/fd").map_or(0, |entries| entries.count() as u64),
         count => count,
     }
@@ -109,13 +109,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn this_process_is_seen_as_it_is() {
-        let folder = std::env::temp_dir();
+    fn the_stats_of_this_process_are_plausible() {
+        let directory = std::env::temp_dir();
         let mut burnt = 0u64;
-        while ProcessStats::read(&folder).cpu_seconds == 0.0 {
+        while ProcessStats::read(&directory).cpu_seconds == 0.0 {
             burnt = (0..1_000_000).fold(burnt, |sum, number| sum ^ (sum << 1) ^ number);
         }
-        let machine = ProcessStats::read(&folder);
+        let machine = ProcessStats::read(&directory);
         let now = fs::metadata("/proc/self").and_then(|told| told.modified()).expect("Linux");
         let now = now.duration_since(std::time::UNIX_EPOCH).expect("after 1970").as_secs_f64();
         assert!((now - 86_400.0..now + 2.0).contains(&machine.start_seconds), "{} at {now}", machine.start_seconds);
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn as_many_files_are_allowed_as_the_system_permits() {
+    fn the_open_file_limit_is_raised_to_the_hard_limit() {
         let raised = raise_max_fds();
         let limits = fs::read_to_string("/proc/self/limits").expect("Linux");
         let of_files = limits.lines().find(|line| line.starts_with("Max open files")).expect("it is listed");
@@ -135,8 +135,8 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_that_is_not_there_leaves_the_rest_standing() {
-        let machine = ProcessStats::read(Path::new("/no/such/folder"));
+    fn a_missing_disk_does_not_affect_other_stats() {
+        let machine = ProcessStats::read(Path::new("/no/such/directory"));
         assert_eq!((machine.disk_free_bytes, machine.disk_size_bytes), (0, 0));
         assert!(machine.resident_bytes > 0);
     }

@@ -1,6 +1,6 @@
 //! The client operations, whatever the protocol: authorize, admit, then write through the log or read the state.
 //!
-//! A protocol authenticates the caller, decodes the request and encodes the answer (`api` does so for gRPC). What is
+//! A protocol authenticates the caller, decodes the request and encodes the response (`api` does so for gRPC). What is
 //! admitted is a priority and a size, so a protocol that knows them can ask for the permit before it decodes a body.
 //!
 //! Invariants
@@ -69,7 +69,7 @@ pub struct LedgerService {
     long_polls: Arc<IdentityLimit>,
 }
 
-/// The answer to a request that was applied. Refused events are in the reply, too.
+/// The response to a request that was applied. Refused events are in the reply, too.
 #[derive(Debug, Clone)]
 pub struct Created {
     pub log_index: u64,
@@ -402,5 +402,5 @@ fn status_name(operation: Operation, code: u32) -> &'static str {
 }
 
 fn slow() -> CallError {
-    CallError::unavailable(reason::NOT_READY, "the read took longer than its deadline")
+    CallError::unavailable(reason::NOT_READY, "the read exceeded its deadline")
 }

@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_watchdog_is_notified_twice_an_interval_while_the_core_answers() {
+    async fn the_watchdog_is_notified_twice_an_interval_while_the_core_responds() {
         let (hears, manager) = manager("alive", Duration::from_secs(10));
         let told = manager.keep_watchdog(|| async {}.boxed());
         assert!(timeout(Duration::from_secs(21), told).await.is_err(), "it never ends");

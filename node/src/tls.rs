@@ -121,7 +121,7 @@ fn report_faults(shown_to: &'static str, credentials: &TlsCredentials, now: Dura
         tracing::error!(
             shown_to,
             %fault,
-            "other ends with the same authorities refuse this certificate: replace its files; no restart is needed"
+            "peers and clients with the same authorities refuse this certificate: replace its files; no restart is needed"
         );
     }
 }

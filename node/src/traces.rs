@@ -112,7 +112,7 @@ fn start(tracer: &SdkTracer, builder: SpanBuilder, parent: Option<SpanContext>) 
     span.is_recording().then_some(span)
 }
 
-/// The span of a call, from its arrival to its answer.
+/// The span of a call, from its arrival to its response.
 pub struct CallSpan {
     traces: Traces,
     span: Span,
@@ -203,7 +203,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_read_and_what_makes_no_sense_is_nothing() {
+    fn a_trace_context_round_trips_and_a_malformed_one_is_ignored() {
         let header = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
         assert_eq!(traceparent(&read(header).unwrap()), header);
         let zeros = format!("00-{}-b7ad6b7169203331-01", "0".repeat(32));
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn off_nothing_is_made_of_a_callers_trace() {
+    fn a_callers_trace_is_ignored_if_tracing_is_off() {
         let traces = Traces::default();
         let mut headers = HeaderMap::new();
         headers.insert(TRACEPARENT, "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01".parse().unwrap());

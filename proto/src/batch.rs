@@ -329,7 +329,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_body_gives_back_its_requests(requests in vec((operation(), 1usize..40), 1..20), time in 0..=TIME_MAX) {
+        fn the_requests_of_a_body_round_trip(requests in vec((operation(), 1usize..40), 1..20), time in 0..=TIME_MAX) {
             let body = body(&requests, time);
             let batch = Batch::parse(body).expect("it was built so");
             prop_assert_eq!((batch.kind(), batch.time()), (Kind::Batch, time));
@@ -355,7 +355,7 @@ mod tests {
         }
 
         #[test]
-        fn replies_give_back_each_result(
+        fn the_results_of_replies_round_trip(
             requests in vec((EVENTS_MAX as u64..TIME_MAX, vec(prop_oneof![3 => Just(None), 1 => any::<(u32, u64)>().prop_map(Some)], 1..60)), 0..10)
         ) {
             let results: Vec<(u64, Vec<EventResult>)> = requests.into_iter().map(|(timestamp, drawn)| {

@@ -72,7 +72,7 @@ pub struct NodeInfo {
     /// host:port of its client port.
     pub client_address: String,
     pub data_center: String,
-    /// Random, drawn when its data folder was created: a wiped node is another one.
+    /// Random, drawn when its data directory was created: a wiped node is another one.
     pub incarnation: [u8; 16],
 }
 

@@ -50,7 +50,7 @@ pub const CLIENT_REPLY_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// The largest message between nodes: several full entries in one append.
 pub const PEER_MESSAGE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// The time that a node has for a call whose caller waits for `left`: less a margin, so that the answer still reaches the caller.
+/// The time that a node has for a call whose caller waits for `left`: less a margin, so that the response still reaches the caller.
 /// Otherwise the call ends at the caller first, which then never learns whether anything was done.
 pub fn less_answer_margin(left: Duration) -> Duration {
     left - Duration::from_millis(20).min(left / 10)

@@ -76,7 +76,7 @@ pub const OUTCOME_UNKNOWN: &str = "OUTCOME_UNKNOWN";
 pub const WRONG_CLUSTER: &str = "WRONG_CLUSTER";
 /// The message is addressed to another node.
 pub const WRONG_NODE: &str = "WRONG_NODE";
-/// The sender's data folder isn't the one that joined the cluster: the node was wiped or replaced.
+/// The sender's data directory isn't the one that joined the cluster: the node was wiped or replaced.
 pub const WRONG_INCARNATION: &str = "WRONG_INCARNATION";
 /// The sender isn't a member of the cluster.
 pub const NOT_A_MEMBER: &str = "NOT_A_MEMBER";
@@ -111,7 +111,7 @@ pub const GONE_BY: &str = "GONE_BY";
 /// The log has another entry at the caller's index.
 pub const HISTORY_DIFFERS: &str = "HISTORY_DIFFERS";
 
-/// The cluster's version doesn't support this yet, or a node's program doesn't support the cluster's version.
+/// The cluster's version doesn't support this yet, or a node's binary doesn't support the cluster's version.
 pub const WRONG_VERSION: &str = "WRONG_VERSION";
 
 /// An administrative action was refused; the message says why.

@@ -1,12 +1,12 @@
 //! Measures the cost of applying plain transfers through the state machine, without Raft.
 //!
 //! ```text
-//! cargo run --release -p jangbu-raft-store --example apply -- [transfers] [accounts] [time|random] [folder]
+//! cargo run --release -p jangbu-raft-store --example apply -- [transfers] [accounts] [time|random] [directory]
 //! ```
 //!
 //! Reports microseconds of CPU per transfer, background included, less what it takes to make the requests; bytes written per transfer;
-//! memory; the pauses; what a snapshot, a restart and an account's history take. Without a folder, a temporary one is made under the current
-//! one, so that it lies on a real disk. A folder that is named is kept; with 0 transfers it is only opened and read.
+//! memory; the pauses; what a snapshot, a restart and an account's history take. Without a directory, a temporary one is made under the current
+//! one, so that it lies on a real disk. A directory that is named is kept; with 0 transfers it is only opened and read.
 
 #![allow(clippy::disallowed_methods, reason = "a measurement reads the real clock")]
 
@@ -26,7 +26,7 @@ use openraft::{
 
 const EVENTS: u64 = 8_189;
 
-/// Histories are read by so many callers at once, as in `jangbu-bench`, …
+/// Histories are read by so many callers at once, as in `jangbu-lab compare`, …
 const CALLERS: u64 = 16;
 /// … each of which makes so many queries.
 const QUERIES: u64 = 1_000;

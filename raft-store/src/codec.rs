@@ -38,7 +38,7 @@ pub fn unseal<'a>(family: Family, key: &[u8], value: &'a [u8]) -> Result<&'a [u8
         return Err(corrupt(
             family,
             key,
-            &format!("has the unknown format {}; this program knows {FORMAT}", covered[border]),
+            &format!("has the unknown format {}; this binary supports {FORMAT}", covered[border]),
         ));
     }
     Ok(&covered[..border])

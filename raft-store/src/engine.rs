@@ -77,7 +77,7 @@ pub trait Engine: Send + Sync + 'static {
     /// outside; repeating the call is cheap.
     fn delete_unreferenced(&self, family: Family, from: &[u8], to: &[u8]) -> Result<(), StoreError>;
 
-    /// Creates a consistent, synced copy in the new folder `dir`. Cheap: files that never change are linked.
+    /// Creates a consistent, synced copy in the new directory `dir`. Cheap: files that never change are linked.
     fn checkpoint(&self, dir: &Path) -> Result<(), StoreError>;
 
     /// Reads every table and verifies the engine's own checksums.
@@ -115,7 +115,7 @@ pub trait EngineFactory: Send + Sync + 'static {
     /// Opens a checkpoint without changing anything in it.
     fn open_read_only(&self, dir: &Path) -> Result<Arc<dyn Engine>, StoreError>;
 
-    /// Forgets the engine in `dir`, which is no longer open. The caller removes the folder's files.
+    /// Forgets the engine in `dir`, which is no longer open. The caller removes the directory's files.
     fn forget(&self, dir: &Path);
 }
 

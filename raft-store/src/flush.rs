@@ -170,7 +170,7 @@ impl FlushInput {
             version: state.control.version(),
         };
         let audit = state.control.freeze();
-        // Not before there is something in it: programs of version 1 know nothing of it.
+        // Not before there is something in it: binaries of version 1 know nothing of it.
         let control = (state.control.records_count() > 0).then(|| state.control.encode());
         FlushInput { frozen, accounts, header, control, audit }
     }

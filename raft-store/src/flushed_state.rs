@@ -238,7 +238,7 @@ impl FlushedState {
         Ok(number)
     }
 
-    /// Returns those ids that the filters in memory can't rule out. Run by run, so that the processor fetches many filters' lines at once.
+    /// Returns those ids that the filters in memory can't rule out. Run by run, so that the CPU fetches many filters' lines at once.
     pub fn suspects(&self, ids: &[(TransferId, IdHash)]) -> Vec<TransferId> {
         let mut suspected = vec![false; ids.len()];
         for run in self.catalogue.of(RunKind::Ids) {
@@ -310,7 +310,7 @@ impl FlushedState {
             if let Some(value) = values.first() {
                 let state = u8::try_from(*value).ok().and_then(PendingState::from_code);
                 return state.ok_or_else(|| {
-                    StoreError::DamagedState(format!("event {} is resolved to {value}, which means nothing", pending.0))
+                    StoreError::DamagedState(format!("event {} is resolved to {value}, which is invalid", pending.0))
                 });
             }
         }

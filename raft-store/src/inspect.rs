@@ -1,7 +1,7 @@
-//! Inspects the folder of a stopped node, without changing it: log, vote, snapshots and state.
+//! Inspects the directory of a stopped node, without changing it: log, vote, snapshots and state.
 //!
 //! Invariants
-//! * The folder is locked meanwhile: it is never one that a node has open, and no node can start with it.
+//! * The directory is locked meanwhile: it is never one that a node has open, and no node can start with it.
 //! * Nothing of the node's is changed: damage is reported and left as it is. (RocksDB writes its own messages into `LOG` beside the state.)
 //! * What is returned is bounded by the caller.
 //!
@@ -13,9 +13,9 @@ use jangbu_proto::batch::{Batch, Kind};
 use openraft::EntryPayload;
 
 use crate::{
-    CACHE_BYTES, DataFolder, Identity, StoreError,
+    CACHE_BYTES, DataDirectory, Identity, StoreError,
     engine::{Usage, rocks::RocksEngines},
-    group_folder::GroupFolder,
+    group_directory::GroupDirectory,
     log::inspect_part,
     manifest::{self, Manifest},
     state_header::StateHeader,
@@ -26,11 +26,11 @@ use crate::{
 /// A node has one group so far.
 const GROUP: u32 = 0;
 
-/// A stopped node's folder, locked.
+/// A stopped node's directory, locked.
 pub struct Inspector {
     vfs: Arc<dyn Vfs>,
-    folder: DataFolder,
-    group: GroupFolder,
+    directory: DataDirectory,
+    group: GroupDirectory,
 }
 
 /// The log's contents, with some of its entries.
@@ -61,7 +61,7 @@ pub enum PayloadView {
     Pulse { time: u64 },
     /// An administrative action.
     Admin { time: u64, bytes: usize },
-    /// A command that this program can't read, and why.
+    /// A command that this binary can't read, and why.
     Unreadable { bytes: usize, reason: String },
     /// Voters (two sets while they change) and all nodes with their peer addresses.
     Membership { configs: Vec<Vec<u64>>, nodes: Vec<(u64, String)> },
@@ -82,17 +82,17 @@ pub struct StateView {
 }
 
 impl Inspector {
-    /// Locks the folder. Fails while a node has it open, or if it is not a node's. Blocks on a disk, like every method here.
+    /// Locks the directory. Fails while a node has it open, or if it is not a node's. Blocks on a disk, like every method here.
     pub fn open(data_dir: &Path) -> Result<Self, StoreError> {
         let vfs: Arc<dyn Vfs> = Arc::new(StdVfs);
-        let folder = DataFolder::open_existing(vfs.clone(), data_dir)?;
+        let directory = DataDirectory::open_existing(vfs.clone(), data_dir)?;
         let engines = Arc::new(RocksEngines::new(CACHE_BYTES));
-        let group = GroupFolder::new(vfs.clone(), engines, data_dir.join(format!("group-{GROUP}")));
-        Ok(Self { vfs, folder, group })
+        let group = GroupDirectory::new(vfs.clone(), engines, data_dir.join(format!("group-{GROUP}")));
+        Ok(Self { vfs, directory, group })
     }
 
     pub fn identity(&self) -> Identity {
-        self.folder.identity()
+        self.directory.identity()
     }
 
     /// Reads and verifies the whole log; returns the entries of `wanted`, at most `entries_max`.

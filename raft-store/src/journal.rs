@@ -272,7 +272,7 @@ mod tests {
         }
 
         #[test]
-        fn no_bytes_make_it_panic(payload in proptest::collection::vec(any::<u8>(), 0..600), count in 1..=EVENTS_PER_PAGE) {
+        fn no_bytes_make_the_decoder_panic(payload in proptest::collection::vec(any::<u8>(), 0..600), count in 1..=EVENTS_PER_PAGE) {
             if let Some(page) = JournalPage::decode(payload, count) {
                 let _ = page.events();
             }

@@ -9,7 +9,7 @@
 //!
 //! Invariants
 //! * The log must never be lost. The state is the result of applying it, as of the last flush; a restart applies the rest again.
-//! * Everything of a group lies in its folder, and every path, record and snapshot names the group.
+//! * Everything of a group lies in its directory, and every path, record and snapshot names the group.
 //! * No state is durable before the log that it follows from is, on the same disk: after a crash the log reaches at least as far as the state.
 //! * What this replica can't trust stops it ([`Fatal`]).
 //!
@@ -21,7 +21,7 @@ pub mod engine;
 pub mod export_reader;
 pub mod flush;
 pub mod flushed_state;
-pub mod group_folder;
+pub mod group_directory;
 pub mod inspect;
 pub mod journal;
 mod loading;
@@ -50,7 +50,7 @@ use tokio::sync::watch;
 
 use blocking::{Blocking, Lane, Lanes, run_blocking};
 use engine::{EngineFactory, rocks::RocksEngines};
-use group_folder::GroupFolder;
+use group_directory::GroupDirectory;
 use snapshot::Snapshots;
 use state::ReplicaState;
 use vfs::{StdVfs, Vfs};
@@ -58,7 +58,7 @@ use vfs::{StdVfs, Vfs};
 pub use engine::Scrubbed;
 pub use jangbu_control as control;
 pub use jangbu_raft_log::{
-    AppliedEntry, ChecksumKey, Command, DataFolder, Entry, Fatal, Identity, LeaderId, LogConfig, LogId, LogSetup,
+    AppliedEntry, ChecksumKey, Command, DataDirectory, Entry, Fatal, Identity, LeaderId, LogConfig, LogId, LogSetup,
     LogStats, LogStore, StoreError, SyncHistogram, TypeConfig, Vote, blocking, log, log_id, manifest, panics,
     responder, runtime, type_config, vfs,
 };
@@ -80,7 +80,7 @@ const CACHE_BYTES: usize = 64 << 20;
 pub struct StoreConfig {
     pub node_id: u64,
     pub data_dir: PathBuf,
-    /// The folder's incarnation, if it is initialized now.
+    /// The directory's incarnation, if it is initialized now.
     pub new_incarnation: [u8; 16],
     /// The keys of a log and a state that have none yet.
     pub new_keys: Keys,
@@ -133,7 +133,7 @@ impl StoreEnv {
 
 /// One group's open log and state.
 pub struct Store {
-    pub folder: DataFolder,
+    pub directory: DataDirectory,
     pub log: LogStore,
     pub log_stats: LogStats,
     pub state: StateMachine,
@@ -161,15 +161,15 @@ impl Store {
     }
 }
 
-/// Opens a group's log and state, or creates them in an empty folder. Blocks on the disk for as long as it takes to read the tail of the
+/// Opens a group's log and state, or creates them in an empty directory. Blocks on the disk for as long as it takes to read the tail of the
 /// log, which doesn't grow with history, and the accounts, unless they are loaded in the background.
 pub async fn open(config: StoreConfig, env: StoreEnv) -> Result<Store, StoreError> {
     let fatal = Fatal::default();
     let (vfs, data_dir) = (env.log_vfs.clone(), config.data_dir.clone());
     let opening =
-        run_blocking(&*env.blocking, Lane::Snapshot, move || DataFolder::open(vfs, &data_dir, config.node_id));
-    let folder = opening.await?;
-    let founded = folder.is_initialized();
+        run_blocking(&*env.blocking, Lane::Snapshot, move || DataDirectory::open(vfs, &data_dir, config.node_id));
+    let directory = opening.await?;
+    let founded = directory.is_initialized();
 
     let group_dir = config.data_dir.join(format!("group-{}", config.group));
     let log_setup = LogSetup {
@@ -181,38 +181,38 @@ pub async fn open(config: StoreConfig, env: StoreEnv) -> Result<Store, StoreErro
     };
     let log = LogStore::open(log_setup, env.log_vfs, env.blocking.clone(), fatal.clone());
 
-    let group_folder = GroupFolder::new(env.state_vfs, env.engines, group_dir);
+    let group_directory = GroupDirectory::new(env.state_vfs, env.engines, group_dir);
     let StateConfig { filter_bytes, background_load_accounts_min, .. } = config.state;
     let new_key = Some(config.new_keys.state);
     let open_state = move || {
-        let number = group_folder.prepare(founded)?;
-        let (flusher, flushed) = snapshot::install::open_flushed(&group_folder, number, filter_bytes, new_key)?;
+        let number = group_directory.prepare(founded)?;
+        let (flusher, flushed) = snapshot::install::open_flushed(&group_directory, number, filter_bytes, new_key)?;
         let is_large = founded && background_load_accounts_min.is_some_and(|min| flushed.header.accounts_count >= min);
         let books = if is_large {
-            Books::stand_in(flushed.hash_key, flushed.header.head.clone())
+            Books::placeholder(flushed.hash_key, flushed.header.head.clone())
         } else {
             flushed.restore_books()?
         };
         let state = ReplicaState::new(books, flushed.control()?, flushed);
-        Ok::<_, StoreError>((group_folder, number, state, flusher, is_large))
+        Ok::<_, StoreError>((group_directory, number, state, flusher, is_large))
     };
     let state = async {
-        let (group_folder, number, state, flusher, is_large) =
+        let (group_directory, number, state, flusher, is_large) =
             run_blocking(&*env.blocking, Lane::Snapshot, open_state).await?;
         let flushed = state.flushed.clone();
         let books = is_large.then(|| run_blocking(&*env.blocking, Lane::Load, move || flushed.restore_books()).boxed());
-        Ok::<_, StoreError>((group_folder, number, state, flusher, books))
+        Ok::<_, StoreError>((group_directory, number, state, flusher, books))
     };
     // Both at once; but a state is created only beside a log.
     let (log, state) = if founded { join(log, state).await } else { (Ok(log.await?), state.await) };
-    let (log, (group_folder, number, state, flusher, loading_books)) = (log?, state?);
+    let (log, (group_directory, number, state, flusher, loading_books)) = (log?, state?);
 
-    let (data_folder, blocking, applied_index) = (folder.clone(), env.blocking.clone(), state.point().log_index);
+    let (data_directory, blocking, applied_index) = (directory.clone(), env.blocking.clone(), state.point().log_index);
     let opening = run_blocking(&*env.blocking, Lane::Snapshot, move || {
         let snapshots =
-            Snapshots::open(group_folder, data_folder.clone(), config.group, number, applied_index, blocking)?;
+            Snapshots::open(group_directory, data_directory.clone(), config.group, number, applied_index, blocking)?;
         if !founded {
-            data_folder.initialize(config.new_incarnation)?;
+            data_directory.initialize(config.new_incarnation)?;
         }
         Ok::<_, StoreError>(snapshots)
     });
@@ -237,5 +237,5 @@ pub async fn open(config: StoreConfig, env: StoreEnv) -> Result<Store, StoreErro
     }
     let reader = StateReader::new(state.shared.clone(), is_loading, env.blocking, snapshots.clone(), fatal.clone());
     let incoming = SnapshotReceiver::new(snapshots, state.shared.clone(), log.stats(), version_max, fatal.clone());
-    Ok(Store { folder, log_stats: log.stats(), log, state, reader, incoming, fatal })
+    Ok(Store { directory, log_stats: log.stats(), log, state, reader, incoming, fatal })
 }

@@ -1,17 +1,17 @@
 //! Loads a large state in the background, so that its replica votes and takes entries from the start.
 //!
 //! ```text
-//! stand-in   no accounts; follows the committed entries for members and tokens alone ───────┬─► replaced
-//! loader     reads the accounts (Load lane) ─► applies the log until it has caught up ──────┘
+//! placeholder  no accounts; follows the committed entries for members and tokens alone ───────┬─► replaced
+//! loader       reads the accounts (Load lane) ─► applies the log until it has caught up ──────┘
 //! ```
 //!
-//! openraft takes the entries that the stand-in has followed as applied. For anything else that it asks, it waits for the loader.
+//! openraft takes the entries that the placeholder has followed as applied. For anything else that it asks, it waits for the loader.
 //!
 //! Invariants
-//! * A stand-in applies no request, is never flushed, and answers no query: each would take its empty books for the real ones.
+//! * A placeholder applies no request, is never flushed, and answers no query: each would take its empty books for the real ones.
 //! * Its log index and digest are those of the last flush, so other replicas can be compared with it.
 //! * It knows of tokens and members as soon as any replica would.
-//! * The loader applies exactly the entries that the stand-in has followed.
+//! * The loader applies exactly the entries that the placeholder has followed.
 //! * A failure of the loader stops the replica, whether or not anything waits for it.
 //!
 //! Not here: reading the accounts (`flushed_state/books.rs`), what a node does meanwhile (`node/src/group/loading.rs`).
@@ -45,7 +45,7 @@ const BACKLOG_ENTRIES_MAX: u64 = 16;
 /// The accounts, which are being read.
 pub(crate) type LoadingBooks = BoxFuture<'static, Result<Books, StoreError>>;
 
-/// What a stand-in waits for.
+/// What a placeholder waits for.
 pub(crate) struct Loading {
     backlog: Arc<Mutex<Backlog>>,
     loader: JoinHandle<Result<StateMachine, Arc<StoreError>>>,
@@ -54,19 +54,19 @@ pub(crate) struct Loading {
 /// The entries that are left to the loader.
 struct Backlog {
     last: Option<LogId>,
-    /// Once set, `last` stays, and the stand-in may be replaced at any moment.
+    /// Once set, `last` stays, and the placeholder may be replaced at any moment.
     is_closed: bool,
 }
 
 impl Loading {
-    /// The last entry that the stand-in has followed.
+    /// The last entry that the placeholder has followed.
     pub(crate) fn last(&self) -> Option<LogId> {
         lock(&self.backlog).last
     }
 }
 
 impl StateMachine {
-    /// Makes this machine, whose books have no accounts, a stand-in, and starts the loader. Reads the log since the last flush.
+    /// Makes this machine, whose books have no accounts, a placeholder, and starts the loader. Reads the log since the last flush.
     pub(crate) async fn start_loading(
         &mut self,
         books: LoadingBooks,
@@ -78,13 +78,14 @@ impl StateMachine {
         };
         let last = self.follow_log(flushed.header.applied).await?;
         let backlog = Arc::new(Mutex::new(Backlog { last, is_closed: false }));
-        let (twin, stand_in, fatal, left) = (self.twin(), self.shared.clone(), self.fatal.clone(), backlog.clone());
+        let (new_machine, placeholder, fatal, left) =
+            (self.factory(), self.shared.clone(), self.fatal.clone(), backlog.clone());
         let load = async move {
-            let mut machine = twin(ReplicaState::new(books.await?, control, flushed));
+            let mut machine = new_machine(ReplicaState::new(books.await?, control, flushed));
             machine.catch_up(&left).await?;
             // From here on readers see it.
-            mem::swap(&mut *stand_in.write(), &mut *machine.shared.write());
-            (machine.flushes.shared, machine.shared) = (stand_in.clone(), stand_in);
+            mem::swap(&mut *placeholder.write(), &mut *machine.shared.write());
+            (machine.flushes.shared, machine.shared) = (placeholder.clone(), placeholder);
             is_loading.send_replace(false);
             Ok(machine)
         };
@@ -151,8 +152,8 @@ impl StateMachine {
         Ok(())
     }
 
-    /// Makes a machine with the same files as this one, for another state.
-    fn twin(&self) -> impl FnOnce(ReplicaState) -> StateMachine + use<> {
+    /// Returns a constructor of a machine with the same files as this one, for another state.
+    fn factory(&self) -> impl FnOnce(ReplicaState) -> StateMachine + use<> {
         let (flusher, snapshots, log) = (self.flushes.flusher.clone(), self.snapshots.clone(), self.log.clone());
         let (config, blocking, fatal) = (self.config.clone(), self.blocking.clone(), self.fatal.clone());
         move |state| StateMachine::new(state, flusher, snapshots, log, config, blocking, fatal)

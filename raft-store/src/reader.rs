@@ -1,4 +1,4 @@
-//! Answers queries from the applied state. Every answer holds at one log index, and returns it.
+//! Serves queries from the applied state. Every response holds at one log index, and returns it.
 //!
 //! ```text
 //! read lock { what is in memory, the applied point, the flushed state } -> (Read lane: the disk) -> one answer
@@ -8,14 +8,14 @@
 //! by a scan.
 //!
 //! Invariants
-//! * Events never change once written, so an answer put together from memory and disk is that of the moment the lock was held.
+//! * Events never change once written, so a response put together from memory and disk is that of the moment the lock was held.
 //! * A search of all accounts, or of one account's events in memory, releases the lock and yields after each chunk. So it ends when its
 //!   caller drops it, at a deadline for example.
 //! * Work that waits for the disk is dropped with its caller.
 //! * A query examines at most [`EXAMINED_MAX`] events; a result that ends there says how far it got (`scanned_to`), which lies within
 //!   the range that was asked for: a caller that continues from there makes progress.
 //!
-//! Not here: whether this replica is fresh enough to answer (`node`'s reader), and the encoding of answers (`proto`).
+//! Not here: whether this replica is fresh enough to answer (`node`'s reader), and the encoding of responses (`proto`).
 
 mod scan;
 mod transfers;
@@ -48,7 +48,7 @@ use crate::{
 /// Accounts that a query examines each time it takes the lock: some hundreds of microseconds.
 const ACCOUNTS_CHUNK: usize = 16_384;
 
-/// An answer, and the point in the log at which it holds.
+/// A response, and the point in the log at which it holds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Read<T> {
     pub at: AppliedPoint,
@@ -111,7 +111,7 @@ impl StateReader {
     }
 
     fn loaded_state(&self) -> RwLockReadGuard<'_, ReplicaState> {
-        assert!(!self.is_loading(), "a stand-in answers no query");
+        assert!(!self.is_loading(), "a placeholder serves no query");
         self.shared.read()
     }
 
@@ -129,7 +129,7 @@ impl StateReader {
 
     pub fn accounts_count(&self) -> u64 {
         let state = self.shared.read();
-        // A stand-in has only the header.
+        // A placeholder has only the header.
         (state.books.accounts_count() as u64).max(state.flushed.header.accounts_count.into())
     }
 
@@ -163,7 +163,7 @@ impl StateReader {
         self.shared.read().control.check(command)
     }
 
-    /// Reads the quotas and what is used of them, at one log index. A stand-in has the quotas, and no usage.
+    /// Reads the quotas and what is used of them, at one log index. A placeholder has the quotas, and no usage.
     pub fn read_quotas<T>(&self, read: impl FnOnce(&Quotas, &jangbu_ledger::Usage) -> T) -> T {
         let state = self.shared.read();
         read(state.control.quotas(), state.books.usage())

@@ -6,7 +6,7 @@
 //!
 //! Invariants
 //! * Nothing is removed from the log: a membership of this node alone, and an audit record, are appended.
-//! * A folder that is in use, that was fenced, or whose node had no vote is refused.
+//! * A directory that is in use, that was fenced, or whose node had no vote is refused.
 //!
 //! Not here: whether there is a better survivor, and whether the other nodes are really lost (`ops/cli/src/recover.rs`).
 
@@ -36,7 +36,7 @@ use crate::{
     state_header::StateHeader,
 };
 
-/// Makes the folder's node the only member of its cluster; returns the last entry that it keeps. Durable when it returns. Blocks on the disk.
+/// Makes the directory's node the only member of its cluster; returns the last entry that it keeps. Durable when it returns. Blocks on the disk.
 pub async fn make_only_member(data_dir: &Path, note: &AuditNote) -> Result<LogId, RestoreError> {
     // Locked to the end: no node can start meanwhile.
     let inspector = Inspector::open(data_dir)?;

@@ -1,4 +1,4 @@
-//! The latest transfers that the rules refused, with their reasons, for people who look into a failed payment.
+//! The latest transfers that the rules refused, with their reasons, for diagnosing a failed payment.
 //!
 //! They are no part of the replicated state: each replica notes what it applies, in memory, and begins anew with a restart or
 //! an installed snapshot.
@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_are_forgotten() {
+    fn the_oldest_refusals_are_evicted() {
         let refusals = &mut Refusals::default();
         for id in 0..2 * REFUSALS_MAX + 5 {
             note(refusals, id, Status::ExceedsCredits);

@@ -1,4 +1,4 @@
-//! Restores a backup into an empty folder: its node becomes the only member of a new cluster, to which others can be added.
+//! Restores a backup into an empty directory: its node becomes the only member of a new cluster, to which others can be added.
 //!
 //! ```text
 //! snapshot's files -> incoming/ (verified) -> installed -> entries applied, up to the wanted one -> snapshot there
@@ -9,7 +9,7 @@
 //! This is the code by which a replica receives a snapshot and applies its log; an interrupted restore resumes.
 //!
 //! Invariants
-//! * The log is written last. A folder with an empty log belongs to no cluster, and a node that is started with it waits to be added to one.
+//! * The log is written last. A directory with an empty log belongs to no cluster, and a node that is started with it waits to be added to one.
 //! * Entries are applied in order and without a gap, each with a log id that may follow the one before.
 //! * A new cluster has an id of its own: the nodes of the old and the new one refuse each other.
 //!
@@ -76,12 +76,12 @@ pub struct AuditNote {
     pub time: u64,
 }
 
-/// How far an earlier restore into the folder got.
+/// How far an earlier restore into the directory got.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RestoreProgress {
     /// The node is not a member of a cluster yet.
     Incomplete,
-    /// The node is its cluster's only member and was never started: only the folder's final rename is missing.
+    /// The node is its cluster's only member and was never started: only the directory's final rename is missing.
     Complete,
     /// The node was started.
     Started,
@@ -96,7 +96,7 @@ pub struct Restoring {
 }
 
 impl Restoring {
-    /// Begins or resumes a restore. `snapshot`: the manifest of the backup's snapshot. `drawn`: the cluster id and the incarnation, if the folder
+    /// Begins or resumes a restore. `snapshot`: the manifest of the backup's snapshot. `drawn`: the cluster id and the incarnation, if the directory
     /// has none yet. Blocks on the disk, like every method here.
     pub async fn open(
         dir: &Path,
@@ -115,11 +115,11 @@ impl Restoring {
             state: StateConfig::default(),
         };
         let store = crate::open(config, StoreEnv::production()).await?;
-        if store.folder.identity().cluster_id.is_none() {
-            store.folder.join(cluster_id)?;
+        if store.directory.identity().cluster_id.is_none() {
+            store.directory.join(cluster_id)?;
         }
         let mut manifest = Manifest::parse(snapshot)?;
-        manifest.cluster_id = store.folder.identity().cluster_id.map(|id| hex(&id)).unwrap_or_default();
+        manifest.cluster_id = store.directory.identity().cluster_id.map(|id| hex(&id)).unwrap_or_default();
         let incoming = match store.incoming.begin(manifest.encode()).await? {
             Offered::Wanted(incoming) => Some(incoming),
             Offered::Here => None,
@@ -130,7 +130,7 @@ impl Restoring {
     }
 
     pub fn identity(&self) -> Identity {
-        self.store.folder.identity()
+        self.store.directory.identity()
     }
 
     /// The snapshot's missing files, each with the offset from which on it is missing.
@@ -176,7 +176,7 @@ impl Restoring {
         self.store.reader.export_reader()
     }
 
-    /// How far an earlier restore into this folder got.
+    /// How far an earlier restore into this directory got.
     pub async fn progress(&mut self) -> Result<RestoreProgress, RestoreError> {
         let mut log = self.store.log.clone();
         let state = log.get_log_state().await?;

@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn a_filter_answers_from_memory_and_from_disk_alike() {
+    fn a_filter_gives_the_same_results_from_memory_and_from_disk() {
         let engine = engine();
         let mut pairs: Vec<Pair> = (0..100_000u128).map(|n| pair(id_key(TransferId(n)), n as u64)).collect();
         pairs.sort_unstable();

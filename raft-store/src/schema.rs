@@ -169,7 +169,7 @@ mod tests {
 
     /// The layout is a promise to data that exists: a change here needs a new [`FORMAT`].
     #[test]
-    fn keys_lie_where_the_table_says() {
+    fn keys_match_the_documented_layout() {
         assert_eq!(hex(&accounts_page(0x0102_0304)), "01020304");
         assert_eq!(hex(&journal_page(7)), "0000000000000007");
         assert_eq!(hex(&run_key(2, RunPart::Page, 3, 4)), "00000000000000020000000000000000030000000000000004");
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_sort_as_what_they_stand_for() {
+    fn key_encoding_preserves_order() {
         assert!(journal_page(255) < journal_page(256));
         assert!(run_key(1, RunPart::Filter, u64::MAX, 0) < run_key(2, RunPart::Page, 0, 0));
         assert!(run_key(1, RunPart::Page, 1, u64::MAX) < run_key(1, RunPart::Page, 2, 0));

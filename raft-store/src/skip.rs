@@ -10,7 +10,7 @@
 //! ```
 //!
 //! Invariants
-//! * Only an entry that this program can't apply is marked, and only behind a flushed state that lacks it.
+//! * Only an entry that this binary can't apply is marked, and only behind a flushed state that lacks it.
 //! * Only requests of clients are skipped: members, cluster version and tokens follow from the other entries.
 //! * An interruption leaves the entry marked, or as it was.
 //!
@@ -38,25 +38,25 @@ use openraft::{EntryPayload, RaftLogReader as _, entry::RaftEntry as _, storage:
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::{
-    DataFolder, Identity, Keys, LogConfig, StateConfig, StateMark, Store, StoreConfig, StoreEnv, StoreError,
+    DataDirectory, Identity, Keys, LogConfig, StateConfig, StateMark, Store, StoreConfig, StoreEnv, StoreError,
     inspect::Inspector,
     recover::as_of_the_log,
     restore::{GROUP, RestoreError},
 };
 
-/// How a stopped node's log can be applied. Its folder stays locked as long as this lives.
+/// How a stopped node's log can be applied. Its directory stays locked as long as this lives.
 pub struct Examination {
     pub identity: Identity,
     pub membership: StoredMembership,
     /// The last entry of the log.
     pub last: LogId,
-    /// `None`: this program can apply the whole log.
+    /// `None`: this binary can apply the whole log.
     pub faulty: Option<FaultyEntry>,
     data_dir: PathBuf,
-    _folder: DataFolder,
+    _directory: DataDirectory,
 }
 
-/// An entry that this program can't apply, or one that is marked as skipped already.
+/// An entry that this binary can't apply, or one that is marked as skipped already.
 #[derive(Debug)]
 pub struct FaultyEntry {
     pub log_id: LogId,
@@ -98,8 +98,8 @@ pub async fn examine(data_dir: &Path) -> Result<Examination, RestoreError> {
         None => None,
         Some(failing) => Some(FaultyEntry::of(failing).map_err(refuse)?),
     };
-    let folder = store.folder.clone();
-    Ok(Examination { identity, membership, last, faulty, data_dir: data_dir.to_owned(), _folder: folder })
+    let directory = store.directory.clone();
+    Ok(Examination { identity, membership, last, faulty, data_dir: data_dir.to_owned(), _directory: directory })
 }
 
 /// An entry, with what the state held before it.

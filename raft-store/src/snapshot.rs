@@ -3,12 +3,12 @@
 //! ```text
 //! build     flush -> checkpoint (hard links) -> read its header -> checksums of new files -> manifest -> rename
 //! receive   offer -> which files are missing? -> chunks, each file verified when complete -> open and verify  (`snapshot/receive.rs`)
-//! install   links into a new state folder -> open, compare with the manifest -> CURRENT                       (`snapshot/install.rs`)
+//! install   links into a new state directory -> open, compare with the manifest -> CURRENT                       (`snapshot/install.rs`)
 //! ```
 //!
 //! Invariants
 //! * The manifest's log id, membership and digest are read back from the checkpoint, not taken from memory.
-//! * A folder under `snapshots/` with a manifest is complete and durable; it was renamed there as the last step.
+//! * A directory under `snapshots/` with a manifest is complete and durable; it was renamed there as the last step.
 //! * Building a snapshot costs as much as is new: files that the one before has keep their checksums.
 //! * The newest is kept, and an older one only while it has a reader.
 //!
@@ -27,7 +27,7 @@ use bytes::Bytes;
 use jangbu_raft_log::{
     blocking::{Blocking, Lane, run_blocking},
     error::{Fatal, StoreError},
-    identity::DataFolder,
+    identity::DataDirectory,
     manifest::{self, FileInfo, Manifest, hex},
     type_config::{SnapshotMeta, TypeConfig, encode_membership},
     vfs::{OpenMode, VfsFile, read_file},
@@ -35,7 +35,7 @@ use jangbu_raft_log::{
 use openraft::storage::RaftSnapshotBuilder;
 use xxhash_rust::xxh3::Xxh3;
 
-use crate::{engine::Engine, flush::Flushing, group_folder::GroupFolder, state_header::StateHeader};
+use crate::{engine::Engine, flush::Flushing, group_directory::GroupDirectory, state_header::StateHeader};
 
 /// openraft's type for a snapshot with its place in the log.
 pub type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotData>;
@@ -43,7 +43,7 @@ pub type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, Snapsho
 /// The size of one read when a file is checksummed or copied.
 const CHUNK_BYTES: usize = 1 << 20;
 
-/// A complete snapshot on this node's disk. Clones are cheap; its folder stays while one of them lives.
+/// A complete snapshot on this node's disk. Clones are cheap; its directory stays while one of them lives.
 #[derive(Clone)]
 pub struct SnapshotData(Arc<Inner>);
 
@@ -51,7 +51,7 @@ struct Inner {
     dir: PathBuf,
     manifest: Manifest,
     manifest_bytes: Bytes,
-    folder: GroupFolder,
+    directory: GroupDirectory,
     blocking: Arc<dyn Blocking>,
 }
 
@@ -62,9 +62,9 @@ impl std::fmt::Debug for SnapshotData {
 }
 
 impl SnapshotData {
-    fn new(dir: PathBuf, manifest: Manifest, folder: GroupFolder, blocking: Arc<dyn Blocking>) -> SnapshotData {
+    fn new(dir: PathBuf, manifest: Manifest, directory: GroupDirectory, blocking: Arc<dyn Blocking>) -> SnapshotData {
         let manifest_bytes = manifest.encode();
-        SnapshotData(Arc::new(Inner { dir, manifest, manifest_bytes, folder, blocking }))
+        SnapshotData(Arc::new(Inner { dir, manifest, manifest_bytes, directory, blocking }))
     }
 
     /// The encoded manifest, to be offered to a receiver.
@@ -84,7 +84,7 @@ impl SnapshotData {
     pub async fn timestamp(&self) -> Result<u64, StoreError> {
         let this = self.clone();
         let read = run_blocking(&*self.0.blocking, Lane::Read, move || {
-            let engine = this.0.folder.engines.open_read_only(&this.0.dir)?;
+            let engine = this.0.directory.engines.open_read_only(&this.0.dir)?;
             Ok(StateHeader::read(&*engine)?.head.last_timestamp)
         });
         read.await
@@ -100,9 +100,9 @@ impl SnapshotData {
         let (this, path) = (self.clone(), self.0.dir.join(file));
         let read = run_blocking(&*self.0.blocking, Lane::Read, move || {
             let mut bytes = vec![0; count];
-            let file = this.0.folder.vfs.open(&path, OpenMode::Read);
+            let file = this.0.directory.vfs.open(&path, OpenMode::Read);
             let count = file.and_then(|file| file.read_at(&mut bytes, offset));
-            bytes.truncate(this.0.folder.io("reading", &path, count)?);
+            bytes.truncate(this.0.directory.io("reading", &path, count)?);
             Ok(bytes.into())
         });
         read.await
@@ -124,8 +124,8 @@ pub struct Snapshots {
 }
 
 pub(crate) struct Shared {
-    pub(crate) folder: GroupFolder,
-    pub(crate) identity: DataFolder,
+    pub(crate) directory: GroupDirectory,
+    pub(crate) identity: DataDirectory,
     pub(crate) group: u32,
     pub(crate) blocking: Arc<dyn Blocking>,
     kept: Mutex<Kept>,
@@ -143,25 +143,26 @@ struct Kept {
 impl Snapshots {
     /// Finds the newest complete snapshot that isn't ahead of the state, and removes the others. Blocks on the disk.
     pub(crate) fn open(
-        folder: GroupFolder,
-        identity: DataFolder,
+        directory: GroupDirectory,
+        identity: DataDirectory,
         group: u32,
         state: u64,
         applied_index: u64,
         blocking: Arc<dyn Blocking>,
     ) -> Result<Snapshots, StoreError> {
-        let shared = Shared { folder, identity, group, blocking, kept: Mutex::new(Kept { state, ..Kept::default() }) };
+        let shared =
+            Shared { directory, identity, group, blocking, kept: Mutex::new(Kept { state, ..Kept::default() }) };
         let snapshots = Snapshots { shared: Arc::new(shared) };
-        let folder = &snapshots.shared.folder;
-        let mut paths = folder.io("listing", &folder.snapshots(), folder.vfs.list(&folder.snapshots()))?;
+        let directory = &snapshots.shared.directory;
+        let mut paths = directory.io("listing", &directory.snapshots(), directory.vfs.list(&directory.snapshots()))?;
         while let Some(path) = paths.pop() {
             let manifest = match snapshots.kept().newest {
-                None => read_manifest(folder, &path)?,
+                None => read_manifest(directory, &path)?,
                 Some(_) => None,
             };
             match manifest.filter(|manifest| manifest.last_index() <= applied_index) {
                 Some(manifest) => drop(snapshots.keep(path, manifest)),
-                None => folder.remove(&path)?,
+                None => directory.remove(&path)?,
             }
         }
         Ok(snapshots)
@@ -178,7 +179,7 @@ impl Snapshots {
     }
 
     pub(crate) fn write_fence(&self, reason: &str) {
-        if let Err(error) = self.shared.folder.write_fence(reason) {
+        if let Err(error) = self.shared.directory.write_fence(reason) {
             tracing::error!(%error, "can't write the fence");
         }
     }
@@ -193,7 +194,7 @@ impl Snapshots {
 
     /// Makes a complete snapshot the newest, unless a newer one was installed meanwhile.
     fn keep(&self, dir: PathBuf, manifest: Manifest) -> SnapshotData {
-        let snapshot = SnapshotData::new(dir, manifest, self.shared.folder.clone(), self.shared.blocking.clone());
+        let snapshot = SnapshotData::new(dir, manifest, self.shared.directory.clone(), self.shared.blocking.clone());
         let mut kept = self.kept();
         let overtaken = kept.newest.as_ref().is_some_and(|newest| newest.index() > snapshot.index());
         let older = if overtaken { Some(snapshot.clone()) } else { kept.newest.replace(snapshot.clone()) };
@@ -206,7 +207,7 @@ impl Snapshots {
     /// Records that a state was installed; the one before is removed once it has no reader.
     pub(crate) fn retire_state(&self, number: u64, engine: &Arc<dyn Engine>) {
         let mut kept = self.kept();
-        let old = self.shared.folder.state(kept.state);
+        let old = self.shared.directory.state(kept.state);
         kept.old_states.push((old, Arc::downgrade(engine)));
         kept.state = number;
     }
@@ -219,16 +220,16 @@ impl Snapshots {
             kept.older.retain(|(path, readers)| keep_if(readers.strong_count() > 0, path, &mut unread));
             kept.old_states.retain(|(path, readers)| keep_if(readers.strong_count() > 0, path, &mut unread));
         }
-        unread.iter().try_for_each(|path| self.shared.folder.remove(path))
+        unread.iter().try_for_each(|path| self.shared.directory.remove(path))
     }
 
     /// Builds a snapshot of what was flushed to an engine; `source` names its state. Blocks on the disk.
     fn build(&self, engine: &dyn Engine, source: String) -> Result<Snapshot, StoreError> {
-        let folder = &self.shared.folder;
-        let building = folder.snapshots().join("building");
-        folder.remove(&building)?;
+        let directory = &self.shared.directory;
+        let building = directory.snapshots().join("building");
+        directory.remove(&building)?;
         engine.checkpoint(&building)?;
-        let header = StateHeader::read(&*folder.engines.open_read_only(&building)?)?;
+        let header = StateHeader::read(&*directory.engines.open_read_only(&building)?)?;
         let files = self.describe_files(&building, &source)?;
         let cluster_id = self.shared.identity.identity().cluster_id;
         let manifest = Manifest {
@@ -258,12 +259,12 @@ impl Snapshots {
 
     /// Name, size and checksum of each file. Files that the newest snapshot also has were read and synced then.
     fn describe_files(&self, dir: &Path, source: &str) -> Result<Vec<FileInfo>, StoreError> {
-        let folder = &self.shared.folder;
+        let directory = &self.shared.directory;
         let before = self.kept().newest.clone();
         let mut files = Vec::new();
-        for path in folder.io("listing", dir, folder.vfs.list(dir))? {
+        for path in directory.io("listing", dir, directory.vfs.list(dir))? {
             let name = file_name(&path);
-            let bytes = folder.io("reading", &path, folder.vfs.len(&path))?;
+            let bytes = directory.io("reading", &path, directory.vfs.len(&path))?;
             let known = before.as_ref().map(SnapshotData::description).filter(|manifest| manifest.source == source);
             let known = known
                 .and_then(|manifest| manifest.file(&name))
@@ -271,9 +272,9 @@ impl Snapshots {
             let xxh3_128 = match known {
                 Some(known) => known.xxh3_128.clone(),
                 None => {
-                    let file = folder.io("reading", &path, folder.vfs.open(&path, OpenMode::Write))?;
-                    folder.io("syncing", &path, file.sync_data())?;
-                    folder.io("reading", &path, checksum(&*file))?
+                    let file = directory.io("reading", &path, directory.vfs.open(&path, OpenMode::Write))?;
+                    directory.io("syncing", &path, file.sync_data())?;
+                    directory.io("reading", &path, checksum(&*file))?
                 }
             };
             files.push(FileInfo { name, bytes, xxh3_128 });
@@ -281,30 +282,34 @@ impl Snapshots {
         Ok(files)
     }
 
-    /// Writes the manifest into a complete folder and renames the folder. Durable when it returns.
+    /// Writes the manifest into a complete directory and renames the directory. Durable when it returns.
     fn put_in_place(&self, complete: &Path, manifest: &Manifest) -> Result<PathBuf, StoreError> {
-        let folder = &self.shared.folder;
+        let directory = &self.shared.directory;
         let path = complete.join(manifest::FILE_NAME);
-        folder.io("writing", &path, jangbu_raft_log::vfs::replace_file(&*folder.vfs, &path, &manifest.encode()))?;
+        directory.io(
+            "writing",
+            &path,
+            jangbu_raft_log::vfs::replace_file(&*directory.vfs, &path, &manifest.encode()),
+        )?;
         let dir = self.free_place(manifest)?;
-        folder.io("renaming", complete, folder.vfs.rename(complete, &dir))?;
-        folder.io("syncing", &folder.snapshots(), folder.vfs.sync_dir(&folder.snapshots()))?;
+        directory.io("renaming", complete, directory.vfs.rename(complete, &dir))?;
+        directory.io("syncing", &directory.snapshots(), directory.vfs.sync_dir(&directory.snapshots()))?;
         Ok(dir)
     }
 
-    /// An unused folder name: if there is a snapshot of the same index, this one sorts after it.
+    /// An unused directory name: if there is a snapshot of the same index, this one sorts after it.
     fn free_place(&self, manifest: &Manifest) -> Result<PathBuf, StoreError> {
-        let folder = &self.shared.folder;
-        let name = manifest.folder_name();
-        let there = folder.io("listing", &folder.snapshots(), folder.vfs.list(&folder.snapshots()))?;
+        let directory = &self.shared.directory;
+        let name = manifest.directory_name();
+        let there = directory.io("listing", &directory.snapshots(), directory.vfs.list(&directory.snapshots()))?;
         let turn = there.iter().filter_map(|path| turn(&file_name(path), &name)).max();
-        Ok(folder.snapshots().join(turn.map_or(name.clone(), |turn| format!("{name}.{:06}", turn + 1))))
+        Ok(directory.snapshots().join(turn.map_or(name.clone(), |turn| format!("{name}.{:06}", turn + 1))))
     }
 }
 
-/// The number of a folder among those of the same index, from 0.
-fn turn(folder_name: &str, first: &str) -> Option<u64> {
-    match folder_name.strip_prefix(first)? {
+/// The number of a directory among those of the same index, from 0.
+fn turn(directory_name: &str, first: &str) -> Option<u64> {
+    match directory_name.strip_prefix(first)? {
         "" => Some(0),
         rest => rest.strip_prefix('.')?.parse().ok(),
     }
@@ -326,13 +331,14 @@ fn file_name(path: &Path) -> String {
     path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default()
 }
 
-/// The manifest of a folder; `None` if it has none or a damaged one, as then the snapshot is not complete.
-fn read_manifest(folder: &GroupFolder, dir: &Path) -> Result<Option<Manifest>, StoreError> {
+/// The manifest of a directory; `None` if it has none or a damaged one, as then the snapshot is not complete.
+fn read_manifest(directory: &GroupDirectory, dir: &Path) -> Result<Option<Manifest>, StoreError> {
     let path = dir.join(manifest::FILE_NAME);
-    if !folder.vfs.exists(&path) {
+    if !directory.vfs.exists(&path) {
         return Ok(None);
     }
-    let read = || Ok::<_, StoreError>(Manifest::parse(&folder.io("reading", &path, read_file(&*folder.vfs, &path))?));
+    let read =
+        || Ok::<_, StoreError>(Manifest::parse(&directory.io("reading", &path, read_file(&*directory.vfs, &path))?));
     // An invalid snapshot is deleted, so a wrong read must not decide it: it is read again.
     let manifest = match read()? {
         Ok(manifest) => Ok(manifest),

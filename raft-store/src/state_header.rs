@@ -30,7 +30,7 @@ pub struct StateHeader {
     pub accounts_count: u32,
     /// Per stripe of accounts: the events below this number are in its pages (`accounts.rs`).
     pub stripes: Vec<EventNumber>,
-    /// The cluster's version (`jangbu_control`). A program that doesn't know it refuses the state.
+    /// The cluster's version (`jangbu_control`). A binary that doesn't know it refuses the state.
     pub version: u32,
 }
 
@@ -83,7 +83,7 @@ impl StateHeader {
         out.put_u32(self.accounts_count);
         out.put_u32(self.stripes.len() as u32);
         self.stripes.iter().for_each(|stripe| out.put_u64(stripe.0));
-        // Programs that don't know versions read and write version 1, without this field; with it, they refuse the state.
+        // Binaries that don't know versions read and write version 1, without this field; with it, they refuse the state.
         if self.version > VERSION_MIN {
             out.put_u32(self.version);
         }

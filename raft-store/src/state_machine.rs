@@ -8,7 +8,7 @@
 //! Invariants
 //! * The effect of an entry follows from it and the entries before: no clock, no randomness, nothing of this machine. Time is the entry's, made to ascend.
 //! * Every responder is called, after its entry was applied.
-//! * An entry that this program can't read, and any error of the disk, stops the replica.
+//! * An entry that this binary can't read, and any error of the disk, stops the replica.
 //!
 //! Not here: the rules (`ledger`), when to flush (`flush.rs`), snapshots (`snapshot.rs`), a start with many accounts (`loading.rs`).
 
@@ -62,7 +62,7 @@ pub struct StateMachine {
     pub(crate) config: StateConfig,
     pub(crate) blocking: Arc<dyn Blocking>,
     pub(crate) fatal: Fatal,
-    /// While this is a stand-in (`loading.rs`).
+    /// While this is a placeholder (`loading.rs`).
     pub(crate) loading: Option<Loading>,
     scratch: Scratch,
 }
@@ -307,7 +307,7 @@ impl StateMachine {
             let is_left = responder.is_none() && self.leave_to_loader(&entry).map_err(|error| self.fail(error))?;
             if !is_left {
                 let applied = self.apply_or_fail(entry).await?;
-                // Before waiting for the disk: the answer doesn't depend on it.
+                // Before waiting for the disk: the response doesn't depend on it.
                 if let Some(responder) = responder {
                     responder.send(applied);
                 }

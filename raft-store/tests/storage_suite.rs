@@ -16,7 +16,7 @@ use openraft::{
     testing::log::{StoreBuilder, Suite},
 };
 
-/// Opens stores in folders of their own.
+/// Opens stores in directories of their own.
 struct Builder<F> {
     engines: F,
     lanes: Arc<Lanes>,
@@ -29,7 +29,7 @@ where
     F: Fn() -> Arc<dyn EngineFactory> + Send + Sync,
 {
     async fn build(&self) -> Result<(tempfile::TempDir, LogStore, StateMachine), StorageError<TypeConfig>> {
-        let dir = tempfile::tempdir().expect("a folder to work in");
+        let dir = tempfile::tempdir().expect("a directory to work in");
         let config = StoreConfig {
             node_id: 1,
             data_dir: dir.path().join("node"),
@@ -45,7 +45,7 @@ where
             engines: (self.engines)(),
             blocking: self.lanes.clone(),
         };
-        let store = jangbu_raft_store::open(config, env).await.expect("an empty folder opens");
+        let store = jangbu_raft_store::open(config, env).await.expect("an empty directory opens");
         Ok((dir, store.log, store.state))
     }
 }

@@ -1,6 +1,6 @@
-//! The programs that use the cluster during a run: clients, an operator, and those that set up, watch and check.
+//! The actors that use the cluster during a run: clients, an operator, and those that set up, watch and check.
 //!
-//! Each runs on a simulated host of its own and uses `jangbu_client` for the ledger, as a program would.
+//! Each runs on a simulated host of its own and uses `jangbu_client` for the ledger, as an application would.
 //!
 //! Not here: which requests clients send (`workload.rs`), which faults there are (`cluster.rs`).
 
@@ -77,7 +77,7 @@ pub async fn founder(recorder: Recorder, seed: u64, nodes: usize, founding: Vec<
         sleep(Duration::from_millis(200)).await;
     }
     let config = client_config(seed, "founder calls", Duration::from_secs(2), 1);
-    let client = Client::connect((0..nodes).map(client_address), config).expect("the addresses are some");
+    let client = Client::connect((0..nodes).map(client_address), config).expect("the addresses are valid");
     for op in founding {
         loop {
             let answer = ask(&recorder, &client, 1_000, op.clone(), Level::Linearizable, false).await;
@@ -134,7 +134,7 @@ impl CallerConfig {
     }
 
     fn connect(&self, config: ClientConfig) -> Client {
-        Client::connect(self.nodes.iter().copied().map(client_address), config).expect("the addresses are some")
+        Client::connect(self.nodes.iter().copied().map(client_address), config).expect("the addresses are valid")
     }
 }
 
@@ -199,7 +199,7 @@ async fn customer(recorder: Recorder, seed: u64, pays_at: usize, reads_at: usize
     let client_of = |node: usize, deadline_ms| {
         let config =
             client_config(seed, &format!("customer {pays_at} at {node}"), Duration::from_millis(deadline_ms), 1);
-        Client::connect([client_address(node)], config).expect("the address is one")
+        Client::connect([client_address(node)], config).expect("the address is valid")
     };
     // Two reads from a replica that doesn't answer must not hold up the next payment.
     let (payer, reader) = (client_of(pays_at, 1_000), client_of(reads_at, 250));
@@ -416,7 +416,7 @@ async fn finish(
 ) -> Result<(), String> {
     // First wait for the operator's and the clients' open calls. A node that is stopping could answer one call and not the
     // next.
-    within("what callers and the operator had begun", || {
+    within("the calls in flight", || {
         let data = recorder.data();
         let idle = data.commands.is_empty() && data.command_running.is_none();
         idle && data.callers_running == 0 && data.stopping.is_empty()
@@ -425,7 +425,7 @@ async fn finish(
     let members = members.borrow().clone();
     let client_of = |nodes: &[usize], name: &str| {
         let config = client_config(seed, name, Duration::from_secs(5), 100);
-        Client::connect(nodes.iter().copied().map(client_address), config).expect("the addresses are some")
+        Client::connect(nodes.iter().copied().map(client_address), config).expect("the addresses are valid")
     };
     for &node in &members {
         let client = client_of(&[node], &format!("finisher {node}"));
@@ -443,7 +443,7 @@ async fn within(what: &str, is_so: impl Fn() -> bool) -> Result<(), String> {
             sleep(Duration::from_millis(100)).await;
         }
     });
-    waited.await.map_err(|_| format!("{what} did not come to an end within {HEALING_MAX:?}"))
+    waited.await.map_err(|_| format!("{what} did not finish within {HEALING_MAX:?}"))
 }
 
 /// Makes a transfer through each node by itself.
@@ -569,7 +569,7 @@ async fn agree(recorder: &Recorder, members: &[usize]) -> Result<(), String> {
     Ok(())
 }
 
-/// Checks that an older program was refused only after the version was raised.
+/// Checks that an older binary was refused only after the version was raised.
 fn way_back_was_open(recorder: &Recorder, members: &[usize]) {
     let (refused, raised) = {
         let data = recorder.data();
@@ -578,7 +578,7 @@ fn way_back_was_open(recorder: &Recorder, members: &[usize]) {
         (data.older_refused, members.iter().all(raised))
     };
     if refused && !raised {
-        let text = "an older program was refused, and the version was not raised".into();
+        let text = "an older binary was refused, and the version was not raised".into();
         recorder.violation("a_downgrade_works_until_finalized", text);
     }
 }
@@ -588,7 +588,7 @@ async fn read_books(recorder: &Recorder, seed: u64, members: &[usize]) -> Result
     let mut first: Option<(usize, Books)> = None;
     for &node in members {
         let config = client_config(seed, &format!("reader {node}"), Duration::from_secs(10), 20);
-        let client = Client::connect([client_address(node)], config).expect("the address is one");
+        let client = Client::connect([client_address(node)], config).expect("the address is valid");
         let read = timeout(HEALING_MAX, books_of(&client)).await;
         let books = read
             .map_err(|_| format!("the books of n{} could not be read in time", node + 1))?

@@ -1,17 +1,17 @@
-//! Checks a run's history: replays all answered requests in an independent ledger, and compares answers and state.
+//! Checks a run's history: replays all answered requests in an independent ledger, and compares responses and state.
 //!
 //! ```text
 //!     answers, ordered by log time ──┐
-//!     final state of the replicas ───┼──> Model ──> same answers? same state?
+//!     final state of the replicas ───┼──> Model ──> same responses? same state?
 //!     real-time order of the calls ──┘
 //! ```
 //!
-//! Every answer names its place in the log, so the order need not be searched for: sort, replay, compare, in n log n.
+//! Every response names its place in the log, so the order need not be searched for: sort, replay, compare, in n log n.
 //! Log time and log index must agree on that order, which is itself checked.
 //!
-//! A request may have been applied by an attempt whose answer was lost. Such an unacknowledged attempt shows by its effects
+//! A request may have been applied by an attempt whose response was lost. Such an unacknowledged attempt shows by its effects
 //! (`unacknowledged.rs`): its request is replayed whole, and must have had exactly the effects that the state shows. If all of
-//! its events failed, it leaves at most a burnt id; that is assumed where a later answer says so, and only if the call can
+//! its events failed, it leaves at most a burnt id; that is assumed where a later response says so, and only if the call can
 //! have had such an attempt.
 //!
 //! Invariants
@@ -20,7 +20,7 @@
 //!
 //! Not here: the invariants that need no replay (`invariants`).
 
-#![expect(clippy::disallowed_types, reason = "maps are looked up here, and never gone through")]
+#![expect(clippy::disallowed_types, reason = "these maps are never iterated")]
 
 pub mod codes;
 pub mod model;
@@ -61,7 +61,7 @@ pub struct Verdict {
     pub writes: usize,
     pub reads: usize,
     pub events: usize,
-    /// Requests that were applied without an answer to the client.
+    /// Requests that were applied without a response to the client.
     pub silent: usize,
     /// Ids that an unacknowledged attempt must have burnt.
     pub assumed_burnt: usize,
@@ -115,7 +115,7 @@ enum Step {
         timestamp: u64,
         call: usize,
     },
-    /// An effect in the state that belongs to no answer.
+    /// An effect in the state that belongs to no response.
     Effect {
         timestamp: u64,
         effect: usize,
@@ -267,7 +267,7 @@ impl Judge<'_> {
                 expected[index].timestamp,
                 describe_event(&history[call].op, index),
             );
-            self.violate("every_answer_is_right", Some(call), text);
+            self.violate("every_result_is_right", Some(call), text);
         }
     }
 
@@ -296,7 +296,7 @@ impl Judge<'_> {
         }
     }
 
-    /// Accepts `id_already_failed` for an id that no answer shows as failed, if an attempt of the same call may have burnt it.
+    /// Accepts `id_already_failed` for an id that no response shows as failed, if an attempt of the same call may have burnt it.
     fn believe_burnt(&mut self, call: usize, events: &[Transfer], results: &[Outcome]) {
         for (index, event) in events.iter().enumerate() {
             let first = events[..index].iter().all(|earlier| earlier.id != event.id);
@@ -342,9 +342,10 @@ impl Judge<'_> {
             let expected = (index < self.model.events_count()).then(|| self.model.event(index));
             let actual = self.books.events.get(index).copied();
             if expected != actual {
-                let text =
-                    format!("change event {index}: the state has {actual:?}, by the answers it should be {expected:?}");
-                self.violate("the_books_agree_with_the_answers", None, text);
+                let text = format!(
+                    "change event {index}: the state has {actual:?}, by the responses it should be {expected:?}"
+                );
+                self.violate("the_state_matches_the_responses", None, text);
                 break;
             }
         }
@@ -352,7 +353,7 @@ impl Judge<'_> {
         let actual = Rows::Accounts(self.books.accounts.clone());
         if actual != expected {
             let text = format!("accounts: {}", describe_difference(&actual, &expected));
-            self.violate("the_books_agree_with_the_answers", None, text);
+            self.violate("the_state_matches_the_responses", None, text);
         }
         self.check_sums();
     }

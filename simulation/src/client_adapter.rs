@@ -1,6 +1,6 @@
 //! Calls the cluster through the shipped client, with the auditor's types on the outside.
 //!
-//! Between the two stand the client's own types, so that the bytes on the network are exactly those of a real program.
+//! Between the two stand the client's own types, so that the bytes on the network are exactly those of a real application.
 //!
 //! Not here: which requests are sent (`workload.rs`), and how answers are checked (`auditor.rs`).
 
@@ -14,7 +14,7 @@ use crate::auditor::records::{
     Account, AccountFilter, Answer, Balance, ChangeEvent, EventsFilter, Level, Op, Outcome, QueryFilter, Rows, Transfer,
 };
 
-/// Makes a call and returns its answer.
+/// Makes a call and returns its response.
 pub async fn call(client: &Client, op: &Op, level: Level) -> Answer {
     try_call(client, op, level).await.unwrap_or_else(failed)
 }
@@ -71,7 +71,7 @@ pub async fn try_call(client: &Client, op: &Op, level: Level) -> Result<Answer, 
     }
 }
 
-/// Sends several requests over one packed stream, all in flight together. Returns one answer each, in the same order.
+/// Sends several requests over one packed stream, all in flight together. Returns one response each, in the same order.
 pub async fn call_packed(client: &Client, ops: &[Op], deadline: Duration) -> Vec<(Answer, bool)> {
     let stream = client.stream(StreamConfig { window: ops.len().max(1), deadline });
     let mut tickets = Vec::new();
@@ -107,7 +107,7 @@ pub async fn call_packed(client: &Client, ops: &[Op], deadline: Duration) -> Vec
     answers
 }
 
-/// The answer that an error stands for.
+/// The response that an error stands for.
 pub fn failed(error: ClientError) -> Answer {
     match error {
         ClientError::InvalidRequest(malformed) => Answer::Malformed(malformed.to_string()),

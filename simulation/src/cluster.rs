@@ -122,7 +122,7 @@ impl<'a> Cluster<'a> {
             .enable_random_order()
             .build();
         let root =
-            (plan.engine == Engine::Rocks).then(|| tempfile::tempdir().expect("a folder for RocksDB can be made"));
+            (plan.engine == Engine::Rocks).then(|| tempfile::tempdir().expect("a directory for RocksDB can be made"));
         let workload = Rc::new(RefCell::new(Workload::new(&plan.tuning)));
         let mut cluster = Self {
             sim,

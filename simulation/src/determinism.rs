@@ -1,6 +1,6 @@
 //! Checks that a seed gives the same trace in two processes.
 //!
-//! The trace is a hash of every recorded line: each answer with its rows, each status of a node, each fault.
+//! The trace is a hash of every recorded line: each response with its rows, each status of a node, each fault.
 
 use crate::{plan::Plan, run::Outcome, runner::run_in_child};
 

@@ -6,7 +6,7 @@
 //!
 //! Invariants
 //! * What `sync_data` covered survives every crash. What it did not may survive whole, in part, or not at all.
-//! * A name survives once its folder was synced; before that it may be lost.
+//! * A name survives once its directory was synced; before that it may be lost.
 //! * A handle of an ended process changes nothing any more: destructors run in a crash too.
 //! * After a failed sync the unsynced writes stay visible and never become durable, as on Linux.
 //! * A trap crashes the process at exactly the step that springs it: nothing that follows reaches the disk.
@@ -89,7 +89,7 @@ pub struct DiskStats {
     pub garbage: u64,
     /// Reads that returned a bit that was wrong.
     pub flips: u64,
-    /// How often another state folder came into use.
+    /// How often another state directory came into use.
     pub switched: u64,
 }
 
@@ -123,7 +123,7 @@ impl SimDisk {
         Arc::new(Mount::new(self, ANY_LIFE))
     }
 
-    /// A copy of a folder as it would be after a power failure now, with nothing unsynced.
+    /// A copy of a directory as it would be after a power failure now, with nothing unsynced.
     pub fn durable_image(&self, dir: &Path) -> SimDisk {
         let image = SimDisk::new(Rng::new(0, "image"));
         {
@@ -209,6 +209,6 @@ impl SimDisk {
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.0.lock().expect("no holder of this lock panics")
+        self.0.lock().expect("the lock is not poisoned")
     }
 }

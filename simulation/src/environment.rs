@@ -29,8 +29,8 @@ use jangbu_transport::{Http2Settings, Incoming, Io, Listener, Transport};
 use tokio::sync::oneshot;
 
 use crate::{
+    cpu::{Core, Cpu},
     message_faults::MessageFaults,
-    processor::{Core, Processor},
     random::Rng,
     time::{EPOCH_NS, now_ns},
 };
@@ -58,12 +58,12 @@ pub fn http2() -> Http2Settings {
 pub struct SimTransport {
     /// The client's host and the faults on its messages, if the plan has any.
     pub relayed: Option<(String, MessageFaults)>,
-    pub processor: Processor,
+    pub cpu: Cpu,
 }
 
 impl Transport for SimTransport {
     fn listen(&self, address: String) -> BoxFuture<'static, io::Result<Listener>> {
-        let processor = self.processor.clone();
+        let cpu = self.cpu.clone();
         Box::pin(async move {
             let port = address.rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok());
             let port = port.ok_or_else(|| io::Error::other(format!("{address} is not host:port")))?;
@@ -76,14 +76,13 @@ impl Transport for SimTransport {
                 }
             });
             let core = if port == PEER_PORT { Core::Peers } else { Core::Clients };
-            let incoming =
-                incoming.map(move |connection| Incoming::from(processor.throttle(core, Box::new(connection))));
+            let incoming = incoming.map(move |connection| Incoming::from(cpu.throttle(core, Box::new(connection))));
             Ok(Listener { address, incoming: Box::pin(incoming) })
         })
     }
 
     fn connect(&self, address: String) -> BoxFuture<'static, io::Result<Io>> {
-        let Self { relayed, processor } = self.clone();
+        let Self { relayed, cpu } = self.clone();
         Box::pin(async move {
             if let (Some((host, faults)), Some((to, port))) = (&relayed, address.rsplit_once(':'))
                 && port.parse() != Ok(CLIENT_PORT)
@@ -92,7 +91,7 @@ impl Transport for SimTransport {
                 return std::future::pending().await;
             }
             let connection = Box::new(turmoil::net::TcpStream::connect(address.as_str()).await?) as Io;
-            let connection = processor.throttle(Core::Peers, connection);
+            let connection = cpu.throttle(Core::Peers, connection);
             Ok(match relayed {
                 Some((host, faults)) => relay::intercept(faults, &host, address, connection),
                 None => connection,
@@ -120,26 +119,26 @@ struct Skew {
 
 impl SimClock {
     pub fn jump(&self, ns: i64) {
-        let mut skew = self.0.lock().expect("no holder of this lock panics");
+        let mut skew = self.0.lock().expect("the lock is not poisoned");
         skew.offset_ns = skew.offset_ns.saturating_add(ns);
     }
 
     /// From now on the clock runs fast by `ppm`. What it gained until now stays.
     pub fn drift(&self, ppm: i64, at_ns: u64) {
-        let mut skew = self.0.lock().expect("no holder of this lock panics");
+        let mut skew = self.0.lock().expect("the lock is not poisoned");
         skew.offset_ns += gained(&skew, at_ns);
         (skew.drift_ppm, skew.drift_since_ns) = (ppm, at_ns);
     }
 
     /// Whether it is off by less than two good clocks may differ.
     pub fn is_right(&self, at_ns: u64) -> bool {
-        let skew = self.0.lock().expect("no holder of this lock panics");
+        let skew = self.0.lock().expect("the lock is not poisoned");
         (skew.offset_ns + gained(&skew, at_ns)).unsigned_abs() < CLOCK_ERROR_NS
     }
 
     /// Sets the clock right.
     pub fn repair(&self) {
-        *self.0.lock().expect("no holder of this lock panics") = Skew::default();
+        *self.0.lock().expect("the lock is not poisoned") = Skew::default();
     }
 }
 
@@ -149,7 +148,7 @@ fn gained(skew: &Skew, at_ns: u64) -> i64 {
 
 impl Clock for SimClock {
     fn wall_ns(&self) -> u64 {
-        let mut skew = self.0.lock().expect("no holder of this lock panics");
+        let mut skew = self.0.lock().expect("the lock is not poisoned");
         if let Some(elapsed) = turmoil::sim_elapsed() {
             let elapsed = elapsed.as_nanos() as u64;
             skew.last_ns = (EPOCH_NS + elapsed).saturating_add_signed(skew.offset_ns + gained(&skew, elapsed));
@@ -173,7 +172,7 @@ impl SimEntropy {
 
 impl Entropy for SimEntropy {
     fn next_u64(&self) -> u64 {
-        self.0.lock().expect("no holder of this lock panics").next_u64()
+        self.0.lock().expect("the lock is not poisoned").next_u64()
     }
 }
 
@@ -249,7 +248,7 @@ impl Pace {
     }
 
     fn now(&self) -> MutexGuard<'_, PaceNow> {
-        self.0.lock().expect("no holder of this lock panics")
+        self.0.lock().expect("the lock is not poisoned")
     }
 
     fn wait(&self, lane: Lane) -> Duration {
@@ -319,7 +318,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_disk_that_hangs_delays_what_writes() {
+    fn a_stalled_disk_delays_writes() {
         let pace = Pace::new(Rng::new(1, "pace"));
         pace.hang_disk_until(9);
         pace.hang_disk_until(5);

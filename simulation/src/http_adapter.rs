@@ -25,7 +25,7 @@ use crate::{
 /// How long the caller waits beyond the deadline that it gives the node.
 const GRACE: Duration = Duration::from_millis(100);
 
-/// Makes a call and returns its answer. One of its events must be new: the response has no log time, and that of an event which
+/// Makes a call and returns its response. One of its events must be new: the response has no log time, and that of an event which
 /// exists is an earlier one.
 pub async fn create(node: usize, op: &Op, deadline: Duration) -> Answer {
     let (list, events): (_, Vec<Value>) = match op {

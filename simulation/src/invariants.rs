@@ -1,6 +1,6 @@
 //! The invariants that are checked during a run, on every replica: one file each, and a table of them all.
 //!
-//! They see what operators see: the status of each node, polled all the time. What needs the clients' answers is in the auditor, and
+//! They see what operators see: the status of each node, polled all the time. What needs the clients' responses is in the auditor, and
 //! in `payments_go_on.rs`.
 //!
 //! To add an invariant: a file with a type that implements [`Invariant`], and a line in [`all`] and [`TABLE`].
@@ -90,7 +90,7 @@ impl DurableNode {
 /// Events that no node's status shows.
 #[derive(Debug, Clone)]
 pub enum Notice {
-    Program(Program),
+    Binary(Binary),
     /// An operator asks for the newest version that all nodes know.
     FinalizeAsked {
         at_ns: u64,
@@ -112,9 +112,9 @@ pub enum Notice {
     },
 }
 
-/// A node runs this program from now on.
+/// A node runs this binary from now on.
 #[derive(Debug, Clone)]
-pub struct Program {
+pub struct Binary {
     pub at_ns: u64,
     pub id: u64,
     /// The newest cluster version that it knows; `None`: the node is down.
@@ -157,39 +157,36 @@ pub const TABLE: &[Entry] = &[
         name: "membership_changes_are_durable",
         about: "an acknowledged membership change is on a majority's disks",
     },
-    Entry {
-        name: "version_is_known",
-        about: "no node has applied what is of a version that its program does not know",
-    },
+    Entry { name: "version_is_known", about: "no node has applied data of a version that its binary doesn't support" },
     Entry {
         name: "version_only_rises",
         about: "the cluster's version never falls, along the log and over all replicas",
     },
     Entry {
         name: "version_is_known_to_all",
-        about: "the version is raised only to what every member's program knew at that time",
+        about: "the version is raised only to what every member's binary knew at that time",
     },
     Entry { name: "log_time_is_right", about: "log time is the right time while a majority's clocks are right" },
     Entry { name: "log_time_is_unique", about: "no two requests share log time" },
     Entry { name: "log_time_follows_log_index", about: "log time moves on with the log" },
     Entry { name: "one_result_per_event", about: "as many results as events" },
-    Entry { name: "every_answer_is_right", about: "each result is that of the auditor's own ledger" },
+    Entry { name: "every_result_is_right", about: "each result is that of the auditor's own ledger" },
     Entry { name: "every_read_is_right", about: "each read shows the state at the log index that it names" },
     Entry { name: "no_phantom", about: "nothing is in the state that no request asked for" },
     Entry { name: "nothing_done_means_nothing_done", about: "after 'unavailable' nothing has happened, or ever will" },
     Entry { name: "holds_end", about: "faults lifted, a pending transfer expires in time, whatever the clocks did" },
     Entry { name: "expiry_by_log_time", about: "pending transfers expire in order, by log time alone" },
-    Entry {
-        name: "the_books_agree_with_the_answers",
-        about: "what was acknowledged is there, what was refused is not",
-    },
+    Entry { name: "the_state_matches_the_responses", about: "acknowledged transfers exist, refused ones don't" },
     Entry { name: "the_replicas_agree", about: "in the end all replicas hold the same state" },
     Entry { name: "debits_equal_credits", about: "over every ledger, pending and posted" },
     Entry { name: "no_account_breaks_its_limit", about: "pending included" },
     Entry { name: "a_write_comes_after_what_was_answered", about: "real time orders writes" },
-    Entry { name: "a_linearizable_read_sees_what_was_answered", about: "whatever node answers" },
+    Entry { name: "a_linearizable_read_sees_what_was_answered", about: "on every node" },
     Entry { name: "a_stale_read_is_no_staler_than_it_says", about: "its stated staleness is an upper bound" },
-    Entry { name: "a_stale_read_is_within_its_bound", about: "a read that can't keep its bound is refused" },
+    Entry {
+        name: "a_stale_read_is_within_its_bound",
+        about: "a read that would exceed its staleness bound is refused",
+    },
     Entry { name: "a_session_is_monotone", about: "a read with bounded staleness shows all that its client had seen" },
     Entry { name: "a_call_has_its_own_deadline", about: "a batched call ends by its deadline, and not long before" },
     Entry {
@@ -214,20 +211,23 @@ pub const TABLE: &[Entry] = &[
         name: "voucher_responses_are_true",
         about: "only authorized requests move money, once; confirmations, cancels and refusals agree with the ledger",
     },
-    Entry {
-        name: "open_under_overload",
-        about: "whatever the load, payments and inquiries get a part of the capacity",
-    },
+    Entry { name: "open_under_overload", about: "under any load, payments and inquiries keep a minimum goodput" },
     Entry { name: "the_scenario_happens", about: "a scenario reaches the marks that it is for" },
     Entry { name: "leaders_stay", about: "a scenario may bound how often the leader changes" },
-    Entry { name: "the_cluster_heals", about: "faults lifted, it elects, agrees and serves within a bound" },
+    Entry {
+        name: "the_cluster_heals",
+        about: "after the faults end, the cluster elects a leader, converges and serves within a bound",
+    },
     Entry {
         name: "a_downgrade_works_until_finalized",
-        about: "an older program is refused only after the version was raised",
+        about: "an older binary is refused only after the version was raised",
     },
-    Entry { name: "every_outcome_is_found_out", about: "asking again with the same ids settles it" },
+    Entry { name: "every_outcome_is_found_out", about: "a retry with the same ids resolves it" },
     Entry { name: "a_node_stops_only_for_a_reason", about: "a node ends only after a fault that must end it" },
-    Entry { name: "a_node_stops_when_it_is_told_to", about: "it hands over, finishes and ends within a minute" },
+    Entry {
+        name: "a_node_stops_when_it_is_told_to",
+        about: "a stopping node transfers leadership, drains and exits within a minute",
+    },
 ];
 
 /// All invariants, fresh for one run.

@@ -42,7 +42,7 @@ enum Command {
         /// As A..B; B is not included.
         #[arg(long, default_value = "0..100", value_parser = parse_seeds)]
         seeds: std::ops::Range<u64>,
-        /// Runs a scenario instead of random plans: a name, a plan file of `jangbu drill`, or `all` for each in turn.
+        /// Runs a scenario instead of random plans: a name, a plan file of `jangbu-lab drill`, or `all` for each in turn.
         #[arg(long)]
         scenario: Option<String>,
         /// Ends after this many minutes.
@@ -57,7 +57,10 @@ enum Command {
         /// Starts no further run once one has failed.
         #[arg(long)]
         until_failure: bool,
-        /// Prints the figures as JSON on the last line.
+        /// Also prints the tables: faults, transfer statuses, marks, pauses, and outcomes by fault.
+        #[arg(long)]
+        details: bool,
+        /// Prints the statistics as JSON on the last line.
         #[arg(long)]
         json: bool,
     },
@@ -65,7 +68,7 @@ enum Command {
     Replay {
         #[command(flatten)]
         which: Which,
-        /// Prints every call, also those that were answered.
+        /// Prints every call, including successful ones.
         #[arg(long)]
         everything: bool,
         /// Saves the plan to a file, which can be edited and run with `--plan`.
@@ -93,7 +96,7 @@ enum Command {
         #[arg(long)]
         out: Option<PathBuf>,
     },
-    /// Lists scenarios, faults, habits of clients, invariants and marks.
+    /// Lists scenarios, faults, client behaviours, invariants and marks.
     List,
     /// Runs one plan and prints its outcome; `run` starts these processes.
     #[command(hide = true)]
@@ -107,7 +110,7 @@ enum Command {
 #[derive(Args)]
 struct Which {
     seed: u64,
-    /// Runs this scenario, or this plan file of `jangbu drill`; the seed draws the rest.
+    /// Runs this scenario, or this plan file of `jangbu-lab drill`; the seed draws the rest.
     #[arg(long)]
     scenario: Option<String>,
     /// Runs a plan from a file, as written by `minimize` and `replay --save-plan`.
@@ -153,12 +156,17 @@ fn main() -> ExitCode {
 /// Returns whether all invariants held.
 fn act(arguments: Arguments) -> anyhow::Result<bool> {
     match arguments.command {
-        Command::Run { seeds, scenario, minutes, jobs, twice_percent, until_failure, json } => {
+        Command::Run { seeds, scenario, minutes, jobs, twice_percent, until_failure, details, json } => {
             let must_meet = scenario.is_none();
             let has_failed = Cell::new(false);
             let plans = plans(seeds, scenario.as_deref())?.take_while(|_| !(until_failure && has_failed.get()));
             let until = minutes.map(|minutes| Instant::now() + Duration::from_secs_f64(minutes * 60.0));
-            Ok(run_many(plans, &has_failed, jobs, until, twice_percent, must_meet, json))
+            let totals = run_many(plans, &has_failed, jobs, until, twice_percent, must_meet);
+            print!("{}", totals.table(details));
+            if json {
+                println!("{}", serde_json::to_string(&totals)?);
+            }
+            Ok(totals.is_good())
         }
         Command::Replay { which, everything, save_plan, json } => {
             log_if_asked();
@@ -239,8 +247,7 @@ fn run_many(
     until: Option<Instant>,
     twice_percent: u64,
     must_meet: bool,
-    json: bool,
-) -> bool {
+) -> Totals {
     let began = Instant::now();
     let mut totals = Totals::default();
     runner::run_all(plans, jobs, until, |plan, mut outcome| {
@@ -266,11 +273,7 @@ fn run_many(
     });
     clear_progress();
     totals.finish(runner::commit(), began.elapsed().as_secs_f64(), must_meet);
-    print!("{}", totals.table());
-    if json {
-        println!("{}", serde_json::to_string(&totals).expect("figures can be written down"));
-    }
-    totals.is_good()
+    totals
 }
 
 fn progress(totals: &Totals, began: Instant) {
@@ -350,7 +353,7 @@ fn shrink(plan: &Plan, out: Option<PathBuf>, minutes: Option<f64>) -> anyhow::Re
     println!("{} after {} tries:\n  {}", found.invariant, found.tries, found.text);
     print!("{}", printer::plan(&found.plan));
     if found.unfinished {
-        println!("  there was no time to try everything");
+        println!("  stopped at the time limit");
     }
     println!("  again: {}", again(plan.seed, None, Some(&out)));
     Ok(false)
@@ -365,7 +368,7 @@ fn list() {
     for kind in KINDS {
         println!("  {:<28} {}", kind.name, kind.about);
     }
-    println!("\nHabits of clients\n  {HABITS:?}\n\nInvariants");
+    println!("\nClient habits\n  {HABITS:?}\n\nInvariants");
     for invariant in invariants::TABLE {
         println!("  {:<44} {}", invariant.name, invariant.about);
     }

@@ -4,7 +4,7 @@
 //! it must have been reached; a run of at least that many seeds without it fails.
 //!
 //! To add a mark: a constant with its line in [`TABLE`], and a `recorder.mark` where it happens, or a line in [`seen`] or
-//! [`look_back`] if it shows in a node's status or in the answers.
+//! [`look_back`] if it shows in a node's status or in the responses.
 
 use std::collections::BTreeMap;
 
@@ -35,7 +35,7 @@ marks! {
     LEADERS_CLOCK = "a leader's clock was stepped by seconds or more" within 100;
     LEADER_ALONE = "a leader was cut off from its peers" within 60;
     LEADER_DEPOSED = "a leader was deposed with a write in flight" within 30;
-    TWO_LEADERS = "two nodes believed that they were leader" within 60;
+    TWO_LEADERS = "two nodes were leader at the same time" within 60;
     DEPOSED_ALONE = "a deposed leader without followers was read within its lease" within 100;
     DEPOSED_WITH_VOTER = "a deposed leader and its follower were read within its lease" within 100;
     DEPOSED_WITH_JOINING = "a deposed leader and two joining nodes were read within its lease" within 200;
@@ -44,20 +44,20 @@ marks! {
     POWER_CUT = "all machines lost power" within 100;
     DIED_RECOVERING = "a node died while it recovered" within 100;
     FOLLOWED_LOADING = "a node took entries while it loaded its accounts" within 100;
-    STEP_SPRUNG = "the power failed at an operation that makes something durable" within 60;
+    STEP_SPRUNG = "the power failed at a durability point" within 60;
     WRITES_TORN = "unsynced writes were torn or lost" within 30;
-    TRUNCATED = "a follower's log was cut back" within 100;
+    TRUNCATED = "a follower's log was truncated" within 100;
     PURGED_UNDER = "the log was purged under a follower that needed it" within 100;
     SNAPSHOT_INSTALLED = "a snapshot was installed" within 60;
     SNAPSHOT_OVER_TORN = "a snapshot was installed over a torn log" within 400;
-    SNAPSHOT_CUT_SENDER = "a snapshot's sender died in the middle of it" within 2_000;
-    SNAPSHOT_CUT_RECEIVER = "a snapshot's receiver died in the middle of it" within 2_000;
-    DAMAGED_REFUSED = "a snapshot damaged on its way was refused" within 600;
+    SNAPSHOT_CUT_SENDER = "a snapshot's sender crashed during the transfer" within 2_000;
+    SNAPSHOT_CUT_RECEIVER = "a snapshot's receiver crashed during the transfer" within 2_000;
+    DAMAGED_REFUSED = "a snapshot damaged in transit was refused" within 600;
     FOREIGN_REFUSED = "another cluster's snapshot was refused" within 600;
     OLD_SNAPSHOT_KNOWN = "an old snapshot was offered to a node that had it" within 600;
     HEARD_AGAIN = "an old message was replayed" within 100;
-    LARGE_LOST = "a leader's entries were lost on their way, and not its heartbeats" within 800;
-    DISK_HUNG = "a node said that its disk hangs" within 400;
+    LARGE_LOST = "a leader's entries were lost, but not its heartbeats" within 800;
+    DISK_HUNG = "a node reported a stalled disk" within 400;
     READ_STOPPED = "a node stopped at a failed read" within 800;
     FLIP_STOPPED = "a node stopped at a read that returned wrong data" within 400;
     ROT_STOPPED = "a node stopped at a corrupted log" within 400;
@@ -67,26 +67,26 @@ marks! {
     OLD_ID_REFUSED = "a node without its disk was refused under its old id" within 600;
     REPLACED = "a node was replaced" within 100;
     RESTARTED = "a node was restarted with other settings" within 100;
-    FINALIZED_MIXED = "a newer version was refused while an older program ran" within 600;
+    FINALIZED_MIXED = "a newer version was refused while an older binary ran" within 600;
     FINALIZED = "the cluster's version was raised" within 600;
-    WENT_BACK = "a node went back to an older program" within 600;
-    OLDER_REFUSED = "an older program was refused after the version was raised" within 600;
+    WENT_BACK = "a node was downgraded to an older binary" within 600;
+    OLDER_REFUSED = "an older binary was refused after the version was raised" within 600;
     UNKNOWN_WAS_DONE = "an outcome was unknown, and it had happened" within 60;
     UNKNOWN_WAS_NOT = "an outcome was unknown, and it had not happened" within 60;
-    SILENT = "an attempt was applied without an answer to its client" within 60;
+    SILENT = "an attempt was applied without a response to its client" within 60;
     STALE_READ = "a stale read was answered" within 60;
     POOR = "a transfer was refused for insufficient balance" within 30;
     CHAIN_UNDONE = "a chain was rolled back" within 30;
     CHAIN_FOUND = "an event of a repeated chain was looked up and found" within 30;
     CHAIN_CHANGED = "a chain was repeated with another body" within 30;
-    CALLS_BATCHED = "callers of one client were answered together" within 30;
+    CALLS_BATCHED = "calls of one client were batched" within 30;
     CALL_CANCELLED = "a caller of a shared client cancelled its call" within 30;
     CALL_NOT_SENT = "a shared client refused a call for overload" within 30;
     CALL_MALFORMED = "a caller of a shared client made a malformed call" within 30;
     EXPIRY_LATE = "a post came after its expiry" within 60;
     UNDECIDED = "a run ended undecided, at a mistaken assertion of openraft" within NEVER;
     OVERLOADED = "a call was refused for overload, by a node or the library" within NEVER;
-    LIMITED = "a node refused more calls than it can answer in time" within NEVER;
+    LIMITED = "a node shed load at its concurrency limit" within NEVER;
     ACKNOWLEDGED_LATE = "a write was acknowledged after more than half a second" within 30;
     GROWN = "two nodes were promoted in one change" within NEVER;
     BOUGHT = "vouchers were bought" within 30;
@@ -138,7 +138,7 @@ pub fn seen(now: &Observation, before: Option<&Observation>, all: &BTreeMap<usiz
     marks
 }
 
-/// The marks that the answers and the final state show. `leaders`: when each term's leader was first seen.
+/// The marks that the responses and the final state show. `leaders`: when each term's leader was first seen.
 pub fn look_back(history: &[Call], books: &Books, leaders: &[u64]) -> Vec<(&'static Mark, u64)> {
     let status = |wanted: u32| {
         let answered = history.iter().filter(|call| matches!(call.op, Op::CreateTransfers(_)));
@@ -197,7 +197,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_long_run_must_have_met_what_a_short_one_need_not() {
+    fn longer_runs_require_more_marks() {
         let met: BTreeMap<String, u64> =
             TABLE.iter().filter(|mark| mark.within <= 100).map(|mark| (mark.name.to_owned(), 1)).collect();
         assert!(missing(100, &met).is_empty());

@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_left_is_what_it_takes() {
+    fn a_minimized_plan_keeps_only_the_necessary_faults() {
         let found = minimize(&plan(), None, broken_cluster, |_, _| {}).unwrap();
         assert_eq!(found.invariant, "money_is_lost");
         assert_eq!(found.plan.faults.len(), 1);
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn there_is_an_end_to_it() {
+    fn minimization_terminates() {
         let found = minimize(&plan(), Some(Instant::now()), broken_cluster, |_, _| {}).unwrap();
         assert!(found.unfinished);
         assert_eq!(found.plan, plan());

@@ -42,7 +42,7 @@ pub struct Plan {
     #[serde(default)]
     pub repeats_chains: bool,
     pub faults: Vec<Fault>,
-    /// Bit i is set: node i begins as an older program, which does not know the newest version of the cluster.
+    /// Bit i is set: node i begins as an older binary, which does not know the newest version of the cluster.
     #[serde(default)]
     pub older: u32,
     /// How many leaders may be elected, the first included; `None`: any number.

@@ -1,6 +1,6 @@
 //! Prints the trace of a run to a terminal while it happens.
 //!
-//! Faults and the actions of nodes and operators are printed line by line. Of the calls, only those without an answer are;
+//! Faults and the actions of nodes and operators are printed line by line. Of the calls, only those without a response are;
 //! the others are summed up each simulated second. [`Verbosity::Full`] prints everything.
 //!
 //! Not here: what is recorded (`recorder.rs`), and the trace as a picture (`report.rs`).
@@ -96,7 +96,7 @@ pub fn plan(plan: &Plan) -> String {
         let habits: Vec<String> = client.habits.iter().map(|habit| format!("{habit:?}")).collect();
         writeln!(
             out,
-            "  c{index} asks every {} ms, up to {} events: {}",
+            "  c{index} sends a request every {} ms, up to {} events: {}",
             client.think_ms,
             client.events_max,
             habits.join(" ")
@@ -104,8 +104,8 @@ pub fn plan(plan: &Plan) -> String {
         .expect(WRITES);
     }
     match plan.faults.is_empty() {
-        true => out.push_str("  nothing goes wrong\n"),
-        false => out.push_str("  what goes wrong, from the beginning of the load:\n"),
+        true => out.push_str("  no faults\n"),
+        false => out.push_str("  faults, timed from the start of the load:\n"),
     }
     plan.faults.iter().for_each(|fault| writeln!(out, "    {}", self::fault(fault)).expect(WRITES));
     out
@@ -115,7 +115,7 @@ pub fn fault(fault: &Fault) -> String {
     format!("{:>7.3} s  {:?} for {:.3} s", fault.at_ms as f64 / 1e3, fault.kind, fault.for_ms as f64 / 1e3)
 }
 
-const WRITES: &str = "a string takes whatever is written";
+const WRITES: &str = "writing to a String can't fail";
 
 #[cfg(test)]
 mod tests {
@@ -123,7 +123,7 @@ mod tests {
     use crate::plan::{Kind, Target};
 
     #[test]
-    fn a_story_sums_up_what_went_well_and_lists_the_rest() {
+    fn a_brief_trace_summarizes_successful_calls_and_lists_the_rest() {
         let mut printer = Printer::new(Verbosity::Brief);
         assert_eq!(printer.line(1_000_000, "c0", "answered", "a payment"), "");
         assert_eq!(printer.line(2_000_000, "c0", "answered", "a payment"), "");
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn a_plan_says_who_asks_and_what_goes_wrong() {
+    fn a_printed_plan_lists_clients_and_faults() {
         let plan = Plan::quiet(7, 3, 8_000).with(1_500, 300, Kind::Kill { node: Target::Leader });
         let text = super::plan(&plan);
         assert!(text.contains("Seed 7: 3 nodes") && text.contains("Kill { node: Leader } for 0.300 s"), "{text}");

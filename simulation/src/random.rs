@@ -25,7 +25,7 @@ impl Rng {
 
     /// 0 up to, not including, `bound`.
     pub fn below(&mut self, bound: u64) -> u64 {
-        assert!(bound > 0, "nothing lies below zero");
+        assert!(bound > 0, "the bound is positive");
         self.next_u64() % bound
     }
 

@@ -96,7 +96,7 @@ pub struct RunData {
     pub callers_running: usize,
     /// Nodes that were told to stop and have not ended yet.
     pub stopping: BTreeSet<usize>,
-    /// A program was refused as too old for the cluster's version.
+    /// A binary was refused as too old for the cluster's version.
     pub older_refused: bool,
     pub books: Option<Books>,
     /// The bank's books and the responses of the voucher service, if people used it.
@@ -157,7 +157,7 @@ impl Recorder {
         self.phase.get()
     }
 
-    /// Whether clients send requests. They pause while a growing cluster's leader is deposed: their reads would dismiss its witness
+    /// Whether clients send requests. They pause while a growing cluster's leader is deposed: their reads would dismiss its read confirmer
     /// before the majority has elected another.
     pub fn is_under_load(&self) -> bool {
         let is_paused = matches!(self.data().command_running, Some(Command::Grow { deposition: Some(_), .. }));
@@ -338,7 +338,7 @@ impl RunData {
     /// FNV-1a over every line: enough to tell two traces apart.
     fn note(&mut self, at_ns: u64, lane: &str, kind: &str, text: &str) {
         let mut line = String::new();
-        write!(line, "{at_ns} {lane} {kind} {text}").expect("a string takes whatever is written");
+        write!(line, "{at_ns} {lane} {kind} {text}").expect("writing to a String can't fail");
         for byte in line.bytes() {
             self.trace = (self.trace ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3);
         }

@@ -11,7 +11,7 @@ use crate::{auditor::describe, coverage, invariants, printer, recorder::Violatio
 
 const STYLE: &str = include_str!("report/report.css");
 const SCRIPT: &str = include_str!("report/report.js");
-const WRITES: &str = "a string takes whatever is written";
+const WRITES: &str = "writing to a String can't fail";
 
 /// The whole file. `again`: the command that repeats the run.
 pub fn html(story: &Story, commit: &str, again: &str) -> String {
@@ -70,7 +70,7 @@ fn violations(out: &mut String, story: &Story, again: &str) {
             out,
             "<section class=\"violation\"><h2>{}<b>{}</b> <small>at <a href=\"#\" data-at=\"{}\">{:.3} s</a></small></h2>\
              <p>{}</p><pre>{}</pre></section>",
-            if place == 0 { "First bad answer: " } else { "" },
+            if place == 0 { "First bad response: " } else { "" },
             escape(&violation.invariant),
             violation.at_ns,
             violation.at_ns as f64 / 1e9,
@@ -104,9 +104,9 @@ fn timeline(out: &mut String, story: &Story) {
     let axis = Axis { end_ns: end_ns as f64 };
     out.push_str(
         "<h2>Timeline</h2>\n<div class=\"tools\"><label>zoom <input id=\"zoom\" type=\"range\" min=\"1\" max=\"60\" value=\"1\"></label>\
-         <span class=\"key leader\">leads</span><span class=\"key follower\">follows</span>\
-         <span class=\"key candidate\">campaigns</span><span class=\"key learner\">learns</span>\
-         <span class=\"key down\">is down</span><span class=\"key answered\">answered</span>\
+         <span class=\"key leader\">leader</span><span class=\"key follower\">follower</span>\
+         <span class=\"key candidate\">candidate</span><span class=\"key learner\">learner</span>\
+         <span class=\"key down\">down</span><span class=\"key answered\">answered</span>\
          <span class=\"key unavailable\">unavailable</span><span class=\"key unknown\">outcome unknown</span>\
          <span class=\"key fault\">fault</span></div>\n<div class=\"scroll\"><div id=\"canvas\">\n",
     );
@@ -230,7 +230,7 @@ fn item(out: &mut String, place: &str, class: &str, at_ns: u64, title: &str, tex
 }
 
 fn plan(out: &mut String, story: &Story) {
-    let json = serde_json::to_string_pretty(&story.plan).expect("a plan can be written down");
+    let json = serde_json::to_string_pretty(&story.plan).expect("a plan is serializable");
     write!(
         out,
         "<h2>The plan</h2>\n<pre>{}</pre>\n<details><summary>as JSON, for <code>--plan FILE</code></summary><pre>{}</pre></details>\n",
@@ -335,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn a_report_needs_nothing_but_itself() {
+    fn a_report_is_self_contained() {
         let html = html(&story(), "abc1234", "jangbu-sim replay 7");
         for outside in ["http://", "https://", "src=", "<link", "@import", "url("] {
             assert!(!html.contains(outside), "{outside}");
@@ -344,9 +344,9 @@ mod tests {
     }
 
     #[test]
-    fn a_report_shows_roles_and_terms_faults_outcomes_and_the_first_bad_answer() {
+    fn a_report_shows_roles_terms_faults_outcomes_and_the_first_bad_response() {
         let html = html(&story(), "abc1234", "jangbu-sim replay 7");
-        assert!(html.contains("First bad answer: <b>every_read_is_right</b>"));
+        assert!(html.contains("First bad response: <b>every_read_is_right</b>"));
         assert!(html.contains("3 rows came, &lt;4&gt; should have"), "what nodes say is text and no markup");
         assert!(html.contains("abc1234") && html.contains("jangbu-sim replay 7"));
         let leads =

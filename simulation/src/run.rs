@@ -47,7 +47,7 @@ pub struct Outcome {
     pub syncs: u64,
     pub writes_lost: u64,
     pub disk_failures: u64,
-    /// Real time, and processor time of the process; everything else is simulated.
+    /// Real time, and CPU time of the process; everything else is simulated.
     #[serde(default)]
     pub real_ms: u64,
     #[serde(default)]

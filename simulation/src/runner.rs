@@ -31,7 +31,7 @@ const CHILD_MAX: Duration = Duration::from_secs(1_800);
 pub fn run_in_child(plan: &Plan) -> Outcome {
     let (sender, receiver) = mpsc::channel();
     start(plan.clone(), sender);
-    receiver.recv().expect("every child is answered for")
+    receiver.recv().expect("every child reports an outcome")
 }
 
 /// Runs all plans, or as many as begin before `until`; calls `told` with each outcome.
@@ -124,7 +124,7 @@ fn wait(mut child: Child, seed: u64) -> Outcome {
     Outcome { cpu_us, ..outcome }
 }
 
-/// Waits for a child. Returns how it ended, and its processor time in microseconds, which doesn't depend on other load.
+/// Waits for a child. Returns how it ended, and its CPU time in microseconds, which doesn't depend on other load.
 fn wait_for_end(child: Child) -> (std::io::Result<ExitStatus>, u64) {
     let mut status = 0;
     // SAFETY: all zeros is a `rusage`; both pointers are to values that live here. The child has not been waited for, so the id

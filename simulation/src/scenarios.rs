@@ -2,12 +2,12 @@
 //! seed does; the seed still draws the requests, and where a crash tears writes.
 //!
 //! To add one: an entry in [`STORIES`], beginning with its story. Each fault of `plan::KINDS` is a scenario by itself as well,
-//! and so is a plan file of `jangbu drill`.
+//! and so is a plan file of `jangbu-lab drill`.
 
 use std::{fs, path::Path};
 
 use anyhow::anyhow;
-use jangbu_ops::drill::plan::Plan as Drill;
+use jangbu_drill_plan::Plan as Drill;
 use jangbu_vouchers::terms::Scheme;
 
 use crate::{
@@ -30,22 +30,18 @@ struct Story {
     plan: fn(seed: u64) -> Plan,
 }
 
-/// The shipped plans of `jangbu drill`, which name [`TERMS`].
+/// The shipped plans of `jangbu-lab drill`, which name [`TERMS`].
 const DRILLS: &[(&str, &str)] = &[
     ("drill-2025-01-10", include_str!("../../tests/drills/2025-01-10.toml")),
     ("drill-2025-03-01", include_str!("../../tests/drills/2025-03-01.toml")),
 ];
 
 const STORIES: &[Story] = &[
-    Story {
-        name: "quiet",
-        story: "No faults. If this fails, look no further.",
-        plan: |seed| Plan::quiet(seed, 3, 8_000),
-    },
+    Story { name: "quiet", story: "No faults: the baseline.", plan: |seed| Plan::quiet(seed, 3, 8_000) },
     Story {
         name: "vouchers",
         story: "People buy vouchers, pay, and give back, several from one wallet at once, while leaders die, a data \
-                centre is cut off and all power fails; instances of the service end in the middle, and some answers of \
+                centre is cut off and all power fails; instances of the service end in the middle, and some responses of \
                 the bank never arrive. A hostile customer reuses every id. Each purchase and refund is finished or \
                 reversed, no rule is broken, and bank and ledger agree.",
         plan: |seed| {
@@ -217,7 +213,7 @@ const STORIES: &[Story] = &[
         name: "purged-under-a-paused-follower",
         story: "A follower is paused for two seconds while the log that it needs is purged, and its connections \
                 survive. openraft repeats an earlier replication command; that must neither reach the follower with \
-                a gap nor keep the leader busy for ever. (Found by seeds 1041, 1066 and 1105.)",
+                a gap nor keep the leader busy for ever.",
         plan: |seed| {
             let mut plan = Plan::quiet(seed, 3, 12_000);
             plan.tuning.snapshot_after_log_bytes = 64 << 10;
@@ -234,10 +230,9 @@ const STORIES: &[Story] = &[
     },
     Story {
         name: "a-snapshot-of-what-is-here",
-        story: "A follower's answers are lost, though it receives and stores entries. The third node loses its disk; \
+        story: "A follower's responses are lost, though it receives and stores entries. The third node loses its disk; \
                 the leader takes a snapshot, purges its log, and offers the snapshot to the follower, which has \
-                applied all of it. The follower must say so, or nothing can be committed any more. (Found by seed \
-                21001.)",
+                applied all of it. The follower must say so, or nothing can be committed any more.",
         plan: |seed| {
             let mut plan = Plan::quiet(seed, 3, 8_000);
             plan.tuning.log_entries_kept = 0;
@@ -279,8 +274,7 @@ const STORIES: &[Story] = &[
     Story {
         name: "failed-sync-then-power-cut",
         story: "A sync fails; what was written stays readable and is never written back. The node stops, is \
-                restarted, and must not build on what it reads there; then all machines lose power. (Found by seed \
-                0: a log with a gap below what it had reported as durable.)",
+                restarted, and must not build on what it reads there; then all machines lose power.",
         plan: |seed| {
             let plan = Plan::quiet(seed, 3, 12_000);
             (0..3).fold(plan, |plan, index| {
@@ -295,7 +289,7 @@ const STORIES: &[Story] = &[
     Story {
         name: "snapshot-twice",
         story: "Two snapshots are taken at the same index while a follower is away, and the log behind them is \
-                purged. The second must remain available to be sent. (Found by seed 7: it removed itself.)",
+                purged. The second must remain available to be sent.",
         plan: |seed| {
             let mut plan = Plan::quiet(seed, 3, 10_000);
             plan.tuning.log_entries_kept = 0;
@@ -370,8 +364,7 @@ const STORIES: &[Story] = &[
         name: "power-off-while-installing",
         story: "A follower comes back and needs a snapshot. The power fails just before it stores what it received, \
                 as it gives it its final name, and as it makes it its state. It never has purged more than its own \
-                snapshots cover. (Found by a seed: the state was switched first, and as a leader the node could not \
-                have helped a follower.)",
+                snapshots cover.",
         plan: |seed| {
             let steps =
                 [(Act::Write, Place::Snapshots), (Act::Rename, Place::Snapshots), (Act::Rename, Place::Current)];
@@ -390,14 +383,14 @@ const STORIES: &[Story] = &[
     Story {
         name: "snapshot-rots-where-it-lies",
         story: "The snapshot that a follower needs is corrupted on the leader's disk. The follower refuses it, and \
-                the leader must not offer the same one for ever. (Found by seed 117: the follower stayed behind.)",
+                the leader must not offer the same one for ever.",
         plan: |seed| needs_snapshots(seed, 8_000).with(3_000, 2_000, Kind::SnapshotDamaged { on_disk: true }),
     },
     Story {
         name: "state-ahead-of-its-log",
         story: "A follower's disk is slow and its power fails. It has applied what the others committed before its \
                 own log has it; the state must not be durable first, or no follower could get from this node what \
-                neither its log nor a snapshot has. (Found by seed 30342.)",
+                neither its log nor a snapshot has.",
         plan: |seed| {
             let mut plan = Plan::quiet(seed, 3, 13_000);
             plan.tuning.flush_events = 1;
@@ -439,9 +432,9 @@ const STORIES: &[Story] = &[
     },
     Story {
         name: "upgrade-there-and-back",
-        story: "All nodes begin as an older program. They are upgraded one by one, downgraded, and upgraded again \
+        story: "All nodes begin as an older binary. They are upgraded one by one, downgraded, and upgraded again \
                 while the leader crashes. While one node is old, the newer version is refused and a downgrade works; \
-                when none is, the version is raised, and the older program is refused.",
+                when none is, the version is raised, and the older binary is refused.",
         plan: |seed| {
             let mut plan = Plan::quiet(seed, 3, 12_000);
             plan.older = 0b111;
@@ -453,10 +446,10 @@ const STORIES: &[Story] = &[
         },
     },
     Story {
-        name: "older-program-needs-a-snapshot",
+        name: "older-binary-needs-a-snapshot",
         story: "The version is raised while a follower's disk is slow, and it loses power before it has the entry. \
-                It comes back as the older program when the others have purged that entry: the snapshot that it is \
-                offered has a version that it doesn't know. It must say so and end, and the newer program loses \
+                It comes back as the older binary when the others have purged that entry: the snapshot that it is \
+                offered has a version that it doesn't know. It must say so and end, and the newer binary loses \
                 nothing.",
         plan: |seed| {
             let mut plan = needs_snapshots(seed, 12_000);
@@ -518,7 +511,7 @@ const STORIES: &[Story] = &[
     },
     Story {
         name: "ten-times",
-        story: "All processors are slow, and for ten seconds 1,000 clients send ten times what the cluster can answer, \
+        story: "All CPUs are slow, and for ten seconds 1,000 clients send ten times what the cluster can answer, \
                 half of it payments. Nodes refuse calls and answer late. The leader stays, payments and inquiries go \
                 on, nothing acknowledged is lost, and nothing refused is done.",
         plan: |seed| {
@@ -580,7 +573,7 @@ pub fn find(name: &str) -> Option<Scenario> {
 }
 
 impl Scenario {
-    /// Reads a plan file of `jangbu drill`, and the terms that it names.
+    /// Reads a plan file of `jangbu-lab drill`, and the terms that it names.
     pub fn read(path: &str) -> anyhow::Result<Scenario> {
         let drill = Drill::read(Path::new(path)).map_err(|failure| anyhow!("{failure}"))?;
         let terms = fs::read_to_string(&drill.terms)?;
@@ -616,7 +609,7 @@ mod tests {
 
     #[test]
     fn each_shipped_drill_is_a_scenario_with_the_plan_of_its_file() {
-        for file in fs::read_dir("../tests/drills").unwrap() {
+        for file in fs::read_dir("../tests/drills").unwrap().filter(|file| file.as_ref().unwrap().path().is_file()) {
             let path = file.unwrap().path();
             let shipped = find(&format!("drill-{}", path.file_stem().unwrap().display())).unwrap();
             let read = Scenario::read(path.to_str().unwrap()).unwrap();

@@ -1,4 +1,4 @@
-//! Sums up many runs: as a table for people, and as JSON for programs.
+//! Totals of many runs, as text or JSON.
 
 use std::{
     collections::BTreeMap,
@@ -27,9 +27,9 @@ pub struct Totals {
     pub real_seconds: f64,
     /// `gate` checks openraft's assertions, `sweep` is what is shipped.
     pub build: &'static str,
-    /// Processor time of all first runs, their start and end included.
+    /// CPU time of all first runs, their start and end included.
     pub cpu_seconds: f64,
-    /// Simulated time per processor time.
+    /// Simulated time per CPU time.
     pub ratio_cpu: f64,
     /// Simulated time per real time of one process, whatever share of a core it got.
     pub ratio_wall: f64,
@@ -37,7 +37,7 @@ pub struct Totals {
     pub calls: u64,
     pub transfers: u64,
     pub unknown_resolved: u64,
-    /// Attempts that were applied without an answer to the client.
+    /// Attempts that were applied without a response to the client.
     pub silent: u64,
     pub change_events: u64,
     pub syncs: u64,
@@ -114,7 +114,8 @@ impl Totals {
         self.failed.is_empty() && self.marks_missing.is_empty()
     }
 
-    pub fn table(&self) -> String {
+    /// Returns totals, violations and unreached required marks; with `details` also the tables of what the runs covered.
+    pub fn table(&self, details: bool) -> String {
         let mut out = String::new();
         let _ = writeln!(out, "\n{} runs, {} failed {:?}", self.seeds, self.failed.len(), self.failed);
         let mut row = |name: &str, value: &dyn Display| {
@@ -122,40 +123,43 @@ impl Totals {
         };
         row("commit", &self.commit);
         row("build", &self.build);
-        row("run twice, same trace", &self.twice);
+        row("determinism checks", &self.twice);
         row("simulated hours", &format!("{:.3}", self.simulated_hours));
         row("real seconds", &format!("{:.1}", self.real_seconds));
         row("CPU seconds", &format!("{:.1}", self.cpu_seconds));
         row("simulated / CPU time", &format!("{:.1}", self.ratio_cpu));
         row("simulated / real, per run", &format!("{:.1}", self.ratio_wall));
         row("calls", &self.calls);
-        row("transfers checked", &format!("{} ({:.0} a CPU second)", self.transfers, self.transfers_per_cpu_second));
+        row("transfers checked", &format!("{} ({:.0} per CPU second)", self.transfers, self.transfers_per_cpu_second));
         row("change events", &self.change_events);
         row("unknown outcomes resolved", &self.unknown_resolved);
         row("unacknowledged attempts", &self.silent);
         row("disk: syncs", &self.syncs);
         row("disk: writes torn or lost", &self.writes_lost);
         row("disk: injected failures", &self.disk_failures);
+        if details {
+            self.write_details(&mut out);
+        }
+        if !self.violations.is_empty() {
+            write_counts(&mut out, "violations, by seeds", &self.violations);
+        }
+        for mark in &self.marks_missing {
+            let _ = writeln!(out, "  NEVER REACHED  {mark}: a run of {} seeds must have reached it", self.seeds);
+        }
+        out
+    }
+
+    fn write_details(&self, out: &mut String) {
         for (title, counts) in [
             ("faults", &self.faults),
             ("transfers by status", &self.statuses),
             ("marks reached", &self.marks),
-            ("longest pause of payments while a majority was healthy, in ms, by fault", &self.pauses_ms),
-            ("violations, by seeds", &self.violations),
+            ("longest write unavailability with a healthy majority, in ms, by fault", &self.pauses_ms),
         ] {
-            let _ = writeln!(out, "  {title}");
-            if counts.is_empty() {
-                let _ = writeln!(out, "    none");
-            }
-            for (name, count) in counts {
-                let _ = writeln!(out, "    {name:<64} {count}");
-            }
+            write_counts(out, title, counts);
         }
         let _ = writeln!(out, "  operations and their outcomes, by fault");
         out.push_str(&coverage::table(&self.coverage));
-        for mark in &self.marks_missing {
-            let _ = writeln!(out, "  NEVER REACHED  {mark}: a run of {} seeds must have reached it", self.seeds);
-        }
         let yet: Vec<&str> = marks::TABLE
             .iter()
             .filter(|mark| !self.marks.contains_key(mark.name) && !self.marks_missing.contains(&mark.name))
@@ -164,7 +168,16 @@ impl Totals {
         if !yet.is_empty() {
             let _ = writeln!(out, "  not reached, and not required in so few runs: {}", yet.join("; "));
         }
-        out
+    }
+}
+
+fn write_counts(out: &mut String, title: &str, counts: &BTreeMap<String, u64>) {
+    let _ = writeln!(out, "  {title}");
+    if counts.is_empty() {
+        let _ = writeln!(out, "    none");
+    }
+    for (name, count) in counts {
+        let _ = writeln!(out, "    {name:<64} {count}");
     }
 }
 
@@ -185,26 +198,27 @@ mod tests {
     }
 
     #[test]
-    fn a_run_in_which_a_mark_never_fired_is_no_good() {
+    fn a_run_that_misses_a_required_mark_fails() {
         let mut totals = Totals::default();
         (0..marks::LEADER_DIED.within).for_each(|seed| totals.add(&outcome(seed, &[])));
         totals.finish(String::new(), 1.0, true);
         assert!(totals.marks_missing.contains(&marks::LEADER_DIED.name));
         assert!(!totals.is_good());
-        assert!(totals.table().contains("NEVER REACHED  a leader died"));
+        assert!(totals.table(false).contains("NEVER REACHED  a leader died"));
         totals.marks_missing.clear();
         totals.finish(String::new(), 1.0, false);
         assert!(totals.is_good(), "a scenario need not meet what seeds must");
     }
 
     #[test]
-    fn the_longest_pause_of_all_runs_is_shown() {
+    fn the_longest_pause_of_all_runs_is_shown_only_with_details() {
         let mut totals = Totals::default();
         for ms in [300, 2_000, 900] {
             totals.add(&Outcome { pauses_ms: [("kill".to_owned(), ms)].into(), ..outcome(ms, &[]) });
         }
         assert_eq!(totals.pauses_ms["kill"], 2_000);
-        let table = totals.table();
+        assert!(!totals.table(false).contains("kill"));
+        let table = totals.table(true);
         assert!(table.lines().any(|line| line.split_whitespace().eq(["kill", "2000"])), "{table}");
     }
 
@@ -216,6 +230,7 @@ mod tests {
         totals.finish("abc".into(), 2.0, false);
         assert_eq!(totals.failed, [3, 9]);
         assert_eq!(totals.violations["a"], 2);
+        assert!(totals.table(false).lines().any(|line| line.split_whitespace().eq(["a", "2"])));
         assert!(!totals.is_good());
         let json: serde_json::Value = serde_json::from_str(&serde_json::to_string(&totals).unwrap()).unwrap();
         assert_eq!(json["violations"]["b"], 1);

@@ -1,7 +1,7 @@
 //! Generates the requests of simulated clients from a seed.
 //!
 //! Requests are drawn to collide: few accounts with small balances, ids used twice, pending transfers that several clients try
-//! to resolve, requests repeated whole. A [`Generator`] makes requests and learns from the answers. It needs no cluster, so the
+//! to resolve, requests repeated whole. A [`Generator`] makes requests and learns from the responses. It needs no cluster, so the
 //! rules alone can be tested with the same requests.
 //!
 //! Not here: how requests are sent (`client_adapter.rs`), and when clients stop (`cluster.rs`).
@@ -37,7 +37,7 @@ pub struct Workload {
     /// Transfers of earlier requests.
     asked: VecDeque<Transfer>,
     requests: VecDeque<Op>,
-    /// The newest log time in an answer.
+    /// The newest log time in a response.
     told: u64,
     /// All clients repeat requests without pause while this is set.
     pub storm: bool,
@@ -105,7 +105,7 @@ impl Workload {
         }
     }
 
-    /// Learns from the answer to a request.
+    /// Learns from the response to a request.
     pub fn learn(&mut self, op: &Op, answer: &Answer) {
         let (Answer::Written { timestamp, .. } | Answer::Read { timestamp, .. }) = answer else { return };
         self.told = self.told.max(*timestamp);
@@ -603,7 +603,7 @@ mod tests {
     }
 
     #[test]
-    fn the_rules_and_the_auditor_agree_on_every_answer() {
+    fn the_rules_and_the_auditor_agree_on_every_result() {
         let mut statuses = BTreeSet::new();
         for seed in 0..60 {
             compare(seed, 400, &mut statuses);

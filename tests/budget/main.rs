@@ -10,7 +10,7 @@
 //! A stage is run twice, the second time with twice as many transfers; the difference is what transfers cost without the start.
 //! Instructions are counted by valgrind, of all threads together.
 //!
-//! Not here: time (`figures/`, `jangbu-bench`).
+//! Not here: time (`jangbu-lab`).
 
 mod allocations;
 mod measure;
@@ -24,7 +24,7 @@ use anyhow::{Context as _, Result, bail};
 use measure::Cost;
 use stages::Stage;
 
-/// How far a stage may exceed its budget: processors choose among a library's variants, mistakes move more.
+/// How far a stage may exceed its budget: CPUs choose among a library's variants, mistakes move more.
 const TOLERANCE: f64 = 0.10;
 /// Smaller differences are noise: how often a thread finds work waiting varies, and shows in hundredths of an allocation.
 const SLACK: f64 = 0.05;

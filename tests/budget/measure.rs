@@ -45,7 +45,7 @@ impl Cost {
 pub(crate) fn per_transfer(stage: Stage) -> Result<Cost> {
     let rounds = stage.rounds();
     let (allocations, bytes_written) = difference(rounds, |rounds| {
-        let output = this_program(stage, rounds).output()?;
+        let output = this_binary(stage, rounds).output()?;
         ensure!(output.status.success(), "{}: {}", stage.name(), String::from_utf8_lossy(&output.stderr));
         let text = String::from_utf8(output.stdout)?;
         let (allocations, bytes) = text.trim().split_once(' ').context("two numbers")?;
@@ -68,15 +68,15 @@ fn round(figure: f64) -> f64 {
     (figure * 1e3).round() / 1e3
 }
 
-fn this_program(stage: Stage, rounds: u64) -> Command {
-    let mut command = Command::new(std::env::current_exe().expect("a program knows where it lies"));
+fn this_binary(stage: Stage, rounds: u64) -> Command {
+    let mut command = Command::new(std::env::current_exe().expect("the binary has a path"));
     command.args([stage.name(), &rounds.to_string()]);
     command
 }
 
 /// Counts the instructions of a process, all threads together.
 fn counted(stage: Stage, rounds: u64) -> Result<u64> {
-    let plain = this_program(stage, rounds);
+    let plain = this_binary(stage, rounds);
     let mut valgrind = Command::new("valgrind");
     valgrind
         .args(["--tool=callgrind", "--callgrind-out-file=/dev/null"])

@@ -3,7 +3,7 @@
 //! ```text
 //!     decode        a typed request, from the bytes of its message to packed records
 //!     apply         the rules of money, with deduplication, journal and digest
-//!     encode        the answer, to the bytes of its message
+//!     encode        the response, to the bytes of its message
 //!     log_record    the entry in the log, up to the kernel
 //!     state_write   applying and flushing through the store: the rules again, pages, runs, and RocksDB
 //! ```
@@ -133,11 +133,11 @@ fn encode(rounds: u64) {
 }
 
 async fn log_record(rounds: u64) {
-    let folder = tempfile::tempdir().expect("a folder to write to");
+    let directory = tempfile::tempdir().expect("a directory to write to");
     // Segments that a short run fills.
     let config = LogConfig { segment_bytes: 1 << 20, ..LogConfig::default() };
     let setup = LogSetup {
-        dir: folder.path().join("log"),
+        dir: directory.path().join("log"),
         group: 0,
         config,
         must_exist: false,
@@ -155,8 +155,8 @@ async fn log_record(rounds: u64) {
 }
 
 async fn state_write(rounds: u64) {
-    let folder = tempfile::tempdir().expect("a folder to write to");
-    let mut store = open(folder.path()).await;
+    let directory = tempfile::tempdir().expect("a directory to write to");
+    let mut store = open(directory.path()).await;
     let mut index = 0;
     let accounts: Vec<Account> = (0..ACCOUNTS_COUNT).map(account).collect();
     for accounts in accounts.chunks(1_000) {
@@ -171,10 +171,10 @@ async fn state_write(rounds: u64) {
     }
 }
 
-async fn open(folder: &Path) -> Store {
+async fn open(directory: &Path) -> Store {
     let config = StoreConfig {
         node_id: 1,
-        data_dir: folder.to_owned(),
+        data_dir: directory.to_owned(),
         new_incarnation: [1; 16],
         new_keys: Keys::new([2; 16], [3; 16]),
         group: 0,

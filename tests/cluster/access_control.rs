@@ -256,7 +256,7 @@ async fn a_token_made_by_command_pays_in_its_ledger_at_every_node_until_it_is_re
         let operation = wire::Operation::CreateTransfers as i32;
         let packed = wire::SubmitRequest { tag: 1, operation, records: record.to_vec().into(), deadline_ms: 0 };
         asking.send(packed).await.expect("the stream is open");
-        replies.next().await.expect("an answer").expect("an answer").outcome.expect("an outcome")
+        replies.next().await.expect("a response").expect("a response").outcome.expect("an outcome")
     };
     assert!(matches!(pay().await, wire::submit_reply::Outcome::Applied(_)));
     exits(WELL, &cluster, &[&as_admin[..], &["token", "revoke", "shop"]].concat());
@@ -335,7 +335,7 @@ async fn endless_unauthenticated_connections_fill_no_log() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_token_in_plain_text_opens_nothing() {
+async fn a_token_without_tls_is_refused() {
     let mut cluster = Cluster::start_with(Settings { tls: false, ..ONE }).await;
     let mut request = Request::new(cluster::StatusRequest {});
     let shown = bearer("shop").to_secret();
@@ -354,7 +354,7 @@ async fn calls_of(client: &NodeClient) -> BTreeSet<String> {
         let asked = stream::iter([request]);
         let mut client = ServerReflectionClient::new(client.channel());
         let mut replies = client.server_reflection_info(asked).await.expect("everybody may ask").into_inner();
-        replies.next().await.expect("an answer").expect("an answer").message_response.expect("an answer")
+        replies.next().await.expect("a response").expect("a response").message_response.expect("a response")
     };
     let MessageResponse::ListServicesResponse(services) = ask(MessageRequest::ListServices(String::new())).await else {
         panic!("a list of services was asked for")
@@ -551,7 +551,7 @@ async fn certificates_are_replaced_under_load_without_a_dropped_request() {
     assert!(answered.into_iter().all(|count| count > 0));
 
     // What can't be used isn't taken, nor what clients would refuse.
-    let files = certs.files("node-1-client-door");
+    let files = certs.files("node-1-client-port");
     std::fs::write(&files.key, "-----BEGIN PRIVATE KEY-----\nbm8=\n-----END PRIVATE KEY-----\n").unwrap();
     certs.make(&["node", "2", "--host", "node.example", "--renew"]);
     for id in [1, 2] {
@@ -590,7 +590,7 @@ async fn nodes_whose_certificates_were_renewed_in_time_outlive_the_old_ones() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nodes_that_were_given_new_certificates_find_each_other_again() {
+async fn nodes_reconnect_with_new_certificates() {
     let mut cluster = Cluster::start_with(SECURED).await;
     let certs = cluster.certs.clone().expect("it is secured");
     let workload = Workload::start(&cluster).await;
@@ -673,7 +673,7 @@ async fn a_node_is_identified_by_its_certificate_alone() {
     );
 }
 
-/// The node's answer follows a connection that looks open, and may be overtaken by its end.
+/// The node's response follows a connection that looks open, and may be overtaken by its end.
 async fn until_refused_for_its_certificate(to: PeerClient<Channel>, asked: VoteRequest) {
     until("a stranger is told why it is refused", async || {
         let refused = to.clone().pre_vote(asked.clone()).await.expect_err("a stranger is let in");
@@ -693,7 +693,7 @@ async fn no_secret_is_seen_in_logs_errors_or_metrics() {
     })
     .await;
     // Certificate and key mixed up, the likeliest way for a key to get into a message.
-    let files = certs.files("node-1-client-door");
+    let files = certs.files("node-1-client-port");
     let key = std::fs::read_to_string(&files.key).unwrap();
     std::fs::write(&files.certificate, &key).unwrap();
     until("it can't be used", async || {

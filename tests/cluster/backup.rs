@@ -26,7 +26,7 @@ use crate::access_control::{knows_tokens, metrics};
 use crate::cli::{CONFLICT, DENIED, GENERAL, UNAVAILABLE, UNHEALTHY, USAGE, WELL, exits};
 use crate::interrupted_commands::{INTERRUPTED, interrupted};
 
-/// A cluster, and a folder for its backups.
+/// A cluster, and a directory for its backups.
 pub(crate) struct Bank {
     pub(crate) cluster: Cluster,
     place: PathBuf,
@@ -81,11 +81,11 @@ fn ask(environment: &[(&str, String)], expected: i32, more: &[(&str, &str)], arg
     (serde_json::from_str(&said).unwrap_or_default(), complained.into_owned())
 }
 
-/// A complete S3 server (`s3s-fs`) over a folder, and the environment of a command that uses its bucket `money`. It ends with the
+/// A complete S3 server (`s3s-fs`) over a directory, and the environment of a command that uses its bucket `money`. It ends with the
 /// runtime.
-async fn signing_storage(folder: &Path) -> [(&'static str, String); 5] {
-    fs::create_dir_all(folder.join("money")).expect("the test's folder takes folders");
-    let mut service = S3ServiceBuilder::new(FileSystem::new(folder).expect("it is there"));
+async fn signing_storage(directory: &Path) -> [(&'static str, String); 5] {
+    fs::create_dir_all(directory.join("money")).expect("the test's directory takes directories");
+    let mut service = S3ServiceBuilder::new(FileSystem::new(directory).expect("it is there"));
     service.set_auth(SimpleAuth::from_single("shop", "between us"));
     let service = service.build();
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
@@ -124,7 +124,7 @@ pub(crate) fn json(arguments: &[&str]) -> Value {
     serde_json::from_str(&said).expect("JSON was asked for")
 }
 
-/// The arguments of a restore into a folder, for a node that is never started.
+/// The arguments of a restore into a directory, for a node that is never started.
 fn restore<'a>(place: &'a str, into: &'a str, more: &[&'a str]) -> Vec<&'a str> {
     let always = [
         "backup",
@@ -174,7 +174,7 @@ fn hex(bytes: &[u8]) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_backup_taken_under_load_comes_back_to_the_end_an_index_or_a_time_and_its_cluster_grows_again() {
+async fn a_backup_under_load_restores_to_its_end_an_index_or_a_time() {
     let bank = Bank::open(3).await;
     let workload = Workload::start_at(&bank.cluster, &[1, 2, 3], Payments::default()).await;
     workload.until_progress(300, "before the first backup").await;
@@ -239,7 +239,7 @@ async fn a_backup_taken_under_load_comes_back_to_the_end_an_index_or_a_time_and_
     workload.stop().await;
     again.until_serving().await;
     replicas_agree(&again).await;
-    // A folder that a node has run with is never removed as a leftover.
+    // A directory that a node has run with is never removed as a leftover.
     again.kill_all();
     let used = again.node(4).data.display().to_string();
     fs::rename(&used, format!("{used}.restoring")).expect("nobody runs there");
@@ -248,7 +248,7 @@ async fn a_backup_taken_under_load_comes_back_to_the_end_an_index_or_a_time_and_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_missing_damaged_or_cut_short_is_named_and_nothing_is_given_out() {
+async fn missing_damaged_or_truncated_objects_are_reported_and_not_restored() {
     let bank = Bank::open(1).await;
     let workload = Workload::start(&bank.cluster).await;
     workload.until_progress(300, "so that there is something to lose").await;
@@ -282,15 +282,15 @@ async fn what_is_missing_damaged_or_cut_short_is_named_and_nothing_is_given_out(
     let between = (full["log_index"].as_u64().expect("an index") - 1).to_string();
     let copy = bank.place.with_file_name("copy");
     for harm in [Harm::Missing, Harm::Flipped, Harm::Cut] {
-        for (folder, moment) in [("files", &[][..]), ("log", &["--index", &between])] {
+        for (directory, moment) in [("files", &[][..]), ("log", &["--index", &between])] {
             copy_all(&bank.place, &copy);
-            let harmed = harm.inflict(&copy.join(folder));
+            let harmed = harm.inflict(&copy.join(directory));
             let name = harmed.strip_prefix(&copy).expect("it lies there").display().to_string();
             let place = copy.display().to_string();
             let keyed = ["--key-file", &key, "-o", "json"];
             let restore = restore(&place, &into, &[&keyed[..2], moment].concat());
             let verify = [&["backup", "verify", &place], &keyed[..]].concat();
-            if let (Harm::Missing, "log") = (harm, folder) {
+            if let (Harm::Missing, "log") = (harm, directory) {
                 // Before a full backup, a missing log file looks like a log that the node had purged.
                 let verified = run(&verify);
                 let report: Value = serde_json::from_slice(&verified.stdout).expect("JSON");
@@ -318,10 +318,10 @@ async fn what_is_missing_damaged_or_cut_short_is_named_and_nothing_is_given_out(
     })
     .await;
     half.kill();
-    assert!(!Path::new(&into).exists(), "half a folder has no name");
+    assert!(!Path::new(&into).exists(), "half a directory has no name");
     // All done but the name, which a link stands in the way of: as a kill just before the last step leaves it.
     let elsewhere = bank.place.with_file_name("elsewhere");
-    fs::create_dir(&elsewhere).expect("a folder");
+    fs::create_dir(&elsewhere).expect("a directory");
     std::os::unix::fs::symlink(&elsewhere, &into).expect("a link");
     let (_, refused) = code(GENERAL, &arguments);
     assert!(refused.contains("renaming"), "{refused}");
@@ -332,14 +332,14 @@ async fn what_is_missing_damaged_or_cut_short_is_named_and_nothing_is_given_out(
     assert!(refused.contains("isn't empty"), "{refused}");
 
     let scratch = bank.place.with_file_name("scratch");
-    fs::create_dir(&scratch).expect("a folder");
-    let drill = json(&["backup", "drill", &place, "--key-file", &key, "--dir", &scratch.display().to_string()]);
-    assert_eq!(drill["digest"], drill["restored"]["digest"], "{drill}");
-    assert_eq!(fs::read_dir(&scratch).expect("a folder").count(), 0, "a drill leaves nothing behind");
+    fs::create_dir(&scratch).expect("a directory");
+    let tested = json(&["backup", "test-restore", &place, "--key-file", &key, "--dir", &scratch.display().to_string()]);
+    assert_eq!(tested["digest"], tested["restored"]["digest"], "{tested}");
+    assert_eq!(fs::read_dir(&scratch).expect("a directory").count(), 0, "a test restore leaves nothing behind");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_old_goes_what_is_kept_stays_whole_and_every_node_knows_of_the_newest() {
+async fn pruning_keeps_retained_backups_intact_and_every_node_reports_the_newest() {
     let bank = Bank::open(3).await;
     // From that version on there is an audit trail, which is how nodes hear of a backup.
     knows_tokens(&bank.cluster).await;
@@ -411,7 +411,7 @@ async fn what_is_old_goes_what_is_kept_stays_whole_and_every_node_knows_of_the_n
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_bucket_that_hiccups_breaks_off_or_refuses_holds_a_whole_backup_or_says_so() {
+async fn a_backup_to_a_faulty_bucket_completes_or_reports_an_error() {
     let bank = Bank::open(1).await;
     let storage = Storage::start().await;
     let environment = bank.with_storage(storage.environment());
@@ -477,13 +477,13 @@ async fn a_bucket_that_hiccups_breaks_off_or_refuses_holds_a_whole_backup_or_say
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_server_that_checks_every_signature_keeps_an_encrypted_backup_and_gives_it_back() {
+async fn an_encrypted_backup_round_trips_through_an_s3_server_that_checks_signatures() {
     let bank = Bank::open(1).await;
     let buckets = bank.place.with_file_name("buckets");
     let environment = bank.with_storage(signing_storage(&buckets).await);
     let ask = |expected, more: &[_], arguments: &[_]| ask(&environment, expected, more, arguments);
     let key = bank.place.with_file_name("key");
-    fs::write(&key, "5e".repeat(32)).expect("the test's folder takes files");
+    fs::write(&key, "5e".repeat(32)).expect("the test's directory takes files");
     let key = key.display().to_string();
     let keyed = ["--key-file", &key, "-o", "json"];
     let verb = |verb| [&["backup", verb, "s3://money/bank"], &keyed[..]].concat();
@@ -517,21 +517,21 @@ async fn a_server_that_checks_every_signature_keeps_an_encrypted_backup_and_give
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_backup_command_cannot_do_it_says_and_what_to_do_next() {
+async fn backup_errors_give_the_cause_and_advice() {
     let mut bank = Bank::open(1).await;
     let place = bank.place();
-    let (_, said) = code(USAGE, &["backup", "list", "/no/such/folder"]);
-    assert!(said.contains("there is no such folder") && said.contains("->"), "{said}");
+    let (_, said) = code(USAGE, &["backup", "list", "/no/such/directory"]);
+    assert!(said.contains("there is no such directory") && said.contains("->"), "{said}");
     let (_, said) = code(USAGE, &["backup", "run", "ftp://somewhere", "--endpoints", "127.0.0.1:1"]);
     assert!(said.contains("s3://BUCKET/PREFIX"), "{said}");
     let (_, said) = code(UNAVAILABLE, &["backup", "run", &place, "--endpoints", "127.0.0.1:1", "--timeout", "500ms"]);
     assert!(said.contains("no node is ready") && said.contains("cluster health"), "{said}");
     let a_file = bank.cluster.node(1).config.display().to_string();
     let (_, said) = code(USAGE, &["backup", "run", &a_file]);
-    assert!(said.contains("it is a file") && said.contains("name a folder"), "{said}");
+    assert!(said.contains("it is a file") && said.contains("name a directory"), "{said}");
     let below_a_file = format!("{a_file}/backups");
     let refused = exits(USAGE, &bank.cluster, &["backup", "run", &below_a_file]);
-    assert!(String::from_utf8_lossy(&refused.stderr).contains("name a folder"), "{refused:?}");
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("name a directory"), "{refused:?}");
     let (_, said) = code(USAGE, &["backup", "run", &place, "--rate", "0"]);
     assert!(said.contains("--rate"), "{said}");
     exits(WELL, &bank.cluster, &["backup", "run", &place]);
@@ -562,7 +562,7 @@ async fn what_a_backup_command_cannot_do_it_says_and_what_to_do_next() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_gap_or_a_deleted_end_fails_restore_and_drill_and_a_damaged_record_blocks_nothing() {
+async fn a_gap_or_a_deleted_end_fails_restore_and_test_restore_and_a_damaged_record_blocks_nothing() {
     let bank = Bank::open(1).await;
     knows_tokens(&bank.cluster).await;
     let (place, workload) = (bank.place(), Workload::start(&bank.cluster).await);
@@ -577,8 +577,8 @@ async fn a_gap_or_a_deleted_end_fails_restore_and_drill_and_a_damaged_record_blo
     workload.stop().await;
     follower.signal(Signal::Terminate);
     follower.ended("it was told to").await.assert_clean();
-    let sorted = |folder: &str| {
-        let mut files = damage::files_under(&bank.place.join(folder));
+    let sorted = |directory: &str| {
+        let mut files = damage::files_under(&bank.place.join(directory));
         files.sort();
         files
     };
@@ -598,7 +598,7 @@ async fn a_gap_or_a_deleted_end_fails_restore_and_drill_and_a_damaged_record_blo
     let end = bank.list()["backups"][1]["restorable_to"].to_string();
     let (_, refused) = code(UNHEALTHY, &restore(&place, &into, &[]));
     assert!(refused.contains(&format!("--index {end}")), "{refused}");
-    code(UNHEALTHY, &["backup", "drill", &place]);
+    code(UNHEALTHY, &["backup", "test-restore", &place]);
     assert!(bank.list()["faults"].to_string().contains("are missing between two segments"));
     json(&restore(&place, &into, &["--index", &end]));
     for private in [&bank.place, &fulls[0], Path::new(&into), &bank.cluster.node(1).data.join("identity")] {
@@ -610,7 +610,7 @@ async fn a_gap_or_a_deleted_end_fails_restore_and_drill_and_a_damaged_record_blo
 
     let last = segments.last().expect("there are some");
     fs::rename(last, &aside).expect("it is there");
-    for command in ["verify", "drill"] {
+    for command in ["verify", "test-restore"] {
         let refused = exits(UNHEALTHY, &bank.cluster, &["backup", command, &respelled]);
         assert!(String::from_utf8_lossy(&refused.stderr).contains("but it was archived to entry"), "{refused:?}");
     }
@@ -618,7 +618,7 @@ async fn a_gap_or_a_deleted_end_fails_restore_and_drill_and_a_damaged_record_blo
 
     damage::flip(&fulls[0], 60);
     let stray = bank.place.join("full/stray");
-    fs::write(&stray, "stray").expect("the folder takes files");
+    fs::write(&stray, "stray").expect("the directory takes files");
     assert_eq!(bank.list()["faults"].as_array().map(Vec::len), Some(2));
     code(UNHEALTHY, &["backup", "verify", &place]);
     json(&restore(&place, &into, &[]));
@@ -657,9 +657,9 @@ enum Harm {
 }
 
 impl Harm {
-    /// On the largest object below a folder.
-    fn inflict(self, folder: &Path) -> PathBuf {
-        let files = damage::files_under(folder);
+    /// On the largest object below a directory.
+    fn inflict(self, directory: &Path) -> PathBuf {
+        let files = damage::files_under(directory);
         let harmed = files.into_iter().max_by_key(|file| fs::metadata(file).map_or(0, |meta| meta.len()));
         let harmed = harmed.expect("there is one");
         match self {
@@ -678,11 +678,11 @@ fn copy_all(from: &Path, to: &Path) {
     let _ = fs::remove_dir_all(to);
     for file in damage::files_under(from) {
         let target = to.join(file.strip_prefix(from).expect("it lies below"));
-        fs::create_dir_all(target.parent().expect("a folder")).expect("it can be made");
+        fs::create_dir_all(target.parent().expect("a directory")).expect("it can be made");
         fs::copy(&file, &target).expect("it can be copied");
     }
 }
 
-fn contents(folder: &Path) -> Vec<u8> {
-    damage::files_under(folder).into_iter().flat_map(|file| fs::read(file).expect("it is there")).collect()
+fn contents(directory: &Path) -> Vec<u8> {
+    damage::files_under(directory).into_iter().flat_map(|file| fs::read(file).expect("it is there")).collect()
 }

@@ -9,7 +9,7 @@ const DEADLINE: Duration = Duration::from_secs(5);
 
 #[tokio::test(flavor = "multi_thread")]
 #[should_panic(expected = "LOST")]
-async fn it_notices_a_payment_that_was_acknowledged_and_is_not_there() {
+async fn the_checker_detects_a_lost_payment() {
     let mut cluster = one_node().await;
     let history = History::default();
     let lost = payment(7);
@@ -20,7 +20,7 @@ async fn it_notices_a_payment_that_was_acknowledged_and_is_not_there() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[should_panic(expected = "isn't the sum of its payments")]
-async fn it_notices_money_that_moved_without_being_asked() {
+async fn the_checker_detects_an_unrequested_payment() {
     let mut cluster = one_node().await;
     cluster.client(1).create_transfers(&[payment(7)], DEADLINE).await.unwrap();
     check_history(&mut cluster, &History::default()).await;
@@ -28,7 +28,7 @@ async fn it_notices_money_that_moved_without_being_asked() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[should_panic(expected = "another body")]
-async fn it_notices_a_payment_with_another_amount() {
+async fn the_checker_detects_an_altered_amount() {
     let mut cluster = one_node().await;
     let history = History::default();
     let asked = payment(7);

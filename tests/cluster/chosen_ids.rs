@@ -1,4 +1,4 @@
-//! Ids that a client chose to collide under a public hash function cost what other ids do.
+//! Hash flooding: ids chosen to collide under a public hash function cost no more than other ids.
 
 use std::time::Duration;
 

@@ -17,7 +17,7 @@ pub(crate) const DENIED: i32 = 5;
 pub(crate) const CONFLICT: i32 = 7;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn by_command_alone_a_dead_node_is_found_replaced_and_the_books_proven() {
+async fn commands_detect_and_replace_a_dead_node_and_verify_the_ledger() {
     let mut cluster = Cluster::start().await;
     let leader = cluster.leader().await;
     let dead = cluster.other_than(&[leader]);
@@ -51,7 +51,7 @@ async fn by_command_alone_a_dead_node_is_found_replaced_and_the_books_proven() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn by_command_a_member_that_moved_is_found_again_and_no_stranger_at_its_address() {
+async fn member_update_accepts_a_new_address_only_for_the_same_node() {
     let mut cluster = Cluster::start().await;
     let leader = cluster.leader().await;
     let moved = cluster.other_than(&[leader]);
@@ -93,7 +93,7 @@ async fn by_command_a_member_that_moved_is_found_again_and_no_stranger_at_its_ad
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn by_command_a_cluster_whose_nodes_have_all_moved_finds_itself_again() {
+async fn member_update_reconnects_a_cluster_whose_addresses_all_changed() {
     let mut cluster = Cluster::start().await;
     let workload = Workload::start_at(&cluster, &cluster.ids(), Payments::default()).await;
     workload.until_progress(100, "before anything happens").await;
@@ -131,7 +131,7 @@ async fn by_command_a_cluster_whose_nodes_have_all_moved_finds_itself_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_the_command_prints_for_programs_can_be_read_by_programs() {
+async fn json_output_is_machine_readable() {
     let cluster = Cluster::start().await;
     for question in [&["cluster", "status"][..], &["cluster", "health"], &["member", "list"], &["verify"]] {
         let output = exits(WELL, &cluster, &[question, &["-o", "json"]].concat());
@@ -155,13 +155,13 @@ async fn a_misspelt_setting_is_refused_by_name_before_a_node_starts() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_may_open_too_few_files_for_its_connections_says_so_when_it_starts() {
+async fn a_low_file_descriptor_limit_is_reported_at_startup() {
     let cluster = Cluster::not_started(Settings { nodes_count: 1, ..Settings::default() });
     let config = &cluster.node(1).config;
     // Sets the hard limit, too: the node raises the soft one by itself.
     let command = format!("ulimit -n 600; exec '{}' --config '{}'", jangbud().display(), config.display());
     let node = Process::start(Path::new("/bin/sh"), &["-c", &command], &config.with_extension("log"));
-    until("it warns", async || node.output().contains("too few open files are allowed").then_some(())).await;
+    until("it warns", async || node.output().contains("the open file limit is too low").then_some(())).await;
     node.kill();
 }
 
@@ -187,7 +187,7 @@ pub(crate) fn exits(expected: i32, cluster: &Cluster, arguments: &[&str]) -> Out
     exits_at(expected, cluster, &cluster.ids(), arguments)
 }
 
-/// A node that has just joined, or was short of processor time, isn't ready for a moment.
+/// A node that has just joined, or was short of CPU time, isn't ready for a moment.
 pub(crate) async fn until_healthy(cluster: &Cluster) {
     until("the cluster is healthy", async || ask(cluster, &["cluster", "health"]).status.success().then_some(())).await;
 }

@@ -4,7 +4,7 @@
 
 use std::{fs, process::Command};
 
-use jangbu_tests::{jangbu, jangbu_vouchers, scratch_dir};
+use jangbu_tests::{jangbu_lab, scratch_dir};
 use serde_json::Value;
 
 use crate::cli::{UNHEALTHY, WELL};
@@ -62,9 +62,9 @@ fn the_answers_given_in_a_drill_agree_with_the_ledger() {
     let folder = tempfile::Builder::new().prefix("drill-").tempdir_in(scratch_dir()).expect("there is room for tests");
     let path = |name: &str| folder.path().join(name);
     fs::write(path("plan.toml"), plan()).expect("it is written");
-    let mut command = Command::new(jangbu());
+    let mut command = Command::new(jangbu_lab());
     command.arg("drill").arg(path("plan.toml")).arg("--dir").arg(path("drill")).arg("--report").arg(path("drill.html"));
-    let output = command.args(["-o", "json", "--vouchers"]).arg(jangbu_vouchers()).output().expect("it starts");
+    let output = command.args(["-o", "json"]).output().expect("it starts");
     let told = String::from_utf8_lossy(&output.stderr);
     assert!(matches!(output.status.code(), Some(WELL | UNHEALTHY)), "{told}");
 

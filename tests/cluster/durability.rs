@@ -44,7 +44,7 @@ async fn a_flipped_byte_in_a_vote_is_named_and_the_node_never_votes_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn flipped_bytes_in_the_state_are_named_before_they_are_answered() {
+async fn corrupted_state_is_reported_and_never_served() {
     let (mut cluster, workload, harmed) = with_a_follower_killed().await;
     // On a busy machine its first flush may not have ended, and its tables belong to no state.
     cluster.node_mut(harmed).start();
@@ -107,7 +107,7 @@ async fn a_flipped_byte_in_a_snapshot_is_noticed_before_it_is_installed_and_a_la
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_full_disk_stops_the_node_with_a_clear_word_and_freed_space_brings_it_back() {
+async fn a_full_disk_stops_the_node_with_a_clear_error_until_space_is_freed() {
     let mut cluster = Cluster::not_started(Default::default());
     let small = 3;
     let Some(disk) = SmallDisk::mount(&cluster.node(small).data, 24) else {
@@ -194,7 +194,7 @@ fn heavy() -> Payments {
     Payments { callers_count: 2, batch_count: 100, ..Payments::default() }
 }
 
-/// The folder that `CURRENT` names.
+/// The directory that `CURRENT` names.
 fn state_in_use(cluster: &Cluster, id: u64) -> String {
     let current = std::fs::read_to_string(cluster.node(id).data.join("group-0/CURRENT")).expect("it has a state");
     current.split_whitespace().next().expect("it names a state").to_owned()

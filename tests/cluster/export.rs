@@ -16,14 +16,14 @@ const ONE: Settings = Settings { nodes_count: 1, sizes: jangbu_tests::Sizes::Sma
 const PATIENCE: Duration = Duration::from_secs(10);
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_export_under_load_is_of_one_moment_and_an_empty_cluster_takes_it_back_with_the_same_balances() {
+async fn an_export_under_load_is_consistent_and_imports_with_the_same_balances() {
     let bank = Cluster::start_with(Settings::default()).await;
     write_all_kinds_of_books(&bank).await;
     let workload = Workload::start(&bank).await;
     workload.until_progress(300, "before the export").await;
-    let folder = bank.node(1).data.with_file_name("exports");
-    fs::create_dir(&folder).expect("a folder");
-    let path = |name: &str| folder.join(name).display().to_string();
+    let directory = bank.node(1).data.with_file_name("exports");
+    fs::create_dir(&directory).expect("a directory");
+    let path = |name: &str| directory.join(name).display().to_string();
 
     let under_load = export(&bank, &["export", &path("under-load")]);
     workload.until_progress(100, "behind the export").await;
@@ -77,18 +77,18 @@ async fn an_export_under_load_is_of_one_moment_and_an_empty_cluster_takes_it_bac
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_broken_off_or_altered_is_never_taken_for_an_export() {
+async fn an_incomplete_or_altered_export_is_refused() {
     let mut bank = Cluster::start_with(ONE).await;
     let workload = Workload::start(&bank).await;
     workload.until_progress(1_000, "so that there is something to read").await;
     workload.stop().await;
-    let folder = bank.node(1).data.with_file_name("exports");
-    fs::create_dir(&folder).expect("a folder");
-    let (out, work) = (folder.join("out"), folder.join("out.exporting"));
+    let directory = bank.node(1).data.with_file_name("exports");
+    fs::create_dir(&directory).expect("a directory");
+    let (out, work) = (directory.join("out"), directory.join("out.exporting"));
     let out_text = out.display().to_string();
     let endpoints = bank.node(1).addresses.client.clone();
     let slowly = ["export", &out_text, "--rate", "1"];
-    let half = || bank.start_command(&[1], &slowly, &folder.with_file_name("export.log"));
+    let half = || bank.start_command(&[1], &slowly, &directory.with_file_name("export.log"));
     let begun = async || until("it reads", async || damage::files_under(&work).len().gt(&2).then_some(())).await;
 
     let export = half();
@@ -100,8 +100,8 @@ async fn what_is_broken_off_or_altered_is_never_taken_for_an_export() {
     begun().await;
     export.kill();
     assert!(!out.exists(), "half an export has no name");
-    // The next export removes what an interrupted one left; other files in the folder stay.
-    fs::write(work.join("notes.txt"), "mine").expect("the folder takes more");
+    // The next export removes what an interrupted one left; other files in the directory stay.
+    fs::write(work.join("notes.txt"), "mine").expect("the directory takes more");
     let refused = String::from_utf8_lossy(&exits(CONFLICT, &bank, &slowly).stderr).into_owned();
     assert!(refused.contains("notes.txt is no part of an export"), "{refused}");
     fs::remove_file(work.join("notes.txt")).expect("it stayed");
@@ -125,9 +125,9 @@ async fn what_is_broken_off_or_altered_is_never_taken_for_an_export() {
     bank.node_mut(1).kill();
     code(
         UNAVAILABLE,
-        &["export", &folder.join("b").display().to_string(), "--endpoints", &endpoints, "--timeout", "1s"],
+        &["export", &directory.join("b").display().to_string(), "--endpoints", &endpoints, "--timeout", "1s"],
     );
-    assert_eq!(fs::read_dir(&folder).expect("a folder").count(), 1, "the one that was whole");
+    assert_eq!(fs::read_dir(&directory).expect("a directory").count(), 1, "the one that was whole");
 }
 
 trait Inhabited {

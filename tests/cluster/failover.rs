@@ -23,7 +23,7 @@ async fn payments_go_on_when_the_leader_is_killed_under_load() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_killed_follower_is_not_missed_and_catches_up() {
+async fn a_killed_follower_causes_no_errors_and_catches_up() {
     let mut cluster = Cluster::start_patient().await;
     let leader = cluster.leader().await;
     let follower = cluster.other_than(&[leader]);
@@ -40,7 +40,7 @@ async fn a_killed_follower_is_not_missed_and_catches_up() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn without_a_quorum_writes_refuse_stale_reads_go_on_and_all_heals() {
+async fn without_a_quorum_only_stale_reads_succeed_until_it_returns() {
     let mut cluster = Cluster::start().await;
     let workload = Workload::start(&cluster).await;
     workload.until_progress(100, "before anything happens").await;
@@ -53,14 +53,14 @@ async fn without_a_quorum_writes_refuse_stale_reads_go_on_and_all_heals() {
         cluster.node_mut(*id).kill();
     }
 
-    // A write: an answer within its deadline, and not a yes.
+    // A write: a response within its deadline, and not a yes.
     let transfer = payment(1);
     history.asked(transfer);
     let deadline = Duration::from_secs(2);
     let refused = cluster.client(survivor).create_transfers(&[transfer], deadline).await.unwrap_err();
     assert!(matches!(refused.code(), Code::Unavailable | Code::DeadlineExceeded), "{refused}");
 
-    for line in ["a voter doesn't answer", "no leader with a quorum can be reached"] {
+    for line in ["a voter is unreachable", "no leader with a quorum is reachable"] {
         until(format!("the log says: {line}"), async || cluster.node(survivor).output().contains(line).then_some(()))
             .await;
     }
@@ -89,7 +89,7 @@ async fn without_a_quorum_writes_refuse_stale_reads_go_on_and_all_heals() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn killed_all_at_once_the_cluster_comes_back_with_all_it_acknowledged() {
+async fn acknowledged_transfers_survive_a_crash_of_all_nodes() {
     let mut cluster = Cluster::start().await;
     let workload = Workload::start(&cluster).await;
     workload.until_progress(300, "before anything happens").await;
@@ -102,7 +102,7 @@ async fn killed_all_at_once_the_cluster_comes_back_with_all_it_acknowledged() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_that_stood_still_comes_back_as_a_follower_and_never_answers_with_the_past() {
+async fn a_paused_leader_resumes_as_a_follower_and_serves_no_stale_read() {
     let mut cluster = Cluster::start().await;
     let old = cluster.leader().await;
     let others: Vec<u64> = cluster.ids().into_iter().filter(|id| *id != old).collect();

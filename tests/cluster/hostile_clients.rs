@@ -109,7 +109,7 @@ pub(crate) fn framed(message: &impl prost::Message) -> Bytes {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_client_that_asks_and_never_reads_is_cut_off() {
+async fn a_client_that_never_reads_responses_is_disconnected() {
     assert_harmless(cluster("unread_ms_max = 1000", false).await, async |cluster| {
         create_many_accounts(cluster).await;
         for window in [0, 100_000] {
@@ -137,7 +137,7 @@ async fn a_client_that_asks_and_never_reads_is_cut_off() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_client_that_opens_and_resets_calls_in_a_flood_is_cut_off() {
+async fn a_rapid_reset_flood_is_disconnected() {
     assert_harmless(cluster("", false).await, async |cluster| {
         for port in ports(cluster) {
             let (mut sender, ended) = http2(port, 65_535).await;
@@ -160,7 +160,7 @@ async fn a_client_that_opens_and_resets_calls_in_a_flood_is_cut_off() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn calls_beyond_what_one_connection_may_have_open_are_refused() {
+async fn calls_beyond_the_stream_limit_of_a_connection_are_refused() {
     assert_harmless(cluster("", false).await, async |cluster| {
         for port in ports(cluster) {
             let mut io = TcpStream::connect(port).await.expect("the port is open");
@@ -246,7 +246,7 @@ async fn refusals(heard: &mut (impl tokio::io::AsyncRead + Unpin)) -> Seen {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_message_beyond_all_bounds_is_refused_before_it_comes() {
+async fn an_oversized_message_is_refused_before_its_body_arrives() {
     assert_harmless(cluster("", false).await, async |cluster| {
         for claimed in [4 * 1024 * 1024 + 1, u32::MAX] {
             let (sender, _ended) = http2(&cluster.node(1).addresses.client, 65_535).await;
@@ -255,7 +255,7 @@ async fn a_message_beyond_all_bounds_is_refused_before_it_comes() {
             let (answer, mut body) = sender.send_request(request, false).expect("it is sent");
             let head = [&[0][..], &claimed.to_be_bytes()].concat();
             body.send_data(head.into(), false).expect("it is sent");
-            let answer = timeout(DEADLINE, answer).await.expect("an answer").expect("an answer");
+            let answer = timeout(DEADLINE, answer).await.expect("a response").expect("a response");
             let status = answer.headers().get("grpc-status").expect("it is refused").clone();
             assert_eq!(status, "11", "OUT_OF_RANGE; {claimed} bytes: {answer:?}");
         }
@@ -264,7 +264,7 @@ async fn a_message_beyond_all_bounds_is_refused_before_it_comes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn messages_that_are_begun_and_not_ended_cost_a_bounded_amount_and_end_their_calls() {
+async fn incomplete_messages_take_bounded_memory_and_time_out() {
     // Far less than the gigabyte that 256 of the largest messages are.
     const HALF_SENT_MAX_KIB: u64 = 160 * 1024;
     assert_harmless(cluster("unread_ms_max = 1000", false).await, async |cluster| {
@@ -285,7 +285,7 @@ async fn messages_that_are_begun_and_not_ended_cost_a_bounded_amount_and_end_the
         }
         let mut most = 0;
         for answer in answers.drain(..12) {
-            let answer = timeout(DEADLINE, answer).await.expect("its call is ended").expect("an answer");
+            let answer = timeout(DEADLINE, answer).await.expect("its call is ended").expect("a response");
             let status = answer.headers().get("grpc-status").expect("it is refused").clone();
             assert_eq!(status, "4", "DEADLINE_EXCEEDED: {answer:?}");
             most = memory_kib(cluster).max(most);
@@ -320,7 +320,7 @@ async fn send(
 async fn code_of(cluster: &Cluster, call: Request<()>, bytes: Bytes, ends: bool) -> Code {
     let (sender, _ended) = http2(&cluster.node(1).addresses.client, 65_535).await;
     let (answer, _body) = send(&sender, call, bytes, ends).await.expect("it is sent");
-    let (head, mut body) = timeout(DEADLINE, answer).await.expect("it is ended").expect("an answer").into_parts();
+    let (head, mut body) = timeout(DEADLINE, answer).await.expect("it is ended").expect("a response").into_parts();
     let status = match head.headers.contains_key("grpc-status") {
         true => head.headers,
         false => timeout(DEADLINE, body.trailers()).await.expect("it is ended").unwrap().expect("it has no reply"),
@@ -381,7 +381,7 @@ async fn compressed_messages_and_large_ones_for_health_and_operators_are_refused
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_one_identity_leaves_on_many_connections_takes_bounded_memory() {
+async fn one_identity_on_many_connections_takes_bounded_memory() {
     const CONNECTIONS: usize = 24;
     assert_harmless(
         cluster("connections_bytes_max = 67108864\nunread_ms_max = 600000", false).await,
@@ -423,7 +423,7 @@ async fn what_one_identity_leaves_on_many_connections_takes_bounded_memory() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn strangers_on_all_ports_neither_use_up_the_file_descriptors_nor_lock_others_out() {
+async fn unauthenticated_connections_neither_exhaust_file_descriptors_nor_lock_others_out() {
     const ALLOWED: usize = 500;
     let cluster = Cluster::not_started(Settings { nodes_count: 1, ..Settings::default() });
     let (config, addresses) = (&cluster.node(1).config, &cluster.node(1).addresses);
@@ -450,7 +450,7 @@ async fn strangers_on_all_ports_neither_use_up_the_file_descriptors_nor_lock_oth
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn headers_beyond_all_bounds_are_refused() {
+async fn oversized_headers_are_refused() {
     assert_harmless(cluster("", false).await, async |cluster| {
         for port in ports(cluster) {
             for _ in 0..20 {
@@ -459,7 +459,7 @@ async fn headers_beyond_all_bounds_are_refused() {
                 let mut request = call(cluster, "/jangbu.v1.Ledger/LookupAccounts");
                 request.headers_mut().insert("x-large", "x".repeat(1 << 20).parse().expect("a header"));
                 let (answer, _) = sender.send_request(request, true).expect("it is sent");
-                let answer = timeout(DEADLINE, answer).await.expect("an answer, or the end");
+                let answer = timeout(DEADLINE, answer).await.expect("a response, or the end");
                 assert!(
                     answer.as_ref().is_err() || answer.as_ref().is_ok_and(|answer| answer.status() == 431),
                     "{answer:?}"
@@ -519,7 +519,7 @@ async fn an_unfinished_handshake_is_cut_off() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_identity_that_asks_too_much_gets_a_retry_delay_and_others_are_served() {
+async fn an_identity_over_its_limit_gets_a_retry_delay_and_others_are_served() {
     let cluster = cluster("identity_calls_per_second = 100", true).await;
     let certs = cluster.certs.clone().expect("it is secured");
     let client = |own| NodeClient::new(certs.transport(Some(own)), &cluster.node(1).addresses.client);
@@ -659,7 +659,7 @@ async fn headers_and_bodies_that_arrive_byte_by_byte_get_no_more_time() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_body_beyond_all_bounds_is_refused_with_or_without_a_length() {
+async fn an_oversized_body_is_refused_with_or_without_a_length() {
     assert_harmless(cluster("", false).await, async |cluster| {
         let too_many = 4 * 1024 * 1024 + 1;
         for rest in [
@@ -703,7 +703,7 @@ async fn large_numbers_duplicate_keys_and_deep_nesting_are_refused_briefly() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn bodies_that_are_begun_on_one_connection_take_bounded_memory() {
+async fn incomplete_bodies_on_one_connection_take_bounded_memory() {
     const BODY_BYTES: usize = 4 << 20;
     assert_harmless(cluster("unread_ms_max = 3000", false).await, async |cluster| {
         let api = &cluster.node(1).addresses.api;
@@ -716,7 +716,7 @@ async fn bodies_that_are_begun_on_one_connection_take_bounded_memory() {
             let request = request.header("content-length", BODY_BYTES).body(()).expect("a request");
             let (answer, mut body) = sender.clone().send_request(request, false).expect("it is sent");
             body.send_data(almost_all.clone(), false).expect("it is sent");
-            let answer = timeout(DEADLINE, answer).await.expect("it is ended").expect("an answer");
+            let answer = timeout(DEADLINE, answer).await.expect("it is ended").expect("a response");
             (answer.status(), memory_kib(cluster).saturating_sub(before))
         };
         for (status, grown_kib) in join_all((0..100).map(begin)).await {
@@ -728,7 +728,7 @@ async fn bodies_that_are_begun_on_one_connection_take_bounded_memory() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_connection_with_too_many_unread_answers_gets_429() {
+async fn a_connection_with_too_many_unread_responses_gets_429() {
     assert_harmless(cluster("unread_ms_max = 600000", false).await, async |cluster| {
         create_many_accounts(cluster).await;
         let api = &cluster.node(1).addresses.api;
@@ -745,7 +745,7 @@ async fn a_connection_with_too_many_unread_answers_gets_429() {
     .await;
 }
 
-/// As many as the largest answer has.
+/// As many as the largest response has.
 async fn create_many_accounts(cluster: &Cluster) {
     let account = |id| Account { id: AccountId(id), ledger: LEDGER, code: 1, ..Account::default() };
     let many: Vec<Account> = (10_000..18_189).map(account).collect();

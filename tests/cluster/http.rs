@@ -20,7 +20,7 @@ fn promised(method: &str, path: &str) -> Option<&'static [&'static str]> {
     }
 }
 
-/// One request over HTTP/2: its status, and the JSON of its answer.
+/// One request over HTTP/2: its status, and the JSON of its response.
 pub(crate) async fn call(
     transport: &Arc<dyn Transport>,
     address: &str,
@@ -117,14 +117,14 @@ async fn a_caller_of_some_ledgers_gets_their_change_events_and_no_others() {
     }
     let some = certs.transport(Some(certs.client("some", "reader", "710")));
     let ledgers = async |caller: &Arc<dyn Transport>| {
-        let (status, body) = call(caller, &address, "get", "/v1/events", "").await.expect("an answer");
+        let (status, body) = call(caller, &address, "get", "/v1/events", "").await.expect("a response");
         assert_eq!(status, 200, "{body}");
         let events = body["events"].as_array().expect("events").clone();
         events.iter().map(|event| event["transfer"]["ledger"].as_u64().expect("a ledger")).collect::<Vec<_>>()
     };
     assert_eq!(ledgers(&all).await, [700, 710]);
     assert_eq!(ledgers(&some).await, [710]);
-    let (status, _) = call(&some, &address, "get", "/v1/accounts/700", "").await.expect("an answer");
+    let (status, _) = call(&some, &address, "get", "/v1/accounts/700", "").await.expect("a response");
     assert_eq!(status, 404, "an account of another ledger is as if it didn't exist");
     for list in ["transfers", "balances"] {
         for (account, count) in [(700, 0), (710, 1)] {
@@ -135,12 +135,12 @@ async fn a_caller_of_some_ledgers_gets_their_change_events_and_no_others() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_identity_that_asks_too_much_gets_429_and_others_are_served() {
+async fn an_identity_over_its_limit_gets_429_and_others_are_served() {
     let cluster = crate::hostile_clients::cluster("identity_calls_per_second = 20", true).await;
     let certs: Certs = cluster.certs.clone().expect("it is secured");
     let [greedy, modest] = ["greedy", "modest"].map(|name| certs.transport(Some(certs.client(name, "reader", "all"))));
     let ask = async |caller: &Arc<dyn Transport>| {
-        call(caller, &cluster.node(1).addresses.api, "get", "/v1/accounts?read=local", "").await.expect("an answer")
+        call(caller, &cluster.node(1).addresses.api, "get", "/v1/accounts?read=local", "").await.expect("a response")
     };
     let answers = futures_util::future::join_all((0..100).map(|_| ask(&greedy))).await;
     let (_, refusal) = answers.iter().find(|(status, _)| *status == 429).expect("some are refused");

@@ -1,4 +1,4 @@
-//! Inspection: of a stopped node's folder without changing it, and of a running cluster.
+//! Inspection: of a stopped node's directory without changing it, and of a running cluster.
 
 use std::{
     collections::BTreeMap,
@@ -37,8 +37,8 @@ async fn a_stopped_nodes_log_vote_snapshots_and_state_are_shown_and_nothing_is_c
     let dir = cluster.node(stopped).data.display().to_string();
     for what in ["log", "vote", "snapshot", "state"] {
         let refused = inspect(&[what, &dir]);
-        assert_eq!(refused.status.code(), Some(CONFLICT), "a folder in use: {refused:?}");
-        assert!(String::from_utf8_lossy(&refused.stderr).contains("another process has this data folder open"));
+        assert_eq!(refused.status.code(), Some(CONFLICT), "a directory in use: {refused:?}");
+        assert!(String::from_utf8_lossy(&refused.stderr).contains("another process has this data directory open"));
     }
     let status = cluster.client(stopped).status().await.expect("it runs");
     cluster.node_mut(stopped).kill();
@@ -80,17 +80,17 @@ async fn a_stopped_nodes_log_vote_snapshots_and_state_are_shown_and_nothing_is_c
 }
 
 #[test]
-fn what_is_no_nodes_folder_is_refused_with_what_to_do() {
+fn a_directory_without_node_data_is_refused_with_advice() {
     let refused = inspect(&["state", "/tmp"]);
     assert_eq!(refused.status.code(), Some(USAGE));
     let said = String::from_utf8_lossy(&refused.stderr).into_owned();
-    assert!(said.contains("not a node's data folder") && said.contains("data_dir"), "{said}");
+    assert!(said.contains("not a node's data directory") && said.contains("data_dir"), "{said}");
     let refused = inspect(&["log", "/tmp", "--limit", "0"]);
     assert_eq!(refused.status.code(), Some(USAGE));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn top_looked_at_once_shows_who_leads_how_fast_and_each_node() {
+async fn one_frame_of_top_shows_the_leader_the_throughput_and_each_node() {
     let cluster = Cluster::start().await;
     let workload = Workload::start(&cluster).await;
     workload.until_progress(50, "so that there is something to see").await;
@@ -140,7 +140,7 @@ fn contents(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_support_bundle_has_what_is_needed_and_no_secret() {
+async fn a_support_bundle_has_diagnostics_and_no_secret() {
     let mut cluster = Cluster::start().await;
     let leader = cluster.leader().await;
     let stopped = cluster.other_than(&[leader]);
@@ -150,10 +150,10 @@ async fn a_support_bundle_has_what_is_needed_and_no_secret() {
     let settings = fs::read_to_string(&cluster.node(stopped).config).expect("it was written");
     let secrets = "# HUSH in a comment\n[vault]\nkey_file = \"/etc/jangbu/key.pem\"\nkey_password = \"HUSH\"\n\
                    [[tokens]]\nname = \"till\"\nsecret = \"HUSH\"\n";
-    fs::write(&config, format!("{settings}{secrets}")).expect("the folder takes files");
+    fs::write(&config, format!("{settings}{secrets}")).expect("the directory takes files");
     let log = config.with_extension("log");
     let lines = "it began\nauthorization: Bearer HUSH\ntoken=HUSH\n-----BEGIN PRIVATE KEY-----\nHUSH\n-----END PRIVATE KEY-----\n";
-    fs::write(&log, lines).expect("the folder takes files");
+    fs::write(&log, lines).expect("the directory takes files");
 
     let bundle = config.with_extension("tar");
     let paths = [&bundle, &config, &log].map(|path| path.display().to_string());
@@ -180,7 +180,7 @@ async fn a_support_bundle_has_what_is_needed_and_no_secret() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn top_leaves_the_terminal_as_it_was() {
+async fn top_restores_the_terminal() {
     let cluster = Cluster::start().await;
     for (how, typed) in [("q", "q"), ("Ctrl-C", "\x03")] {
         let (mut terminal, screen) = terminal();
@@ -212,7 +212,7 @@ async fn top_leaves_the_terminal_as_it_was() {
     }
 }
 
-/// A pseudo-terminal of 160 by 40: the user's end, and the program's.
+/// A pseudo-terminal of 160 by 40: the user's end, and the command's.
 fn terminal() -> (File, File) {
     let (mut ours, mut theirs) = (0, 0);
     let size = libc::winsize { ws_row: 40, ws_col: 160, ws_xpixel: 0, ws_ypixel: 0 };
@@ -226,7 +226,7 @@ fn terminal() -> (File, File) {
     (ours, theirs)
 }
 
-/// Whether the terminal echoes input, as it does when no program has changed its mode.
+/// Whether the terminal echoes input, as it does when no process has changed its mode.
 fn echoes(terminal: &File) -> bool {
     let mut settings = MaybeUninit::<libc::termios>::zeroed();
     // SAFETY: tcgetattr fills the struct it is given, for which zeros are valid.

@@ -39,7 +39,7 @@ const CHANGES: &[(&str, &str, &str)] = &[
     (
         "node decommission 2 --force",
         "RemoveMember",
-        "done: the drain; requested, not answered, perhaps done: the removal of node 2",
+        "done: the drain; outcome unknown, perhaps done: the removal of node 2",
     ),
     ("node replace 2 127.0.0.1:9", "AddMember", "perhaps done: the addition of 127.0.0.1:9"),
     ("leader move 2", "MoveLeader", "perhaps done: the transfer of leadership to node 2"),
@@ -48,7 +48,7 @@ const CHANGES: &[(&str, &str, &str)] = &[
 ];
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_change_that_was_asked_for_and_not_answered_is_said_to_be_done_perhaps() {
+async fn an_interrupted_change_reports_an_unknown_outcome() {
     for (signal, code) in [(Signal::Interrupt, INTERRUPTED), (Signal::Terminate, TERMINATED)] {
         join_all(CHANGES.iter().map(|(line, call, told)| is_cut_off(line, call, told, signal, code))).await;
     }
@@ -57,10 +57,10 @@ async fn a_change_that_was_asked_for_and_not_answered_is_said_to_be_done_perhaps
 async fn is_cut_off(line: &str, call: &str, told: &str, signal: Signal, code: i32) {
     let (asked, mut calls) = mpsc::unbounded_channel();
     let endpoints = fake_nodes(call, asked).await;
-    let folder = TempDir::new().expect("a temporary folder");
+    let directory = TempDir::new().expect("a temporary directory");
     let arguments: Vec<&str> = line.split(' ').chain(["--timeout", "60s"]).collect();
     let environment = [("JANGBU_ENDPOINTS", endpoints)];
-    let running = Process::start_in(&environment, None, &jangbu(), &arguments, &folder.path().join("log"));
+    let running = Process::start_in(&environment, None, &jangbu(), &arguments, &directory.path().join("log"));
     let heard = timeout(DEADLINE, calls.recv()).await;
     assert_eq!(heard.ok().flatten().as_deref(), Some(call), "jangbu {line}: {}", running.output());
     let ended = interrupted(running, signal).await;

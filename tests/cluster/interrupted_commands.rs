@@ -18,7 +18,7 @@ use std::{
 use commands::commands;
 use futures_util::future::join_all;
 use jangbu_tests::{
-    Cluster, Ended, Payments, Process, Settings, Signal, Sizes, Workload, check_history, jangbu, jangbu_bench, jangbud,
+    Cluster, Ended, Payments, Process, Settings, Signal, Sizes, Workload, check_history, jangbu, jangbu_lab, jangbud,
     until,
 };
 use tempfile::TempDir;
@@ -85,11 +85,11 @@ const COMMANDS: &[(&str, Tried)] = &[
     (
         "backup restore",
         Waiting(
-            "backup restore s3://bank/main --into FOLDER/into --node-id 4 --peer-address a:1 --client-address a:2",
-            "FOLDER/into.restoring",
+            "backup restore s3://bank/main --into DIRECTORY/into --node-id 4 --peer-address a:1 --client-address a:2",
+            "DIRECTORY/into.restoring",
         ),
     ),
-    ("backup drill", In("a_backup_and_an_export_")),
+    ("backup test-restore", In("a_backup_and_an_export_")),
     ("backup prune", Waiting("backup prune s3://bank/main --keep 1", UNCHANGED)),
     ("recover", In("a_recovery_")),
     ("skip-entry", Brief("files of this machine, of which one is replaced whole")),
@@ -106,18 +106,17 @@ const COMMANDS: &[(&str, Tried)] = &[
     ("transfer void", Waiting("transfer void 1", "with --id ")),
     ("transfer list", Waiting("transfer list", UNCHANGED)),
     ("events", Waiting("events", UNCHANGED)),
-    ("import", Waiting("import FOLDER/payments.csv --format csv --accounts FOLDER/accounts.csv", PERHAPS)),
+    ("import", Waiting("import DIRECTORY/payments.csv --format csv --accounts DIRECTORY/accounts.csv", PERHAPS)),
     ("export", In("a_backup_and_an_export_")),
     ("load", Waiting("load", PERHAPS)),
     ("top", Waiting("top --once", UNCHANGED)),
-    ("inspect log", Brief("reads a folder of this machine")),
-    ("inspect vote", Brief("reads a folder of this machine")),
-    ("inspect snapshot", Brief("reads a folder of this machine")),
-    ("inspect state", Brief("reads a folder of this machine")),
-    ("support-bundle", Waiting("support-bundle --file FOLDER/bundle.tar", UNCHANGED)),
+    ("inspect log", Brief("reads a directory of this machine")),
+    ("inspect vote", Brief("reads a directory of this machine")),
+    ("inspect snapshot", Brief("reads a directory of this machine")),
+    ("inspect state", Brief("reads a directory of this machine")),
+    ("support-bundle", Waiting("support-bundle --file DIRECTORY/bundle.tar", UNCHANGED)),
     ("verify", Waiting("verify --deep", UNCHANGED)),
     ("demo", In("a_demo_that_is_interrupted_")),
-    ("drill", In("a_demo_that_is_interrupted_")),
     ("console", Brief("serves pages that change nothing, until it is interrupted")),
     ("completion", Brief("prints what it knows")),
     ("version", Brief("prints what it knows")),
@@ -147,7 +146,7 @@ fn every_command_has_its_row_and_every_row_its_command_and_test() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_command_that_waits_for_an_answer_ends_at_once_and_says_what_may_have_been_done() {
+async fn a_command_waiting_for_a_response_exits_at_once_and_reports_unknown_outcomes() {
     let rows: Vec<(&str, &str)> = COMMANDS
         .iter()
         .filter_map(|(_, tried)| if let Waiting(line, word) = tried { Some((*line, *word)) } else { None })
@@ -164,11 +163,11 @@ async fn a_command_that_waits_for_an_answer_ends_at_once_and_says_what_may_have_
 }
 
 async fn waits_in_vain(line: &'static str, word: &'static str, signal: Signal, code: i32) {
-    let folder = TempDir::new().expect("a temporary folder");
-    let place = folder.path().display().to_string();
-    fs::write(folder.path().join("accounts.csv"), "id,ledger,code\n1,7,1\n2,7,1\n").expect("it is written");
+    let directory = TempDir::new().expect("a temporary directory");
+    let place = directory.path().display().to_string();
+    fs::write(directory.path().join("accounts.csv"), "id,ledger,code\n1,7,1\n2,7,1\n").expect("it is written");
     let payments = "id,debit_account_id,credit_account_id,amount,ledger,code\n9,1,2,1,7,1\n";
-    fs::write(folder.path().join("payments.csv"), payments).expect("it is written");
+    fs::write(directory.path().join("payments.csv"), payments).expect("it is written");
     let silent = TcpListener::bind("127.0.0.1:0").await.expect("there are ports");
     let address = silent.local_addr().expect("it is bound").to_string();
     let environment = [
@@ -179,29 +178,29 @@ async fn waits_in_vain(line: &'static str, word: &'static str, signal: Signal, c
         ("AWS_ACCESS_KEY_ID", "anybody".into()),
         ("AWS_SECRET_ACCESS_KEY", "whatever".into()),
     ];
-    let words: Vec<String> = line.split(' ').map(|word| word.replace("FOLDER", &place)).collect();
+    let words: Vec<String> = line.split(' ').map(|word| word.replace("DIRECTORY", &place)).collect();
     let arguments: Vec<&str> = words.iter().map(String::as_str).chain(["--timeout", "60s"]).collect();
-    let log = TempDir::new().expect("a temporary folder");
+    let log = TempDir::new().expect("a temporary directory");
     let running = Process::start_in(&environment, None, &jangbu(), &arguments, &log.path().join("log"));
     let _connection =
         asked(&silent).await.unwrap_or_else(|| panic!("jangbu {line} makes no call: {}", running.output()));
     let ended = interrupted(running, signal).await;
     assert_eq!(ended.status.code(), Some(code), "jangbu {line}: {}", ended.output);
     assert!(
-        ended.output.contains(&word.replace("FOLDER", &place)),
+        ended.output.contains(&word.replace("DIRECTORY", &place)),
         "jangbu {line} never says `{word}`: {}",
         ended.output
     );
     assert!(ended.output.contains("\n  -> "), "jangbu {line} doesn't say what to do next: {}", ended.output);
     let left: Vec<_> =
-        fs::read_dir(folder.path()).expect("a folder").flatten().map(|entry| entry.file_name()).collect();
+        fs::read_dir(directory.path()).expect("a directory").flatten().map(|entry| entry.file_name()).collect();
     assert_eq!(left.len(), 2, "jangbu {line} leaves something behind: {left:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_command_that_is_too_busy_to_be_left_is_left_all_the_same() {
-    let folder = TempDir::new().expect("a temporary folder");
-    let (pipe, log) = (folder.path().join("payments.csv"), folder.path().join("log"));
+async fn a_busy_command_can_be_interrupted() {
+    let directory = TempDir::new().expect("a temporary directory");
+    let (pipe, log) = (directory.path().join("payments.csv"), directory.path().join("log"));
     let named = std::ffi::CString::new(pipe.as_os_str().as_encoded_bytes()).expect("a plain path");
     // SAFETY: a plain system call on a string that lives.
     assert_eq!(unsafe { libc::mkfifo(named.as_ptr(), 0o600) }, 0, "a pipe");
@@ -218,8 +217,8 @@ async fn a_command_that_is_too_busy_to_be_left_is_left_all_the_same() {
 async fn a_hangup_ends_a_command_unless_it_was_started_to_ignore_it() {
     let silent = TcpListener::bind("127.0.0.1:0").await.expect("there are ports");
     let address = silent.local_addr().expect("it is bound").to_string();
-    let folder = TempDir::new().expect("a temporary folder");
-    let log = folder.path().join("log");
+    let directory = TempDir::new().expect("a temporary directory");
+    let log = directory.path().join("log");
     let waits = ["cluster", "status", "--timeout", "60s", "--endpoints", &address];
 
     let running = Process::start(&jangbu(), &waits, &log);
@@ -253,12 +252,12 @@ pub(crate) async fn interrupted(running: Process, signal: Signal) -> Ended {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_was_asked_for_and_not_answered_is_said_to_be_done_perhaps_and_is_looked_for() {
+async fn an_interrupted_request_reports_an_unknown_outcome_and_how_to_resolve_it() {
     let mut cluster = Cluster::start().await;
     cluster.move_leader(1).await;
     knows_tokens(&cluster).await;
-    let folder = TempDir::new().expect("a temporary folder");
-    let (secret, log) = (folder.path().join("shop.token"), folder.path().join("log"));
+    let directory = TempDir::new().expect("a temporary directory");
+    let (secret, log) = (directory.path().join("shop.token"), directory.path().join("log"));
     let pause = |signal| [2, 3].into_iter().for_each(|id| cluster.node(id).signal(signal));
     let out = secret.display().to_string();
     let token = ["token", "create", "shop", "--role", "reader", "--ledgers", "all", "--out", &out];
@@ -323,11 +322,11 @@ fn has_signal(pid: u32, sets: &[&str], signal: i32) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nodes_are_drained_replaced_and_removed_by_commands_that_are_interrupted_again_and_again() {
+async fn drain_replace_and_decommission_survive_repeated_interruption() {
     let mut cluster = Cluster::start_with(Settings { sizes: Sizes::Shipped, ..Settings::default() }).await;
     cluster.new_node(4).start();
-    let folder = TempDir::new().expect("a temporary folder");
-    let log = folder.path().join("log");
+    let directory = TempDir::new().expect("a temporary directory");
+    let log = directory.path().join("log");
     let payments = Payments { deadline: Duration::from_secs(20), ..Payments::default() };
     let workload = Workload::start_at(&cluster, &cluster.ids(), payments).await;
     workload.until_progress(100, "before anything happens").await;
@@ -428,7 +427,7 @@ async fn typed_until_done(cluster: &Cluster, nodes: &[u64], arguments: &[&str]) 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_backup_and_an_export_that_are_interrupted_leave_what_is_whole_or_nothing() {
+async fn an_interrupted_backup_or_export_leaves_no_partial_result() {
     let cluster = Cluster::start_with(Settings { nodes_count: 1, ..Settings::default() }).await;
     let workload = Workload::start_at(&cluster, &[1], Payments { batch_count: 200, ..Payments::default() }).await;
     // Some seconds to read, at a mebibyte a second.
@@ -460,7 +459,7 @@ async fn a_backup_and_an_export_that_are_interrupted_leave_what_is_whole_or_noth
         exits(CONFLICT, &cluster, &export);
         let ended = interrupted(running, signal).await;
         assert_eq!(ended.status.code(), code, "{}", ended.output);
-        assert_eq!(work.exists(), code.is_none(), "only what is killed leaves its folder");
+        assert_eq!(work.exists(), code.is_none(), "only what is killed leaves its directory");
         assert!(!out.exists(), "nothing that isn't whole bears its name");
     }
     exits(WELL, &cluster, &export);
@@ -469,11 +468,11 @@ async fn a_backup_and_an_export_that_are_interrupted_leave_what_is_whole_or_noth
     assert!(!work.exists());
 
     let scratch = beside("scratch");
-    fs::create_dir(&scratch).expect("a folder");
+    fs::create_dir(&scratch).expect("a directory");
     let scratch_named = scratch.display().to_string();
-    let drill = ["backup", "drill", &named, "--dir", &scratch_named];
+    let test_restore = ["backup", "test-restore", &named, "--dir", &scratch_named];
     for signal in [Signal::Terminate, Signal::Kill] {
-        let running = cluster.start_command(&[1], &drill, &log);
+        let running = cluster.start_command(&[1], &test_restore, &log);
         until("its node runs", async || (!nodes_in(&scratch).is_empty()).then_some(())).await;
         // A paused node can't be compared, nor stopped in time: the command is still at work when the signal comes.
         for pid in nodes_in(&scratch) {
@@ -482,22 +481,22 @@ async fn a_backup_and_an_export_that_are_interrupted_leave_what_is_whole_or_noth
         let ended = interrupted(running, signal).await;
         assert!(ended.status.code() != Some(WELL), "{}", ended.output);
         until("no node is left", async || nodes_in(&scratch).is_empty().then_some(())).await;
-        let left = fs::read_dir(&scratch).expect("a folder").count();
+        let left = fs::read_dir(&scratch).expect("a directory").count();
         assert_eq!(left, usize::from(matches!(signal, Signal::Kill)), "{}", ended.output);
     }
-    exits(WELL, &cluster, &drill);
+    exits(WELL, &cluster, &test_restore);
     let mut cluster = cluster;
     check_history(&mut cluster, &history).await;
 }
 
-/// Processes of nodes that have something below this folder on their command line.
-fn nodes_in(folder: &Path) -> Vec<u32> {
-    let folder = folder.display().to_string();
+/// Processes of nodes that have something below this directory on their command line.
+fn nodes_in(directory: &Path) -> Vec<u32> {
+    let directory = directory.display().to_string();
     let processes = fs::read_dir("/proc").expect("Linux shows its processes").flatten();
     let pids = processes.filter_map(|process| process.file_name().to_str()?.parse().ok());
     let is_one = |pid: &u32| {
         let command = fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-        command.contains("jangbud\0") && command.contains(&folder)
+        command.contains("jangbud\0") && command.contains(&directory)
     };
     pids.filter(is_one).collect()
 }
@@ -518,7 +517,7 @@ fn send(pid: u32, signal: i32) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_recovery_that_is_killed_is_done_or_not_and_its_survivor_serves() {
+async fn a_killed_recovery_is_atomic_and_its_survivor_serves() {
     let mut cluster = Cluster::start().await;
     let workload = Workload::start_at(&cluster, &[1], Payments::default()).await;
     workload.until_progress(100, "before the majority is lost").await;
@@ -550,11 +549,11 @@ async fn a_recovery_that_is_killed_is_done_or_not_and_its_survivor_serves() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_on_this_machine_is_started_and_stopped_by_commands_that_are_interrupted() {
-    let folder = TempDir::new().expect("a temporary folder");
-    let (dir, log) = (folder.path().join("dev"), folder.path().join("log"));
+    let directory = TempDir::new().expect("a temporary directory");
+    let (dir, log) = (directory.path().join("dev"), directory.path().join("log"));
     let named = dir.display().to_string();
     // What a start leaves that is killed while it makes certificates.
-    fs::create_dir_all(dir.join("certs.making")).expect("a folder");
+    fs::create_dir_all(dir.join("certs.making")).expect("a directory");
     fs::write(dir.join("certs.making/client-authority.key"), "half").expect("a file");
     let start = ["dev", "start", "--nodes", "1", "--dir", &named];
     let typed = |arguments: &[&str]| Process::start(&jangbu(), arguments, &log);
@@ -584,12 +583,12 @@ async fn a_cluster_on_this_machine_is_started_and_stopped_by_commands_that_are_i
         assert_eq!(nodes_in(&dir).len(), usize::from(command == "restart"), "{command}");
     }
     // Killed by the very node that it starts, before anything else can happen.
-    let (other, program) = (folder.path().join("killed"), folder.path().join("jangbud"));
+    let (other, binary) = (directory.path().join("killed"), directory.path().join("jangbud"));
     let script = format!("#!/bin/sh\nkill -9 $PPID\nexec {} \"$@\"\n", jangbud().display());
-    fs::write(&program, script).expect("a file");
-    fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).expect("a program");
-    let (other_named, program) = (other.display().to_string(), program.display().to_string());
-    let start = ["dev", "start", "--nodes", "1", "--dir", &other_named, "--jangbud", &program];
+    fs::write(&binary, script).expect("a file");
+    fs::set_permissions(&binary, fs::Permissions::from_mode(0o755)).expect("a binary");
+    let (other_named, binary) = (other.display().to_string(), binary.display().to_string());
+    let start = ["dev", "start", "--nodes", "1", "--dir", &other_named, "--jangbud", &binary];
     let ended = typed(&start).ended("its node kills it").await;
     assert_eq!(ended.status.code(), None, "{}", ended.output);
     assert_eq!(nodes_in(&other).len(), 1, "the node runs");
@@ -603,11 +602,11 @@ async fn a_cluster_on_this_machine_is_started_and_stopped_by_commands_that_are_i
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_comparison_that_is_interrupted_reports_what_it_measured_and_leaves_nothing() {
-    let folder = TempDir::new().expect("a temporary folder");
-    let dir: PathBuf = folder.path().join("bench");
+    let directory = TempDir::new().expect("a temporary directory");
+    let dir: PathBuf = directory.path().join("bench");
     let named = dir.display().to_string();
-    let bench = ["--systems", "jangbu", "--seconds", "60", "--dir", &named];
-    let running = Process::start(&jangbu_bench(), &bench, &folder.path().join("log"));
+    let bench = ["compare", "--systems", "jangbu", "--seconds", "60", "--dir", &named];
+    let running = Process::start(&jangbu_lab(), &bench, &directory.path().join("log"));
     until("its nodes run", async || (nodes_in(&dir).len() == 3).then_some(())).await;
     let ended = interrupted(running, Signal::Interrupt).await;
     assert_eq!(ended.status.code(), Some(INTERRUPTED), "{}", ended.output);

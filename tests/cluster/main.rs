@@ -25,10 +25,10 @@
 //!     interrupted_changes    … also while a change is under way whose outcome it doesn't know
 //!     backup                 a restored backup has the digest that it had, or is refused by name
 //!     export                 an export is consistent as of one moment, and imports with the same balances
-//!     older_version          files that an older program wrote are read as before
+//!     older_version          files that an older binary wrote are read as before
 //!     recover                after the loss of a majority, one survivor goes on with all that it has
 //!     skip_entry             requests that stop every node are skipped on all, and never executed
-//!     inspect                a stopped node's folder can be read without changing it
+//!     inspect                a stopped node's directory can be read without changing it
 //!     checker                the checker that all these tests rely on detects violations
 //! ```
 //!

@@ -20,7 +20,7 @@ use tonic::{Code, Status};
 use tonic_types::StatusExt as _;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_call_refuses_what_makes_no_sense_and_names_the_field() {
+async fn every_call_refuses_malformed_input_and_names_the_field() {
     let mut cluster = Cluster::start_with(Settings { nodes_count: 1, ..Settings::default() }).await;
     open_accounts(&cluster, 1).await;
     let mut ledger = cluster.client(1).ledger();
@@ -134,7 +134,7 @@ async fn every_call_refuses_what_makes_no_sense_and_names_the_field() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_operators_call_refuses_what_makes_no_sense() {
+async fn every_operator_call_refuses_malformed_input() {
     let mut cluster = Cluster::start_with(Settings { nodes_count: 1, ..Settings::default() }).await;
     open_accounts(&cluster, 1).await;
     let mut operator = cluster.client(1).operator();
@@ -159,7 +159,7 @@ async fn every_operators_call_refuses_what_makes_no_sense() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_unknown_flag_is_an_answer_of_the_rules_and_stops_no_neighbour() {
+async fn an_unknown_flag_gets_a_status_and_affects_no_other_event() {
     let mut cluster = Cluster::start_with(Settings { nodes_count: 1, ..Settings::default() }).await;
     open_accounts(&cluster, 1).await;
     let history = History::default();
@@ -232,7 +232,7 @@ async fn a_packed_stream_refuses_one_request_by_name_and_stays_open() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_message_beyond_all_bounds_is_refused_and_the_node_goes_on() {
+async fn an_oversized_message_is_refused_and_the_node_keeps_serving() {
     let mut cluster = Cluster::start_with(Settings { nodes_count: 1, ..Settings::default() }).await;
     let workload = Workload::start(&cluster).await;
     let oversized = wire::SubmitRequest { records: Bytes::from(vec![0u8; 32 << 20]), ..Default::default() };
@@ -287,7 +287,7 @@ async fn garbage_on_any_port_is_harmless() {
     check_history(&mut cluster, &workload.stop().await).await;
 }
 
-/// Sends `bytes` to a port, and reads the answer, if there is one.
+/// Sends `bytes` to a port, and reads the response, if there is one.
 fn shout(address: &str, bytes: &[u8]) {
     let mut connection = TcpStream::connect(address).expect("the port is open");
     // Errors are welcome here: the other end may close at any moment.

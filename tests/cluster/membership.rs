@@ -7,7 +7,7 @@ use jangbu_tests::{Cluster, Payments, Settings, Sizes, Workload, check_history, 
 use tonic::Code;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_away_until_the_log_is_purged_comes_back_by_snapshot_though_killed_while_it_receives_it() {
+async fn a_lagging_node_catches_up_by_snapshot_despite_a_crash_during_the_transfer() {
     let mut cluster = Cluster::start().await;
     let leader = cluster.leader().await;
     let away = cluster.other_than(&[leader]);
@@ -74,7 +74,7 @@ async fn a_dead_node_is_replaced_by_a_fresh_one_under_load() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_wiped_node_is_refused_under_its_old_id_and_says_what_to_do() {
+async fn a_wiped_node_is_refused_under_its_old_id_with_advice() {
     let mut cluster = Cluster::start().await;
     let leader = cluster.leader().await;
     let wiped = cluster.other_than(&[leader]);
@@ -85,7 +85,7 @@ async fn a_wiped_node_is_refused_under_its_old_id_and_says_what_to_do() {
     cluster.node_mut(wiped).wipe();
     cluster.node_mut(wiped).start();
     let ended = cluster.node_ended(wiped, "it has forgotten what it promised").await;
-    ended.assert_gave_up_saying(&["lost its data folder", "new node_id"]);
+    ended.assert_gave_up_saying(&["lost its data directory", "new node_id"]);
     workload.until_progress(100, "without the wiped node").await;
 
     // Under a new id it can be added.

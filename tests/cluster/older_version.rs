@@ -1,4 +1,4 @@
-//! Files that an older program wrote are read as before: its data folder, configuration, backup and export.
+//! Files that an older binary wrote are read as before: its data directory, configuration, backup and export.
 //!
 //! They lie in `tests/fixtures`, whose README says what is in them.
 
@@ -17,18 +17,18 @@ use crate::cli::{UNHEALTHY, USAGE, WELL, exits};
 const ONE: Settings = Settings { nodes_count: 1, sizes: Sizes::Small, tls: false };
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_goes_on_with_the_folder_and_the_configuration_of_an_older_program() {
+async fn a_node_starts_with_the_directory_and_configuration_of_an_older_binary() {
     let old = unpacked();
     let mut cluster = Cluster::not_started(ONE);
     let node = cluster.node(1);
-    fs::rename(old.path().join("data"), &node.data).expect("the folder moves");
+    fs::rename(old.path().join("data"), &node.data).expect("the directory moves");
     let config = fs::read_to_string(old.path().join("jangbud.toml")).expect("there is one");
     let config = config
         .replace("\"data\"", &format!("{:?}", node.data))
         .replace("127.0.0.1:21001", &node.addresses.client)
         .replace("127.0.0.1:21002", &node.addresses.peer)
         .replace("127.0.0.1:21003", &node.addresses.http);
-    fs::write(&node.config, config).expect("the test's folder takes files");
+    fs::write(&node.config, config).expect("the test's directory takes files");
     cluster.node_mut(1).start();
     cluster.until_serving().await;
 
@@ -43,7 +43,7 @@ async fn a_node_goes_on_with_the_folder_and_the_configuration_of_an_older_progra
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_backup_of_an_older_program_is_restored() {
+async fn the_backup_of_an_older_binary_is_restored() {
     let old = unpacked();
     let mut cluster = Cluster::not_started(Settings { nodes_count: 0, ..ONE });
     let node = cluster.new_node(4);
@@ -58,7 +58,7 @@ async fn the_backup_of_an_older_program_is_restored() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_export_of_an_older_program_is_imported() {
+async fn the_export_of_an_older_binary_is_imported() {
     let old = unpacked();
     let cluster = Cluster::start_with(ONE).await;
     let export = old.path().join("export-csv");
@@ -71,11 +71,11 @@ async fn the_export_of_an_older_program_is_imported() {
 }
 
 fn unpacked() -> TempDir {
-    let folder = tempfile::tempdir().expect("there is room");
+    let directory = tempfile::tempdir().expect("there is room");
     let archive = PathBuf::from("fixtures/format-2.tar.gz");
-    let status = Command::new("tar").arg("-xzf").arg(&archive).arg("-C").arg(folder.path()).status();
+    let status = Command::new("tar").arg("-xzf").arg(&archive).arg("-C").arg(directory.path()).status();
     assert!(status.expect("tar is there").success());
-    folder
+    directory
 }
 
 fn accounts(cluster: &Cluster) -> Value {

@@ -1,16 +1,18 @@
-//! Partitions and hanging disks, with real processes: as many faults of `ops/faults.sh` as fit into a minute.
+//! Partitions and hanging disks, with real processes: as many faults of `jangbu-lab faults` as fit into a minute.
 
 use std::process::Command;
+
+use jangbu_tests::jangbu_lab;
 
 /// The exit status of a program that can't run here (`tests/lab/src/faults.rs`).
 const CANNOT_RUN: i32 = 77;
 
 #[test]
 fn payments_go_on_through_partitions_and_hanging_disks() {
-    let mut faults = Command::new(env!("CARGO_BIN_EXE_jangbu-faults"));
-    faults.args(["--network", "loopback", "--times", "1"]);
+    let mut faults = Command::new(jangbu_lab());
+    faults.args(["faults", "--network", "loopback", "--times", "1"]);
     faults.args(["leader stopped", "leader isolated", "cut from", "doesn't hear", "large packets", "frozen"]);
-    let output = faults.output().expect("it was built with this test");
+    let output = faults.output().expect("it starts");
     let (table, words) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     if output.status.code() == Some(CANNOT_RUN) {
         eprintln!(

@@ -7,7 +7,7 @@ use std::{
     process::{Command, Output},
 };
 
-use jangbu_tests::{Cluster, Process, Settings, Signal, jangbu, replicas_agree, until};
+use jangbu_tests::{Cluster, Process, Settings, Signal, jangbu, jangbu_lab, replicas_agree, until};
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -92,11 +92,11 @@ async fn a_hold_is_voided_by_command_once_and_load_keeps_to_the_given_node() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_import_killed_in_the_middle_goes_on_where_it_was_and_creates_nothing_twice() {
+async fn a_killed_import_resumes_without_duplicates() {
     const ROWS: u64 = 20_000;
     let mut cluster = Cluster::start().await;
-    let folder = TempDir::new().expect("a temporary folder");
-    let (accounts, payments) = (folder.path().join("accounts.csv"), folder.path().join("payments.csv"));
+    let directory = TempDir::new().expect("a temporary directory");
+    let (accounts, payments) = (directory.path().join("accounts.csv"), directory.path().join("payments.csv"));
     fs::write(&accounts, format!("id,ledger,code,balance\n1,7,1,-{ROWS}.00\n2,7,1,{ROWS}.00\n"))
         .expect("it is written");
     let rows = (1..=ROWS).map(|row| format!("{},1,2,1.00,7,1\n", 1_000 + row));
@@ -111,7 +111,7 @@ async fn an_import_killed_in_the_middle_goes_on_where_it_was_and_creates_nothing
 
     let import = ["import", &payments, "--format", "csv", "--accounts", &accounts, "--scale", "2", "--map", "id=nr"];
     let slowly = [&import[..], &["--batch", "5"]].concat();
-    let importing = cluster.start_command(&[1], &slowly, &folder.path().join("import.log"));
+    let importing = cluster.start_command(&[1], &slowly, &directory.path().join("import.log"));
     until("a part of it is there", async || (cluster.status(1).await.events_count >= 500).then_some(())).await;
     importing.kill();
     assert!(cluster.status(1).await.events_count < ROWS, "it was killed too late");
@@ -131,11 +131,11 @@ async fn an_import_killed_in_the_middle_goes_on_where_it_was_and_creates_nothing
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn imports_into_accounts_that_live_report_only_true_differences() {
+async fn imports_into_active_accounts_report_only_true_differences() {
     let cluster = Cluster::start().await;
-    let folder = TempDir::new().expect("a temporary folder");
+    let directory = TempDir::new().expect("a temporary directory");
     let import = |transfers: &str, end: u32| {
-        let (accounts, payments) = (folder.path().join("accounts.csv"), folder.path().join("payments.csv"));
+        let (accounts, payments) = (directory.path().join("accounts.csv"), directory.path().join("payments.csv"));
         // Requests of two would end between the linked accounts.
         let rows = format!("id,ledger,code,flags,balance\n40,1,1,,\n41,1,1,linked,-{end}\n42,1,1,,{end}\n");
         fs::write(&accounts, rows).expect("it is written");
@@ -158,9 +158,9 @@ async fn imports_into_accounts_that_live_report_only_true_differences() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_demo_that_is_interrupted_leaves_nothing_behind_and_one_that_makes_no_sense_starts_nothing() {
-    let folder = TempDir::new().expect("a temporary folder");
-    let (dir, log) = (folder.path().join("demo"), folder.path().join("demo.log"));
+async fn an_interrupted_or_invalid_demo_leaves_nothing_behind() {
+    let directory = TempDir::new().expect("a temporary directory");
+    let (dir, log) = (directory.path().join("demo"), directory.path().join("demo.log"));
     let demo = ["demo", "--dir", dir.to_str().expect("a plain path")];
     for senseless in [&["--data", "no-such-file"][..], &["--duration", "0s"], &["--clients", "1"], &["--nodes", "3"]] {
         let output = Command::new(jangbu()).args(demo).args(senseless).output().expect("the command starts");
@@ -168,13 +168,12 @@ async fn a_demo_that_is_interrupted_leaves_nothing_behind_and_one_that_makes_no_
         assert!(!dir.exists(), "{senseless:?} started something");
     }
 
-    let plan = folder.path().join("plan.toml");
+    let plan = directory.path().join("plan.toml");
     fs::write(&plan, drill::plan()).expect("it is written");
     let drill = ["drill", plan.to_str().expect("a plain path"), "--dir", demo[2]];
-    for (command, begun) in
-        [([&demo[..], &["--duration", "60s"]].concat(), "clients pay"), (drill.to_vec(), "are ready")]
-    {
-        let running = Process::start(&jangbu(), &command, &log);
+    let demo = [&demo[..], &["--duration", "60s"]].concat();
+    for (binary, command, begun) in [(jangbu(), demo, "clients pay"), (jangbu_lab(), drill.to_vec(), "are ready")] {
+        let running = Process::start(&binary, &command, &log);
         until(begun, async || running.output().contains(begun).then_some(())).await;
         assert_eq!(processes_of(&dir), 3, "three nodes run");
         running.signal(Signal::Interrupt);
@@ -186,10 +185,10 @@ async fn a_demo_that_is_interrupted_leaves_nothing_behind_and_one_that_makes_no_
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dev_cluster_accepts_a_token_alone_and_refuses_a_client_without_credentials() {
-    let folder = TempDir::new().expect("a temporary folder");
+    let directory = TempDir::new().expect("a temporary directory");
     let jangbu = |arguments: &[&str]| {
         let mut command = Command::new(jangbu());
-        command.args(arguments).current_dir(folder.path()).env_remove("JANGBU_ENDPOINTS");
+        command.args(arguments).current_dir(directory.path()).env_remove("JANGBU_ENDPOINTS");
         command.output().expect("the command starts")
     };
     let well = |arguments: &[&str]| {
@@ -219,7 +218,7 @@ async fn a_dev_cluster_accepts_a_token_alone_and_refuses_a_client_without_creden
     well(&["dev", "stop", "--remove"]);
 }
 
-/// How many running nodes have their data in this folder.
+/// How many running nodes have their data in this directory.
 fn processes_of(dir: &Path) -> usize {
     let dir = dir.display().to_string();
     let commands = fs::read_dir("/proc").expect("Linux shows its processes").flatten();

@@ -16,7 +16,7 @@ async fn of_three_nodes_two_are_destroyed_and_the_third_serves_alone_and_grows_a
     workload.until_progress(300, "while all is well").await;
     let dir = cluster.node(survivor).data.display().to_string();
     let (_, refused) = code(CONFLICT, &["recover", &dir]);
-    assert!(refused.contains("another process has this data folder open"), "{refused}");
+    assert!(refused.contains("another process has this data directory open"), "{refused}");
 
     // First the survivor that has less: choosing wrongly must not lose anything.
     cluster.node_mut(survivor).kill();
@@ -42,7 +42,7 @@ async fn of_three_nodes_two_are_destroyed_and_the_third_serves_alone_and_grows_a
     assert!(refused.contains("run it without --i-understand first"), "{refused}");
     let told = json(&["recover", &better, "--i-understand", &last.to_string()]);
     assert_eq!(told["recovered"], true, "{told}");
-    code(USAGE, &["recover", "/no/such/folder"]);
+    code(USAGE, &["recover", "/no/such/directory"]);
 
     cluster.node_mut(leader).start();
     cluster.until_serving().await;

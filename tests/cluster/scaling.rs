@@ -1,6 +1,6 @@
 //! Scaling: a cluster grows, shrinks and moves to other machines without an error for its clients.
 //!
-//! By the commands that an operator types, in the order of docs/operating/README.md.
+//! By the commands that an operator types, in the order of docs/operating/members.md.
 
 use std::{
     process::Command,
@@ -146,8 +146,8 @@ async fn laggard(cluster: &Cluster) -> Option<u64> {
 
 /// Interrupts the command once the fresh node is a member.
 async fn interrupted_half_way(cluster: &Cluster, nodes: &[u64], replace: &[&str], new: u64) {
-    let folder = TempDir::new().expect("a temporary folder");
-    let log = folder.path().join("replace.log");
+    let directory = TempDir::new().expect("a temporary directory");
+    let log = directory.path().join("replace.log");
     let mut running = cluster.start_command(nodes, replace, &log);
     until(format!("node {new} is a member"), async || {
         if running.exit_status().is_some() {

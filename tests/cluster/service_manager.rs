@@ -10,7 +10,7 @@ use std::{
 use jangbu_tests::{Cluster, Settings, Signal, Workload, check_history, until};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_service_manager_hears_that_the_node_is_ready_lives_and_stops() {
+async fn the_service_manager_gets_ready_watchdog_and_stopping_notifications() {
     let mut cluster = Cluster::not_started(Settings { nodes_count: 1, ..Settings::default() });
     let path = cluster.node(1).config.with_extension("notify");
     let manager = UnixDatagram::bind(&path).expect("a socket");
@@ -30,7 +30,7 @@ async fn the_service_manager_hears_that_the_node_is_ready_lives_and_stops() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_unread_log_keeps_no_payment_waiting_and_what_is_lost_is_counted() {
+async fn a_blocked_log_reader_delays_no_payment_and_dropped_lines_are_counted() {
     let mut cluster = Cluster::not_started(Settings::default());
     // Pipes hold 64 KiB; no process ever reads these.
     let mut unread = Vec::new();
@@ -62,7 +62,7 @@ async fn an_unread_log_keeps_no_payment_waiting_and_what_is_lost_is_counted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_log_in_json_is_lines_of_json_that_name_their_node_and_its_term() {
+async fn json_log_lines_name_their_node_and_term() {
     let mut cluster = Cluster::not_started(Settings { nodes_count: 1, ..Settings::default() });
     cluster.node_mut(1).start_in(&[("JANGBU__LOGGING__FORMAT", "json".to_owned())], None);
     cluster.initialize().await;

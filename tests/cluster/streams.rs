@@ -73,7 +73,7 @@ async fn a_stream_stays_open_while_the_leader_is_killed_and_each_request_is_answ
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_producer_with_the_client_library_pays_through_the_death_of_its_node_and_of_the_leader() {
+async fn a_client_stream_survives_crashes_of_its_node_and_of_the_leader() {
     let mut cluster = Cluster::start().await;
     open_accounts(&cluster, 1).await;
     let leader = cluster.leader().await;

@@ -79,7 +79,7 @@ impl Bank {
     }
 
     async fn get(&self, caller: &Arc<dyn Transport>, path: &str) -> (u16, Value) {
-        call(caller, &self.cluster.node(1).addresses.api, "get", path, "").await.expect("an answer")
+        call(caller, &self.cluster.node(1).addresses.api, "get", path, "").await.expect("a response")
     }
 }
 

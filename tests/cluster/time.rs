@@ -13,7 +13,7 @@ use jangbu_tests::{
 const DEADLINE: Duration = Duration::from_secs(10);
 
 #[tokio::test(flavor = "multi_thread")]
-async fn held_money_comes_back_by_itself_on_every_replica_also_over_a_change_of_leader() {
+async fn pending_transfers_expire_on_every_replica_across_a_leader_change() {
     let mut cluster = Cluster::start().await;
     open_accounts(&cluster, 1).await;
     let held = Transfer { timeout: 1, flags: TransferFlags::PENDING, ..payment(7) };

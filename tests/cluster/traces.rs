@@ -29,7 +29,7 @@ const CALLER: &str = "b7ad6b7169203331";
 const STANDSTILL: Duration = Duration::from_millis(60);
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_payment_is_one_trace_on_both_nodes_a_slow_quorum_shows_in_it_and_no_collector_holds_up_another() {
+async fn a_trace_spans_both_nodes_shows_quorum_latency_and_never_blocks_on_the_collector() {
     let collector = Collector::default();
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let address = listener.local_addr().expect("it is bound");
@@ -140,7 +140,7 @@ struct Collector(Arc<Mutex<Vec<(String, Span)>>>);
 
 impl Collector {
     fn spans_of(&self, trace: &str) -> Spans {
-        let spans = self.0.lock().expect("nothing here panics while it holds the lock");
+        let spans = self.0.lock().expect("the lock is not poisoned");
         let of_trace = spans.iter().filter(|(_, span)| hex(&span.trace_id) == trace);
         of_trace.map(|(node, span)| (on(node, &span.name), span.clone())).collect()
     }
@@ -155,7 +155,7 @@ impl Collector {
     }
 
     fn traces(&self) -> Vec<String> {
-        let spans = self.0.lock().expect("nothing here panics while it holds the lock");
+        let spans = self.0.lock().expect("the lock is not poisoned");
         spans.iter().map(|(_, span)| hex(&span.trace_id)).collect()
     }
 }
@@ -166,7 +166,7 @@ impl TraceService for Collector {
         &self,
         request: Request<ExportTraceServiceRequest>,
     ) -> Result<Response<ExportTraceServiceResponse>, Status> {
-        let mut kept = self.0.lock().expect("nothing here panics while it holds the lock");
+        let mut kept = self.0.lock().expect("the lock is not poisoned");
         for of_node in request.into_inner().resource_spans {
             let node = node_of(&of_node.resource.unwrap_or_default());
             let spans = of_node.scope_spans.into_iter().flat_map(|scope| scope.spans);

@@ -5,7 +5,7 @@
 #   tests/fuzz/run.sh 60 log_record        these
 #
 # A line for each target: executions, edges reached, findings. Ends with 1 if there is a finding; its input then lies in
-# artifacts/TARGET/. Built as `cargo fuzz` builds, with nightly Rust and AddressSanitizer, into a folder of its own.
+# artifacts/TARGET/. Built as `cargo fuzz` builds, with nightly Rust and AddressSanitizer, into a directory of its own.
 set -euo pipefail
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 cd "$here"

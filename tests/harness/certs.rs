@@ -45,7 +45,7 @@ impl Principal {
     }
 }
 
-/// A folder with certificate authorities and what they signed.
+/// A directory with certificate authorities and what they signed.
 #[derive(Debug, Clone)]
 pub struct Certs {
     pub dir: PathBuf,
@@ -118,8 +118,8 @@ impl Certs {
         let key = KeyPair::generate().expect("randomness is available");
         let certificate = params.signed_by(&key, &issuer).expect("a certificate can be signed");
         let files = self.files(name);
-        fs::write(&files.certificate, certificate.pem()).expect("the folder takes files");
-        fs::write(&files.key, key.serialize_pem()).expect("the folder takes files");
+        fs::write(&files.certificate, certificate.pem()).expect("the directory takes files");
+        fs::write(&files.key, key.serialize_pem()).expect("the directory takes files");
         files
     }
 
@@ -173,7 +173,7 @@ impl Certs {
             let authority = self.dir.join(format!("{port}-authority.crt"));
             format!("[tls.{port}]\ncertificate = {certificate:?}\nkey = {key:?}\nauthority = {authority:?}\n")
         };
-        let (client, peer) = (port("client", "client-door"), port("peer", "peer"));
+        let (client, peer) = (port("client", "client-port"), port("peer", "peer"));
         format!("[tls]\nmode = \"on\"\ncluster = \"{CLUSTER}\"\nclient_certificates = \"optional\"\n{client}{peer}")
     }
 }

@@ -41,12 +41,12 @@ impl Default for Settings {
     }
 }
 
-/// A cluster and the folder that holds it. Dropping it kills the nodes and removes the folder.
+/// A cluster and the directory that holds it. Dropping it kills the nodes and removes the directory.
 pub struct Cluster {
     sizes: Sizes,
     pub certs: Option<Certs>,
     nodes: BTreeMap<u64, Node>,
-    folder: TempDir,
+    directory: TempDir,
 }
 
 impl Cluster {
@@ -88,12 +88,12 @@ impl Cluster {
 
     /// Nodes that don't run yet and are in no cluster.
     pub fn not_started(settings: Settings) -> Cluster {
-        let folder =
+        let directory =
             tempfile::Builder::new().prefix("cluster-").tempdir_in(scratch_dir()).expect("there is room for tests");
-        let certs = settings.tls.then(|| Certs::with_principals(&folder.path().join("certs")));
-        let node = |id| (id, Node::new(id, folder.path(), settings.sizes, certs.as_ref()));
+        let certs = settings.tls.then(|| Certs::with_principals(&directory.path().join("certs")));
+        let node = |id| (id, Node::new(id, directory.path(), settings.sizes, certs.as_ref()));
         let nodes = (1..=settings.nodes_count).map(node).collect();
-        Cluster { sizes: settings.sizes, certs, nodes, folder }
+        Cluster { sizes: settings.sizes, certs, nodes, directory }
     }
 
     pub async fn initialize(&self) {
@@ -151,7 +151,7 @@ impl Cluster {
 
     /// Adds a fresh node that doesn't run yet and is no member.
     pub fn new_node(&mut self, id: u64) -> &mut Node {
-        let node = Node::new(id, self.folder.path(), self.sizes, self.certs.as_ref());
+        let node = Node::new(id, self.directory.path(), self.sizes, self.certs.as_ref());
         let replaced = self.nodes.insert(id, node);
         assert!(replaced.is_none(), "there is a node {id} already");
         self.node_mut(id)

@@ -7,9 +7,9 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// Every file under `folder`, in order.
-pub fn files_under(folder: &Path) -> Vec<PathBuf> {
-    let Ok(entries) = fs::read_dir(folder) else { return Vec::new() };
+/// Every file under `directory`, in order.
+pub fn files_under(directory: &Path) -> Vec<PathBuf> {
+    let Ok(entries) = fs::read_dir(directory) else { return Vec::new() };
     let mut files = Vec::new();
     for entry in entries.flatten() {
         let path = entry.path();
@@ -19,10 +19,10 @@ pub fn files_under(folder: &Path) -> Vec<PathBuf> {
     files
 }
 
-/// Every file under `folder` with this ending.
-pub fn files_ending(folder: &Path, ending: &str) -> Vec<PathBuf> {
+/// Every file under `directory` with this ending.
+pub fn files_ending(directory: &Path, ending: &str) -> Vec<PathBuf> {
     let ends = |path: &PathBuf| path.file_name().is_some_and(|name| name.to_string_lossy().ends_with(ending));
-    files_under(folder).into_iter().filter(ends).collect()
+    files_under(directory).into_iter().filter(ends).collect()
 }
 
 /// Flips a bit of the byte at `offset`.
@@ -50,34 +50,34 @@ pub fn first_log_record(segment: &Path, kind: u8) -> Option<u64> {
 /// The kind of a log record that holds a vote.
 pub const VOTE_RECORD: u8 = 3;
 
-/// A small disk, mounted over a folder. Dropping it unmounts it.
+/// A small disk, mounted over a directory. Dropping it unmounts it.
 pub struct SmallDisk {
-    folder: CString,
+    directory: CString,
 }
 
 impl SmallDisk {
     /// `None` where mounting isn't allowed, as only root may.
-    pub fn mount(folder: &Path, mebibytes: u32) -> Option<SmallDisk> {
-        fs::create_dir_all(folder).expect("a folder can be made");
-        let folder = CString::new(folder.as_os_str().as_bytes()).expect("a path holds no zero byte");
-        mount(&folder, mebibytes, 0).then_some(SmallDisk { folder })
+    pub fn mount(directory: &Path, mebibytes: u32) -> Option<SmallDisk> {
+        fs::create_dir_all(directory).expect("a directory can be made");
+        let directory = CString::new(directory.as_os_str().as_bytes()).expect("a path holds no zero byte");
+        mount(&directory, mebibytes, 0).then_some(SmallDisk { directory })
     }
 
     pub fn resize(&self, mebibytes: u32) {
-        assert!(mount(&self.folder, mebibytes, libc::MS_REMOUNT), "a mounted disk can be resized");
+        assert!(mount(&self.directory, mebibytes, libc::MS_REMOUNT), "a mounted disk can be resized");
     }
 }
 
 impl Drop for SmallDisk {
     fn drop(&mut self) {
         // SAFETY: a plain system call on a path that outlives it. Detached, as a node may still be at it.
-        unsafe { libc::umount2(self.folder.as_ptr(), libc::MNT_DETACH) };
+        unsafe { libc::umount2(self.directory.as_ptr(), libc::MNT_DETACH) };
     }
 }
 
-fn mount(folder: &CString, mebibytes: u32, flags: libc::c_ulong) -> bool {
+fn mount(directory: &CString, mebibytes: u32, flags: libc::c_ulong) -> bool {
     let size = CString::new(format!("size={mebibytes}m")).expect("digits hold no zero byte");
     let tmpfs = c"tmpfs";
     // SAFETY: a plain system call on strings that outlive it.
-    unsafe { libc::mount(tmpfs.as_ptr(), folder.as_ptr(), tmpfs.as_ptr(), flags, size.as_ptr().cast()) == 0 }
+    unsafe { libc::mount(tmpfs.as_ptr(), directory.as_ptr(), tmpfs.as_ptr(), flags, size.as_ptr().cast()) == 0 }
 }

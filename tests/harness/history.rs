@@ -10,7 +10,7 @@ use jangbu_ledger::{CreateTransferStatus, Transfer, TransferId};
 /// The outcome of a transfer, as far as its client knows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TransferOutcome {
-    /// Sent, without a final answer: it may have been done, or may yet be.
+    /// Sent, without a final response: it may have been done, or may yet be.
     Unknown,
     /// Done, with this timestamp.
     Acknowledged { timestamp: u64 },
@@ -51,7 +51,7 @@ impl History {
     /// Records the result of one event.
     pub fn answered(&self, id: TransferId, status: CreateTransferStatus, timestamp: u64) -> TransferOutcome {
         let outcome = match status {
-            // `exists` to an id of our own is the answer to a retry: done, by an earlier attempt.
+            // `exists` to an id of our own is the response to a retry: done, by an earlier attempt.
             CreateTransferStatus::Created | CreateTransferStatus::Exists => TransferOutcome::Acknowledged { timestamp },
             refused => TransferOutcome::Refused(refused),
         };

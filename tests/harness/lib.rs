@@ -3,7 +3,7 @@
 //! ```text
 //!     binaries      where `jangbud` and `jangbu` are
 //!     process       one running process: its output, its exit
-//!     node          a node: its folder, its addresses, its process
+//!     node          a node: its directory, its addresses, its process
 //!     cluster       several of them, and who leads
 //!     certs         certificate authorities, and what they sign
 //!     node_client   gRPC calls to one node, without retries
@@ -16,10 +16,10 @@
 //! ```
 //!
 //! Invariants
-//! * Nothing here knows the inside of a node: only its configuration, its folder and its ports.
+//! * Nothing here knows the inside of a node: only its configuration, its directory and its ports.
 //! * A cluster has TLS, and each of its clients the least privilege for its job, unless a test says otherwise (`certs`).
 //! * A test waits for a named condition, never for time to pass (`wait`).
-//! * A process is ended by the test that started it, by its own pid, and doesn't outlive the test program (`process`).
+//! * A process is ended by the test that started it, by its own pid, and doesn't outlive the test binary (`process`).
 //! * When a test fails, the end of each node's log is printed (`cluster`).
 //!
 //! A failure here panics with a sentence, as a test should.
@@ -39,7 +39,7 @@ mod s3;
 mod wait;
 mod workload;
 
-pub use binaries::{jangbu, jangbu_bench, jangbu_vouchers, jangbud, scratch_dir};
+pub use binaries::{jangbu, jangbu_lab, jangbud, scratch_dir};
 pub use certs::{CLUSTER, Certs};
 pub use checker::{check_history, replicas_agree};
 pub use cluster::{Cluster, Settings};

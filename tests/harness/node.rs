@@ -1,4 +1,4 @@
-//! A node: its folder, its addresses, and its process while it runs.
+//! A node: its directory, its addresses, and its process while it runs.
 
 use std::{
     fs,
@@ -54,7 +54,7 @@ digest_interval_ms = 500
 /// A node, running or not.
 pub struct Node {
     pub id: u64,
-    /// Its data folder.
+    /// Its data directory.
     pub data: PathBuf,
     pub addresses: Addresses,
     /// Calls to its client port.
@@ -67,19 +67,19 @@ pub struct Node {
 }
 
 impl Node {
-    /// A node with its files in `folder`, which doesn't run yet.
-    pub fn new(id: u64, folder: &Path, sizes: Sizes, certs: Option<&Certs>) -> Node {
+    /// A node with its files in `directory`, which doesn't run yet.
+    pub fn new(id: u64, directory: &Path, sizes: Sizes, certs: Option<&Certs>) -> Node {
         let addresses = Addresses::free();
         if let Some(certs) = certs {
             certs.node(id);
         }
         let node = Node {
             id,
-            data: folder.join(format!("node-{id}")),
+            data: directory.join(format!("node-{id}")),
             client: NodeClient::of_principals(certs, &addresses.client),
             addresses,
-            config: folder.join(format!("node-{id}.toml")),
-            log: folder.join(format!("node-{id}.log")),
+            config: directory.join(format!("node-{id}.toml")),
+            log: directory.join(format!("node-{id}.log")),
             process: None,
             certs: certs.cloned(),
         };
@@ -121,13 +121,13 @@ api = "{api}"
 {tls}
 {storage}"#
         );
-        fs::write(&self.config, toml).expect("the test's folder takes files");
+        fs::write(&self.config, toml).expect("the test's directory takes files");
     }
 
     /// Appends to its configuration.
     pub fn adjust(&self, toml: &str) {
         let config = fs::read_to_string(&self.config).expect("it was configured");
-        fs::write(&self.config, format!("{config}\n{toml}")).expect("the test's folder takes files");
+        fs::write(&self.config, format!("{config}\n{toml}")).expect("the test's directory takes files");
     }
 
     pub fn start(&mut self) {
@@ -175,10 +175,10 @@ api = "{api}"
         self.process().pid()
     }
 
-    /// Removes its data folder.
+    /// Removes its data directory.
     pub fn wipe(&mut self) {
         assert!(self.process.is_none(), "node {} still runs", self.id);
-        fs::remove_dir_all(&self.data).expect("its folder can be removed");
+        fs::remove_dir_all(&self.data).expect("its directory can be removed");
     }
 
     /// The last lines of its log, over all its starts.
@@ -198,11 +198,11 @@ api = "{api}"
 }
 
 /// A port that stays free while its node is away: it is below those of the system and of `jangbu dev`, and other tests skip its block for
-/// as long as this program holds the block's first UDP port.
+/// as long as this binary holds the block's first UDP port.
 fn free_port() -> u16 {
     const BLOCK: u16 = 25;
     static CLAIMED: Mutex<Range<u16>> = Mutex::new(0..0);
-    let mut claimed = CLAIMED.lock().expect("nothing here panics while it holds the lock");
+    let mut claimed = CLAIMED.lock().expect("the lock is not poisoned");
     loop {
         if let Some(port) = claimed.find(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok()) {
             return port;

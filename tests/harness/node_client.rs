@@ -1,6 +1,6 @@
 //! A gRPC client of one node, without retries.
 //!
-//! Tests that want an answer use the client library (`workload`). This is for questions to one replica, and for requests that
+//! Tests that want a response use the client library (`workload`). This is for questions to one replica, and for requests that
 //! the library would never send.
 
 use std::{sync::Arc, time::Duration};
@@ -142,6 +142,6 @@ async fn answered<T>(deadline: Duration, call: impl Future<Output = Result<Respo
     let grace = Duration::from_secs(2);
     match tokio::time::timeout(deadline + grace, call).await {
         Ok(answer) => answer.map(Response::into_inner),
-        Err(_) => Err(Status::cancelled(format!("no answer at all within {:?}", deadline + grace))),
+        Err(_) => Err(Status::cancelled(format!("no response at all within {:?}", deadline + grace))),
     }
 }

@@ -56,7 +56,7 @@ impl Process {
         command.stdin(Stdio::null()).stdout(both()).stderr(errors.unwrap_or_else(both));
         // SAFETY: between fork and exec only a system call is made, which is safe to call there.
         unsafe {
-            // A test program that is killed can't clean up; its children then die with the thread that started them.
+            // A test binary that is killed can't clean up; its children then die with the thread that started them.
             command.pre_exec(|| {
                 libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL);
                 Ok(())

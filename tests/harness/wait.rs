@@ -43,7 +43,7 @@ pub async fn until_ok_nearer<T, E: Display, N: PartialEq>(
             (moved, before) = (Instant::now(), now);
         }
         if moved.elapsed() > DEADLINE || began.elapsed() > DEADLINE * STRETCH_MAX {
-            panic!("waited {:?} in vain until {what}; the last answer was: {answer}", began.elapsed())
+            panic!("waited {:?} in vain until {what}; the last response was: {answer}", began.elapsed())
         }
         tokio::time::sleep(INTERVAL).await;
     }

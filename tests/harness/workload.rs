@@ -1,6 +1,6 @@
 //! Clients that send transfers through the client library, and record their outcomes.
 //!
-//! Each client is sequential: it sends a request, waits for the answer, records it, and sends the next. It uses only the nodes
+//! Each client is sequential: it sends a request, waits for the response, records it, and sends the next. It uses only the nodes
 //! that it was given.
 
 use std::{
@@ -47,7 +47,7 @@ pub struct Payments {
     pub batch_count: usize,
     /// The deadline of one request, retries by the library included.
     pub deadline: Duration,
-    /// Between an answer and the next request.
+    /// Between a response and the next request.
     pub pause: Duration,
 }
 
@@ -75,24 +75,24 @@ struct Pace {
 /// The pause between two requests after [`Workload::slow_down`]: many times what a request takes.
 const EASE: Duration = Duration::from_millis(100);
 
-/// When a client sent each request that was acknowledged, and when it received the answer, in the order of the answers.
+/// When a client sent each request that was acknowledged, and when it received the response, in the order of the responses.
 #[derive(Default)]
 pub struct AnswerTimes(Mutex<Vec<(Instant, Instant)>>);
 
 impl AnswerTimes {
-    /// Records an answer that was received now.
+    /// Records a response that was received now.
     pub fn add(&self, sent_at: Instant) {
         self.lock().push((sent_at, Instant::now()));
     }
 
-    /// From `since` to the first answer to a request that was sent after it.
+    /// From `since` to the first response to a request that was sent after it.
     pub fn resumed_after(&self, since: Instant) -> Option<Duration> {
         let times = self.lock();
         let later = &times[times.partition_point(|(_, answered_at)| *answered_at < since)..];
         later.iter().find(|(sent_at, _)| *sent_at >= since).map(|(_, answered_at)| *answered_at - since)
     }
 
-    /// The longest time without an answer from `since` until now.
+    /// The longest time without a response from `since` until now.
     pub fn longest_pause(&self, since: Instant) -> Duration {
         let mut times = vec![since];
         times.extend(self.lock().iter().map(|(_, answered_at)| *answered_at).filter(|at| *at > since));
@@ -101,7 +101,7 @@ impl AnswerTimes {
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<(Instant, Instant)>> {
-        self.0.lock().expect("nothing here panics while it holds the lock")
+        self.0.lock().expect("the lock is not poisoned")
     }
 }
 
@@ -155,13 +155,13 @@ impl Workload {
         Latencies(waits)
     }
 
-    /// From `since` until each client had an answer to a request that it sent after it. `None`: one still waits.
+    /// From `since` until each client had a response to a request that it sent after it. `None`: one still waits.
     pub fn resumed_after(&self, since: Instant) -> Option<Duration> {
         let waits: Option<Vec<_>> = self.answer_times.iter().map(|times| times.resumed_after(since)).collect();
         waits?.into_iter().max()
     }
 
-    /// The longest that a client was without an answer from `since` until now.
+    /// The longest that a client was without a response from `since` until now.
     pub fn longest_pause(&self, since: Instant) -> Duration {
         self.answer_times.iter().map(|times| times.longest_pause(since)).max().unwrap_or_default()
     }
@@ -277,7 +277,7 @@ impl Caller {
             ClientError::OutcomeUnknown { .. } => {}
             ClientError::Overloaded { .. } | ClientError::Unavailable { .. } => {
                 batch.iter().for_each(|transfer| self.history.told(transfer.id, TransferOutcome::NotDone));
-                // Without a quorum this may be the immediate answer to everything.
+                // Without a quorum this may be the immediate response to everything.
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         }

@@ -1,4 +1,4 @@
-"""After a fork, parent and child must not share a connection: each could read the answer to the other's payment.
+"""After a fork, parent and child must not share a connection: each could read the response to the other's payment.
 
 python3 tests/fork.py
 """

@@ -37,7 +37,7 @@ async fn pay(client: &Client, payment: Transfer) -> Result<bool, ClientError> {
                 return Ok(matches!(status, CreateTransferStatus::Created | CreateTransferStatus::Exists));
             }
             Err(error) if error.nothing_was_done() && !in_doubt => return Err(error),
-            // From the first unknown outcome on, only a result is an answer: a later error says nothing of the first attempt.
+            // From the first unknown outcome on, only a result is a response: a later error says nothing of the first attempt.
             Err(error) => {
                 in_doubt = true;
                 println!("{error}");

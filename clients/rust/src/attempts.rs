@@ -39,7 +39,7 @@ impl TimeLimit {
         request
     }
 
-    /// For a request on a stream, where the node takes it literally: less the time that its answer needs to get here.
+    /// For a request on a stream, where the node takes it literally: less the time that its response needs to get here.
     pub(crate) fn deadline_ms(self) -> u32 {
         less_answer_margin(self.0).as_millis().clamp(1, u32::MAX.into()) as u32
     }

@@ -84,7 +84,7 @@ impl Default for ClientConfig {
 /// is asked as well, with the same ids, and the first reply counts.
 ///
 /// Concurrent calls that create a few transfers, look up a few accounts or read an account's newest transfers are batched while a request is in
-/// flight; each still gets its own results and errors. So a program should have one client, and a clone for each task.
+/// flight; each still gets its own results and errors. So an application should have one client, and a clone for each task.
 #[derive(Clone)]
 pub struct Client {
     shared: Arc<Shared>,
@@ -311,7 +311,7 @@ impl Client {
         self.read(send, |reply| (reply.read_at, convert::transfer_with_outcome(&reply))).await
     }
 
-    /// Why transfers were refused, as far as the answering node remembers. For people: it resolves no unknown outcome.
+    /// Why transfers were refused, as far as the answering node remembers. For diagnosis: it resolves no unknown outcome.
     pub async fn lookup_refusals(&self, ids: &[TransferId]) -> Result<Read<Vec<convert::Refusal>>, ClientError> {
         let send = |node: Arc<Endpoint>, limit: TimeLimit, read| {
             let ids = convert::ids_to_wire(ids.iter().map(|id| id.0));

@@ -25,7 +25,7 @@ const AVOIDED_FOR_MIN: Duration = Duration::from_secs(1);
 /// How long it is avoided at most. Each test that fails doubles the time, as it may delay a call.
 const AVOIDED_FOR_MAX: Duration = Duration::from_secs(16);
 
-/// The silence before a ping, and the time for its answer, where calls can leave a silent node by themselves. With less, clients
+/// The silence before a ping, and the time for its response, where calls can leave a silent node by themselves. With less, clients
 /// with few calls ping with each, and all reconnect when a node is behind.
 const KEEPALIVE: Duration = Duration::from_secs(10);
 
@@ -167,7 +167,7 @@ impl Endpoints {
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<Health>> {
-        self.health.lock().expect("nothing here panics while it holds the lock")
+        self.health.lock().expect("the lock is not poisoned")
     }
 }
 

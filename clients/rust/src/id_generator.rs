@@ -33,7 +33,7 @@ impl IdGenerator {
     pub fn next(&self) -> u128 {
         let milliseconds = ((self.clock)() / 1_000_000).min(MILLISECONDS_MAX);
         let fresh = ((milliseconds as u128) << RANDOM_BITS) | self.random();
-        let mut last = self.last.lock().expect("nothing here panics while it holds the lock");
+        let mut last = self.last.lock().expect("the lock is not poisoned");
         if fresh >> RANDOM_BITS > *last >> RANDOM_BITS {
             *last = fresh;
         } else {

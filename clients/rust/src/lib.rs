@@ -1,4 +1,4 @@
-//! The client library for Rust programs, and the model for clients in other languages.
+//! The client library for Rust applications, and the model for clients in other languages.
 //!
 //! ```no_run
 #![doc = include_str!("../examples/pay.rs")]

@@ -1,4 +1,4 @@
-//! Learns how long replies take, and so from when on a node counts as silent.
+//! Estimates response latency, and from it the timeout after which a node counts as unresponsive.
 //!
 //! As TCP does for retransmissions (RFC 6298): the moving average of the response times, and four times their mean
 //! deviation. When all nodes become slow the limit follows within a few replies, so slowness isn't taken for silence
@@ -49,7 +49,7 @@ impl ResponseTime {
     }
 
     fn lock(&self) -> MutexGuard<'_, Estimate> {
-        self.0.lock().expect("nothing here panics while it holds the lock")
+        self.0.lock().expect("the lock is not poisoned")
     }
 }
 

@@ -422,7 +422,7 @@ pub(crate) fn classify(status: &Status) -> FailedAttempt {
         (_, reason::OVERLOADED) => {
             let retry_after = details.retry_after.unwrap_or(PAUSE_MAX);
             // The error says by itself that the node is overloaded, and for how long.
-            let cause = message.trim_start_matches("overloaded: ").split("; come back in ").next().unwrap_or_default();
+            let cause = message.trim_start_matches("overloaded: ").split("; retry in ").next().unwrap_or_default();
             let error = ClientError::Overloaded { retry_after, message: cause.to_owned() };
             FailedAttempt::nothing_done(Next::After(retry_after), error)
         }
@@ -500,7 +500,7 @@ impl RetryBudget {
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, f64> {
-        self.0.lock().expect("nothing here panics while it holds the lock")
+        self.0.lock().expect("the lock is not poisoned")
     }
 }
 
@@ -541,7 +541,7 @@ mod tests {
         assert_eq!(malformed.next, Next::Stop);
         assert_eq!(malformed.error, ClientError::InvalidRequest(Malformed::new("transfers[1].code", "too large")));
         let delay = Duration::from_millis(70);
-        let overloaded = classify(&reason::overloaded("overloaded: full; come back in 70ms", delay));
+        let overloaded = classify(&reason::overloaded("overloaded: full; retry in 70ms", delay));
         assert_eq!(overloaded.next, Next::After(delay));
         assert_eq!(overloaded.error.to_string(), "overloaded: full; retry in 70ms");
     }

@@ -1,4 +1,4 @@
-//! What a client has seen of the ledger, so that later reads show no less.
+//! Session tokens: the newest state that a client has seen, for monotonic reads and read-your-writes.
 
 use std::{fmt, str::FromStr};
 

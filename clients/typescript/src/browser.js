@@ -5,7 +5,7 @@ import { InvalidRequest } from "./errors.js";
 export const randomBytes = (count) => [...crypto.getRandomValues(new Uint8Array(count))];
 
 export class Connections {
-  // When a kept connection breaks, they send the request again unasked. The answer is that to the second one.
+  // When a kept connection breaks, they send the request again unasked. The response is that to the second one.
   static mayResend = true;
 
   constructor(credentials) {

@@ -1,10 +1,10 @@
-// A client of a cluster: makes each call on one node after another, until there is an answer or no time left.
+// A client of a cluster: makes each call on one node after another, until there is a response or no time left.
 //
 //     answer                                     ─► return it
 //     refused by the rules, malformed, forbidden ─► throw it
 //     overloaded                                 ─► the same node, after the delay that it asks for
 //     unavailable, no connection                 ─► the next node
-//     cut, silent, or no answer of ours          ─► the next node; the call is now in doubt
+//     cut, silent, or no response of ours          ─► the next node; the call is now in doubt
 //
 // Invariants
 // * A retry has the same ids and the same content, byte for byte.
@@ -19,7 +19,7 @@ import { fromJson, refuseUnknown, toDecimal, toJson } from "./records.js";
 
 // The most attempts of a call that reach a node: one for each of a small cluster.
 const ATTEMPTS_MAX = 3;
-// The most records of one answer.
+// The most records of one response.
 const PAGE_MAX = 8189;
 // The bounds of the random pauses: the longest is about as long as an election takes.
 const PAUSE_MIN_MS = 20;
@@ -212,7 +212,7 @@ export class Client {
     refuseUnknown(unknown);
     signal?.throwIfAborted();
     const endsAt = performance.now() + this.#settings.timeoutMs + waitMs;
-    // A retry without the time for an answer could only put the call in doubt.
+    // A retry without the time for a response could only put the call in doubt.
     const retriesEndAt = endsAt - Math.min(100, this.#settings.timeoutMs / 5);
     const data = body && JSON.stringify(body);
     const tries = new Map(this.#nodes.map((node) => [node, 0]));
@@ -271,7 +271,7 @@ export class Client {
       node.avoidedUntil = Math.max(node.avoidedUntil, performance.now() + AVOIDED_FOR_MS);
     }
     const url = new URL(path, node.url);
-    // The node ends a little earlier, so that its answer arrives: it knows whether anything was done.
+    // The node ends a little earlier, so that its response arrives: it knows whether anything was done.
     if (!waitMs) url.searchParams.set("timeout", `${Math.max(1, Math.floor(limitMs * 0.9))}ms`);
     const abort = new AbortController();
     const stop = () => abort.abort(signal.reason);
@@ -281,7 +281,7 @@ export class Client {
     try {
       answer = await this.#connections.request(url, { method, headers: this.#headers, body, signal: abort.signal });
     } catch (cause) {
-      const why = abort.signal.aborted ? "no answer in time" : `no answer: ${cause.message || cause.code}`;
+      const why = abort.signal.aborted ? "no response in time" : `no response: ${cause.message || cause.code}`;
       const error = new Unavailable(`${node.url.host}: ${why}`, { cause });
       return new Failed(error, { inDoubt: !cause.notSent, reached: !cause.notSent, atFault: !signal?.aborted });
     } finally {
@@ -295,7 +295,7 @@ export class Client {
       const isResult = answer.status === 200 || answer.status === 201 || (answer.status === 422 && "results" in body);
       outcome = isResult ? parse(fromJson(body)) : errorOf(node, answer, body);
     } catch (cause) {
-      const message = `${node.url.host}: HTTP ${answer.status} ${answer.type}, which is no answer of a node`;
+      const message = `${node.url.host}: HTTP ${answer.status} ${answer.type}, which is no response of a node`;
       return new Failed(new Unavailable(message, { cause }), { inDoubt: true });
     }
     if (!(outcome instanceof Failed)) node.avoidedUntil = 0;
@@ -319,7 +319,7 @@ function errorOf(node, { status, type }, problem) {
   return status === 404 && problem.read_at ? new Absent("id", message) : new InvalidRequest(field, message);
 }
 
-/** Throws if the record, or the one in its field `name`, has no id: then the answer isn't one. */
+/** Throws if the record, or the one in its field `name`, has no id: then the response isn't one. */
 const withId = (name) => (body) => {
   if (typeof (name ? body[name] : body).id !== "bigint") throw new TypeError("the id is missing");
   return body;

@@ -15,7 +15,7 @@ export class Connections {
     this.#agents = { "http:": new http.Agent(agent), "https:": new https.Agent({ ...agent, ...tls }) };
   }
 
-  /** The answer. If it fails with `notSent`, nothing was done; else the request may have been carried out. */
+  /** The response. If it fails with `notSent`, nothing was done; else the request may have been carried out. */
   request(url, { method, headers, body, signal }) {
     return new Promise((resolve, reject) => {
       let isConnected = false;

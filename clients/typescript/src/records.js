@@ -62,7 +62,7 @@ export function toDecimal(name, value) {
   return value.toString();
 }
 
-/** An answer. Fields that this version doesn't know stay as they are. */
+/** A response. Fields that this version doesn't know stay as they are. */
 export function fromJson(value, name) {
   if (Array.isArray(value)) return value.map((element) => fromJson(element));
   if (value !== null && typeof value === "object") {

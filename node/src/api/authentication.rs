@@ -119,7 +119,7 @@ pub fn bearer_token(headers: &HeaderMap) -> Result<Option<BearerToken>, CallErro
             let text = text.ok_or_else(|| refused("must be `Bearer` and a token"))?;
             BearerToken::parse(text).map(Some).map_err(|malformed| refused(&malformed.to_string()))
         }
-        (Some(_), Some(_)) => Err(refused("is there more than once")),
+        (Some(_), Some(_)) => Err(refused("is given more than once")),
     }
 }
 
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_is_accepted_for_what_the_cluster_knows_of_it_and_only_while_it_is_valid() {
+    fn a_token_grants_its_registered_roles_only_while_valid() {
         let header = format!("Bearer {}", bearer().to_secret().reveal());
         let call = |credentials| call(Some(credentials), &[&header]);
         let accepted =
@@ -280,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn a_header_that_is_no_token_or_two_or_in_plain_text_is_refused() {
+    fn a_malformed_repeated_or_plain_text_token_is_refused() {
         let header = format!("Bearer {}", bearer().to_secret().reveal());
         let tls = || Some(credentials(known(), 0, 0));
         for headers in [&["Basic c2hvcDpob3A="][..], &["Bearer"], &["Bearer hunter2"], &[&header, &header]] {

@@ -218,7 +218,7 @@ async fn send_files(
     replies: Replies<ReadSnapshotReply>,
 ) -> Result<(), CallError> {
     while let Ok(request) = timeout(PROGRESS_LIMIT, requests.message()).await {
-        // A client whose stream broke gets no answer.
+        // A client whose stream broke gets no response.
         let Ok(Some(ReadSnapshotRequest { file, offset })) = request else { return Ok(()) };
         if file.is_empty() {
             let timestamp = snapshot.timestamp().await?;
@@ -240,7 +240,7 @@ async fn send_file(
     let bytes = match snapshot.description().file(file) {
         Some(info) if offset <= info.bytes => info.bytes,
         Some(info) => {
-            return Err(Malformed::new("offset", format!("{offset} lies behind {file}'s {} bytes", info.bytes)).into());
+            return Err(Malformed::new("offset", format!("{offset} is beyond {file}'s {} bytes", info.bytes)).into());
         }
         None => return Err(Malformed::new("file", format!("{file:?} isn't in the manifest")).into()),
     };
@@ -262,7 +262,7 @@ async fn push<T>(replies: &Replies<T>, reply: T) -> Result<(), CallError> {
 }
 
 fn stuck() -> CallError {
-    CallError::unavailable(reason::NOT_READY, "the backup makes no progress; start it again to resume")
+    CallError::unavailable(reason::NOT_READY, "the backup has stalled; start it again to resume")
 }
 
 fn wire_mark(mark: &StateMark) -> WireMark {

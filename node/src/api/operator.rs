@@ -1,4 +1,4 @@
-//! gRPC's `cluster.v1.Operator`: what the `jangbu` command asks of a cluster.
+//! gRPC's `cluster.v1.Operator`: the administrative calls of the `jangbu` command.
 //!
 //! Served on the client port. A follower forwards what only the leader can do to the leader's peer port, which serves those
 //! calls and `Identify` alone (`authentication.rs`).
@@ -142,7 +142,7 @@ impl Operator for OperatorApi {
                 }
             }
             Err(error) => {
-                tracing::warn!(%error, "the cluster was created, and stays at version 1 until you type: jangbu upgrade finalize");
+                tracing::warn!(%error, "the cluster was created, and stays at version 1 until you run: jangbu upgrade finalize");
             }
         }
         Ok(Response::new(self.members()))

@@ -237,7 +237,7 @@ impl PeerApi {
         if self.group.leadership.borrow().is_here() {
             return Ok(());
         }
-        Err(to_status(CallError::unavailable(reason::NOT_LEADER, "this node doesn't lead")))
+        Err(to_status(CallError::unavailable(reason::NOT_LEADER, "this node isn't the leader")))
     }
 
     fn deadline<T>(&self, request: &Request<T>) -> Instant {

@@ -1,4 +1,4 @@
-//! The limit before a simulated processor that works first in, first out.
+//! Tests the concurrency limit against a simulated CPU with a FIFO queue.
 
 use jangbu_ledger::{Transfer, TransferFlags};
 use jangbu_proto::convert::{self, Consistency};
@@ -40,7 +40,7 @@ fn lookup(consistency: Consistency) -> Demand {
     Demand::read(consistency, 1, 1)
 }
 
-/// Work that the processor does in a millisecond: 4,000 payments a second.
+/// Work that the CPU does in a millisecond: 4,000 payments a second.
 const WORK_PER_MS: f64 = 40.0;
 
 /// The part of its work that a call costs before it starts, and that a refusal by frames costs.
@@ -51,7 +51,7 @@ const REFUSED_BY_FRAMES: f64 = 0.01;
 const READ_EVERY_MS: u64 = 20;
 
 /// Calls of two kinds, which are received, then started, then answered.
-struct Processor {
+struct Cpu {
     limit: Arc<ConcurrencyLimit>,
     demands: [Demand; 2],
     queue: VecDeque<(Instant, usize, Step)>,
@@ -65,7 +65,7 @@ enum Step {
     Answer { _started: Permit },
 }
 
-impl Processor {
+impl Cpu {
     /// For payments of ledger 1, and other calls.
     fn new(other: Demand) -> Self {
         let (queue, credit, work_in_time, latency_max) = Default::default();
@@ -133,41 +133,41 @@ impl Processor {
 }
 
 #[tokio::test(start_paused = true)]
-async fn at_many_times_the_capacity_most_of_it_is_used() {
+async fn goodput_stays_near_capacity_under_overload() {
     for (multiple, least) in [(0.9, 0.89), (1.5, 0.95), (3.0, 0.95), (10.0, 0.88), (20.0, 0.78)] {
-        let mut processor = Processor::new(lookup(Consistency::Linearizable));
-        let ([payments, lookups], latency) = processor.settled([multiple / 2.0; 2]).await;
+        let mut cpu = Cpu::new(lookup(Consistency::Linearizable));
+        let ([payments, lookups], latency) = cpu.settled([multiple / 2.0; 2]).await;
         assert!(payments + lookups > least, "{multiple} x: {payments:.2} payments, {lookups:.2} lookups");
         assert!(latency < 2 * TARGET, "{multiple} x: {latency:?}");
-        let (answered, _) = processor.offer([0.35; 2], 2).await;
+        let (answered, _) = cpu.offer([0.35; 2], 2).await;
         assert!(answered.iter().sum::<f64>() > 0.68, "after {multiple} x: {answered:?}");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn neither_inquiries_nor_payments_stop_the_others() {
+async fn reads_and_writes_do_not_starve_each_other() {
     for loads in [[1.0, 9.0], [9.0, 1.0]] {
-        let ([payments, inquiries], _) = Processor::new(lookup(Consistency::Linearizable)).settled(loads).await;
+        let ([payments, inquiries], _) = Cpu::new(lookup(Consistency::Linearizable)).settled(loads).await;
         assert!(payments > 0.5 && inquiries > 0.2, "{payments:.2} and {inquiries:.2} of {loads:?}");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_rush_starves_neither_another_ledger_nor_posts() {
+async fn overload_of_one_ledger_starves_neither_another_nor_posts() {
     for other in [payment(2), transfer(1, TransferFlags::POST_PENDING_TRANSFER)] {
-        let ([_, answered], _) = Processor::new(other).settled([10.0, 0.2]).await;
+        let ([_, answered], _) = Cpu::new(other).settled([10.0, 0.2]).await;
         assert!(answered > 0.195, "{answered:.3} of {other:?}");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_burst_is_no_overload() {
-    let mut processor = Processor::new(payment(2));
-    processor.offer([0.5, 0.0], 2).await;
-    (0..500).for_each(|_| processor.arrive(1));
-    processor.offer([0.5, 0.0], 3).await;
-    assert_eq!(processor.work_in_time[1], 500 * payment(2).work);
-    assert!(!processor.limit.is_refusing());
+    let mut cpu = Cpu::new(payment(2));
+    cpu.offer([0.5, 0.0], 2).await;
+    (0..500).for_each(|_| cpu.arrive(1));
+    cpu.offer([0.5, 0.0], 3).await;
+    assert_eq!(cpu.work_in_time[1], 500 * payment(2).work);
+    assert!(!cpu.limit.is_refusing());
 }
 
 #[tokio::test(start_paused = true)]
@@ -183,7 +183,7 @@ async fn a_stall_of_writes_does_not_lower_the_limit() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn of_calls_that_are_read_together_only_those_pass_that_can_start() {
+async fn calls_read_together_are_admitted_only_up_to_the_limit() {
     let limit = learned_limit();
     let reservations: Vec<_> = (0..1_000).flat_map(|_| limit.reserve(payment(1))).collect();
     let started: Vec<_> = reservations.iter().flat_map(|_| limit.start(payment(1))).collect();
@@ -198,7 +198,7 @@ async fn made_up_ledgers_do_not_lift_the_limit() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn reads_that_wait_for_a_leader_keep_no_stale_read_out() {
+async fn reads_waiting_for_a_leader_do_not_block_stale_reads() {
     let limit = learned_limit();
     let waiting: Vec<_> = (0..1_000).flat_map(|_| limit.start(lookup(Consistency::Linearizable))).collect();
     assert!(waiting.len() < 1_000 && limit.start(lookup(Consistency::Local)).is_ok());
@@ -206,22 +206,22 @@ async fn reads_that_wait_for_a_leader_keep_no_stale_read_out() {
 
 #[tokio::test(start_paused = true)]
 async fn entries_are_paced_only_while_many_calls_are_slow() {
-    let mut processor = Processor::new(payment(2));
+    let mut cpu = Cpu::new(payment(2));
     for (load, is_paced) in [(0.2, false), (3.0, true), (0.2, false)] {
-        processor.offer([load, 0.0], 20).await;
-        assert_eq!(processor.limit.pace(false, 0) > Duration::ZERO, is_paced, "{load} x");
+        cpu.offer([load, 0.0], 20).await;
+        assert_eq!(cpu.limit.pace(false, 0) > Duration::ZERO, is_paced, "{load} x");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_more_is_refused_the_longer_connections_rest_and_callers_wait() {
-    let mut processor = Processor::new(payment(2));
+async fn pauses_and_retry_delays_grow_with_the_refusal_rate() {
+    let mut cpu = Cpu::new(payment(2));
     for (load, seconds) in [(1.5, 1), (4.4, 4), (20.0, 10)] {
-        processor.settled([load, 0.0]).await;
-        assert_eq!(processor.limit.refuse(payment(1)).retry_after.as_secs(), seconds, "{load} x");
+        cpu.settled([load, 0.0]).await;
+        assert_eq!(cpu.limit.refuse(payment(1)).retry_after.as_secs(), seconds, "{load} x");
     }
-    processor.limit.note_quorum();
-    let pauses: Vec<_> = (0..30_000).map(|_| processor.limit.pause()).collect();
+    cpu.limit.note_quorum();
+    let pauses: Vec<_> = (0..30_000).map(|_| cpu.limit.pause()).collect();
     assert!(
         pauses.is_sorted() && pauses[0] < PAUSE_STEP_MAX && pauses[500] < PAUSE_LONG && pauses[29_999] == PAUSE_MAX
     );
@@ -245,7 +245,7 @@ async fn calls_that_may_wait_start_in_order_or_are_refused_in_time() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn inquiries_keep_a_fifth_when_posts_alone_are_too_many() {
+async fn reads_keep_a_fifth_of_the_capacity_under_an_overload_of_posts() {
     let limit = learned_limit();
     let demands = [transfer(1, TransferFlags::POST_PENDING_TRANSFER), lookup(Consistency::Linearizable)];
     let started = demands.map(|demand| (0..1_000).flat_map(|_| limit.start(demand)).collect::<Vec<_>>());
@@ -255,14 +255,14 @@ async fn inquiries_keep_a_fifth_when_posts_alone_are_too_many() {
 
 #[tokio::test(start_paused = true)]
 async fn new_connections_are_limited_only_under_overload_and_with_a_quorum() {
-    let mut processor = Processor::new(payment(2));
+    let mut cpu = Cpu::new(payment(2));
     for (load, has_quorum, expected) in [(3.0, true, 16..=100), (3.0, false, 1_000..=1_000), (0.2, true, 1_000..=1_000)]
     {
-        processor.settled([load, 0.0]).await;
+        cpu.settled([load, 0.0]).await;
         if has_quorum {
-            processor.limit.note_quorum();
+            cpu.limit.note_quorum();
         }
-        let admitted = (0..1_000).filter(|_| processor.limit.admit_connection()).count();
+        let admitted = (0..1_000).filter(|_| cpu.limit.admit_connection()).count();
         assert!(expected.contains(&admitted), "{admitted} at {load} x");
     }
 }

@@ -10,7 +10,7 @@
 //! * An action on one node (drain, snapshot) is recorded in the same way if a quorum takes the record in time; it is done in any
 //!   case, because it may be needed where there is no quorum. So is reading the whole state (backup, export).
 //! * A change of tokens or quotas that the state refuses gets no entry, so the limits of tokens also bound a tenant's entries.
-//! * The cluster version is raised only when every member reports that its program knows the new one.
+//! * The cluster version is raised only when every member reports that its binary knows the new one.
 //!
 //! Not here: what the actions mean (`jangbu_control`), who may request them (`authorization.rs`).
 
@@ -252,7 +252,7 @@ impl Administration {
         answer(async { receiver.await.unwrap_or(Err(Unapplied::Unknown)) }, deadline).await
     }
 
-    /// Raises the cluster's version as far as every member's program allows; with `dry_run`, only reports what it would do.
+    /// Raises the cluster's version as far as every member's binary allows; with `dry_run`, only reports what it would do.
     /// Blocks on all members.
     pub async fn finalize(
         &self,
@@ -269,7 +269,7 @@ impl Administration {
             let behind =
                 nodes.iter().find(|node| node.cluster_version_max < version_before).map_or(0, |node| node.node_id);
             let message =
-                format!("node {behind} knows versions up to {version}, and the cluster is at {version_before}");
+                format!("node {behind} supports versions up to {version}, and the cluster is at {version_before}");
             return Err(CallError::precondition(reason::WRONG_VERSION, message));
         }
         if version > version_before && !dry_run {
@@ -284,7 +284,7 @@ impl Administration {
             return Ok(());
         }
         let message = format!(
-            "this needs cluster version {VERSION_WITH_ADMIN}: when every node runs the new program, type: jangbu upgrade finalize"
+            "this needs cluster version {VERSION_WITH_ADMIN}: when every node runs the new binary, run: jangbu upgrade finalize"
         );
         Err(CallError::precondition(reason::WRONG_VERSION, message))
     }

@@ -81,7 +81,7 @@ impl Digests {
                 self.metrics.digest_mismatches.inc();
                 self.state.fence(format!(
                     "at log index {index} the state of this replica has digest {} and a majority has {}. It must not \
-                     answer any more: remove this node and add it again under a new id with an empty data folder",
+                     serve any more: remove this node and add it again under a new id with an empty data directory",
                     hex(&own),
                     hex(&theirs),
                 ));
@@ -159,18 +159,18 @@ mod tests {
     }
 
     #[test]
-    fn one_of_three_that_differs_from_the_other_two_does_not_drag_them_down() {
+    fn a_divergent_replica_does_not_fence_the_majority() {
         let verdict = judge(&digests(&[(1_024, 1)]), &reported(&[&[(1_024, 9)], &[(1_024, 1)]]), 3);
         assert_eq!(verdict, Verdict::Unclear { index: 1_024 });
     }
 
     #[test]
-    fn one_against_one_is_unclear() {
+    fn a_mismatch_without_a_majority_is_undecided() {
         assert_eq!(judge(&digests(&[(1_024, 1)]), &reported(&[&[(1_024, 9)]]), 3), Verdict::Unclear { index: 1_024 });
     }
 
     #[test]
-    fn nothing_in_common_is_no_difference() {
+    fn digests_without_a_common_index_are_no_mismatch() {
         assert_eq!(judge(&digests(&[(2_048, 1)]), &reported(&[&[(1_024, 9)]]), 3), Verdict::Agreed);
     }
 }

@@ -70,7 +70,7 @@ impl LeaderProbe {
         if !self.is_gone(&term.leader).await {
             return Ok(());
         }
-        tracing::info!(leader = term.id, "the leader's process is gone");
+        tracing::info!(leader = term.id, "the leader's process has exited");
         // openraft drops a lease only when the leadership is transferred: here, nominally, to the dead leader itself.
         let given_up = TransferLeaderRequest::new(term.vote, term.id, None);
         let _ = self.raft.handle_transfer_leader(given_up).await?;

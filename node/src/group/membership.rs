@@ -118,7 +118,7 @@ impl Membership {
             ids.push(id);
             match self.member(id) {
                 Some(member) if member.incarnation == node.incarnation => {}
-                Some(_) => return Err(another_folder(id)),
+                Some(_) => return Err(another_directory(id)),
                 None if id <= highest => {
                     let message = format!("node id {id} may have been used before; ids above {highest} are free");
                     return Err(CallError::precondition(reason::NODE_IN_USE, message));
@@ -133,7 +133,7 @@ impl Membership {
     }
 
     /// Changes a member's address, and returns its id. It is accepted because the member itself answers there, from the
-    /// data folder that the cluster knows. Blocks on it and on a quorum.
+    /// data directory that the cluster knows. Blocks on it and on a quorum.
     pub async fn update(&self, peer_address: &str, deadline: Instant) -> Result<u64, CallError> {
         let _alone = self.alone()?;
         let (id, known, node) = self.identify_member(peer_address, deadline).await?;
@@ -188,7 +188,7 @@ impl Membership {
             let message = match lag_entries(&metrics, id) {
                 Some(lag) if lag <= LAG_ENTRIES_MAX => continue,
                 Some(lag) => format!("node {id} has yet to receive {lag} entries; try again when it has caught up"),
-                None => format!("node {id} has not answered yet"),
+                None => format!("node {id} has not responded yet"),
             };
             return Err(CallError::precondition(reason::LAGGING, message));
         }
@@ -250,7 +250,9 @@ impl Membership {
     /// Waits for the next heartbeats, and returns the best voter among those that answer them. Earlier answers prove nothing:
     /// nodes are often stopped within moments of each other.
     async fn successor(&self, deadline: Instant) -> Result<u64, CallError> {
-        let none = || CallError::precondition(reason::UNKNOWN_NODE, "no quorum of voters answers, or no other voter");
+        let none = || {
+            CallError::precondition(reason::UNKNOWN_NODE, "no quorum of voters responds, or there is no other voter")
+        };
         if self.metrics().membership_config.voter_ids().all(|id| id == self.identity.node_id) {
             return Err(none());
         }
@@ -315,7 +317,7 @@ impl Membership {
         self.changing.try_lock().map_err(|_| busy())
     }
 
-    /// The version of each member's program. Blocks on all of them.
+    /// The version of each member's binary. Blocks on all of them.
     pub async fn versions(&self, deadline: Instant) -> Result<Vec<NodeVersion>, CallError> {
         let metrics = self.metrics();
         let mut versions = Vec::new();
@@ -323,12 +325,12 @@ impl Membership {
             let reply = self.identify_raw(&node.peer_address, deadline).await?;
             let (answering, _) = convert::node_from_wire(reply.node.as_ref())?;
             if answering != *id {
-                let message = format!("node {answering} answers at {}, the address of node {id}", node.peer_address);
+                let message = format!("node {answering} responds at {}, the address of node {id}", node.peer_address);
                 return Err(CallError::precondition(reason::NODE_IN_USE, message));
             }
             versions.push(NodeVersion {
                 node_id: *id,
-                program_version: reply.version,
+                binary_version: reply.version,
                 cluster_version_max: reply.cluster_version_max,
             });
         }
@@ -342,7 +344,7 @@ impl Membership {
         let version = self.state.version();
         if reply.cluster_version_max < version {
             let message = format!(
-                "{peer_address}: node {id} runs program {}, which knows cluster versions up to {}; the cluster is at {version}",
+                "{peer_address}: node {id} runs binary {}, which supports cluster versions up to {}; the cluster is at {version}",
                 reply.version, reply.cluster_version_max
             );
             return Err(CallError::precondition(reason::WRONG_VERSION, message));
@@ -350,7 +352,7 @@ impl Membership {
         Ok((id, node))
     }
 
-    /// The member that answers at an address, from the data folder that the cluster knows: its id, its entry in the membership, and what it
+    /// The member that answers at an address, from the data directory that the cluster knows: its id, its entry in the membership, and what it
     /// reports.
     async fn identify_member(
         &self,
@@ -360,7 +362,7 @@ impl Membership {
         let (id, node) = self.identify(peer_address, deadline).await?;
         let known = self.member(id).ok_or_else(|| unknown_node(id))?;
         if known.incarnation != node.incarnation {
-            return Err(another_folder(id));
+            return Err(another_directory(id));
         }
         Ok((id, known, node))
     }
@@ -373,7 +375,7 @@ impl Membership {
             let status = match timeout_at(limit, operator.identify(request)).await {
                 Ok(Ok(reply)) => return Ok(reply.into_inner()),
                 Ok(Err(status)) => status,
-                Err(_) => return Err(unreachable_node(peer_address, "no answer in time")),
+                Err(_) => return Err(unreachable_node(peer_address, "no response in time")),
             };
             if status.code() != Code::PermissionDenied {
                 return Err(unreachable_node(peer_address, status.message()));
@@ -422,7 +424,7 @@ impl Membership {
         let majority = rest.len() / 2 + 1;
         if answering < majority || (answering < 2 && !force) {
             let message = format!(
-                "without node {removed}, {answering} of {} voters answer; {majority} are needed{}",
+                "without node {removed}, {answering} of {} voters respond; {majority} are needed{}",
                 rest.len(),
                 if answering >= majority {
                     ", and a single voter has no second copy (use force if you mean it)"
@@ -533,15 +535,15 @@ fn named_twice(address: &str, id: u64) -> CallError {
     CallError::precondition(reason::NODE_IN_USE, format!("{address}: node {id} is named twice"))
 }
 
-fn another_folder(id: u64) -> CallError {
+fn another_directory(id: u64) -> CallError {
     let message = format!(
-        "node id {id} belongs to a member with another data folder; a node that has lost its data must join under a new id"
+        "node id {id} belongs to a member with another data directory; a node that has lost its data must join under a new id"
     );
     CallError::precondition(reason::NODE_IN_USE, message)
 }
 
 fn unreachable_node(address: &str, why: &str) -> CallError {
-    CallError::unavailable(reason::NOT_READY, format!("no node answers at {address}: {why}"))
+    CallError::unavailable(reason::NOT_READY, format!("no node responds at {address}: {why}"))
 }
 
 fn stopped(error: impl std::fmt::Display) -> CallError {

@@ -9,7 +9,7 @@
 //! ```
 //!
 //! A follower sends its vote with the question. Of three voters, it and the leader are a quorum, so the leader asks no other. For its
-//! own reads the leader asks one follower (`witness.rs`).
+//! own reads the leader asks one follower (`read_confirmer.rs`).
 //!
 //! The same rounds measure staleness. A round that started at this node's time t and returned index R proves that everything
 //! committed before t is within R. So once R is applied, this state was the newest at t or later. A read reports the age of the
@@ -24,7 +24,7 @@
 //!
 //! Not here: the state itself (`raft_store::StateReader`).
 
-mod witness;
+mod read_confirmer;
 
 use std::{
     collections::BTreeSet,
@@ -41,7 +41,7 @@ use tokio::{
     time::{Instant, MissedTickBehavior, interval, sleep, sleep_until, timeout_at},
 };
 
-use self::witness::Witness;
+use self::read_confirmer::ReadConfirmer;
 use crate::{
     concurrency_limit::ConcurrencyLimit,
     error::CallError,
@@ -131,8 +131,13 @@ impl Reader {
         let timings = peers.common.timings.clone();
         let freshness_interval = timings.freshness_interval;
         let (rounds, waiters) = mpsc::unbounded_channel();
-        let client =
-            Arc::new(ReadIndexClient { raft, log, peers, leadership: leadership.clone(), witness: Default::default() });
+        let client = Arc::new(ReadIndexClient {
+            raft,
+            log,
+            peers,
+            leadership: leadership.clone(),
+            read_confirmer: Default::default(),
+        });
         tasks.spawn(run_rounds(client.clone(), waiters, tasks.clone(), process.concurrency.clone()));
         let reader = Arc::new(Self {
             client,
@@ -248,8 +253,10 @@ impl Reader {
 
     fn unconfirmed(&self) -> CallError {
         match self.leadership.borrow().route() {
-            Route::Unknown => CallError::unavailable(reason::NO_LEADER, "no leader is known; local reads go on"),
-            _ => CallError::unavailable(reason::NO_QUORUM, "no leader could confirm that it leads; local reads go on"),
+            Route::Unknown => {
+                CallError::unavailable(reason::NO_LEADER, "no leader is known; stale reads are available")
+            }
+            _ => CallError::unavailable(reason::NO_QUORUM, "no quorum confirmed the leader; stale reads are available"),
         }
     }
 
@@ -290,7 +297,7 @@ pub fn check_staleness(staleness: Option<Duration>, max: Duration) -> Result<(),
         Some(staleness) if staleness <= max => Ok(()),
         staleness => {
             let age = staleness.map_or("of unknown age".to_owned(), |staleness| format!("up to {staleness:?} old"));
-            Err(CallError::unavailable(reason::STALE, format!("the state here is {age}; the read allows {max:?}")))
+            Err(CallError::unavailable(reason::STALE, format!("this replica is {age}; the read allows {max:?}")))
         }
     }
 }
@@ -344,7 +351,7 @@ struct ReadIndexClient {
     peers: Arc<Peers>,
     leadership: watch::Receiver<Leadership>,
     /// Locked by the round that asks it; other rounds ask all followers.
-    witness: tokio::sync::Mutex<Witness>,
+    read_confirmer: tokio::sync::Mutex<ReadConfirmer>,
 }
 
 impl ReadIndexClient {
@@ -381,22 +388,22 @@ impl ReadIndexClient {
     async fn ask_here(&self) -> Option<LogId> {
         let acknowledgements = &self.peers.common.acknowledgements;
         let asked = acknowledgements.now();
-        if let Some(mut witness) = self.witness.try_lock().ok().filter(|witness| witness.is_present())
+        if let Some(mut read_confirmer) = self.read_confirmer.try_lock().ok().filter(|read_confirmer| read_confirmer.is_present())
             // The lease proves nothing here: it only spares openraft its heartbeats.
             && let Some(id) = self.read_log_id(ReadPolicy::LeaseRead).await
         {
-            witness.ask(id.leader_id).await;
+            read_confirmer.ask(id.leader_id).await;
             if self.is_quorum(id.leader_id, &acknowledgements.followers(id.leader_id, asked)) {
                 return Some(id);
             }
         }
         let began = Instant::now();
-        // Twice, as openraft may return before the answers to its heartbeats have arrived.
+        // Twice, as openraft may return before the responses to its heartbeats have arrived.
         for _ in 0..2 {
             let id = self.read_log_id(ReadPolicy::ReadIndex).await?;
             let followers = acknowledgements.followers(id.leader_id, asked);
             if self.is_quorum(id.leader_id, &followers) {
-                self.choose_witness(id.leader_id, followers, began.elapsed());
+                self.choose_read_confirmer(id.leader_id, followers, began.elapsed());
                 return Some(id);
             }
         }
@@ -404,13 +411,17 @@ impl ReadIndexClient {
     }
 
     /// Chooses, if that is due, one of the followers that were the first to answer, if it suffices.
-    fn choose_witness(&self, leader: LeaderId, followers: BTreeSet<u64>, took: Duration) {
-        let Some(mut witness) = self.witness.try_lock().ok().filter(|witness| witness.is_due()) else { return };
+    fn choose_read_confirmer(&self, leader: LeaderId, followers: BTreeSet<u64>, took: Duration) {
+        let Some(mut read_confirmer) =
+            self.read_confirmer.try_lock().ok().filter(|read_confirmer| read_confirmer.is_due())
+        else {
+            return;
+        };
         let members = self.raft.server_metrics().borrow_watched().membership_config.clone();
         if let Some(id) = followers.into_iter().find(|id| self.is_quorum(leader, &BTreeSet::from([*id])))
             && let Some(node) = members.membership().get_node(&id)
         {
-            witness.choose(self.peers.link(id, node, Purpose::Control), took);
+            read_confirmer.choose(self.peers.link(id, node, Purpose::Control), took);
         }
     }
 
@@ -456,9 +467,9 @@ mod tests {
 
     use super::*;
 
-    /// Found by seed 20948: the read had seen entry 2555; while its answer was on its way a round confirmed entry 2562.
+    /// A round may confirm later entries while the response to a read is on its way.
     #[test]
-    fn a_read_reports_the_age_of_what_it_saw_and_not_of_what_was_applied_since() {
+    fn a_read_reports_the_staleness_of_the_state_it_read() {
         let now = Instant::now();
         let confirmed = |ago_ms, index| Confirmed {
             asked: now - Duration::from_millis(ago_ms),

@@ -27,7 +27,7 @@ use crate::{
     peers::{PeerNotice, convert},
 };
 
-/// How often a node checks that it is still in the membership that it has applied. Long enough for the answer of a leader that
+/// How often a node checks that it is still in the membership that it has applied. Long enough for the response of a leader that
 /// removed itself to reach the operator first.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
@@ -88,7 +88,7 @@ impl NoticeHandler {
             tracing::warn!(
                 known,
                 now,
-                "the membership has another address for this node; type: jangbu member update {now}"
+                "the membership has another address for this node; run: jangbu member update {now}"
             );
         }
         self.moved = moved;
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn a_later_membership_of_the_same_cluster_is_believed() {
+    fn a_later_membership_of_the_same_cluster_is_accepted() {
         assert!(proves(&removal(7, 2, 40), Some([7; 16]), Some(&log_id(2, 1, 39))));
         assert!(proves(&removal(7, 2, 40), Some([7; 16]), None), "it was removed before it heard of anything");
         let never_agreed_on = log_id(1, 3, 90);
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn an_earlier_membership_or_that_of_another_cluster_is_not() {
+    fn an_earlier_or_foreign_membership_is_ignored() {
         assert!(!proves(&removal(7, 2, 40), Some([7; 16]), Some(&log_id(2, 1, 40))), "it has that one itself");
         assert!(!proves(&removal(7, 2, 40), Some([7; 16]), Some(&log_id(2, 1, 41))), "the peer is behind");
         assert!(!proves(&removal(7, 2, 40), Some([7; 16]), Some(&log_id(3, 1, 20))), "the peer is behind");

@@ -86,7 +86,7 @@ impl Verifier {
     async fn scrub(&self, deadline: Instant) -> Result<Scrubbed, CallError> {
         let scrubbed = timeout_at(deadline, self.state.scrub()).await.map_err(|_| {
             let message =
-                "reading everything takes longer than the deadline; it continues, and the node ends if it finds damage";
+                "the deep verification exceeded the deadline; it continues, and the node stops if it finds damage";
             CallError::unavailable(reason::STALE, message)
         })?;
         Ok(scrubbed?)

@@ -1,4 +1,4 @@
-//! Watches what Raft itself doesn't: whether entries commit, the disk syncs and the other voters answer. Logs each change once,
+//! Detects gray failures: stalled commits, a stalled log sync and unreachable voters. Logs each change once,
 //! with its consequence.
 //!
 //! **A leader whose entries don't commit lets another node lead.** Heartbeats and votes are small and have a connection of their own,
@@ -72,9 +72,9 @@ impl Watchdog {
         let now = self.log.unsynced_for() > timings.disk_hang();
         match (mem::replace(hangs, now), now) {
             (false, true) => {
-                tracing::error!("the disk hangs: this node confirms no entries, and can't help to a quorum")
+                tracing::error!("log sync is stalled; this node can't acknowledge entries")
             }
-            (true, false) => tracing::info!("the disk syncs again"),
+            (true, false) => tracing::info!("log sync has resumed"),
             _ => {}
         }
     }
@@ -85,9 +85,9 @@ impl Watchdog {
         let now = staleness > timings.takeover_max();
         match (mem::replace(is_cut_off, now), now) {
             (false, true) => tracing::warn!(
-                "no leader with a quorum can be reached: payments and linearizable reads fail here, local reads go on"
+                "no leader with a quorum is reachable: writes and linearizable reads fail here; stale reads are available"
             ),
-            (true, false) => tracing::info!("a leader with a quorum can be reached again"),
+            (true, false) => tracing::info!("a leader with a quorum is reachable again"),
             _ => {}
         }
     }
@@ -104,15 +104,15 @@ fn watch_peers(metrics: &RaftMetrics<TypeConfig>, timings: &Timings, silent_befo
     let silent: BTreeSet<u64> = voters.iter().copied().filter(|id| !answers(id)).collect();
     let may_fail = (voters.len() as i64 - 1) / 2 - silent.len() as i64;
     let consequence = match may_fail {
-        1.. => "payments go on",
-        0 => "payments go on; one more failure stops them",
-        _ => "payments wait for a quorum",
+        1.. => "writes continue",
+        0 => "writes continue; one more failure loses the quorum",
+        _ => "writes wait for a quorum",
     };
     for peer in silent.difference(silent_before) {
-        tracing::warn!(peer, consequence, "a voter doesn't answer");
+        tracing::warn!(peer, consequence, "a voter is unreachable");
     }
     for peer in silent_before.difference(&silent) {
-        tracing::info!(peer, consequence, "a voter answers again");
+        tracing::info!(peer, consequence, "a voter is reachable again");
     }
     *silent_before = silent;
 }
@@ -181,7 +181,7 @@ impl Commits {
                 return true;
             }
             (self.silent_until, self.since) = (None, now);
-            tracing::info!(leads = seen.leads, "this node is no longer silent");
+            tracing::info!(leads = seen.leads, "this node has resumed its heartbeats");
         } else if !(seen.leads && seen.entries_wait && seen.is_followed) {
             self.since = now;
         } else if now - self.since >= self.patience {
@@ -189,7 +189,7 @@ impl Commits {
             self.patience = (self.patience * 2).min(self.patience_min * PATIENCE_FACTOR_MAX);
             tracing::error!(
                 waited = ?now - self.since,
-                "no entry of this leader commits, although a quorum hears it: it is silent for {:?}, so that another can lead",
+                "commits have stalled although a quorum is reachable: this leader suspends its heartbeats for {:?} to force an election",
                 self.silence
             );
         }
@@ -223,14 +223,14 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_is_silent_ever_more_rarely_while_nothing_commits() {
+    fn step_down_backs_off_while_commits_stall() {
         let start = Instant::now();
         let (silent_seconds, silences) = silence(&mut commits(start), start, 60, |_| STALLED);
         assert!((4..=6).contains(&silences) && silent_seconds <= 6, "{silences} times, {silent_seconds} s");
     }
 
     #[test]
-    fn a_leader_that_commits_slowly_or_has_no_followers_or_no_work_goes_on() {
+    fn a_slow_lone_or_idle_leader_does_not_step_down() {
         let start = Instant::now();
         let slow = |tick| Observation { committed: Some(8 + u64::from(tick) / 100), ..STALLED };
         let idle = |_| Observation { entries_wait: false, ..STALLED };
@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn silence_ends_when_another_leads_and_patience_returns_when_something_commits() {
+    fn a_new_leader_ends_the_step_down_and_a_commit_resets_the_backoff() {
         let start = Instant::now();
         let mut commits = commits(start);
         let at = |seconds| start + Duration::from_secs(seconds);

@@ -1,8 +1,8 @@
 //! Records which peers have accepted this node as their leader, and since when: the proof that a linearizable read needs.
 //!
-//! openraft keeps such a record, too, but matches answers to requests by log id. A notice of a commit has the log id of the entry
-//! before it, so the late answer to that entry counts as one to the notice, and can confirm a leader that was replaced in between
-//! (docs/internals/decisions/0026). Here each answer counts for its own request alone.
+//! openraft keeps such a record, too, but matches responses to requests by log id. A notice of a commit has the log id of the entry
+//! before it, so the late response to that entry counts as one to the notice, and can confirm a leader that was replaced in between
+//! (docs/internals/decisions/0026). Here each response counts for its own request alone.
 //!
 //! Not here: the reads (`group/read_index.rs`).
 

@@ -10,9 +10,9 @@
 //! needs the snapshot, which is on its way, and openraft looks for something newer to send.
 //!
 //! Invariants
-//! * Answers arrive in the order of the requests; the peer ends its stream when the requests end.
+//! * Responses arrive in the order of the requests; the peer ends its stream when the requests end.
 //! * The entries of a request follow its predecessor and one another without a gap; checked by the sender and by the receiver.
-//! * When the answers are no longer read, the requests stop: nothing is read from the log for a stream that has ended.
+//! * When the responses are no longer read, the requests stop: nothing is read from the log for a stream that has ended.
 //!
 //! Not here: the encoding of an entry (`proto::entry`).
 
@@ -57,7 +57,7 @@ const NOTICE_DELAY: Duration = Duration::from_millis(2);
 
 pub type Answer = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
 
-/// Sends the requests of `input`, until one is from before the purge of `log`, and returns the answers.
+/// Sends the requests of `input`, until one is from before the purge of `log`, and returns the responses.
 pub async fn stream<'s, S>(
     link: Arc<Link>,
     log: LogStats,
@@ -126,7 +126,7 @@ where
 }
 
 /// Drops a request without entries if another follows soon. openraft sends one after each commit, which doubles the messages of an
-/// entry; the next request has the commit index, too, and its answer counts for both.
+/// entry; the next request has the commit index, too, and its response counts for both.
 fn piggyback_commits<S>(input: S, wanted: Arc<Notify>) -> impl Stream<Item = S::Item> + Send
 where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin,
@@ -180,7 +180,7 @@ fn answers_of<'s>(
 
 fn stalled(link: &Link, limit: Duration) -> RPCError<TypeConfig> {
     link.drop_channel();
-    network_error(format!("no answer from node {} within {limit:?}; the connection is dropped", link.id))
+    network_error(format!("no response from node {} within {limit:?}; the connection is dropped", link.id))
 }
 
 /// Requests that were sent and not answered yet.
@@ -190,7 +190,7 @@ struct Progress(Mutex<Unanswered>);
 #[derive(Default)]
 struct Unanswered {
     requests: VecDeque<Sent>,
-    /// When the oldest unanswered request was sent, or the last answer arrived, whichever was later.
+    /// When the oldest unanswered request was sent, or the last response arrived, whichever was later.
     since: Option<Instant>,
 }
 
@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_with_a_hole_is_not_taken_in() {
+    fn a_request_with_a_gap_is_refused() {
         let arrives = |prev, entries: &[u64]| from_wire(to_wire(request(prev, entries), None)).is_ok();
         assert!(arrives(Some(7), &[8, 9]) && arrives(None, &[0, 1]) && arrives(Some(7), &[]));
         assert!(!arrives(Some(7), &[9]), "before them");
@@ -326,7 +326,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_request_without_an_answer_is() {
+    async fn a_request_without_a_response_stalls_the_stream() {
         let progress = Progress::default();
         progress.asked(sent());
         let before = Instant::now();
@@ -335,7 +335,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn each_answer_gives_the_next_its_own_time() {
+    async fn each_response_resets_the_timeout() {
         let progress = Progress::default();
         progress.asked(sent());
         progress.asked(sent());

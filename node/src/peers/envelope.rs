@@ -1,7 +1,7 @@
 //! Checks on every call between replicas that the right nodes of the right cluster talk to each other.
 //!
 //! A replica that accepts a vote or an entry from the wrong node can lose acknowledged money. So each call names the cluster, both
-//! nodes, and both incarnations (the data folders), and an operator's mistake (a wiped folder, an address given to another cluster,
+//! nodes, and both incarnations (the data directories), and an operator's mistake (a wiped directory, an address given to another cluster,
 //! a copied configuration) is refused by name instead of replicated.
 //!
 //! Certificates outlive a membership, and their holder chooses every byte of the envelope. So the caller's node id decides:
@@ -19,7 +19,7 @@
 //! * A caller is checked for each message of a stream.
 //! * With TLS, the caller has proved to be the node that it names (`api/authentication.rs`).
 //! * A fresh node joins a cluster only if that cluster calls its very incarnation.
-//! * A node whose folder was wiped is refused under its old id, and its process ends with the reason: with its vote forgotten it
+//! * A node whose directory was wiped is refused under its old id, and its process ends with the reason: with its vote forgotten it
 //!   could elect two leaders for one term.
 //!
 //! Not here: who may become a member (`group/membership.rs`).
@@ -207,7 +207,7 @@ impl EnvelopeCheck {
     /// A cluster calls this fresh node by its former incarnation: ends the process.
     fn disowned(&self, envelope: &Claim) -> CallError {
         let message = format!(
-            "node {} of cluster {} has lost its data folder (incarnation {} is gone, this one is {}). It must not vote \
+            "node {} of cluster {} has lost its data directory (incarnation {} is gone, this one is {}). It must not vote \
              again under its old id: remove node {} from the cluster and add this machine under a new node_id",
             self.identity.node_id,
             hex(&envelope.cluster_id),
@@ -222,7 +222,7 @@ impl EnvelopeCheck {
 
     fn check_incarnation(&self, node: u64, incarnation: &[u8]) -> Result<(), CallError> {
         if self.incarnation_of(node).is_some_and(|known| known[..] != *incarnation) {
-            let message = format!("node {node} has a data folder that the cluster doesn't know");
+            let message = format!("node {node} has a data directory that the cluster doesn't know");
             return Err(CallError::denied(reason::WRONG_INCARNATION, message));
         }
         Ok(())

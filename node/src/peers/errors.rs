@@ -19,7 +19,7 @@ pub fn rpc_error(link: &Link, status: Status) -> RPCError<TypeConfig> {
 
 /// Nothing is sent while this leader lets another one lead. openraft waits before it tries again.
 pub fn silent() -> RPCError<TypeConfig> {
-    Unreachable::from_string("this leader is silent").into()
+    Unreachable::from_string("this leader has suspended its heartbeats").into()
 }
 
 pub fn network_error(message: String) -> RPCError<TypeConfig> {

@@ -3,12 +3,12 @@
 //! openraft asks for a new stream for each heartbeat, and every round of linearizable reads is one. A gRPC call costs both nodes
 //! several times as much as a message on an open stream.
 //!
-//! After a heartbeat without an answer the next one opens a new stream. A peer accepts that at once, also while its answers wait
+//! After a heartbeat without a response the next one opens a new stream. A peer accepts that at once, also while its responses wait
 //! for its disk. Until it has, it gets no further heartbeat: a leader that is heard and doesn't hear would keep its followers from
 //! electing another.
 //!
 //! Invariants
-//! * An answer is that to the heartbeat which was just sent, never a late one to an earlier heartbeat: it confirms reads.
+//! * A response is that to the heartbeat which was just sent, never a late one to an earlier heartbeat: it confirms reads.
 
 use futures_util::future::BoxFuture;
 use jangbu_proto::cluster::v1::{AppendReply, AppendRequest};

@@ -211,6 +211,6 @@ async fn within<T>(
 ) -> Result<T, RPCError<TypeConfig>> {
     match timeout(limit, call).await {
         Ok(reply) => reply.map_err(|status| rpc_error(link, status)),
-        Err(_) => Err(network_error(format!("no answer within {limit:?}"))),
+        Err(_) => Err(network_error(format!("no response within {limit:?}"))),
     }
 }

@@ -60,7 +60,7 @@ impl SnapshotReception {
         let mut incoming = match self.receiver.begin(offer.manifest).await.map_err(receive_error)? {
             Offered::Wanted(incoming) => incoming,
             Offered::Here => {
-                // A leader that missed the answer to an earlier transfer offers a snapshot that is installed already.
+                // A leader that missed the response to an earlier transfer offers a snapshot that is installed already.
                 tracing::info!(from, "the offered snapshot is installed already");
                 let vote = self.raft.metrics().borrow_watched().vote;
                 return self.acknowledge(&vote, replies).await;
@@ -128,7 +128,7 @@ async fn reply(replies: &mpsc::Sender<Result<SnapshotReply, tonic::Status>>, mes
 }
 
 fn stuck() -> CallError {
-    CallError::unavailable(reason::NOT_READY, "the snapshot makes no progress")
+    CallError::unavailable(reason::NOT_READY, "the snapshot transfer has stalled")
 }
 
 fn receive_error(error: ReceiveError) -> CallError {

@@ -222,7 +222,7 @@ fn message(sent: Sent) -> SnapshotMessage {
 }
 
 fn late(_: tokio::time::error::Elapsed) -> RPCError<TypeConfig> {
-    network_error("the snapshot makes no progress".into())
+    network_error("the snapshot transfer has stalled".into())
 }
 
 #[cfg(test)]
@@ -230,7 +230,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn the_log_behind_a_snapshot_is_needed_until_its_receiver_has_taken_it_up() {
+    async fn the_log_behind_a_snapshot_is_retained_for_its_receiver() {
         let snapshots = OutgoingSnapshots::default();
         assert!(!snapshots.need_log(Instant::now()));
         let (first, second) = (snapshots.begin(), snapshots.begin());

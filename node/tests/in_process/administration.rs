@@ -1,4 +1,4 @@
-//! What is done to the cluster: recorded on every node, and no newer than every node understands.
+//! Administrative actions: their audit trail on every node, and the cluster version that gates them.
 
 use std::time::Duration;
 
@@ -51,7 +51,7 @@ fn told(record: &AuditRecord) -> (String, String) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_done_to_the_cluster_is_recorded_on_every_node_and_outlives_restarts_and_snapshots() {
+async fn the_audit_trail_is_replicated_and_survives_restarts_and_snapshots() {
     let mut cluster = Cluster::adjusted(3, slow_elections).await;
     cluster.open_accounts().await;
     let status = cluster.status(1).await.unwrap();
@@ -130,7 +130,7 @@ async fn malformed_refused_and_concurrently_repeated_commands_leave_no_record() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_version_rises_when_all_nodes_know_it_and_until_then_there_is_a_way_back() {
+async fn an_upgrade_needs_all_nodes_and_can_be_rolled_back_until_finalized() {
     let mut cluster = Cluster::adjusted(3, |config| config.limits.cluster_version_max = 1).await;
     cluster.open_accounts().await;
     cluster.pay(1, 1, 10).await;
@@ -141,7 +141,7 @@ async fn the_version_rises_when_all_nodes_know_it_and_until_then_there_is_a_way_
     };
     let finalize = FinalizeUpgradeRequest { dry_run: false };
 
-    // Two of three on the new program, one still on the old one.
+    // Two of three on the new binary, one still on the old one.
     cluster.adjust = |config| config.limits.cluster_version_max = if config.node_id == 3 { 1 } else { VERSION_MAX };
     restart(&mut cluster, 1).await;
     restart(&mut cluster, 2).await;
@@ -170,7 +170,7 @@ async fn the_version_rises_when_all_nodes_know_it_and_until_then_there_is_a_way_
     }
     cluster.pay(3, 4, 10).await;
 
-    // The way back is closed now: the old program does not serve with what it can't understand.
+    // The way back is closed now: the old binary does not serve with what it can't understand.
     cluster.stop(3).await;
     cluster.adjust = |config| config.limits.cluster_version_max = if config.node_id == 3 { 1 } else { VERSION_MAX };
     cluster.start_and_end(3).await;
@@ -181,7 +181,7 @@ async fn the_version_rises_when_all_nodes_know_it_and_until_then_there_is_a_way_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_is_drained_without_an_error_and_leads_again_when_the_drain_is_taken_back() {
+async fn a_leader_drains_without_errors_and_can_lead_after_an_undrain() {
     let cluster = Cluster::adjusted(3, slow_elections).await;
     cluster.open_accounts().await;
     let leader = cluster.leader(1).await;
@@ -226,7 +226,7 @@ async fn a_leader_is_drained_without_an_error_and_leads_again_when_the_drain_is_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_done_to_one_node_is_recorded_too_and_from_where_it_was_asked() {
+async fn actions_on_one_node_are_audited_with_the_callers_address() {
     let cluster = Cluster::of(3).await;
     let (follower, leader) = (cluster.a_follower().await, cluster.leader(1).await);
     cluster.operator(follower).await.drain(DrainRequest { undrain: false }).await.unwrap();

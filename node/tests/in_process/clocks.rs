@@ -1,4 +1,4 @@
-//! A clock that is wrong moves no log time, and its node leaves leading to others.
+//! Clock skew: a wrong clock doesn't move log time, and its node declines leadership.
 
 use std::{
     sync::{
@@ -85,7 +85,7 @@ impl Cluster {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_whose_clock_goes_wrong_hands_over_and_leads_again_when_it_is_right() {
+async fn a_leader_with_clock_skew_steps_down_until_it_is_corrected() {
     let (cluster, clocks) = cluster().await;
     let wrong = cluster.leader(1).await;
     let peers = (1..=3)
@@ -117,7 +117,7 @@ async fn a_leader_whose_clock_goes_wrong_hands_over_and_leads_again_when_it_is_r
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn log_time_that_is_ahead_of_all_clocks_goes_on_and_pending_transfers_expire() {
+async fn log_time_ahead_of_all_clocks_advances_and_pending_transfers_expire() {
     let (cluster, clocks) = cluster().await;
     clocks.iter().for_each(|clock| clock.set(HOUR));
     let deadline = Instant::now() + PATIENCE;
@@ -141,7 +141,7 @@ async fn log_time_that_is_ahead_of_all_clocks_goes_on_and_pending_transfers_expi
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_clock_of_a_peer_that_does_not_answer_is_not_shown() {
+async fn the_clock_offset_of_an_unreachable_peer_is_not_exported() {
     let (mut cluster, _) = cluster().await;
     let offset = "jangbu_clock_offset_seconds{node=\"1\",peer=\"3\"}";
     cluster.until_metrics(1, "it knows the peer's clock", |metrics| metrics.contains(offset)).await;
@@ -150,7 +150,7 @@ async fn the_clock_of_a_peer_that_does_not_answer_is_not_shown() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn where_all_clocks_differ_no_node_is_wrong_and_all_go_on() {
+async fn all_nodes_serve_if_all_clocks_differ() {
     let (cluster, clocks) = cluster().await;
     for (clock, ns) in clocks.iter().zip([-HOUR, 0, HOUR]) {
         clock.set(ns);

@@ -1,4 +1,4 @@
-//! What `ops/deploy` says of the program is what the program does.
+//! Checks the deployment files in `ops/deploy` against the node's configuration.
 
 use std::{fs, path::Path, time::Duration};
 
@@ -51,7 +51,7 @@ impl Manifests {
             };
             (variable["name"].as_str().expect("a name").to_owned(), value)
         });
-        NodeConfig::read(toml, environment, []).expect("the program takes this configuration")
+        NodeConfig::read(toml, environment, []).expect("the binary takes this configuration")
     }
 }
 
@@ -77,7 +77,7 @@ fn in_kubernetes_each_pod_is_a_node_of_its_own_that_its_peers_can_find() {
 }
 
 #[test]
-fn in_kubernetes_the_ports_are_where_the_node_listens_and_its_data_where_the_volume_is() {
+fn in_kubernetes_ports_and_volume_match_the_configuration() {
     let manifests = Manifests::read();
     let (config, container) = (manifests.config(1), manifests.container());
     let ports = container["ports"].as_vec().expect("ports");
@@ -103,7 +103,7 @@ fn in_kubernetes_only_readiness_asks_other_nodes_and_no_client_is_cut_off_while_
     }
     let seconds = |value: &Yaml| Duration::from_secs(value.as_i64().expect("seconds") as u64);
     let patience = seconds(&container["readinessProbe"]["timeoutSeconds"]);
-    assert!(patience > PROOF_LIMIT, "who asks must hear the answer");
+    assert!(patience > PROOF_LIMIT, "the caller must receive the response");
     let grace = seconds(&manifests.pod()["terminationGracePeriodSeconds"]);
     assert!(grace >= config.limits.drain_max() + Duration::from_secs(10), "{grace:?}");
     let budget = &manifests.object("PodDisruptionBudget", "jangbu")["spec"];
@@ -123,7 +123,7 @@ fn in_kubernetes_the_default_quotas_fit_into_the_memory() {
     let limit = manifests.container()["resources"]["limits"]["memory"].as_str().and_then(|it| it.strip_suffix("Gi"));
     let limit_bytes = limit.expect("a limit in Gi").parse::<u64>().expect("a number") << 30;
     let max = |resource| Quotas::default().max(resource, None);
-    // As docs/operating/README.md says.
+    // As docs/operating/quotas.md says.
     let needed_bytes = 330 * max(Resource::Accounts) + 70 * max(Resource::Pendings) + (1 << 30);
     assert!(needed_bytes < limit_bytes / 10 * 8, "{needed_bytes} bytes would set off the alert at 80 %");
 }
@@ -140,7 +140,7 @@ fn in_kubernetes_only_the_client_port_is_open_to_every_pod() {
 }
 
 #[test]
-fn systemd_hears_of_the_node_and_waits_for_its_drain() {
+fn the_systemd_unit_uses_notify_and_waits_for_the_drain() {
     let unit = deployed("systemd/jangbud.service");
     let setting = |name: &str| {
         let line = unit.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix('='));
@@ -156,7 +156,7 @@ fn systemd_hears_of_the_node_and_waits_for_its_drain() {
 }
 
 #[test]
-fn the_image_starts_the_node_with_its_ports_and_its_folder() {
+fn the_image_starts_the_node_with_its_ports_and_its_directory() {
     let image = deployed("container/Containerfile");
     let config = NodeConfig::read(include_str!("../../jangbud.example.toml"), [], []).expect("the example is good");
     let http = config.listen.http.expect("an HTTP port");

@@ -1,4 +1,4 @@
-//! A replica whose state is wrong although every checksum on its disk is right; and one whose checksums tell.
+//! Replica divergence: found by digests where all checksums match, and by a deep verification where they don't.
 
 use std::{path::PathBuf, sync::Arc};
 
@@ -70,7 +70,7 @@ async fn ended(cluster: &mut Cluster, id: u64) -> NodeError {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_replica_that_differs_from_a_majority_fences_itself_and_the_cluster_goes_on() {
+async fn a_divergent_replica_fences_itself_and_the_cluster_stays_available() {
     let mut cluster = cluster_with_flushed_state().await;
     let harmed = cluster.a_follower().await;
     let well: Vec<u64> = (1..=3).filter(|id| *id != harmed).collect();
@@ -118,7 +118,7 @@ async fn says_again_that_it_was_fenced(cluster: &Cluster, id: u64) {
     loop {
         match Node::start(cluster.config(id), Environment::production()).await {
             Err(error) if error.to_string().contains("was fenced") => return,
-            // The runtime that it ran on may hold the folder for a moment longer.
+            // The runtime that it ran on may hold the directory for a moment longer.
             Err(error) => assert!(Instant::now() < deadline, "{error}"),
             Ok(_) => panic!("it started with a state that was fenced"),
         }
@@ -126,7 +126,7 @@ async fn says_again_that_it_was_fenced(cluster: &Cluster, id: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn damage_in_an_index_that_no_recount_reads_is_found_by_a_deep_one_and_ends_the_node() {
+async fn a_deep_verification_finds_index_damage_and_stops_the_node() {
     let mut cluster = cluster_with_flushed_state().await;
     let harmed = cluster.a_follower().await;
     cluster.stop(harmed).await;

@@ -1,4 +1,4 @@
-//! Every setting of distance, at that distance: elections end, hold while nothing is wrong, and end again when a leader dies.
+//! Each `network` setting at its latency: a leader is elected, stays stable, and is replaced when it dies.
 
 use std::{io, sync::Arc, time::Duration};
 

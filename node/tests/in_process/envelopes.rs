@@ -59,7 +59,7 @@ async fn a_false_identity_is_refused_by_name() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_call_between_replicas_is_answered_without_the_right_envelope() {
+async fn every_peer_call_requires_a_valid_envelope() {
     let cluster = Cluster::of(3).await;
     let wrong = Envelope { cluster_id: vec![9; 16].into(), ..cluster.envelope(1, 2).await };
     let mut peer = PeerClient::new(channel(&cluster.nodes[&2].peer_address));
@@ -122,7 +122,7 @@ async fn a_wiped_node_is_refused_under_its_old_id_and_says_why() {
     let node = cluster.nodes.get_mut(&follower).unwrap();
     let ended = timeout(PATIENCE, &mut node.ended).await.expect("it ends by itself").unwrap();
     match ended {
-        Err(NodeError::Disowned(message)) => assert!(message.contains("has lost its data folder"), "{message}"),
+        Err(NodeError::Disowned(message)) => assert!(message.contains("has lost its data directory"), "{message}"),
         other => panic!("{other:?}"),
     }
 }

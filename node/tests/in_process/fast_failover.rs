@@ -5,7 +5,7 @@ use crate::harness::Cluster;
 
 /// A dead process is told from a silent one. Waiting for this lease and the election timeout after it takes 4.5 s or more.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_whose_process_is_gone_is_replaced_before_its_lease_has_run_out() {
+async fn a_crashed_leader_is_replaced_before_its_lease_expires() {
     let mut cluster = Cluster::adjusted(3, |config| config.network = Network::Continent).await;
     let dead = cluster.leader(1).await;
     let follower = cluster.a_follower().await;

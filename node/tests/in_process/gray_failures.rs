@@ -1,4 +1,4 @@
-//! Nodes that are half alive: heartbeats pass and entries don't, a disk hangs, one link is cut.
+//! Gray failures: heartbeats pass and entries don't, a disk hangs, one link is cut.
 
 use std::{
     io,
@@ -42,7 +42,7 @@ struct Faults {
     unreachable: Mutex<Option<String>>,
     /// All that it sends to its peers is lost.
     is_unheard: AtomicBool,
-    /// The peers whose answers wait in the network.
+    /// The peers whose responses wait in the network.
     delayed: watch::Sender<Vec<String>>,
     disk_hangs: Mutex<bool>,
     disk_changed: Condvar,
@@ -156,7 +156,7 @@ fn others(id: u64) -> Vec<u64> {
 
 /// For all that this leader knows, the others have elected another since they answered.
 #[tokio::test(flavor = "multi_thread")]
-async fn answers_from_before_a_read_do_not_confirm_its_leader() {
+async fn responses_from_before_a_read_do_not_confirm_its_leader() {
     let (cluster, faults) = adjusted(long_leases).await;
     let leader = cluster.leader(1).await;
     let faults = &faults[leader as usize - 1];
@@ -170,7 +170,7 @@ async fn answers_from_before_a_read_do_not_confirm_its_leader() {
     }
     faults.is_unheard.store(true, Ordering::Relaxed);
 
-    // The first answer commits the entry; the second arrives after the notice of that has left.
+    // The first response commits the entry; the second arrives after the notice of that has left.
     let answers_arrive = async {
         for _ in 0..3 {
             sleep(Duration::from_millis(200)).await;
@@ -237,14 +237,14 @@ async fn short_deadlines_do_not_fill_the_log_faster_than_it_is_applied() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_whose_disk_hangs_says_so_and_hands_over() {
+async fn a_leader_with_a_stalled_disk_reports_it_and_steps_down() {
     let (cluster, faults) = cluster().await;
     let sick = cluster.leader(1).await;
     faults[sick as usize - 1].let_disk_hang(true);
     let healthy = others(sick)[0];
     cluster.pay(healthy, 1, 1).await;
     cluster.until(healthy, "another leads", |status| ![0, sick].contains(&status.leader_id)).await;
-    let hangs = |warning: &String| warning.contains("its disk has synced nothing for");
+    let hangs = |warning: &String| warning.contains("its disk has stalled for");
     cluster.until(sick, "its status names the disk", |status| status.warnings.iter().any(hangs)).await;
     cluster.pay(healthy, 2, 1).await;
 
@@ -274,7 +274,7 @@ async fn a_leader_is_moved_without_an_unknown_outcome_although_the_disks_are_slo
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_cannot_reach_the_leader_sends_its_callers_elsewhere_before_their_deadline() {
+async fn a_node_cut_off_from_the_leader_refuses_calls_before_their_deadline() {
     let (cluster, faults) = cluster().await;
     let leader = cluster.leader(1).await;
     let cut = others(leader)[0];
@@ -334,7 +334,7 @@ async fn an_operator_moves_a_leader_that_commits_nothing_and_its_followers_keep_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_without_a_quorum_says_so_and_not_that_it_is_overloaded() {
+async fn a_leader_without_a_quorum_reports_no_quorum_instead_of_overload() {
     let (mut cluster, _) = cluster().await;
     let leader = cluster.leader(1).await;
     for id in others(leader) {

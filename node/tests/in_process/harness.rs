@@ -1,4 +1,4 @@
-//! Starts nodes, talks to them, and waits for what must become true.
+//! The test harness: starts nodes, calls them, and polls for conditions.
 
 use std::{
     collections::BTreeMap,
@@ -36,7 +36,7 @@ pub const CREATED: u32 = u32::MAX;
 
 pub struct Cluster {
     pub nodes: BTreeMap<u64, Running>,
-    pub folder: TempDir,
+    pub directory: TempDir,
     /// What is changed in each node's configuration, at its next start.
     pub adjust: fn(&mut NodeConfig),
     /// What each node stands on.
@@ -52,7 +52,7 @@ pub struct Running {
     pub api_address: Option<String>,
     pub stop: CancellationToken,
     pub ended: JoinHandle<Result<(), NodeError>>,
-    /// Alive while the store's own threads, which no runtime ends, may still write to the node's folder.
+    /// Alive while the store's own threads, which no runtime ends, may still write to the node's directory.
     store_work: Weak<()>,
 }
 
@@ -74,7 +74,7 @@ impl Blocking for TrackedBlocking {
 }
 
 impl Running {
-    /// Takes away what is left of the node. When this returns, nothing holds its folder or its ports.
+    /// Takes away what is left of the node. When this returns, nothing holds its directory or its ports.
     async fn vanish(&mut self) {
         let runtime = self.runtime.take().expect("the node runs");
         #[expect(clippy::disallowed_methods, reason = "a runtime must not be waited for in a task")]
@@ -140,8 +140,8 @@ impl Cluster {
         adjust: fn(&mut NodeConfig),
         world: Box<dyn Fn(u64) -> Environment + Send + Sync>,
     ) -> Self {
-        let folder = tempfile::tempdir().expect("a temporary folder");
-        let mut cluster = Self { nodes: BTreeMap::new(), folder, adjust, world };
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let mut cluster = Self { nodes: BTreeMap::new(), directory, adjust, world };
         for id in 1..=count {
             cluster.start(id).await;
         }
@@ -184,7 +184,7 @@ impl Cluster {
     }
 
     pub fn data_dir(&self, id: u64) -> PathBuf {
-        self.folder.path().join(format!("node-{id}"))
+        self.directory.path().join(format!("node-{id}"))
     }
 
     /// Stops a node as SIGTERM does, and waits until it has ended.

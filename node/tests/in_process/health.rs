@@ -54,7 +54,7 @@ async fn a_node_that_serves_is_ready_and_shows_its_metrics() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_in_no_cluster_lives_and_is_not_ready_and_says_why() {
+async fn an_uninitialized_node_is_live_but_not_ready() {
     let cluster = Cluster::fresh(1, |_| {}).await;
     assert!(cluster.get(1, "/livez").await.starts_with("HTTP/1.1 200"));
     assert!(cluster.get(1, "/readyz/stale").await.starts_with("HTTP/1.1 503"));
@@ -63,7 +63,7 @@ async fn a_node_in_no_cluster_lives_and_is_not_ready_and_says_why() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn readiness_is_proven_by_a_read_and_each_check_stands_on_its_line() {
+async fn readiness_performs_a_read_and_lists_each_check() {
     let cluster = Cluster::of(1).await;
     let answer = cluster.get(1, "/readyz?verbose").await;
     for check in ["running", "cluster", "raft", "leader", "read"] {
@@ -74,7 +74,7 @@ async fn readiness_is_proven_by_a_read_and_each_check_stands_on_its_line() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn without_a_quorum_a_node_lives_and_is_not_ready_within_the_bound() {
+async fn without_a_quorum_a_node_is_live_but_not_ready_within_the_bound() {
     let mut cluster = Cluster::of(3).await;
     let leader = cluster.leader(1).await;
     let others: Vec<u64> = cluster.nodes.keys().copied().filter(|id| *id != leader).collect();

@@ -15,7 +15,7 @@ use crate::harness::{Cluster, PATIENCE};
 
 const JSON: &str = "content-type: application/json\r\n";
 
-/// The answer to a request.
+/// The response to a request.
 #[derive(Debug)]
 pub struct Answer {
     pub status: u16,
@@ -28,7 +28,7 @@ impl Cluster {
         self.try_http(id, method, path, body).await.expect("the node answers")
     }
 
-    /// `None`: no whole answer came.
+    /// `None`: no whole response came.
     pub async fn try_http(&self, id: u64, method: &str, path: &str, body: Option<&Value>) -> Option<Answer> {
         let body = body.map(Value::to_string).unwrap_or_default();
         let length = body.len();
@@ -102,7 +102,7 @@ async fn a_payment_by_put_is_made_once_and_distinguished_from_another_one() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_chain_that_is_sent_again_exists_where_it_stands() {
+async fn a_retried_chain_reports_exists_for_its_created_events() {
     let cluster = Cluster::of(1).await;
     cluster.open_two_accounts().await;
     let event = |id: u32, amount, flags: &[&str]| {
@@ -171,7 +171,7 @@ fn small_flushes(config: &mut NodeConfig) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_became_of_a_hold_is_read_from_memory_and_from_the_disk() {
+async fn the_outcome_of_a_pending_transfer_is_read_from_memory_and_disk() {
     for adjust in [as_shipped as fn(&mut NodeConfig), small_flushes] {
         let cluster = Cluster::adjusted(1, adjust).await;
         cluster.open_two_accounts().await;
@@ -203,7 +203,7 @@ async fn what_became_of_a_hold_is_read_from_memory_and_from_the_disk() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn change_events_are_waited_for_and_go_on_where_the_last_answer_ended() {
+async fn change_events_are_long_polled_and_resume_at_the_cursor() {
     let cluster = Cluster::of(1).await;
     cluster.open_two_accounts().await;
     let none = cluster.http(1, "GET", "/v1/events", None).await;
@@ -225,7 +225,7 @@ async fn change_events_are_waited_for_and_go_on_where_the_last_answer_ended() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_request_that_makes_no_sense_is_refused_by_the_name_of_its_field() {
+async fn a_malformed_request_is_refused_by_the_name_of_its_field() {
     let cluster = Cluster::of(1).await;
     let refused = async |method: &str, path: &str, body: Option<Value>| {
         let answer = cluster.http(1, method, path, body.as_ref()).await;
@@ -250,13 +250,13 @@ async fn a_request_that_makes_no_sense_is_refused_by_the_name_of_its_field() {
 
     let text = "POST /v1/transfers HTTP/1.1\r\nhost: x\r\nconnection: close\r\ncontent-length: 2\r\n\r\n{}";
     assert_eq!(
-        cluster.send(1, text).await.expect("an answer").status,
+        cluster.send(1, text).await.expect("a response").status,
         415,
         "a browser could send this for another site"
     );
     let length = 100 << 20;
     let large = format!("POST /v1/transfers HTTP/1.1\r\nhost: x\r\n{JSON}content-length: {length}\r\n\r\n");
-    assert_eq!(cluster.send(1, &large).await.expect("an answer before the body").status, 413);
+    assert_eq!(cluster.send(1, &large).await.expect("a response before the body").status, 413);
     let document = cluster.http(1, "GET", "/v1/openapi.json", None).await;
     assert_eq!((document.status, &document.body["openapi"]), (200, &json!("3.1.0")));
 }

@@ -84,7 +84,7 @@ async fn restart_a_follower(cluster: &mut Cluster) -> (u64, u64) {
     (follower, cluster.leader(follower).await)
 }
 
-/// Waits until a node gives an answer that `is_expected`.
+/// Waits until a node gives a response that `is_expected`.
 async fn until<T: Debug>(ask: impl AsyncFn() -> T, is_expected: impl Fn(&T) -> bool) {
     let deadline = Instant::now() + PATIENCE;
     loop {
@@ -103,7 +103,7 @@ async fn transfers_found(cluster: &Cluster, id: u64) -> Result<usize, Status> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn it_is_part_of_the_quorum_and_serves_payments_and_balances() {
+async fn a_loading_node_counts_towards_the_quorum_and_serves_payments_and_balances() {
     let (mut cluster, gate) = cluster().await;
     let (loading, leader) = restart_a_follower(&mut cluster).await;
     cluster.kill(6 - leader - loading).await;
@@ -132,7 +132,7 @@ async fn it_is_part_of_the_quorum_and_serves_payments_and_balances() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn alone_it_answers_no_balance_before_it_has_applied_its_log() {
+async fn a_lone_loading_node_serves_no_balance_before_it_has_applied_its_log() {
     let (mut cluster, gate) = cluster().await;
     let (loading, _) = restart_a_follower(&mut cluster).await;
     for other in (1..=3).filter(|id| *id != loading) {
@@ -146,7 +146,7 @@ async fn alone_it_answers_no_balance_before_it_has_applied_its_log() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn it_knows_of_tokens_from_before_its_start_and_of_revocations_since() {
+async fn a_loading_node_knows_tokens_and_revocations() {
     let (mut cluster, gate) = cluster().await;
     let secret_hash = vec![7; 32].into();
     let token = Token { token_id: "shop".into(), secret_hash, role: Role::Writer.into(), ..Token::default() };
@@ -170,7 +170,7 @@ async fn it_knows_of_tokens_from_before_its_start_and_of_revocations_since() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn it_is_not_given_the_leadership_and_does_not_take_it() {
+async fn a_loading_node_does_not_become_the_leader() {
     let (mut cluster, gate) = cluster().await;
     let (loading, leader) = restart_a_follower(&mut cluster).await;
     let other = 6 - leader - loading;
@@ -194,7 +194,7 @@ async fn it_is_not_given_the_leadership_and_does_not_take_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn it_admits_holds_without_knowing_their_quota_but_not_without_bound() {
+async fn a_loading_node_admits_a_bounded_number_of_pending_transfers() {
     let (mut cluster, _gate) = cluster().await;
     let (follower, _) = restart_a_follower(&mut cluster).await;
     assert_eq!(cluster.transfers(follower, &[hold(3)]).await.unwrap(), ["created"]);

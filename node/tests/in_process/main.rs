@@ -1,8 +1,8 @@
-//! Whole nodes in one process, on real sockets and real disks: what a cluster promises, seen through its ports.
+//! Integration tests of whole nodes in one process, on real sockets and real disks.
 //!
 //! Not here: the shipped binaries and what kills them (`tests/`), and misfortune by the thousand (`simulation/`).
 
-#![allow(unreachable_pub, reason = "a test program has no outside")]
+#![allow(unreachable_pub, reason = "a test binary has no outside")]
 
 mod administration;
 mod clocks;

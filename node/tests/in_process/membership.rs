@@ -61,7 +61,7 @@ async fn an_id_is_never_used_again() {
     operator.remove_member(RemoveMemberRequest { node_id: follower, force: true }).await.unwrap();
     cluster.kill(follower).await;
     std::fs::remove_dir_all(cluster.data_dir(follower)).unwrap();
-    // At new addresses: a late call for its predecessor would end it, as a node that has lost its data folder.
+    // At new addresses: a late call for its predecessor would end it, as a node that has lost its data directory.
     cluster.nodes.remove(&follower);
     cluster.start(follower).await;
     let peer_address = cluster.nodes[&follower].peer_address.clone();
@@ -70,7 +70,7 @@ async fn an_id_is_never_used_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_member_is_removed_if_the_rest_could_not_go_on() {
+async fn a_removal_that_would_lose_the_quorum_is_refused() {
     let mut cluster = Cluster::of(3).await;
     let leader = cluster.leader(1).await;
     let others: Vec<u64> = (1..=3).filter(|id| *id != leader).collect();
@@ -87,7 +87,7 @@ async fn no_member_is_removed_if_the_rest_could_not_go_on() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_removal_whose_caller_gave_up_half_way_is_finished() {
+async fn a_cancelled_removal_is_completed() {
     let mut cluster = Cluster::adjusted(3, long_leases).await;
     cluster.open_accounts().await;
     cluster.until_equal().await;
@@ -117,7 +117,7 @@ async fn the_leadership_moves_to_the_requested_node() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_is_made_once() {
+async fn a_cluster_is_initialized_once() {
     let cluster = Cluster::of(1).await;
     let peer_addresses = vec![cluster.nodes[&1].peer_address.clone()];
     let status = cluster.operator(1).await.initialize(InitializeRequest { peer_addresses }).await.unwrap_err();

@@ -1,4 +1,4 @@
-//! What is written about the metrics is what a running cluster tells: the table, the alerts and the dashboards.
+//! Checks the metrics reference, the alerts and the dashboards against the metrics that a running cluster exports.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -30,7 +30,7 @@ async fn exported(cluster: &Cluster) -> BTreeMap<String, String> {
     families
 }
 
-/// What a cluster tells once it has been at work for a moment: some metrics begin with the first call or the first answer of a
+/// What a cluster tells once it has been at work for a moment: some metrics begin with the first call or the first response of a
 /// peer.
 async fn exported_under_load() -> BTreeMap<String, String> {
     let cluster = Cluster::of(3).await;
@@ -84,11 +84,13 @@ fn every_alert_has_its_page_in_the_runbook_and_every_page_its_alert() {
         .filter(|name| name.starts_with("Jangbu"))
         .collect();
     assert_eq!(alerts, pages);
-    let contents = fs::read_to_string(repository().join("docs/operating/runbook/README.md")).expect("the list is there");
+    let contents =
+        fs::read_to_string(repository().join("docs/operating/runbook/README.md")).expect("the list is there");
     for alert in &alerts {
         assert!(rules.contains(&format!("docs/operating/runbook/{alert}.md")), "{alert} doesn't link to its page");
         assert!(contents.contains(&format!("({alert}.md)")), "the runbook's list lacks {alert}");
-        let page = fs::read_to_string(repository().join(format!("docs/operating/runbook/{alert}.md"))).expect("it is there");
+        let page =
+            fs::read_to_string(repository().join(format!("docs/operating/runbook/{alert}.md"))).expect("it is there");
         for part in ["## What it means", "## What clients see", "## First look", "## What to do", "## Over when"] {
             assert!(page.contains(part), "{alert}.md lacks `{part}`");
         }
@@ -109,8 +111,8 @@ fn names_in(text: &str) -> BTreeSet<String> {
     words.filter(ours).map(str::to_owned).collect()
 }
 
-fn files(folder: &str, extension: &str) -> Vec<PathBuf> {
-    let entries = fs::read_dir(repository().join(folder)).unwrap_or_else(|error| panic!("{folder}: {error}"));
+fn files(directory: &str, extension: &str) -> Vec<PathBuf> {
+    let entries = fs::read_dir(repository().join(directory)).unwrap_or_else(|error| panic!("{directory}: {error}"));
     let mut files: Vec<PathBuf> = entries
         .map(|entry| entry.expect("it can be listed").path())
         .filter(|path| path.extension().is_some_and(|found| found == extension))

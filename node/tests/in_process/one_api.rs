@@ -1,4 +1,4 @@
-//! gRPC and HTTP give the same answers to the same script.
+//! gRPC and HTTP give the same responses to the same script.
 //!
 //! Each protocol writes to a cluster of its own. Both then read the same cluster, so that timestamps are equal too.
 
@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use crate::harness::{Cluster, number, uint};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn grpc_and_http_give_the_same_answers() {
+async fn grpc_and_http_give_the_same_responses() {
     let (cluster, other) = tokio::join!(Cluster::of(1), Cluster::of(1));
     let (mut by_grpc, mut by_http) = (Vec::new(), Vec::new());
     for (path, body) in writes() {

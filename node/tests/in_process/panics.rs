@@ -42,7 +42,7 @@ impl Blocking for FaultyLanes {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_panic_in_a_query_ends_its_call_and_the_node_goes_on() {
+async fn a_panic_in_a_query_aborts_only_its_call() {
     let bug = Arc::new(Bug::default());
     let planted = bug.clone();
     let world = move |_| {

@@ -28,7 +28,7 @@ async fn a_payment_through_each_node_is_seen_on_all() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_payment_asked_for_twice_is_made_once_and_says_so() {
+async fn a_retried_payment_is_made_once_and_reports_exists() {
     let cluster = Cluster::of(3).await;
     cluster.open_accounts().await;
     let first = pay_once(&mut cluster.ledger(1).await, 7, 10).await.unwrap();
@@ -51,7 +51,7 @@ async fn many_callers_share_entries() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_dead_leader_is_replaced_and_payments_go_on() {
+async fn payments_continue_after_a_failover() {
     let mut cluster = Cluster::of(3).await;
     cluster.open_accounts().await;
     let leader = cluster.leader(1).await;
@@ -69,7 +69,7 @@ async fn a_dead_leader_is_replaced_and_payments_go_on() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn all_nodes_gone_at_once_come_back_with_everything() {
+async fn a_restart_of_all_nodes_loses_nothing() {
     let mut cluster = Cluster::of(3).await;
     cluster.open_accounts().await;
     for id in 1..=20 {
@@ -103,7 +103,7 @@ async fn a_pending_payment_expires_by_itself() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_packed_stream_answers_each_request_by_its_tag() {
+async fn a_packed_stream_tags_each_response() {
     let cluster = Cluster::of(3).await;
     cluster.open_accounts().await;
     let follower = cluster.a_follower().await;
@@ -181,7 +181,7 @@ async fn a_request_that_waits_for_a_leader_is_withdrawn_when_its_stream_is_dropp
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_waits_for_a_dead_leader_holds_up_no_later_call() {
+async fn requests_waiting_for_a_dead_leader_block_no_later_call() {
     let mut cluster = Cluster::of(3).await;
     cluster.open_accounts().await;
     let leader = cluster.leader(1).await;

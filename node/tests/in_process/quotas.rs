@@ -1,4 +1,4 @@
-//! Quotas and low disk space: what they refuse, and what goes on.
+//! Quotas and low disk space: which requests are refused, and which are still served.
 
 use std::{
     sync::{Arc, Mutex},
@@ -92,7 +92,7 @@ async fn a_full_ledger_leaves_room_for_others_and_a_raised_quota_applies_at_once
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn at_the_quota_of_pendings_all_but_new_holds_goes_on_also_after_a_restart() {
+async fn the_pending_quota_refuses_only_new_pending_transfers_also_after_a_restart() {
     let mut cluster = Cluster::of(1).await;
     cluster.open_accounts().await;
     cluster.set_quota(Resource::Pendings, Some(1), 2).await;

@@ -18,7 +18,7 @@ fn bounded(max_ms: u32) -> Option<Consistency> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn without_a_quorum_writes_and_linearizable_reads_are_unavailable_and_local_reads_go_on() {
+async fn without_a_quorum_only_stale_reads_are_available() {
     let mut cluster = Cluster::of(3).await;
     cluster.open_accounts().await;
     cluster.pay(1, 1, 10).await;
@@ -52,7 +52,7 @@ async fn without_a_quorum_writes_and_linearizable_reads_are_unavailable_and_loca
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_read_says_how_fresh_it_is() {
+async fn a_read_reports_its_staleness() {
     let cluster = Cluster::of(3).await;
     cluster.open_accounts().await;
     let follower = cluster.a_follower().await;
@@ -69,7 +69,7 @@ async fn a_read_says_how_fresh_it_is() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_in_no_cluster_answers_that_it_is_stale_for_ever() {
+async fn an_uninitialized_node_reports_unbounded_staleness() {
     let cluster = Cluster::fresh(1, |_| {}).await;
     let request = LookupAccountsRequest { ids: vec![number(1)], read: Some(ReadOptions { consistency: local() }) };
     let reply = cluster.ledger(1).await.lookup_accounts(request).await.unwrap().into_inner();
@@ -106,7 +106,7 @@ async fn one_call_reads_several_histories() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_stream_of_histories_answers_as_calls_do_and_ends_with_its_first_error() {
+async fn the_stream_of_histories_matches_unary_calls_and_ends_with_its_first_error() {
     let cluster = Cluster::of(1).await;
     cluster.open_accounts().await;
     for id in 1..=3 {
@@ -145,7 +145,7 @@ async fn the_node_ends_a_stream_of_histories_when_it_is_old() {
 
 /// The leader asks only one of them, which of the two isn't known here.
 #[tokio::test(flavor = "multi_thread")]
-async fn reads_at_the_leader_go_on_without_either_follower_and_end_without_both() {
+async fn reads_at_the_leader_survive_the_loss_of_one_follower_but_not_of_both() {
     let mut cluster = Cluster::adjusted(3, long_leases).await;
     cluster.open_accounts().await;
     let leader = cluster.leader(1).await;

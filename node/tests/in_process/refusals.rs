@@ -119,7 +119,7 @@ async fn load_beyond_capacity_is_refused_with_a_retry_delay() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn callers_that_gave_up_free_capacity_although_no_leader_is_known() {
+async fn cancelled_calls_free_capacity_although_no_leader_is_known() {
     let cluster = Cluster::fresh(1, |config| config.limits.requests_max = 10).await;
     let ledger = cluster.ledger(1).await;
     for round in 0..5_u128 {
@@ -133,7 +133,7 @@ async fn callers_that_gave_up_free_capacity_although_no_leader_is_known() {
             }
         });
         for status in join_all(callers).await {
-            // On a busy machine the client's own timer may be faster than the node's answer.
+            // On a busy machine the client's own timer may be faster than the node's response.
             if status.code() != Code::Cancelled {
                 assert_eq!((status.code(), reason(&status).as_str()), (Code::Unavailable, "NO_LEADER"), "{status:?}");
             }

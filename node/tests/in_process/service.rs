@@ -26,10 +26,10 @@ use tempfile::TempDir;
 use tokio::{sync::mpsc, time::Instant};
 
 /// A cluster of one node that listens nowhere.
-async fn service_in(folder: &TempDir) -> (Arc<Process>, LedgerService) {
+async fn service_in(directory: &TempDir) -> (Arc<Process>, LedgerService) {
     let toml = format!(
         "node_id = 1\ndata_dir = \"{}\"\n[listen]\nclient = \"127.0.0.1:1\"\npeer = \"127.0.0.1:1\"\n[tls]\nmode = \"off\"\n",
-        folder.path().display()
+        directory.path().display()
     );
     let config = NodeConfig::read(&toml, [], []).expect("the configuration is good");
     let environment = Environment::production();
@@ -50,7 +50,7 @@ async fn service_in(folder: &TempDir) -> (Arc<Process>, LedgerService) {
         data_center: String::new(),
         incarnation: [1; 16],
     };
-    let identity = Identity::new(1, info.clone(), store.folder.clone(), environment.store.blocking.clone());
+    let identity = Identity::new(1, info.clone(), store.directory.clone(), environment.store.blocking.clone());
     let ((notify, notices), (end, _)) = (mpsc::channel(1), mpsc::unbounded_channel());
     let process = Arc::new(Process::new(config, environment, identity, None, notify, end));
     let group = Group::open(&process, store, notices).await.expect("it opens");
@@ -78,8 +78,8 @@ fn call() -> CallContext {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_service_pays_holds_and_reads_without_a_server() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
-    let (process, service) = service_in(&folder).await;
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let (process, service) = service_in(&directory).await;
     for id in [1, 2] {
         let mut record = [0; RECORD_BYTES];
         Account { id: AccountId(id), ledger: 700, code: 1, ..Account::default() }.encode(&mut record);

@@ -5,7 +5,7 @@ use tokio_util::sync::CancellationToken;
 use crate::harness::{CREATED, Cluster, pay_once, reason};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_that_is_asked_to_stop_hands_over_and_loses_nothing() {
+async fn a_graceful_shutdown_transfers_leadership_and_loses_nothing() {
     let mut cluster = Cluster::of(3).await;
     cluster.open_accounts().await;
     let leader = cluster.leader(1).await;

@@ -8,7 +8,7 @@ use jangbu_raft_store::manifest::{FILE_NAME, Manifest};
 use crate::harness::{Cluster, payment};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_away_until_the_log_is_purged_comes_back_by_snapshot() {
+async fn a_node_behind_the_purged_log_catches_up_by_snapshot() {
     let mut cluster = Cluster::adjusted(3, |config| config.storage.log_entries_kept = 0).await;
     cluster.open_accounts().await;
     let away = cluster.a_follower().await;
@@ -37,7 +37,7 @@ async fn a_node_away_until_the_log_is_purged_comes_back_by_snapshot() {
 
 /// A thousand of the largest entries are a gigabyte, which a restart would read.
 #[tokio::test(flavor = "multi_thread")]
-async fn what_stays_in_the_log_behind_a_snapshot_is_bounded_by_bytes() {
+async fn log_retention_behind_a_snapshot_is_bounded_by_bytes() {
     let cluster = Cluster::adjusted(1, |config| config.storage.log_bytes_kept = 30_000).await;
     cluster.open_accounts().await;
     for round in 0..20_u128 {
@@ -54,7 +54,7 @@ async fn what_stays_in_the_log_behind_a_snapshot_is_bounded_by_bytes() {
 
 /// A backup that began while the node took one by itself waited for ten minutes, in vain.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_snapshot_that_is_asked_for_while_one_of_a_moment_before_is_made_is_made_too() {
+async fn a_snapshot_requested_during_another_is_taken_too() {
     let cluster = Cluster::of(1).await;
     cluster.open_accounts().await;
     for round in 0..10 {
@@ -103,8 +103,8 @@ async fn a_snapshot_that_no_receiver_can_open_is_refused_and_replaced_by_its_sen
 
 /// Damages a node's snapshot as if it had happened before it was checksummed: everything about it agrees.
 fn harm_unnoticed(cluster: &Cluster, id: u64) {
-    let folder = cluster.data_dir(id).join("group-0/snapshots");
-    let snapshot = std::fs::read_dir(folder).unwrap().next().expect("there is one").unwrap().path();
+    let directory = cluster.data_dir(id).join("group-0/snapshots");
+    let snapshot = std::fs::read_dir(directory).unwrap().next().expect("there is one").unwrap().path();
     let mut manifest = Manifest::parse(&std::fs::read(snapshot.join(FILE_NAME)).unwrap()).unwrap();
     // RocksDB's own manifest is copied into a snapshot; its tables are shared with the state.
     let info = manifest.files.iter_mut().find(|info| info.name.starts_with("MANIFEST")).expect("it has a manifest");

@@ -1,7 +1,7 @@
-//! What `jangbu` reads and writes outside of a cluster: backups, exports, and files to import.
+//! File formats and storage of `jangbu`: backups, exports, and files to import.
 //!
 //! ```text
-//!     backup    objects with checksum or encryption, in a folder or an S3 bucket
+//!     backup    objects with checksum or encryption, in a directory or an S3 bucket
 //!     export    accounts, transfers and expiries as CSV or Parquet, with a manifest
 //!     import    CSV files of accounts and transfers
 //!     failure   errors with advice and exit code;  text: numbers, times and flags as people write them

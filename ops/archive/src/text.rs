@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_decimal_or_would_be_rounded_is_refused() {
+    fn malformed_or_inexact_decimals_are_refused() {
         for text in
             ["", ".", "-", "1.2.3", "1e5", "12,50", " 1", "0.125", "١", "170141183460469231731687303715884105728"]
         {

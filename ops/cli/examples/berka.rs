@@ -346,7 +346,7 @@ fn disagreements_csv(disagreements: &[Disagreement]) -> String {
 }
 
 fn line(csv: &mut String, line: std::fmt::Arguments<'_>) {
-    writeln!(csv, "{line}").expect("a string can grow");
+    writeln!(csv, "{line}").expect("writing to a String can't fail");
 }
 
 #[cfg(test)]
@@ -389,7 +389,7 @@ mod tests {
     }
 
     #[test]
-    fn each_row_that_cannot_be_understood_is_named_with_its_reason() {
+    fn each_invalid_row_is_reported_with_its_reason() {
         for (row, reason) in [
             ("1;7;930101;PRIJEM;VKLAD;1.005;1.00;;;", "amount: `1.005`"),
             ("1;7;930101;PRIJEM;VKLAD;-1.00;1.00;;;", "amount: `-1.00`"),

@@ -112,9 +112,9 @@ pub struct ListArgs {
     #[command(flatten)]
     user_data: UserData,
     #[command(flatten)]
-    window: Window,
+    pub window: Window,
     #[command(flatten)]
-    consistency: ReadConsistency,
+    pub consistency: ReadConsistency,
 }
 
 impl ListArgs {
@@ -130,14 +130,6 @@ impl ListArgs {
             limit,
             flags: if self.window.reversed { QueryFilterFlags::REVERSED } else { QueryFilterFlags::default() },
         }
-    }
-
-    pub fn window(&self) -> &Window {
-        &self.window
-    }
-
-    pub fn consistency(&self) -> &ReadConsistency {
-        &self.consistency
     }
 }
 

@@ -1,4 +1,4 @@
-//! Writes files atomically: under a temporary name in the same folder, synced, then linked or renamed to their own.
+//! Writes files atomically: under a temporary name in the same directory, synced, then linked or renamed to their own.
 //!
 //! [`FileSet`] does the same for files that are useless without each other:
 //!
@@ -7,7 +7,7 @@
 //!                                 interrupted before that: the next attempt removes the links, which it tells by their inodes
 //! ```
 //!
-//! Not here: files too long for memory (exports write into a folder that is renamed), objects of a backup (`archive/src/backup/storage.rs`).
+//! Not here: files too long for memory (exports write into a directory that is renamed), objects of a backup (`archive/src/backup/storage.rs`).
 
 use std::{
     fs::{self, File},
@@ -32,9 +32,9 @@ pub fn replace(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
     write_aside(path, bytes, mode, |new| fs::rename(new, path))
 }
 
-/// Creates several files of one folder, all or none.
+/// Creates several files of one directory, all or none.
 pub struct FileSet {
-    folder: PathBuf,
+    directory: PathBuf,
     making: PathBuf,
     made: PathBuf,
     /// Held until this is dropped.
@@ -43,11 +43,11 @@ pub struct FileSet {
 
 impl FileSet {
     /// Removes what an interrupted attempt under the same name has left. Fails while another is running.
-    pub fn begin(folder: &Path, name: &str) -> io::Result<FileSet> {
-        let [making, made] = ["making", "made"].map(|state| folder.join(format!("{name}.{state}")));
-        let lock = File::open(folder)?;
+    pub fn begin(directory: &Path, name: &str) -> io::Result<FileSet> {
+        let [making, made] = ["making", "made"].map(|state| directory.join(format!("{name}.{state}")));
+        let lock = File::open(directory)?;
         lock.try_lock().map_err(|_| io::Error::other("another command is creating files there"))?;
-        let set = FileSet { folder: folder.to_owned(), making, made, _lock: lock };
+        let set = FileSet { directory: directory.to_owned(), making, made, _lock: lock };
         set.roll_back()?;
         Ok(set)
     }
@@ -60,7 +60,7 @@ impl FileSet {
             return created;
         }
         fs::rename(&self.making, &self.made)?;
-        File::open(&self.folder)?.sync_all()?;
+        File::open(&self.directory)?.sync_all()?;
         fs::remove_dir_all(&self.made)
     }
 
@@ -78,25 +78,25 @@ impl FileSet {
     }
 
     fn roll_back(&self) -> io::Result<()> {
-        remove_folder(&self.made)?;
+        remove_directory(&self.made)?;
         let there = match fs::read_dir(&self.making) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             there => there?,
         };
         for file in there {
             let file = file?;
-            let (ours, path) = (file.metadata()?, self.folder.join(file.file_name()));
+            let (ours, path) = (file.metadata()?, self.directory.join(file.file_name()));
             let is_ours = |there: fs::Metadata| (there.dev(), there.ino()) == (ours.dev(), ours.ino());
             if fs::symlink_metadata(&path).is_ok_and(is_ours) {
                 fs::remove_file(path)?;
             }
         }
-        remove_folder(&self.making)
+        remove_directory(&self.making)
     }
 }
 
-fn remove_folder(folder: &Path) -> io::Result<()> {
-    match fs::remove_dir_all(folder) {
+fn remove_directory(directory: &Path) -> io::Result<()> {
+    match fs::remove_dir_all(directory) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
         _ => Ok(()),
     }
@@ -140,30 +140,30 @@ mod tests {
     }
 
     #[test]
-    fn files_that_belong_together_are_all_there_or_none_wherever_it_is_interrupted() {
-        let folder = std::env::temp_dir().join(format!("jangbu-file-set-{}", std::process::id()));
-        fs::create_dir(&folder).unwrap();
-        let [first, second] = ["a", "b"].map(|name| folder.join(name));
+    fn a_file_set_is_atomic_at_every_interruption() {
+        let directory = std::env::temp_dir().join(format!("jangbu-file-set-{}", std::process::id()));
+        fs::create_dir(&directory).unwrap();
+        let [first, second] = ["a", "b"].map(|name| directory.join(name));
         let files = |content: &'static [u8]| [(first.as_path(), content, 0o600), (second.as_path(), content, 0o644)];
-        let left = || fs::read_dir(&folder).unwrap().count();
+        let left = || fs::read_dir(&directory).unwrap().count();
 
-        let interrupted = FileSet::begin(&folder, "pair").unwrap();
-        assert!(FileSet::begin(&folder, "pair").is_err(), "while another is running");
+        let interrupted = FileSet::begin(&directory, "pair").unwrap();
+        assert!(FileSet::begin(&directory, "pair").is_err(), "while another is running");
         interrupted.write(&files(b"old")).unwrap();
         interrupted.link(&first).unwrap();
         drop(interrupted);
         assert_eq!((first.exists(), second.exists()), (true, false), "as a kill leaves it");
-        let again = FileSet::begin(&folder, "pair").unwrap();
+        let again = FileSet::begin(&directory, "pair").unwrap();
         assert_eq!(left(), 0, "all links are removed");
         again.create(&files(b"new")).unwrap();
         assert_eq!([&first, &second].map(|path| fs::read(path).unwrap()), [b"new", b"new"]);
         assert_eq!(left(), 2, "nothing is left beside them");
 
-        // Interrupted when all were linked, before the temporary folder was removed.
-        fs::create_dir(folder.join("pair.made")).unwrap();
-        fs::hard_link(&second, folder.join("pair.made/b")).unwrap();
+        // Interrupted when all were linked, before the temporary directory was removed.
+        fs::create_dir(directory.join("pair.made")).unwrap();
+        fs::hard_link(&second, directory.join("pair.made/b")).unwrap();
         drop(again);
-        let again = FileSet::begin(&folder, "pair").unwrap();
+        let again = FileSet::begin(&directory, "pair").unwrap();
         assert_eq!(left(), 2, "what was complete stays");
 
         // A file that was there before stays.
@@ -171,6 +171,6 @@ mod tests {
         assert_eq!(again.create(&files(b"third")).unwrap_err().kind(), io::ErrorKind::AlreadyExists);
         assert_eq!((first.exists(), fs::read(&second).unwrap()), (false, b"new".to_vec()));
         assert_eq!(left(), 1);
-        fs::remove_dir_all(folder).unwrap();
+        fs::remove_dir_all(directory).unwrap();
     }
 }

@@ -179,8 +179,10 @@ async fn verify(global: &Global) -> Result<(), Failure> {
     }
     // A node may lag behind, but two trails of equal length must have the same last hash.
     for at in 1..nodes.len() {
-        let twin = nodes[..at].iter().find(|node| node.records == nodes[at].records);
-        if twin.is_some_and(|twin| twin.last_hash != nodes[at].last_hash) && nodes[at].fault.is_none() {
+        let same_length = nodes[..at].iter().find(|node| node.records == nodes[at].records);
+        if same_length.is_some_and(|same_length| same_length.last_hash != nodes[at].last_hash)
+            && nodes[at].fault.is_none()
+        {
             nodes[at].fault = Some("its last hash differs from another node's with the same number of records".into());
         }
     }
@@ -199,7 +201,7 @@ async fn verify(global: &Global) -> Result<(), Failure> {
     match verified.nodes.iter().any(|node| node.fault.is_some()) {
         false => Ok(()),
         true => Err(Failure::new(Kind::Unhealthy, "an audit trail was changed or damaged")
-            .advise("keep that node's folder for analysis, and replace the node: jangbu node replace")),
+            .advise("keep that node's directory for analysis, and replace the node: jangbu node replace")),
     }
 }
 

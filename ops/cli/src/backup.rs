@@ -1,9 +1,9 @@
 //! `jangbu backup`: full backups and a continuous archive of the log, and restoring them.
 //!
 //! ```text
-//!     node ──ReadSnapshot──► run ──► repository ◄── restore ──► a data folder that a node starts with
+//!     node ──ReadSnapshot──► run ──► repository ◄── restore ──► a data directory that a node starts with
 //!          ──ReadLog───────►  │         │  ▲
-//!                             │         │  └─ list · verify · restore_drill · prune
+//!                             │         │  └─ list · verify · test_restore · prune
 //!     snapshot_reader   reads the snapshot of a running node
 //!     catalog           full backups, and how far the archived log continues each of them
 //!     recorded_end      how far the cluster says that a repository reaches
@@ -11,7 +11,7 @@
 //! ```
 //!
 //! Invariants
-//! * A running node is read through its API; its folder isn't touched.
+//! * A running node is read through its API; its directory isn't touched.
 //! * A restored state has the digest that a node recorded at that index, or the restore fails.
 //! * Every command can be interrupted and repeated.
 //!
@@ -21,9 +21,9 @@ pub mod catalog;
 pub mod prune;
 pub mod recorded_end;
 pub mod restore;
-pub mod restore_drill;
 pub mod run;
 pub mod snapshot_reader;
+pub mod test_restore;
 pub mod verify;
 
 use std::path::PathBuf;
@@ -43,14 +43,14 @@ pub enum Command {
   openssl rand -hex 32 > k; chmod 600 k                      creates a key; keep a copy elsewhere
 
 Reads from a follower, if possible. Needs the role operator for all ledgers.
-A place belongs to one cluster. S3: AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION, AWS_ENDPOINT.")]
+A backup location belongs to one cluster. S3: AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION, AWS_ENDPOINT.")]
     Run(run::Arguments),
     /// List full backups, and how far the archived log continues each of them.
     List(PlaceArguments),
     /// Read a whole backup, and report what is missing or damaged.
     #[command(
-        after_help = "Exit code 3: something is missing or damaged. `jangbu backup drill` proves more: it restores the newest backup and starts a
-node with it. Both also compare the end of the backup with what the cluster has recorded of this place, and fail
+        after_help = "Exit code 3: something is missing or damaged. `jangbu backup test-restore` proves more: it restores the newest backup and starts a
+node with it. Both also compare the end of the backup with what the cluster has recorded of this location, and fail
 if there is no record. Without a cluster (--endpoints ''), a backup whose newest objects were deleted looks complete."
     )]
     Verify(PlaceArguments),
@@ -59,10 +59,10 @@ if there is no record. Without a cluster (--endpoints ''), a backup whose newest
   jangbu backup prune /mnt/backup/bank --keep 7 --dry-run        what would be removed, and how much space that frees
   jangbu backup prune s3://bank-backup/main --key-file k --keep-days 90 --keep 3
 
-Keeps everything from one full backup on: it, newer ones, and the log after it. With both flags, the older of the two. Run a drill
-first. Needs permission to delete objects, which `run` doesn't.")]
+Keeps everything from one full backup on: it, newer ones, and the log after it. With both flags, the older of the two. Run
+`test-restore` first. Needs permission to delete objects, which `run` doesn't.")]
     Prune(prune::Arguments),
-    /// Create the data folder of a new cluster's first node, as of the end, an index or a time.
+    /// Create the data directory of a new cluster's first node, as of the end, an index or a time.
     #[command(after_help = "Examples:
   jangbu backup restore /mnt/backup/bank --into /var/lib/jangbu --node-id 4 --peer-address 10.0.1.5:7401 --client-address 10.0.1.5:7400
   … --index 120345                    as of that log entry
@@ -71,16 +71,16 @@ first. Needs permission to delete objects, which `run` doesn't.")]
 Needs no running cluster. The node is the only member of a new cluster: start it, check it, then add others (jangbu member add).
 An interrupted restore can be repeated, and continues.")]
     Restore(restore::Arguments),
-    /// Test the newest backup: restore it into a temporary folder, start a node with it, and compare.
+    /// Test the newest backup: restore it into a temporary directory, start a node with it, and compare.
     #[command(after_help = "Examples:
-  jangbu backup drill /mnt/backup/bank
-  jangbu backup drill s3://bank-backup/main --key-file k --dir /var/tmp")]
-    Drill(restore_drill::Arguments),
+  jangbu backup test-restore /mnt/backup/bank
+  jangbu backup test-restore s3://bank-backup/main --key-file k --dir /var/tmp")]
+    TestRestore(test_restore::Arguments),
 }
 
 #[derive(Clone, Debug, Args)]
 pub struct PlaceArguments {
-    /// A folder, or s3://BUCKET/PREFIX.
+    /// A directory, or s3://BUCKET/PREFIX.
     #[arg(value_name = "PLACE")]
     pub place: String,
     /// A file with the encryption key of the backups: 64 hexadecimal digits.
@@ -96,7 +96,7 @@ impl PlaceArguments {
     /// A repository that must exist.
     pub async fn existing(&self) -> Result<Repository, Failure> {
         if !self.place.contains("://") && !std::path::Path::new(&self.place).is_dir() {
-            return Err(Failure::usage(format!("{}: there is no such folder", self.place))
+            return Err(Failure::usage(format!("{}: there is no such directory", self.place))
                 .advise("name the same place as for `jangbu backup run`"));
         }
         self.place()?.existing().await
@@ -110,7 +110,7 @@ impl Command {
             Command::List(arguments) => list(&arguments, global).await,
             Command::Verify(arguments) => verify::run(&arguments, global).await,
             Command::Restore(arguments) => arguments.run(global).await,
-            Command::Drill(arguments) => arguments.run(global).await,
+            Command::TestRestore(arguments) => arguments.run(global).await,
             Command::Prune(arguments) => arguments.run(global).await,
         }
     }

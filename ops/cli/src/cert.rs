@@ -4,7 +4,7 @@
 //!     client-authority.crt .key        signs the certificates of clients, and those that nodes show to clients
 //!     peer-authority.crt .key          signs the certificates that nodes show to each other
 //!     node-1-peer.crt .key             node 1, to other nodes
-//!     node-1-client-door.crt .key      node 1, to clients, with its host names
+//!     node-1-client-port.crt .key      node 1, to clients, with its host names
 //!     client-shop.crt .key             a client, with its roles and ledgers
 //! ```
 //!
@@ -31,7 +31,7 @@ use crate::{
     cert::issue::{CertificateInfo, Files},
     error::{During as _, Failure},
     output::{self, Output},
-    text,
+    text, token,
 };
 
 #[derive(Debug, Subcommand)]
@@ -66,8 +66,8 @@ Roles:
 
 #[derive(Debug, Args)]
 pub struct DirArg {
-    /// The folder of authorities and certificates.
-    #[arg(long, value_name = "FOLDER", default_value = "certs")]
+    /// The directory of authorities and certificates.
+    #[arg(long, value_name = "DIR", default_value = "certs")]
     pub dir: PathBuf,
 }
 
@@ -115,7 +115,7 @@ pub struct ClientArgs {
     #[arg(long, value_name = "ROLES", value_parser = roles)]
     pub roles: Roles,
     /// The ledgers that they apply to, separated by commas; or `all`.
-    #[arg(long, value_name = "LEDGERS", value_parser = ledgers)]
+    #[arg(long, value_name = "LEDGERS", value_parser = token::ledgers)]
     pub ledgers: Ledgers,
     #[command(flatten)]
     pub dir: DirArg,
@@ -134,14 +134,6 @@ fn roles(text: &str) -> Result<Roles, String> {
     match text.parse() {
         Ok(Roles::NONE) => Err("name at least one role".into()),
         Ok(roles) => Ok(roles),
-        Err(malformed) => Err(malformed.to_string()),
-    }
-}
-
-fn ledgers(text: &str) -> Result<Ledgers, String> {
-    match text.parse() {
-        Ok(Ledgers::Only(ledgers)) if ledgers.is_empty() => Err("name at least one ledger, or `all`".into()),
-        Ok(ledgers) => Ok(ledgers),
         Err(malformed) => Err(malformed.to_string()),
     }
 }

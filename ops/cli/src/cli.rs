@@ -1,23 +1,36 @@
-//! The command line of `jangbu`: the tree of subcommands.
+//! The command line of `jangbu`: the tree of subcommands, and their groups in `--help`.
+//!
+//! A test generates docs/reference/cli.md from these definitions.
 //!
 //! Not here: what a subcommand does (its own file), global options (`connection.rs`).
 
-use clap::{CommandFactory as _, Parser, Subcommand};
+use clap::{CommandFactory as _, Parser, Subcommand, builder::Styles};
 use serde::Serialize;
 
 use crate::{
     account, audit, backup, cert, cluster,
     connection::Global,
-    console, demo, dev, drill,
+    console, demo, dev,
     error::{EXIT_CODES, Failure},
     events, export, import, inspect, leader, load, member, node, output, quota, recover, skip_entry, support_bundle,
     token, top, transfer, upgrade, verify,
 };
 
+/// The sections of `jangbu --help`, by task. Every command is in exactly one.
+const GROUPS: &[(&str, &[&str])] = &[
+    ("Development", &["dev", "demo", "load"]),
+    ("Ledger", &["account", "transfer", "events", "import", "export"]),
+    ("Cluster", &["cluster", "member", "node", "leader", "upgrade", "quota"]),
+    ("Security", &["cert", "token", "audit"]),
+    ("Monitoring and diagnosis", &["top", "console", "verify", "inspect", "support-bundle"]),
+    ("Backup and recovery", &["backup", "recover", "skip-entry"]),
+    ("Other", &["completion", "version"]),
+];
+
 /// Operates Jangbu, a high-availability ledger cluster.
 #[derive(Debug, Parser)]
 #[command(name = "jangbu", version, propagate_version = true, arg_required_else_help = true, max_term_width = 110)]
-#[command(after_help = format!("To begin:
+#[command(help_template = help_template(), after_help = format!("To begin:
   jangbu dev start       starts a cluster of three nodes on this machine
   jangbu cluster status  shows their status
 
@@ -43,7 +56,7 @@ pub enum Command {
     /// Manage bearer tokens, for clients without a certificate: create, list, revoke.
     #[command(subcommand)]
     Token(token::Command),
-    /// Limit what clients can make the nodes hold in memory: show, set.
+    /// Limit the number of accounts, pending transfers and ledgers: show, set.
     #[command(subcommand)]
     Quota(quota::Command),
     /// Manage the members of a cluster: list, add, update, promote, remove.
@@ -58,12 +71,12 @@ pub enum Command {
     /// Read the audit trail of administrative actions: list, verify.
     #[command(subcommand)]
     Audit(audit::Command),
-    /// Back up and restore a cluster: run, list, verify, drill, restore, prune.
+    /// Back up and restore a cluster: run, list, verify, restore, test-restore, prune.
     #[command(subcommand)]
     Backup(backup::Command),
     /// Recover from a permanently lost majority, with one stopped survivor.
     Recover(recover::Arguments),
-    /// Skip the requests that stop every node at each start.
+    /// Skip a log entry that crashes every node at each start.
     SkipEntry(skip_entry::Arguments),
     /// Show the leader, or transfer leadership: show, move, balance.
     #[command(subcommand)]
@@ -80,23 +93,21 @@ pub enum Command {
     Import(import::Arguments),
     /// Export accounts and transfers as of one moment, as CSV or Parquet.
     Export(export::Arguments),
-    /// Generate load, and measure what clients see.
+    /// Generate load, and measure throughput and latency.
     Load(load::Arguments),
     /// Watch a cluster live: leader, throughput, latency, errors.
     Top(top::Arguments),
-    /// Serve web pages that show the cluster and its books.
+    /// Serve the web console: cluster status, accounts and transfers.
     Console(console::Arguments),
-    /// Inspect the data folder of a stopped node.
+    /// Inspect the data directory of a stopped node.
     #[command(subcommand)]
     Inspect(inspect::Command),
     /// Collect diagnostic data in one file, without secrets.
     SupportBundle(support_bundle::Arguments),
-    /// Check that replicas agree, debits equal credits, and no acknowledged transfer is lost.
+    /// Check replica agreement, debits against credits, and acknowledged transfers.
     Verify(verify::Arguments),
     /// Demonstrate a failover: start, pay, kill the leader, continue, verify.
     Demo(demo::Arguments),
-    /// Replay the day of an outage, and report what people could do: a plan, a service, a crowd.
-    Drill(drill::Arguments),
     /// Print completions for a shell.
     #[command(after_help = "Example:\n  jangbu completion bash > ~/.local/share/bash-completion/completions/jangbu")]
     Completion {
@@ -136,7 +147,6 @@ impl Cli {
             Command::SupportBundle(arguments) => arguments.run(&global).await,
             Command::Verify(arguments) => arguments.run(&global).await,
             Command::Demo(arguments) => arguments.run(&global).await,
-            Command::Drill(arguments) => arguments.run(&global).await,
             Command::Completion { shell } => {
                 let mut script = Vec::new();
                 clap_complete::generate(shell, &mut Cli::command(), "jangbu", &mut script);
@@ -151,6 +161,22 @@ impl Cli {
     }
 }
 
+/// Returns the layout of `jangbu --help`. It lists the commands itself, as clap has only one heading for all of them.
+fn help_template() -> String {
+    let commands = Command::augment_subcommands(clap::Command::new("jangbu"));
+    let styles = Styles::default();
+    let (header, literal) = (styles.get_header(), styles.get_literal());
+    let mut template = String::from("{about-with-newline}\n{usage-heading} {usage}\n");
+    for (group, names) in GROUPS {
+        template += &format!("\n{header}{group} commands:{header:#}\n");
+        for command in names.iter().filter_map(|name| commands.find_subcommand(name)) {
+            let (name, about) = (command.get_name(), command.get_about().unwrap_or_default());
+            template += &format!("  {literal}{name:14}{literal:#}  {about}\n");
+        }
+    }
+    format!("{template}\n{header}Global options:{header:#}\n{{options}}{{after-help}}")
+}
+
 #[derive(Serialize)]
 struct Version {
     version: &'static str,
@@ -163,6 +189,61 @@ mod tests {
     #[test]
     fn the_tree_of_commands_is_sound() {
         Cli::command().debug_assert();
+    }
+
+    #[test]
+    fn every_command_is_in_exactly_one_group() {
+        let root = Cli::command();
+        let mut defined: Vec<&str> = root.get_subcommands().map(clap::Command::get_name).collect();
+        let mut grouped: Vec<&str> = GROUPS.iter().flat_map(|(_, names)| names.iter().copied()).collect();
+        defined.sort_unstable();
+        grouped.sort_unstable();
+        assert_eq!(grouped, defined);
+    }
+
+    #[test]
+    fn help_lists_a_commands_own_options_before_the_global_ones() {
+        let help = Cli::try_parse_from(["jangbu", "account", "create", "--help"]).unwrap_err().to_string();
+        let (own, global) = help.split_once("Global options:").expect("global options have a heading");
+        assert!(own.contains("--ledger") && !own.contains("--endpoints") && !own.contains("--token-file"), "{help}");
+        assert!(global.contains("--endpoints") && global.contains("--token-file"), "{help}");
+    }
+
+    #[test]
+    fn the_reference_matches_the_definitions() {
+        const UPDATE: &str = "UPDATE_GOLDENFILES=1 cargo test --release -p jangbu-ops --lib the_reference";
+        let root = Cli::command();
+        let mut reference = format!(
+            "# The `jangbu` command\n\nGenerated from the help texts by `{UPDATE}`; don't edit. \
+             Every command accepts the global options.\n\n{}",
+            help_block(&root, "jangbu")
+        );
+        for name in GROUPS.iter().flat_map(|(_, names)| names.iter()) {
+            reference += &section(root.find_subcommand(name).expect("the command exists"), "jangbu", "##");
+        }
+        let path = "../../docs/reference/cli.md";
+        if std::env::var("UPDATE_GOLDENFILES").is_ok_and(|value| value == "1") {
+            std::fs::write(path, &reference).expect("the reference is writable");
+        }
+        assert!(std::fs::read_to_string(path).is_ok_and(|text| text == reference), "{path} is outdated: {UPDATE}");
+    }
+
+    /// Returns the reference of a command and its subcommands, in Markdown.
+    fn section(command: &clap::Command, parent: &str, level: &str) -> String {
+        let name = format!("{parent} {}", command.get_name());
+        let body = if command.has_subcommands() {
+            let subcommands: String = command.get_subcommands().map(|child| section(child, &name, "###")).collect();
+            format!("{}.\n{subcommands}", command.get_about().unwrap_or_default())
+        } else {
+            help_block(&command.clone().disable_help_flag(true), &name)
+        };
+        format!("\n{level} {name}\n\n{body}")
+    }
+
+    /// Renders a command's help, independent of terminal and environment. Apart from its parent, it has no global options.
+    fn help_block(command: &clap::Command, name: &str) -> String {
+        let command = command.clone().mut_args(|argument| argument.hide_env_values(true));
+        format!("```text\n{}```\n", command.bin_name(name).term_width(140).render_help())
     }
 
     #[test]

@@ -27,7 +27,7 @@ pub enum Command {
     #[command(after_help = "Examples:\n  jangbu cluster status\n  jangbu cluster status -o json")]
     Status,
     /// Check that every node is ready, that there is a leader, and that the replicas agree. Exit code 3 if not, 4
-    /// without a leader; 4 or 5 if no node could be asked.
+    /// without a leader; 4 or 5 if no node could be queried.
     #[command(after_help = "Example:\n  jangbu cluster health && echo all is well")]
     Health,
 }
@@ -83,7 +83,7 @@ fn status_text(nodes: &[Node]) -> String {
             "?".into(),
             "-".into(),
             node.endpoint.clone(),
-            format!("no answer: {}", node.error.as_deref().unwrap_or("")),
+            format!("no response: {}", node.error.as_deref().unwrap_or("")),
         ],
     });
     output::table(
@@ -212,13 +212,13 @@ fn health_text(health: &Health) -> String {
     let mut lines = vec![match (health.healthy, health.quorum_margin) {
         (Some(healthy), Some(margin)) => output::pairs([
             ("healthy", if healthy { "yes".into() } else { "no".into() }),
-            ("payments get through at", format!("{} of {} nodes", health.nodes_paying, health.nodes_count)),
-            ("balances can be read at", format!("{} of {} nodes", health.nodes_reading, health.nodes_count)),
+            ("writes available at", format!("{} of {} nodes", health.nodes_paying, health.nodes_count)),
+            ("reads available at", format!("{} of {} nodes", health.nodes_reading, health.nodes_count)),
             ("leader", health.leader_id.map_or_else(|| "none".into(), |id| format!("node {id}"))),
             ("voters serving", format!("{} of {}", health.voters_serving, health.voters)),
-            ("more voters may fail", if health.uninitialized { "-".into() } else { margin_text(margin) }),
+            ("quorum margin", if health.uninitialized { "-".into() } else { margin_text(margin) }),
         ]),
-        _ => output::pairs([("healthy", "not known: no node could be asked".into())]),
+        _ => output::pairs([("healthy", "unknown: no node is reachable".into())]),
     }];
     lines.extend(health.log_time_note());
     lines.extend(health.problems.iter().map(|problem| format!("- {problem}")));
@@ -238,7 +238,7 @@ mod tests {
     use crate::nodes::tests::{gone, node};
 
     #[test]
-    fn three_that_agree_under_one_leader_are_healthy() {
+    fn three_agreeing_nodes_with_one_leader_are_healthy() {
         let health = Health::of(&[node(1, "Follower", 7), node(2, "Leader", 7), node(3, "Follower", 7)]);
         assert_eq!(health.healthy, Some(true), "{health:?}");
         assert_eq!((health.leader_id, health.quorum_margin), (Some(2), Some(1)));
@@ -256,19 +256,19 @@ mod tests {
     }
 
     #[test]
-    fn payments_that_wait_are_distinguished_from_balances_that_can_be_read() {
+    fn write_and_read_availability_are_reported_separately() {
         let mut nodes = [node(1, "Leader", 7), node(2, "Follower", 7), node(3, "Follower", 7)];
         for status in nodes.iter_mut().filter_map(|node| node.status.as_mut()) {
-            status.payments_fail_because = "entries have waited for 3 s and none was committed".into();
+            status.payments_fail_because = "commits have stalled for 3 s".into();
         }
-        nodes[0].status.as_mut().unwrap().warnings = vec!["its disk has synced nothing for 3 s".into()];
+        nodes[0].status.as_mut().unwrap().warnings = vec!["its disk has stalled for 3 s".into()];
         let health = Health::of(&nodes);
         assert_eq!((health.nodes_paying, health.nodes_reading, health.healthy), (0, 3, Some(false)));
-        assert!(health.problems.contains(&"node 1: its disk has synced nothing for 3 s".into()), "{health:?}");
+        assert!(health.problems.contains(&"node 1: its disk has stalled for 3 s".into()), "{health:?}");
     }
 
     #[test]
-    fn nodes_in_no_cluster_get_advice_on_how_to_become_one() {
+    fn uninitialized_nodes_are_reported_with_advice() {
         let mut fresh = node(1, "Uninitialized", 0);
         let status = fresh.status.as_mut().unwrap();
         (status.cluster_id, status.voters, status.ready) = (String::new(), Vec::new(), false);
@@ -278,21 +278,21 @@ mod tests {
     }
 
     #[test]
-    fn with_one_gone_it_serves_and_is_not_healthy() {
+    fn a_cluster_with_one_node_down_serves_but_is_unhealthy() {
         let health = Health::of(&[node(1, "Follower", 7), node(2, "Leader", 7), gone("127.0.0.1:3")]);
         assert_eq!(health.verdict().unwrap_err().kind, Kind::Unhealthy);
         assert_eq!(health.quorum_margin, Some(0));
     }
 
     #[test]
-    fn of_a_cluster_that_could_not_be_asked_nothing_is_said() {
+    fn the_health_of_an_unreachable_cluster_is_unknown() {
         let mut refusing = gone("a");
         refusing.refusal = Some(Failure::new(Kind::Denied, "a: the node speaks TLS"));
         let nodes = [gone("b"), refusing];
         let health = Health::of(&nodes);
         assert_eq!((health.healthy, health.leader_id, health.quorum_margin), (None, None, None));
         let text = health_text(&health);
-        assert!(text.contains("not known") && !text.contains("leader"), "{text}");
+        assert!(text.contains("unknown") && !text.contains("leader"), "{text}");
         assert_eq!(nodes::check_any_answer(&nodes).unwrap_err().kind, Kind::Denied, "it runs, so it isn't down");
         assert_eq!(nodes::check_any_answer(&nodes[..1]).unwrap_err().kind, Kind::Unavailable);
     }
@@ -317,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_that_is_out_of_reach_from_here_is_no_outage() {
+    fn a_leader_unreachable_from_the_command_is_no_outage() {
         let mut follower = node(1, "Follower", 7);
         follower.status.as_mut().unwrap().leader_id = 2;
         let health = Health::of(&[follower, gone("b"), gone("c")]);
@@ -326,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_without_a_quorum_leads_no_one() {
+    fn a_leader_without_a_quorum_does_not_count() {
         let mut cut_off = node(1, "Leader", 7);
         let status = cut_off.status.as_mut().unwrap();
         (status.ready, status.staleness_ns) = (false, "2500000000".into());
@@ -347,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_leader_the_exit_code_says_so() {
+    fn the_exit_code_reports_a_missing_leader() {
         let health = Health::of(&[node(1, "Candidate", 7), gone("a"), gone("b")]);
         assert_eq!(health.verdict().unwrap_err().kind, Kind::Unavailable);
     }

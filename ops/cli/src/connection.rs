@@ -16,6 +16,7 @@ use crate::{
 };
 
 #[derive(Clone, Debug, Args)]
+#[command(next_help_heading = "Global options")]
 pub struct Global {
     /// Client addresses of the nodes, host:port, separated by commas. Default: the cluster in ./jangbu-dev.
     #[arg(long, global = true, value_name = "ADDRESSES", value_delimiter = ',', env = "JANGBU_ENDPOINTS")]

@@ -54,7 +54,7 @@ pub struct Arguments {
     /// The port on 127.0.0.1; 0: any free one.
     #[arg(long, value_name = "PORT", default_value_t = 7480, conflicts_with = "listen")]
     pub port: u16,
-    /// Serve others, at this address (host:port). Each browser asks for a token.
+    /// Accept remote browsers at this address (host:port). Each browser asks for a token.
     #[arg(long, value_name = "ADDRESS")]
     pub listen: Option<String>,
     /// The certificate that browsers see (PEM). Needed beyond this machine.
@@ -117,7 +117,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_addresses_of_this_machine_do_without_a_certificate() {
+    fn only_loopback_addresses_need_no_certificate() {
         for address in ["127.0.0.1:80", "[::1]:7480", "localhost:0"] {
             assert!(is_loopback(address), "{address}");
         }

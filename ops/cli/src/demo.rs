@@ -1,6 +1,6 @@
 //! `jangbu demo`: a cluster of three nodes under load loses its leader, and everything is verified.
 //!
-//! Three nodes start as three data centres; a folder of CSV files is imported if one is named; clients pay through all nodes; the
+//! Three nodes start as three data centres; a directory of CSV files is imported if one is named; clients pay through all nodes; the
 //! leader is killed and later restarted; then all acknowledged payments, balances and digests are checked.
 //!
 //! Invariants
@@ -35,14 +35,14 @@ const DURATION_MIN: Duration = Duration::from_secs(3);
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   jangbu demo
-  jangbu demo --data FOLDER             with accounts and transfers of your own
+  jangbu demo --data DIR                with accounts and transfers of your own
   jangbu demo --keep                    leave the cluster running")]
 pub struct Arguments {
-    /// The cluster's folder; an earlier demo in it is removed.
-    #[arg(long, value_name = "FOLDER", default_value = "jangbu-demo")]
+    /// The cluster's directory; an earlier demo in it is removed.
+    #[arg(long, value_name = "DIR", default_value = "jangbu-demo")]
     dir: PathBuf,
-    /// First import accounts.csv and transfers.csv from this folder.
-    #[arg(long, value_name = "FOLDER")]
+    /// First import accounts.csv and transfers.csv from this directory.
+    #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
     /// How long clients send payments.
     #[arg(long, value_name = "DURATION", default_value = "12s", value_parser = text::duration)]
@@ -53,7 +53,7 @@ pub struct Arguments {
     /// Leave the cluster running.
     #[arg(long)]
     keep: bool,
-    /// Path of the node program. Default: `jangbud` beside this program.
+    /// Path of the node binary. Default: `jangbud` beside this binary.
     #[arg(long, value_name = "PATH", env = "JANGBU_JANGBUD")]
     jangbud: Option<PathBuf>,
 }
@@ -87,7 +87,9 @@ impl Arguments {
                 .advise(format!("use at least --duration {}s", DURATION_MIN.as_secs())));
         }
         match &self.data {
-            Some(folder) => std::fs::read_dir(folder).map(drop).map_err(|error| Failure::unreadable(folder, &error)),
+            Some(directory) => {
+                std::fs::read_dir(directory).map(drop).map_err(|error| Failure::unreadable(directory, &error))
+            }
             None => Ok(()),
         }
     }
@@ -101,8 +103,8 @@ impl Arguments {
         let cluster = LocalCluster::existing(&self.dir)?;
         let global = Global { endpoints: started.endpoints, credentials: cluster.credentials(), ..global.clone() };
         let mut checks = Vec::new();
-        if let Some(folder) = &self.data {
-            checks.push(import(folder, &global).await?);
+        if let Some(directory) = &self.data {
+            checks.push(import(directory, &global).await?);
         }
         self.pay(&cluster, &global, &mut checks).await?;
         self.prove(&cluster, &global, &mut checks).await?;
@@ -127,9 +129,8 @@ impl Arguments {
             two_phase: 200_000,
             read: 0,
             node: Vec::new(),
-            api: Vec::new(),
             packed: false,
-            journal: Some(self.journal()),
+            ack_log: Some(self.ack_log()),
             ledger: 700,
             seed: 1,
             patience: Duration::from_secs(30),
@@ -201,7 +202,7 @@ impl Arguments {
     async fn prove(&self, cluster: &LocalCluster, global: &Global, checks: &mut Vec<Check>) -> Result<(), Failure> {
         output::note("verifying: every replica recomputes its digest, and every event is checked");
         let arguments =
-            verify::Arguments { acknowledged: Some(self.journal()), audit: true, deep: false, allow_absent: false };
+            verify::Arguments { acknowledged: Some(self.ack_log()), audit: true, deep: false, allow_absent: false };
         let report = arguments.report_of(global).await?;
         let replicas = &report.replicas;
         let audit = report.audit.as_ref().ok_or_else(|| Failure::general("the events were not checked"))?;
@@ -242,7 +243,7 @@ impl Arguments {
         dev::StartArgs { jangbud: self.jangbud.clone(), ..dev::StartArgs::three_in(&self.dir) }
     }
 
-    fn journal(&self) -> PathBuf {
+    fn ack_log(&self) -> PathBuf {
         self.dir.join("acknowledged")
     }
 
@@ -251,12 +252,12 @@ impl Arguments {
         let endpoints = output::shell_word(cluster.client_addresses().join(","));
         let exports = dev::exports(&cluster);
         // An alias is read twice.
-        let program = output::shell_word(output::shell_word(std::env::current_exe()?.display()));
+        let binary = output::shell_word(output::shell_word(std::env::current_exe()?.display()));
         let dir = output::shell_word(cluster.path.display());
         Ok(format!(
             "
 the cluster is still running; what to try next:
-  alias jangbu={program}
+  alias jangbu={binary}
   export JANGBU_ENDPOINTS={endpoints}{exports}
   jangbu cluster status
   jangbu account list --limit 5
@@ -273,11 +274,11 @@ the cluster is still running; what to try next:
 /// Far more than an election takes.
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 
-async fn import(folder: &Path, global: &Global) -> Result<Check, Failure> {
-    let arguments = import::Arguments::csv(folder.join("transfers.csv"), folder.join("accounts.csv"));
+async fn import(directory: &Path, global: &Global) -> Result<Check, Failure> {
+    let arguments = import::Arguments::csv(directory.join("transfers.csv"), directory.join("accounts.csv"));
     let report = arguments.report_of(global).await?;
     if let Some(row) = report.rows_refused.first() {
-        return Err(Failure::usage(format!("{}: {row}", folder.display())));
+        return Err(Failure::usage(format!("{}: {row}", directory.display())));
     }
     let loaded = report.loaded.as_ref().ok_or_else(|| Failure::general("nothing was imported"))?;
     let totals = &report.control_totals;

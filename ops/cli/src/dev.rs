@@ -1,12 +1,10 @@
-//! `jangbu dev`: a whole cluster on this machine, in one folder.
+//! `jangbu dev`: a whole cluster on this machine, in one directory.
 //!
-//! Each node is a real process with its own data folder and synced writes; data centres are only names. Several clusters can run side
-//! by side, each in its own folder.
+//! Each node is a real process with its own data directory and synced writes; data centres are only names. Several clusters can run side
+//! by side, each in its own directory.
 //!
-//! Not here: the folder's layout (`local_cluster.rs`), finding processes again (`process.rs`), limiting the processors of nodes
-//! (`confinement.rs`).
+//! Not here: the directory's layout (`local_cluster.rs`), finding processes again (`process.rs`).
 
-pub mod confinement;
 pub mod local_cluster;
 pub mod process;
 
@@ -34,16 +32,16 @@ use crate::{
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Start the cluster of a folder; create it if there is none.
+    /// Start the cluster of a directory; create it if there is none.
     #[command(after_help = "Examples:
   jangbu dev start                           three nodes in ./jangbu-dev
   jangbu dev start --dir /tmp/a --nodes 5    five nodes elsewhere
-  jangbu dev start -o json                   the endpoints, for programs")]
+  jangbu dev start -o json                   the endpoints, for scripts")]
     Start(StartArgs),
     /// Stop all nodes gracefully.
     #[command(after_help = "Examples:
   jangbu dev stop
-  jangbu dev stop --remove    and delete the folder with all its data")]
+  jangbu dev stop --remove    and delete the directory with all its data")]
     Stop(StopArgs),
     /// Show which nodes run, and their state.
     Status(DirArg),
@@ -62,8 +60,8 @@ pub enum Command {
 
 #[derive(Debug, Args)]
 pub struct DirArg {
-    /// The cluster's folder.
-    #[arg(long, value_name = "FOLDER", default_value = local_cluster::DEFAULT)]
+    /// The cluster's directory.
+    #[arg(long, value_name = "DIR", default_value = local_cluster::DEFAULT)]
     pub dir: PathBuf,
 }
 
@@ -77,7 +75,7 @@ pub struct StartArgs {
     /// Names of data centres, assigned to the nodes in turn.
     #[arg(long, value_name = "NAMES", value_delimiter = ',', default_value = "seoul,daejeon,busan")]
     pub data_centers: Vec<String>,
-    /// Path of the node program. Default: `jangbud` beside this program.
+    /// Path of the node binary. Default: `jangbud` beside this binary.
     #[arg(long, value_name = "PATH", env = "JANGBU_JANGBUD")]
     pub jangbud: Option<PathBuf>,
     /// Preset of timeouts between nodes: loopback, metro or continent.
@@ -86,7 +84,7 @@ pub struct StartArgs {
     /// An additional setting for every node, such as limits.requests_max=100. May be repeated.
     #[arg(long, value_name = "KEY=VALUE", value_parser = key_value)]
     pub set: Vec<(String, String)>,
-    /// Plain text, without authentication. Default: TLS, with certificates in the folder.
+    /// Plain text, without authentication. Default: TLS, with certificates in the directory.
     #[arg(long)]
     pub plain: bool,
     /// Don't initialize the cluster; use `jangbu cluster init` or `jangbu member add` later.
@@ -98,7 +96,7 @@ pub struct StartArgs {
 pub struct StopArgs {
     #[command(flatten)]
     pub dir: DirArg,
-    /// Delete the folder with all data.
+    /// Delete the directory with all data.
     #[arg(long)]
     pub remove: bool,
 }
@@ -207,7 +205,7 @@ impl Command {
 
 #[derive(Debug, Serialize)]
 pub struct Started {
-    pub folder: PathBuf,
+    pub directory: PathBuf,
     pub endpoints: Vec<String>,
     pub nodes: Vec<Node>,
     pub ready_after_ms: u64,
@@ -235,7 +233,7 @@ fn started_text(started: &Started) -> String {
         [node.id.to_string(), node.data_center.clone(), node.client.clone(), api, metrics]
     });
     format!(
-        "{}\n\nready after {} ms; `jangbu` finds the cluster in this folder; elsewhere, set:\n  export JANGBU_ENDPOINTS={}",
+        "{}\n\nready after {} ms; `jangbu` finds the cluster in this directory; elsewhere, set:\n  export JANGBU_ENDPOINTS={}",
         output::table(&["node", "data centre", "endpoint (gRPC)", "HTTP API", "metrics"], rows),
         started.ready_after_ms,
         output::shell_word(started.endpoints.join(",")),
@@ -243,7 +241,7 @@ fn started_text(started: &Started) -> String {
         + &started.curl
 }
 
-/// Shell commands that set the credentials outside of the folder.
+/// Shell commands that set the credentials outside of the directory.
 pub fn exports(cluster: &LocalCluster) -> String {
     let Credentials { ca, cert, key, .. } = cluster.credentials();
     let named = [("JANGBU_CA", ca), ("JANGBU_CERT", cert), ("JANGBU_KEY", key)];
@@ -306,11 +304,11 @@ pub async fn start(args: &StartArgs, timeout: Duration) -> Result<Started, Failu
         exports: exports(&cluster),
         curl: curl(&cluster),
         ready_after_ms: began.elapsed().as_millis() as u64,
-        folder: cluster.path,
+        directory: cluster.path,
     })
 }
 
-/// The path of the node program.
+/// The path of the node binary.
 pub fn jangbud(named: Option<&Path>) -> Result<PathBuf, Failure> {
     let path = match named {
         Some(path) => path.to_path_buf(),
@@ -467,7 +465,7 @@ pub async fn stop(cluster: &LocalCluster, timeout: Duration) -> Result<(), Failu
     Ok(())
 }
 
-/// Stops the cluster in a folder, if there is one.
+/// Stops the cluster in a directory, if there is one.
 pub async fn stop_in(dir: &Path, timeout: Duration) -> Result<(), Failure> {
     match LocalCluster::open(dir)? {
         Some(cluster) => stop(&cluster, timeout).await,
@@ -475,14 +473,14 @@ pub async fn stop_in(dir: &Path, timeout: Duration) -> Result<(), Failure> {
     }
 }
 
-/// Stops and removes the cluster in a folder, if there is one. Fails if the folder has anything else.
+/// Stops and removes the cluster in a directory, if there is one. Fails if the directory has anything else.
 pub async fn clear(dir: &Path, timeout: Duration) -> Result<(), Failure> {
     if !dir.exists() {
         return Ok(());
     }
     let Some(cluster) = LocalCluster::open(dir)? else {
         return Err(Failure::usage(format!("{} exists and has no cluster", dir.display()))
-            .advise("name another folder with --dir"));
+            .advise("name another directory with --dir"));
     };
     stop(&cluster, timeout).await?;
     cluster.remove()
@@ -534,7 +532,7 @@ pub async fn wait_ended(mark: &ProcessHandle, timeout: Duration) -> bool {
 
 #[derive(Debug, Serialize)]
 pub struct ClusterStatus {
-    pub folder: PathBuf,
+    pub directory: PathBuf,
     pub nodes: Vec<NodeStatus>,
 }
 
@@ -593,7 +591,7 @@ async fn status(cluster: &LocalCluster, timeout: Duration) -> ClusterStatus {
         }
         nodes.push(status);
     }
-    ClusterStatus { folder: cluster.path.clone(), nodes }
+    ClusterStatus { directory: cluster.path.clone(), nodes }
 }
 
 async fn ask(cluster: &LocalCluster, node: &Node, timeout: Duration) -> Result<StatusReply, Failure> {

@@ -7,7 +7,7 @@
 //!
 //! Invariants
 //! * Everything is as of one entry, and the digest of what was written is the one that the replicas kept there, or the export fails.
-//! * A folder under its final name is complete. Until then its name ends with `.exporting`; it is locked, and removed after an
+//! * A directory under its final name is complete. Until then its name ends with `.exporting`; it is locked, and removed after an
 //!   interruption or by the next export.
 //! * Memory doesn't grow with the number of transfers.
 //!
@@ -38,14 +38,14 @@ use serde::Serialize;
 use crate::{
     backup::{
         PlaceArguments, megabytes,
-        restore::{Moment, finish_folder, is_taken},
+        restore::{Moment, finish_directory, is_taken},
     },
     clock,
     connection::Global,
     error::{During as _, Failure, Kind},
     export::state_copy::StateCopy,
     interruption, output, progress,
-    temporary_folder::TemporaryFolder,
+    temporary_directory::TemporaryDirectory,
     text,
 };
 
@@ -58,13 +58,13 @@ use crate::{
 Writes accounts, transfers, expiries and manifest.json. Needs the role operator for all ledgers, and disk space beside OUT for a
 copy of the state. An interrupted export leaves nothing.")]
 pub struct Arguments {
-    /// The folder to write. It must not exist, or be empty.
+    /// The directory to write. It must not exist, or be empty.
     #[arg(value_name = "OUT")]
     pub out: PathBuf,
     /// csv, which can be imported again, or parquet.
     #[arg(long, value_name = "FORMAT", value_parser = format, default_value = "csv")]
     pub format: Format,
-    /// Export from a backup instead of the running cluster: a folder, or s3://BUCKET/PREFIX.
+    /// Export from a backup instead of the running cluster: a directory, or s3://BUCKET/PREFIX.
     #[arg(long, value_name = "PLACE")]
     pub from: Option<String>,
     /// With --from: a file with the encryption key of the backup.
@@ -76,7 +76,7 @@ pub struct Arguments {
     /// With --from: as of this log time (RFC 3339, or nanoseconds since 1970).
     #[arg(long, value_name = "TIME", value_parser = text::timestamp, requires = "from")]
     pub time: Option<u64>,
-    /// Read at most so much from the node, in MiB per second. The default doesn't slow down payments.
+    /// Rate limit for reading from the node, in MiB per second. The default doesn't slow down transfers.
     #[arg(long, value_name = "MIB", default_value_t = 16, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub rate: u32,
 }
@@ -90,7 +90,7 @@ fn format(text: &str) -> Result<Format, String> {
 
 #[derive(Serialize)]
 struct Report {
-    folder: PathBuf,
+    directory: PathBuf,
     #[serde(flatten)]
     manifest: Manifest,
     seconds: f64,
@@ -100,18 +100,20 @@ impl Arguments {
     pub async fn run(self, global: &Global) -> Result<(), Failure> {
         let began = Instant::now();
         let work = Work::beside(&self.out)?;
-        let copy = work.folder.path().join(COPY);
+        let copy = work.directory.path().join(COPY);
         let state = self.copy_state(global, &copy).await?;
         let mut shutdown = interruption::graceful_shutdown("");
         let (cluster_id, contents) = (state.cluster_id.clone(), state.contents.clone());
-        let (folder, format, ended) = (work.folder.path().to_owned(), self.format, Arc::new(AtomicBool::new(false)));
+        let (directory, format, ended) =
+            (work.directory.path().to_owned(), self.format, Arc::new(AtomicBool::new(false)));
         let watched = ended.clone();
-        let mut writing = tokio::task::spawn_blocking(move || write(&contents, cluster_id, format, &folder, &watched));
+        let mut writing =
+            tokio::task::spawn_blocking(move || write(&contents, cluster_id, format, &directory, &watched));
         let written = tokio::select! {
             biased;
             () = shutdown.requested() => {
                 ended.store(true, Ordering::Relaxed);
-                let _ = writing.await; // the folder is removed next: no thread may write there
+                let _ = writing.await; // the directory is removed next: no thread may write there
                 return Err(shutdown.failure());
             }
             written = &mut writing => written,
@@ -119,8 +121,8 @@ impl Arguments {
         let manifest = written.map_err(|error| Failure::general(error.to_string()))??;
         drop(state);
         fs::remove_dir_all(&copy).during(|| copy.display().to_string())?;
-        finish_folder(work.folder.path(), &self.out)?;
-        let report = Report { folder: self.out, manifest, seconds: began.elapsed().as_secs_f64() };
+        finish_directory(work.directory.path(), &self.out)?;
+        let report = Report { directory: self.out, manifest, seconds: began.elapsed().as_secs_f64() };
         output::show(global.output, &report, text_of)
     }
 
@@ -136,11 +138,11 @@ fn interrupted() -> Failure {
 }
 
 fn text_of(report: &Report) -> String {
-    let Report { folder, manifest, seconds } = report;
+    let Report { directory, manifest, seconds } = report;
     let bytes: u64 = manifest.files.iter().map(|file| file.bytes).sum();
     let of_transfers = manifest.sums.transfers_count as f64 / seconds.max(f64::EPSILON);
     let mut pairs = vec![
-        ("folder", folder.display().to_string()),
+        ("directory", directory.display().to_string()),
         ("cluster", manifest.cluster_id.clone()),
         ("as of", format!("entry {}, log time {}", text::grouped(manifest.log_index), manifest.time)),
         ("digest of the state", format!("{}, equal to the replicas'", manifest.state_digest)),
@@ -160,30 +162,30 @@ fn text_of(report: &Report) -> String {
     output::pairs(pairs)
 }
 
-/// The folder to write to, `OUT.exporting`, locked until this is dropped.
+/// The directory to write to, `OUT.exporting`, locked until this is dropped.
 struct Work {
-    folder: TemporaryFolder,
+    directory: TemporaryDirectory,
     /// Released with the process, however that ends.
     _lock: fs::File,
 }
 
-/// Its subfolder for the copied state.
+/// Its subdirectory for the copied state.
 const COPY: &str = "books";
 
 impl Work {
     fn beside(out: &Path) -> Result<Work, Failure> {
         if is_taken(out)? {
             return Err(Failure::new(Kind::Conflict, format!("{} exists already, and isn't empty", out.display()))
-                .advise("name another folder: an export is never overwritten"));
+                .advise("name another directory: an export is never overwritten"));
         }
         let name = out.file_name();
         let mut name =
-            name.ok_or_else(|| Failure::usage(format!("{}: no valid folder name", out.display())))?.to_owned();
+            name.ok_or_else(|| Failure::usage(format!("{}: no valid directory name", out.display())))?.to_owned();
         name.push(".exporting");
         let path = out.with_file_name(name);
         let unusable = |error: io::Error| {
             Failure::usage(format!("{}: {error}", path.display()))
-                .advise("the parent folder must exist and be writable")
+                .advise("the parent directory must exist and be writable")
         };
         match fs::create_dir(&path) {
             Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(unusable(error)),
@@ -192,26 +194,26 @@ impl Work {
         let lock = fs::File::open(&path).map_err(unusable)?;
         if lock.try_lock().is_err() {
             return Err(Failure::new(Kind::Conflict, format!("another export is running in {}", path.display()))
-                .advise("wait for it, or name another folder"));
+                .advise("wait for it, or name another directory"));
         }
         clear(&path)?;
-        Ok(Work { folder: TemporaryFolder::new(path), _lock: lock })
+        Ok(Work { directory: TemporaryDirectory::new(path), _lock: lock })
     }
 }
 
 /// Removes what a killed export has left. Fails if there is anything else.
-fn clear(folder: &Path) -> Result<(), Failure> {
-    let failed = || folder.display().to_string();
+fn clear(directory: &Path) -> Result<(), Failure> {
+    let failed = || directory.display().to_string();
     let tables = [Account::TABLE, Transfer::TABLE, Expiry::TABLE];
     let is_table = |name: &str| {
         let named = |format: &Format| tables.iter().any(|table| name == format!("{table}.{}", format.name()));
         Format::ALL.iter().any(named)
     };
-    let left = fs::read_dir(folder).and_then(|entries| entries.collect::<io::Result<Vec<_>>>()).during(failed)?;
+    let left = fs::read_dir(directory).and_then(|entries| entries.collect::<io::Result<Vec<_>>>()).during(failed)?;
     let is_ours = |name: &str| [COPY, manifest::FILE_NAME].contains(&name) || is_table(name);
     if let Some(other) = left.iter().find(|entry| !entry.file_name().to_str().is_some_and(is_ours)) {
         return Err(Failure::new(Kind::Conflict, format!("{} is no part of an export", other.path().display()))
-            .advise("move it, or name another folder"));
+            .advise("move it, or name another directory"));
     }
     for entry in left {
         let path = entry.path();
@@ -226,17 +228,17 @@ fn write(
     contents: &ExportReader,
     cluster_id: String,
     format: Format,
-    folder: &Path,
+    directory: &Path,
     ended: &AtomicBool,
 ) -> Result<Manifest, Failure> {
     let mut copying = Copying { contents, ended, tally: Tally::default(), digest: Digest::EMPTY };
     let mut manifest = outline(contents, cluster_id, format);
-    manifest.files.push(copying.accounts(format.create::<Account>(folder)?)?);
-    manifest.files.extend(copying.events(format.create::<Transfer>(folder)?, format.create::<Expiry>(folder)?)?);
+    manifest.files.push(copying.accounts(format.create::<Account>(directory)?)?);
+    manifest.files.extend(copying.events(format.create::<Transfer>(directory)?, format.create::<Expiry>(directory)?)?);
     copying.check_digest()?;
     manifest.pendings_expiring_count = contents.pendings_expiring().map_err(unreadable)?;
     manifest.sums = copying.tally.finish();
-    manifest.write(folder)?;
+    manifest.write(directory)?;
     Ok(manifest)
 }
 

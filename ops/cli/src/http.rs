@@ -1,19 +1,17 @@
-//! HTTP GET for a node's metrics and health checks, which are served without TLS; and a client for load (`pool`).
-
-pub mod pool;
+//! HTTP GET for a node's metrics and health checks, which are served without TLS.
 
 use std::time::Duration;
 
-use tokio::{
-    io::{AsyncReadExt as _, AsyncWriteExt as _},
-    net::TcpStream,
-    time::timeout,
-};
+use bytes::Bytes;
+use http::{Request, StatusCode, header::HOST};
+use http_body_util::{BodyExt as _, Empty, Limited};
+use hyper_util::rt::TokioIo;
+use tokio::{net::TcpStream, time::timeout};
 
 use crate::nodes::Node;
 
 /// Far more than a node's metrics.
-const RESPONSE_BYTES_MAX: u64 = 4 << 20;
+const RESPONSE_BYTES_MAX: usize = 4 << 20;
 
 /// The node's address for metrics: the host of its endpoint, and the port in its status.
 pub fn address(node: &Node) -> Option<String> {
@@ -22,17 +20,17 @@ pub fn address(node: &Node) -> Option<String> {
     Some(format!("{host}:{port}"))
 }
 
-/// Returns head and body of the response; `None` on any error or timeout.
-pub async fn get(address: &str, path: &str, limit: Duration) -> Option<(String, String)> {
-    let response = async {
-        let mut connection = TcpStream::connect(address).await.ok()?;
-        let request = format!("GET {path} HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\n\r\n");
-        connection.write_all(request.as_bytes()).await.ok()?;
-        let mut answer = Vec::new();
-        connection.take(RESPONSE_BYTES_MAX).read_to_end(&mut answer).await.ok()?;
-        let answer = String::from_utf8_lossy(&answer);
-        let (head, body) = answer.split_once("\r\n\r\n")?;
-        Some((head.to_string(), body.to_string()))
+/// Returns status and body of the response; `None` on any error or timeout.
+pub async fn get(address: &str, path: &str, limit: Duration) -> Option<(StatusCode, String)> {
+    let exchange = async {
+        let io = TokioIo::new(TcpStream::connect(address).await.ok()?);
+        let (mut sender, connection) = hyper::client::conn::http1::handshake::<_, Empty<Bytes>>(io).await.ok()?;
+        // Ends when the sender and the response are dropped.
+        tokio::spawn(connection);
+        let request = Request::get(path).header(HOST, address).body(Empty::new()).ok()?;
+        let (head, body) = sender.send_request(request).await.ok()?.into_parts();
+        let body = Limited::new(body, RESPONSE_BYTES_MAX).collect().await.ok()?.to_bytes();
+        Some((head.status, String::from_utf8_lossy(&body).into_owned()))
     };
-    timeout(limit, response).await.ok()?
+    timeout(limit, exchange).await.ok()?
 }

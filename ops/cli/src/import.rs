@@ -4,7 +4,7 @@
 //!     archive/src/import   CSV files to a plan: what would be created, and what is wrong with the files
 //!     run                  creates what is planned, retries through failovers, compares the sums
 //!     report               the result
-//!     from_export          a folder of `jangbu export`, streamed rather than planned
+//!     from_export          a directory of `jangbu export`, streamed rather than planned
 //! ```
 //!
 //! Invariants
@@ -30,7 +30,7 @@ use crate::{connection::Global, error::Failure, import::report::Report, output, 
 #[command(after_help = "Examples:
   jangbu import payments.csv --format csv --accounts accounts.csv --scale 2 --dry-run
   jangbu import payments.csv --format csv --map id=nr --map amount=betrag --amounts 1.234,56
-  jangbu import books --format export        a folder of `jangbu export` (CSV), into an empty cluster
+  jangbu import books --format export        a directory of `jangbu export` (CSV), into an empty cluster
 
 CSV columns of transfers: id debit_account_id credit_account_id amount ledger code
   optional:               pending_id user_data_128 user_data_64 user_data_32 timeout flags
@@ -53,9 +53,9 @@ Where one column has both directions, with a minus for what was paid out:
 
 An interrupted import can be repeated: what exists already is skipped.")]
 pub struct Arguments {
-    /// The CSV file, or the folder of an export.
+    /// The CSV file, or the directory of an export.
     pub file: PathBuf,
-    /// What it contains.
+    /// The format of the input.
     #[arg(long, value_enum)]
     pub format: Format,
     /// Only show what would be created.
@@ -87,7 +87,7 @@ pub struct Arguments {
     /// Events per request, 1 to 8189.
     #[arg(long, default_value_t = 8_189, value_parser = clap::value_parser!(u32).range(1..=8_189))]
     pub batch: u32,
-    /// How long to retry while the cluster doesn't answer.
+    /// How long to retry while the cluster is unavailable.
     #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = text::duration)]
     pub patience: Duration,
 }
@@ -96,7 +96,7 @@ pub struct Arguments {
 pub enum Format {
     /// Comma-separated values with a header line.
     Csv,
-    /// A folder written by `jangbu export` as CSV: into an empty cluster, with the original timestamps.
+    /// A directory written by `jangbu export` as CSV: into an empty cluster, with the original timestamps.
     Export,
 }
 
@@ -162,7 +162,8 @@ impl Arguments {
             return Err(Failure::usage(format!("{flag} doesn't apply to an export")).advise("leave it out"));
         }
         let client = if self.dry_run { None } else { Some(global.client()?) };
-        let options = from_export::Options { folder: &self.file, batch: self.batch as usize, patience: self.patience };
+        let options =
+            from_export::Options { directory: &self.file, batch: self.batch as usize, patience: self.patience };
         from_export::run(&options, client.as_ref(), global.output).await
     }
 

@@ -1,6 +1,6 @@
-//! `jangbu inspect`: shows log, vote, snapshots and state in the folder of a stopped node.
+//! `jangbu inspect`: shows log, vote, snapshots and state in the directory of a stopped node.
 //!
-//! Nothing is changed, and the folder of a running node is refused. The files are read by the node's own code (`raft_store::inspect`).
+//! Nothing is changed, and the directory of a running node is refused. The files are read by the node's own code (`raft_store::inspect`).
 //!
 //! Not here: running nodes (`jangbu cluster`, `jangbu verify`).
 
@@ -50,7 +50,7 @@ pub struct DataDir {
 #[derive(Debug, Args)]
 pub struct LogArguments {
     #[command(flatten)]
-    pub folder: DataDir,
+    pub directory: DataDir,
     /// First index to show. Default: the newest entries.
     #[arg(long, value_name = "INDEX")]
     pub from: Option<u64>,
@@ -74,20 +74,20 @@ impl Command {
                 }
                 Ok(())
             }
-            Command::Vote(folder) => output::show(output, &VoteRecord::read(&open(&folder)?)?, vote_text),
-            Command::Snapshot(folder) => {
-                output::show(output, &snapshots(&open(&folder)?)?, |found| snapshots_text(found))
+            Command::Vote(directory) => output::show(output, &VoteRecord::read(&open(&directory)?)?, vote_text),
+            Command::Snapshot(directory) => {
+                output::show(output, &snapshots(&open(&directory)?)?, |found| snapshots_text(found))
             }
-            Command::State(folder) => output::show(output, &State::read(&open(&folder)?)?, state_text),
+            Command::State(directory) => output::show(output, &State::read(&open(&directory)?)?, state_text),
         }
     }
 }
 
-pub fn open(folder: &DataDir) -> Result<Inspector, Failure> {
-    Inspector::open(&folder.dir).map_err(|error| match &error {
+pub fn open(directory: &DataDir) -> Result<Inspector, Failure> {
+    Inspector::open(&directory.dir).map_err(|error| match &error {
         StoreError::Refused { reason, .. } if reason.contains("another process") => {
             Failure::new(Kind::Conflict, error.to_string())
-                .advise("a node is using this folder: query it (jangbu cluster status), or stop it first")
+                .advise("a node is using this directory: query it (jangbu cluster status), or stop it first")
         }
         StoreError::Refused { .. } => {
             Failure::usage(error.to_string()).advise("name the data_dir of a node's configuration")
@@ -96,13 +96,13 @@ pub fn open(folder: &DataDir) -> Result<Inspector, Failure> {
     })
 }
 
-/// Refuses to write to another user's folder: its node couldn't open the files that are created there.
+/// Refuses to write to another user's directory: its node couldn't open the files that are created there.
 pub fn check_owner(dir: &Path) -> Result<(), Failure> {
     // Of the calling process, by its effective user.
     let user = fs::metadata("/proc/self")?.uid();
     match fs::metadata(dir) {
-        Ok(folder) if folder.uid() != user => {
-            let owner = folder.uid();
+        Ok(directory) if directory.uid() != user => {
+            let owner = directory.uid();
             Err(Failure::usage(format!("{} belongs to user {owner}, and this runs as user {user}", dir.display()))
                 .advise(format!("run it as the node's user: sudo -u '#{owner}' jangbu …")))
         }
@@ -179,7 +179,7 @@ struct Entry {
 
 impl Log {
     fn read(arguments: &LogArguments) -> Result<Log, Failure> {
-        let inspector = open(&arguments.folder)?;
+        let inspector = open(&arguments.directory)?;
         let limit = u64::from(arguments.limit);
         let to = arguments.to.map_or(u64::MAX, |to| to.saturating_add(1));
         let from = match arguments.from {
@@ -417,7 +417,7 @@ fn snapshots_text(snapshots: &[Snapshot]) -> String {
 #[derive(Debug, Serialize)]
 pub struct State {
     owner: Owner,
-    folder: String,
+    directory: String,
     /// Why this replica must not start.
     fenced: Option<String>,
     applied: Option<LogIdView>,
@@ -436,7 +436,7 @@ impl State {
         let StateView { number, fenced, header, usage } = inspector.state().map_err(failure)?;
         Ok(State {
             owner: inspector.identity().into(),
-            folder: format!("state-{number}"),
+            directory: format!("state-{number}"),
             fenced,
             applied: header.applied.map(LogIdView::from),
             digest: text::hex(&header.head.digest.to_bytes()),
@@ -456,7 +456,7 @@ fn state_text(state: &State) -> String {
     let mut pairs = vec![
         ("node", state.owner.node_id.to_string()),
         ("cluster", state.owner.cluster_id.clone()),
-        ("folder", state.folder.clone()),
+        ("directory", state.directory.clone()),
         ("applied", LogIdView::text(state.applied)),
         ("digest", state.digest.clone()),
         ("log time", state.last_timestamp.parse().map(text::timestamp_text).unwrap_or_default()),

@@ -15,7 +15,7 @@
 //!   (`YIELD_MAX`), or after ten more if it still has to clean up (`CLEANUP_MAX`).
 //! * A signal that the parent process had ignored (`nohup`, a script's background job) stays ignored.
 //!
-//! Not here: what a killed process leaves behind. Files and folders get their final names by linking or renaming (`atomic_file.rs`).
+//! Not here: what a killed process leaves behind. Files and directories get their final names by linking or renaming (`atomic_file.rs`).
 
 use std::{
     io,
@@ -31,13 +31,13 @@ use tokio::{
 
 use crate::{
     error::{Failure, Kind},
-    output, temporary_folder,
+    output, temporary_directory,
 };
 
 /// A command that blocks its thread is given up after this time: Ctrl-C should end it soon.
 const YIELD_MAX: Duration = Duration::from_millis(500);
 
-/// Additional time for a command that has temporary folders to remove or a graceful shutdown to finish.
+/// Additional time for a command that has temporary directories to remove or a graceful shutdown to finish.
 const CLEANUP_MAX: Duration = Duration::from_secs(10);
 
 /// One per process, like the signals: a process runs one command.
@@ -72,7 +72,7 @@ impl Steps {
 
     fn text(&self) -> String {
         let completed = (!self.completed.is_empty()).then(|| format!("done: {}", self.completed.join(", ")));
-        let pending = self.pending.as_ref().map(|what| format!("requested, not answered, perhaps done: {what}"));
+        let pending = self.pending.as_ref().map(|what| format!("outcome unknown, perhaps done: {what}"));
         let parts: Vec<String> = [completed, self.progress.clone(), pending].into_iter().flatten().collect();
         if parts.is_empty() { "nothing was changed".into() } else { parts.join("; ") }
     }
@@ -222,7 +222,7 @@ async fn command_blocks(signal: Kind) {
     sleep(YIELD_MAX).await;
     let must_clean_up = {
         let steps = steps();
-        !steps.has_yielded && (steps.graceful.is_some() || temporary_folder::any_exists())
+        !steps.has_yielded && (steps.graceful.is_some() || temporary_directory::any_exists())
     };
     if must_clean_up {
         output::note(format!("{}: ending as soon as possible; a second signal ends it immediately", name(signal)));
@@ -264,16 +264,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_interruption_reports_what_is_done_what_may_be_and_what_to_type() {
+    fn an_interruption_reports_progress_unknown_outcomes_and_advice() {
         let mut steps = Steps::NEW;
         let message = |steps: &Steps| steps.failure(Kind::Interrupted).message;
         assert_eq!(message(&steps), "interrupted; nothing was changed");
         steps.pending = Some("the removal of node 1".into());
-        assert_eq!(message(&steps), "interrupted; requested, not answered, perhaps done: the removal of node 1");
+        assert_eq!(message(&steps), "interrupted; outcome unknown, perhaps done: the removal of node 1");
         steps.completed = vec!["node 4 is a member".into(), "node 4 votes".into()];
         assert_eq!(
             message(&steps),
-            "interrupted; done: node 4 is a member, node 4 votes; requested, not answered, perhaps done: the removal of node 1"
+            "interrupted; done: node 4 is a member, node 4 votes; outcome unknown, perhaps done: the removal of node 1"
         );
         assert!(steps.failure(Kind::Terminated).advice.unwrap().contains("again"));
         steps.advice = Some("jangbu dev stop".into());

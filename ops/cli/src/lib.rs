@@ -2,12 +2,12 @@
 //!
 //! ```text
 //!     cli           the tree of commands, and every --help
-//!     one file per command: account · audit · backup · cert · cluster · console · demo · dev · drill · events · export · import ·
+//!     one file per command: account · audit · backup · cert · cluster · console · demo · dev · events · export · import ·
 //!                   inspect · leader · load · member · node · quota · recover · support_bundle · token · top · transfer · upgrade · verify
 //!     connection    global options: which cluster, with which credentials;  operator: client of one node's operator API
 //!     nodes         asks all nodes, any node, or the leader
 //!     output        table or JSON;  progress: progress bars;  query: shared options and views of accounts and transfers
-//!     interruption  signal handling;  atomic_file, temporary_folder: what an interrupted command leaves
+//!     interruption  signal handling;  atomic_file, temporary_directory: what an interrupted command leaves
 //! ```
 //!
 //! Invariants
@@ -15,8 +15,8 @@
 //! * Exit codes are an interface (`error::Kind`).
 //! * In JSON, ids, amounts and timestamps are decimal strings, as they don't fit in a double.
 //!
-//! Not here: file formats of backups, exports and imports (`archive`), retries (`client`), the comparison with other databases
-//! (`bench`). Files of a stopped node are read by the node's own code (`raft-store`).
+//! Not here: file formats of backups, exports and imports (`archive`), retries (`client`), benchmarks and outage drills
+//! (`tests/lab`). Files of a stopped node are read by the node's own code (`raft-store`).
 
 pub mod account;
 pub mod atomic_file;
@@ -31,7 +31,6 @@ pub mod console;
 pub mod credentials;
 pub mod demo;
 pub mod dev;
-pub mod drill;
 pub mod events;
 pub mod export;
 pub mod http;
@@ -50,10 +49,10 @@ pub mod progress;
 pub mod query;
 pub mod quota;
 pub mod recover;
+pub mod retry;
 pub mod skip_entry;
 pub mod support_bundle;
-pub mod svg;
-pub mod temporary_folder;
+pub mod temporary_directory;
 pub mod token;
 pub mod top;
 pub mod transfer;

@@ -1,11 +1,11 @@
 //! `jangbu load`: generates load, and measures what clients see.
 //!
 //! ```text
-//!     workload       the requests: accounts, amounts, hot accounts, two-phase transfers. Pure, from a seed
-//!     worker         closed loop: a client with one request in flight, which retries unknown outcomes
-//!     measurements   its latency, pauses, throughput per second;  report: its result
-//!     open_loop      sends each request when it is due, whether or not earlier ones were answered
-//!     journal        the acknowledged transfers, for `jangbu verify --acknowledged`
+//!     driver, tally            the load driver and its measurements, for any protocol; the lab's experiments use them too
+//!     workload, request        the requests: accounts, amounts, hot accounts, two-phase transfers. Pure, from a seed
+//!     closed_loop, open_loop   the clients of each mode
+//!     ack_log                  the acknowledged transfers, for `jangbu verify --acknowledged`
+//!     report                   the result
 //! ```
 //!
 //! A closed loop shows what a cluster can do: it never offers more. An open loop (`--rate`) shows what happens when more arrives than
@@ -13,26 +13,29 @@
 //!
 //! Invariants
 //! * In a closed loop, a request is retried with the same ids until its outcome is known or `--patience` is over.
-//! * Only acknowledged transfers are counted, and all of them are in the journal.
+//! * Only acknowledged transfers are counted, and all of them are in the ack log.
 
-pub mod journal;
-pub mod measurements;
+pub mod ack_log;
+mod closed_loop;
+pub mod driver;
 pub mod open_loop;
 pub mod report;
-pub mod worker;
+pub mod request;
+pub mod tally;
 pub mod workload;
 
 use std::{
     collections::BTreeMap,
     path::PathBuf,
     sync::{
-        Arc,
+        Arc, Mutex, MutexGuard, OnceLock,
         atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering},
     },
     time::{Duration, Instant},
 };
 
 use clap::{Args, builder::ArgPredicate};
+use futures_util::FutureExt as _;
 use jangbu_client::Client;
 use jangbu_ledger::{Account, CreateAccountStatus, CreateResult, CreateTransferStatus, EVENTS_MAX, Transfer};
 use tokio::task::JoinHandle;
@@ -41,32 +44,33 @@ use crate::{
     connection::{self, Global},
     credentials::SharedTransport,
     error::{Failure, Kind},
-    import::run::retry,
     interruption,
     load::{
-        journal::Journal,
-        measurements::Measurements,
-        open_loop::OpenLoop,
-        report::Report,
-        worker::Worker,
+        ack_log::AckLog,
+        driver::{Call, Pace, Step},
+        open_loop::{Load, OpenLoop},
+        report::{Report, Summary},
+        request::{Class, Request, Results},
+        tally::{Outcome, Tally},
         workload::{Shape, Workload},
     },
-    output, progress, text,
+    output, progress,
+    retry::retry,
+    text,
 };
 
 #[derive(Clone, Debug, Args)]
 #[command(after_help = "Examples:
   jangbu load                                          16 clients, one transfer per request, 10 seconds
   jangbu load --clients 4 --batch 8189 --packed        full batches on packed streams
-  jangbu load --rate 2000 --duration 1m                open loop: 2,000 requests per second, however slow the answers
-  jangbu load --rate 9000 --client retry-storm         the same, from clients that retry without waiting
+  jangbu load --rate 2000 --duration 1m                open loop: 2,000 requests per second, however slow the responses
   jangbu load --hot 10% --two-phase 20% --read 90%     a hot account, two-phase transfers, and mostly reads
-  jangbu load --journal acks && jangbu verify --acknowledged acks")]
+  jangbu load --ack-log acks && jangbu verify --acknowledged acks")]
 pub struct Arguments {
     /// How long to send new requests.
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = text::duration)]
     pub duration: Duration,
-    /// Stop after so many transfers, if that is earlier.
+    /// Stop after this many transfers, if that is earlier.
     #[arg(long, value_name = "TRANSFERS")]
     pub count: Option<u64>,
     /// Number of accounts; missing ones are created.
@@ -92,16 +96,12 @@ pub struct Arguments {
     /// Use only this node, by its position in the list of endpoints, from 1. May be repeated. Default: all, in turn.
     #[arg(long, value_name = "N")]
     pub node: Vec<usize>,
-    /// With --client http: the nodes' addresses for HTTP (listen.api), host:port, separated by commas.
-    #[arg(long, value_name = "ADDRESSES", value_delimiter = ',', required_if_eq_any([("client", "http"), ("client", "http-retry-storm")]),
-          conflicts_with_all = ["batch", "node"])]
-    pub api: Vec<String>,
     /// Use the packed stream instead of typed calls. Closed loop only.
     #[arg(long, conflicts_with = "per_second")]
     pub packed: bool,
     /// Write every acknowledged transfer to this file.
     #[arg(long, value_name = "FILE")]
-    pub journal: Option<PathBuf>,
+    pub ack_log: Option<PathBuf>,
     /// The ledger of the accounts.
     #[arg(long, default_value_t = 700, value_parser = clap::value_parser!(u32).range(1..))]
     pub ledger: u32,
@@ -120,15 +120,27 @@ pub struct Run {
     /// Marks this run's transfers (`user_data_128`).
     pub id: u128,
     pub began: Instant,
-    pub journal: Option<Journal>,
+    ack_log: Option<AckLog>,
+    /// Why the ack log is incomplete.
+    ack_log_failure: OnceLock<Failure>,
     /// Transfers that may still be sent.
     left: AtomicI64,
     stopped: AtomicBool,
     acknowledged: AtomicU64,
+    counts: Mutex<Counts>,
 }
 
-/// The tasks of a run's clients.
-pub type Workers = Vec<JoinHandle<Measurements>>;
+/// The rare events of a run; see [`Report`].
+#[derive(Default)]
+struct Counts {
+    refused: BTreeMap<&'static str, u64>,
+    errors: BTreeMap<&'static str, u64>,
+    unknown_resolved: u64,
+    unknown_left: u64,
+}
+
+/// The clients of a closed loop: the preferred node and the task of each.
+pub type Workers = Vec<(String, JoinHandle<Tally>)>;
 
 impl Run {
     fn new(arguments: Arguments) -> Result<Run, Failure> {
@@ -136,7 +148,9 @@ impl Run {
         Ok(Run {
             id,
             began: Instant::now(),
-            journal: arguments.journal.as_deref().map(|path| Journal::create(path, id)).transpose()?,
+            ack_log: arguments.ack_log.as_deref().map(|path| AckLog::create(path, id)).transpose()?,
+            ack_log_failure: OnceLock::new(),
+            counts: Mutex::default(),
             left: AtomicI64::new(arguments.count.map_or(0, |count| i64::try_from(count).unwrap_or(i64::MAX))),
             stopped: AtomicBool::new(false),
             acknowledged: AtomicU64::new(0),
@@ -147,10 +161,6 @@ impl Run {
     /// Transfers acknowledged so far.
     pub fn acknowledged(&self) -> u64 {
         self.acknowledged.load(Ordering::Relaxed)
-    }
-
-    fn acknowledge(&self, count: u64) {
-        self.acknowledged.fetch_add(count, Ordering::Relaxed);
     }
 
     /// Sends no new requests; those in flight are finished.
@@ -164,22 +174,101 @@ impl Run {
         !self.stopped.load(Ordering::Relaxed)
             && (self.arguments.count.is_none() || self.left.fetch_sub(batch, Ordering::Relaxed) > 0)
     }
+
+    fn counts(&self) -> MutexGuard<'_, Counts> {
+        self.counts.lock().expect("counting doesn't panic")
+    }
+
+    /// The requests of the driver with this number.
+    fn workload(&self, number: usize) -> Workload {
+        let seed = self.arguments.seed.wrapping_mul(1_000_003).wrapping_add(number as u64);
+        Workload::new(Shape::of(&self.arguments, self.id), seed)
+    }
+
+    /// Drives a workload. `send` gets each request with its deadline, and returns it with its results.
+    async fn drive<F: Future<Output = (Request, Result<Results, Outcome>)>>(
+        &self,
+        pace: Pace,
+        workload: Workload,
+        next_id: impl Fn() -> u128,
+        mut send: impl FnMut(Request, Instant) -> F,
+    ) -> Tally {
+        let workload = &Mutex::new(workload);
+        let next = move |due: Instant| {
+            if !self.may_send() {
+                return None;
+            }
+            let request = workload.lock().expect("it doesn't panic").request(&next_id);
+            let class = request.class();
+            let outcome = send(request, due + self.arguments.patience).map(move |ended| match ended {
+                (Request::Create(transfers), Ok(results)) => {
+                    let count = self.record(&mut workload.lock().expect("it doesn't panic"), &transfers, &results);
+                    self.acknowledged.fetch_add(count, Ordering::Relaxed);
+                    Outcome::Answered
+                }
+                (_, result) => result.err().unwrap_or(Outcome::Answered),
+            });
+            // Nodes prefer posts and voids under overload, which only shows if they are sent.
+            Some(Call { class: class as usize, may_skip: class != Class::Finish, outcome })
+        };
+        driver::drive(pace, next).await
+    }
+
+    /// Logs the transfers that exist now, and returns their number. Counts the statuses of the others.
+    fn record(
+        &self,
+        workload: &mut Workload,
+        sent: &[Transfer],
+        results: &[CreateResult<CreateTransferStatus>],
+    ) -> u64 {
+        let mut acknowledged = Vec::with_capacity(sent.len());
+        for (transfer, result) in sent.iter().zip(results) {
+            match result.status {
+                // Ids are unique, so `exists` means that an earlier attempt succeeded.
+                CreateTransferStatus::Created | CreateTransferStatus::Exists => {
+                    acknowledged.push(Transfer { timestamp: result.timestamp, ..*transfer });
+                }
+                status => *self.counts().refused.entry(status.name()).or_default() += 1,
+            }
+        }
+        acknowledged.iter().for_each(|transfer| workload.acknowledged(transfer));
+        if let Some(Err(failure)) = self.ack_log.as_ref().map(|log| log.acknowledged(&acknowledged)) {
+            // Without a complete ack log, the run can't be verified.
+            let _ = self.ack_log_failure.set(failure);
+            self.stop();
+        }
+        acknowledged.len() as u64
+    }
+
+    /// Flushes the ack log; fails if it is incomplete.
+    fn finish(&self) -> Result<(), Failure> {
+        match self.ack_log_failure.get() {
+            Some(failure) => Err(failure.clone()),
+            None => self.ack_log.as_ref().map_or(Ok(()), AckLog::finish),
+        }
+    }
 }
 
 impl Arguments {
     pub async fn run(self, global: &Global) -> Result<(), Failure> {
         let endpoints = self.chosen(&global.endpoints()?)?;
         let transport = global.transport()?;
-        if let Some(open) = self.rate {
-            let steps = [open_loop::Step { per_second: open.per_second.into(), lasts: self.duration }];
+        let report = if let Some(OpenLoop { per_second, in_flight_max }) = self.rate {
+            let (steps, patience) = (vec![Step { per_second: per_second.into(), lasts: self.duration }], self.patience);
             let run = self.prepare(&endpoints, global.timeout, &transport).await?;
-            let tallies = watched(&run, open_loop::run(&run, open, &steps, &endpoints, &transport)).await?;
-            let report = open_loop::report::Report::of(&run, open, &tallies);
-            output::show(global.output, &report, open_loop::report::Report::text)?;
-            return report.verdict();
-        }
-        let (run, workers) = self.begin(&endpoints, global.timeout, &transport).await?;
-        let report = watched(&run, finish(&run, workers)).await?;
+            let load = Load {
+                run: run.clone(),
+                steps,
+                in_flight_max,
+                endpoints: endpoints.clone(),
+                transport: transport.clone(),
+            };
+            let connect = move |number: usize| connection::client(&rotated(&endpoints, number), patience, &transport);
+            Report::of(&run, &watched(&run, load.send(connect)).await?, BTreeMap::new())
+        } else {
+            let (run, workers) = self.begin(&endpoints, global.timeout, &transport).await?;
+            watched(&run, finish(&run, workers)).await?
+        };
         output::show(global.output, &report, Report::text)?;
         report.verdict()
     }
@@ -217,12 +306,9 @@ impl Arguments {
     ) -> Result<(Arc<Run>, Workers), Failure> {
         let connections = connections(self.clients as usize, endpoints, timeout, transport)?;
         let run = self.prepare(endpoints, timeout, transport).await?;
-        let shape = Shape::of(&run.arguments, run.id);
         let workers = (0..run.arguments.clients as usize).map(|number| {
             let (endpoint, client) = &connections[number % connections.len()];
-            let seed = run.arguments.seed.wrapping_mul(1_000_003).wrapping_add(number as u64);
-            let workload = Workload::new(shape, seed);
-            tokio::spawn(Worker::new(run.clone(), client.clone(), endpoint.clone(), workload).work())
+            (endpoint.clone(), tokio::spawn(closed_loop::run(run.clone(), client.clone(), number)))
         });
         let workers = workers.collect();
         Ok((run, workers))
@@ -263,11 +349,17 @@ fn connections(
 ) -> Result<Vec<(String, Client)>, Failure> {
     let count = clients.div_ceil(CLIENTS_PER_CONNECTION).next_multiple_of(endpoints.len());
     let connect = |number: usize| {
-        let mut order = endpoints.to_vec();
-        order.rotate_left(number % endpoints.len());
+        let order = rotated(endpoints, number);
         Ok((order[0].clone(), connection::client(&order, timeout, transport)?))
     };
     (0..count).map(connect).collect()
+}
+
+/// The endpoints in the order of preference of the client with this number.
+pub fn rotated(endpoints: &[String], number: usize) -> Vec<String> {
+    let mut order = endpoints.to_vec();
+    order.rotate_left(number % endpoints.len());
+    order
 }
 
 /// Retries for a short time only, to report wrong endpoints soon.
@@ -294,31 +386,12 @@ async fn create_accounts(arguments: &Arguments, client: &Client, timeout: Durati
 
 /// Waits for all clients and sums up their measurements.
 pub async fn finish(run: &Run, workers: Workers) -> Result<Report, Failure> {
-    let mut total = Measurements::new();
-    for worker in workers {
-        total.add(worker.await.map_err(|error| Failure::general(format!("a client failed: {error}")))?);
+    let (mut total, mut by_endpoint) = (Tally::new(run.began), BTreeMap::<String, u64>::new());
+    for (endpoint, worker) in workers {
+        let tally = worker.await.map_err(|error| Failure::general(format!("a client failed: {error}")))?;
+        *by_endpoint.entry(endpoint).or_default() += Summary::of(&tally, 0..usize::MAX).all(|class| class.answered);
+        total.add(tally);
     }
-    if let Some(journal) = &run.journal {
-        journal.finish()?;
-    }
-    Ok(Report::of(run, total))
-}
-
-/// The transfers that exist now, as the ledger recorded them. Counts the statuses of the others in `refused`.
-fn acknowledged(
-    transfers: &[Transfer],
-    results: &[CreateResult<CreateTransferStatus>],
-    refused: &mut BTreeMap<&'static str, u64>,
-) -> Vec<Transfer> {
-    let mut acknowledged = Vec::with_capacity(transfers.len());
-    for (transfer, result) in transfers.iter().zip(results) {
-        match result.status {
-            // Ids are unique, so `exists` means that an earlier attempt succeeded.
-            CreateTransferStatus::Created | CreateTransferStatus::Exists => {
-                acknowledged.push(Transfer { timestamp: result.timestamp, ..*transfer });
-            }
-            status => *refused.entry(status.name()).or_default() += 1,
-        }
-    }
-    acknowledged
+    run.finish()?;
+    Ok(Report::of(run, &total, by_endpoint))
 }

@@ -1,11 +1,11 @@
-//! `jangbu`, the operator's command. The commands are in the library, where tests and `jangbu-bench` can use them.
+//! `jangbu`, the operator's command. The commands are in the library, where tests and `jangbu-lab` can use them.
 
 use std::process::ExitCode;
 
 use jangbu_ops::cli::Cli;
 
 fn main() -> ExitCode {
-    // Exports, backups and data folders hold every transfer: only their owner may read what this command creates.
+    // Exports, backups and data directories hold every transfer: only their owner may read what this command creates.
     // SAFETY: umask only sets a number of this process.
     unsafe { libc::umask(0o077) };
     jangbu_ops::main(Cli::run)

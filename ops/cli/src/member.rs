@@ -60,11 +60,11 @@ Example:
     /// Remove a node permanently; its id is never reused.
     #[command(after_help = "Examples:
   jangbu member remove 3
-  jangbu member remove 3 --force    even if too few voters that answer would be left")]
+  jangbu member remove 3 --force    even if too few reachable voters would be left")]
     Remove {
         /// The node's id.
         node: u64,
-        /// Even if too few voters that answer would be left.
+        /// Even if too few reachable voters would be left.
         #[arg(long)]
         force: bool,
     },

@@ -26,7 +26,7 @@ use crate::{
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Drain a node: it transfers leadership away and reports that it isn't ready, so that it can be stopped without disturbance.
-    #[command(after_help = "It continues to vote, to replicate and to answer requests. A restart ends the drain.
+    #[command(after_help = "It continues to vote, to replicate and to serve requests. A restart ends the drain.
 
 Examples:
   jangbu node drain 2 --dry-run
@@ -318,33 +318,12 @@ async fn add_voter(global: &Global, peer: &str, replaced: u64, wait: Duration) -
 
 #[cfg(test)]
 mod tests {
-    use jangbu_proto::cluster::v1::{NodeInfo, StatusReply};
-
     use super::*;
+    use crate::nodes::tests::one_of;
 
     /// Voters 1 to `voters`; those in `down` don't answer; node 1 leads.
     fn nodes(voters: u64, down: &[u64]) -> Vec<Node> {
-        let member = |node_id| MemberStatus {
-            node: Some(NodeInfo { node_id, ..NodeInfo::default() }),
-            voter: true,
-            lag_entries: None,
-        };
-        let node = |id: u64| {
-            let reply = StatusReply {
-                node: Some(NodeInfo { node_id: id, ..NodeInfo::default() }),
-                role: if id == 1 { "Leader" } else { "Follower" }.into(),
-                ready: true,
-                members: (1..=voters).map(member).collect(),
-                ..StatusReply::default()
-            };
-            Node {
-                endpoint: format!("127.0.0.1:{id}"),
-                status: Some(reply.into()),
-                error: None,
-                refusal: None,
-                member: None,
-            }
-        };
+        let node = |id| one_of(voters, id, if id == 1 { "Leader" } else { "Follower" }, 0);
         (1..=voters).filter(|id| !down.contains(id)).map(node).collect()
     }
 
@@ -353,35 +332,35 @@ mod tests {
     }
 
     #[test]
-    fn one_of_five_may_go() {
+    fn one_of_five_voters_can_be_removed() {
         let plan = removal(5, &[], 5);
         assert_eq!((plan.now.may_be_lost, plan.afterwards.may_be_lost), (2, 1));
         plan.check(false).unwrap();
     }
 
     #[test]
-    fn one_of_three_goes_only_if_it_is_asked_for_twice() {
+    fn removing_one_of_three_voters_needs_force() {
         let plan = removal(3, &[], 3);
         assert_eq!(plan.check(false).unwrap_err().kind, Kind::Conflict);
         plan.check(true).unwrap();
     }
 
     #[test]
-    fn a_dead_one_of_three_may_go_and_leaves_as_many_as_before() {
+    fn removing_a_dead_voter_keeps_the_quorum_margin() {
         let plan = removal(3, &[3], 3);
         assert_eq!((plan.now.may_be_lost, plan.afterwards.may_be_lost), (0, 0));
         assert!(plan.text().contains("does not answer"), "{}", plan.text());
     }
 
     #[test]
-    fn a_living_one_does_not_go_while_the_rest_could_not_go_on() {
+    fn a_removal_that_would_lose_the_quorum_is_refused() {
         let plan = removal(3, &[3], 2);
         assert_eq!(plan.afterwards.may_be_lost, -1);
         assert!(plan.check(true).unwrap_err().message.contains("too few"));
     }
 
     #[test]
-    fn without_a_quorum_the_advice_is_what_works_without_one() {
+    fn advice_without_a_quorum_needs_no_quorum() {
         for steps in
             [vec![Step::Drain, Step::Remove], vec![Step::Add, Step::CatchUp, Step::Promote, Step::Drain, Step::Remove]]
         {
@@ -391,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replacement_spares_as_many_as_before() {
+    fn a_replacement_keeps_the_quorum_margin() {
         let steps = vec![Step::Add, Step::CatchUp, Step::Promote, Step::Drain, Step::Remove];
         let plan = Plan::new(&nodes(3, &[]), 1, steps, Some("10.0.0.9:7401".into())).unwrap();
         assert_eq!(plan.now, plan.afterwards);
@@ -400,7 +379,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_no_member_is_named() {
+    fn a_non_member_is_reported() {
         let failure = Plan::new(&nodes(3, &[]), 9, vec![Step::Drain], None).unwrap_err();
         assert_eq!(failure.message, "node 9 is no member");
     }

@@ -270,7 +270,12 @@ pub mod tests {
     use super::*;
 
     pub fn node(id: u64, role: &str, digest: u8) -> Node {
-        let members = (1..=3).map(|node_id| MemberStatus {
+        one_of(3, id, role, digest)
+    }
+
+    /// A ready node in a cluster of the voters 1 to `voters`.
+    pub fn one_of(voters: u64, id: u64, role: &str, digest: u8) -> Node {
+        let members = (1..=voters).map(|node_id| MemberStatus {
             node: Some(NodeInfo { node_id, ..NodeInfo::default() }),
             voter: true,
             lag_entries: None,

@@ -64,7 +64,7 @@ impl Operator {
         self.change(what, self.client.clone().update_member(request)).await
     }
 
-    /// Tells this node where members answer now, though it finds no leader.
+    /// Tells this node the members' current addresses, though it finds no leader.
     pub async fn locate_members(&self, peer_addresses: Vec<String>) -> Result<LocateMembersReply, Failure> {
         let what = format!("the new addresses, told to {}", self.address);
         let request = self.request(LocateMembersRequest { peer_addresses });
@@ -202,11 +202,11 @@ pub fn failure(address: &str, status: &Status) -> Failure {
         (_, "OUTCOME_UNKNOWN") => Failure::new(Kind::OutcomeUnknown, message)
             .advise("check with `jangbu cluster status` whether it was done; repeating it is safe"),
         (Code::Unavailable, _) => {
-            Failure::new(Kind::Unavailable, message).advise("see which nodes answer: jangbu cluster health")
+            Failure::new(Kind::Unavailable, message).advise("see which nodes are reachable: jangbu cluster health")
         }
         (Code::DeadlineExceeded, _) | (Code::Cancelled, _) => {
-            Failure::new(Kind::Unavailable, format!("{address}: no answer in time ({})", status.message()))
-                .advise("use a longer --timeout, or see which nodes answer: jangbu cluster health")
+            Failure::new(Kind::Unavailable, format!("{address}: no response in time ({})", status.message()))
+                .advise("use a longer --timeout, or see which nodes are reachable: jangbu cluster health")
         }
         (Code::Unimplemented, _) => Failure::new(Kind::Conflict, format!("{address} doesn't support this call"))
             .advise("name client ports (listen.client) in --endpoints"),

@@ -1,4 +1,4 @@
-//! Writes results as a table for people, or as JSON for programs.
+//! Writes results as a table for people, or as JSON for scripts.
 //!
 //! Invariants
 //! * When the reader closes the pipe (`| head`), the command ends without an error.
@@ -14,10 +14,10 @@ use crate::{error::Failure, text::printable};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum Output {
-    /// A table for people.
+    /// A human-readable table.
     #[default]
     Table,
-    /// JSON for programs: ids, amounts and timestamps are decimal strings.
+    /// JSON for scripts: ids, amounts and timestamps are decimal strings.
     Json,
 }
 
@@ -44,7 +44,7 @@ pub fn line(text: &str) -> Result<(), Failure> {
 }
 
 /// Says on standard error that a list isn't complete, and with which arguments it goes on. In JSON, too, it is beside
-/// the result: programs read that as an array.
+/// the result: scripts read that as an array.
 pub fn note_more(output: Output, what: &str, arguments: &str) {
     note(match output {
         Output::Json => serde_json::json!({ "incomplete": true, "continue_with": arguments }).to_string(),
@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cell_controls_no_terminal_and_adds_no_row() {
+    fn control_characters_in_a_cell_are_escaped() {
         let hostile = "장부\u{1b}[2J\u{9b}\u{202e}\r\n2";
         let escaped = r"장부\u001b[2J\u009b\u202e\u000d\n2";
         assert_eq!(table(&["who"], [[hostile.to_owned()]]), format!("WHO\n{escaped}"));
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn a_printed_word_is_read_by_a_shell_as_it_was() {
+    fn shell_quoting_round_trips() {
         for plain in [
             "/srv/jangbu-dev/certs/client-dev.crt",
             "127.0.0.1:7400,[::1]:7400",

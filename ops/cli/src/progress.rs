@@ -6,20 +6,17 @@ use indicatif::{ProgressBar, ProgressStyle};
 
 /// A bar over `total` steps.
 pub fn bar(what: &'static str, total: u64) -> ProgressBar {
-    let bar = ProgressBar::new(total);
-    let style = ProgressStyle::with_template("{msg:>22} {wide_bar} {human_pos}/{human_len} {per_sec} {eta}");
-    bar.set_style(style.expect("the template is a constant"));
-    bar.set_message(what);
-    bar
+    styled(what, total, "{msg:>22} {wide_bar} {human_pos}/{human_len} {per_sec} {eta}")
 }
 
 /// A bar over bytes.
 pub fn bytes(what: &'static str, total: u64) -> ProgressBar {
-    let bar = ProgressBar::new(total);
-    let style = ProgressStyle::with_template("{msg:>22} {wide_bar} {bytes}/{total_bytes} {bytes_per_sec} {eta}");
-    bar.set_style(style.expect("the template is a constant"));
-    bar.set_message(what);
-    bar
+    styled(what, total, "{msg:>22} {wide_bar} {bytes}/{total_bytes} {bytes_per_sec} {eta}")
+}
+
+fn styled(what: &'static str, total: u64, template: &str) -> ProgressBar {
+    let style = ProgressStyle::with_template(template).expect("the template is a constant");
+    ProgressBar::new(total).with_style(style).with_message(what)
 }
 
 /// A spinner for work of unknown length.

@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_list_that_ends_at_the_limit_says_how_to_go_on() {
+    async fn a_truncated_list_shows_how_to_continue() {
         assert_eq!(pages(window(2, false)).await, (vec![2, 4], Some("--since 5".into())));
         assert_eq!(pages(window(2, true)).await, (vec![10, 8], Some("--until 7".into())));
         let next = Window { since: 5, ..window(2, false) };

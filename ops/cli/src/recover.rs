@@ -48,7 +48,7 @@ pub struct Arguments {
     /// Another survivor's data_dir, or a copy of it. May be repeated.
     #[arg(long, value_name = "DIR")]
     pub compare: Vec<PathBuf>,
-    /// The last entry, as shown by the first call: confirms that later payments on the lost nodes are given up.
+    /// The last entry, as shown by the first call: confirms that later transfers on the lost nodes are given up.
     #[arg(long, value_name = "INDEX")]
     pub i_understand: Option<u64>,
 }
@@ -56,7 +56,7 @@ pub struct Arguments {
 /// The data of a surviving node.
 #[derive(Debug, Serialize)]
 struct Survivor {
-    folder: PathBuf,
+    directory: PathBuf,
     node_id: u64,
     cluster_id: String,
     #[serde(skip)]
@@ -116,7 +116,7 @@ impl Arguments {
         if !survivor.voters.contains(&node_id) {
             return refuse(
                 format!("node {node_id} was no voter: it may lack any entry"),
-                "name the folder of a voter, or restore a backup (jangbu backup restore)",
+                "name the directory of a voter, or restore a backup (jangbu backup restore)",
             );
         }
         for dir in &self.compare {
@@ -130,7 +130,7 @@ impl Arguments {
                         self.dir.display(),
                         survivor.cluster_id
                     ),
-                    "compare folders of one cluster",
+                    "compare directories of one cluster",
                 );
             }
             if (other.last.leader_id, other.last.index) > (survivor.last.leader_id, survivor.last.index) {
@@ -149,7 +149,7 @@ impl Arguments {
             if is_running(address).await {
                 return refuse(
                     format!("node {id} accepts connections at {address}: it isn't lost"),
-                    "if a majority can be started, do that; otherwise stop that node, and compare its folder with --compare",
+                    "if a majority can be started, do that; otherwise stop that node, and compare its directory with --compare",
                 );
             }
         }
@@ -191,8 +191,8 @@ impl Survivor {
         format!("{} (term {}, proposed by node {})", self.last_index, self.last_term, self.last.leader_id.node_id)
     }
 
-    fn look(folder: PathBuf) -> Result<Survivor, Failure> {
-        let inspector = inspect::open(&DataDir { dir: folder.clone() })?;
+    fn look(directory: PathBuf) -> Result<Survivor, Failure> {
+        let inspector = inspect::open(&DataDir { dir: directory.clone() })?;
         let unreadable = |error: StoreError| {
             Failure::new(Kind::Unhealthy, error.to_string())
                 .advise("recover another survivor, or restore a backup (jangbu backup restore)")
@@ -201,7 +201,7 @@ impl Survivor {
         if let Some(reason) = state.fenced {
             return Err(Failure::new(
                 Kind::Conflict,
-                format!("{}: this replica was fenced: {reason}", folder.display()),
+                format!("{}: this replica was fenced: {reason}", directory.display()),
             )
             .advise("its state is invalid: recover another survivor, or restore a backup"));
         }
@@ -210,7 +210,7 @@ impl Survivor {
         let log = inspector.log(first..u64::MAX, usize::MAX).map_err(unreadable)?;
         let newest = log.entries.last().map(|entry| entry.log_id).or(state.header.applied);
         let last = newest.ok_or_else(|| {
-            Failure::new(Kind::Conflict, format!("{}: its log is empty", folder.display()))
+            Failure::new(Kind::Conflict, format!("{}: its log is empty", directory.display()))
                 .advise("recover another survivor, or restore a backup")
         })?;
         let identity = inspector.identity();
@@ -230,7 +230,7 @@ impl Survivor {
             last_time: log.entries.iter().rev().find_map(time).map(text::timestamp_text),
             voters,
             others,
-            folder,
+            directory,
         })
     }
 }
@@ -268,7 +268,7 @@ fn text_of(report: &Report) -> String {
         ("known committed", survivor.committed_index.to_string()),
     ]);
     let what = if report.recovered {
-        "Node {id} is the only member now. Start it; then jangbu verify --deep, jangbu audit list, and\n  jangbu member add PEER --promote      for each further node, with a new id and an empty folder\n  jangbu token list                     tokens that were revoked after that entry are valid again: revoke them\n\nDestroy the folders of the lost nodes: two of them, started again, would be the old cluster."
+        "Node {id} is the only member now. Start it; then jangbu verify --deep, jangbu audit list, and\n  jangbu member add PEER --promote      for each further node, with a new id and an empty directory\n  jangbu token list                     tokens that were revoked after that entry are valid again: revoke them\n\nDestroy the directories of the lost nodes: two of them, started again, would be the old cluster."
     } else {
         "May be lost: payments that the other nodes acknowledged after that entry. Their number is unknown.\nKept: all entries up to it, also those that this node didn't know to be committed."
     };

@@ -1,11 +1,11 @@
 //! `jangbu skip-entry`: marks the requests that stop every replica as skipped, on stopped nodes.
 //!
-//! The first call finds the entry that this program can't apply, prints a code for it, and changes nothing. It is typed on each member's
+//! The first call finds the entry that this binary can't apply, prints a code for it, and changes nothing. It is typed on each member's
 //! machine. The second call, typed on each of them with the codes of all, marks the entry in that node's log.
 //!
 //! Invariants
 //! * A code covers the entry, the state before it and the node: a member's code proves here that it holds the same, and that its flushed
-//!   state lacks the entry. It doesn't prove that no other version of the program has applied it.
+//!   state lacks the entry. It doesn't prove that no other version of the binary has applied it.
 //! * It is refused unless a majority of the voters holds the entry, every member is accounted for, and no other member runs.
 //!
 //! Not here: how the entry is found and marked (`raft-store/src/skip.rs`).
@@ -39,11 +39,11 @@ use crate::{
 If a version can apply the entry, install that instead: then nothing is skipped. After an upgrade, try the previous one first.")]
 pub struct Arguments {
     #[command(flatten)]
-    pub folder: DataDir,
+    pub directory: DataDir,
     /// What the first call has printed on every member: confirms that none of the entry's requests will be executed.
     #[arg(long, value_name = "NODE:CODE", value_delimiter = ',')]
     pub codes: Vec<MemberCode>,
-    /// A member whose folder is lost. It must never start again. May be repeated.
+    /// A member whose directory is lost. It must never start again. May be repeated.
     #[arg(long, value_name = "NODE")]
     pub without: Vec<u64>,
 }
@@ -75,7 +75,7 @@ struct Report {
     members: Vec<u64>,
     /// The last entry of this node's log.
     last_index: u64,
-    /// The entry that can't be applied; `None`: this program applies the whole log.
+    /// The entry that can't be applied; `None`: this binary applies the whole log.
     index: Option<u64>,
     term: Option<u64>,
     /// The assertion that fails; `None`: the entry is marked.
@@ -93,10 +93,10 @@ struct Report {
 
 impl Arguments {
     pub async fn run(self, output: Output) -> Result<(), Failure> {
-        inspect::check_owner(&self.folder.dir)?;
-        // Says what to do if the folder is in use, or no node's.
-        drop(inspect::open(&self.folder)?);
-        let examined = skip::examine(&self.folder.dir).await.map_err(failure)?;
+        inspect::check_owner(&self.directory.dir)?;
+        // Says what to do if the directory is in use, or no node's.
+        drop(inspect::open(&self.directory)?);
+        let examined = skip::examine(&self.directory.dir).await.map_err(failure)?;
         if !self.codes.is_empty() {
             self.check(&examined).await?;
             let node_id = examined.identity.node_id;
@@ -110,7 +110,7 @@ impl Arguments {
         }
         let advice = match (&report.index, &report.failure) {
             (None, _) => {
-                "start the node with this program. If another member's log has a faulty entry behind this one's end, use the code there"
+                "start the node with this binary. If another member's log has a faulty entry behind this one's end, use the code there"
             }
             (_, None) => "the entry is marked on this node; mark it on all members before you start one",
             _ => {
@@ -150,7 +150,7 @@ impl Arguments {
                 None => {
                     return refuse(
                         format!("--codes: the code of node {id} is missing"),
-                        "type `jangbu skip-entry` on its machine first; if its folder is lost for good: --without",
+                        "type `jangbu skip-entry` on its machine first; if its directory is lost for good: --without",
                     );
                 }
                 Some(code) if examined.code(*id).is_none_or(|expected| expected == **code) => holders.push(*id),
@@ -160,7 +160,7 @@ impl Arguments {
                         format!(
                             "--codes: node {id} has {code}: it holds another entry, or another state before it, than this node"
                         ),
-                        "compare the codes with what was printed. If they are right, change nothing, and keep all folders",
+                        "compare the codes with what was printed. If they are right, change nothing, and keep all directories",
                     );
                 }
             }
@@ -232,7 +232,7 @@ fn text_of(report: &Report) -> String {
         ("last entry", report.last_index.to_string()),
     ];
     let Some(index) = report.index else {
-        pairs.push(("faulty entry", "none: this program applies the whole log".into()));
+        pairs.push(("faulty entry", "none: this binary applies the whole log".into()));
         pairs.push(("code", report.code.clone()));
         let pairs = output::pairs(pairs);
         let note = "This node lacks the entry that the others have marked, and will receive it marked.";

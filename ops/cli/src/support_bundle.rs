@@ -99,7 +99,7 @@ impl Arguments {
         bundle.add_json("cluster/health.json", &Health::of(&nodes));
         for node in &nodes {
             let Some(status) = &node.status else {
-                bundle.missing(&node.endpoint, node.error.as_deref().unwrap_or("no answer"));
+                bundle.missing(&node.endpoint, node.error.as_deref().unwrap_or("no response"));
                 continue;
             };
             let Some(address) = http::address(node) else {
@@ -109,7 +109,7 @@ impl Arguments {
             for (path, file) in [("/metrics", "metrics.txt"), ("/readyz?verbose", "readyz.txt")] {
                 match http::get(&address, path, global.timeout).await {
                     Some((_, body)) => bundle.add(format!("node-{}/{file}", status.node_id), redact(&body)),
-                    None => bundle.missing(&format!("http://{address}{path}"), "no answer"),
+                    None => bundle.missing(&format!("http://{address}{path}"), "no response"),
                 }
             }
         }
@@ -308,7 +308,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_looks_like_a_secret_is_redacted() {
+    fn secrets_are_redacted() {
         for line in [
             "authorization: Bearer HUSH",
             "Authorization: bearer HUSH, and more",
@@ -332,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_secret_stays_as_it_was() {
+    fn other_text_is_not_redacted() {
         for line in [
             "2026-11-23T01:02:03Z INFO jangbu_node::leadership: leadership term=3 leader=1\n",
             "{\"level\":\"INFO\",\"fields\":{\"message\":\"serving\",\"node_id\":1}}\n",

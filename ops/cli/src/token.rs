@@ -81,7 +81,8 @@ fn role(text: &str) -> Result<Role, String> {
     text.parse().map_err(|malformed: jangbu_proto::Malformed| malformed.reason)
 }
 
-fn ledgers(text: &str) -> Result<Ledgers, String> {
+/// Parses the ledgers that a token or a certificate grants.
+pub fn ledgers(text: &str) -> Result<Ledgers, String> {
     match text.parse() {
         Ok(Ledgers::Only(ledgers)) if ledgers.is_empty() => Err("name at least one ledger, or `all`".into()),
         Ok(ledgers) => Ok(ledgers),

@@ -38,7 +38,7 @@ use crate::{
 const HISTORY: usize = 120;
 
 #[derive(Debug, Args)]
-#[command(after_help = "Keys: q, Esc or Ctrl-C end it.
+#[command(after_help = "Press q, Esc or Ctrl-C to quit.
 
 Examples:
   jangbu top

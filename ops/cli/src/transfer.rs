@@ -35,9 +35,9 @@ Repeated with the same --id, it transfers the amount only once.")]
     },
     /// Post a pending transfer, fully or in part; the rest is released.
     #[command(after_help = "Examples:\n  jangbu transfer post 77\n  jangbu transfer post 77 --amount 2000")]
-    Post(ResolveArgs),
+    Post(PostArgs),
     /// Void a pending transfer, which releases its amount.
-    Void(VoidArgs),
+    Void(ResolveArgs),
     /// List transfers by their attributes, in order of creation.
     #[command(after_help = "Example:\n  jangbu transfer list --ledger 700 --reversed --limit 10")]
     List(ListArgs),
@@ -98,20 +98,16 @@ impl CreateArgs {
 }
 
 #[derive(Debug, Args)]
-pub struct ResolveArgs {
-    /// The pending transfer's id.
-    #[arg(value_parser = transfer_id)]
-    pending: TransferId,
-    /// The id of this transfer. Default: a new one.
-    #[arg(long, value_parser = transfer_id)]
-    id: Option<TransferId>,
+pub struct PostArgs {
+    #[command(flatten)]
+    ids: ResolveArgs,
     /// The amount to post; the rest is released. Default: all.
     #[arg(long, value_parser = text::number)]
     amount: Option<u128>,
 }
 
 #[derive(Debug, Args)]
-pub struct VoidArgs {
+pub struct ResolveArgs {
     /// The pending transfer's id.
     #[arg(value_parser = transfer_id)]
     pending: TransferId,
@@ -154,12 +150,12 @@ impl Command {
                 let client = global.client()?;
                 let amount = args.amount.map_or(Amount::MAX, Amount);
                 let flags = TransferFlags::POST_PENDING_TRANSFER;
-                create(&client, resolving(&client, args.pending, args.id, amount, flags), global).await
+                create(&client, resolving(&client, args.ids, amount, flags), global).await
             }
             Command::Void(args) => {
                 let client = global.client()?;
                 let flags = TransferFlags::VOID_PENDING_TRANSFER;
-                create(&client, resolving(&client, args.pending, args.id, Amount::ZERO, flags), global).await
+                create(&client, resolving(&client, args, Amount::ZERO, flags), global).await
             }
             Command::Show { ids, consistency } => {
                 let transfers =
@@ -171,13 +167,13 @@ impl Command {
                 }
             }
             Command::List(args) => {
-                let client = args.consistency().client(global)?;
+                let client = args.consistency.client(global)?;
                 let page = async |min, max, limit| {
                     let filter = args.filter(min, max, limit);
                     let page = client.query_transfers(&filter).await.map_err(connection::failure)?.value;
                     Ok((page.items, page.scanned_to))
                 };
-                let transfers = args.window().collect(|transfer: &Transfer| transfer.timestamp, page).await?;
+                let transfers = args.window.collect(|transfer: &Transfer| transfer.timestamp, page).await?;
                 transfers.show(global.output, transfers_text)
             }
         }
@@ -185,15 +181,9 @@ impl Command {
 }
 
 /// Fields that are zero are taken from the pending transfer.
-fn resolving(
-    client: &Client,
-    pending_id: TransferId,
-    id: Option<TransferId>,
-    amount: Amount,
-    flags: TransferFlags,
-) -> Transfer {
-    let id = id.unwrap_or_else(|| TransferId(client.next_id()));
-    Transfer { id, pending_id, amount, flags, ..Transfer::default() }
+fn resolving(client: &Client, ids: ResolveArgs, amount: Amount, flags: TransferFlags) -> Transfer {
+    let id = ids.id.unwrap_or_else(|| TransferId(client.next_id()));
+    Transfer { id, pending_id: ids.pending, amount, flags, ..Transfer::default() }
 }
 
 fn show(global: &Global, transfers: &[Transfer]) -> Result<(), Failure> {
@@ -257,7 +247,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_output_says_what_became_of_the_amount() {
+    fn the_output_reports_the_effect_on_the_amount() {
         let of = |amount, flags| Transfer { amount: Amount(amount), flags, ..Transfer::default() };
         let (pending, post) = (of(50, TransferFlags::PENDING), TransferFlags::POST_PENDING_TRANSFER);
         assert_eq!(effect(&[of(50, TransferFlags::NONE)]), "  50 transferred");

@@ -1,7 +1,7 @@
-//! `jangbu upgrade`: shows and raises the cluster's version, which is independent of the programs' versions.
+//! `jangbu upgrade`: shows and raises the cluster's version, which is independent of the binaries' versions.
 //!
-//! Programs are upgraded one node at a time. Until the cluster's version is raised, log entries and snapshots stay in the old format, and
-//! the old program can be used again.
+//! Binaries are upgraded one node at a time. Until the cluster's version is raised, log entries and snapshots stay in the old format, and
+//! the old binary can be used again.
 
 use clap::Subcommand;
 use jangbu_proto::cluster::v1::FinalizeUpgradeReply;
@@ -13,7 +13,7 @@ use crate::{connection::Global, error::Failure, nodes, output};
 pub enum Command {
     /// Show the cluster's version, and the newest that each node supports.
     Status,
-    /// Raise the cluster's version to the newest that all nodes support. Afterwards older programs can't be used any more.
+    /// Raise the cluster's version to the newest that all nodes support. Afterwards older binaries can't be used any more.
     #[command(after_help = "Examples:\n  jangbu upgrade finalize --dry-run\n  jangbu upgrade finalize")]
     Finalize {
         /// Only show what would happen.
@@ -33,7 +33,7 @@ struct Upgrade {
 #[derive(Serialize)]
 struct NodeVersion {
     node_id: u64,
-    program_version: String,
+    binary_version: String,
     cluster_version_max: u32,
 }
 
@@ -41,7 +41,7 @@ impl Upgrade {
     fn new(reply: FinalizeUpgradeReply, dry_run: bool) -> Upgrade {
         let nodes = reply.nodes.into_iter().map(|node| NodeVersion {
             node_id: node.node_id,
-            program_version: node.program_version,
+            binary_version: node.binary_version,
             cluster_version_max: node.cluster_version_max,
         });
         Upgrade {
@@ -56,8 +56,8 @@ impl Upgrade {
         let rows = self
             .nodes
             .iter()
-            .map(|node| [node.node_id.to_string(), node.program_version.clone(), node.cluster_version_max.to_string()]);
-        let table = output::table(&["node", "program", "supports up to"], rows);
+            .map(|node| [node.node_id.to_string(), node.binary_version.clone(), node.cluster_version_max.to_string()]);
+        let table = output::table(&["node", "binary", "supports up to"], rows);
         let verdict = match (self.raised, self.version > self.version_before) {
             (true, _) => format!("the cluster is at version {} now (it was {})", self.version, self.version_before),
             (false, true) => format!(

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!     replicas      every node recomputes its digest at one log index: digests equal, debits equal credits, limits kept
-//!     replay        with --acknowledged or --audit: all events, against the balances and a load's journal
+//!     replay        with --acknowledged or --audit: all events, against the balances and a load's ack log
 //!     stored_data   with --deep: every node reads everything that it has stored
 //! ```
 //!
@@ -23,7 +23,7 @@ use crate::{
     connection::Global,
     error::{Failure, Kind},
     events,
-    load::journal,
+    load::ack_log,
     output, progress, text,
     verify::{replay::Replay, replicas::Replicas, stored_data::StoredData},
 };
@@ -31,24 +31,24 @@ use crate::{
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   jangbu verify
-  jangbu verify --acknowledged acks    the journal of `jangbu load --journal acks`
+  jangbu verify --acknowledged acks    the file of `jangbu load --ack-log acks`
   jangbu verify --audit                checks every balance against all events
   jangbu verify --deep --timeout 60s   checks everything on every node's disk against its checksums
 
 Exit code 3 if there is a problem.")]
 pub struct Arguments {
-    /// A journal of acknowledged transfers (jangbu load --journal): each must exist once, as acknowledged.
+    /// A log of acknowledged transfers (jangbu load --ack-log): each must exist once, as acknowledged.
     #[arg(long, value_name = "FILE")]
     pub acknowledged: Option<PathBuf>,
     /// Read all events and recompute every balance. Implied by --acknowledged. Needs up to 0.5 GiB of memory, besides accounts and
-    /// journal; reads all events again for every 12 million of them.
+    /// that log; reads all events again for every 12 million of them.
     #[arg(long)]
     pub audit: bool,
     /// Make each node read everything that it has stored, one after the other. A node that finds damage reports it and stops, as
     /// always; the others continue. Needs a credential for all ledgers.
     #[arg(long)]
     pub deep: bool,
-    /// Succeed if a majority of the voters answers.
+    /// Succeed if a majority of the voters responds.
     #[arg(long)]
     pub allow_absent: bool,
 }
@@ -65,7 +65,7 @@ pub struct Report {
 #[derive(Debug, Serialize)]
 pub struct AuditReport {
     pub events: u64,
-    /// Number of transfers in the journal.
+    /// Number of transfers in the ack log.
     pub acknowledged: u64,
     pub lost: u64,
     pub doubled: u64,
@@ -84,14 +84,14 @@ impl Arguments {
         match report.problems.len() {
             0 => Ok(()),
             count => Err(Failure::new(Kind::Unhealthy, format!("{count} problem(s) found"))
-                .advise("stop writing, keep all data folders, and inspect the nodes listed above")),
+                .advise("stop writing, keep all data directories, and inspect the nodes listed above")),
         }
     }
 
     pub async fn report_of(&self, global: &Global) -> Result<Report, Failure> {
         let replicas = replicas::ask(global).await?;
         let audit = if self.audit || self.acknowledged.is_some() {
-            let acknowledged = self.acknowledged.as_deref().map(journal::read).transpose()?.unwrap_or_default();
+            let acknowledged = self.acknowledged.as_deref().map(ack_log::read).transpose()?.unwrap_or_default();
             let events = replicas.replicas.iter().map(|replica| replica.events).max().unwrap_or(0);
             Some(audited(&global.client()?, acknowledged, events).await?)
         } else {

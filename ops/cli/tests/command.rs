@@ -1,4 +1,4 @@
-//! The command as a person or a script meets it, as far as that needs no cluster: words, formats and exit codes.
+//! Tests of the command that need no cluster: messages, formats and exit codes.
 
 use std::{
     path::PathBuf,
@@ -34,7 +34,7 @@ struct Sample(PathBuf);
 impl Sample {
     fn new(name: &str, content: &str) -> Sample {
         let path = std::env::temp_dir().join(format!("jangbu-command-{}-{name}", std::process::id()));
-        std::fs::write(&path, content).expect("the temporary folder can be written");
+        std::fs::write(&path, content).expect("the temporary directory can be written");
         Sample(path)
     }
 
@@ -60,7 +60,7 @@ fn help_goes_to_standard_output_and_names_every_exit_code() {
 }
 
 #[test]
-fn a_command_line_without_sense_ends_with_2_and_says_so_on_standard_error() {
+fn a_usage_error_exits_with_2_and_prints_to_standard_error() {
     for arguments in [&["acount", "list"][..], &["load", "--hot", "120%"], &["account", "show", "abc"], &["leader"]] {
         let output = jangbu(arguments);
         assert_eq!(exit_code(&output), 2, "{arguments:?}");
@@ -69,14 +69,14 @@ fn a_command_line_without_sense_ends_with_2_and_says_so_on_standard_error() {
 }
 
 #[test]
-fn without_a_cluster_it_says_how_to_get_one() {
+fn a_missing_cluster_is_reported_with_advice() {
     let output = jangbu(&["cluster", "status"]);
     assert_eq!(exit_code(&output), 2);
     assert!(stderr(&output).contains("jangbu dev start"), "{}", stderr(&output));
 }
 
 #[test]
-fn where_no_node_answers_reads_end_with_4_and_nothing_is_on_standard_output() {
+fn reads_from_an_unreachable_cluster_exit_with_4_and_no_output() {
     for command in [&["account", "list"][..], &["leader", "show"], &["verify"]] {
         let output = jangbu(&[command, &["--endpoints", UNREACHABLE, "--timeout", "300ms"]].concat());
         assert_eq!(exit_code(&output), 4, "{command:?}: {}", stderr(&output));
@@ -100,7 +100,7 @@ fn a_dry_run_needs_no_cluster_and_names_each_balance_that_does_not_agree() {
 }
 
 #[test]
-fn a_row_that_cannot_be_understood_stops_an_import_before_it_begins() {
+fn an_invalid_row_stops_an_import_before_it_begins() {
     let file = Sample::new("rows.csv", "id,debit_account_id,credit_account_id,amount,ledger,code\n1,2,3,0.5,1,1\n");
     let output = jangbu(&["import", file.path(), "--format", "csv", "--endpoints", UNREACHABLE]);
     assert_eq!(exit_code(&output), 2);

@@ -151,8 +151,8 @@ spec:
             - { name: JANGBU__ADVERTISE__CLIENT, value: "$(POD_NAME).jangbu-peers:7400" }
             - { name: JANGBU__ADVERTISE__PEER, value: "$(POD_NAME).jangbu-peers:7401" }
             - { name: JANGBU__TLS__CLIENT__AUTHORITY, value: /etc/jangbu-tls/client-authority.crt }
-            - { name: JANGBU__TLS__CLIENT__CERTIFICATE, value: /etc/jangbu-tls/node-$(JANGBU__NODE_ID)-client-door.crt }
-            - { name: JANGBU__TLS__CLIENT__KEY, value: /etc/jangbu-tls/node-$(JANGBU__NODE_ID)-client-door.key }
+            - { name: JANGBU__TLS__CLIENT__CERTIFICATE, value: /etc/jangbu-tls/node-$(JANGBU__NODE_ID)-client-port.crt }
+            - { name: JANGBU__TLS__CLIENT__KEY, value: /etc/jangbu-tls/node-$(JANGBU__NODE_ID)-client-port.key }
             - { name: JANGBU__TLS__PEER__AUTHORITY, value: /etc/jangbu-tls/peer-authority.crt }
             - { name: JANGBU__TLS__PEER__CERTIFICATE, value: /etc/jangbu-tls/node-$(JANGBU__NODE_ID)-peer.crt }
             - { name: JANGBU__TLS__PEER__KEY, value: /etc/jangbu-tls/node-$(JANGBU__NODE_ID)-peer.key }
@@ -178,7 +178,7 @@ spec:
             timeoutSeconds: 3
             failureThreshold: 2
           resources:
-            # Enough for the default quotas: 10 million accounts and as many pending transfers (docs/operating/README.md, "Quotas").
+            # Enough for the default quotas: 10 million accounts and as many pending transfers (docs/operating/quotas.md).
             # With less memory, lower them. No CPU limit: a throttled leader misses heartbeats.
             requests: { cpu: "2", memory: 6Gi }
             limits: { memory: 6Gi }

@@ -394,7 +394,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: jangbu }
             exp_annotations:
-              summary: "one payment in a hundred at jangbu takes longer than 811.5ms"
+              summary: "p99 payment latency at jangbu is 811.5ms"
               runbook_url: docs/operating/runbook/JangbuPaymentsSlow.md
 
   - name: fast payments do not fire

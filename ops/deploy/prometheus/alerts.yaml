@@ -177,7 +177,7 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "one payment in a hundred at {{ $labels.job }} takes longer than {{ $value | humanizeDuration }}"
+          summary: "p99 payment latency at {{ $labels.job }} is {{ $value | humanizeDuration }}"
           runbook_url: docs/operating/runbook/JangbuPaymentsSlow.md
 
       - alert: JangbuDiskSlow

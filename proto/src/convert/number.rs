@@ -27,7 +27,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_number_survives_its_message() {
+    fn a_number_round_trips() {
         for number in [0, 1, u64::MAX as u128, 1 << 64, u128::MAX] {
             assert_eq!(u128_from_wire(&u128_to_wire(number)), number);
         }

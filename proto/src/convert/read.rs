@@ -24,7 +24,7 @@ pub const FILTERS_MAX: usize = 64;
 /// … and the highest limit of all but the first: together they return no more than one query may.
 const FURTHER_FILTER_LIMIT_MAX: u32 = 128;
 
-/// How fresh a read must be.
+/// The consistency level of a read.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Consistency {
     /// Sees every write that was acknowledged before the read started, on every node.

@@ -62,7 +62,7 @@ pub struct ChangeEvents {
     pub next_after: u64,
 }
 
-/// What became of a pending transfer.
+/// The outcome of a pending transfer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PendingOutcome {
     pub state: PendingState,

@@ -1,4 +1,4 @@
-//! Values survive their messages, and each malformed field is refused by its name.
+//! Values round-trip through their messages, and each malformed field is refused by its name.
 
 use std::time::Duration;
 
@@ -91,7 +91,7 @@ fn over_the_wire<M: prost::Message + Default>(message: M) -> M {
 
 proptest! {
     #[test]
-    fn accounts_arrive_as_the_records_they_are(accounts in vec(account(), 1..20)) {
+    fn accounts_convert_to_their_records(accounts in vec(account(), 1..20)) {
         let request = over_the_wire(accounts_to_wire(&accounts));
         let records = pack_accounts(&request).expect("any account can be packed").records;
         prop_assert_eq!(unpack_accounts(&records).collect::<Vec<_>>(), accounts.clone());
@@ -101,7 +101,7 @@ proptest! {
     }
 
     #[test]
-    fn transfers_arrive_as_the_records_they_are(transfers in vec(transfer(), 1..20), scanned_to: u64) {
+    fn transfers_convert_to_their_records(transfers in vec(transfer(), 1..20), scanned_to: u64) {
         let request = over_the_wire(transfers_to_wire(&transfers));
         let records = pack_transfers(&request).expect("any transfer can be packed").records;
         prop_assert_eq!(unpack_transfers(&records).collect::<Vec<_>>(), transfers.clone());
@@ -112,13 +112,13 @@ proptest! {
     }
 
     #[test]
-    fn change_events_arrive(events in vec(change_event(), 0..8)) {
+    fn change_events_round_trip(events in vec(change_event(), 0..8)) {
         let reply = over_the_wire(change_events_reply(READ_AT, &events, 0));
         prop_assert_eq!(change_events(&reply.events), Ok(events));
     }
 
     #[test]
-    fn balances_arrive(numbers in vec([number(), number(), number(), number()], 0..8), timestamp: u64) {
+    fn balances_round_trip(numbers in vec([number(), number(), number(), number()], 0..8), timestamp: u64) {
         let sent: Vec<AccountBalance> = numbers.into_iter().map(|[a, b, c, d]| AccountBalance {
             balances: Balances {
                 debits_pending: Amount(a), debits_posted: Amount(b), credits_pending: Amount(c), credits_posted: Amount(d),
@@ -130,13 +130,13 @@ proptest! {
     }
 
     #[test]
-    fn ids_arrive(sent in vec(number(), 1..20)) {
+    fn ids_round_trip(sent in vec(number(), 1..20)) {
         let request = over_the_wire(v1::LookupAccountsRequest { ids: ids_to_wire(sent.clone()), read: None });
         prop_assert_eq!(ids(&request.ids), Ok(sent));
     }
 
     #[test]
-    fn results_arrive_typed_and_packed(drawn in vec((0..CreateTransferStatus::ALL.len(), 1..u64::MAX), 1..60)) {
+    fn typed_and_packed_results_round_trip(drawn in vec((0..CreateTransferStatus::ALL.len(), 1..u64::MAX), 1..60)) {
         let sent: Vec<_> = drawn.into_iter()
             .map(|(status, timestamp)| CreateResult { status: CreateTransferStatus::ALL[status], timestamp })
             .collect();
@@ -157,7 +157,7 @@ proptest! {
 }
 
 #[test]
-fn filters_arrive() {
+fn filters_round_trip() {
     let account_filter = AccountFilter {
         account_id: AccountId(u128::MAX - 1),
         user_data_128: 1 << 90,
@@ -192,7 +192,7 @@ fn filters_arrive() {
 }
 
 #[test]
-fn consistency_survives_and_is_linearizable_by_default() {
+fn consistency_round_trips_and_is_linearizable_by_default() {
     for asked in [
         Consistency::Linearizable,
         Consistency::Local,
@@ -206,7 +206,7 @@ fn consistency_survives_and_is_linearizable_by_default() {
 }
 
 #[test]
-fn a_node_arrives() {
+fn a_node_round_trips() {
     let node = NodeInfo {
         peer_address: "a:1".into(),
         client_address: "a:2".into(),
@@ -325,7 +325,7 @@ fn an_amount_of_zero_in_the_reply_of_an_older_node_is_zero() {
 }
 
 #[test]
-fn what_the_rules_judge_is_not_refused() {
+fn conversion_leaves_validation_to_the_ledgers_rules() {
     let strange = |transfer: &mut v1::Transfer| (transfer.flags, transfer.timestamp) = (0xffff, u64::MAX);
     assert!(pack_transfers(&three_transfers(strange)).is_ok());
 }
@@ -397,7 +397,7 @@ fn read_options_of(bound: v1::BoundedStaleness) -> v1::ReadOptions {
 }
 
 #[test]
-fn a_submitted_request_that_makes_no_sense_is_refused() {
+fn a_malformed_submitted_request_is_refused() {
     let submit = |operation: i32, bytes: usize| {
         refused(submitted(v1::SubmitRequest { tag: 1, operation, records: vec![0; bytes].into(), deadline_ms: 0 }))
     };
@@ -409,7 +409,7 @@ fn a_submitted_request_that_makes_no_sense_is_refused() {
 }
 
 #[test]
-fn a_node_that_is_not_whole_is_refused() {
+fn an_incomplete_node_is_refused() {
     let node = v1_node();
     assert_eq!(refused(node_from_wire(None)), "node");
     assert_eq!(
@@ -438,7 +438,7 @@ fn an_unknown_status_is_passed_on_with_its_code() {
 }
 
 #[test]
-fn an_answer_that_is_not_whole_is_refused() {
+fn an_incomplete_response_is_refused() {
     let result = |status| v1::Result { timestamp: 1, status };
     assert_eq!(refused(results::<CreateTransferStatus>(&[result(1)], 2)), "results");
 
@@ -457,7 +457,7 @@ fn an_answer_that_is_not_whole_is_refused() {
 }
 
 #[test]
-fn a_change_event_that_is_not_whole_is_refused() {
+fn an_incomplete_change_event_is_refused() {
     let whole = v1::ChangeEvent {
         transfer: Some(v1::Transfer::default()),
         debit_account: Some(v1::Account::default()),

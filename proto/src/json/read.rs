@@ -1,4 +1,4 @@
-//! Accounts, transfers and lists of ids as requests have them: JSON to packed records.
+//! Parses the JSON of accounts, transfers and lists of ids into packed records.
 
 use std::{cell::Cell, fmt, marker::PhantomData};
 
@@ -222,7 +222,7 @@ impl<'de, R: Record> Visitor<'de> for RecordVisitor<'_, R> {
         let mut seen = Vec::new();
         while let Some(Value::Text(field)) = fields.next_key()? {
             if seen.contains(&field) {
-                return Err(refuse(&field, "is there more than once".to_owned()));
+                return Err(refuse(&field, "is given more than once".to_owned()));
             }
             let value: Value<'de> = fields.next_value()?;
             record.set(&field, &value).map_err(|reason| refuse(&field, reason))?;
@@ -255,7 +255,7 @@ impl<'de, T: Item> Visitor<'de> for BodyVisitor<'_, T> {
                 return Err(refusal.raise(Malformed::new(shortened(&field), unknown(&[list]))));
             }
             if items.is_some() {
-                return Err(refusal.raise(Malformed::new(list, "is there more than once")));
+                return Err(refusal.raise(Malformed::new(list, "is given more than once")));
             }
             items = Some(fields.next_value_seed(ListSeed { list, refusal, items: PhantomData })?);
         }
@@ -406,7 +406,7 @@ mod tests {
     }
 
     #[test]
-    fn what_can_be_read_in_two_ways_is_refused_by_its_field() {
+    fn ambiguous_input_is_refused_by_its_field() {
         assert_eq!(one(PAYMENT).unwrap().amount, Amount(100));
         let with = |amount: &str| one(&PAYMENT.replace("\"100\"", amount));
         for amount in
@@ -455,7 +455,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_json_is_refused_however_deep_it_is() {
+    fn invalid_json_is_refused_at_any_depth() {
         for body in ["", "[]", "{", "nothing", "{} {}", "{\"ids\": [\"1\"]} x", "\u{feff}{}"] {
             assert!(read_ids(body.as_bytes()).is_err(), "{body}");
         }

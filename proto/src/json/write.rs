@@ -1,4 +1,4 @@
-//! Accounts, transfers and change events as they are written.
+//! Serializes accounts, transfers and change events to JSON.
 
 use jangbu_ledger::{Account, AccountBalance, EventKind, PendingState, Transfer};
 use serde::Serialize;

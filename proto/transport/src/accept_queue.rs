@@ -22,7 +22,7 @@ use tokio_util::sync::PollSemaphore;
 
 use crate::Incoming;
 
-/// Connections that may begin their handshakes at once: enough to keep some processors busy.
+/// Connections that may begin their handshakes at once: enough to keep some CPUs busy.
 const STARTING_MAX: usize = 8;
 
 /// Connections that may wait. They take file descriptors.
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_few_begin_at_once_and_the_newest_first() {
+    async fn handshakes_are_bounded_and_start_newest_first() {
         let mut queue = AcceptQueue::new(connections(20), 100);
         let mut starting: Vec<_> = std::iter::from_fn(|| next(&mut queue)).collect();
         assert_eq!(starting.iter().map(|(number, _)| *number).collect::<Vec<_>>(), [19, 18, 17, 16, 15, 14, 13, 12]);
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn those_whose_clients_have_given_up_are_closed() {
+    async fn abandoned_connections_are_closed() {
         let mut queue = AcceptQueue::new(connections(20), 100);
         let starting: Vec<_> = std::iter::from_fn(|| next(&mut queue)).collect();
         advance(2 * WAIT_MAX).await;

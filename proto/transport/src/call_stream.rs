@@ -36,7 +36,7 @@ const AGE_MAX: Duration = Duration::from_secs(1);
 /// A caller whose next call comes within this time is busy: its calls repay the opening of a stream many times.
 const BUSY: Duration = Duration::from_millis(20);
 
-/// A later answer shows an overload, or a distance beside which the cost of a call doesn't matter.
+/// A later response shows an overload, or a distance beside which the cost of a call doesn't matter.
 const LATE: Duration = Duration::from_millis(100);
 
 /// The calls of one kind to one server: requests `Q`, replies `A`.
@@ -44,7 +44,7 @@ pub struct CallStream<Q, A>(Arc<Mutex<Slot<Q, A>>>);
 
 struct Slot<Q, A> {
     idle: Option<OpenStream<Q, A>>,
-    /// When the last prompt answer arrived.
+    /// When the last prompt response arrived.
     answered_at: Option<Instant>,
     /// When the last attempt to open a stream began.
     opened_at: Option<Instant>,

@@ -1,4 +1,4 @@
-//! What is known of a connection's client: its address, its certificate, and how much of the server's memory it uses.
+//! Information about a connection's client: its address, its certificate, and how much of the server's memory it uses.
 //!
 //! tonic puts the [`ConnectionInfo`] of a connection among the extensions of each of its requests.
 

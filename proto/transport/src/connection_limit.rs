@@ -81,7 +81,7 @@ impl ConnectionLimit {
     pub(crate) fn acquire(self: &Arc<Self>, info: &ConnectionInfo) -> Option<ConnectionPermit> {
         let (mut open, from) = (self.lock(), info.address());
         if let Some(reached) = self.reached(&open, from) {
-            self.warn(from, reached, "connection refused: there are too many");
+            self.warn(from, reached, "connection refused: the connection limit is reached");
             return None;
         }
         let (number, close) = (open.next_number, self.close.child_token());
@@ -92,7 +92,11 @@ impl ConnectionLimit {
         }
         if let Some(max) = self.settings.anonymous_connections_max {
             if let Some(closed) = open.anonymous_to_close(max).and_then(|number| open.close(number)) {
-                self.warn(closed.address(), LimitReached::Anonymous, "connection closed: there are too many");
+                self.warn(
+                    closed.address(),
+                    LimitReached::Anonymous,
+                    "connection closed: the connection limit is reached",
+                );
             }
             open.anonymous.insert(number, info.clone());
         }
@@ -123,7 +127,13 @@ impl ConnectionLimit {
             open.closed_for_memory_at = Some(Instant::now());
             if let Some(suppressed) = self.log_rate_limit.acquire() {
                 let (from, identity, bytes) = (closed.address(), closed.identity(), closed.usage().bytes());
-                tracing::warn!(?from, identity, bytes, suppressed, "connection closed: the port holds too much memory");
+                tracing::warn!(
+                    ?from,
+                    identity,
+                    bytes,
+                    suppressed,
+                    "connection closed: the port's memory limit is reached"
+                );
             }
         }
     }

@@ -124,7 +124,7 @@ fn tls_explanation(error: &TlsError) -> Option<String> {
             format!("the node's certificate is not valid for this connection: {error}")
         }
         TlsError::InvalidMessage(_) => {
-            "plain text is spoken here, not TLS: this is the HTTP port, or a node whose tls.mode is \"off\" (jangbu: \
+            "this port uses plain text, not TLS: this is the HTTP port, or a node whose tls.mode is \"off\" (jangbu: \
              without --ca, --cert and --key)"
                 .into()
         }
@@ -139,7 +139,7 @@ fn other_protocol(first_byte: u8) -> Option<&'static str> {
             "the node speaks TLS, not plain text: name the cluster's authority and your certificate (jangbu: --ca, \
              --cert and --key)",
         ),
-        HTTP_1 => Some("no gRPC is spoken here: use the node's client port (listen.client), not its HTTP port"),
+        HTTP_1 => Some("this port doesn't serve gRPC: use the node's client port (listen.client), not its HTTP port"),
         _ => None,
     }
 }

@@ -1,4 +1,4 @@
-//! A server for HTTP/1.1 and HTTP/2 whose requests and answers are whole messages, with limits on what each client can
+//! A server for HTTP/1.1 and HTTP/2 whose requests and responses are whole messages, with limits on what each client can
 //! cost.
 //!
 //! ```text

@@ -177,7 +177,7 @@ async fn after_a_quiet_time_the_first_attempt_is_made_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_connection_whose_other_end_is_silent_is_given_up() {
+async fn an_unresponsive_connection_is_closed() {
     let script = Arc::new(Script::default());
     let channel = through(&script);
     let served = served(Http2Settings::default(), Duration::ZERO);
@@ -190,7 +190,7 @@ async fn a_connection_whose_other_end_is_silent_is_given_up() {
     unplug.send(()).unwrap();
     let asked_at = Instant::now();
     assert!(!is_echo(ask(&channel).await));
-    // A ping after a second of silence, and two seconds for its answer.
+    // A ping after a second of silence, and two seconds for its response.
     assert!(asked_at.elapsed() <= Duration::from_millis(3_100), "{:?}", asked_at.elapsed());
 }
 
@@ -209,7 +209,7 @@ fn joined(mut one: tokio::io::DuplexStream, mut other: tokio::io::DuplexStream) 
 }
 
 #[test]
-fn only_host_and_port_make_an_address() {
+fn an_address_must_be_host_and_port() {
     let script: Arc<dyn Transport> = Arc::new(Script::default());
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     let _entered = runtime.enter();
@@ -250,7 +250,7 @@ async fn a_stopping_server_lets_calls_in_progress_finish() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stopping_server_cuts_off_what_takes_longer_than_the_grace() {
+async fn a_stopping_server_aborts_calls_after_the_grace_period() {
     let served = served(Http2Settings::default(), Duration::from_secs(5));
     let channel = connected(&served).await;
     let _held = served.hold.clone().acquire_many_owned(1_000).await.unwrap();

@@ -7,8 +7,8 @@
 //! Invariants
 //! * The effect of a command follows from it and the commands before; so every replica has the same audit trail.
 //! * Each audit record carries the hash of the one before (`proto::audit_chain`).
-//! * The texts of refusals are under that hash, so they are part of the format: nodes of two program versions must write the same.
-//! * The version only rises. A command of a version that this program doesn't know stops the replica.
+//! * The texts of refusals are under that hash, so they are part of the format: nodes of two binary versions must write the same.
+//! * The version only rises. A command of a version that this binary doesn't know stops the replica.
 //! * A tenant (an admin of some ledgers) and the admins that descend from it share one limit of tokens.
 //! * Memory holds the tokens, the quotas and the records since the last flush; the audit trail itself is on disk.
 //!
@@ -26,10 +26,10 @@ use jangbu_proto::{
 use prost::Message;
 pub use quotas::{EACH_LEDGER, Quotas};
 
-/// The version of a new cluster, and of programs that don't know versions.
+/// The version of a new cluster, and of binaries that don't know versions.
 pub const VERSION_MIN: u32 = 1;
 
-/// The newest version that this program knows: 2 brought administrative entries.
+/// The newest version that this binary knows: 2 brought administrative entries.
 pub const VERSION_MAX: u32 = 2;
 
 /// The first version with administrative entries.
@@ -83,7 +83,7 @@ pub fn skipped_note(requests_count: usize, events_count: usize) -> Vec<u8> {
 pub enum ControlError {
     #[error("version {version} is later than {version_max}")]
     TooNew { version: u32, version_max: u32 },
-    /// Proposed by a program that knows more, or has a fault.
+    /// Proposed by a binary that knows more, or has a fault.
     #[error("admin: {0}")]
     Unreadable(String),
 }

@@ -1,7 +1,7 @@
 //! Measures how fast the log acknowledges appends on this machine's disk, with real syncs.
 //!
 //! ```text
-//! cargo run --release -p jangbu-raft-log --example log_bench -- FOLDER
+//! cargo run --release -p jangbu-raft-log --example log_bench -- DIRECTORY
 //! ```
 //!
 //! Single appends (each waits for the one before) show the latency; a window of appends in flight shows the throughput. For comparison, the
@@ -33,26 +33,26 @@ use openraft::{
 
 #[tokio::main]
 async fn main() {
-    let folder = std::env::args().nth(1).expect("usage: log_bench FOLDER");
-    let folder = Path::new(&folder);
+    let directory = std::env::args().nth(1).expect("usage: log_bench DIRECTORY");
+    let directory = Path::new(&directory);
     println!(
         "{:>9} {:>8} {:>7} {:>9} {:>9} {:>9} {:>9}",
         "entry", "window", "count", "MB/s", "p50 µs", "p99 µs", "max µs"
     );
     for (bytes, count) in [(4 << 10, 2000), (1 << 20, 200)] {
-        report("fdatasync alone", bytes, 1, raw(folder, bytes, count));
+        report("fdatasync alone", bytes, 1, raw(directory, bytes, count));
         for window in [1, 16, 256] {
-            report("log", bytes, window, append(folder, bytes, count, window).await);
+            report("log", bytes, window, append(directory, bytes, count, window).await);
         }
     }
-    reopen(folder, 1 << 30).await;
+    reopen(directory, 1 << 30).await;
 }
 
 /// Time of the whole, and of each.
 type Times = (Duration, Vec<Duration>);
 
-fn raw(folder: &Path, bytes: usize, count: usize) -> Times {
-    let dir = tempfile::tempdir_in(folder).expect("a folder to write to");
+fn raw(directory: &Path, bytes: usize, count: usize) -> Times {
+    let dir = tempfile::tempdir_in(directory).expect("a directory to write to");
     let file = StdVfs.open(&dir.path().join("raw"), OpenMode::Create).expect("a file");
     // Written before, as a reused segment is.
     for place in 0..count {
@@ -99,8 +99,8 @@ async fn run(log: &LogStore, body: &Bytes, indexes: Range<u64>, window: usize) -
         .await
 }
 
-async fn append(folder: &Path, bytes: usize, count: usize, window: usize) -> Times {
-    let dir = tempfile::tempdir_in(folder).expect("a folder to write to");
+async fn append(directory: &Path, bytes: usize, count: usize, window: usize) -> Times {
+    let dir = tempfile::tempdir_in(directory).expect("a directory to write to");
     let mut log = open(dir.path(), 16 << 20).await;
     let body = Bytes::from(vec![7; bytes]);
     // A log that has been running: its segments are old ones, purged and used again.
@@ -117,8 +117,8 @@ async fn append(folder: &Path, bytes: usize, count: usize, window: usize) -> Tim
 }
 
 /// How long a start-up takes, with so many bytes of log that were not purged.
-async fn reopen(folder: &Path, bytes: u64) {
-    let dir = tempfile::tempdir_in(folder).expect("a folder to write to");
+async fn reopen(directory: &Path, bytes: u64) {
+    let dir = tempfile::tempdir_in(directory).expect("a directory to write to");
     let log = open(dir.path(), 64 << 20).await;
     run(&log, &Bytes::from(vec![7; 1 << 20]), 0..bytes >> 20, 16).await;
     drop(log);

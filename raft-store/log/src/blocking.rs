@@ -71,7 +71,7 @@ impl Lane {
     }
 }
 
-/// The nice value of lanes that can wait: where threads outnumber processors, they get a tenth of the others' share.
+/// The nice value of lanes that can wait: where threads outnumber CPUs, they get a tenth of the others' share.
 const NICENESS: i32 = 10;
 
 /// Lowers the calling thread's priority.

@@ -16,24 +16,24 @@ pub enum StoreError {
     Io { doing: &'static str, path: PathBuf, source: io::Error },
 
     /// Durable data is missing or not what was written.
-    #[error("damaged data in {} at byte {offset}: {reason}. This replica must not vote or answer with it. {advice}", path.display())]
+    #[error("damaged data in {} at byte {offset}: {reason}. This replica must not vote or serve with it. {advice}", path.display())]
     Damaged { path: PathBuf, offset: u64, reason: String, advice: &'static str },
 
     /// The same in the state, whose values have keys rather than offsets in a file.
-    #[error("damaged state: {0}. This replica must not answer with it. {REPLACE_ADVICE}")]
+    #[error("damaged state: {0}. This replica must not serve with it. {REPLACE_ADVICE}")]
     DamagedState(String),
 
     /// The state's engine returned an error.
     #[error("{doing} {}: {reason}", path.display())]
     Engine { doing: &'static str, path: PathBuf, reason: String },
 
-    /// The folder belongs to another node, cluster or version, or is in use.
+    /// The directory belongs to another node, cluster or version, or is in use.
     #[error("{}: {reason}", path.display())]
     Refused { path: PathBuf, reason: String },
 
-    /// The cluster was raised to a version that this program doesn't know: the state, an entry or a snapshot is of that version.
+    /// The cluster was raised to a version that this binary doesn't know: the state, an entry or a snapshot is of that version.
     #[error(
-        "the cluster is at version {version} and this program knows up to {version_max}: start the newer program again"
+        "the cluster is at version {version} and this binary supports up to {version_max}: start the newer binary again"
     )]
     TooNew { version: u32, version_max: u32 },
 
@@ -43,8 +43,8 @@ pub enum StoreError {
 }
 
 /// What an operator does about damage: the other replicas have the data.
-pub const REPLACE_ADVICE: &str = "Keep the folder for study, remove this node from the cluster, and add it again under a new id with an empty \
-     folder (jangbu member --help); the other replicas have its data. If they have been lost too, restore a backup.";
+pub const REPLACE_ADVICE: &str = "Keep the directory for analysis, remove this node from the cluster, and add it again under a new id with an empty \
+     directory (jangbu member --help); the other replicas have its data. If they have been lost too, restore a backup.";
 
 impl StoreError {
     pub fn io(doing: &'static str, path: impl Into<PathBuf>, source: io::Error) -> Self {
@@ -54,7 +54,7 @@ impl StoreError {
     /// An entry with a right checksum and wrong contents: it was proposed by a later version, or by one with a bug.
     pub fn unreadable_entry(index: u64, reason: &str) -> Self {
         Self::DamagedState(format!(
-            "entry {index} can't be read by this program ({reason}); is it older than another node's?"
+            "entry {index} can't be read by this binary ({reason}); is it older than another node's?"
         ))
     }
 
@@ -117,7 +117,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_first_cause_stands_and_every_clone_sees_it() {
+    async fn the_first_cause_is_kept_and_every_clone_sees_it() {
         let fatal = Fatal::default();
         assert!(fatal.check().is_ok());
         let listener = fatal.clone();

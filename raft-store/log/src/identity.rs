@@ -1,4 +1,4 @@
-//! The identity of a data folder: which node, which cluster, and the lock that keeps other processes out.
+//! The identity of a data directory: which node, which cluster, and the lock that keeps other processes out.
 //!
 //! ```text
 //! <data_dir>/lock        held while a node runs
@@ -6,13 +6,13 @@
 //!                          has_cluster u8, zero [u8; 7], cluster_id [u8; 16], checksum u32 }
 //! ```
 //!
-//! The incarnation is drawn once, when the folder is initialized: a node that was wiped returns with another one, and the cluster refuses
+//! The incarnation is drawn once, when the directory is initialized: a node that was wiped returns with another one, and the cluster refuses
 //! it under its old id. The identity is written last at the very first start, so where it exists, log and state were created before, and
 //! their absence is a loss.
 //!
 //! Invariants
-//! * One folder, one node id, one incarnation, at most one cluster, for ever.
-//! * Two processes never have the same folder open.
+//! * One directory, one node id, one incarnation, at most one cluster, for ever.
+//! * Two processes never have the same directory open.
 //!
 //! Not here: which nodes belong to the cluster (membership, in the log).
 
@@ -30,39 +30,39 @@ use crate::{
 };
 
 const MAGIC: u32 = u32::from_le_bytes(*b"JBID");
-/// The format of the whole folder: raised with that of the log or the state, so that an older folder is refused before they are read.
+/// The format of the whole directory: raised with that of the log or the state, so that an older directory is refused before they are read.
 const FORMAT_VERSION: u32 = 2;
 const BYTES: usize = 60;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Identity {
     pub node_id: u64,
-    /// Drawn when the folder was made.
+    /// Drawn when the directory was made.
     pub incarnation: [u8; 16],
     /// `None` until the node has joined a cluster.
     pub cluster_id: Option<[u8; 16]>,
 }
 
-/// A locked data folder; unlocked when the last clone is dropped.
+/// A locked data directory; unlocked when the last clone is dropped.
 #[derive(Clone)]
-pub struct DataFolder(Arc<Inner>);
+pub struct DataDirectory(Arc<Inner>);
 
 struct Inner {
     vfs: Arc<dyn Vfs>,
     dir: PathBuf,
     node_id: u64,
-    /// `None` until the folder is initialized.
+    /// `None` until the directory is initialized.
     identity: Mutex<Option<Identity>>,
     _lock: Box<dyn Send + Sync>,
 }
 
-impl DataFolder {
-    /// Locks the folder, creating it if needed, and reads its identity. Blocks on a disk.
+impl DataDirectory {
+    /// Locks the directory, creating it if needed, and reads its identity. Blocks on a disk.
     pub fn open(vfs: Arc<dyn Vfs>, dir: &Path, node_id: u64) -> Result<Self, StoreError> {
-        create_dir_durable(&*vfs, dir).map_err(|error| StoreError::io("make the data folder", dir, error))?;
+        create_dir_durable(&*vfs, dir).map_err(|error| StoreError::io("create the data directory", dir, error))?;
         let lock = vfs.lock(&dir.join("lock")).map_err(|error| match error.kind() {
-            std::io::ErrorKind::WouldBlock => refused(dir, "another process has this data folder open"),
-            _ => StoreError::io("lock the data folder", dir, error),
+            std::io::ErrorKind::WouldBlock => refused(dir, "another process has this data directory open"),
+            _ => StoreError::io("lock the data directory", dir, error),
         })?;
         let path = dir.join("identity");
         let identity = match vfs.exists(&path) {
@@ -71,7 +71,7 @@ impl DataFolder {
         };
         if let Some(Identity { node_id: other, .. }) = identity.filter(|identity| identity.node_id != node_id) {
             let reason = format!(
-                "this folder belongs to node {other}, and the configuration says node {node_id}. Correct node_id or data_dir; a \
+                "this directory belongs to node {other}, and the configuration says node {node_id}. Correct node_id or data_dir; a \
                  node's data is never used under another id"
             );
             return Err(refused(&path, reason));
@@ -80,11 +80,11 @@ impl DataFolder {
         Ok(Self(Arc::new(inner)))
     }
 
-    /// Locks the folder of a stopped node, whichever node's it is, and creates nothing. Blocks on a disk.
+    /// Locks the directory of a stopped node, whichever node's it is, and creates nothing. Blocks on a disk.
     pub fn open_existing(vfs: Arc<dyn Vfs>, dir: &Path) -> Result<Self, StoreError> {
         let path = dir.join("identity");
         if !vfs.exists(&path) {
-            return Err(refused(dir, "this is not a node's data folder: it has no file `identity`"));
+            return Err(refused(dir, "this is not a node's data directory: it has no file `identity`"));
         }
         let node_id = read(&*vfs, &path)?.node_id;
         Self::open(vfs, dir, node_id)
@@ -95,25 +95,25 @@ impl DataFolder {
         self.get().is_some()
     }
 
-    /// Of an initialized folder.
+    /// Of an initialized directory.
     pub fn identity(&self) -> Identity {
-        self.get().expect("a store initializes its folder before it returns it")
+        self.get().expect("a store initializes its directory before it returns it")
     }
 
     /// Records that log and state were created: from now on their absence is a loss. Blocks on a disk.
     pub fn initialize(&self, incarnation: [u8; 16]) -> Result<(), StoreError> {
-        assert!(!self.is_initialized(), "a folder is initialized once");
+        assert!(!self.is_initialized(), "a directory is initialized once");
         self.write(Identity { node_id: self.0.node_id, incarnation, cluster_id: None })
     }
 
-    /// Binds the folder to a cluster; idempotent for the same one. Blocks on a disk.
+    /// Binds the directory to a cluster; idempotent for the same one. Blocks on a disk.
     pub fn join(&self, cluster_id: [u8; 16]) -> Result<(), StoreError> {
         let identity = self.identity();
         match identity.cluster_id {
             Some(same) if same == cluster_id => Ok(()),
             Some(other) => Err(refused(
                 &self.0.dir,
-                format!("this folder belongs to cluster {}, not to {}", Hex(&other), Hex(&cluster_id)),
+                format!("this directory belongs to cluster {}, not to {}", Hex(&other), Hex(&cluster_id)),
             )),
             None => self.write(Identity { cluster_id: Some(cluster_id), ..identity }),
         }
@@ -162,7 +162,7 @@ fn read(vfs: &dyn Vfs, path: &Path) -> Result<Identity, StoreError> {
     let version = rest.get_u32_le();
     if version != FORMAT_VERSION {
         let reason = format!(
-            "this data folder has format {version}, and this program reads only format {FORMAT_VERSION}. Run the program \
+            "this data directory has format {version}, and this binary reads only format {FORMAT_VERSION}. Run the binary \
              that wrote it; `jangbu export` and `jangbu import` move its ledgers to a new cluster"
         );
         return Err(refused(path, reason));
@@ -188,44 +188,44 @@ mod tests {
     use super::*;
     use crate::vfs::{OpenMode, StdVfs};
 
-    fn open(dir: &Path, node_id: u64) -> Result<DataFolder, StoreError> {
-        DataFolder::open(Arc::new(StdVfs), dir, node_id)
+    fn open(dir: &Path, node_id: u64) -> Result<DataDirectory, StoreError> {
+        DataDirectory::open(Arc::new(StdVfs), dir, node_id)
     }
 
     #[test]
-    fn a_folder_keeps_its_identity() {
+    fn a_directory_keeps_its_identity() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("node");
-        let folder = open(&path, 7).unwrap();
-        assert!(!folder.is_initialized());
-        folder.initialize([1; 16]).unwrap();
-        folder.join([2; 16]).unwrap();
-        folder.join([2; 16]).unwrap();
-        assert!(folder.join([3; 16]).unwrap_err().to_string().contains("belongs to cluster 02020202"));
-        drop(folder);
+        let directory = open(&path, 7).unwrap();
+        assert!(!directory.is_initialized());
+        directory.initialize([1; 16]).unwrap();
+        directory.join([2; 16]).unwrap();
+        directory.join([2; 16]).unwrap();
+        assert!(directory.join([3; 16]).unwrap_err().to_string().contains("belongs to cluster 02020202"));
+        drop(directory);
         let identity = open(&path, 7).unwrap().identity();
         assert_eq!(identity, Identity { node_id: 7, incarnation: [1; 16], cluster_id: Some([2; 16]) });
     }
 
     #[test]
-    fn a_folder_is_refused_under_another_id_and_while_in_use() {
+    fn a_directory_is_refused_under_another_id_and_while_in_use() {
         let dir = tempfile::tempdir().unwrap();
-        let folder = open(dir.path(), 7).unwrap();
-        folder.initialize([1; 16]).unwrap();
+        let directory = open(dir.path(), 7).unwrap();
+        directory.initialize([1; 16]).unwrap();
         assert!(open(dir.path(), 7).err().unwrap().to_string().contains("another process"));
-        drop(folder);
+        drop(directory);
         assert!(open(dir.path(), 8).err().unwrap().to_string().contains("belongs to node 7"));
     }
 
     #[test]
-    fn a_folder_of_another_format_is_refused() {
+    fn a_directory_of_another_format_is_refused() {
         let dir = tempfile::tempdir().unwrap();
         let mut bytes = encode(&Identity { node_id: 7, incarnation: [1; 16], cluster_id: None });
         bytes[4] = 1;
         bytes.truncate(BYTES - 4);
         bytes.put_u32_le(crc32c::crc32c(&bytes));
         replace_file(&StdVfs, &dir.path().join("identity"), &bytes).unwrap();
-        assert!(open(dir.path(), 7).err().unwrap().to_string().contains("has format 1, and this program reads only"));
+        assert!(open(dir.path(), 7).err().unwrap().to_string().contains("has format 1, and this binary reads only"));
     }
 
     #[test]

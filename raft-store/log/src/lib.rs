@@ -1,4 +1,4 @@
-//! The replicated log on disk, and what all storage shares: the data folder's layout and identity, manifests, and access to disk and threads. Builds
+//! The replicated log on disk, and what all storage shares: the data directory's layout and identity, manifests, and access to disk and threads. Builds
 //! without RocksDB.
 //!
 //! ```text
@@ -30,7 +30,7 @@ pub mod testing;
 pub mod vfs;
 
 pub use error::{Fatal, StoreError};
-pub use identity::{DataFolder, Identity};
+pub use identity::{DataDirectory, Identity};
 pub use log::{ChecksumKey, LogConfig, LogSetup, LogStats, SyncHistogram};
 pub use log_store::LogStore;
 pub use type_config::{AppliedEntry, Command, Entry, LeaderId, LogId, TypeConfig, Vote, log_id};

@@ -84,11 +84,11 @@ impl Default for LogConfig {
 
 /// The parameters for opening a log.
 pub struct LogSetup {
-    /// The folder of the group's segments.
+    /// The directory of the group's segments.
     pub dir: PathBuf,
     pub group: u32,
     pub config: LogConfig,
-    /// This node had a log before: an empty folder is a loss, not a first start.
+    /// This node had a log before: an empty directory is a loss, not a first start.
     pub must_exist: bool,
     /// The key of the checksums, if the log is created now.
     pub new_key: ChecksumKey,

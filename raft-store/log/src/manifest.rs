@@ -1,7 +1,7 @@
 //! The manifest of a snapshot: its place in the log, its cluster and its files with checksums. One line of JSON, and a line with its checksum.
 //!
 //! Invariants
-//! * It is written last: a folder with a manifest is complete.
+//! * It is written last: a directory with a manifest is complete.
 //! * Its contents are used only after its own checksum was right.
 //!
 //! Not here: the files that it names (`raft-store/src/snapshot.rs`).
@@ -88,7 +88,7 @@ impl Manifest {
         let json = verified(bytes)?;
         let format = Manifest::outline(bytes)?.format;
         if !(VERSION_MIN..=VERSION_MAX).contains(&format) {
-            let reason = format!("unknown version {format}; this program knows {VERSION_MIN} to {VERSION_MAX}");
+            let reason = format!("unknown version {format}; this binary supports {VERSION_MIN} to {VERSION_MAX}");
             return Err(Malformed::new("manifest.format", reason));
         }
         let manifest: Manifest = serde_json::from_str(json).map_err(malformed)?;
@@ -107,7 +107,7 @@ impl Manifest {
             return Err(Malformed::new("manifest.files", "has too many entries"));
         }
         for (index, file) in self.files.iter().enumerate() {
-            // A name becomes a path: it must stay within its folder.
+            // A name becomes a path: it must stay within its directory.
             let plain = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_' || byte == b'.';
             let fine = file.name.bytes().all(plain)
                 && !file.name.starts_with('.')
@@ -139,8 +139,8 @@ impl Manifest {
         Ok(SnapshotMeta { last_log_id: self.last_log_id(), last_membership: StoredMembership::new(at, membership) })
     }
 
-    /// The folder's name: newer ones sort after older ones. Later snapshots of the same index get a number appended.
-    pub fn folder_name(&self) -> String {
+    /// The directory's name: newer ones sort after older ones. Later snapshots of the same index get a number appended.
+    pub fn directory_name(&self) -> String {
         let term = self.last_log_id.map_or(0, |id| id.term);
         format!("snap-{:020}-{term}", self.last_index())
     }
@@ -205,7 +205,7 @@ mod tests {
         let manifest = manifest(&["000001.sst", "CURRENT"]);
         let parsed = Manifest::parse(&manifest.encode()).unwrap();
         assert_eq!(parsed, manifest);
-        assert_eq!(parsed.folder_name(), "snap-00000000000000000077-2");
+        assert_eq!(parsed.directory_name(), "snap-00000000000000000077-2");
         assert_eq!(parsed.meta().unwrap().last_log_id, Some(log_id(2, 1, 77)));
     }
 
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn names_that_leave_the_folder_are_refused() {
+    fn names_that_leave_the_directory_are_refused() {
         for name in ["", "..", "../up", "a/b", ".hidden", "jangbu.manifest", "nul\0"] {
             assert!(Manifest::parse(&manifest(&[name]).encode()).is_err(), "{name:?}");
         }

@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn a_seeded_thread_draws_the_same_again() {
+    fn a_seeded_generator_is_deterministic() {
         assert_ne!(draws(), draws(), "unseeded, each draw is new");
         set_thread_seed(7);
         let first = draws();

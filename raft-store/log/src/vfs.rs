@@ -5,7 +5,7 @@
 //!
 //! Invariants
 //! * What `sync_data` has covered survives a crash; what it has not may survive whole, torn, or not at all.
-//! * A name (create, rename, remove) survives only once its folder was synced with `sync_dir`.
+//! * A name (create, rename, remove) survives only once its directory was synced with `sync_dir`.
 //! * Dropping a value syncs nothing: a simulated crash runs destructors too, and must not make anything durable.
 //!
 //! Not here: when to sync (`log/writer.rs`, `raft-store/src/snapshot.rs`), and RocksDB, which brings its own file system.
@@ -113,10 +113,10 @@ pub fn read_file(vfs: &dyn Vfs, path: &Path) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Replaces a file atomically; durable when this returns. After a crash there is the old one or the new one. The folder must be
+/// Replaces a file atomically; durable when this returns. After a crash there is the old one or the new one. The directory must be
 /// durable already.
 pub fn replace_file(vfs: &dyn Vfs, path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let dir = path.parent().ok_or_else(|| io::Error::other("a file lies in a folder"))?;
+    let dir = path.parent().ok_or_else(|| io::Error::other("a file lies in a directory"))?;
     let unfinished = path.with_extension("unfinished");
     if vfs.exists(&unfinished) {
         vfs.remove_file(&unfinished)?;

@@ -410,7 +410,7 @@ async fn a_flipped_byte_below_the_watermark_is_refused_and_named() {
 }
 
 #[tokio::test]
-async fn what_a_disk_returns_wrongly_for_once_is_not_thrown_away() {
+async fn a_transient_read_error_discards_no_data() {
     let (disk, whole) = small_log().await;
     // Without the mark, which was never synced: nothing proves that the last record was durable.
     let disk = disk.restart(Survival::Lost);
@@ -443,7 +443,7 @@ async fn a_missing_segment_is_refused() {
 }
 
 #[tokio::test]
-async fn a_log_that_must_exist_is_not_begun_anew() {
+async fn a_missing_log_is_not_recreated() {
     let lanes = ManualLanes::default();
     let setup =
         LogSetup { dir: DIR.into(), group: 0, config: config(), must_exist: true, new_key: ChecksumKey::new([1; 16]) };
@@ -487,7 +487,7 @@ async fn after_the_first_failure_nothing_is_written_and_every_caller_gets_the_er
 }
 
 #[tokio::test]
-async fn what_waits_for_one_sync_is_synced_once() {
+async fn queued_writes_share_one_sync() {
     let (disk, lanes) = (CrashVfs::default(), ManualLanes::default());
     let mut log = open_with(LogConfig { spares_max: 0, ..config() }, &disk, &lanes).await.unwrap();
     lanes.drain();

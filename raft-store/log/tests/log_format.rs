@@ -3,7 +3,7 @@
 //! `fixtures/log-v2` was written by version 2 of the format. As long as that is the version, the same
 //! calls must write the same bytes: an unintended change shows here.
 //!
-//! A new version gets a folder of its own, written by `UPDATE_FIXTURES=1 cargo test -p jangbu-raft-log --test log_format`.
+//! A new version gets a directory of its own, written by `UPDATE_FIXTURES=1 cargo test -p jangbu-raft-log --test log_format`.
 
 use std::{collections::BTreeMap, path::PathBuf, sync::Arc};
 
@@ -79,7 +79,7 @@ fn expected() -> Inspection {
 }
 
 #[tokio::test]
-async fn a_log_of_version_2_opens_and_says_what_was_written() {
+async fn a_log_of_version_2_opens_with_its_contents() {
     assert_eq!(inspect(&StdVfs, &fixture(), GROUP).unwrap(), expected());
 }
 

@@ -29,7 +29,7 @@ type Image = BTreeMap<(Family, Vec<u8>), Bytes>;
 /// `None`: deleted since the last flush.
 type Overlay = BTreeMap<(Family, Vec<u8>), Option<Bytes>>;
 
-/// Keeps the flushed rows of every folder, over any number of simulated crashes.
+/// Keeps the flushed rows of every directory, over any number of simulated crashes.
 pub struct MemoryEngines {
     vfs: Arc<dyn Vfs>,
     images: Arc<Mutex<BTreeMap<PathBuf, Arc<RwLock<Image>>>>>,

@@ -40,7 +40,7 @@ const ACCOUNTS_BLOCK_BYTES: usize = 64 << 10;
 /// again with it.
 const ACCOUNTS_FILE_BYTES: u64 = 1 << 20;
 
-/// The folder, in the database's, of tables that are not yet part of it.
+/// The directory, in the database's, of tables that are not yet part of it.
 const STAGED_DIR: &str = "staged";
 
 /// More than all accounts take. Theirs are the only pages that are written again and again; with a single level beneath the
@@ -331,14 +331,14 @@ impl Engine for RocksEngine {
 
     fn delete_unreferenced(&self, family: Family, from: &[u8], to: &[u8]) -> Result<(), StoreError> {
         let dropped = self.db.delete_file_in_range_cf(self.family(family), from, to);
-        dropped.map_err(|error| self.failed("letting go of tables", error))
+        dropped.map_err(|error| self.failed("releasing tables", error))
     }
 
     fn checkpoint(&self, dir: &Path) -> Result<(), StoreError> {
         // The flush that this includes is atomic over the families, and with it the copy.
         Checkpoint::new(&self.db)
             .and_then(|checkpoint| checkpoint.create_checkpoint(dir))
-            .map_err(|error| failed("making a checkpoint in", dir, error))?;
+            .map_err(|error| failed("creating a checkpoint in", dir, error))?;
         remove_unneeded_files(dir).map_err(|error| StoreError::io("clearing a checkpoint in", dir, error))
     }
 

@@ -126,7 +126,7 @@ impl StateReader {
         self.account_events(filter, AccountFlags::NONE, row).await
     }
 
-    /// What became of a pending transfer. `None`: the id is not that of one.
+    /// The outcome of a pending transfer. `None`: the id is not that of one.
     pub async fn resolution(&self, id: TransferId) -> Result<Read<Option<PendingOutcome>>, StoreError> {
         let (at, recent, flushed) = {
             let state = self.loaded_state();
@@ -332,7 +332,7 @@ fn resolution_on_disk(flushed: &FlushedState, pending: EventNumber, debit: Slot)
     Ok(PendingOutcome { state, by: None })
 }
 
-/// Loads an account's newest events into the processor's cache in a short loop, so that the misses overlap.
+/// Loads an account's newest events into the CPU's cache in a short loop, so that the misses overlap.
 fn prefetch_history(state: &ReplicaState, slot: Slot, count: usize) {
     let first = state.books.history(slot).take(count);
     black_box(

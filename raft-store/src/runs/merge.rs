@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn however_many_flushes_there_were_a_level_has_at_most_seven_runs_and_all_pairs_are_there() {
+    fn merges_keep_all_pairs_and_at_most_seven_runs_per_level() {
         let dir = tempfile::tempdir().unwrap();
         let engine = MemoryEngines::new(Arc::new(StdVfs)).open(dir.path()).unwrap();
         let (mut catalogue, mut merges) = (Catalogue::default(), Merges::new(0));

@@ -11,7 +11,7 @@
 
 use super::{Pair, pair};
 
-/// The counts of a pass fit the processor's first-level cache.
+/// The counts of a pass fit the CPU's first-level cache.
 const DIGIT_BITS: u32 = 11;
 const DIGITS: usize = 1 << DIGIT_BITS;
 
@@ -54,7 +54,7 @@ mod tests {
     proptest! {
         /// Keys that spread over all bits, over few, and that are nearly all the same.
         #[test]
-        fn pairs_are_sorted_as_by_comparing(
+        fn radix_sort_matches_a_comparison_sort(
             keys in prop::collection::vec(any::<u64>(), 0..300),
             mask in prop::sample::select(vec![u64::MAX, 0xff, 0, 0xffff_ff00_0000_0000, 1 << 63, 0x7_ffff_ffff]),
             values in 1u64..5,

@@ -20,7 +20,9 @@ use jangbu_raft_log::{
 };
 
 use super::{CHUNK_BYTES, SnapshotData, Snapshots, file_name, is_immutable};
-use crate::{engine, flush::Flusher, flushed_state::FlushedState, group_folder::GroupFolder, state::ReplicaState};
+use crate::{
+    engine, flush::Flusher, flushed_state::FlushedState, group_directory::GroupDirectory, state::ReplicaState,
+};
 
 pub(crate) fn check(snapshot: &SnapshotData, meta: &SnapshotMeta, applied: Option<LogId>) -> Result<(), StoreError> {
     let manifest = snapshot.description();
@@ -61,20 +63,20 @@ impl Snapshots {
         if let Some(reason) = self.foreign(manifest.group, &manifest.cluster_id) {
             return Err(StoreError::Refused { path: snapshot.dir().to_owned(), reason });
         }
-        let folder = &self.shared().folder;
+        let directory = &self.shared().directory;
         let number = self.state_number() + 1;
-        let dir = folder.make_state(number)?;
+        let dir = directory.make_state(number)?;
         self.link_files(snapshot, &dir)?;
-        let (flusher, flushed) = open_flushed(folder, number, filter_bytes, None)?;
+        let (flusher, flushed) = open_flushed(directory, number, filter_bytes, None)?;
         let state = ReplicaState::new(flushed.restore_books()?, flushed.control()?, flushed);
         check_is_described(&state, snapshot.description(), &dir)?;
         // Kept before the switch: then the log is purged up to the state, and a follower that lacks that part needs the snapshot. If a crash comes
         // between the two, the kept one is ahead of the state and the next start removes it.
         self.keep_installed(snapshot)?;
-        folder.switch(number)?;
+        directory.switch(number)?;
         // Readers of the received one have the same files under their new names.
-        if snapshot.dir().starts_with(folder.incoming()) {
-            folder.remove(snapshot.dir())?;
+        if snapshot.dir().starts_with(directory.incoming()) {
+            directory.remove(snapshot.dir())?;
         }
         tracing::info!(state = %dir.display(), index = snapshot.description().last_index(), "installed a snapshot");
         Ok((number, state, flusher))
@@ -82,27 +84,27 @@ impl Snapshots {
 
     /// Keeps the snapshot as this node's newest, to be sent to others.
     fn keep_installed(&self, snapshot: &SnapshotData) -> Result<(), StoreError> {
-        let folder = &self.shared().folder;
-        if snapshot.dir().starts_with(folder.snapshots()) {
+        let directory = &self.shared().directory;
+        if snapshot.dir().starts_with(directory.snapshots()) {
             return Ok(());
         }
-        let building = folder.snapshots().join("building");
-        folder.remove(&building)?;
-        folder.io("making", &building, jangbu_raft_log::vfs::create_dir_durable(&*folder.vfs, &building))?;
+        let building = directory.snapshots().join("building");
+        directory.remove(&building)?;
+        directory.io("making", &building, jangbu_raft_log::vfs::create_dir_durable(&*directory.vfs, &building))?;
         self.link_files(snapshot, &building)?;
         let dir = self.put_in_place(&building, snapshot.description())?;
         self.keep(dir, snapshot.description().clone());
         Ok(())
     }
 
-    /// Links or copies a snapshot's files into another folder: tables are linked, files that the engine may change are copied. Durable when it returns.
+    /// Links or copies a snapshot's files into another directory: tables are linked, files that the engine may change are copied. Durable when it returns.
     fn link_files(&self, snapshot: &SnapshotData, to: &Path) -> Result<(), StoreError> {
-        let folder = &self.shared().folder;
+        let directory = &self.shared().directory;
         for file in &snapshot.description().files {
             let (from, to) = (snapshot.dir().join(&file.name), to.join(&file.name));
-            folder.io("linking", &to, link(&*folder.vfs, &from, &to))?;
+            directory.io("linking", &to, link(&*directory.vfs, &from, &to))?;
         }
-        folder.io("syncing", to, folder.vfs.sync_dir(to))
+        directory.io("syncing", to, directory.vfs.sync_dir(to))
     }
 }
 
@@ -130,22 +132,22 @@ fn check_is_described(state: &ReplicaState, manifest: &Manifest, dir: &Path) -> 
     Err(StoreError::damaged(dir, 0, "the state that was received isn't the one its manifest describes"))
 }
 
-/// Verifies that a received folder holds the state that its manifest describes; reads all of it and changes nothing. Checksums alone don't prove
+/// Verifies that a received directory holds the state that its manifest describes; reads all of it and changes nothing. Checksums alone don't prove
 /// that: the sender's files may have been damaged before they were taken. Blocks on the disk.
-pub(crate) fn try_open(folder: &GroupFolder, dir: &Path, manifest: &Manifest) -> Result<(), StoreError> {
-    let engine = folder.engines.open_read_only(dir)?;
+pub(crate) fn try_open(directory: &GroupDirectory, dir: &Path, manifest: &Manifest) -> Result<(), StoreError> {
+    let engine = directory.engines.open_read_only(dir)?;
     engine::scrub(&*engine)?;
     let flushed = Arc::new(FlushedState::open(engine, 0, None)?);
     check_is_described(&ReplicaState::new(flushed.restore_books()?, flushed.control()?, flushed), manifest, dir)
 }
 
-/// Opens the state in a folder, without its accounts. Blocks on the disk.
+/// Opens the state in a directory, without its accounts. Blocks on the disk.
 pub(crate) fn open_flushed(
-    folder: &GroupFolder,
+    directory: &GroupDirectory,
     number: u64,
     filter_bytes: usize,
     new_key: Option<HashKey>,
 ) -> Result<(Flusher, Arc<FlushedState>), StoreError> {
-    let engine = folder.engines.open(&folder.state(number))?;
+    let engine = directory.engines.open(&directory.state(number))?;
     Flusher::new(FlushedState::open(engine, filter_bytes, new_key)?, filter_bytes)
 }

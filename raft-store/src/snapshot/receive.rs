@@ -11,7 +11,7 @@
 //!   keeps its state.
 //! * A file loses its `.part` only once it matched its checksum and was synced.
 //! * A snapshot that is already covered by the durable log or state is not received: the sender is told so.
-//! * A snapshot of a version that this program doesn't know stops the replica: it can't follow the cluster any more.
+//! * A snapshot of a version that this binary doesn't know stops the replica: it can't follow the cluster any more.
 //! * Files of an interrupted attempt are reused only for the same manifest, byte for byte, and are verified again.
 //!
 //! Not here: the stream (`node/src/peers/snapshot_receiver.rs`), and making it the state (`install.rs`).
@@ -32,7 +32,7 @@ use jangbu_raft_log::{
 };
 
 use super::{Snapshot, SnapshotData, Snapshots, checksum, install};
-use crate::{group_folder::GroupFolder, state::SharedState};
+use crate::{group_directory::GroupDirectory, state::SharedState};
 
 #[derive(Debug, thiserror::Error)]
 pub enum ReceiveError {
@@ -50,7 +50,7 @@ pub enum ReceiveError {
     Store(#[from] StoreError),
 }
 
-/// The answer to an offer.
+/// The response to an offer.
 #[allow(clippy::large_enum_variant, reason = "one for each snapshot that is offered")]
 pub enum Offered {
     /// This replica has everything in it, durably.
@@ -105,7 +105,7 @@ impl SnapshotReceiver {
 }
 
 impl SnapshotReceiver {
-    /// The snapshot contains the entry that raised the version: only a newer program can continue.
+    /// The snapshot contains the entry that raised the version: only a newer binary can continue.
     fn must_know(&self, version: u32) -> Result<(), StoreError> {
         if version <= self.version_max {
             return Ok(());
@@ -149,7 +149,7 @@ impl Incoming {
         let reception = self.reception.take().expect("it comes back from every piece of work");
         let shared = self.snapshots.shared();
         let snapshot =
-            SnapshotData::new(reception.dir, reception.manifest, shared.folder.clone(), shared.blocking.clone());
+            SnapshotData::new(reception.dir, reception.manifest, shared.directory.clone(), shared.blocking.clone());
         Ok(Snapshot { meta: snapshot.meta(), snapshot })
     }
 
@@ -171,7 +171,7 @@ impl Incoming {
 }
 
 struct Reception {
-    folder: GroupFolder,
+    directory: GroupDirectory,
     dir: PathBuf,
     manifest: Manifest,
     /// Incomplete files: their length so far, and the open file after the first chunk.
@@ -190,9 +190,9 @@ impl Reception {
         manifest: Manifest,
         offered: &[u8],
     ) -> Result<(Reception, Vec<(String, u64)>), ReceiveError> {
-        let folder = snapshots.shared().folder.clone();
-        let dir = folder.incoming().join(manifest.folder_name());
-        let mut reception = Reception { folder, dir, manifest, partial: BTreeMap::new() };
+        let directory = snapshots.shared().directory.clone();
+        let dir = directory.incoming().join(manifest.directory_name());
+        let mut reception = Reception { directory, dir, manifest, partial: BTreeMap::new() };
         reception.clear_others(offered)?;
         let mut wants = Vec::new();
         for info in reception.manifest.files.clone() {
@@ -208,19 +208,19 @@ impl Reception {
 
     /// Removes what doesn't belong to the same manifest.
     fn clear_others(&self, offered: &[u8]) -> Result<(), StoreError> {
-        let folder = &self.folder;
+        let directory = &self.directory;
         let manifest = self.dir.join(manifest::FILE_NAME);
-        for path in folder.io("listing", &folder.incoming(), folder.vfs.list(&folder.incoming()))? {
+        for path in directory.io("listing", &directory.incoming(), directory.vfs.list(&directory.incoming()))? {
             let same = path == self.dir
-                && folder.vfs.exists(&manifest)
-                && read_file(&*folder.vfs, &manifest).is_ok_and(|bytes| bytes == offered);
+                && directory.vfs.exists(&manifest)
+                && read_file(&*directory.vfs, &manifest).is_ok_and(|bytes| bytes == offered);
             if !same {
-                folder.remove(&path)?;
+                directory.remove(&path)?;
             }
         }
-        if !folder.vfs.exists(&self.dir) {
-            folder.io("making", &self.dir, create_dir_durable(&*folder.vfs, &self.dir))?;
-            folder.io("writing", &manifest, replace_file(&*folder.vfs, &manifest, offered))?;
+        if !directory.vfs.exists(&self.dir) {
+            directory.io("making", &self.dir, create_dir_durable(&*directory.vfs, &self.dir))?;
+            directory.io("writing", &manifest, replace_file(&*directory.vfs, &manifest, offered))?;
         }
         Ok(())
     }
@@ -228,19 +228,19 @@ impl Reception {
     /// The offset from which on a file is missing; `None` if it is complete.
     fn lacking(&self, info: &FileInfo) -> Result<Option<u64>, StoreError> {
         let (whole, part) = (self.dir.join(&info.name), self.part(&info.name));
-        let folder = &self.folder;
-        if folder.vfs.exists(&whole) {
+        let directory = &self.directory;
+        if directory.vfs.exists(&whole) {
             if self.matches(&whole, info)? {
                 return Ok(None);
             }
-            folder.io("removing", &whole, folder.vfs.remove_file(&whole))?;
+            directory.io("removing", &whole, directory.vfs.remove_file(&whole))?;
         }
-        if folder.vfs.exists(&part) {
-            let bytes = folder.io("reading", &part, folder.vfs.len(&part))?;
+        if directory.vfs.exists(&part) {
+            let bytes = directory.io("reading", &part, directory.vfs.len(&part))?;
             if bytes <= info.bytes {
                 return Ok(Some(bytes));
             }
-            folder.io("removing", &part, folder.vfs.remove_file(&part))?;
+            directory.io("removing", &part, directory.vfs.remove_file(&part))?;
         }
         Ok(Some(0))
     }
@@ -278,16 +278,16 @@ impl Reception {
         if offset + data.len() as u64 > info.bytes {
             return Err(Malformed::new("chunk.data", "goes beyond the end of its file").into());
         }
-        let folder = &self.folder;
+        let directory = &self.directory;
         if partial.file.is_none() {
-            let mode = if folder.vfs.exists(&part) { OpenMode::Write } else { OpenMode::Create };
-            partial.file = Some(folder.io("opening", &part, folder.vfs.open(&part, mode))?);
+            let mode = if directory.vfs.exists(&part) { OpenMode::Write } else { OpenMode::Create };
+            partial.file = Some(directory.io("opening", &part, directory.vfs.open(&part, mode))?);
         }
         let file = partial.file.as_ref().expect("it was just opened");
-        folder.io("writing", &part, file.write_all_at(data, offset))?;
+        directory.io("writing", &part, file.write_all_at(data, offset))?;
         partial.bytes += data.len() as u64;
         if partial.bytes == info.bytes {
-            folder.io("syncing", &part, file.sync_data())?;
+            directory.io("syncing", &part, file.sync_data())?;
             self.partial.remove(name);
             self.complete(&info)?;
         }
@@ -297,13 +297,13 @@ impl Reception {
     /// Verifies a complete file against its checksum.
     fn complete(&mut self, info: &FileInfo) -> Result<(), ReceiveError> {
         let (part, whole) = (self.part(&info.name), self.dir.join(&info.name));
-        let folder = &self.folder;
+        let directory = &self.directory;
         if !self.matches(&part, info)? {
-            folder.io("removing", &part, folder.vfs.remove_file(&part))?;
+            directory.io("removing", &part, directory.vfs.remove_file(&part))?;
             self.partial.insert(info.name.clone(), Partial::default());
             return Err(Malformed::new("chunk.data", format!("{} doesn't match its checksum", info.name)).into());
         }
-        folder.io("renaming", &part, folder.vfs.rename(&part, &whole))?;
+        directory.io("renaming", &part, directory.vfs.rename(&part, &whole))?;
         Ok(())
     }
 
@@ -311,21 +311,21 @@ impl Reception {
         if let Some(name) = self.partial.keys().next() {
             return Err(Malformed::new("end", format!("{name} is incomplete")).into());
         }
-        self.folder.io("syncing", &self.dir, self.folder.vfs.sync_dir(&self.dir))?;
-        match install::try_open(&self.folder, &self.dir, &self.manifest) {
+        self.directory.io("syncing", &self.dir, self.directory.vfs.sync_dir(&self.dir))?;
+        match install::try_open(&self.directory, &self.dir, &self.manifest) {
             Ok(()) => Ok(()),
             Err(why) => {
-                self.folder.remove(&self.dir)?;
+                self.directory.remove(&self.dir)?;
                 Err(ReceiveError::Unusable(why.to_string()))
             }
         }
     }
 
     fn matches(&self, path: &Path, info: &FileInfo) -> Result<bool, StoreError> {
-        let folder = &self.folder;
-        let file = folder.io("reading", path, folder.vfs.open(path, OpenMode::Read))?;
-        let bytes = folder.io("reading", path, file.len())?;
-        Ok(bytes == info.bytes && folder.io("reading", path, checksum(&*file))? == info.xxh3_128)
+        let directory = &self.directory;
+        let file = directory.io("reading", path, directory.vfs.open(path, OpenMode::Read))?;
+        let bytes = directory.io("reading", path, file.len())?;
+        Ok(bytes == info.bytes && directory.io("reading", path, checksum(&*file))? == info.xxh3_128)
     }
 
     fn part(&self, name: &str) -> PathBuf {

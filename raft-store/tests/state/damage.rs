@@ -1,4 +1,4 @@
-//! Damage: a flipped bit anywhere in the state is found before it reaches an answer, and stops the replica.
+//! Damage: a flipped bit anywhere in the state is found before it reaches a response, and stops the replica.
 
 use std::path::{Path, PathBuf};
 

@@ -19,7 +19,7 @@ fn fixture() -> PathBuf {
 
 fn write_fixture() {
     let mut replica = Replica::new(Kind::Rocks, tiny());
-    replica.store().folder.join([7; 16]).unwrap();
+    replica.store().directory.join([7; 16]).unwrap();
     replica.apply(membership(&[1, 2, 3]));
     let accounts: Vec<_> = (1..=5).map(account).collect();
     replica.apply_body(accounts_body(SECOND, &accounts));
@@ -34,7 +34,7 @@ fn write_fixture() {
     copy(replica.dir.path(), &fixture());
 }
 
-/// Copies a folder without RocksDB's messages and the log's spare files.
+/// Copies a directory without RocksDB's messages and the log's spare files.
 fn copy(from: &Path, to: &Path) {
     std::fs::create_dir_all(to).unwrap();
     for entry in std::fs::read_dir(from).unwrap().map(Result::unwrap) {
@@ -60,7 +60,7 @@ fn a_fixture_of_format_2_opens_and_holds_what_was_put_into_it() {
     replica.store = Some(replica.try_open().unwrap());
 
     let store = replica.store();
-    assert_eq!(store.folder.identity().cluster_id, Some([7; 16]));
+    assert_eq!(store.directory.identity().cluster_id, Some([7; 16]));
     assert_eq!(store.reader.highest_node_id(), 3);
     assert_eq!(store.reader.backed_up_at(), 0);
     let report = now(store.reader.verify(None)).unwrap().unwrap();

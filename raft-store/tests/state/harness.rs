@@ -66,7 +66,7 @@ pub(crate) fn tiny() -> StateConfig {
     StateConfig { flush_events: 100, ..StateConfig::default() }
 }
 
-/// A replica over a folder, and the log it applied.
+/// A replica over a directory, and the log it applied.
 pub(crate) struct Replica {
     pub(crate) dir: tempfile::TempDir,
     pub(crate) engines: Arc<dyn EngineFactory>,

@@ -1,6 +1,6 @@
 //! Property test: random requests against a model that keeps everything in memory and answers queries by scanning it.
 //!
-//! Flushes, merges, crashes and snapshots happen at random points; none of them may be visible in an answer.
+//! Flushes, merges, crashes and snapshots happen at random points; none of them may be visible in a response.
 
 use bytes::Bytes;
 use jangbu_ledger::*;
@@ -384,7 +384,7 @@ impl Trial {
 }
 
 #[test]
-fn random_requests_are_answered_as_if_nothing_were_ever_flushed() {
+fn random_requests_match_the_in_memory_model() {
     for kind in KINDS {
         for seed in 0..if kind == Kind::Memory { 12 } else { 3 } {
             // From a flush after each entry to a few in all.

@@ -1,4 +1,4 @@
-//! Concurrent readers: whatever is flushed, merged or installed meanwhile, an answer holds at one log index.
+//! Concurrent readers: whatever is flushed, merged or installed meanwhile, a response holds at one log index.
 
 use std::sync::{
     Arc,
@@ -56,7 +56,7 @@ async fn read_until(done: Arc<AtomicBool>, reader: StateReader, answers: Arc<Ato
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
-async fn an_answer_holds_at_one_index_whatever_happens_beside_it() {
+async fn a_query_is_consistent_at_one_index_under_concurrent_changes() {
     for kind in KINDS {
         let dir = tempfile::tempdir().unwrap();
         let vfs = Arc::new(StdVfs);

@@ -1,4 +1,4 @@
-//! What verifications and queries cost when they are many, or their callers are gone.
+//! The cost of concurrent and cancelled verifications and queries.
 
 use std::sync::{Arc, Mutex};
 

@@ -45,7 +45,7 @@ async fn open_node(dir: &Path, node_id: u64) -> Store {
 async fn stopped_node(node_id: u64, log: Vec<Payload>) -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
     let mut store = open_node(dir.path(), node_id).await;
-    store.folder.join([7; 16]).unwrap();
+    store.directory.join([7; 16]).unwrap();
     let entries: Vec<Entry> =
         (0..).zip(log).map(|(index, payload)| Entry { log_id: log_id(1, 1, index), payload }).collect();
     let (done, durable) = TypeConfig::oneshot();
@@ -75,7 +75,7 @@ async fn requests_that_stop_every_replica_are_marked_and_never_executed() {
     let mut codes = Vec::new();
     for dir in &dirs {
         let examined = examine(dir.path()).await.unwrap();
-        assert!(examine(dir.path()).await.is_err(), "the folder is locked meanwhile");
+        assert!(examine(dir.path()).await.is_err(), "the directory is locked meanwhile");
         let faulty = examined.faulty.as_ref().expect("an assertion fails");
         assert_eq!((faulty.log_id, examined.last.index), (log_id(1, 1, 4), 5));
         assert_eq!(faulty.failure.as_deref(), Some("log time fits in 63 bits"));

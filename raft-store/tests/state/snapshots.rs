@@ -43,7 +43,7 @@ fn work(replica: &mut Replica, first_id: u128, entries: u128) {
 }
 
 fn join(replica: &mut Replica, cluster: u8) {
-    replica.store().folder.join([cluster; 16]).unwrap();
+    replica.store().directory.join([cluster; 16]).unwrap();
 }
 
 /// Sends up to `chunks_max` chunks of what is wanted; `true` if that was all.
@@ -188,7 +188,7 @@ fn a_snapshot_replaces_the_state_of_a_replica_that_fell_behind() {
 }
 
 #[test]
-fn a_snapshot_says_what_was_applied_when_it_was_asked_for() {
+fn a_snapshot_covers_the_entries_applied_at_its_request() {
     for kind in KINDS {
         let mut replica = Replica::new(kind, tiny());
         work(&mut replica, 1, 3);
@@ -205,7 +205,7 @@ fn a_snapshot_says_what_was_applied_when_it_was_asked_for() {
 }
 
 #[test]
-fn a_broken_transfer_goes_on_where_it_stopped() {
+fn an_interrupted_transfer_resumes() {
     for kind in KINDS {
         let (mut leader, mut fresh) = (Replica::new(kind, tiny()), Replica::new(kind, tiny()));
         join(&mut leader, 5);
@@ -248,7 +248,7 @@ fn sent_bytes(snapshot: &Snapshot, chunks: u64) -> u64 {
 }
 
 #[test]
-fn what_does_not_match_is_refused_and_costs_one_file() {
+fn a_mismatch_is_refused_and_costs_one_file() {
     let (mut leader, mut fresh) = (Replica::new(Kind::Rocks, tiny()), Replica::new(Kind::Rocks, tiny()));
     join(&mut leader, 5);
     join(&mut fresh, 5);
@@ -279,7 +279,7 @@ fn an_incomplete_snapshot_is_not_finished() {
     assert!(malformed(now(incoming.finish())));
 }
 
-/// Found by seed 21001: a follower refused a snapshot of what it had applied, and a leader that had lost the first answer offered it for ever.
+/// A leader that has lost the first response offers the snapshot again: a follower that refused it would be offered it for ever.
 #[test]
 fn a_snapshot_of_what_is_applied_need_not_be_sent_once_that_is_durable() {
     let mut replica = Replica::new(Kind::Memory, tiny());
@@ -353,11 +353,11 @@ fn a_snapshot_taken_again_at_the_same_index_can_be_sent_and_the_one_before_read_
             transfer_and_install(read, fresh.store()).unwrap();
             assert_eq!(fresh.store().reader.applied(), replica.store().reader.applied());
         }
-        let folder = first.snapshot.dir().parent().unwrap().to_owned();
+        let directory = first.snapshot.dir().parent().unwrap().to_owned();
         drop((first, again));
         drop(replica.snapshot());
         let newest = replica.snapshot();
-        assert_eq!(folders(&folder), [newest.snapshot.dir()], "the newest alone stays");
+        assert_eq!(directories(&directory), [newest.snapshot.dir()], "the newest alone stays");
     }
 }
 
@@ -369,15 +369,15 @@ fn of_several_snapshots_of_one_index_a_restart_keeps_the_newest() {
         work(&mut replica, 1, 10);
         let read: Vec<_> = (0..12).map(|_| replica.snapshot()).collect();
         let newest = read[11].snapshot.dir().to_owned();
-        let folder = newest.parent().unwrap();
-        assert_eq!(folders(folder).len(), read.len(), "each is read");
+        let directory = newest.parent().unwrap();
+        assert_eq!(directories(directory).len(), read.len(), "each is read");
         drop(read);
         replica.crash_and_replay();
-        assert_eq!(folders(folder), std::slice::from_ref(&newest));
+        assert_eq!(directories(directory), std::slice::from_ref(&newest));
     }
 }
 
-fn folders(path: &Path) -> Vec<PathBuf> {
+fn directories(path: &Path) -> Vec<PathBuf> {
     std::fs::read_dir(path).unwrap().map(|entry| entry.unwrap().path()).collect()
 }
 
@@ -434,7 +434,7 @@ fn offer(snapshot: &Snapshot, manifest: &Manifest, to: &mut Store) -> Result<Sna
 }
 
 #[test]
-fn a_snapshot_that_was_damaged_before_it_was_checksummed_is_refused_and_the_replica_goes_on() {
+fn a_snapshot_damaged_before_its_checksum_is_refused_without_stopping_the_replica() {
     let mut harmed = Vec::new();
     for (kind, file) in [(Kind::Rocks, ".sst"), (Kind::Rocks, "MANIFEST"), (Kind::Memory, "state.image")] {
         let (mut leader, mut behind) = (Replica::new(kind, tiny()), Replica::new(kind, tiny()));
@@ -641,7 +641,7 @@ fn every_replica_has_the_time_of_the_newest_backup_after_crashes_restarts_and_sn
 }
 
 #[test]
-fn a_snapshot_of_a_version_that_the_program_does_not_know_stops_it_and_changes_nothing() {
+fn a_snapshot_of_an_unsupported_version_stops_the_replica_and_changes_nothing() {
     let older = StateConfig { version_max: VERSION_MAX - 1, ..tiny() };
     let (mut leader, mut old) = (Replica::new(Kind::Memory, tiny()), Replica::new(Kind::Memory, older));
     join(&mut leader, 5);
@@ -662,13 +662,13 @@ fn a_snapshot_of_a_version_that_the_program_does_not_know_stops_it_and_changes_n
     let refused = begin(old.store(), snapshot.snapshot.manifest());
     assert!(matches!(refused, Err(ReceiveError::Store(StoreError::TooNew { .. }))));
     let cause = old.store().fatal.cause().expect("the replica stops").to_string();
-    assert!(cause.contains("start the newer program again"), "{cause}");
+    assert!(cause.contains("start the newer binary again"), "{cause}");
     assert_eq!(old.store().reader.applied(), before);
 
     old.config = tiny();
     old.store = None;
     old.store = Some(old.try_open().unwrap());
-    transfer_and_install(&snapshot, old.store()).expect("the newer program loses nothing");
+    transfer_and_install(&snapshot, old.store()).expect("the newer binary loses nothing");
     same_answers(&mut leader, &mut old);
 }
 

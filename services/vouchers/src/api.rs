@@ -118,7 +118,9 @@ async fn serve_and_drain(
     stop: impl Future<Output = ()> + Send + 'static,
 ) -> io::Result<()> {
     let (begin_drain, drain_begun) = oneshot::channel::<()>();
-    let server = axum::serve(socket, router).with_graceful_shutdown(async move { _ = drain_begun.await });
+    // Given a plain `Router`, axum rebuilds all routes for each connection.
+    let server =
+        axum::serve(socket, router.into_make_service()).with_graceful_shutdown(async move { _ = drain_begun.await });
     let deadline = async move {
         stop.await;
         _ = begin_drain.send(());
@@ -295,7 +297,7 @@ async fn history(State(Listener { api, .. }): State<Listener>, Path(number): Pat
     Ok(answer(StatusCode::OK, body))
 }
 
-/// Tells how long the answer took here, ledger and bank included, in milliseconds (W3C Server Timing).
+/// Tells how long the response took here, ledger and bank included, in milliseconds (W3C Server Timing).
 async fn timed(request: Request, next: Next) -> impl IntoResponse {
     let began = Instant::now();
     let response = next.run(request).await;

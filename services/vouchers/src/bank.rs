@@ -20,17 +20,17 @@ use crate::json::{number, read_number};
 /// The bank hasn't answered in time, or hasn't confirmed a movement that is owed. It may or may not have done what it was asked for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the bank hasn't answered")]
-pub struct NoAnswer;
+pub struct NoResponse;
 
 pub trait Bank {
     /// Takes money from a person's bank account. False: refused, for ever; also if the id has another wallet or amount.
-    fn take(&self, id: u128, wallet: u128, amount: u128) -> impl Future<Output = Result<bool, NoAnswer>>;
+    fn take(&self, id: u128, wallet: u128, amount: u128) -> impl Future<Output = Result<bool, NoResponse>>;
 
     /// Gives back what was taken under this id, wallet and amount, or makes sure that nothing ever is.
-    fn give_back(&self, id: u128, wallet: u128, amount: u128) -> impl Future<Output = Result<(), NoAnswer>>;
+    fn give_back(&self, id: u128, wallet: u128, amount: u128) -> impl Future<Output = Result<(), NoResponse>>;
 
     /// Pays money into a person's bank account. Fails if the id has another wallet or amount.
-    fn pay_out(&self, id: u128, wallet: u128, amount: u128) -> impl Future<Output = Result<(), NoAnswer>>;
+    fn pay_out(&self, id: u128, wallet: u128, amount: u128) -> impl Future<Output = Result<(), NoResponse>>;
 }
 
 /// The books of a simulated bank.
@@ -64,10 +64,10 @@ pub struct Statement {
 
 impl SimulatedBank {
     fn movements(&self) -> MutexGuard<'_, BTreeMap<u128, (Order, Movement)>> {
-        self.movements.lock().expect("nothing here panics while it holds the lock")
+        self.movements.lock().expect("the lock is not poisoned")
     }
 
-    /// Takes money, or refuses if `is_refused`; the first answer counts.
+    /// Takes money, or refuses if `is_refused`; the first response counts.
     pub fn take(&self, id: u128, wallet: u128, amount: u128, is_refused: bool) -> bool {
         let (order, first) = (Order { wallet, amount }, if is_refused { Movement::Refused } else { Movement::Taken });
         *self.movements().entry(id).or_insert((order, first)) == (order, Movement::Taken)

@@ -1,4 +1,4 @@
-//! What the service needs of the ledger: a client of a cluster, or in tests the ledger's rules in memory.
+//! The service's interface to the ledger: a client of a cluster, or in tests the ledger's rules in memory.
 
 use std::time::Duration;
 
@@ -30,7 +30,7 @@ pub trait Ledger {
     /// The newest state of accounts that can be had now, also without a quorum.
     fn balances(&self, ids: &[AccountId]) -> impl Future<Output = Result<Read<Vec<Account>>, ClientError>>;
 
-    /// The first account of a ledger that was created with this code. Only the answer `None` needs a quorum.
+    /// The first account of a ledger that was created with this code. Only the response `None` needs a quorum.
     fn oldest_account(&self, ledger: u32, code: u16) -> impl Future<Output = Result<Option<Account>, ClientError>>;
 
     fn transfers(&self, ids: &[TransferId]) -> impl Future<Output = Result<Read<Vec<Transfer>>, ClientError>>;

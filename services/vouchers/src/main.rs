@@ -29,6 +29,7 @@ use jangbu_vouchers::{
 };
 use tokio::{
     net::{TcpListener, TcpSocket, lookup_host},
+    runtime,
     signal::unix::{SignalKind, signal},
     sync::Semaphore,
     time::{MissedTickBehavior, interval, sleep},
@@ -38,6 +39,12 @@ type Error = Box<dyn std::error::Error + Send + Sync>;
 
 /// Connections that may wait to be accepted. A crowd exceeds the default of 128, and TCP then tries again only after a second.
 const BACKLOG: u32 = 4_096;
+
+/// Ready sockets that an idle worker, and a busy one, take from the kernel at once. tokio's default of 1,024 overflows a worker's
+/// queue of 256 tasks into one that is seldom polled. Under overload, each step of an admitted request (its batch, the connection
+/// to the ledger, its response) would wait there behind thousands of requests that will be refused.
+const IO_EVENTS_MAX: usize = 128;
+const BUSY_IO_EVENTS_MAX: usize = 8;
 
 const RECOVER_EVERY: Duration = Duration::from_secs(5);
 const CHECK_SECRET_EVERY: Duration = Duration::from_millis(500);
@@ -65,7 +72,7 @@ enum Command {
         #[arg(long)]
         merchants: Option<PathBuf>,
     },
-    /// Serves the HTTP API and the page for people. As many instances as you like.
+    /// Serves the HTTP API and the web page. Any number of instances may run.
     Serve {
         #[command(flatten)]
         cluster: Cluster,
@@ -83,7 +90,7 @@ enum Command {
         #[arg(long)]
         merchants: Option<PathBuf>,
     },
-    /// Checks the rules over the whole ledger. Ends with 1 if one is broken.
+    /// Checks the rules over the whole ledger. Exit code 1 if one is violated.
     Audit {
         #[command(flatten)]
         cluster: Cluster,
@@ -91,7 +98,7 @@ enum Command {
         #[arg(long)]
         bank: Option<String>,
     },
-    /// Simulates the bank. It forgets everything when it ends.
+    /// Simulates the bank. Its state is in memory only.
     Bank {
         #[arg(long, default_value = "127.0.0.1:7500")]
         listen: String,
@@ -100,7 +107,7 @@ enum Command {
 
 #[derive(Args)]
 struct ServeOptions {
-    /// host:port for people and merchants; behind the gateway that authenticates them and ends TLS.
+    /// host:port for users and merchants; behind the gateway that authenticates them and ends TLS.
     #[arg(long, default_value = "127.0.0.1:7600")]
     listen: String,
     /// A file with the bearer token of that gateway, from `new-secret`.
@@ -121,14 +128,14 @@ struct ServeOptions {
     /// The address of the (simulated) bank.
     #[arg(long, default_value = "127.0.0.1:7500")]
     bank: String,
-    /// Payments in progress at once; more are refused.
+    /// Concurrency limit of payments; further ones are refused.
     #[arg(long, default_value_t = 256)]
     payments_max: usize,
-    /// Purchases, refunds and compensations in progress at once; more are refused. Few, as each takes several calls to the
-    /// ledger, and one that fails half-way must be reversed. More for a slow bank.
+    /// Concurrency limit of purchases, refunds and compensations. Low, as each takes several calls to the
+    /// ledger, and one that fails half-way must be reversed. Raise it for a slow bank.
     #[arg(long, default_value_t = PURCHASES_MAX)]
     purchases_max: usize,
-    /// Inquiries in progress at once; more are refused.
+    /// Concurrency limit of inquiries; further ones are refused.
     #[arg(long, default_value_t = 256)]
     inquiries_max: usize,
 }
@@ -151,11 +158,11 @@ struct Cluster {
     /// A file with a bearer token, to use instead of a certificate.
     #[arg(long, requires = "ca", env = "JANGBU_TOKEN_FILE")]
     token_file: Option<PathBuf>,
-    /// The time limit of each call to the ledger, in milliseconds; inquiries have two seconds. Under overload it decides how long
-    /// payments take. Default: 1,000 to serve, else 10,000.
+    /// The deadline of each call to the ledger, in milliseconds; inquiries have two seconds. Under overload it bounds
+    /// payment latency. Default: 1,000 to serve, else 10,000.
     #[arg(long)]
     timeout_ms: Option<u64>,
-    /// Sends each call to the ledger by itself, however many wait. For experiments.
+    /// Disables client-side batching of calls to the ledger. For experiments.
     #[arg(long)]
     no_batching: bool,
     /// The terms of the scheme (TOML).
@@ -201,10 +208,14 @@ impl Cluster {
     }
 }
 
-#[tokio::main]
-async fn main() -> ExitCode {
+fn main() -> ExitCode {
     tracing_subscriber::fmt().with_ansi(false).with_writer(std::io::stderr).init();
-    match run(Cli::parse().command).await {
+    let runtime = runtime::Builder::new_multi_thread()
+        .enable_all()
+        .max_io_events_per_tick(IO_EVENTS_MAX)
+        .max_io_events_per_busy_tick(BUSY_IO_EVENTS_MAX)
+        .build();
+    match runtime.map_err(Error::from).and_then(|runtime| runtime.block_on(run(Cli::parse().command))) {
         Ok(code) => code,
         Err(error) => {
             eprintln!("error: {error}");

@@ -1,4 +1,4 @@
-//! Finishes what interrupted operations left: a purchase is complete or given up, and a refund is paid out.
+//! Recovers interrupted operations: a purchase is complete or given up, and a refund is paid out.
 //!
 //! The marks account has one transfer for each change of a wallet, in order. A pass reads them from where the last one came to,
 //! and stores in the ledger how far everything is settled. So nothing is kept outside the ledger, and several instances of the
@@ -11,7 +11,7 @@ use futures_util::future::join_all;
 use jangbu_client::{AccountFilter, AccountFilterFlags, Transfer};
 
 use crate::{
-    bank::{Bank, NoAnswer},
+    bank::{Bank, NoResponse},
     chart::code,
     ledger::Ledger,
     service::{Failure, Vouchers},
@@ -133,6 +133,6 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         }
         let refund = self.chart.refund(wallet, id, 0);
         let refund = self.look_up(&[refund]).await?.require(&refund)?;
-        if self.pay_out(&refund, number).await?.is_paid_out { Ok(()) } else { Err(NoAnswer.into()) }
+        if self.pay_out(&refund, number).await?.is_paid_out { Ok(()) } else { Err(NoResponse.into()) }
     }
 }

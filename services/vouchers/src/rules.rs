@@ -32,7 +32,7 @@ pub const PURCHASE_TIMEOUT: u32 = 600;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("{detail}")]
 pub struct Refusal {
-    /// For programs.
+    /// For scripts.
     pub reason: &'static str,
     /// For people.
     pub detail: &'static str,

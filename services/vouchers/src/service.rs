@@ -33,7 +33,7 @@ use jangbu_client::{
 };
 
 use crate::{
-    bank::{Bank, NoAnswer},
+    bank::{Bank, NoResponse},
     chart::{Chart, Kind, code},
     ledger::Ledger,
     rules::{Credits, Refusal, Wallet},
@@ -76,7 +76,7 @@ pub enum Failure {
     #[error(transparent)]
     Ledger(#[from] ClientError),
     #[error(transparent)]
-    Bank(#[from] NoAnswer),
+    Bank(#[from] NoResponse),
     /// A part of it is done. A repetition or recovery will finish it.
     #[error("it has begun, and the next step failed: {0}")]
     PartlyDone(String),
@@ -100,7 +100,7 @@ impl Failure {
         }
     }
 
-    /// The failure for a status that the operation has no answer of its own for.
+    /// The failure for a status that the operation has no response of its own for.
     fn of_status(transfer: &Transfer, status: Status) -> Failure {
         match status {
             Status::IdAlreadyFailed => Failure::Conflict(status.name()),

@@ -1,4 +1,4 @@
-//! What a person sees of a wallet: its balance and its history. Both are answered without a quorum, and say how old they are.
+//! Balance and history of a wallet. Both are available without a quorum, and report their staleness.
 
 use std::collections::BTreeSet;
 

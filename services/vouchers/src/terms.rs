@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_makes_no_sense_is_refused_by_name() {
+    fn invalid_terms_are_refused_with_the_reason() {
         let refused = |from: &str, to: &str| Scheme::parse(&FILE.replacen(from, to, 1)).expect_err("it makes no sense");
         assert!(refused("2025-01-10", "2025-02-11").contains("20250211"));
         assert!(refused("discount_percent = 15", "discount_percent = 101").contains("20250110"));

@@ -75,7 +75,7 @@ async fn probe(recorder: &Recorder, seed: u64, split: &Split, payment: &mut impl
     let Split { deposition: Deposition { leader, companions, for_ms, mark, .. }, majority, began_ns, term } = split;
     let connect = |node: &usize| {
         let config = client_config(seed, &format!("prober {node}"), DEADLINE, 1);
-        Client::connect([client_address(*node)], config).expect("the address is one")
+        Client::connect([client_address(*node)], config).expect("the address is valid")
     };
     let minority: Vec<Client> = [leader].into_iter().chain(companions).map(connect).collect();
     // Its first write is forwarded to the old leader, and lost.
@@ -85,7 +85,7 @@ async fn probe(recorder: &Recorder, seed: u64, split: &Split, payment: &mut impl
     // turmoil refuses new connections over a cut link and resets no open one, so another connection ends in their place.
     let resets =
         majority.iter().map(|node| async { drop(turmoil::net::TcpStream::connect(peer_address(*node)).await) });
-    // Only local reads before the election: a round that fails dismisses the leader's witness.
+    // Only local reads before the election: a round that fails dismisses the leader's read confirmer.
     let local_reads = || join_all(minority.iter().map(|client| read(client, Level::Local)));
     let _ = tokio::time::timeout(DEADLINE, join_all(resets)).await;
     local_reads().await;
@@ -94,7 +94,7 @@ async fn probe(recorder: &Recorder, seed: u64, split: &Split, payment: &mut impl
             if new_term > *term && now_ns() < began_ns + LEASE_LEFT_NS {
                 recorder.mark(mark);
             }
-            // Real time orders only what begins after the answer.
+            // Real time orders only what begins after the response.
             sleep(Duration::from_millis(1)).await;
             // The entry of a write has the companions acknowledge the old leader while the reads wait.
             let reads = join_all(minority.iter().map(|client| read(client, Level::Linearizable)));

@@ -3,7 +3,7 @@
 //! The ledger answers `linked_event_failed` to most events of a repeated chain, and the node corrects that on every protocol
 //! (`node/src/service/repeated_chain.rs`). One caller uses HTTP and one the library. Their ids are known to no other client.
 //!
-//! Not here: the check of the answers (`auditor.rs`).
+//! Not here: the check of the responses (`auditor.rs`).
 
 use std::time::Duration;
 

@@ -51,7 +51,7 @@ struct Callers {
     client: Client,
     /// Sends each call by itself.
     unbatched: Client,
-    /// The highest log index in an answer so far.
+    /// The highest log index in a response so far.
     seen: Cell<u64>,
     /// When the last write was answered, and its log index.
     last_written: Cell<(u64, u64)>,
@@ -99,7 +99,7 @@ impl Callers {
     }
 
     async fn call(&self, number: u32, (op, level): (Op, Level), rng: &mut Rng) {
-        // In one beat of six, deadlines are about as long as an answer takes, and similar enough to share a batch.
+        // In one beat of six, deadlines are about as long as a response takes, and similar enough to share a batch.
         let is_hurried = (now_ns() / 1_000_000 / BEAT_MS).is_multiple_of(6);
         let deadline = match rng.percent(75) {
             true if is_hurried => Duration::from_millis(rng.range(4, 16)),

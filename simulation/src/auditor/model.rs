@@ -5,7 +5,7 @@
 //!
 //! Not here: which requests were applied, and in which order (`auditor.rs`).
 
-#![expect(clippy::disallowed_types, reason = "maps are looked up here, and never gone through")]
+#![expect(clippy::disallowed_types, reason = "these maps are never iterated")]
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
@@ -696,10 +696,10 @@ impl Model {
         ChangeEvent { timestamp, kind, transfer, debit_account: debit, credit_account: credit }
     }
 
-    /// The rows of a complete answer. `scanned_to`: how far the answer says that it looked; 0: all the way.
+    /// The rows of a complete response. `scanned_to`: how far the response says that it looked; 0: all the way.
     pub fn answer(&self, op: &Op, scanned_to: u64) -> Rows {
         match op {
-            Op::CreateAccounts(_) | Op::CreateTransfers(_) => unreachable!("a write is no question"),
+            Op::CreateAccounts(_) | Op::CreateTransfers(_) => unreachable!("a write is not a query"),
             Op::LookupAccounts(ids) => Rows::Accounts(ids.iter().filter_map(|&id| self.account(id).copied()).collect()),
             Op::LookupTransfers(ids) => {
                 Rows::Transfers(ids.iter().filter_map(|&id| self.transfer(id).copied()).collect())

@@ -1,9 +1,9 @@
 //! Checks real-time order: a request that began after another was answered must not come before it in the log.
 //!
-//! One sweep over all calls by start time, with the newest log time in any answer up to then.
+//! One sweep over all calls by start time, with the newest log time in any response up to then.
 //!
 //! Invariants
-//! * A write that began after an answer has a later log time than that answer.
+//! * A write that began after a response has a later log time than that answer.
 //! * A linearizable read sees every write acknowledged, and every read answered, before it began.
 //! * A stale read sees all that was acknowledged before its stated staleness, and keeps the bound that it was given.
 
@@ -72,7 +72,7 @@ pub(super) fn check(history: &[Call], told: &Told, silent: &[(u64, usize)], viol
     }
 }
 
-/// The newest log time and log index in any answer.
+/// The newest log time and log index in any response.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Known {
     pub(super) timestamp: u64,
@@ -80,7 +80,7 @@ pub(super) struct Known {
 }
 
 pub(super) struct Told {
-    /// (answered at, newest of all answers up to then), ascending.
+    /// (answered at, newest of all responses up to then), ascending.
     by_time: Vec<(u64, Known)>,
 }
 
@@ -105,7 +105,7 @@ impl Told {
         Self { by_time: answers }
     }
 
-    /// The newest in any answer strictly before this time.
+    /// The newest in any response strictly before this time.
     pub(super) fn before(&self, ns: u64) -> Known {
         let next = self.by_time.partition_point(|(at, _)| *at < ns);
         next.checked_sub(1).map_or(Known::default(), |last| self.by_time[last].1)

@@ -2,7 +2,7 @@
 //!
 //! Nothing here is shared with `ledger/`, so that one mistake can't hide in both.
 
-/// The answer `created`.
+/// The response `created`.
 pub const CREATED: u32 = u32::MAX;
 
 /// The largest amount.
@@ -123,7 +123,7 @@ pub struct EventsFilter {
     pub limit: u32,
 }
 
-/// The answer to one event.
+/// The response to one event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Outcome {
     pub status: u32,

@@ -74,7 +74,7 @@ fn a_broken_chain_restores_the_transfer_it_posted() {
 }
 
 #[test]
-fn an_open_chain_says_so_at_its_end() {
+fn an_open_chain_is_reported_at_its_last_event() {
     let mut model = model();
     let chain = |id| flagged(pay(id, 1, 2, 1), tf::LINKED);
     assert_eq!(
@@ -201,17 +201,17 @@ fn a_good_run_passes() {
 }
 
 #[test]
-fn a_wrong_answer_is_found() {
+fn a_wrong_response_is_found() {
     let mut run = good_run();
     run.history[1].answer = written(2, 20, vec![Outcome { status: tc::EXCEEDS_CREDITS, timestamp: 20 }]);
-    assert!(violated(&run).contains(&"every_answer_is_right"));
+    assert!(violated(&run).contains(&"every_result_is_right"));
 }
 
 #[test]
 fn a_lost_acknowledged_payment_is_found() {
     let mut run = good_run();
     run.books.events.clear();
-    assert!(violated(&run).contains(&"the_books_agree_with_the_answers"));
+    assert!(violated(&run).contains(&"the_state_matches_the_responses"));
 }
 
 #[test]
@@ -225,7 +225,7 @@ fn an_unrequested_payment_is_found() {
 }
 
 #[test]
-fn a_read_of_the_past_is_found() {
+fn a_stale_linearizable_read_is_found() {
     let mut run = good_run();
     let rows = Rows::Accounts(vec![Account { timestamp: 10, ..account(2, 0) }]);
     run.history[2].answer = Answer::Read { log_index: 1, timestamp: 10, staleness_ns: 0, rows, scanned_to: 0 };
@@ -238,9 +238,9 @@ fn a_read_of_the_past_is_found() {
 }
 
 #[test]
-fn an_unknown_outcome_may_have_happened_but_a_promise_is_held() {
+fn an_unknown_outcome_may_take_effect_but_an_unavailable_call_may_not() {
     let mut run = good_run();
-    run.history[1].answer = Answer::Unknown("no answer in time".into());
+    run.history[1].answer = Answer::Unknown("no response in time".into());
     assert_eq!(violated(&run), [""; 0]);
     assert_eq!(judge(&run.history, &run.books).silent, 1);
     run.history[1].answer = Answer::Unavailable("no leader".into());
@@ -250,7 +250,7 @@ fn an_unknown_outcome_may_have_happened_but_a_promise_is_held() {
 #[test]
 fn an_unknown_outcome_may_not_have_happened_either() {
     let mut run = good_run();
-    run.history[1].answer = Answer::Unknown("no answer in time".into());
+    run.history[1].answer = Answer::Unknown("no response in time".into());
     run.history.truncate(2);
     run.books.events.clear();
     for account in &mut run.books.accounts {
@@ -260,7 +260,7 @@ fn an_unknown_outcome_may_not_have_happened_either() {
 }
 
 #[test]
-fn a_payment_ordered_before_an_earlier_answer_is_found() {
+fn a_payment_ordered_before_an_earlier_response_is_found() {
     let mut run = good_run();
     // The same transfer again, sent last, answered with a place in the log before the first.
     let again =
@@ -269,9 +269,9 @@ fn a_payment_ordered_before_an_earlier_answer_is_found() {
     assert!(violated(&run).contains(&"a_write_comes_after_what_was_answered"));
 }
 
-/// Found by seed 4074: another client repeated a transfer whose answer had been lost, and was answered first.
+/// Another client repeated a transfer whose response had been lost, and was answered first.
 #[test]
-fn of_two_calls_that_can_have_done_it_the_one_asked_first_did() {
+fn an_effect_is_attributed_to_the_earlier_of_two_candidate_calls() {
     let mut run = good_run();
     let mut model = Model::default();
     model.create_accounts(10, &[account(1, 0), account(2, 0)]);
@@ -303,7 +303,7 @@ fn an_id_said_to_have_failed_needs_an_attempt_that_can_have_failed() {
         ],
         books: books_of(&model),
     };
-    assert_eq!(violated(&run), ["every_answer_is_right"]);
+    assert_eq!(violated(&run), ["every_result_is_right"]);
     run.history[1].retried = true;
     assert_eq!(violated(&run), [""; 0]);
 }
@@ -328,16 +328,16 @@ fn an_event_of_a_repeated_chain_exists_exactly_if_its_body_is_the_same() {
     };
     for (amount, right) in [(5, tc::EXISTS), (6, tc::EXISTS_WITH_DIFFERENT_AMOUNT)] {
         for status in [tc::EXISTS, tc::EXISTS_WITH_DIFFERENT_AMOUNT, tc::LINKED_EVENT_FAILED] {
-            let expected = if status == right { vec![] } else { vec!["every_answer_is_right"] };
+            let expected = if status == right { vec![] } else { vec!["every_result_is_right"] };
             assert_eq!(violated_by(amount, status), expected);
         }
     }
 }
 
-/// Found by seeds 20181, 20499, 20628 and 21903: the first of several calls with the id was taken for the one that was
-/// applied, though it would have had more effects than the state shows.
+/// The first of several calls with the id must not be taken for the one that was applied if it would have had
+/// more effects than the state shows.
 #[test]
-fn of_calls_that_named_an_id_it_was_one_that_would_have_done_just_what_is_in_the_books() {
+fn an_effect_is_attributed_to_the_call_that_matches_the_state_exactly() {
     let mut model = Model::default();
     let accounts = vec![account(1, 0), account(2, 0)];
     let made = model.create_accounts(10, &accounts);
@@ -364,5 +364,5 @@ fn of_calls_that_named_an_id_it_was_one_that_would_have_done_just_what_is_in_the
         verdict.violations
     );
     run.history.remove(3);
-    assert_eq!(violated(&run), ["the_books_agree_with_the_answers"], "6 was made later, so it was never burnt");
+    assert_eq!(violated(&run), ["the_state_matches_the_responses"], "6 was made later, so it was never burnt");
 }

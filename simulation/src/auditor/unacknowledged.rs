@@ -1,7 +1,7 @@
-//! Finds the calls behind effects that no answer explains: attempts that were applied, though their answer was lost.
+//! Finds the calls behind effects that no response explains: attempts that were applied, though their response was lost.
 //!
 //! ```text
-//!     an effect without an answer ──> the calls with its id ──> each replayed on trial ──> the one with exactly these effects
+//!     an effect without a response ──> the calls with its id ──> each replayed on trial ──> the one with exactly these effects
 //! ```
 //!
 //! The same id may have been sent in several requests, so each is tried at the time that the timestamp implies. It must create
@@ -10,14 +10,14 @@
 //! such assumptions.
 //!
 //! Invariants
-//! * An id isn't assumed to be burnt before a time at which an answer or the state shows that it wasn't.
+//! * An id isn't assumed to be burnt before a time at which a response or the state shows that it wasn't.
 //! * An effect that no call can have had is a violation.
 
 use std::collections::HashMap;
 
 use super::{Books, Judge, Step, codes, describe, records::*};
 
-/// Something in the state that belongs to no answer.
+/// Something in the state that belongs to no response.
 #[derive(Debug, Clone)]
 pub(super) struct Effect {
     happened_at: u64,
@@ -27,7 +27,7 @@ pub(super) struct Effect {
     candidates: Vec<(u64, usize)>,
 }
 
-/// How unlikely a call is: whether it began too late, and how many ids must have been burnt without an answer.
+/// How unlikely a call is: whether it began too late, and how many ids must have been burnt without a response.
 type Cost = (bool, usize);
 
 /// Until when each id was certainly not burnt, by log time.
@@ -52,7 +52,7 @@ pub(super) fn unburnt_until(history: &[Call], books: &Books) -> HashMap<u128, u6
 }
 
 impl Judge<'_> {
-    /// Finds the effects without an answer, as steps at their log time.
+    /// Finds the effects without a response, as steps at their log time.
     pub(super) fn find_effects(&mut self, writes: &[(u64, usize)]) -> Vec<Step> {
         let (history, books) = (self.history, self.books);
         let mut transfers: HashMap<u128, Vec<(usize, usize)>> = HashMap::new();
@@ -144,7 +144,7 @@ impl Judge<'_> {
                 "id {id} took effect at {happened_at}; none of the {} calls that named it can have done just what is in the books there",
                 candidates.len()
             );
-            return self.violate("the_books_agree_with_the_answers", candidates.first().map(|(_, call)| *call), text);
+            return self.violate("the_state_matches_the_responses", candidates.first().map(|(_, call)| *call), text);
         };
         self.verdict.assumed_burnt += beliefs.len();
         beliefs.into_iter().for_each(|id| self.model.assume_burnt(id));
@@ -219,7 +219,7 @@ fn first_of(last_at: u64, op: &Op) -> u64 {
     last_at + 1 - op.events_count() as u64
 }
 
-/// Whether a known answer covers this log time and has this id.
+/// Whether a known response covers this log time and has this id.
 fn is_told(history: &[Call], writes: &[(u64, usize)], happened_at: u64, id: u128, accounts: bool) -> bool {
     let next = writes.partition_point(|&(timestamp, _)| timestamp < happened_at);
     writes.get(next).is_some_and(|&(timestamp, call)| {

@@ -94,7 +94,7 @@ impl Cluster<'_> {
         self.mark_lost(place);
         let node = &mut self.nodes[place];
         node.disk.wipe();
-        // Installed snapshots moved the state from folder to folder.
+        // Installed snapshots moved the state from directory to directory.
         (0..1_000).for_each(|number| node.engines.forget(&node.data_dir.join(format!("group-0/state-{number}"))));
         if self.root.is_some() {
             let _ = std::fs::remove_dir_all(&node.data_dir);

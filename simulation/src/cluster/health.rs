@@ -1,6 +1,6 @@
 //! Notes which majorities of the nodes are healthy and connected, by the cluster's own records of its faults.
 //!
-//! A node is healthy while it runs and is not about to stop, its processor and disk work as usual, and its clock is right. Two nodes are
+//! A node is healthy while it runs and is not about to stop, its CPU and disk work as usual, and its clock is right. Two nodes are
 //! connected while messages pass between them both ways, at the usual pace and of any size. During a change of the members there is no
 //! such majority.
 //!
@@ -54,8 +54,8 @@ impl Cluster<'_> {
     fn is_healthy(&self, place: usize, now_ns: u64) -> bool {
         let node = &self.nodes[place];
         let runs = node.state == NodeState::Up && node.stop_requested_ms.is_none() && !node.lost;
-        // The load of a crowd is made for its processors: payments must go on.
-        let keeps_up = !node.processor.is_slow() || self.plan.crowd.is_some();
+        // The load of a crowd is made for its CPUs: payments must go on.
+        let keeps_up = !node.cpu.is_slow() || self.plan.crowd.is_some();
         runs && keeps_up
             && node.disk.faults() == DiskFaults::default()
             && node.pace.is_usual(now_ns)

@@ -26,17 +26,17 @@ use tokio_util::sync::CancellationToken;
 
 use super::Cluster;
 use crate::{
+    cpu::Cpu,
     disk::SimDisk,
     environment::{
         API_PORT, CLIENT_PORT, PEER_PORT, Pace, RESET_STREAM_DURATION, SimBlocking, SimClock, SimEntropy, SimTransport,
     },
-    invariants::{Notice, Program},
+    invariants::{Binary, Notice},
     plan::{Engine, Plan},
-    processor::Processor,
     random::Rng,
 };
 
-/// The newest cluster version that the older program knows in a rehearsed upgrade.
+/// The newest cluster version that the older binary knows in a rehearsed upgrade.
 pub(super) const OLDER: u32 = VERSION_MAX - 1;
 
 pub(super) struct Node {
@@ -45,7 +45,7 @@ pub(super) struct Node {
     pub(super) clock: SimClock,
     pub(super) clock_is_right: bool,
     pub(super) pace: Pace,
-    pub(super) processor: Processor,
+    pub(super) cpu: Cpu,
     pub(super) engines: Arc<dyn EngineFactory>,
     pub(super) data_dir: PathBuf,
     pub(super) state: NodeState,
@@ -68,7 +68,7 @@ pub(super) struct Node {
     pub(super) stop: Rc<RefCell<CancellationToken>>,
     /// When it was told to stop.
     pub(super) stop_requested_ms: Option<u64>,
-    /// How often another state folder came into use.
+    /// How often another state directory came into use.
     pub(super) switched: u64,
 }
 
@@ -79,13 +79,13 @@ pub(super) enum NodeState {
 }
 
 impl Node {
-    /// The newest cluster version that its program knows.
+    /// The newest cluster version that its binary knows.
     pub(super) fn knows(&self) -> u32 {
         self.config.borrow().limits.cluster_version_max
     }
 
-    /// Installs another program; the running one goes on until it stops.
-    pub(super) fn install_program(&self, knows: u32) {
+    /// Installs another binary; the running one goes on until it stops.
+    pub(super) fn install_binary(&self, knows: u32) {
         self.config.borrow_mut().limits.cluster_version_max = knows;
     }
 }
@@ -112,7 +112,7 @@ impl Cluster<'_> {
             clock: SimClock::default(),
             clock_is_right: true,
             pace: Pace::new(Rng::new(seed, &format!("pace {name}"))),
-            processor: Processor::default(),
+            cpu: Cpu::default(),
             engines,
             data_dir,
             state: NodeState::Up,
@@ -132,7 +132,7 @@ impl Cluster<'_> {
         let host = Host {
             config: node.config.clone(),
             stop: node.stop.clone(),
-            transport: SimTransport { relayed, processor: node.processor.clone() },
+            transport: SimTransport { relayed, cpu: node.cpu.clone() },
             disk: node.disk.clone(),
             clock: node.clock.clone(),
             pace: node.pace.clone(),
@@ -141,8 +141,8 @@ impl Cluster<'_> {
             entropy: Arc::new(SimEntropy::new(Rng::new(seed, &format!("entropy {name}")))),
             ended: node.ended.clone(),
         };
-        let program = Program { at_ns: self.recorder.now_ns(), id, knows: Some(node.knows()) };
-        self.recorder.hear(&Notice::Program(program));
+        let binary = Binary { at_ns: self.recorder.now_ns(), id, knows: Some(node.knows()) };
+        self.recorder.hear(&Notice::Binary(binary));
         self.lives.borrow_mut().push(0);
         self.ids.borrow_mut().push(id);
         self.recorder.data().ids.insert(place, id);

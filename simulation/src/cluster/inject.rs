@@ -1,7 +1,7 @@
 //! Injects faults: resolves a fault's target, and dispatches to the module that has its effect.
 //!
 //! ```text
-//!     network.rs   partitions, delays, losses         machines.rs   processes, power, programs, clocks
+//!     network.rs   partitions, delays, losses         machines.rs   processes, power, binaries, clocks
 //!     disks.rs     slow, full, corrupted disks        messages.rs   duplicates, replays, losses, snapshot transfers
 //! ```
 //!
@@ -37,7 +37,7 @@ impl Cluster<'_> {
             Kind::CrashLoop { node, times } => self.crash_again_and_again(node, times),
             Kind::Pause { node } => self.pause(node, now_ms + for_ms),
             Kind::SlowNode { node, ms } => self.slow_node(node, ms),
-            Kind::SlowProcessor { node, bytes_per_ms } => self.slow_processor(node, bytes_per_ms),
+            Kind::SlowCpu { node, bytes_per_ms } => self.slow_cpu(node, bytes_per_ms),
             Kind::ClockOffset { node, ms } => self.set_clock_off(node, ms),
             Kind::ClocksOffset { ms } => self.set_all_clocks_off(ms),
             Kind::ClockJump { node, ms } => {

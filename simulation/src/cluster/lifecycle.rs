@@ -4,14 +4,14 @@ use jangbu_raft_store::control::VERSION_MAX;
 
 use super::{Cluster, STOPPING_MAX_MS, hosts::NodeState, revert::Revert};
 use crate::{
-    invariants::{Notice, Program},
+    invariants::{Binary, Notice},
     marks,
     plan::{Engine, GrowthStage, ROCKS_FLUSH_EVENTS_MIN, Survival},
     recorder::Command,
 };
 
-/// Part of the error of a program that is too old for its cluster (`StoreError::TooNew`).
-const TOO_OLD: &str = "start the newer program again";
+/// Part of the error of a binary that is too old for its cluster (`StoreError::TooNew`).
+const TOO_OLD: &str = "start the newer binary again";
 
 impl Cluster<'_> {
     /// Notices nodes that have ended, and starts those that are due.
@@ -45,7 +45,7 @@ impl Cluster<'_> {
         }
     }
 
-    /// Notices installed snapshots: only they switch to another state folder, apart from the first.
+    /// Notices installed snapshots: only they switch to another state directory, apart from the first.
     pub(super) fn note_installations(&mut self, place: usize) {
         let node = &mut self.nodes[place];
         let switched = node.disk.stats().switched;
@@ -68,7 +68,7 @@ impl Cluster<'_> {
     }
 
     pub(super) fn ended(&mut self, place: usize, why: &str, now_ms: u64) {
-        // RocksDB's folder has another name in each run, and the trace must not depend on it.
+        // RocksDB's directory has another name in each run, and the trace must not depend on it.
         let root = self.root.as_ref().map(|root| root.path().display().to_string());
         let why = &root.map_or(why.to_owned(), |root| why.replace(&root, ""));
         let node = &mut self.nodes[place];
@@ -77,7 +77,7 @@ impl Cluster<'_> {
             ("reading failed", &marks::READ_STOPPED),
             ("syncing", &marks::SYNC_STOPPED),
             ("no space left", &marks::FULL_STOPPED),
-            ("lost its data folder", &marks::OLD_ID_REFUSED),
+            ("lost its data directory", &marks::OLD_ID_REFUSED),
         ] {
             if why.contains(part) {
                 self.recorder.mark(mark);
@@ -113,13 +113,13 @@ impl Cluster<'_> {
         }
     }
 
-    /// Its program was refused as too old: the newer one is installed, as an operator would who reads the error.
+    /// Its binary was refused as too old: the newer one is installed, as an operator would who reads the error.
     fn bring_newer_back(&mut self, place: usize, now_ms: u64) {
         self.recorder.mark(&marks::OLDER_REFUSED);
         self.recorder.data().older_refused = true;
         self.stop(place, Survival::All);
         let node = &mut self.nodes[place];
-        node.install_program(VERSION_MAX);
+        node.install_binary(VERSION_MAX);
         node.up_at_ms = Some(now_ms + 200);
     }
 
@@ -146,15 +146,15 @@ impl Cluster<'_> {
         self.lives.borrow_mut()[place] += 1;
         let (name, knows) = (node.name.clone(), node.knows());
         let older =
-            if knows < VERSION_MAX { format!("as a program that knows versions up to {knows}") } else { String::new() };
+            if knows < VERSION_MAX { format!("as a binary that knows versions up to {knows}") } else { String::new() };
         self.recorder.line(&name, "start", older);
-        self.note_program(place, Some(knows));
+        self.note_binary(place, Some(knows));
         self.sim.bounce(name.as_str());
     }
 
-    fn note_program(&self, place: usize, knows: Option<u32>) {
-        let program = Program { at_ns: self.recorder.now_ns(), id: self.ids.borrow()[place], knows };
-        self.recorder.hear(&Notice::Program(program));
+    fn note_binary(&self, place: usize, knows: Option<u32>) {
+        let binary = Binary { at_ns: self.recorder.now_ns(), id: self.ids.borrow()[place], knows };
+        self.recorder.hear(&Notice::Binary(binary));
     }
 
     /// Ends the process at once.
@@ -175,7 +175,7 @@ impl Cluster<'_> {
         let tore = node.disk.stats().writes_lost > lost_before;
         node.stop_requested_ms = None;
         self.recorder.data().stopping.remove(&place);
-        self.note_program(place, None);
+        self.note_binary(place, None);
         if tore {
             self.recorder.mark(&marks::WRITES_TORN);
             self.recorder.data().torn.insert(place);

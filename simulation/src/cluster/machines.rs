@@ -1,4 +1,4 @@
-//! Machine faults: crashed processes, power failures, other program versions, wrong clocks.
+//! Machine faults: crashed processes, power failures, other binary versions, wrong clocks.
 
 use std::time::Duration;
 
@@ -65,10 +65,10 @@ impl Cluster<'_> {
         Revert::Slow(place)
     }
 
-    pub(super) fn slow_processor(&mut self, node: Target, bytes_per_ms: u64) -> Revert {
+    pub(super) fn slow_cpu(&mut self, node: Target, bytes_per_ms: u64) -> Revert {
         let place = self.resolve(node);
-        self.nodes[place].processor.set_speed(Some(bytes_per_ms));
-        Revert::Processor(place)
+        self.nodes[place].cpu.set_speed(Some(bytes_per_ms));
+        Revert::Cpu(place)
     }
 
     /// Until it is reverted. The monotonic clock goes on.
@@ -107,7 +107,7 @@ impl Cluster<'_> {
         Revert::Nothing
     }
 
-    /// Installs another program on one node after the other, `for_ms` apart.
+    /// Installs another binary on one node after the other, `for_ms` apart.
     pub(super) fn upgrade_one_by_one(
         &mut self,
         back: bool,
@@ -127,10 +127,10 @@ impl Cluster<'_> {
         Revert::Nothing
     }
 
-    /// Installs a program, and restarts the node.
+    /// Installs a binary, and restarts the node.
     pub(super) fn install(&mut self, place: usize, knows: u32, now_ms: u64) {
         if !self.nodes[place].replaced && !self.nodes[place].lost {
-            self.nodes[place].install_program(knows);
+            self.nodes[place].install_binary(knows);
             self.request_stop(place, now_ms);
         }
     }

@@ -27,7 +27,7 @@ pub(super) enum Revert {
     /// Crashes a node in a crash loop.
     Die(usize, u64),
     Pace(usize),
-    Processor(usize),
+    Cpu(usize),
     Disk(usize),
     SlowLink(String, String),
     /// Sets the clocks of these nodes by so many nanoseconds.
@@ -116,7 +116,7 @@ impl Cluster<'_> {
                     self.revert_at(now_ms + gap_ms, Revert::Loop(place, times));
                 }
                 Revert::Pace(place) => self.nodes[place].pace.slow_down(0),
-                Revert::Processor(place) => self.nodes[place].processor.set_speed(None),
+                Revert::Cpu(place) => self.nodes[place].cpu.set_speed(None),
                 Revert::Disk(place) => {
                     let node = &mut self.nodes[place];
                     node.disk.set_faults(DiskFaults::default());
@@ -162,7 +162,7 @@ impl Cluster<'_> {
             node.disk.set_faults(DiskFaults::default());
             node.disk.remove_trap();
             node.pace.repair();
-            node.processor.set_speed(None);
+            node.cpu.set_speed(None);
             node.clock.repair();
             node.down = 0;
             if node.state == NodeState::Down {

@@ -1,4 +1,4 @@
-//! Changes to files and folders that are not durable yet, and what a power failure leaves of them.
+//! Changes to files and directories that are not durable yet, and what a power failure leaves of them.
 
 use std::{
     collections::BTreeMap,

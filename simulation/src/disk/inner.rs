@@ -1,4 +1,4 @@
-//! The operations of a simulated disk, with its folders, faults, traps and crashes.
+//! The operations of a simulated disk, with its directories, faults, traps and crashes.
 
 use std::{io, path::Path};
 
@@ -19,7 +19,7 @@ impl Trap {
     }
 }
 
-/// The part of a data folder that a path belongs to.
+/// The part of a data directory that a path belongs to.
 pub(super) fn place_of(path: &Path) -> Option<Place> {
     path.components().rev().find_map(|part| {
         let part = part.as_os_str().to_str()?;
@@ -151,7 +151,7 @@ impl Inner {
             return Err(not_found(dir));
         }
         if self.faults.sync_fails {
-            return Err(self.failing("syncing a folder failed"));
+            return Err(self.failing("syncing a directory failed"));
         }
         let Inner { dirs, durable_dirs, durable_names, unsynced_names, .. } = self;
         let (now, later): (Vec<_>, Vec<_>) =
@@ -163,7 +163,7 @@ impl Inner {
         Ok(())
     }
 
-    /// Renaming a folder is durable at once: a journaling file system orders it before what follows.
+    /// Renaming a directory is durable at once: a journaling file system orders it before what follows.
     pub(super) fn rename_dir(&mut self, from: &Path, to: &Path) -> io::Result<()> {
         let moved = |path: &Path| {
             path.strip_prefix(from).map(|rest| if rest.as_os_str().is_empty() { to.into() } else { to.join(rest) })

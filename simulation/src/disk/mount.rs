@@ -129,7 +129,7 @@ impl Vfs for Mount {
     }
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        alive(&self.disk, self.life)?.step(Act::SyncFolder, place_of(dir), |inner| inner.sync_dir(dir))
+        alive(&self.disk, self.life)?.step(Act::SyncDirectory, place_of(dir), |inner| inner.sync_dir(dir))
     }
 
     fn exists(&self, path: &Path) -> bool {

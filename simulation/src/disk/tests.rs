@@ -10,7 +10,7 @@ fn disk() -> SimDisk {
 }
 
 #[test]
-fn what_was_synced_survives_and_the_rest_does_not() {
+fn only_synced_writes_survive_a_power_failure() {
     let disk = disk();
     let path = Path::new("/data/log");
     let mount = disk.mount();
@@ -26,7 +26,7 @@ fn what_was_synced_survives_and_the_rest_does_not() {
 }
 
 #[test]
-fn a_name_needs_its_folder_synced() {
+fn a_name_needs_its_directory_synced() {
     let disk = disk();
     let mount = disk.mount();
     mount.open(Path::new("/data/a"), OpenMode::Create).unwrap().sync_data().unwrap();
@@ -53,7 +53,7 @@ fn a_replaced_file_is_old_or_new() {
 }
 
 #[test]
-fn what_a_killed_process_left_can_still_be_lost_to_a_power_cut() {
+fn unsynced_writes_of_a_killed_process_are_lost_in_a_power_failure() {
     let disk = disk();
     let path = Path::new("/data/log");
     disk.mount().open(path, OpenMode::Create).unwrap().write_all_at(b"x", 0).unwrap();
@@ -65,7 +65,7 @@ fn what_a_killed_process_left_can_still_be_lost_to_a_power_cut() {
 }
 
 #[test]
-fn a_trap_ends_a_life_before_or_after_its_step() {
+fn a_trap_crashes_the_host_before_or_after_its_step() {
     for before in [true, false] {
         let disk = disk();
         let mount = disk.mount();
@@ -87,7 +87,7 @@ fn a_trap_ends_a_life_before_or_after_its_step() {
 }
 
 #[test]
-fn a_read_that_lies_leaves_what_lies_there_as_it_is() {
+fn a_corrupted_read_leaves_the_stored_data_intact() {
     let disk = disk();
     let mount = disk.mount();
     let path = Path::new("/data/log");

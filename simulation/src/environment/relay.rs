@@ -12,7 +12,7 @@
 //!
 //! Invariants
 //! * When the connection on one side ends, so does the other: a relay keeps nothing alive that would be dead without it.
-//! * A client receives one answer for each message that it sent, duplicates or not.
+//! * A client receives one response for each message that it sent, duplicates or not.
 //!
 //! Not here: which faults there are (`message_faults.rs`).
 
@@ -107,10 +107,10 @@ struct Call {
     /// Until it is handed over for replays.
     recorded: Option<RecordedCall>,
     messages: u64,
-    /// For each message that is unanswered, in order: whether it is a duplicate, whose answer the client must not see.
+    /// For each message that is unanswered, in order: whether it is a duplicate, whose response the client must not see.
     duplicates: Arc<Mutex<VecDeque<bool>>>,
     next_duplicate: Option<Bytes>,
-    /// A stream of entries or heartbeats, in which each message has its answer.
+    /// A stream of entries or heartbeats, in which each message has its response.
     is_append: bool,
     can_duplicate: bool,
     snapshot_fault: Option<SnapshotFault>,
@@ -185,7 +185,7 @@ impl Link {
     }
 }
 
-const HELD: &str = "no holder of this lock panics";
+const HELD: &str = "the lock is not poisoned";
 
 impl Call {
     /// The next message for the node.
@@ -269,7 +269,7 @@ impl Call {
 }
 
 impl Drop for Call {
-    /// A client that has its answer ends the call without another message.
+    /// A client that has its response ends the call without another message.
     fn drop(&mut self) {
         self.hand_over();
     }
@@ -308,7 +308,7 @@ async fn replay(recorder: Recorder, channel: Channel, call: RecordedCall) {
     let answer = match &done {
         Ok(Ok(answers)) => format!("{answers} answers"),
         Ok(Err(status)) => format!("{:?}: {}", status.code(), status.message()),
-        Err(_) => "no answer".into(),
+        Err(_) => "no response".into(),
     };
     recorder.line("replayer", "again", format!("{method} is sent to {to} again: {answer}"));
     if let Ok(Ok(answers)) = done {

@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_that_ends_earlier_than_it_did_has_forgotten() {
+    fn a_log_that_loses_committed_entries_is_a_violation() {
         let invariant = invariant(&log(0, Loss::None, 1..200));
         assert_eq!(invariant.forgotten(&log(0, Loss::None, 1..200)), None);
         assert!(invariant.forgotten(&log(0, Loss::None, 1..199)).is_some());
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_plan_took_counts_as_held() {
+    fn entries_destroyed_by_the_plan_count_as_durable() {
         let mut invariant = CommittedIsDurable::default();
         let (one, two) = (log(0, Loss::None, 1..5), log(1, Loss::None, 1..3));
         let status = |id| jangbu_proto::cluster::v1::MemberStatus {

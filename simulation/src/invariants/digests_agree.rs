@@ -19,7 +19,7 @@ impl Invariant for DigestsAgree {
         let digest = status.digest.to_vec();
         let (other, known) = self.digests.entry(status.applied_index).or_insert((*node, digest.clone()));
         (*known != digest).then(|| {
-            format!("at index {} n{} holds another state than n{}", status.applied_index, node + 1, *other + 1)
+            format!("at index {} the state of n{} differs from that of n{}", status.applied_index, node + 1, *other + 1)
         })
     }
 }

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Invariant, Notice, Program};
+use super::{Binary, Invariant, Notice};
 use crate::time::EPOCH_NS;
 
 /// `limits.clock_skew_ms_max`, within which a clock is confirmed; a quarter of it, the error of the comparison; and
@@ -23,7 +23,7 @@ pub(super) struct LogTimeIsRight {
 
 struct Clock {
     is_right: bool,
-    /// Its program was started while the cluster was at work, and perhaps not yet compared with others.
+    /// Its binary was started while the cluster was at work, and perhaps not yet compared with others.
     started_late: bool,
 }
 
@@ -34,19 +34,19 @@ impl Invariant for LogTimeIsRight {
 
     fn hear(&mut self, notice: &Notice) {
         match *notice {
-            Notice::Program(Program { at_ns, id, knows: Some(_) }) => {
+            Notice::Binary(Binary { at_ns, id, knows: Some(_) }) => {
                 let clock = self.clocks.entry(id).or_insert(Clock { is_right: true, started_late: false });
                 clock.started_late |= at_ns > 0;
             }
             Notice::Clock { id, is_right } => {
-                self.clocks.get_mut(&id).expect("its program was started before").is_right = is_right;
+                self.clocks.get_mut(&id).expect("its binary was started before").is_right = is_right;
             }
             Notice::Written { invoked_ns, answered_ns, timestamp } => {
                 let range = EPOCH_NS + invoked_ns - BOUND_NS..=EPOCH_NS + answered_ns + BOUND_NS;
                 if !self.undecided && !range.contains(&timestamp) {
                     let off_ns = i128::from(timestamp) - i128::from(EPOCH_NS + answered_ns);
                     self.wrong =
-                        Some(format!("a write has a log time {:.3} s from that of its answer", off_ns as f64 / 1e9));
+                        Some(format!("a write has a log time {:.3} s from that of its response", off_ns as f64 / 1e9));
                 }
                 return;
             }
@@ -71,7 +71,7 @@ mod tests {
     const SECOND: u64 = 1_000_000_000;
 
     fn started(at_ns: u64, id: u64) -> Notice {
-        Notice::Program(Program { at_ns, id, knows: Some(1) })
+        Notice::Binary(Binary { at_ns, id, knows: Some(1) })
     }
 
     /// Whether a write at second 10 whose log time is off by so much is noticed, after these events in a cluster of
@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn one_wrong_clock_is_no_excuse_and_a_majority_is() {
+    fn only_a_majority_of_wrong_clocks_permits_wrong_log_time() {
         let wrong = |id| Notice::Clock { id, is_right: false };
         for off_ns in [2 * SECOND as i64, -2 * SECOND as i64] {
             assert!(notices(&[], off_ns));

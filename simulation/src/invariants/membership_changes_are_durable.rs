@@ -65,16 +65,16 @@ mod tests {
     }
 
     #[test]
-    fn a_majority_of_those_that_are_left_must_have_it() {
+    fn a_majority_of_the_remaining_members_must_store_the_change() {
         let told = || AcknowledgedMember { id: 3, voter: false };
         let (before, after) = ([1, 2, 3], [1, 2]);
         assert!(!broken(&[node(1, true, &after), node(2, true, &after), node(3, false, &before)], told()));
         assert!(broken(&[node(1, true, &before), node(2, true, &before), node(3, false, &before)], told()));
     }
 
-    /// Found by seed 20639: node 1 had been removed before, and its old disk was counted against the removal of node 3.
+    /// Node 1 was removed earlier, so its old disk must not count against the removal of node 3.
     #[test]
-    fn who_was_removed_before_has_no_say() {
+    fn a_removed_node_does_not_count() {
         let (before, after) = ([2, 3, 4, 5], [2, 4, 5]);
         let nodes = [node(1, false, &[1, 2, 3]), node(2, true, &after), node(4, true, &before), node(5, true, &after)];
         assert!(!broken(&nodes, AcknowledgedMember { id: 3, voter: false }));

@@ -1,4 +1,4 @@
-//! No node has applied an entry, loaded a flush or installed a snapshot of a version that its program does not know.
+//! No node has applied an entry, loaded a flush or installed a snapshot of a version that its binary does not know.
 //!
 //! The entry that raises the version is of the version that it raises to, so the state's version stands for all of them.
 
@@ -15,7 +15,7 @@ impl Invariant for VersionIsKnown {
         let (version, knows) = (status.cluster_version, status.cluster_version_max);
         (version > knows).then(|| {
             let (n, at) = (node + 1, status.applied_index);
-            format!("n{n} is at version {version} at entry {at}, and its program knows versions up to {knows}")
+            format!("n{n} is at version {version} at entry {at}, and its binary knows versions up to {knows}")
         })
     }
 }

@@ -1,17 +1,17 @@
-//! The cluster's version rises only to what every member's program knew at some moment of the operator's call. (Between that
-//! moment and the entry a node may go back to an older program: it is then refused, and comes back with the newer one.)
+//! The cluster's version rises only to what every member's binary knew at some moment of the operator's call. (Between that
+//! moment and the entry a node may go back to an older binary: it is then refused, and comes back with the newer one.)
 
 use std::collections::BTreeMap;
 
-use super::{Invariant, Notice, Observation, Program};
+use super::{Binary, Invariant, Notice, Observation};
 
 /// A call that was cut off may go on at the leader for a moment.
 const GRACE_NS: u64 = 200_000_000;
 
 #[derive(Default)]
 pub(super) struct VersionIsKnownToAll {
-    /// By node id: which version its program knew, and from when on; `None` while it was down.
-    programs: BTreeMap<u64, Vec<(u64, Option<u32>)>>,
+    /// By node id: which version its binary knew, and from when on; `None` while it was down.
+    binaries: BTreeMap<u64, Vec<(u64, Option<u32>)>>,
     /// The start and end of each operator's call. The first is the initialization of the cluster.
     asked: Vec<(u64, u64)>,
     version: u32,
@@ -24,8 +24,8 @@ impl Invariant for VersionIsKnownToAll {
 
     fn hear(&mut self, notice: &Notice) {
         match *notice {
-            Notice::Program(Program { at_ns, id, knows }) => {
-                self.programs.entry(id).or_default().push((at_ns, knows));
+            Notice::Binary(Binary { at_ns, id, knows }) => {
+                self.binaries.entry(id).or_default().push((at_ns, knows));
             }
             Notice::FinalizeAsked { at_ns } => self.asked.push((at_ns, u64::MAX)),
             Notice::FinalizeOver { at_ns } => {
@@ -53,11 +53,11 @@ impl Invariant for VersionIsKnownToAll {
 }
 
 impl VersionIsKnownToAll {
-    /// Whether a node's program knew a version at some moment between two.
+    /// Whether a node's binary knew a version at some moment between two.
     fn knew(&self, id: u64, version: u32, from: u64, to: u64) -> bool {
-        let Some(programs) = self.programs.get(&id) else { return false };
-        let ends = programs.iter().skip(1).map(|(at_ns, _)| *at_ns).chain([u64::MAX]);
-        programs
+        let Some(binaries) = self.binaries.get(&id) else { return false };
+        let ends = binaries.iter().skip(1).map(|(at_ns, _)| *at_ns).chain([u64::MAX]);
+        binaries
             .iter()
             .zip(ends)
             .any(|((begin, knows), end)| knows.is_some_and(|knows| knows >= version) && *begin <= to && end >= from)
@@ -70,20 +70,20 @@ mod tests {
 
     use super::*;
 
-    fn program(at_ns: u64, id: u64, knows: Option<u32>) -> Notice {
-        Notice::Program(Program { at_ns, id, knows })
+    fn binary(at_ns: u64, id: u64, knows: Option<u32>) -> Notice {
+        Notice::Binary(Binary { at_ns, id, knows })
     }
 
-    /// Two nodes; the second begins as an older program, and runs the newer one from 500 to 600.
+    /// Two nodes; the second begins as an older binary, and runs the newer one from 500 to 600.
     fn invariant(asked_ns: u64) -> VersionIsKnownToAll {
         let mut invariant = VersionIsKnownToAll { version: 1, ..Default::default() };
         for notice in [
-            program(0, 1, Some(2)),
-            program(0, 2, Some(1)),
-            program(400, 2, None),
-            program(500, 2, Some(2)),
-            program(600, 2, None),
-            program(700, 2, Some(1)),
+            binary(0, 1, Some(2)),
+            binary(0, 2, Some(1)),
+            binary(400, 2, None),
+            binary(500, 2, Some(2)),
+            binary(600, 2, None),
+            binary(700, 2, Some(1)),
             Notice::FinalizeAsked { at_ns: asked_ns },
             Notice::FinalizeOver { at_ns: asked_ns + 10 },
         ] {
@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn all_must_have_known_it_when_it_was_asked_for() {
+    fn all_members_must_support_the_version_during_the_call() {
         assert_eq!(invariant(550).check(&raised(560)), None);
         assert_eq!(invariant(450).check(&raised(900)), None, "it came up while the question was on its way");
         assert!(invariant(100).check(&raised(300)).is_some(), "one did not know it yet");

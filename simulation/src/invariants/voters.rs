@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn a_quorum_is_a_majority_of_each_set_of_then_or_later() {
+    fn a_quorum_is_a_majority_of_each_voter_set_of_a_current_or_later_membership() {
         let mut voters = voters(&[(0, &[&[1, 2, 3]]), (10, &[&[1, 2, 3], &[2, 3, 4]]), (11, &[&[2, 3, 4]])]);
         assert!(voters.could_commit(11, &[1, 2].into()), "the change may have been truncated");
         voters.acknowledge();

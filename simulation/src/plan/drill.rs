@@ -1,10 +1,10 @@
-//! Plans with more load than capacity, and the translation of a plan file of `jangbu drill` into one.
+//! Plans with more load than capacity, and the translation of a plan file of `jangbu-lab drill` into one.
 //!
-//! Not here: the file's format (`tests/lab/src/drill/plan.rs`), how the load is sent (`vouchers/crowd.rs`).
+//! Not here: the file's format (`tests/drills/plan`), how the load is sent (`vouchers/crowd.rs`).
 
 use std::{ops::Range, time::Duration};
 
-use jangbu_ops::drill::plan::{self as file, What};
+use jangbu_drill_plan::{self as file, What};
 use serde::{Deserialize, Serialize};
 
 use super::{ClientPlan, Habit, Kind, Plan, Target};
@@ -16,7 +16,7 @@ pub const MEASURING_MS: Range<u64> = 2_000..6_000;
 /// So slow that ten times the capacity can be simulated, and fast enough for heartbeats to be a small part of the work.
 const BYTES_PER_MS: u64 = 60;
 
-/// One simulated wallet stands for so many of a plan file: the processors are slower by about as much.
+/// One simulated wallet stands for so many of a plan file: the CPUs are slower by about as much.
 const PEOPLE_PER_WALLET: u64 = 100;
 
 /// At this load, a run without a refusal has not tested overload.
@@ -47,7 +47,7 @@ pub struct LoadPhase {
 }
 
 impl Plan {
-    /// Three nodes with slow processors, and a crowd. `terms`: those of the vouchers, as TOML.
+    /// Three nodes with slow CPUs, and a crowd. `terms`: those of the vouchers, as TOML.
     pub fn crowded(seed: u64, terms: &str, crowd: Crowd) -> Plan {
         let phases_ms: u64 = crowd.phases.iter().map(|phase| phase.for_ms).sum();
         let mut plan = Plan::quiet(seed, 3, MEASURING_MS.end + phases_ms);
@@ -56,7 +56,7 @@ impl Plan {
         if crowd.phases.iter().any(|phase| phase.percent >= OVERLOAD_PERCENT) {
             plan = plan.reaching(&marks::OVERLOADED);
         }
-        Plan { vouchers: Some(terms.into()), crowd: Some(crowd), ..plan.with_slow_processors(MEASURING_MS.start, 0..3) }
+        Plan { vouchers: Some(terms.into()), crowd: Some(crowd), ..plan.with_slow_cpus(MEASURING_MS.start, 0..3) }
     }
 
     /// The same phases and events as on real processes, at the same times.
@@ -80,7 +80,7 @@ impl Plan {
                     crowd.imports.push((at_ms, event.accounts.unwrap_or_default().div_ceil(PEOPLE_PER_WALLET)));
                 }
                 What::Grow => {
-                    plan = plan.with(at_ms, 0, Kind::Grow).with_slow_processors(at_ms, 3..5).reaching(&marks::GROWN);
+                    plan = plan.with(at_ms, 0, Kind::Grow).with_slow_cpus(at_ms, 3..5).reaching(&marks::GROWN);
                 }
                 What::SilenceLeader => plan = plan.with(at_ms, for_ms, Kind::DataCenterLost { of: Target::Leader }),
                 What::KillService => crowd.outages_ms.push(at_ms..at_ms + for_ms),
@@ -90,9 +90,9 @@ impl Plan {
     }
 
     /// Until the load ends.
-    fn with_slow_processors(self, at_ms: u64, nodes: Range<usize>) -> Plan {
+    fn with_slow_cpus(self, at_ms: u64, nodes: Range<usize>) -> Plan {
         let for_ms = self.duration_ms - at_ms;
-        let slow = |node| Kind::SlowProcessor { node: Target::Node(node), bytes_per_ms: BYTES_PER_MS };
+        let slow = |node| Kind::SlowCpu { node: Target::Node(node), bytes_per_ms: BYTES_PER_MS };
         nodes.fold(self, |plan, node| plan.with(at_ms, for_ms, slow(node)))
     }
 }

@@ -80,7 +80,7 @@ impl Plan {
     }
 }
 
-/// Which nodes begin as an older program: mostly all, as before an upgrade, or some, as after an interrupted one.
+/// Which nodes begin as an older binary: mostly all, as before an upgrade, or some, as after an interrupted one.
 pub(super) fn older(nodes: usize, rng: &mut Rng) -> u32 {
     let all = (1 << nodes) - 1;
     if rng.percent(60) { all } else { rng.range(0, u64::from(all)) as u32 }
@@ -150,7 +150,7 @@ fn faults(nodes: usize, duration_ms: u64, rng: &mut Rng) -> Vec<Fault> {
 }
 
 /// Faults that are each in one seed of three, because they alone stretch a moment that is otherwise too short to observe: between a
-/// vote and its sync, and between a replica's question for the commit index and the answer.
+/// vote and its sync, and between a replica's question for the commit index and the response.
 fn frequent_faults(seed: u64, duration_ms: u64) -> impl Iterator<Item = Fault> {
     let mut rng = Rng::new(seed, "frequent faults");
     let far_replica = Kind::SlowLink { a: Target::Leader, b: Target::Follower(rng.below(2) as usize), ms: 100 };
@@ -194,7 +194,7 @@ impl Kind {
             "pause" => Kind::Pause { node },
             "loss" => Kind::Loss { a, b, permille: *rng.pick(&[2, 10, 50]) },
             "slow-node" => Kind::SlowNode { node, ms: *rng.pick(&[10, 50, 200]) },
-            "slow-processor" => Kind::SlowProcessor { node, bytes_per_ms: *rng.pick(&[10, 50, 300]) },
+            "slow-cpu" => Kind::SlowCpu { node, bytes_per_ms: *rng.pick(&[10, 50, 300]) },
             "crash-at-step" => {
                 let (act, place) = *rng.pick(STEPS);
                 let often = act == Act::Write || act == Act::Sync;
@@ -266,7 +266,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_seed_has_one_plan_and_it_can_be_written_down() {
+    fn a_plan_is_deterministic_and_serializable() {
         for seed in 0..200 {
             let plan = Plan::of_seed(seed);
             assert_eq!(plan, Plan::of_seed(seed));
@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fault_is_called_what_the_table_calls_it() {
+    fn fault_names_match_the_table() {
         for Description { name, .. } in KINDS {
             for seed in 0..20 {
                 assert_eq!(Kind::draw(name, 3, &mut Rng::new(seed, "test")).name(), *name);

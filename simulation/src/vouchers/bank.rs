@@ -2,7 +2,7 @@
 
 use std::{cell::RefCell, collections::BTreeMap, rc::Rc, time::Duration};
 
-use jangbu_vouchers::bank::{Bank, NoAnswer, Statement};
+use jangbu_vouchers::bank::{Bank, NoResponse, Statement};
 use tokio::time::sleep;
 
 use crate::random::Rng;
@@ -62,9 +62,9 @@ impl BankBooks {
         }
     }
 
-    fn pay_out(&mut self, id: u128, order: Movement) -> Result<(), NoAnswer> {
+    fn pay_out(&mut self, id: u128, order: Movement) -> Result<(), NoResponse> {
         if !self.admit(id, order) {
-            return Err(NoAnswer);
+            return Err(NoResponse);
         }
         self.paid_out.insert(id, order);
         Ok(())
@@ -86,30 +86,30 @@ impl ForgetfulBank {
         self.books.borrow().clone()
     }
 
-    async fn ask<T>(&self, act: impl FnOnce(&mut BankBooks) -> T) -> Result<T, NoAnswer> {
+    async fn ask<T>(&self, act: impl FnOnce(&mut BankBooks) -> T) -> Result<T, NoResponse> {
         let (delay, is_lost, is_late) = {
             let mut rng = self.rng.borrow_mut();
             (rng.below(30), rng.percent(LOST_PERCENT), rng.percent(LOST_PERCENT))
         };
         sleep(Duration::from_millis(delay)).await;
         if is_lost {
-            return Err(NoAnswer);
+            return Err(NoResponse);
         }
         let answer = act(&mut self.books.borrow_mut());
-        if is_late { Err(NoAnswer) } else { Ok(answer) }
+        if is_late { Err(NoResponse) } else { Ok(answer) }
     }
 }
 
 impl Bank for ForgetfulBank {
-    async fn take(&self, id: u128, person: u128, amount: u128) -> Result<bool, NoAnswer> {
+    async fn take(&self, id: u128, person: u128, amount: u128) -> Result<bool, NoResponse> {
         self.ask(|books| books.take(id, Movement { person, amount })).await
     }
 
-    async fn give_back(&self, id: u128, person: u128, amount: u128) -> Result<(), NoAnswer> {
+    async fn give_back(&self, id: u128, person: u128, amount: u128) -> Result<(), NoResponse> {
         self.ask(|books| books.give_back(id, Movement { person, amount })).await
     }
 
-    async fn pay_out(&self, id: u128, person: u128, amount: u128) -> Result<(), NoAnswer> {
+    async fn pay_out(&self, id: u128, person: u128, amount: u128) -> Result<(), NoResponse> {
         self.ask(|books| books.pay_out(id, Movement { person, amount })).await?
     }
 }

@@ -1,6 +1,6 @@
 //! An open loop of requests to the voucher service: each is sent when it is due, whether or not earlier ones were answered.
 //!
-//! As in `jangbu drill`, the capacity is measured first, with a fixed number of requests in flight, and the load of each phase is a
+//! As in `jangbu-lab drill`, the capacity is measured first, with a fixed number of requests in flight, and the load of each phase is a
 //! multiple of it.
 //!
 //! Invariants
@@ -37,7 +37,7 @@ use crate::{
     recorder::Phase,
 };
 
-/// How long a person waits for an answer.
+/// How long a person waits for a response.
 const PATIENCE: Duration = Duration::from_secs(3);
 
 /// Of what is asked for and within the capacity. It tells a service that works from one that has collapsed; speed is measured on
@@ -107,9 +107,9 @@ impl Load {
             timeout_at(self.at(MEASURING_MS.end), join_all((0..self.plan.in_flight).map(one_after_the_other))).await;
         let answered: u64 = tally.answered.iter().map(Cell::get).sum();
         let capacity = answered * 1_000 / (MEASURING_MS.end - MEASURING_MS.start);
-        self.platform.recorder.line("crowd", "note", format!("the capacity is {capacity} requests a second"));
+        self.platform.recorder.line("crowd", "note", format!("the capacity is {capacity} requests per second"));
         if capacity == 0 {
-            self.platform.recorder.violation("open_under_overload", "the service answers nothing".into());
+            self.platform.recorder.violation("open_under_overload", "the service completes no request".into());
         }
         capacity
     }

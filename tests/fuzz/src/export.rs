@@ -17,12 +17,12 @@ use jangbu_archive::{
 use jangbu_ledger::{Account, Transfer};
 
 /// Of this process, in memory if possible.
-static FOLDER: LazyLock<PathBuf> = LazyLock::new(|| {
+static DIRECTORY: LazyLock<PathBuf> = LazyLock::new(|| {
     let memory = Path::new("/dev/shm");
     let parent = if memory.is_dir() { memory.to_owned() } else { std::env::temp_dir() };
-    let folder = parent.join(format!("jangbu-fuzz-{}", std::process::id()));
-    fs::create_dir_all(&folder).expect("there is room for a file");
-    folder
+    let directory = parent.join(format!("jangbu-fuzz-{}", std::process::id()));
+    fs::create_dir_all(&directory).expect("there is room for a file");
+    directory
 });
 
 /// The first byte selects the table.
@@ -37,7 +37,7 @@ pub fn exported(bytes: &[u8]) {
 
 /// Rows that are accepted can be written and read again.
 fn check<R: Record + PartialEq + Debug>(bytes: &[u8]) {
-    let path = FOLDER.join(Format::Csv.file_of::<R>());
+    let path = DIRECTORY.join(Format::Csv.file_of::<R>());
     fs::write(&path, bytes).expect("there is room for a file");
     let mut rows = match read::<R>() {
         Ok(rows) => rows,
@@ -49,7 +49,7 @@ fn check<R: Record + PartialEq + Debug>(bytes: &[u8]) {
     };
     fs::remove_file(&path).expect("it exists");
     rows.retain(|row| R::COLUMNS.iter().all(|column| has_names((column.get)(row), column.kind)));
-    let mut table = Format::Csv.create::<R>(&FOLDER).expect("there is room for a file");
+    let mut table = Format::Csv.create::<R>(&DIRECTORY).expect("there is room for a file");
     rows.iter().try_for_each(|row| table.push(row)).and_then(|()| table.finish()).expect("CSV holds every row");
     assert_eq!(read::<R>().expect("what was written can be read"), rows);
 }
@@ -63,5 +63,5 @@ fn has_names(number: u128, kind: Kind) -> bool {
 }
 
 fn read<R: Record>() -> Result<Vec<R>, Failure> {
-    csv::Reader::open(&FOLDER)?.collect()
+    csv::Reader::open(&DIRECTORY)?.collect()
 }

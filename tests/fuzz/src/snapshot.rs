@@ -15,8 +15,8 @@ fn check(bytes: &[u8]) {
     assert_eq!(Manifest::parse(&manifest.encode()).as_ref(), Ok(&manifest), "what is read back is the same");
     manifest.meta().expect("a manifest is checked when it is parsed");
     for file in &manifest.files {
-        assert!(!file.name.contains('/') && !file.name.starts_with('.'), "{:?} leaves its folder", file.name);
+        assert!(!file.name.contains('/') && !file.name.starts_with('.'), "{:?} leaves its directory", file.name);
     }
-    let name = manifest.folder_name();
-    assert!(!name.contains('/') && !name.starts_with('.'), "{name:?} leaves its folder");
+    let name = manifest.directory_name();
+    assert!(!name.contains('/') && !name.starts_with('.'), "{name:?} leaves its directory");
 }

@@ -1,18 +1,15 @@
-//! `jangbu-bench`: the same workloads on Jangbu, PostgreSQL, etcd and TigerBeetle, in one run on one machine.
+//! `jangbu-lab compare`: the same workloads on Jangbu, PostgreSQL and TigerBeetle, in one run on one machine.
 //!
 //! ```text
 //!     workload   what is requested: pure, the same for every system
-//!     system     what a system must be able to do          jangbu  postgres  etcd  tigerbeetle
+//!     system     what a system must be able to do          jangbu  postgres  tigerbeetle
 //!     driver     clients in closed and open loops
 //!     measure    one workload on one system
-//!     usage      CPU, memory and bytes written, from /proc
 //!     report     medians, spreads, ratios: a table, JSON, a chart
 //! ```
 //!
-//! Systems take turns, round by round, each with three fresh replicas that sync what they acknowledge. Compare ratios within one
+//! Runs of the systems are interleaved, round by round, each with three fresh replicas that sync what they acknowledge. Compare ratios within one
 //! run, never figures of different runs or machines.
-//!
-//! `jangbu-bench overload` is another experiment, on Jangbu alone (`overload.rs`).
 //!
 //! Invariants
 //! * An interrupted or failed run still reports what it has measured.
@@ -20,48 +17,40 @@
 //!
 //! Not here: proofs that nothing is lost (`jangbu verify`, `jangbu demo`, the simulation).
 
-#![allow(unreachable_pub, reason = "a program has no public interface")]
-
 mod chart;
 mod driver;
-mod etcd;
 mod jangbu;
 mod measure;
-mod overload;
 mod postgres;
 mod process;
 mod report;
 mod system;
 mod system_name;
 mod tigerbeetle;
-mod usage;
 mod workload;
 
 use std::{
     path::{Path, PathBuf},
-    process::ExitCode,
     time::{Duration, Instant},
 };
 
 use anyhow::{Context as _, Result, anyhow};
-use clap::{Args, Parser, Subcommand};
+use clap::Args;
 use jangbu_ops::{
-    atomic_file,
     error::{During as _, Failure, Kind},
     interruption,
     output::{self, Output},
-    progress,
-    temporary_folder::TemporaryFolder,
-    text,
+    progress, text,
 };
 
-use crate::{
+use self::{
     measure::{Outcome, Times},
     report::{FailedRound, Report},
     system::System,
     system_name::Name,
     workload::{ROWS, Row},
 };
+use crate::{nodes, results};
 
 /// Long enough to connect, to fill queues, and for clients to batch their calls.
 const WARM_UP: Duration = Duration::from_millis(500);
@@ -72,32 +61,17 @@ const QUICK_TIME: Duration = Duration::from_secs(270);
 /// A phase hangs if it takes this long, beyond a multiple of the measured time. Above the systems' own timeouts, which say more.
 const PHASE_PATIENCE: Duration = Duration::from_secs(180);
 
-/// Runs the same workloads on Jangbu, PostgreSQL, etcd and TigerBeetle, three replicas each.
-#[derive(Debug, Parser)]
-#[command(name = "jangbu-bench", version, max_term_width = 110, args_conflicts_with_subcommands = true)]
-struct Cli {
-    #[command(subcommand)]
-    command: Option<Command>,
-    #[command(flatten)]
-    comparison: Arguments,
-}
-
-#[derive(Debug, Subcommand)]
-enum Command {
-    /// Offer a cluster many times what it can do, and show what it still does.
-    Overload(overload::Arguments),
-}
-
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
-  jangbu-bench                                     every workload on every system, three rounds: 40 minutes
-  jangbu-bench --quick                             the main workloads, within five minutes
-  jangbu-bench --systems jangbu --rounds 1         this cluster alone
-  jangbu-bench --rows callers --seconds 2          workloads whose name contains a word
-  jangbu-bench --chart bench.svg --json bench.json a chart, and everything for programs
-  jangbu-bench --long 20000000 --rows none         does the rate decay as the state grows?
-  jangbu-bench overload --help                     another experiment")]
-struct Arguments {
+  jangbu-lab compare                                       every workload on every system, three rounds
+  jangbu-lab compare --quick                               the main workloads, within five minutes
+  jangbu-lab compare --systems jangbu --rounds 1           Jangbu alone
+  jangbu-lab compare --rows callers --seconds 2            workloads whose name contains a word
+  jangbu-lab compare --chart bench.svg --json bench.json   with a chart and JSON
+  jangbu-lab compare --long 20000000 --rows none           throughput as the state grows
+
+TigerBeetle must be 0.17.9 or later, and needs 10 GiB of memory.")]
+pub struct Arguments {
     /// Only the main workloads, only their highest rate, for a second each, and only as many rounds as fit into five minutes.
     #[arg(long, conflicts_with = "long")]
     quick: bool,
@@ -123,19 +97,9 @@ struct Arguments {
     /// Write all results to this file, as JSON.
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
-    /// A folder for the data of the systems; created, and removed at the end. Needs up to 20 GB.
-    #[arg(long, value_name = "FOLDER", default_value = "jangbu-bench")]
+    /// A directory for the data of the systems; created, and removed at the end. Needs up to 20 GB.
+    #[arg(long, value_name = "DIR", default_value_os_t = nodes::default_directory())]
     dir: PathBuf,
-    /// Output format.
-    #[arg(short, long, value_enum, default_value_t)]
-    output: Output,
-}
-
-fn main() -> ExitCode {
-    jangbu_ops::main(async |cli: Cli| match cli.command {
-        Some(Command::Overload(arguments)) => arguments.run().await,
-        None => cli.comparison.run().await,
-    })
 }
 
 /// With the whole chain of causes, and the advice and exit code of the first, if it has any.
@@ -148,10 +112,8 @@ fn failure(error: anyhow::Error) -> Failure {
 }
 
 impl Arguments {
-    async fn run(self) -> Result<(), Failure> {
-        // Each HTTP caller has a connection.
-        jangbu_ops::drill::people::allow_connections();
-        let folder = new_folder(&self.dir)?;
+    pub async fn run(self, output: Output) -> Result<(), Failure> {
+        let directory = nodes::new_directory(&self.dir)?;
         let began = Instant::now();
         let mut report = Report::new(self.rounds, self.seconds);
         let mut shutdown =
@@ -163,21 +125,17 @@ impl Arguments {
                 Err(shutdown.failure())
             }
         };
-        drop(folder);
+        drop(directory);
         report.seconds_taken = began.elapsed().as_secs();
         report.cut_short = ended.as_ref().err().map(|failure| failure.message.clone());
-        self.show(&report)?;
+        results::write(self.chart.as_deref(), || chart::svg(&report))?;
+        results::write(self.json.as_deref(), || results::json(&report))?;
+        output::show(output, &report, Report::text)?;
         ended?;
         match report.failed_rounds.len() {
             0 => Ok(()),
             count => Err(Failure::general(format!("rounds of other systems failed: {count}; the report says why"))),
         }
-    }
-
-    fn show(&self, report: &Report) -> Result<(), Failure> {
-        write(self.chart.as_deref(), || chart::svg(report))?;
-        write(self.json.as_deref(), || serde_json::to_string_pretty(report).expect("it is plain data"))?;
-        output::show(self.output, report, Report::text)
     }
 
     async fn measure(&self, report: &mut Report) -> Result<()> {
@@ -192,8 +150,8 @@ impl Arguments {
                 bar.inc(1);
             };
             for &name in self.systems.iter().filter(|_| !rows.is_empty()) {
-                let folder = self.folder(name)?;
-                match self.measure_round(name, &folder, round, report, &announce, &note).await {
+                let directory = self.directory(name)?;
+                match self.measure_round(name, &directory, round, report, &announce, &note).await {
                     Ok(()) => {}
                     Err(error) if name == Name::Jangbu => return Err(error.context(format!("jangbu, round {round}"))),
                     Err(error) => {
@@ -202,7 +160,7 @@ impl Arguments {
                         report.failed_rounds.push(failed);
                     }
                 }
-                std::fs::remove_dir_all(&folder).during(|| folder.display().to_string())?;
+                std::fs::remove_dir_all(&directory).during(|| directory.display().to_string())?;
             }
             if self.quick && began.elapsed() / round * (round + 1) > QUICK_TIME {
                 report.rounds = round;
@@ -211,7 +169,7 @@ impl Arguments {
         }
         if let Some(count) = self.long {
             bar.set_message(format!("{} transfers", text::grouped(count)));
-            let mut system = Name::Jangbu.start(&self.folder(Name::Jangbu)?).await?;
+            let mut system = Name::Jangbu.start(&self.directory(Name::Jangbu)?).await?;
             system.open_accounts(workload::ACCOUNTS_COUNT).await?;
             report.long = measure::long(system.as_mut(), count).await?;
         }
@@ -223,14 +181,14 @@ impl Arguments {
     async fn measure_round(
         &self,
         name: Name,
-        folder: &Path,
+        directory: &Path,
         round: u32,
         report: &mut Report,
         announce: &dyn Fn(String),
         note: &dyn Fn(&Outcome),
     ) -> Result<()> {
         let announce = |phase: &str| announce(format!("{}, round {round}: {phase}", name.text()));
-        let mut system = self.phase("starting", &announce, name.start(folder)).await?;
+        let mut system = self.phase("starting", &announce, name.start(directory)).await?;
         let able: Vec<_> = self.chosen().into_iter().filter(|row| system.can(row)).collect();
         for rows in able.chunk_by(|one, next| one.accounts_count == next.accounts_count) {
             self.phase("opening accounts", &announce, system.open_accounts(rows[0].accounts_count)).await?;
@@ -291,35 +249,17 @@ impl Arguments {
         ROWS.iter().filter(|row| row.is_quick || !self.quick).filter(is_chosen).collect()
     }
 
-    fn folder(&self, name: Name) -> Result<PathBuf> {
-        let folder = std::fs::canonicalize(&self.dir)?.join(name.text());
-        std::fs::create_dir_all(&folder).during(|| folder.display().to_string())?;
+    fn directory(&self, name: Name) -> Result<PathBuf> {
+        let directory = std::fs::canonicalize(&self.dir)?.join(name.text());
+        std::fs::create_dir_all(&directory).during(|| directory.display().to_string())?;
         readable(&self.dir)?;
-        Ok(folder)
+        Ok(directory)
     }
 }
 
-/// A folder for the data of this run, which is removed at the end.
-fn new_folder(path: &Path) -> Result<TemporaryFolder, Failure> {
-    if path.exists() {
-        return Err(Failure::usage(format!("{} exists already", path.display()))
-            .advise("remove it, or name another folder with --dir"));
-    }
-    std::fs::create_dir_all(path).during(|| path.display().to_string())?;
-    Ok(TemporaryFolder::new(path.to_owned()))
-}
-
-/// Writes a result to a file, if one was named.
-fn write(path: Option<&Path>, content: impl FnOnce() -> String) -> Result<(), Failure> {
-    match path {
-        Some(path) => atomic_file::replace(path, content().as_bytes(), 0o644).during(|| path.display().to_string()),
-        None => Ok(()),
-    }
-}
-
-/// A system that runs as another user needs access to its folder.
-fn readable(folder: &Path) -> Result<()> {
+/// A system that runs as another user needs access to its directory.
+fn readable(directory: &Path) -> Result<()> {
     use std::os::unix::fs::PermissionsExt as _;
-    std::fs::set_permissions(folder, std::fs::Permissions::from_mode(0o755))
-        .with_context(|| folder.display().to_string())
+    std::fs::set_permissions(directory, std::fs::Permissions::from_mode(0o755))
+        .with_context(|| directory.display().to_string())
 }

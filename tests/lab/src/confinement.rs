@@ -1,6 +1,6 @@
-//! Keeps the nodes on one processor and this program on another, so that neither takes time from the other.
+//! Keeps the nodes on one CPU and this program on another, so that neither takes time from the other.
 //!
-//! The nodes may have a part of their processor only: then the other one can send many times what they can answer. A script that
+//! The nodes may have a part of their CPU only: then the other one can send many times what they can answer. A script that
 //! confines itself and then executes the node program stands in for it, so that no thread of it ever runs elsewhere.
 
 use std::{
@@ -11,13 +11,13 @@ use std::{
     time::Duration,
 };
 
-use crate::{
+use jangbu_ops::{
     error::{During as _, Failure},
     output,
 };
 
-const NODES_PROCESSOR: u32 = 0;
-const LOAD_PROCESSOR: u32 = 1;
+const NODES_CPU: u32 = 0;
+const LOAD_CPU: u32 = 1;
 
 /// The time in which the nodes may use up their part. Short, so that they are never stopped for long.
 const PERIOD_US: u64 = 10_000;
@@ -35,39 +35,39 @@ pub struct Confinement {
 }
 
 impl Confinement {
-    /// `cpu`: the nodes' share of their processor, in millionths. Without the right to limit them, they get all of it.
-    pub fn new(folder: &Path, jangbud: &Path, cpu: u32) -> Result<Confinement, Failure> {
+    /// `cpu`: the nodes' share of their CPU, in millionths. Without the right to limit them, they get all of it.
+    pub fn new(directory: &Path, jangbud: &Path, cpu: u32) -> Result<Confinement, Failure> {
         let own_id = std::process::id().to_string();
-        let pinned = Command::new("taskset").args(["-a", "-c", "-p", &LOAD_PROCESSOR.to_string(), &own_id]).output();
+        let pinned = Command::new("taskset").args(["-a", "-c", "-p", &LOAD_CPU.to_string(), &own_id]).output();
         if !pinned.during(|| "taskset".into())?.status.success() {
-            return Err(Failure::general("this needs two processors: one for the nodes, one for their clients"));
+            return Err(Failure::general("this needs two CPUs: one for the nodes, one for their clients"));
         }
         let quota = match (cpu < 1_000_000).then(|| Quota::new(cpu)).transpose() {
             Ok(quota) => quota,
             Err(error) => {
-                output::note(format!("the nodes can't be limited, and get a whole processor: {error}"));
+                output::note(format!("the nodes can't be limited, and get a whole CPU: {error}"));
                 None
             }
         };
         let join =
             quota.as_ref().map_or(String::new(), |quota| format!("echo $$ > '{}'\n", quota.processes().display()));
-        let script = format!("#!/bin/sh -e\n{join}exec taskset -c {NODES_PROCESSOR} '{}' \"$@\"\n", jangbud.display());
-        let program = folder.join("jangbud");
+        let script = format!("#!/bin/sh -e\n{join}exec taskset -c {NODES_CPU} '{}' \"$@\"\n", jangbud.display());
+        let program = directory.join("jangbud");
         let written =
             fs::write(&program, script).and_then(|()| fs::set_permissions(&program, fs::Permissions::from_mode(0o755)));
         written.during(|| program.display().to_string())?;
         Ok(Confinement { program, cpu_percent: if quota.is_some() { f64::from(cpu) / 1e4 } else { 100.0 }, quota })
     }
 
-    /// Gives the nodes so many times their share: those that join bring processors of their own.
+    /// Gives the nodes so many times their share: those that join bring CPUs of their own.
     pub fn scale(&self, factor: f64) -> io::Result<()> {
         self.quota.as_ref().map_or(Ok(()), |quota| quota.set((self.cpu_percent * factor * 1e4) as u32))
     }
 
-    /// A command for another program on the nodes' processor, which gets what they leave of it.
+    /// A command for another program on the nodes' CPU, which gets what they leave of it.
     pub fn beside_nodes(&self, program: &Path) -> Command {
         let mut command = Command::new("taskset");
-        command.args(["-c", &NODES_PROCESSOR.to_string()]).arg(program);
+        command.args(["-c", &NODES_CPU.to_string()]).arg(program);
         command
     }
 }

@@ -1,10 +1,11 @@
-//! `jangbu drill`: replays the day of an outage on this machine, and reports what people could do at each moment.
+//! `jangbu-lab drill`: replays the day of an outage on this machine, and reports what people could do at each moment.
 //!
 //! ```text
-//!     plan       a TOML file: phases of traffic, and what happens meanwhile
-//!     stage      three data centres, the voucher service, and what is done to them;  network, balances
+//!     plan       a TOML file: phases of traffic, and what happens meanwhile (`tests/drills/plan`)
+//!     stage      three data centres, the voucher service, and what is done to them;  balances: their import
 //!     people     an open loop of requests, all of them through the voucher service
 //!     books      every payment that people were told of, looked up in the ledger
+//!     timeline   where requests waited, second by second
 //!     outcome    figures and aims;  report: one HTML file
 //! ```
 //!
@@ -16,45 +17,47 @@
 
 pub mod balances;
 pub mod books;
-pub mod network;
 pub mod outcome;
 pub mod people;
-pub mod plan;
 pub mod report;
 pub mod stage;
+pub mod timeline;
 
 use std::{
     path::{Path, PathBuf},
+    process::Command,
     time::{Duration, Instant},
 };
 
 use clap::{Args, ValueEnum};
 use futures_util::future::join_all;
-use tokio::time::sleep_until;
-
-use crate::{
+use jangbu_drill_plan::{self as plan, Event, Plan, What};
+use jangbu_ops::{
     connection::Global,
-    dev::{self, confinement::Confinement},
-    drill::{
-        balances::Wallet,
-        books::Books,
-        outcome::{Happened, Outcome},
-        people::{Ask, ByAsk, Experience, People},
-        plan::{Event, Plan, What},
-        stage::{Setting, Stage},
-    },
+    dev,
     error::{During as _, Failure, Kind},
-    load::open_loop::Step,
+    load::driver::{self, Step},
     output, text,
     verdict::Verdict,
     verify,
 };
+use tokio::time::sleep_until;
+
+use self::{
+    balances::Wallet,
+    books::Books,
+    outcome::{Happened, Outcome},
+    people::{Ask, ByAsk, Experience, People},
+    stage::{Setting, Stage},
+    timeline::Timeline,
+};
+use crate::{confinement::Confinement, network};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
-  jangbu drill tests/drills/2025-03-01.toml
-  jangbu drill tests/drills/2025-03-01.toml --without overload-control     the same day, without a defence
-  jangbu drill mine.toml --check                                         only check the plan
+  jangbu-lab drill tests/drills/2025-03-01.toml
+  jangbu-lab drill tests/drills/2025-03-01.toml --without overload-control     the same day, without a defence
+  jangbu-lab drill mine.toml --check                                         only check the plan
 
 As root, and with `ip` and `nft`, it makes a network of its own, in which packets are lost. Otherwise processes are paused.")]
 pub struct Arguments {
@@ -72,24 +75,24 @@ pub struct Arguments {
     /// Where to write the report.
     #[arg(long, value_name = "FILE", default_value = "drill.html")]
     report: PathBuf,
-    /// A folder for the cluster; an earlier drill in it is removed.
-    #[arg(long, value_name = "FOLDER", default_value = "jangbu-drill")]
+    /// A directory for the cluster; an earlier drill in it is removed.
+    #[arg(long, value_name = "DIRECTORY", default_value = "jangbu-drill")]
     dir: PathBuf,
-    /// The share of a processor that the first three nodes have together, so that the other one can send many times what they
+    /// The share of a CPU that the first three nodes have together, so that the other one can send many times what they
     /// can answer. Each node that joins adds as much as one of them has.
     #[arg(long, value_name = "SHARE", default_value = "15%", value_parser = text::share)]
     cpu: u32,
-    /// Path of the node program. Default: `jangbud` beside this program.
+    /// Path of the node binary. Default: `jangbud` beside this binary.
     #[arg(long, value_name = "PATH", env = "JANGBU_JANGBUD")]
     jangbud: Option<PathBuf>,
-    /// Path of the voucher service. Default: `jangbu-vouchers` beside this program.
+    /// Path of the voucher service. Default: `jangbu-vouchers` beside this binary.
     #[arg(long, value_name = "PATH", env = "JANGBU_VOUCHERS")]
     vouchers: Option<PathBuf>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Defence {
-    /// Refusing at once what can't be answered in time, payments last; and larger requests to the ledger instead of more.
+    /// Load shedding and client batching.
     OverloadControl,
 }
 
@@ -102,15 +105,19 @@ const GAIN_MIN: f64 = 0.1;
 
 impl Arguments {
     pub async fn run(self, global: &Global) -> Result<(), Failure> {
-        let mut plan = Plan::read(&self.plan)?;
+        let mut plan = Plan::read(&self.plan).map_err(|wrong| {
+            Failure::usage(wrong).advise("docs/internals/drill.md describes the fields; tests/drills has examples")
+        })?;
         plan.people = self.people.unwrap_or(plan.people);
         if self.check {
             let lasts = plan.lasts().as_secs();
             return output::line(&format!("{} can be carried out, and lasts {lasts} s", self.plan.display()));
         }
         let (jangbud, vouchers) = (dev::jangbud(self.jangbud.as_deref())?, vouchers(self.vouchers.as_deref())?);
-        network::enter();
-        people::allow_connections();
+        let has_tools = ["ip", "nft"].iter().all(|tool| Command::new(tool).arg("-V").output().is_ok());
+        if has_tools && let Err(error) = network::leave_the_host() {
+            output::note(format!("no network namespace can be made, so all nodes use loopback: {error}"));
+        }
         dev::clear(&self.dir, global.timeout).await?;
         let made = std::fs::create_dir_all(&self.dir).and_then(|()| std::fs::canonicalize(&self.dir));
         let setting = Setting {
@@ -131,7 +138,7 @@ impl Arguments {
         }
         let verdict = verdict?;
         output::show(global.output, &verdict, Verdict::text)?;
-        output::note(format!("\nfor people: {}", self.report.display()));
+        output::note(format!("\nreport: {}", self.report.display()));
         match verdict.good {
             true => Ok(()),
             false => Err(Failure::new(Kind::Unhealthy, "a check has failed")),
@@ -161,9 +168,13 @@ impl Arguments {
 
         let steps = plan.phase.iter().map(|phase| Step { per_second: phase.load * whole, lasts: phase.lasts });
         let (steps, began): (Vec<Step>, _) = (steps.collect(), Instant::now());
-        let people = crowd(&stage, &plan, move |people| async move { people.come(&steps, began).await });
+        let (timeline, services) = (Timeline::new(began, plan.lasts()), stage.services());
+        let probe = timeline.clone();
+        let come = move |people: People| async move { probe.probe_generator(people.come(&steps, began)).await };
+        let people = crowd(&stage, &plan, come);
         let events = join_all(plan.event.iter().map(|event| happen(&stage, of_other_operator, event, began)));
-        let (experience, happened, ()) = tokio::join!(people, events, announce(&plan, began));
+        let (experience, happened, (), ()) =
+            tokio::join!(people, events, announce(&plan, began), timeline.probe_machine(&services));
         let mut experience = experience?;
         output::note("the people have gone; now the books are checked");
         payments.append(&mut experience.payments);
@@ -178,6 +189,7 @@ impl Arguments {
             books: Books::check(&stage.global.client()?, &payments).await?,
             breaches: stage.breaches().await?,
             machine: stage.machine(),
+            timeline: timeline.samples(),
             plan,
             experience,
             happened,
@@ -185,7 +197,11 @@ impl Arguments {
         };
         let (path, html) = (&self.report, report::html(&outcome));
         std::fs::write(path, html).during(|| path.display().to_string())?;
-        Ok(outcome.verdict())
+        let verdict = outcome.verdict();
+        if !verdict.good {
+            output::note(timeline::table(&outcome));
+        }
+        Ok(verdict)
     }
 }
 
@@ -210,8 +226,7 @@ async fn capacity(stage: &Stage<'_>, plan: &Plan) -> Result<(ByAsk<f64>, Vec<peo
         payments.append(&mut experience.payments);
         // In the first second, caches and queues fill.
         let answered = |ask: Ask| {
-            let seconds = experience.seconds.iter().take(SATURATED.as_secs() as usize).skip(1);
-            let answered: u64 = seconds.map(|second| second[ask as usize].clone().summary().answered).sum();
+            let answered = experience.tally.summary(ask as usize, 1..SATURATED.as_secs() as usize).answered;
             answered as f64 / (SATURATED.as_secs() - 1) as f64
         };
         let found = Ask::ALL.map(answered);
@@ -223,10 +238,8 @@ async fn capacity(stage: &Stage<'_>, plan: &Plan) -> Result<(ByAsk<f64>, Vec<peo
     }
     match best[Ask::Payment as usize] > 0.0 {
         true => Ok((best, payments)),
-        false => {
-            Err(Failure::general("the voucher service made no payment")
-                .advise("read service-1.log in the drill's folder"))
-        }
+        false => Err(Failure::general("the voucher service made no payment")
+            .advise("read service-1.log in the drill's directory")),
     }
 }
 
@@ -237,12 +250,7 @@ async fn crowd<F: Future<Output = Experience> + 'static>(
     act: impl FnOnce(People) -> F + Send + 'static,
 ) -> Result<Experience, Failure> {
     let (services, token, requests, count) = (stage.services(), stage.gateway_token()?, plan.requests, plan.people);
-    let thread = tokio::task::spawn_blocking(move || {
-        // One task polls all requests: it would use up its budget with a few of them, and poll the others in vain.
-        let act = tokio::task::coop::unconstrained(act(People::new(&services, token, requests, count)));
-        Ok::<_, std::io::Error>(tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(act))
-    });
-    Ok(thread.await.map_err(|error| Failure::general(format!("a thread failed: {error}")))??)
+    driver::on_thread(move || act(People::new(&services, token, requests, count))).await
 }
 
 /// `wallets`: those that an import takes from.

@@ -1,48 +1,62 @@
-//! Measures the figures of docs/figures.md, with the shipped binaries on this machine.
+//! `jangbu-lab figures`: the figures of docs/figures.md that no other experiment measures.
 //!
 //! ```text
-//!     failover      interruption from the leader's SIGKILL to the next acknowledged transfer, over many kills
 //!     reconnect     5,000 clients with TLS whose node is killed: until the last one is served again
-//!     throughput    transfers per second: one per request from 1, 16 and 256 clients, and full batches
 //!     history       after ten million transfers: start-up, memory, bytes on disk
 //! ```
 //!
-//! Three nodes on loopback, every write synced. Prints a table to standard error and JSON to standard output.
+//! Three nodes on loopback, every write synced. No figure has a bound.
 //!
-//! This is no test: nothing passes or fails. Run it alone, on an idle machine: `ops/figures.sh`.
-//!
-//! Not here: other workloads, which is `jangbu load`.
+//! Not here: throughput (`compare`, `jangbu load`), failover (`faults`).
 
-mod failover;
 mod history;
 mod reconnect;
-mod report;
-mod throughput;
 
-use anyhow::{Result, bail};
-use report::Report;
+use std::collections::BTreeMap;
 
-#[tokio::main]
-async fn main() -> Result<()> {
-    let chosen: Vec<String> = std::env::args().skip(1).collect();
-    let all = ["failover", "reconnect", "throughput", "history"];
-    if let Some(unknown) = chosen.iter().find(|name| !all.contains(&name.as_str())) {
-        bail!("`{unknown}` is not one of {all:?}");
+use clap::{Args, ValueEnum};
+use jangbu_ops::{
+    error::Failure,
+    output::{self, Output},
+};
+use serde::Serialize;
+
+use crate::results::{Machine, short};
+
+#[derive(Debug, Args)]
+pub struct Arguments {
+    /// What to measure. `history` needs about 10 GB of disk.
+    #[arg(value_enum, default_values_t = [Measurement::Reconnect, Measurement::History])]
+    measurements: Vec<Measurement>,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Measurement {
+    Reconnect,
+    History,
+}
+
+/// A value, and its name with the unit last: `reconnect_wait_median_ms`.
+type Figure = (&'static str, f64);
+
+#[derive(Serialize)]
+struct Report {
+    machine: Machine,
+    figures: BTreeMap<&'static str, f64>,
+}
+
+impl Arguments {
+    pub async fn run(self, output: Output) -> Result<(), Failure> {
+        let mut report = Report { machine: Machine::this(), figures: BTreeMap::new() };
+        for measurement in self.measurements {
+            report.figures.extend(match measurement {
+                Measurement::Reconnect => reconnect::measure().await,
+                Measurement::History => history::measure().await,
+            });
+        }
+        output::show(output, &report, |report| {
+            let figures = report.figures.iter().map(|(name, value)| (*name, short(*value)));
+            format!("{}\n{}", report.machine.text(), output::pairs(figures))
+        })
     }
-    let wanted = |name: &str| chosen.is_empty() || chosen.iter().any(|chosen| chosen == name);
-    let mut report = Report::new();
-    if wanted("failover") {
-        failover::measure(&mut report).await;
-    }
-    if wanted("reconnect") {
-        reconnect::measure(&mut report).await;
-    }
-    if wanted("throughput") {
-        throughput::measure(&mut report).await;
-    }
-    if wanted("history") {
-        history::measure(&mut report).await;
-    }
-    report.print();
-    Ok(())
 }

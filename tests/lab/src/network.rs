@@ -9,12 +9,14 @@
 //!                 bridge `far`, to which a node can be moved
 //! ```
 //!
-//! Each node has a network namespace, and this program has another one. None of them leads anywhere else.
+//! Each node (in a drill, each data centre) has a network namespace, and this program has another one. None of them leads
+//! anywhere else, and the kernel removes them with their last process.
 
 use std::{
+    env,
     fs::{File, OpenOptions},
     io::{self, Read as _, Write as _},
-    os::fd::AsRawFd as _,
+    os::{fd::AsRawFd as _, unix::process::CommandExt as _},
     process::{Command, Stdio},
     sync::{Arc, mpsc},
     thread,
@@ -35,14 +37,25 @@ pub(crate) fn address(id: u64) -> String {
     format!("10.77.0.{id}")
 }
 
-/// Moves this program into new namespaces for networks and mounts. Fails if this user may not do that. To be called
-/// before there is a second thread.
+/// Holds the id of the process that has left the host's namespaces. A process that inherits it has another id.
+const ENTERED: &str = "JANGBU_LAB_NAMESPACES";
+
+/// Restarts this program in new network and mount namespaces, unless it is in them. Fails if this user may not make them.
+///
+/// `unshare` moves only the calling thread, and `exec` ends the others.
 pub(crate) fn leave_the_host() -> io::Result<()> {
+    if has_left_the_host() {
+        return Ok(());
+    }
     // SAFETY: a plain system call.
     done(unsafe { libc::unshare(libc::CLONE_NEWNET | libc::CLONE_NEWNS) })?;
-    // Otherwise what is mounted here would be mounted outside, too.
-    run("mount", &["--make-rprivate", "/"], "");
-    Ok(())
+    let mut command = Command::new(env::current_exe().expect("a running program has a path"));
+    let error = command.args(env::args_os().skip(1)).env(ENTERED, std::process::id().to_string()).exec();
+    panic!("this program can't be restarted: {error}");
+}
+
+pub(crate) fn has_left_the_host() -> bool {
+    env::var(ENTERED).is_ok_and(|id| id == std::process::id().to_string())
 }
 
 /// The network, for as long as this program runs.
@@ -53,21 +66,17 @@ pub(crate) struct Network {
 
 impl Network {
     pub(crate) fn new(nodes_count: usize) -> Network {
-        let (near, far) = (Arc::new(tap("near-end")), Arc::new(tap("far-end")));
-        // The addresses are set, as a bridge would change its own whenever a node moves.
+        assert!(has_left_the_host(), "the host's network must stay as it is");
+        // The address is set, as a bridge would change its own whenever a node moves.
         ip(&format!(
             "link set lo up
              link add near address 02:00:00:00:00:01 type bridge
-             link add far address 02:00:00:00:00:02 type bridge
-             link set near-end master near up
-             link set far-end master far up
              link set near up
-             link set far up
              address add {}/24 dev near",
             address(CLIENTS)
         ));
-        delay(near.clone(), far.clone());
-        delay(far, near);
+        // A kernel without bridge filters fails here, before a node runs.
+        nft("");
         let network = Network { namespaces: (0..nodes_count).map(|_| Namespace::new()).collect() };
         for (id, namespace) in (1..).zip(&network.namespaces) {
             let path = format!("/proc/{}/fd/{}", std::process::id(), namespace.0.as_raw_fd());
@@ -76,6 +85,18 @@ impl Network {
             namespace.within(|| ip(&format!("link set lo up\naddress add {address}/24 dev eth0\nlink set eth0 up")));
         }
         network
+    }
+
+    /// Adds the bridge that [`Network::move_away`] needs.
+    pub(crate) fn with_far_bridge(self) -> Network {
+        let (near, far) = (Arc::new(tap("near-end")), Arc::new(tap("far-end")));
+        ip("link add far address 02:00:00:00:00:02 type bridge
+            link set near-end master near up
+            link set far-end master far up
+            link set far up");
+        delay(near.clone(), far.clone());
+        delay(far, near);
+        self
     }
 
     /// Runs `start` in the network of a node, where the processes that it starts will stay.
@@ -135,6 +156,12 @@ impl Packets {
 pub(crate) struct Path {
     pub(crate) from: Vec<u64>,
     pub(crate) to: Vec<u64>,
+}
+
+/// Both directions between a node and all else in a network of `nodes_count`, the clients included.
+pub(crate) fn around(id: u64, nodes_count: usize) -> [Path; 2] {
+    let others: Vec<u64> = (1..=nodes_count as u64).filter(|other| *other != id).chain([CLIENTS]).collect();
+    between(id, &others)
 }
 
 /// Both directions between a node and others.
@@ -218,9 +245,9 @@ fn nft(rules: &str) {
 pub(crate) fn run(program: &str, arguments: &[&str], input: &str) {
     let mut command = Command::new(program);
     command.args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let mut child = command
-        .spawn()
-        .unwrap_or_else(|error| panic!("`{program}` doesn't start: {error}; ops/faults.sh installs what is missing"));
+    let mut child = command.spawn().unwrap_or_else(|error| {
+        panic!("`{program}` doesn't start: {error}; tests/lab/run.sh installs what is missing")
+    });
     // An error: it has ended already, and says why.
     let _ = child.stdin.take().expect("it is piped").write_all(input.as_bytes());
     let output = child.wait_with_output().expect("a child can be waited for");

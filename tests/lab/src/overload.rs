@@ -1,8 +1,8 @@
-//! `jangbu-bench overload`: what a cluster still does when many times its capacity is asked of it.
+//! `jangbu-lab overload`: goodput and latency of a cluster that is offered many times its capacity.
 //!
 //! ```text
-//!     processor 0    three nodes with TLS, perhaps with a part of it only       jangbu_ops::dev::confinement
-//!     processor 1    this program: the clients, and an import beside            jangbu_ops::load::open_loop
+//!     CPU 0          three nodes with TLS, perhaps with a part of it only       confinement
+//!     CPU 1          this program: the clients, and an import beside            client, transport
 //!                    health probes, elections, the nodes' CPU time              observer
 //! ```
 //!
@@ -14,8 +14,12 @@
 //! * An interrupted run stops its nodes, removes their control group, and reports what it has measured.
 
 mod chart;
+mod client;
+mod grpc_connection;
+mod http_client;
 mod observer;
 mod report;
+mod transport;
 
 use std::{
     path::{Path, PathBuf},
@@ -27,34 +31,36 @@ use clap::Args;
 use futures_util::future::try_join;
 use jangbu_ops::{
     connection::Global,
-    dev::{self, StartArgs, confinement::Confinement, local_cluster::LocalCluster},
+    credentials::SharedTransport,
+    dev::{self, StartArgs},
     error::Failure,
     interruption::{self, Shutdown},
-    load::{
-        self, Run,
-        open_loop::{self, OpenLoop, Step, client::Kind, tally::Tallies},
-    },
+    load::{self, Run, driver::Step, open_loop::Load, report::Summary, tally::Tally},
     output::{self, Output},
     progress, text, verify,
 };
 
 use crate::{
-    jangbu::Nodes,
+    confinement::Confinement,
+    nodes,
     overload::{
+        client::{Kind, LoadClient},
         observer::Observer,
         report::{Cost, Costs, Curve, Report, StepResult},
+        transport::CountingTransport,
     },
+    results,
 };
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
-  jangbu-bench overload                                          three kinds of clients: eight minutes
-  jangbu-bench overload --clients library --connections 2000     this project's library, on many connections
-  jangbu-bench overload --jangbud OLD --json old.json            an earlier program of the nodes, …
-  jangbu-bench overload --before old.json                        … and this one, in one chart
-  jangbu-bench overload --steps 1,3 --seconds 5                  a first look")]
+  jangbu-lab overload                                          three kinds of clients: eight minutes
+  jangbu-lab overload --clients library --connections 2000     this project's library, on many connections
+  jangbu-lab overload --jangbud OLD --json old.json            another build of the node, …
+  jangbu-lab overload --before old.json                        … and this one, in one chart
+  jangbu-lab overload --steps 1,3 --seconds 5                  a first look")]
 pub struct Arguments {
-    /// The kinds of clients, one after the other. What they do is in `jangbu load --help`.
+    /// The kinds of clients, one after the other.
     #[arg(long, value_enum, value_delimiter = ',', default_value = "library,backoff,retry-storm")]
     clients: Vec<Kind>,
     /// Number of clients, each with its own connection.
@@ -78,10 +84,10 @@ pub struct Arguments {
     /// The share of the capacity that a bystander asks for throughout: it pays in another ledger, at the third node.
     #[arg(long, value_name = "SHARE", default_value = "1%", value_parser = text::share)]
     bystander: u32,
-    /// The share of a processor that all nodes have together. Below 100%, this needs root and control groups.
+    /// The share of a CPU that all nodes have together. Below 100%, this needs root and control groups.
     #[arg(long, value_name = "SHARE", default_value = "20%", value_parser = text::share)]
     cpu: u32,
-    /// Path of the node program. Default: `jangbud` beside this program.
+    /// Path of the node binary. Default: `jangbud` beside this binary.
     #[arg(long, value_name = "PATH")]
     jangbud: Option<PathBuf>,
     /// An earlier result (--json), to show beside this one in the chart.
@@ -93,12 +99,9 @@ pub struct Arguments {
     /// Write the result to this file, as JSON.
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
-    /// A folder for the nodes' data; created, and removed at the end.
-    #[arg(long, value_name = "FOLDER", default_value = "jangbu-overload")]
+    /// A directory for the nodes' data; created, and removed at the end.
+    #[arg(long, value_name = "DIR", default_value_os_t = nodes::default_directory())]
     dir: PathBuf,
-    /// Output format.
-    #[arg(short, long, value_enum, default_value_t)]
-    output: Output,
 }
 
 /// For preparations and checks, which may follow an overload.
@@ -116,52 +119,54 @@ const IN_FLIGHT: [u32; 4] = [16, 64, 256, 1_024];
 /// The part by which more requests in flight must raise the rate, or it is the capacity.
 const GAIN_MIN: f64 = 0.1;
 const SATURATED_SECONDS: u32 = 4;
-/// More requests per second than any cluster on one processor answers.
+/// More requests per second than any cluster on one CPU answers.
 const ALWAYS_DUE: f64 = 100_000.0;
+
+/// Requests that are due beyond it aren't sent. Each takes some 10 KB.
+const IN_FLIGHT_MAX: u32 = 50_000;
 
 /// The load after the steps, in multiples of the capacity.
 const RECOVERY: f64 = 0.7;
 
-/// Beyond it, clients with a new connection for each attempt need more than this program's processor for their handshakes.
+/// Beyond it, clients with a new connection for each attempt need more than this program's CPU for their handshakes.
 const CONNECTION_STORM_MAX: f64 = 3.0;
 
 impl Arguments {
-    pub async fn run(self) -> Result<(), Failure> {
+    pub async fn run(self, output: Output) -> Result<(), Failure> {
         let before = self.before.as_deref().map(Report::read).transpose()?;
-        let folder = super::new_folder(&self.dir)?;
+        let directory = nodes::new_directory(&self.dir)?;
         let mut shutdown = interruption::graceful_shutdown("the nodes are stopped, and what was measured is reported");
         let mut report = Report::new(self.connections, self.seconds);
-        let mut ended = self.measure(folder.path(), &mut report, &mut shutdown).await;
-        drop(folder);
+        let mut ended = self.measure(directory.path(), &mut report, &mut shutdown).await;
+        drop(directory);
         if shutdown.check().is_err() {
             interruption::rolled_back();
             ended = Err(shutdown.failure());
         }
         report.cut_short = ended.as_ref().err().map(|failure| failure.message.clone());
-        super::write(Some(&self.chart), || chart::svg(&report, before.as_ref()))?;
-        super::write(self.json.as_deref(), || report.json())?;
-        output::show(self.output, &report, Report::text)?;
+        results::write(Some(&self.chart), || chart::svg(&report, before.as_ref()))?;
+        results::write(self.json.as_deref(), || results::json(&report))?;
+        output::show(output, &report, Report::text)?;
         ended
     }
 
-    async fn measure(&self, folder: &Path, report: &mut Report, shutdown: &mut Shutdown) -> Result<(), Failure> {
-        let confinement = Confinement::new(folder, &dev::jangbud(self.jangbud.as_deref())?, self.cpu)?;
+    async fn measure(&self, directory: &Path, report: &mut Report, shutdown: &mut Shutdown) -> Result<(), Failure> {
+        let confinement = Confinement::new(directory, &dev::jangbud(self.jangbud.as_deref())?, self.cpu)?;
         report.cpu_percent = confinement.cpu_percent;
         for kind in &self.clients {
             let bar = progress::spinner(format!("{kind}: starting nodes"));
-            let folder = folder.join(kind.to_string());
-            let _nodes = Nodes(folder.clone());
-            let nodes = StartArgs {
+            let directory = directory.join(kind.to_string());
+            let arguments = StartArgs {
                 jangbud: Some(confinement.program.clone()),
                 network: "metro".into(),
-                ..StartArgs::three_in(&folder)
+                ..StartArgs::three_in(&directory)
             };
-            shutdown.or(dev::start(&nodes, TIMEOUT)).await?;
+            let (cluster, _nodes) = shutdown.or(nodes::start(&arguments, TIMEOUT)).await?;
             let experiment = Experiment {
                 arguments: self,
                 kind: *kind,
-                observer: shutdown.or(Observer::start(LocalCluster::existing(&folder)?)).await?,
-                journal: folder.join("acknowledged"),
+                observer: shutdown.or(Observer::start(cluster)).await?,
+                ack_log: directory.join("acknowledged"),
             };
             let curve = experiment.run(shutdown, |phase| bar.set_message(format!("{kind}: {phase}"))).await?;
             bar.finish_and_clear();
@@ -178,7 +183,7 @@ struct Experiment<'a> {
     arguments: &'a Arguments,
     kind: Kind,
     observer: Observer,
-    journal: PathBuf,
+    ack_log: PathBuf,
 }
 
 impl Experiment<'_> {
@@ -188,7 +193,7 @@ impl Experiment<'_> {
             Some(capacity) => (capacity.into(), None),
             None => {
                 let (capacity, in_flight) = shutdown.or(self.capacity()).await?;
-                phase("what a payment and a lookup cost".into());
+                phase("CPU time per request".into());
                 let payment = shutdown.or(self.saturate(in_flight, 0, 0)).await?;
                 let lookup = shutdown.or(self.saturate(in_flight, 1_000_000, 0)).await?;
                 (capacity, Some(Costs { payment, lookup }))
@@ -200,24 +205,24 @@ impl Experiment<'_> {
         let seconds = self.arguments.seconds;
         let steps: Vec<Step> = multiples.iter().map(|multiple| step(multiple * capacity, seconds)).collect();
         phase(format!("{} steps of {seconds} s, from {:.0} requests a second", steps.len(), steps[0].per_second));
-        let open = self.open(50_000);
+        let counted = Arc::new(CountingTransport::new(self.observer.transport.clone()));
         let crowd =
-            load::Arguments { journal: Some(self.journal.clone()), ..self.load(self.arguments.read, TWO_PHASE) };
+            load::Arguments { ack_log: Some(self.ack_log.clone()), ..self.load(self.arguments.read, TWO_PHASE) };
         let crowd = shutdown.or(self.prepare(crowd)).await?;
         let bystander = load::Arguments { clients: 1, accounts: 100, ledger: 701, ..self.load(0, 0) };
         let bystander = shutdown.or(self.prepare(bystander)).await?;
         let probes_failed_before = self.observer.probes_failed();
         let load = try_join(
             async {
-                let tallies = open_loop::run(&crowd, open, &steps, &self.endpoints(), &self.observer.transport).await;
+                let tally = self.send(self.kind, self.offer(&crowd, &steps), counted.clone()).await;
                 bystander.stop();
-                tallies
+                tally
             },
             self.stand_by(&bystander, capacity, seconds * steps.len() as u32),
         );
         tokio::pin!(load);
-        let (tallies, beside) = tokio::select! {
-            tallies = &mut load => tallies?,
+        let (tally, beside) = tokio::select! {
+            tally = &mut load => tally?,
             () = shutdown.requested() => {
                 crowd.stop();
                 load.await?
@@ -234,14 +239,14 @@ impl Experiment<'_> {
             Err(failure) => vec![format!("not verified: {}", failure.message)],
         };
         // An interrupted run has fewer.
-        let steps_done = tallies.seconds_count() / seconds as usize;
+        let steps_done = tally.seconds_count() / seconds as usize;
         let done = multiples.iter().enumerate().take(steps_done);
         let mut steps: Vec<StepResult> =
-            done.map(|(index, multiple)| self.step(&tallies, &beside, index, *multiple)).collect();
+            done.map(|(index, multiple)| self.step(&tally, &beside, &counted, index, *multiple)).collect();
         let recovery = (steps.len() == multiples.len()).then(|| steps.pop()).flatten();
         let recovery_seconds = recovery.iter().flat_map(|_| {
             let first = (multiples.len() - 1) * seconds as usize;
-            (first..first + seconds as usize).map(|second| tallies.summary(second..second + 1))
+            (first..first + seconds as usize).map(|second| Summary::of(&tally, second..second + 1))
         });
         Ok(Curve {
             client: self.kind,
@@ -260,12 +265,11 @@ impl Experiment<'_> {
     }
 
     /// Pays at a constant rate until it is stopped, which is expected after so many seconds.
-    async fn stand_by(&self, run: &Arc<Run>, capacity: f64, seconds: u32) -> Result<Tallies, Failure> {
+    async fn stand_by(&self, run: &Arc<Run>, capacity: f64, seconds: u32) -> Result<Tally, Failure> {
         let per_second = (capacity * f64::from(self.arguments.bystander) / 1e6).max(1.0);
         let steps = [step(per_second, seconds + TIMEOUT.as_secs() as u32)];
-        let open = OpenLoop { client: Kind::Backoff, ..self.open(50_000) };
-        open_loop::run(run, open, &steps, &self.observer.cluster.client_addresses()[2..], &self.observer.transport)
-            .await
+        let endpoints = self.observer.cluster.client_addresses()[2..].to_vec();
+        self.send(Kind::Backoff, Load { endpoints, ..self.offer(run, &steps) }, self.observer.transport.clone()).await
     }
 
     /// The steps, and the recovery.
@@ -274,18 +278,26 @@ impl Experiment<'_> {
         self.arguments.steps.iter().copied().filter(is_possible).chain([RECOVERY]).collect()
     }
 
-    fn step(&self, tallies: &Tallies, bystander: &Tallies, index: usize, multiple: f64) -> StepResult {
+    fn step(
+        &self,
+        tally: &Tally,
+        bystander: &Tally,
+        counted: &CountingTransport,
+        index: usize,
+        multiple: f64,
+    ) -> StepResult {
         let seconds = self.arguments.seconds as usize;
-        let at = |second: usize| tallies.began + Duration::from_secs(second as u64);
+        let at = |second: usize| tally.began + Duration::from_secs(second as u64);
         let (from, until) = (index * seconds, (index + 1) * seconds);
         // The bystander begins while the others prepare.
-        let lead = tallies.began.saturating_duration_since(bystander.began).as_secs_f64().round() as usize;
+        let lead = tally.began.saturating_duration_since(bystander.began).as_secs_f64().round() as usize;
         StepResult {
-            bystander: bystander.summary(lead + from..lead + until).classes.pay,
+            bystander: Summary::of(bystander, lead + from..lead + until).classes.pay,
+            sent: counted.requests(at(from), at(until)),
             multiple,
             seconds: self.arguments.seconds,
             cpu_seconds: self.observer.cpu_seconds(at(from), at(until)),
-            summary: tallies.summary(from..until),
+            summary: Summary::of(tally, from..until),
         }
     }
 
@@ -307,13 +319,13 @@ impl Experiment<'_> {
 
     /// The rate and the cost of requests, if so many are always in flight.
     async fn saturate(&self, in_flight: u32, read: u32, two_phase: u32) -> Result<Cost, Failure> {
-        let open = self.open(in_flight);
         let run = self.prepare(self.load(read, two_phase)).await?;
         let steps = [step(ALWAYS_DUE, SATURATED_SECONDS)];
-        let tallies = open_loop::run(&run, open, &steps, &self.endpoints(), &self.observer.transport).await?;
+        let load = Load { in_flight_max: in_flight, ..self.offer(&run, &steps) };
+        let tally = self.send(self.kind, load, self.observer.transport.clone()).await?;
         // In the first second, caches and queues fill.
-        let summary = tallies.summary(1..SATURATED_SECONDS as usize);
-        let at = |second: u32| tallies.began + Duration::from_secs(second.into());
+        let summary = Summary::of(&tally, 1..SATURATED_SECONDS as usize);
+        let at = |second: u32| tally.began + Duration::from_secs(second.into());
         let cpu_seconds = self.observer.cpu_seconds(at(1), at(SATURATED_SECONDS));
         let answered = summary.all(|class| class.answered);
         let seconds = f64::from(SATURATED_SECONDS - 1);
@@ -321,12 +333,22 @@ impl Experiment<'_> {
         Ok(Cost { per_second: answered as f64 / seconds, cpu_us: used * 1e6 / answered.max(1) as f64 })
     }
 
-    fn open(&self, in_flight_max: u32) -> OpenLoop {
-        OpenLoop { per_second: 1, client: self.kind, in_flight_max }
+    fn offer(&self, run: &Arc<Run>, steps: &[Step]) -> Load {
+        let (endpoints, transport) = (self.endpoints(), self.observer.transport.clone());
+        Load { run: run.clone(), steps: steps.to_vec(), in_flight_max: IN_FLIGHT_MAX, endpoints, transport }
+    }
+
+    /// Sends a load through clients of one kind, which prefer the nodes in turn.
+    async fn send(&self, kind: Kind, load: Load, transport: SharedTransport) -> Result<Tally, Failure> {
+        let nodes = self.observer.cluster.nodes.iter().take(self.arguments.nodes.into());
+        let addresses: Vec<String> =
+            if kind.is_http() { nodes.filter_map(|node| node.api.clone()).collect() } else { load.endpoints.clone() };
+        let connect =
+            move |number: usize| LoadClient::new(kind, &load::rotated(&addresses, number), PATIENCE, transport.clone());
+        load.send(connect).await
     }
 
     fn load(&self, read: u32, two_phase: u32) -> load::Arguments {
-        let nodes = self.observer.cluster.nodes.iter().take(self.arguments.nodes.into());
         load::Arguments {
             duration: Duration::ZERO,
             count: None,
@@ -338,9 +360,8 @@ impl Experiment<'_> {
             two_phase,
             read,
             node: Vec::new(),
-            api: nodes.filter_map(|node| node.api.clone()).collect(),
             packed: false,
-            journal: None,
+            ack_log: None,
             ledger: 700,
             seed: 1,
             patience: PATIENCE,
@@ -363,8 +384,8 @@ impl Experiment<'_> {
             timeout: TIMEOUT,
             credentials: self.observer.cluster.credentials(),
         };
-        let journal = Some(self.journal.clone());
-        let arguments = verify::Arguments { acknowledged: journal, audit: true, deep: false, allow_absent: false };
+        let ack_log = Some(self.ack_log.clone());
+        let arguments = verify::Arguments { acknowledged: ack_log, audit: true, deep: false, allow_absent: false };
         Ok(arguments.report_of(&global).await?.problems)
     }
 }

@@ -1,10 +1,10 @@
-"""A client of a cluster: makes each call on one node after another, until there is an answer or no time left.
+"""A client of a cluster: makes each call on one node after another, until there is a response or no time left.
 
     answer                                     ─► return it
     refused by the rules, malformed, forbidden ─► raise it
     overloaded                                 ─► the same node, after the delay that it asks for
     unavailable, no connection                 ─► the next node
-    cut, silent, or no answer of ours          ─► the next node; the call is now in doubt
+    cut, silent, or no response of ours          ─► the next node; the call is now in doubt
 
 Invariants
 * A retry has the same ids and the same content, byte for byte.
@@ -65,7 +65,7 @@ class _Absent(InvalidRequest):
 
 
 class Client:
-    """A client of one cluster, for all threads of a program. Use it with `with`, or call `close`.
+    """A client of one cluster, for all threads of an application. Use it with `with`, or call `close`.
 
     nodes: host:port of each node's `listen.api`; the first is preferred. `http://host:port` is plain text.
     token: goes with each request; refused for `http://`.
@@ -283,7 +283,7 @@ class Client:
     ) -> T:
         """`ids`: those that a write creates. `wait`: how long the node may wait for news before it answers."""
         ends_at = time.monotonic() + self._timeout + wait
-        # A retry without the time for an answer could only put the call in doubt.
+        # A retry without the time for a response could only put the call in doubt.
         retries_end_at = ends_at - min(0.1, self._timeout / 5)
         data = None if body is None else json.dumps(body, separators=(",", ":")).encode()
         tries = {node: 0 for node in self._nodes}
@@ -337,14 +337,14 @@ class Client:
             # One call tests the node; the others stay away until it has answered.
             node.avoided_until = max(node.avoided_until, time.monotonic() + _AVOIDED_FOR)
         if not wait:
-            # The node ends a little earlier, so that its answer arrives: it knows whether anything was done.
+            # The node ends a little earlier, so that its response arrives: it knows whether anything was done.
             path += f"{'&' if '?' in path else '?'}timeout={_milliseconds(limit * 0.9)}"
         try:
             status, content_type, answer = node.request(method, path, self._headers, data, limit)
         except NotSent as error:
             raise _Failed(Unavailable(f"{node.address}: {error}"), reached=False) from error
         except (OSError, http.client.HTTPException) as error:
-            message = f"{node.address}: no answer: {str(error) or type(error).__name__}"
+            message = f"{node.address}: no response: {str(error) or type(error).__name__}"
             raise _Failed(Unavailable(message), in_doubt=True) from error
         try:
             body = json.loads(answer)
@@ -355,7 +355,7 @@ class Client:
                 return value
             reported = _error(node, status, content_type, body)
         except (ValueError, TypeError, LookupError, AttributeError) as invalid:
-            message = f"{node.address}: HTTP {status} {content_type}, which is no answer of a node: {invalid}"
+            message = f"{node.address}: HTTP {status} {content_type}, which is no response of a node: {invalid}"
             raise _Failed(Unavailable(message), in_doubt=True) from invalid
         if not isinstance(reported, _Failed):
             node.avoided_until = 0.0

@@ -48,7 +48,7 @@ class Node:
     def request(
         self, method: str, path: str, headers: dict[str, str], body: bytes | None, limit: float
     ) -> tuple[int, str, bytes]:
-        """Returns status, content type and body of the answer. Raises `NotSent`, or another `OSError` or
+        """Returns status, content type and body of the response. Raises `NotSent`, or another `OSError` or
         `HTTPException` after which the request may have been carried out.
         """
         ends_at = time.monotonic() + limit
@@ -79,7 +79,7 @@ class Node:
 
     def _connection(self, ends_at: float) -> _Connection:
         if self._process != os.getpid():
-            # After a fork, parent and child would read each other's answers.
+            # After a fork, parent and child would read each other's responses.
             self._idle, self._process = [], os.getpid()
         while True:
             try:
@@ -96,7 +96,7 @@ class Node:
 
 
 class _Connection(http.client.HTTPConnection):
-    sock: Any  # a `_Socket`; `None` if the node closes it after the answer
+    sock: Any  # a `_Socket`; `None` if the node closes it after the response
 
 
 class _Socket:
@@ -147,10 +147,10 @@ class _Socket:
     def is_closed_by_node(self) -> bool:
         with selectors.DefaultSelector() as selector:
             selector.register(self._socket, selectors.EVENT_READ)
-            return bool(selector.select(0))  # nothing else arrives between two answers
+            return bool(selector.select(0))  # nothing else arrives between two responses
 
     def close(self) -> None:
-        """Does nothing: `http.client` calls it before it reads the answer, if that is the connection's last one."""
+        """Does nothing: `http.client` calls it before it reads the response, if that is the connection's last one."""
 
     def end(self) -> None:
         self._socket.close()

@@ -36,7 +36,7 @@ class _Record:
 
     @classmethod
     def from_json(cls: type[R], body: Mapping[str, Any]) -> R:
-        """The record in an answer. Fields that this version doesn't know are ignored."""
+        """The record in a response. Fields that this version doesn't know are ignored."""
         names = [field.name for field in fields(cls) if field.name in body]  # type: ignore[arg-type]
         return cls(**{name: _value(name, body[name]) for name in names})
 

@@ -5,7 +5,7 @@
 //!           └─► (up to half of its time) ─► refused
 //! ```
 //!
-//! With nothing in flight a call is sent at once: alone, or with those made at the same moment. With more callers or later answers,
+//! With nothing in flight a call is sent at once: alone, or with those made at the same moment. With more callers or later responses,
 //! requests grow instead of their number; and a node does seven times as many transfers in batches as one by one. If even that
 //! isn't enough, they grow no further than can be answered in time, and the newest calls go first: the oldest would be too late.
 //! With too few calls to batch, a refusal holds the next ones back for as long as the node has asked; never posts and voids.
@@ -51,7 +51,7 @@ use crate::{
 /// The most requests in flight, of calls that didn't fit into one. A request that leaves no call behind takes all slots.
 const SLOTS: u32 = 4;
 
-/// If an answer takes longer, one request is in flight at a time: the queue of a node with thousands of clients is as long as the
+/// If a response takes longer, one request is in flight at a time: the queue of a node with thousands of clients is as long as the
 /// number of their requests. Within a region, answers take a tenth of it.
 const LATE: Duration = Duration::from_millis(100);
 
@@ -175,7 +175,7 @@ impl Item for AccountFilter {
 pub(crate) struct Batcher<T: Item> {
     kind: Kind,
     slots: Semaphore,
-    /// Whether the last answer took longer than [`LATE`].
+    /// Whether the last response took longer than [`LATE`].
     is_late: AtomicBool,
     /// Whether the last batch was refused, or was late and had left calls behind.
     has_excess: AtomicBool,
@@ -249,7 +249,7 @@ impl<T: Item> Batcher<T> {
             match timeout_at(limit, &mut outcome).await {
                 Ok(outcome) => return outcome.unwrap_or_else(ended),
                 Err(_) if is_settled.swap(true, Ordering::Relaxed) => {}
-                Err(_) => return Err(overloaded("earlier requests have no answer yet, or were refused")),
+                Err(_) => return Err(overloaded("earlier requests have no response yet, or were refused")),
             }
         }
         outcome.await.unwrap_or_else(ended)
@@ -383,7 +383,7 @@ impl<T: Item> Batcher<T> {
     }
 
     fn lock(&self) -> MutexGuard<'_, Queue<T>> {
-        self.queue.lock().expect("nothing here panics while it holds the lock")
+        self.queue.lock().expect("the lock is not poisoned")
     }
 }
 

@@ -47,7 +47,7 @@ async fn when_a_node_is_down_the_next_one_is_used_at_once_and_for_a_while() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_without_a_leader_is_left_for_another() {
+async fn a_call_fails_over_from_a_leaderless_node() {
     let cluster = Cluster::start(2).await;
     cluster.nodes[0].script([Act::Fail(no_leader())]);
     let created = cluster.client().create_transfers(&[payment(1, 1)]).await.unwrap();
@@ -139,7 +139,7 @@ async fn a_silent_node_delays_one_call_and_is_used_again_when_it_answers() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_payment_at_a_node_that_hears_and_is_not_heard_moves_money_once() {
+async fn a_payment_across_a_one_way_partition_moves_money_once() {
     let cluster = Cluster::start(3).await;
     let client = experienced(&cluster).await;
     cluster.nodes[0].script(std::iter::repeat_n(Act::DoLate(Duration::ZERO), 100));
@@ -164,7 +164,7 @@ async fn the_first_nodes_late_reply_counts_if_the_others_are_silent() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn after_an_election_a_retry_at_the_sick_node_is_not_the_last() {
+async fn after_an_election_retries_continue_past_the_faulty_node() {
     let cluster = Cluster::start(3).await;
     let client = experienced(&cluster).await;
     cluster.nodes.iter().for_each(|node| node.script([Act::FailLate(Duration::from_secs(1), unknown())]));
@@ -374,7 +374,7 @@ async fn the_deadline_holds_while_a_node_hangs_and_the_node_knows_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn in_doubt_no_later_error_says_that_nothing_was_done() {
+async fn a_later_error_does_not_override_an_unknown_outcome() {
     let cluster = Cluster::start(1).await;
     let failures = std::iter::repeat_n(Act::Fail(no_leader()), 100);
     cluster.nodes[0].script([Act::DoAndFail(unknown())].into_iter().chain(failures));
@@ -417,7 +417,7 @@ async fn a_lasting_overload_is_reported_with_its_delay() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn when_all_fails_retries_stop_multiplying_the_load() {
+async fn the_retry_budget_bounds_load_amplification() {
     let cluster = Cluster::start(1).await;
     cluster.nodes[0].script(std::iter::repeat_n(Act::Fail(no_leader()), 100_000));
     let client = cluster.client();
@@ -444,7 +444,7 @@ async fn an_overloaded_node_gets_few_requests() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_client_with_few_calls_sends_only_posts_until_it_was_asked_to_return() {
+async fn a_client_with_few_calls_sends_only_posts_during_the_retry_delay() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client().with_deadline(Duration::from_secs(1));
     cluster.nodes[0].script([Act::Fail(reason::overloaded("busy", Duration::from_secs(3)))]);
@@ -462,7 +462,7 @@ async fn a_client_with_few_calls_sends_only_posts_until_it_was_asked_to_return()
 /// The main invariant of this crate, over many histories: what is reported as done was done once, and what is reported as
 /// not done never is.
 #[tokio::test(start_paused = true)]
-async fn whatever_nodes_do_the_client_reports_the_truth() {
+async fn outcomes_are_correct_under_random_faults() {
     let (mut done_count, mut not_done_count, mut unknown_count) = (0, 0, 0);
     for seed in 0..300 {
         let cluster = Cluster::start(3).await;

@@ -263,7 +263,7 @@ async fn get_account(service: &LedgerService, call: &CallContext, mut parameters
     })
 }
 
-/// What became of a pending transfer.
+/// The outcome of a pending transfer.
 #[derive(Serialize)]
 struct PendingView {
     state: &'static str,

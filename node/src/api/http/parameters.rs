@@ -115,7 +115,7 @@ impl Parameters {
         let known: Vec<&str> =
             self.read.iter().map(|(name, _)| name.as_str()).chain(self.absent.iter().copied()).collect();
         let reason = match known.contains(&name.as_str()) {
-            true => "is there more than once".to_owned(),
+            true => "is given more than once".to_owned(),
             false => format!("is unknown here; the parameters are {}", known.join(", ")),
         };
         Err(Malformed::new(name.chars().take(60).collect::<String>(), reason))

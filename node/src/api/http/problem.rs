@@ -53,7 +53,7 @@ pub struct Problem {
     #[serde(skip_serializing_if = "Option::is_none")]
     retry_after_ms: Option<u64>,
     done: Done,
-    /// What the answer would have held otherwise, such as `read_at`.
+    /// What the response would have held otherwise, such as `read_at`.
     #[serde(flatten)]
     more: Map<String, Value>,
     #[serde(skip)]
@@ -115,7 +115,7 @@ impl Problem {
         Self::new(StatusCode::UNPROCESSABLE_ENTITY, cause.status, detail, Done::NotByThisCall)
     }
 
-    /// Adds what the answer would have held otherwise.
+    /// Adds what the response would have held otherwise.
     pub fn with(mut self, more: &impl Serialize) -> Self {
         if let Ok(Value::Object(more)) = serde_json::to_value(more) {
             self.more = more;
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_perhaps_done_says_so_and_names_no_time_to_retry() {
+    fn an_unknown_outcome_is_reported_without_a_retry_delay() {
         let (status, body, has_retry_after) = problem(CallError::OutcomeUnknown { ids: vec![7, u128::MAX] });
         assert_eq!((status, &body["done"], has_retry_after), (504, &Value::from("perhaps"), false));
         assert_eq!(body["ids"], serde_json::json!(["7", u128::MAX.to_string()]));
@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_not_done_says_so() {
+    fn an_unavailable_error_reports_that_nothing_was_done() {
         let errors = [
             (CallError::Malformed(Malformed::new("transfers[0].code", "is wrong")), 400, "MALFORMED"),
             (CallError::Overloaded { what: "calls", retry_after: Duration::from_millis(40) }, 429, "OVERLOADED"),

@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_route_says_why() {
+    fn an_unknown_route_is_refused_with_its_reason() {
         for path in ["", "/", "/v1", "/v2/accounts", "/v1/accounts/", "/v1/accounts/1/", "/v1/accounts/1/transfers/2"] {
             assert_eq!(find("GET", path).unwrap_err(), NoRoute::UnknownPath, "{path}");
         }

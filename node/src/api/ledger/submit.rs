@@ -34,7 +34,7 @@ pub(super) fn serve(
     requests: Streaming<v1::SubmitRequest>,
 ) -> BoxStream<'static, Reply> {
     let window = api.process.config.limits.stream_window_max;
-    // One slot per request in flight: an answer never waits for space.
+    // One slot per request in flight: a response never waits for space.
     let (replies, outgoing) = mpsc::channel(window);
     let tasks = api.process.clients.tracker.clone();
     tasks.spawn(run(api, caller, requests, replies, window));

@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn a_repeated_id_takes_room_once_in_each_ledger() {
+    fn a_repeated_id_counts_once_against_each_ledgers_quota() {
         assert_eq!(refused(&[hold(1), hold(1)], 1, false), []);
         assert_eq!(refused(&[Event { ledger: 2, ..hold(1) }, hold(1)], 0, false), [(1, FULL)]);
     }

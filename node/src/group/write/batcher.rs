@@ -13,7 +13,7 @@
 //!
 //! What was provably not proposed (no leader, a deposed leader, a refused connection) returns to the front of its queue and is
 //! retried until its deadline. All other requests are answered: applied, or unknown. Retrying an unknown one here would be safe for
-//! the money, but if the first attempt did succeed, the answer would be `exists`, as if another caller had made the transfer; so
+//! the money, but if the first attempt did succeed, the response would be `exists`, as if another caller had made the transfer; so
 //! the retry is left to the caller, which knows what it sent before.
 //!
 //! When more arrives than gets done, new transfers that waited too long are refused, and the newest go first while the oldest is late:
@@ -84,7 +84,7 @@ const TURNS_MAX: usize = 8;
 /// The newest new transfers go first while the oldest has waited for longer than this. A few entries' time: a burst keeps its order.
 const LATE: Duration = Duration::from_millis(100);
 
-/// After a pause of this length the cause of a silence may be gone: the next submission waits for an answer again.
+/// After a pause of this length the cause of a silence may be gone: the next submission waits for a response again.
 const SILENCE_MEMORY: Duration = Duration::from_secs(10);
 
 /// After an attempt that was not proposed, the next one waits for a change of the leader, or for this long.
@@ -111,7 +111,7 @@ impl Batcher {
         // Unbounded, because admission bounds what can be in it.
         let (inbox, submissions) = mpsc::unbounded_channel();
         let (finished_sender, finished) = mpsc::unbounded_channel();
-        let gatherer = Gatherer {
+        let batch_loop = BatchLoop {
             queues: Default::default(),
             waiting: Size::default(),
             in_flight: 0,
@@ -143,7 +143,7 @@ impl Batcher {
             tasks: background.tracker.clone(),
             finished_sender,
         };
-        background.spawn(gatherer.run(submissions, finished));
+        background.spawn(batch_loop.run(submissions, finished));
         Self { inbox, leadership }
     }
 
@@ -172,7 +172,7 @@ impl Batcher {
         }
     }
 
-    /// The error of a submission that gets no answer.
+    /// The error of a submission that gets no response.
     fn unanswered(&self, caller: &WaitingCaller, deadline: Instant) -> CallError {
         if !caller.give_up() {
             return CallError::outcome_unknown();
@@ -296,7 +296,7 @@ struct Dispatcher {
     proposer: Arc<Proposer>,
     forwarder: Forwarder,
     leadership: watch::Receiver<Leadership>,
-    /// For the answer of a leader that was replaced and is alive.
+    /// For the response of a leader that was replaced and is alive.
     answer_margin: Duration,
     /// Another node that hasn't answered for so long isn't waited for once it is replaced.
     lease: Duration,
@@ -357,7 +357,7 @@ struct Finished {
     returned: Vec<Submission>,
 }
 
-struct Gatherer {
+struct BatchLoop {
     queues: [VecDeque<Submission>; Priority::ALL.len()],
     /// The total of all queues.
     waiting: Size,
@@ -379,7 +379,7 @@ struct Gatherer {
     /// False if the queues hold no forwarded submission.
     may_hold_forwarded: bool,
     gather_max: Duration,
-    /// Moving average of the time from sending an entry to its answer.
+    /// Moving average of the time from sending an entry to its response.
     entry_takes: Duration,
     linger: Linger,
     in_flight_max: usize,
@@ -392,7 +392,7 @@ struct Gatherer {
     finished_sender: mpsc::UnboundedSender<Finished>,
 }
 
-impl Gatherer {
+impl BatchLoop {
     async fn run(
         mut self,
         mut submissions: mpsc::UnboundedReceiver<Submission>,
@@ -683,7 +683,7 @@ async fn settle(dispatcher: &Dispatcher, route: Route, mut entry: Vec<Submission
 }
 
 fn not_leader() -> CallError {
-    CallError::unavailable(reason::NOT_LEADER, "this node doesn't lead any more; nothing was done")
+    CallError::unavailable(reason::NOT_LEADER, "this node is no longer the leader; nothing was done")
 }
 
 fn no_leader() -> CallError {
@@ -708,7 +708,7 @@ fn answer_each(entry: Vec<Submission>, replies: EntryReplies) {
     let mut replies = replies.into_iter();
     for work in entry {
         let replies = replies.by_ref().take(work.requests.len()).collect();
-        // A caller that has gone only misses its answer.
+        // A caller that has gone only misses its response.
         let _ = work.reply.send(Ok(EntryReplies { log_index, term, replies }));
     }
 }

@@ -23,7 +23,7 @@ use crate::{
     peers::{Peers, Purpose},
 };
 
-/// Subtracted from the callers' deadline, so that the leader's answer arrives before it.
+/// Subtracted from the callers' deadline, so that the leader's response arrives before it.
 const RETURN_MARGIN_MAX: Duration = Duration::from_millis(10);
 
 pub struct Forwarder {
@@ -124,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn callers_of_a_node_that_the_leader_refuses_are_sent_elsewhere_at_once() {
+    fn forwarding_fails_fast_if_the_leader_refuses_this_node() {
         let removed = reason::status(Code::PermissionDenied, reason::NOT_A_MEMBER, "node 3 is being removed");
         for status in [removed, Status::unauthenticated("the certificate has expired")] {
             let outcome = failed(&status);

@@ -68,7 +68,7 @@ mod tests {
     const TAKES: Duration = Duration::from_millis(1);
 
     #[test]
-    fn the_next_entry_waits_until_all_answered_callers_are_back() {
+    fn a_batch_lingers_for_the_callers_of_the_previous_one() {
         let (mut linger, now) = (Linger::default(), Instant::now());
         linger.answered(16, 2, now + TAKES);
         assert_eq!(linger.wait_until(3, now), Some(now + TAKES));
@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn after_a_delay_in_vain_the_next_entries_are_not_delayed() {
+    fn lingering_backs_off_after_a_useless_delay() {
         let (mut linger, now) = (Linger::default(), Instant::now());
         let mut waited = |now| {
             linger.answered(2, 1, now + TAKES);

@@ -174,7 +174,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn where_nothing_is_traced_forwarded_traces_are_ignored() {
+    fn forwarded_traces_are_ignored_if_tracing_is_off() {
         let headers = ["00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01".to_owned()];
         let mut trace = WriteTrace::begin(Traces::default().forwarded(&headers));
         let observer = EntryObserver::sent(false, [&mut trace].into_iter());

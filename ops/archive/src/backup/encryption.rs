@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_sealed_is_opened_and_an_empty_payload_too() {
+    fn sealed_payloads_round_trip() {
         for key in keys() {
             for payload in [&b""[..], b"money", &[7; 70_000]] {
                 let object = seal(key.as_ref(), "log/1", payload);
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn any_flipped_bit_any_cut_and_another_name_are_noticed() {
+    fn bit_flips_truncation_and_renaming_are_detected() {
         for key in keys() {
             let object = seal(key.as_ref(), "log/1", b"money");
             for bit in 0..object.len() * 8 {
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn another_key_none_or_one_too_many_opens_nothing() {
+    fn a_wrong_missing_or_unexpected_key_is_refused() {
         let [_, key] = keys();
         let other = Key::parse(&"f0".repeat(32));
         assert_ne!(key.as_ref().map(Key::fingerprint), other.as_ref().map(Key::fingerprint));
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn the_same_payload_is_sealed_differently_each_time_and_shows_nothing_of_itself() {
+    fn ciphertexts_are_randomized_and_hide_the_payload() {
         let [_, key] = keys();
         let objects = [(); 2].map(|()| seal(key.as_ref(), "a", b"money money money"));
         assert_ne!(objects[0], objects[1]);

@@ -1,4 +1,4 @@
-//! A repository of backups: named objects of one cluster, in a folder or a bucket.
+//! A repository of backups: named objects of one cluster, in a directory or a bucket.
 //!
 //! ```text
 //!     jangbu-backup                        marker: whose backups these are, and whether they are encrypted
@@ -46,11 +46,11 @@ struct Marker {
     key_fingerprint: String,
 }
 
-/// A folder or a bucket whose marker hasn't been read: it may hold a repository.
+/// A directory or a bucket whose marker hasn't been read: it may hold a repository.
 pub struct Place(Repository);
 
 impl Place {
-    /// `place`: a folder, or s3://bucket/prefix with the usual AWS_ variables in the environment. A folder is created with the first
+    /// `place`: a directory, or s3://bucket/prefix with the usual AWS_ variables in the environment. A directory is created with the first
     /// object.
     pub fn at(place: &str, key_file: Option<&Path>) -> Result<Place, Failure> {
         let key = key_file.map(Key::from_file).transpose()?;
@@ -58,7 +58,7 @@ impl Place {
             if Path::new(place).is_file() {
                 return Err(unusable(place, "it is a file"));
             }
-            return Ok(Place(Repository::over(Storage::Folder(place.into()), key, place)));
+            return Ok(Place(Repository::over(Storage::Directory(place.into()), key, place)));
         };
         if scheme != "s3" {
             return Err(unusable(place, format!("unknown storage `{scheme}`")));
@@ -76,8 +76,7 @@ impl Place {
             serde_json::from_slice(&payload).map_err(|error| unopened.damaged(MARKER, &error.to_string()))?;
         let place = &unopened.place;
         if marker.format != FORMAT {
-            let why =
-                format!("{place} has backups of format {}, and this program reads format {FORMAT}", marker.format);
+            let why = format!("{place} has backups of format {}, and this binary reads format {FORMAT}", marker.format);
             return Err(Failure::new(Kind::Conflict, why)
                 .advise("use the version of jangbu that wrote them; for new backups, name another place"));
         }
@@ -155,7 +154,7 @@ impl Repository {
         &self.place
     }
 
-    /// The place, however it was spelled: a folder's absolute path without links, or a bucket's URL without spare slashes.
+    /// The place, however it was spelled: a directory's absolute path without links, or a bucket's URL without spare slashes.
     pub fn canonical_place(&self) -> Result<String, Failure> {
         match self.place.strip_prefix("s3://") {
             Some(rest) => {
@@ -223,8 +222,8 @@ impl Repository {
     }
 
     /// Names and payload sizes of all objects under a prefix, in order.
-    pub async fn list(&self, folder: &str) -> Result<BTreeMap<String, u64>, Failure> {
-        let listed = self.storage.list(folder).await.map_err(|error| self.failed("listing", folder, &error))?;
+    pub async fn list(&self, directory: &str) -> Result<BTreeMap<String, u64>, Failure> {
+        let listed = self.storage.list(directory).await.map_err(|error| self.failed("listing", directory, &error))?;
         Ok(listed.into_iter().map(|(name, bytes)| (name, bytes.saturating_sub(OVERHEAD_BYTES))).collect())
     }
 
@@ -276,7 +275,7 @@ impl Repository {
 }
 
 fn unusable(place: &str, error: impl std::fmt::Display) -> Failure {
-    Failure::usage(format!("{place}: {error}")).advise("name a folder, or s3://BUCKET/PREFIX")
+    Failure::usage(format!("{place}: {error}")).advise("name a directory, or s3://BUCKET/PREFIX")
 }
 
 const STORAGE_ADVICE: &str =
@@ -401,7 +400,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_put_that_fails_or_stores_half_is_tried_again_until_it_is_whole() {
+    async fn a_failed_or_partial_put_is_retried() {
         let (repository, store) = testing::repository();
         store.fail.store(2, Ordering::SeqCst);
         repository.put("log/1", b"money").await.unwrap();
@@ -413,7 +412,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn storage_that_goes_on_failing_is_reported_with_the_objects_name() {
+    async fn a_persistent_storage_error_names_the_object() {
         let (repository, store) = testing::repository();
         store.fail.store(u32::MAX, Ordering::SeqCst);
         let failure = repository.put("log/1", b"money").await.unwrap_err();
@@ -434,7 +433,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_missing_or_half_there_is_named() {
+    async fn missing_and_truncated_objects_are_reported() {
         let (repository, store) = testing::repository();
         let missing = repository.get("files/a/0").await.unwrap_err();
         assert_eq!(missing.kind, Kind::Unhealthy);
@@ -447,7 +446,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_listing_returns_names_and_payload_sizes_and_nothing_of_other_folders() {
+    async fn a_listing_returns_names_and_payload_sizes_and_nothing_of_other_directories() {
         let (repository, store) = testing::repository();
         for (name, payload) in [("log/1-2", "abc"), ("log/3-4", ""), ("full/9", "x"), ("logs/5", "no")] {
             repository.put(name, payload.as_bytes()).await.unwrap();
@@ -458,7 +457,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_place_belongs_to_one_cluster() {
+    async fn a_repository_belongs_to_one_cluster() {
         let place = Place(testing::repository().0);
         assert!(place.existing().await.is_err());
         place.claim("aa").await.unwrap();
@@ -468,9 +467,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_key_that_is_not_the_places_is_refused_before_anything_is_read() {
-        let folder = tempfile_folder("keys");
-        let place = |digit| place_in(&folder, "repository", digit);
+    async fn a_wrong_key_is_refused_before_any_read() {
+        let directory = tempfile_directory("keys");
+        let place = |digit| place_in(&directory, "repository", digit);
         place(Some("a")).claim("aa").await.unwrap().put("log/1", b"money").await.unwrap();
         for (key, word) in [(None, "--key-file"), (Some("b"), "it was made with")] {
             let refused = place(key).open().await.err().unwrap();
@@ -478,40 +477,40 @@ mod tests {
             assert!(refused.advice.unwrap().contains(word));
         }
         assert_eq!(place(Some("a")).existing().await.unwrap().get("log/1").await.unwrap(), b"money");
-        std::fs::remove_dir_all(folder).unwrap();
+        std::fs::remove_dir_all(directory).unwrap();
     }
 
     #[tokio::test]
     async fn objects_are_refused_beside_the_marker_of_another_cluster_or_of_a_plain_repository() {
-        let folder = tempfile_folder("markers");
-        let staging = place_in(&folder, "staging", Some("a"));
+        let directory = tempfile_directory("markers");
+        let staging = place_in(&directory, "staging", Some("a"));
         staging.claim("bb").await.unwrap().put("log/1", b"money").await.unwrap();
-        place_in(&folder, "production", Some("a")).claim("aa").await.unwrap();
-        place_in(&folder, "plain", None).claim("bb").await.unwrap();
+        place_in(&directory, "production", Some("a")).claim("aa").await.unwrap();
+        place_in(&directory, "plain", None).claim("bb").await.unwrap();
         let take_marker_of =
-            |name: &str| std::fs::copy(folder.join(name).join(MARKER), folder.join("staging").join(MARKER));
+            |name: &str| std::fs::copy(directory.join(name).join(MARKER), directory.join("staging").join(MARKER));
 
         take_marker_of("production").unwrap();
         let refused = staging.existing().await.unwrap().get("log/1").await.unwrap_err();
         assert!(refused.message.contains("authentication failed"), "{refused}");
         take_marker_of("plain").unwrap();
         assert!(staging.open().await.err().unwrap().advice.unwrap().contains("tampered with"));
-        std::fs::remove_dir_all(folder).unwrap();
+        std::fs::remove_dir_all(directory).unwrap();
     }
 
-    /// A subfolder, with a key that repeats one digit.
-    fn place_in(folder: &Path, name: &str, digit: Option<&str>) -> Place {
+    /// A subdirectory, with a key that repeats one digit.
+    fn place_in(directory: &Path, name: &str, digit: Option<&str>) -> Place {
         let key_file = digit.map(|digit| {
-            let path = folder.join(format!("{digit}.key"));
+            let path = directory.join(format!("{digit}.key"));
             std::fs::write(&path, digit.repeat(64)).unwrap();
             path
         });
-        Place::at(&folder.join(name).display().to_string(), key_file.as_deref()).unwrap()
+        Place::at(&directory.join(name).display().to_string(), key_file.as_deref()).unwrap()
     }
 
-    fn tempfile_folder(test: &str) -> std::path::PathBuf {
-        let folder = std::env::temp_dir().join(format!("jangbu-repository-{test}-{}", std::process::id()));
-        std::fs::create_dir_all(&folder).unwrap();
-        folder
+    fn tempfile_directory(test: &str) -> std::path::PathBuf {
+        let directory = std::env::temp_dir().join(format!("jangbu-repository-{test}-{}", std::process::id()));
+        std::fs::create_dir_all(&directory).unwrap();
+        directory
     }
 }

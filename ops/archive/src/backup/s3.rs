@@ -1,6 +1,6 @@
 //! HTTP client for S3-compatible services, on hyper and rustls.
 //!
-//! `object_store` signs requests, parses responses and retries. Its own HTTP client would link TLS 1.2 into every program of the
+//! `object_store` signs requests, parses responses and retries. Its own HTTP client would link TLS 1.2 into every binary of the
 //! workspace, so it is given this one.
 //!
 //! Configured by the usual variables: AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_SESSION_TOKEN, AWS_REGION, AWS_ENDPOINT, or
@@ -80,6 +80,7 @@ fn tls() -> io::Result<ClientConfig> {
     let mut roots = RootCertStore::empty();
     // A certificate that can't be parsed is not trusted.
     roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+    #[expect(deprecated, reason = "ring has no post-quantum key exchange; see \"Not defended\" in docs/security.md")]
     let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()));
     let builder = builder.with_protocol_versions(&[&TLS13]).map_err(io::Error::other)?;
     Ok(builder.with_root_certificates(roots).with_no_client_auth())

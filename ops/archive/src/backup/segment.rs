@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn a_segment_reads_back_as_it_was_made() {
+    fn a_segment_round_trips() {
         let builder = built();
         let segment = Segment::parse(builder.encode(), builder.span()).unwrap();
         assert_eq!((segment.after, segment.last, segment.mark), (at(2, 10), at(3, 13), Some(mark(13))));
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_follow_is_refused_where_it_is_added() {
+    fn a_non_consecutive_entry_is_refused() {
         let mut builder = Builder::after(at(2, 10));
         for wrong in [entry(2, 10), entry(2, 12), entry(1, 11), Bytes::from_static(b"rubbish")] {
             assert!(builder.push(wrong).is_err());
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_a_hole_and_another_name_are_noticed() {
+    fn truncation_gaps_and_renaming_are_detected() {
         let builder = built();
         let (bytes, span) = (builder.encode(), builder.span());
         for length in 0..bytes.len() {

@@ -1,7 +1,7 @@
-//! Stores objects in a folder, or in a bucket of an S3-compatible service.
+//! Stores objects in a directory, or in a bucket of an S3-compatible service.
 //!
 //! Invariants
-//! * An object is complete or absent, and durable when `put` returns: in a folder it is written aside, synced and renamed.
+//! * An object is complete or absent, and durable when `put` returns: in a directory it is written aside, synced and renamed.
 //!
 //! Not here: what the objects contain (`repository.rs`), the HTTP client of a bucket (`s3.rs`).
 
@@ -17,7 +17,7 @@ use futures_util::TryStreamExt as _;
 use object_store::{ObjectStore, ObjectStoreExt as _, path};
 
 pub enum Storage {
-    Folder(PathBuf),
+    Directory(PathBuf),
     Bucket { store: Arc<dyn ObjectStore>, prefix: path::Path },
 }
 
@@ -25,7 +25,7 @@ pub enum Storage {
 #[derive(Debug, thiserror::Error)]
 pub enum StorageError {
     #[error(transparent)]
-    Folder(#[from] io::Error),
+    Directory(#[from] io::Error),
     #[error(transparent)]
     Bucket(#[from] object_store::Error),
     #[error("it has {0} bytes, more than any object of a backup")]
@@ -36,7 +36,7 @@ impl StorageError {
     pub fn is_denied(&self) -> bool {
         use object_store::Error::{PermissionDenied, Unauthenticated};
         match self {
-            StorageError::Folder(error) => error.kind() == io::ErrorKind::PermissionDenied,
+            StorageError::Directory(error) => error.kind() == io::ErrorKind::PermissionDenied,
             StorageError::Bucket(error) => matches!(error, PermissionDenied { .. } | Unauthenticated { .. }),
             StorageError::TooLarge(_) => false,
         }
@@ -44,12 +44,12 @@ impl StorageError {
 }
 
 impl Storage {
-    /// Creates the folder; a bucket must exist.
+    /// Creates the directory; a bucket must exist.
     pub async fn create(&self) -> Result<(), StorageError> {
         match self {
-            Storage::Folder(folder) => {
-                let folder = folder.clone();
-                Ok(blocking(move || fs::create_dir_all(folder)).await?)
+            Storage::Directory(directory) => {
+                let directory = directory.clone();
+                Ok(blocking(move || fs::create_dir_all(directory)).await?)
             }
             Storage::Bucket { .. } => Ok(()),
         }
@@ -57,8 +57,8 @@ impl Storage {
 
     pub async fn put(&self, name: &str, object: Bytes) -> Result<(), StorageError> {
         match self {
-            Storage::Folder(folder) => {
-                let path = folder.join(name);
+            Storage::Directory(directory) => {
+                let path = directory.join(name);
                 Ok(blocking(move || put_file(&path, &object)).await?)
             }
             Storage::Bucket { store, prefix } => Ok(store.put(&key(prefix, name), object.into()).await.map(drop)?),
@@ -68,8 +68,8 @@ impl Storage {
     /// `None`: there is no such object.
     pub async fn size(&self, name: &str) -> Result<Option<u64>, StorageError> {
         match self {
-            Storage::Folder(folder) => {
-                let path = folder.join(name);
+            Storage::Directory(directory) => {
+                let path = directory.join(name);
                 Ok(blocking(move || found(fs::metadata(path).map(|meta| meta.len()))).await?)
             }
             Storage::Bucket { store, prefix } => match store.head(&key(prefix, name)).await {
@@ -87,8 +87,8 @@ impl Storage {
             Some(_) => {}
         }
         match self {
-            Storage::Folder(folder) => {
-                let path = folder.join(name);
+            Storage::Directory(directory) => {
+                let path = directory.join(name);
                 Ok(blocking(move || found(fs::read(path).map(Bytes::from))).await?)
             }
             Storage::Bucket { store, prefix } => match store.get(&key(prefix, name)).await {
@@ -101,8 +101,8 @@ impl Storage {
     /// Succeeds if there is no such object.
     pub async fn remove(&self, name: &str) -> Result<(), StorageError> {
         match self {
-            Storage::Folder(folder) => {
-                let path = folder.join(name);
+            Storage::Directory(directory) => {
+                let path = directory.join(name);
                 Ok(blocking(move || found(remove_file(&path)).map(drop)).await?)
             }
             Storage::Bucket { store, prefix } => match store.delete(&key(prefix, name)).await {
@@ -113,10 +113,10 @@ impl Storage {
     }
 
     /// Names and sizes of all objects under a prefix.
-    pub async fn list(&self, folder: &str) -> Result<Vec<(String, u64)>, StorageError> {
+    pub async fn list(&self, directory: &str) -> Result<Vec<(String, u64)>, StorageError> {
         match self {
-            Storage::Folder(root) => {
-                let (path, name) = (root.join(folder), folder.to_owned());
+            Storage::Directory(root) => {
+                let (path, name) = (root.join(directory), directory.to_owned());
                 Ok(blocking(move || {
                     let mut files = Vec::new();
                     list_files(&path, &name, &mut files)?;
@@ -125,11 +125,11 @@ impl Storage {
                 .await?)
             }
             Storage::Bucket { store, prefix } => {
-                let below = key(prefix, folder);
+                let below = key(prefix, directory);
                 let listed: Vec<_> = store.list(Some(&below)).try_collect().await?;
                 let name = |location: &path::Path| {
                     let rest = location.prefix_match(&below)?;
-                    Some(rest.fold(folder.to_owned(), |name, part| format!("{name}/{}", part.as_ref())))
+                    Some(rest.fold(directory.to_owned(), |name, part| format!("{name}/{}", part.as_ref())))
                 };
                 Ok(listed.iter().filter_map(|meta| Some((name(&meta.location)?, meta.size))).collect())
             }
@@ -164,22 +164,23 @@ fn put_file(path: &Path, object: &[u8]) -> io::Result<()> {
     file.write_all(object)?;
     file.sync_all()?;
     fs::rename(&partial, path)?;
-    // The folder may be new in its parent, too.
-    let named = [Some(parent), parent.parent()].into_iter().flatten().filter(|folder| !folder.as_os_str().is_empty());
-    named.map(File::open).try_for_each(|folder| folder?.sync_all())
+    // The directory may be new in its parent, too.
+    let named =
+        [Some(parent), parent.parent()].into_iter().flatten().filter(|directory| !directory.as_os_str().is_empty());
+    named.map(File::open).try_for_each(|directory| directory?.sync_all())
 }
 
 fn remove_file(path: &Path) -> io::Result<()> {
     fs::remove_file(path)?;
-    // Fails while the folder has other objects, and then it should stay.
+    // Fails while the directory has other objects, and then it should stay.
     if let Some(parent) = path.parent() {
         let _ = fs::remove_dir(parent);
     }
     Ok(())
 }
 
-fn list_files(folder: &Path, name: &str, files: &mut Vec<(String, u64)>) -> io::Result<()> {
-    let Some(entries) = found(fs::read_dir(folder))? else { return Ok(()) };
+fn list_files(directory: &Path, name: &str, files: &mut Vec<(String, u64)>) -> io::Result<()> {
+    let Some(entries) = found(fs::read_dir(directory))? else { return Ok(()) };
     for entry in entries {
         let entry = entry?;
         let (own, meta) = (entry.file_name().to_string_lossy().into_owned(), entry.metadata()?);

@@ -28,7 +28,7 @@ pub const FORMAT_VERSION: u32 = 1;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Manifest {
-    /// [`FORMAT_VERSION`]; a program that doesn't know it refuses the export.
+    /// [`FORMAT_VERSION`]; a binary that doesn't know it refuses the export.
     pub format_version: u32,
     pub format: Format,
     pub cluster_id: String,
@@ -76,17 +76,17 @@ pub struct LedgerSums {
 }
 
 impl Manifest {
-    pub fn write(&self, folder: &Path) -> Result<(), Failure> {
-        let path = folder.join(FILE_NAME);
+    pub fn write(&self, directory: &Path) -> Result<(), Failure> {
+        let path = directory.join(FILE_NAME);
         let json = serde_json::to_string_pretty(self).map_err(std::io::Error::other)?;
         fs::write(&path, json + "\n").during(|| path.display().to_string())?;
         fs::File::open(&path).and_then(|file| file.sync_all()).during(|| path.display().to_string())
     }
 
-    pub fn read(folder: &Path) -> Result<Manifest, Failure> {
-        let path = folder.join(FILE_NAME);
+    pub fn read(directory: &Path) -> Result<Manifest, Failure> {
+        let path = directory.join(FILE_NAME);
         let bytes = fs::read(&path).map_err(|error| {
-            Failure::unreadable(&path, &error).advise("name a folder that `jangbu export` has completed")
+            Failure::unreadable(&path, &error).advise("name a directory that `jangbu export` has completed")
         })?;
         let manifest: Manifest = serde_json::from_slice(&bytes).map_err(|error| {
             Failure::usage(format!("{}: {error}", path.display()))
@@ -94,7 +94,7 @@ impl Manifest {
         })?;
         if manifest.format_version != FORMAT_VERSION {
             let message = format!("{}: unknown format_version {}", path.display(), manifest.format_version);
-            return Err(Failure::new(Kind::Conflict, message).advise("import it with the newer program that wrote it"));
+            return Err(Failure::new(Kind::Conflict, message).advise("import it with the newer binary that wrote it"));
         }
         Ok(manifest)
     }
@@ -172,7 +172,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_digest_of_balances_is_what_sha256sum_says_of_the_lines() {
+    fn the_digest_of_balances_matches_sha256sum() {
         let mut tally = Tally::default();
         for id in 1..=2u128 {
             let (debits_posted, credits_posted) = (Amount(id), Amount(3 - id));

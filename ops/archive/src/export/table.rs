@@ -47,8 +47,8 @@ impl Format {
         format!("{}.{}", R::TABLE, self.name())
     }
 
-    pub fn create<R: Record>(self, folder: &Path) -> Result<Box<dyn Sink<R>>, Failure> {
-        let output = Output::create(folder.join(self.file_of::<R>()))?;
+    pub fn create<R: Record>(self, directory: &Path) -> Result<Box<dyn Sink<R>>, Failure> {
+        let output = Output::create(directory.join(self.file_of::<R>()))?;
         Ok(match self {
             Format::Csv => Box::new(csv::Writer::new::<R>(output)?),
             Format::Parquet => Box::new(parquet::Writer::new(output)?),
@@ -89,7 +89,7 @@ impl Output {
 
     pub fn failed(&self, error: impl std::fmt::Display) -> Failure {
         Failure::general(format!("{}: {error}", self.path.display())).advise(
-            "the export is incomplete and will be removed: free disk space or name another folder, and repeat it",
+            "the export is incomplete and will be removed: free disk space or name another directory, and repeat it",
         )
     }
 
@@ -119,8 +119,8 @@ impl Write for Output {
 }
 
 /// Compares a file with its recorded checksum.
-pub fn check(folder: &Path, written: &Written) -> Result<(), Failure> {
-    let path = folder.join(&written.name);
+pub fn check(directory: &Path, written: &Written) -> Result<(), Failure> {
+    let path = directory.join(&written.name);
     let mut file = File::open(&path).map_err(|error| Failure::unreadable(&path, &error))?;
     let (mut sha256, mut buffer) = (Context::new(&SHA256), vec![0; 1 << 20]);
     loop {
@@ -160,36 +160,36 @@ mod tests {
     use super::*;
     use crate::export::columns::{Expiry, Kind as ColumnKind, tests::filled};
 
-    struct Folder(PathBuf);
+    struct Directory(PathBuf);
 
-    impl Folder {
-        fn new(name: &str) -> Folder {
+    impl Directory {
+        fn new(name: &str) -> Directory {
             let path = std::env::temp_dir().join(format!("jangbu-table-{name}-{}", std::process::id()));
             std::fs::create_dir_all(&path).unwrap();
-            Folder(path)
+            Directory(path)
         }
     }
 
-    impl Drop for Folder {
+    impl Drop for Directory {
         fn drop(&mut self) {
             std::fs::remove_dir_all(&self.0).unwrap();
         }
     }
 
-    fn write<R: Record>(format: Format, folder: &Path, rows: &[R]) -> Result<Written, Failure> {
-        let mut sink = format.create::<R>(folder)?;
+    fn write<R: Record>(format: Format, directory: &Path, rows: &[R]) -> Result<Written, Failure> {
+        let mut sink = format.create::<R>(directory)?;
         rows.iter().try_for_each(|row| sink.push(row))?;
         sink.finish()
     }
 
-    fn read<R: Record>(format: Format, folder: &Path) -> Result<Vec<R>, Failure> {
+    fn read<R: Record>(format: Format, directory: &Path) -> Result<Vec<R>, Failure> {
         match format {
-            Format::Csv => csv::Reader::open(folder)?.collect(),
-            Format::Parquet => Ok(read_parquet(&folder.join(format.file_of::<R>()))),
+            Format::Csv => csv::Reader::open(directory)?.collect(),
+            Format::Parquet => Ok(read_parquet(&directory.join(format.file_of::<R>()))),
         }
     }
 
-    /// By the library's own reader, as other programs read it.
+    /// By the library's own reader, as other tools read it.
     fn read_parquet<R: Record>(path: &Path) -> Vec<R> {
         let file = SerializedFileReader::new(File::open(path).unwrap()).unwrap();
         let wide = |bytes: &[u8]| u128::from_be_bytes(bytes.try_into().unwrap());
@@ -231,40 +231,40 @@ mod tests {
     }
 
     #[test]
-    fn what_is_read_back_is_what_was_written_in_both_formats() {
-        fn round<R: Record + PartialEq + std::fmt::Debug>(format: Format, folder: &Path) {
+    fn tables_round_trip_in_both_formats() {
+        fn round<R: Record + PartialEq + std::fmt::Debug>(format: Format, directory: &Path) {
             for rows in [Vec::new(), rows::<R>()] {
-                let written = write(format, folder, &rows).unwrap();
+                let written = write(format, directory, &rows).unwrap();
                 assert_eq!((written.rows_count, &*written.name), (rows.len() as u64, &*format.file_of::<R>()));
-                check(folder, &written).unwrap();
-                assert!(read::<R>(format, folder).unwrap() == rows, "{}", written.name);
-                std::fs::remove_file(folder.join(written.name)).unwrap();
+                check(directory, &written).unwrap();
+                assert!(read::<R>(format, directory).unwrap() == rows, "{}", written.name);
+                std::fs::remove_file(directory.join(written.name)).unwrap();
             }
         }
         for format in Format::ALL {
-            let folder = Folder::new(format.name());
-            round::<Account>(format, &folder.0);
-            round::<Transfer>(format, &folder.0);
-            round::<Expiry>(format, &folder.0);
+            let directory = Directory::new(format.name());
+            round::<Account>(format, &directory.0);
+            round::<Transfer>(format, &directory.0);
+            round::<Expiry>(format, &directory.0);
         }
     }
 
     #[test]
-    fn an_amount_beyond_38_digits_is_for_csv() {
-        let folder = Folder::new("wide");
+    fn an_amount_beyond_38_digits_needs_csv() {
+        let directory = Directory::new("wide");
         let rows = [Transfer { amount: Amount::MAX, ..Transfer::default() }];
-        let refused = write(Format::Parquet, &folder.0, &rows).unwrap_err();
+        let refused = write(Format::Parquet, &directory.0, &rows).unwrap_err();
         assert!(refused.message.contains("row 1 of transfers: amount"), "{refused}");
-        write(Format::Csv, &folder.0, &rows).unwrap();
-        assert_eq!(read::<Transfer>(Format::Csv, &folder.0).unwrap(), rows);
+        write(Format::Csv, &directory.0, &rows).unwrap();
+        assert_eq!(read::<Transfer>(Format::Csv, &directory.0).unwrap(), rows);
     }
 
     #[test]
     fn a_row_that_cannot_be_read_is_named_with_its_field() {
-        let folder = Folder::new("bad");
+        let directory = Directory::new("bad");
         let good = "7,1,2,30,0,0,0,0,0,700,1,pending|linked,5";
-        write::<Transfer>(Format::Csv, &folder.0, &[]).unwrap();
-        let path = folder.0.join("transfers.csv");
+        write::<Transfer>(Format::Csv, &directory.0, &[]).unwrap();
+        let path = directory.0.join("transfers.csv");
         let header = std::fs::read_to_string(&path).unwrap();
         for (row, message) in [
             (good.replace("30", "-3"), "amount: `-3` is no number"),
@@ -278,26 +278,26 @@ mod tests {
             ("7,1,2".into(), "line:"),
         ] {
             std::fs::write(&path, format!("{header}{good}\n{row}\n")).unwrap();
-            let refused = read::<Transfer>(Format::Csv, &folder.0).unwrap_err();
+            let refused = read::<Transfer>(Format::Csv, &directory.0).unwrap_err();
             assert!(refused.message.contains(&format!("transfers.csv, row 2: {message}")), "{refused}");
         }
         std::fs::write(&path, header.replace("amount", "sum")).unwrap();
-        let refused = read::<Transfer>(Format::Csv, &folder.0).unwrap_err();
+        let refused = read::<Transfer>(Format::Csv, &directory.0).unwrap_err();
         assert!(refused.message.contains("the columns are not id,debit_account_id"), "{refused}");
     }
 
     #[test]
     fn a_csv_file_with_any_bit_flipped_is_read_or_refused() {
-        let folder = Folder::new("flipped");
-        write(Format::Csv, &folder.0, &(0..3).map(filled::<Expiry>).collect::<Vec<_>>()).unwrap();
-        let path = folder.0.join("expiries.csv");
+        let directory = Directory::new("flipped");
+        write(Format::Csv, &directory.0, &(0..3).map(filled::<Expiry>).collect::<Vec<_>>()).unwrap();
+        let path = directory.0.join("expiries.csv");
         let bytes = std::fs::read(&path).unwrap();
         let file = File::options().write(true).open(&path).unwrap();
         let mut refused = 0;
         for bit in 0..bytes.len() * 8 {
             let (byte, place) = (bytes[bit / 8], bit as u64 / 8);
             file.write_all_at(&[byte ^ 1 << (bit % 8)], place).unwrap();
-            if let Err(failure) = read::<Expiry>(Format::Csv, &folder.0) {
+            if let Err(failure) = read::<Expiry>(Format::Csv, &directory.0) {
                 assert!(failure.message.contains("expiries.csv") && failure.advice.is_some(), "{failure}");
                 refused += 1;
             }

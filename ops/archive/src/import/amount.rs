@@ -1,4 +1,4 @@
-//! Reads amounts in the notation of their file. What could be two amounts is refused with both of them.
+//! Reads amounts in the notation of their file. An ambiguous amount is refused with both readings.
 //!
 //! Invariants
 //! * Unless the notation is named, only `1234` and `1234.56` are read, and no more decimal places than the scale has.
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn what_can_be_two_amounts_is_refused_with_both_and_the_flag_at_every_scale() {
+    fn an_ambiguous_amount_is_refused_with_both_readings_and_the_flag() {
         for scale in [0, 2, 3, 6] {
             for (text, point, comma) in
                 [("1.000", "1.000", "1000"), ("1,000", "1000", "1.000"), ("-25,123", "-25123", "-25.123")]
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_amount_is_refused_in_every_notation() {
+    fn a_malformed_amount_is_refused_in_every_notation() {
         for text in
             ["", "-", ".", ",", "5.", "$5", "5 EUR", "(5)", "5-", "--5", "1e5", "５", "₩12,500", "1..5", "1_000"]
         {

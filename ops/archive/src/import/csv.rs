@@ -615,7 +615,7 @@ mod tests {
     }
 
     #[test]
-    fn columns_that_can_be_read_in_two_ways_are_refused() {
+    fn ambiguous_columns_are_refused() {
         let reading = |map, set| Reading { map, set, ..Reading::default() };
         let twice = "id,debit_account_id,credit_account_id,금액,금액 ,ledger,code\n1,2,3,4,5,1,1\n";
         let refused = plan(twice, None, &reading(of(&[("amount", "금액")]), of(&[])));
@@ -649,7 +649,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_says_what_is_missing_at_its_end_and_in_its_header() {
+    fn an_incomplete_file_or_header_is_reported() {
         let refused = |transfers: &str| plan(transfers, None, &Reading::default()).refused.remove(0).reason;
         assert_eq!(refused(""), "the file is empty");
         assert_eq!(refused(HEADER), "no row follows the header");

@@ -92,7 +92,7 @@ impl FullBackup {
         repository.put(&self.name(), &json).await
     }
 
-    /// From a record that is intact. One that this program doesn't understand is an error: `prune` would remove its pieces.
+    /// From a record that is intact. One that this binary doesn't understand is an error: `prune` would remove its pieces.
     fn decode(repository: &Repository, name: &str, record: &[u8]) -> Result<FullBackup, Failure> {
         let full: FullBackup =
             serde_json::from_slice(record).map_err(|error| repository.damaged(name, &error.to_string()))?;
@@ -105,8 +105,7 @@ impl FullBackup {
 
 pub fn parse(manifest: &[u8]) -> Result<Manifest, Failure> {
     Manifest::parse(manifest).map_err(|malformed| {
-        Failure::general(malformed.to_string())
-            .advise("is this program older than the node's? Compare `jangbu version`")
+        Failure::general(malformed.to_string()).advise("is this binary older than the node's? Compare `jangbu version`")
     })
 }
 
@@ -270,14 +269,14 @@ mod tests {
     }
 
     #[test]
-    fn what_two_runs_have_archived_side_by_side_is_read_once() {
+    fn overlapping_segments_are_read_once() {
         let catalog = catalog(&[(1, 10), (3, 5), (4, 15), (11, 12), (16, 18)]);
         let chain: Vec<(u64, u64)> = catalog.segments_after(0).iter().map(|span| (span.first, span.last)).collect();
         assert_eq!(chain, [(1, 10), (4, 15), (16, 18)]);
     }
 
     #[test]
-    fn a_file_is_cut_into_pieces_that_are_all_of_it() {
+    fn the_pieces_of_a_file_cover_it() {
         assert_eq!(pieces(0).count(), 0);
         assert_eq!(pieces(PIECE_BYTES).collect::<Vec<_>>(), [(0, PIECE_BYTES)]);
         assert_eq!(pieces(2 * PIECE_BYTES + 1).map(|(_, bytes)| bytes).sum::<u64>(), 2 * PIECE_BYTES + 1);

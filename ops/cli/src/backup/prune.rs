@@ -7,7 +7,7 @@
 //! * A backup that runs at the same time may rely on a piece that is being removed. It checks its pieces after it has stored its
 //!   record, and `prune` checks them after the removal: at least one of the two notices and reports it.
 //!
-//! Not here: whether the kept backups can be restored (`verify.rs`, `restore_drill.rs`).
+//! Not here: whether the kept backups can be restored (`verify.rs`, `test_restore.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_kept_by_count_or_by_time_is_kept() {
+    fn retention_by_count_and_by_age_is_combined() {
         let fulls = fulls(&[10, 20, 30, 40]);
         for (keep, since, first) in [
             (Some(1), None, 3),

@@ -1,14 +1,14 @@
-//! `jangbu backup restore`: creates the data folder of a new cluster's first node from a backup.
+//! `jangbu backup restore`: creates the data directory of a new cluster's first node from a backup.
 //!
 //! 1. Picks the newest full backup before the wanted moment, and the log segments after it.
-//! 2. Copies the files into a folder beside the final one, and applies log entries up to the moment.
+//! 2. Copies the files into a directory beside the final one, and applies log entries up to the moment.
 //! 3. Compares the digest with the recorded one at the end of each segment, and with the next one after the moment.
-//! 4. Makes the node its new cluster's only member, and renames the folder to its final name.
+//! 4. Makes the node its new cluster's only member, and renames the directory to its final name.
 //!
 //! Invariants
 //! * If a digest differs from the recorded one, the restore fails.
 //! * It reaches the wanted moment, or fails: it never stops at a gap unless `--index` names an entry before it.
-//! * A folder under its final name is complete.
+//! * A directory under its final name is complete.
 //! * The cluster has a new id, and its audit trail records what it was restored from.
 //!
 //! Not here: how snapshot and entries become a state (`raft_store::restore`).
@@ -95,7 +95,7 @@ impl Moment {
 /// The result of a restore.
 #[derive(Debug, Serialize)]
 pub struct Restored {
-    pub folder: PathBuf,
+    pub directory: PathBuf,
     pub node_id: u64,
     pub cluster_id: String,
     /// The last restored log entry of the old cluster.
@@ -130,7 +130,7 @@ impl Arguments {
             data_center: self.data_center,
             ..NodeInfo::default()
         };
-        interruption::progress(format!("restored so far: {}", work_folder(&self.into)?.display()));
+        interruption::progress(format!("restored so far: {}", work_directory(&self.into)?.display()));
         let repository = self.place.existing().await?;
         let restored = restore(&repository, moment, &self.into, self.node_id, node).await?;
         output::show(global.output, &restored, text_of)
@@ -139,7 +139,7 @@ impl Arguments {
 
 fn text_of(restored: &Restored) -> String {
     let pairs = output::pairs([
-        ("folder", restored.folder.display().to_string()),
+        ("directory", restored.directory.display().to_string()),
         ("cluster", format!("{} (new)", restored.cluster_id)),
         ("as of", format!("entry {}, log time {}", text::grouped(restored.log_index), restored.time)),
         ("digest", restored.digest.clone()),
@@ -147,9 +147,9 @@ fn text_of(restored: &Restored) -> String {
         ("took", format!("{:.1} s", restored.seconds)),
     ]);
     format!(
-        "{pairs}\n\nNext: node_id = {} and data_dir = \"{}\" in its configuration\n(and tls.client_certificates = \"optional\" if clients use tokens); start jangbud, then\n  jangbu verify --deep\n  jangbu token list                     tokens that were revoked after that entry are valid again: revoke them\n  jangbu member add PEER --promote      for each further node, with a new id above {} and an empty folder",
+        "{pairs}\n\nNext: node_id = {} and data_dir = \"{}\" in its configuration\n(and tls.client_certificates = \"optional\" if clients use tokens); start jangbud, then\n  jangbu verify --deep\n  jangbu token list                     tokens that were revoked after that entry are valid again: revoke them\n  jangbu member add PEER --promote      for each further node, with a new id above {} and an empty directory",
         restored.node_id,
-        restored.folder.display(),
+        restored.directory.display(),
         restored.node_id
     )
 }
@@ -165,7 +165,7 @@ pub async fn restore(
     let began = Instant::now();
     let plan = Plan::make(repository, moment).await?;
     plan.check_node_id(node_id)?;
-    let work = work_folder(into)?;
+    let work = work_directory(into)?;
     let mut restorer = Restorer::open(repository, &plan, &work, node_id).await?;
     restorer.copy_files().await?;
     let (at, mark) = restorer.apply_entries().await?;
@@ -179,9 +179,9 @@ pub async fn restore(
     let (identity, events_count) = restorer.create_cluster(at, node, detail).await?;
     let verified_at = restorer.verified_at;
     drop(restorer.restoring);
-    finish_folder(&work, into)?;
+    finish_directory(&work, into)?;
     Ok(Restored {
-        folder: into.to_owned(),
+        directory: into.to_owned(),
         node_id,
         cluster_id: text::hex(&identity.cluster_id.unwrap_or_default()),
         log_index: at.index,
@@ -193,7 +193,7 @@ pub async fn restore(
     })
 }
 
-/// Restores a state to read, in a folder that no node starts with.
+/// Restores a state to read, in a directory that no node starts with.
 pub async fn restore_state(
     repository: &Repository,
     moment: Moment,
@@ -301,33 +301,34 @@ fn check_node_id(node_id: u64, used: u64) -> Result<(), Failure> {
         .advise(format!("use an id above {used}, here and in the node's configuration")))
 }
 
-/// The folder to work in, `INTO.restoring`. Fails if `into` exists and isn't empty.
-fn work_folder(into: &Path) -> Result<PathBuf, Failure> {
+/// The directory to work in, `INTO.restoring`. Fails if `into` exists and isn't empty.
+fn work_directory(into: &Path) -> Result<PathBuf, Failure> {
     if is_taken(into)? {
         return Err(Failure::new(Kind::Conflict, format!("{} exists already, and isn't empty", into.display()))
-            .advise("name another folder: a node's data is never overwritten"));
+            .advise("name another directory: a node's data is never overwritten"));
     }
-    let name = into.file_name().ok_or_else(|| Failure::usage(format!("{}: no valid folder name", into.display())))?;
+    let name =
+        into.file_name().ok_or_else(|| Failure::usage(format!("{}: no valid directory name", into.display())))?;
     let mut name = name.to_owned();
     name.push(".restoring");
     Ok(into.with_file_name(name))
 }
 
-/// Whether a folder exists and isn't empty.
-pub fn is_taken(folder: &Path) -> Result<bool, Failure> {
-    match std::fs::read_dir(folder) {
+/// Whether a directory exists and isn't empty.
+pub fn is_taken(directory: &Path) -> Result<bool, Failure> {
+    match std::fs::read_dir(directory) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(false),
-        listed => Ok(listed.during(|| folder.display().to_string())?.next().is_some()),
+        listed => Ok(listed.during(|| directory.display().to_string())?.next().is_some()),
     }
 }
 
-/// Renames a complete folder to its final name. Durable when it returns.
-pub fn finish_folder(work: &Path, into: &Path) -> Result<(), Failure> {
+/// Renames a complete directory to its final name. Durable when it returns.
+pub fn finish_directory(work: &Path, into: &Path) -> Result<(), Failure> {
     // It is empty or doesn't exist.
     let _ = std::fs::remove_dir(into);
     std::fs::rename(work, into).during(|| format!("renaming {}", work.display()))?;
     let parent = into.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    std::fs::File::open(parent).and_then(|folder| folder.sync_all()).during(|| parent.display().to_string())
+    std::fs::File::open(parent).and_then(|directory| directory.sync_all()).during(|| parent.display().to_string())
 }
 
 /// A restore in progress.
@@ -351,7 +352,7 @@ impl Restorer<'_> {
         let mut restoring = opened.map_err(|error| failed(work, error))?;
         match restoring.progress().await.map_err(|error| failed(work, error))? {
             RestoreProgress::Incomplete => {}
-            // Interrupted before the folder was renamed. This attempt may restore more, so the cluster is created again.
+            // Interrupted before the directory was renamed. This attempt may restore more, so the cluster is created again.
             RestoreProgress::Complete => restoring.reopen().await.map_err(|error| failed(work, error))?,
             RestoreProgress::Started => {
                 let why =

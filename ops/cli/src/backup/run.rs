@@ -68,7 +68,7 @@ pub struct Arguments {
     /// With --follow: how long entries are collected before they are stored, as 2s.
     #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = text::duration)]
     pub every: Duration,
-    /// Read at most so much from the node, in MiB per second. The default doesn't slow down payments.
+    /// Rate limit for reading from the node, in MiB per second. The default doesn't slow down transfers.
     #[arg(long, value_name = "MIB", default_value_t = 16, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub rate: u32,
 }

@@ -46,7 +46,7 @@ impl SnapshotSource {
         let (endpoint, status) = best.ok_or_else(|| {
             let why = unreachable.map(|why| format!(" ({why})")).unwrap_or_default();
             Failure::new(Kind::Unavailable, format!("no node is ready to be read{why}"))
-                .advise("see which nodes answer: jangbu cluster health")
+                .advise("see which nodes are reachable: jangbu cluster health")
         })?;
         Ok(SnapshotSource { operator: global.operator(&endpoint)?, status })
     }

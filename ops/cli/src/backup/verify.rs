@@ -1,7 +1,7 @@
 //! `jangbu backup verify`: reads everything in a repository, and reports what is missing or damaged.
 //!
 //! Checks every object's checksum or authentication tag, every file's checksum, and that log entries are consecutive. Only a restore
-//! proves more (`restore_drill.rs`).
+//! proves more (`test_restore.rs`).
 
 use std::collections::BTreeSet;
 

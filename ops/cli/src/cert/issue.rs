@@ -53,7 +53,7 @@ impl Files {
 
     /// For its client port. Configurations name this file, so under another name a renewal would not reach them.
     pub fn node_to_clients(dir: &Path, id: u64) -> Files {
-        Files::of(dir, &format!("node-{id}-client-door"))
+        Files::of(dir, &format!("node-{id}-client-port"))
     }
 
     pub fn client(dir: &Path, name: &str) -> Files {
@@ -71,7 +71,7 @@ impl Files {
     fn refuse_to_replace(&self) -> Result<(), Failure> {
         match [&self.certificate, &self.key].into_iter().find(|path| path.exists()) {
             Some(path) => Err(Failure::new(Kind::Conflict, format!("{} exists already", path.display())).advise(
-                "name another folder with --dir; certificates of nodes and clients can be replaced with --renew",
+                "name another directory with --dir; certificates of nodes and clients can be replaced with --renew",
             )),
             None => Ok(()),
         }
@@ -294,7 +294,7 @@ mod tests {
 
     use super::*;
 
-    fn folder(name: &str) -> PathBuf {
+    fn directory(name: &str) -> PathBuf {
         std::env::temp_dir().join(format!("jangbu-cert-{name}-{}", std::process::id()))
     }
 
@@ -306,7 +306,7 @@ mod tests {
 
     #[test]
     fn certificates_have_their_identity_and_only_the_owner_reads_keys() {
-        let dir = folder("made");
+        let dir = directory("made");
         authorities(&dir, "demo", 3_650).unwrap();
         let [to_peers, to_clients] = node(&dir, 3, &["10.0.0.1".into(), "node3.example".into()], YEAR).unwrap();
         let shop = client(&dir, shop(), YEAR).unwrap();
@@ -325,7 +325,7 @@ mod tests {
 
     #[test]
     fn only_renewed_certificates_are_overwritten() {
-        let dir = folder("kept");
+        let dir = directory("kept");
         authorities(&dir, "demo", 3_650).unwrap();
         let files = client(&dir, shop(), YEAR).unwrap();
         let (before, authority) = (fs::read(&files.key).unwrap(), fs::read(Files::client_authority(&dir).key).unwrap());
@@ -343,7 +343,7 @@ mod tests {
     /// As after a kill between the first and the second of four files, and between the last two.
     #[test]
     fn certificates_of_a_killed_command_are_issued_again() {
-        let dir = folder("killed");
+        let dir = directory("killed");
         authorities(&dir, "demo", 3_650).unwrap();
         let [to_peers, to_clients] = node(&dir, 3, &["old.example".into()], YEAR).unwrap();
         let all = [&to_peers.key, &to_peers.certificate, &to_clients.key, &to_clients.certificate];
@@ -364,8 +364,8 @@ mod tests {
     }
 
     #[test]
-    fn nothing_outlives_its_authority() {
-        let dir = folder("short");
+    fn no_certificate_outlives_its_authority() {
+        let dir = directory("short");
         authorities(&dir, "demo", 10).unwrap();
         let failure = client(&dir, shop(), YEAR).unwrap_err();
         assert!(failure.message.contains("expires in"), "{}", failure.message);
@@ -374,8 +374,8 @@ mod tests {
     }
 
     #[test]
-    fn without_an_authority_it_says_what_to_create_first() {
-        let failure = client(&folder("none"), shop(), YEAR).unwrap_err();
+    fn a_missing_authority_is_reported_with_advice() {
+        let failure = client(&directory("none"), shop(), YEAR).unwrap_err();
         assert!(failure.advice.unwrap().contains("jangbu cert authority"));
     }
 }

@@ -80,8 +80,8 @@ pub fn get(name: &str) -> Option<&'static Asset> {
 pub fn gzip(content: &[u8]) -> Bytes {
     let mut encoder = GzEncoder::new(Vec::new(), Compression::default());
     // Writing to memory can't fail.
-    encoder.write_all(content).expect("memory takes it");
-    encoder.finish().expect("memory takes it").into()
+    encoder.write_all(content).expect("writing to memory can't fail");
+    encoder.finish().expect("writing to memory can't fail").into()
 }
 
 #[cfg(test)]
@@ -99,8 +99,8 @@ mod tests {
         std::str::from_utf8(content).expect("it is text")
     }
 
-    fn files(folder: &str) -> BTreeSet<String> {
-        let files = std::fs::read_dir(folder).expect("it is in the repository");
+    fn files(directory: &str) -> BTreeSet<String> {
+        let files = std::fs::read_dir(directory).expect("it is in the repository");
         files.map(|file| file.expect("it can be listed").file_name().into_string().expect("a plain name")).collect()
     }
 
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn both_languages_say_the_same_things() {
+    fn both_languages_have_the_same_keys() {
         let (english, korean) = (messages("en.js"), messages("ko.js"));
         assert_eq!(english.keys().collect::<BTreeSet<_>>(), korean.keys().collect::<BTreeSet<_>>());
         for (key, message) in &english {
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn every_problem_has_its_words_and_its_page() {
+    fn every_problem_has_texts_and_a_runbook_page() {
         let english = messages("en.js");
         for (kind, page) in super::super::cluster::PAGES {
             for part in ["title", "effect", "do"] {

@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_quorum_nothing_else_comes_first() {
+    fn a_lost_quorum_is_listed_first() {
         let found = three(|nodes| {
             (nodes[0].0, nodes[2].0) = (gone("a:7400"), gone("c:7400"));
             let leader = nodes[1].0.status.as_mut().unwrap();
@@ -306,7 +306,7 @@ mod tests {
     fn entries_that_do_not_commit_are_critical() {
         let found = three(|nodes| {
             for (node, _) in nodes {
-                node.status.as_mut().unwrap().payments_fail_because = "entries have waited for 3 s".into();
+                node.status.as_mut().unwrap().payments_fail_because = "commits have stalled for 3 s".into();
             }
         });
         assert_eq!(found, [("payments_stalled", String::new())]);
@@ -329,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn what_only_metrics_show_is_found() {
+    fn problems_are_derived_from_metrics() {
         let found = three(|nodes| {
             nodes[0].1 = metrics(
                 "jangbu_backup_newest_timestamp_seconds 0\n\

@@ -1,7 +1,7 @@
-//! Reads the books for people: accounts, statements with running balances, holds, transfers and what became of them.
+//! Ledger queries of the console: accounts, statements with running balances, holds, transfers and their outcomes.
 //!
 //! Invariants
-//! * All parts of an answer are of one state of the ledger, which `read_at` names. Only an import that arrives in between
+//! * All parts of a response are of one state of the ledger, which `read_at` names. Only an import that arrives in between
 //!   could show in a part of it.
 //! * The search for open holds ends after a bounded number of transfers, and says so if it has found nothing by then.
 //!
@@ -30,7 +30,7 @@ const EVENTS_READ_MAX: u32 = 2_000;
 /// A reader that is further behind goes on from now.
 const BEHIND_NS_MAX: u64 = 10_000_000_000;
 
-/// Which state an answer shows.
+/// Which state a response shows.
 #[derive(Debug, Clone, Copy, Serialize)]
 pub struct ReadAtView {
     /// Milliseconds since 1970, by log time.

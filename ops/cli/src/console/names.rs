@@ -47,7 +47,8 @@ impl Names {
     pub fn read(path: &Path) -> Result<Names, Failure> {
         let text = std::fs::read_to_string(path).map_err(|error| Failure::unreadable(path, &error))?;
         Names::parse(&text).map_err(|error| {
-            Failure::usage(format!("{}: {error}", path.display())).advise("docs/operating/console.md describes the names file")
+            Failure::usage(format!("{}: {error}", path.display()))
+                .advise("docs/operating/console.md describes the names file")
         })
     }
 

@@ -1,4 +1,4 @@
-//! Answers a browser: pages to everyone who may connect, data as far as its credentials allow.
+//! HTTP routes of the console: static pages for any client, data as far as its credentials allow.
 //!
 //! ```text
 //! /, /accounts/ID, /transfers/ID, …    the page, which reads its own address
@@ -53,7 +53,7 @@ pub struct Console {
     verifying: tokio::sync::Mutex<()>,
 }
 
-/// Why there is no answer, for a person.
+/// Why there is no response, for a person.
 #[derive(Debug, Serialize)]
 struct Problem {
     #[serde(skip)]
@@ -128,7 +128,7 @@ impl Handler for Console {
 }
 
 fn json(status: StatusCode, body: &impl Serialize) -> Response<Bytes> {
-    let mut response = Response::new(Bytes::from(serde_json::to_vec(body).expect("it is plain data")));
+    let mut response = Response::new(Bytes::from(serde_json::to_vec(body).expect("the value is serializable")));
     *response.status_mut() = status;
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     response

@@ -1,4 +1,4 @@
-//! Whose credentials a browser uses: the command's own on this machine, else the token that the browser sends.
+//! Selects the credentials of a browser's request: the command's own on this machine, else the token that the browser sends.
 //!
 //! Invariants
 //! * Samples and connections belong to one credential, so that no browser sees what another one was allowed to read.
@@ -108,7 +108,7 @@ impl Viewer {
         self.is_accepted.load(Ordering::Relaxed)
     }
 
-    /// Asks a node whether the credential is valid, whatever its role. While no node answers, the last answer holds.
+    /// Asks a node whether the credential is valid, whatever its role. While no node answers, the last response holds.
     pub async fn authenticate(&self) -> Result<(), ClientError> {
         let checked = match check(&self.client.with_consistency(Consistency::Local)).await {
             Ok(_) => Ok(()),

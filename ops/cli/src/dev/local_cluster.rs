@@ -1,9 +1,9 @@
-//! A local development cluster: its folder, its configuration and its ports.
+//! A local development cluster: its directory, its configuration and its ports.
 //!
 //! ```text
 //!     jangbu-dev/
 //!       certs/                certificate authorities and certificates; without it the nodes use plain text
-//!       cluster.toml          the nodes, their ports, the program they run
+//!       cluster.toml          the nodes, their ports, the binary they run
 //!       node-1/config.toml    jangbud's configuration
 //!       node-1/data/          its data_dir
 //!       node-1/log            its output
@@ -11,7 +11,7 @@
 //! ```
 //!
 //! Invariants
-//! * `cluster.toml` is written last: a folder with it is complete.
+//! * `cluster.toml` is written last: a directory with it is complete.
 //! * Ports are chosen once, so that a restarted node keeps its addresses.
 
 use std::{
@@ -44,7 +44,7 @@ const DESCRIPTION: &str = "cluster.toml";
 pub struct LocalCluster {
     #[serde(skip)]
     pub path: PathBuf,
-    /// The program that the nodes run.
+    /// The binary that the nodes run.
     pub jangbud: PathBuf,
     pub nodes: Vec<Node>,
 }
@@ -95,7 +95,7 @@ impl LocalCluster {
         };
         let cluster: LocalCluster = toml::from_str(&text).map_err(|error| {
             Failure::general(format!("{}: {error}", path.join(DESCRIPTION).display()))
-                .advise("remove the folder and start again: jangbu dev start")
+                .advise("remove the directory and start again: jangbu dev start")
         })?;
         let path = fs::canonicalize(path).during(|| path.display().to_string())?;
         Ok(Some(LocalCluster { path, ..cluster }))
@@ -104,7 +104,7 @@ impl LocalCluster {
     pub fn existing(path: &Path) -> Result<LocalCluster, Failure> {
         LocalCluster::open(path)?.ok_or_else(|| {
             Failure::new(Kind::Usage, format!("there is no cluster in {}", path.display()))
-                .advise("make one with `jangbu dev start`, or name its folder with --dir")
+                .advise("make one with `jangbu dev start`, or name its directory with --dir")
         })
     }
 
@@ -133,7 +133,7 @@ impl LocalCluster {
         if !spec.plain {
             cluster.make_certs()?;
         }
-        let text = toml::to_string(&cluster).expect("it is plain data");
+        let text = toml::to_string(&cluster).expect("the value is serializable");
         atomic_file::replace(&cluster.path.join(DESCRIPTION), text.as_bytes(), 0o644)
             .during(|| cluster.path.join(DESCRIPTION).display().to_string())?;
         Ok(cluster)
@@ -144,7 +144,7 @@ impl LocalCluster {
         let (certs, making) = (self.certs(), self.path.join("certs.making"));
         if certs.exists() {
             return Err(Failure::new(Kind::Conflict, format!("{} exists without a cluster", certs.display()))
-                .advise("remove it if you don't need it, or name another folder with --dir"));
+                .advise("remove it if you don't need it, or name another directory with --dir"));
         }
         match fs::remove_dir_all(&making) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
@@ -156,7 +156,7 @@ impl LocalCluster {
         fs::rename(&making, &certs).during(|| certs.display().to_string())
     }
 
-    /// Removes the folder with all data. `cluster.toml` is removed last, so that an interrupted removal can be repeated.
+    /// Removes the directory with all data. `cluster.toml` is removed last, so that an interrupted removal can be repeated.
     pub fn remove(&self) -> Result<(), Failure> {
         let failed = || self.path.display().to_string();
         for entry in fs::read_dir(&self.path).during(failed)? {
@@ -331,8 +331,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_folder_is_found_again_as_it_was_made() {
-        let path = std::env::temp_dir().join(format!("jangbu-folder-{}", std::process::id()));
+    fn a_cluster_directory_can_be_reopened() {
+        let path = std::env::temp_dir().join(format!("jangbu-directory-{}", std::process::id()));
         assert!(LocalCluster::open(&path).unwrap().is_none());
         let made = LocalCluster::create(
             &path,

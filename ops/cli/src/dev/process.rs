@@ -1,8 +1,8 @@
 //! Starts processes that outlive the command, and finds them again by a pid file.
 //!
 //! Invariants
-//! * Only a process that this folder started is ever signalled: id, start time and command line must match the pid file.
-//! * No process runs without a pid file: it writes its id there itself before it executes the program. If the starting command is
+//! * Only a process that this directory started is ever signalled: id, start time and command line must match the pid file.
+//! * No process runs without a pid file: it writes its id there itself before it executes the binary. If the starting command is
 //!   killed before it has added the start time, id and command line identify the process.
 //! * A process that has ended but isn't reaped counts as ended.
 
@@ -34,7 +34,7 @@ pub enum Lifetime<'a> {
     OfParent,
 }
 
-/// Starts a program with its output appended to `log`, in its own process group: a Ctrl-C at the terminal doesn't reach it.
+/// Starts a binary with its output appended to `log`, in its own process group: a Ctrl-C at the terminal doesn't reach it.
 pub fn start(mut command: Command, lifetime: Lifetime<'_>, log: &Path) -> io::Result<ProcessHandle> {
     let log = File::options().create(true).append(true).open(log)?;
     command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).process_group(0);
@@ -67,7 +67,7 @@ pub fn start(mut command: Command, lifetime: Lifetime<'_>, log: &Path) -> io::Re
     Ok(mark)
 }
 
-/// Makes the new process write its id into a file, right before it executes the program.
+/// Makes the new process write its id into a file, right before it executes the binary.
 fn write_pid_file(command: &mut Command, file: &Path) -> io::Result<()> {
     let path = CString::new(file.as_os_str().as_bytes())?;
     // SAFETY: `write_own_pid` makes system calls alone, and allocates nothing.
@@ -171,48 +171,49 @@ impl Stat {
 mod tests {
     use super::*;
 
-    fn start_sleep(folder: &Path) -> ProcessHandle {
+    fn start_sleep(directory: &Path) -> ProcessHandle {
         let mut sleep = Command::new("sleep");
         sleep.arg("1000");
-        start(sleep, Lifetime::Detached(&folder.join("pid")), &folder.join("log")).expect("every system has sleep")
+        start(sleep, Lifetime::Detached(&directory.join("pid")), &directory.join("log"))
+            .expect("every system has sleep")
     }
 
-    fn folder(name: &str) -> std::path::PathBuf {
-        let folder = std::env::temp_dir().join(format!("jangbu-process-{name}-{}", std::process::id()));
-        fs::create_dir_all(&folder).unwrap();
-        folder
+    fn directory(name: &str) -> std::path::PathBuf {
+        let directory = std::env::temp_dir().join(format!("jangbu-process-{name}-{}", std::process::id()));
+        fs::create_dir_all(&directory).unwrap();
+        directory
     }
 
     #[test]
     fn a_process_is_found_again_and_counts_as_ended_once_killed() {
-        let folder = folder("found");
-        let mark = start_sleep(&folder);
-        assert_eq!(ProcessHandle::running(&folder.join("pid"), "1000"), Some(mark));
+        let directory = directory("found");
+        let mark = start_sleep(&directory);
+        assert_eq!(ProcessHandle::running(&directory.join("pid"), "1000"), Some(mark));
         mark.kill().unwrap();
         while mark.is_running() {
             std::thread::yield_now();
         }
-        assert_eq!(ProcessHandle::running(&folder.join("pid"), "1000"), None);
-        fs::remove_dir_all(folder).unwrap();
+        assert_eq!(ProcessHandle::running(&directory.join("pid"), "1000"), None);
+        fs::remove_dir_all(directory).unwrap();
     }
 
     #[test]
-    fn a_process_that_only_has_the_same_id_is_left_alone() {
-        let folder = folder("same-id");
-        let mark = start_sleep(&folder);
+    fn a_process_with_a_reused_pid_is_not_killed() {
+        let directory = directory("same-id");
+        let mark = start_sleep(&directory);
         let other = ProcessHandle { started: mark.started + 1, ..mark };
         other.kill().unwrap();
         assert!(mark.is_running());
-        assert_eq!(ProcessHandle::running(&folder.join("pid"), "2000"), None, "another command line");
+        assert_eq!(ProcessHandle::running(&directory.join("pid"), "2000"), None, "another command line");
         mark.kill().unwrap();
-        fs::remove_dir_all(folder).unwrap();
+        fs::remove_dir_all(directory).unwrap();
     }
 
     /// As after a kill of the starting command, before it added the start time.
     #[test]
-    fn a_process_is_found_again_by_the_id_that_it_wrote_itself() {
-        let folder = folder("alone");
-        let pid_file = folder.join("pid");
+    fn a_process_is_found_by_its_own_pid_file() {
+        let directory = directory("alone");
+        let pid_file = directory.join("pid");
         let mut command = Command::new("sleep");
         write_pid_file(command.arg("1000"), &pid_file).unwrap();
         let mut child = command.spawn().unwrap();
@@ -222,6 +223,6 @@ mod tests {
         child.kill().unwrap();
         child.wait().unwrap();
         assert_eq!(ProcessHandle::running(&pid_file, "1000"), None);
-        fs::remove_dir_all(folder).unwrap();
+        fs::remove_dir_all(directory).unwrap();
     }
 }

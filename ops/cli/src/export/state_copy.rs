@@ -27,7 +27,7 @@ use crate::{
 /// Of the copy; above all ids that a cluster uses.
 const NODE_ID: u64 = u64::MAX >> 1;
 
-/// A copied state. Its folder is locked until this is dropped.
+/// A copied state. Its directory is locked until this is dropped.
 pub struct StateCopy {
     pub contents: ExportReader,
     pub cluster_id: String,
@@ -88,7 +88,7 @@ fn failed(error: RestoreError) -> Failure {
         RestoreError::Store(_) | RestoreError::Io(_) => Kind::General,
     };
     Failure::new(kind, format!("copying the state: {error}"))
-        .advise("check the free disk space beside the output folder, then repeat the export")
+        .advise("check the free disk space beside the output directory, then repeat the export")
 }
 
 fn bytes_of(manifest: &[u8]) -> Result<u64, Failure> {

@@ -14,7 +14,7 @@
 //! * An interrupted import can be repeated: what exists stays, and what differs is reported.
 //! * Memory holds one request, and the ids of accounts that were closed.
 //!
-//! Not here: the files (`archive/src/export`), what an import can't keep (docs/operating/README.md).
+//! Not here: the files (`archive/src/export`), what an import can't keep (docs/operating/import-export.md).
 
 use std::{
     collections::BTreeSet,
@@ -35,15 +35,17 @@ use jangbu_ledger::{
 use serde::Serialize;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::run::{Outcome, create_transfers, record_progress, request_length, retry};
+use super::run::{Outcome, create_transfers, record_progress, request_length};
 use crate::{
     error::{Failure, Kind},
     output::{self, Output},
-    progress, text,
+    progress,
+    retry::retry,
+    text,
 };
 
 pub struct Options<'a> {
-    pub folder: &'a Path,
+    pub directory: &'a Path,
     /// Events per request.
     pub batch: usize,
     pub patience: Duration,
@@ -51,7 +53,7 @@ pub struct Options<'a> {
 
 #[derive(Debug, Serialize)]
 pub struct Report {
-    folder: String,
+    directory: String,
     /// Of the exported cluster.
     cluster_id: String,
     log_index: u64,
@@ -72,18 +74,18 @@ pub struct Report {
 /// Without a client, only checks the files.
 pub async fn run(options: &Options<'_>, client: Option<&Client>, output: Output) -> Result<(), Failure> {
     let began = Instant::now();
-    let manifest = Manifest::read(options.folder)?;
+    let manifest = Manifest::read(options.directory)?;
     if manifest.format == Format::Parquet {
-        let message = format!("{} is an export as Parquet, which can't be imported", options.folder.display());
+        let message = format!("{} is an export as Parquet, which can't be imported", options.directory.display());
         return Err(Failure::usage(message).advise("export again as CSV: jangbu export OUT --format csv"));
     }
     let closed_later =
-        tokio::task::block_in_place(|| check_files(options.folder, &manifest)).map_err(|mut failure| {
+        tokio::task::block_in_place(|| check_files(options.directory, &manifest)).map_err(|mut failure| {
             failure.message.push_str("; nothing was imported");
             failure
         })?;
     let mut report = Report {
-        folder: options.folder.display().to_string(),
+        directory: options.directory.display().to_string(),
         cluster_id: manifest.cluster_id.clone(),
         log_index: manifest.log_index,
         dry_run: client.is_none(),
@@ -114,7 +116,7 @@ fn text_of(report: &Report) -> String {
         |created: u64, there: u64| format!("{} ({} already there)", text::grouped(created), text::grouped(there));
     let mut pairs = vec![(
         "export",
-        format!("{}: cluster {} as of entry {}", report.folder, report.cluster_id, text::grouped(report.log_index)),
+        format!("{}: cluster {} as of entry {}", report.directory, report.cluster_id, text::grouped(report.log_index)),
     )];
     match &report.balances_digest {
         None => pairs.push(("created", "nothing: this is a dry run; the files are complete".into())),
@@ -138,15 +140,15 @@ fn text_of(report: &Report) -> String {
 
 /// Reads all files and compares their sums with the manifest. Returns the accounts that a transfer of the export closed. Blocks on
 /// the disk.
-fn check_files(folder: &Path, manifest: &Manifest) -> Result<BTreeSet<AccountId>, Failure> {
+fn check_files(directory: &Path, manifest: &Manifest) -> Result<BTreeSet<AccountId>, Failure> {
     for file in &manifest.files {
-        table::check(folder, file)?;
+        table::check(directory, file)?;
     }
     let (mut tally, mut closed_later) = (Tally::default(), BTreeSet::new());
-    for account in csv::Reader::<Account>::open(folder)? {
+    for account in csv::Reader::<Account>::open(directory)? {
         tally.account(&account?);
     }
-    for transfer in csv::Reader::<Transfer>::open(folder)? {
+    for transfer in csv::Reader::<Transfer>::open(directory)? {
         let transfer = transfer?;
         tally.transfer(&transfer);
         if transfer.flags.contains(TransferFlags::CLOSING_DEBIT) {
@@ -156,7 +158,7 @@ fn check_files(folder: &Path, manifest: &Manifest) -> Result<BTreeSet<AccountId>
             closed_later.insert(transfer.credit_account_id);
         }
     }
-    for expiry in csv::Reader::<Expiry>::open(folder)? {
+    for expiry in csv::Reader::<Expiry>::open(directory)? {
         tally.expiry(&expiry?);
     }
     let found = tally.finish();
@@ -215,7 +217,7 @@ impl Import<'_> {
     }
 
     fn rows<R: Record>(&self) -> Result<csv::Reader<R>, Failure> {
-        csv::Reader::open(self.options.folder)
+        csv::Reader::open(self.options.directory)
     }
 
     async fn accounts(&self) -> Result<Counts, Failure> {
@@ -402,7 +404,7 @@ mod tests {
     }
 
     #[test]
-    fn what_expired_is_voided_where_it_expired() {
+    fn an_expiry_is_imported_as_a_void_in_its_position() {
         let transfers = [transfer(1, 10), transfer(2, 20), transfer(3, 30)];
         let expiry = |id, timestamp| Expiry { pending_id: TransferId(id), timestamp };
         let expiries = [expiry(1, 25), expiry(3, 99)];

@@ -25,11 +25,7 @@ use jangbu_ledger::{
 };
 
 use super::report::{DifferentBalance, Loaded, RefusedEvent};
-use crate::{
-    connection,
-    error::{Failure, Kind},
-    interruption, progress, text,
-};
+use crate::{connection, error::Failure, interruption, progress, retry::retry, text};
 
 /// Returns what was created, and the recorded balances that differ from the ledger's.
 pub async fn run(
@@ -300,25 +296,6 @@ pub fn request_length<E>(events: &[E], batch: usize, is_linked: impl Fn(&E) -> b
     Ok(end)
 }
 
-/// Between attempts: long enough not to add load, short compared with a failover.
-const RETRY_INTERVAL: Duration = Duration::from_millis(100);
-
-/// Retries while the cluster can't answer. Safe for writes, as the ids stay the same.
-pub async fn retry<T>(patience: Duration, mut call: impl AsyncFnMut() -> Result<T, ClientError>) -> Result<T, Failure> {
-    let deadline = Instant::now() + patience;
-    loop {
-        let failure = match call().await {
-            Ok(answer) => return Ok(answer),
-            Err(error) => connection::failure(error),
-        };
-        let is_temporary = matches!(failure.kind, Kind::Unavailable | Kind::OutcomeUnknown);
-        if !is_temporary || Instant::now() >= deadline {
-            return Err(failure);
-        }
-        tokio::time::sleep(RETRY_INTERVAL).await;
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use jangbu_ledger::Amount;
@@ -343,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn what_others_post_is_no_difference_and_what_is_missing_is() {
+    fn comparison_ignores_other_writers_and_reports_missing_amounts() {
         let sums = |debits, credits| Sums { debits, credits };
         let posted = |debits, credits| Posted::from([(AccountId(41), (sums(debits, credits), 0))]);
         let added = BTreeMap::from([(AccountId(41), sums(50, 0))]);

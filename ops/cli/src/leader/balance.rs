@@ -59,7 +59,7 @@ struct Done {
     moved: bool,
 }
 
-/// A voter, as this program and the leader see it.
+/// A voter, as this binary and the leader see it.
 #[derive(Clone, Debug)]
 struct Voter {
     id: u64,
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn it_goes_to_the_voter_with_most_of_the_log_in_the_first_data_centre() {
+    fn the_target_is_the_most_up_to_date_voter_in_the_preferred_data_centre() {
         let plan = plan(&five(), &["busan", "seoul"]).unwrap();
         assert_eq!((plan.target_id, plan.moves()), (3, true));
         plan.check().unwrap();
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn while_a_voter_is_missing_or_the_target_lags_nothing_is_moved_and_each_is_named() {
+    fn a_missing_voter_or_a_lagging_target_blocks_the_transfer() {
         let mut voters = five();
         voters[4].state = VoterState::Missing;
         voters[1].lag_entries = Some(5_000);

@@ -7,7 +7,7 @@
 use jangbu_ledger::{AccountId, Amount, Transfer, TransferFlags, TransferId};
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 
-use super::Arguments;
+use super::{Arguments, request::Request};
 use crate::ids;
 
 pub const ACCOUNT_CODE: u16 = 1;
@@ -59,9 +59,12 @@ impl Workload {
         Workload { shape, random: StdRng::seed_from_u64(seed), holds: Vec::new() }
     }
 
-    /// Whether the next request is a read.
-    pub fn is_read(&mut self) -> bool {
-        self.happens(self.shape.read)
+    /// The next request: a read or a write.
+    pub fn request(&mut self, next_id: impl Fn() -> u128) -> Request {
+        match self.happens(self.shape.read) {
+            true => Request::Lookup(self.accounts_to_read()),
+            false => Request::Create(self.transfers(next_id)),
+        }
     }
 
     /// As many accounts as a request has transfers, at most 100.

@@ -51,8 +51,8 @@ struct Series {
 impl Metrics {
     /// `None`: no answer in time.
     async fn fetch(address: &str, limit: Duration) -> Option<Metrics> {
-        let (head, body) = http::get(address, "/metrics", limit).await?;
-        head.starts_with("HTTP/1.1 200").then(|| Metrics::parse(&body))
+        let (status, body) = http::get(address, "/metrics", limit).await?;
+        status.is_success().then(|| Metrics::parse(&body))
     }
 
     pub fn parse(text: &str) -> Metrics {

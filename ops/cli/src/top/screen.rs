@@ -84,7 +84,7 @@ pub fn text(view: &View) -> String {
 fn standing(view: &View) -> Line<'_> {
     let leader = match view.leader_id {
         Some(id) => Span::styled(format!("leader: node {id} in term {}", view.term), WELL),
-        None if view.quorum_margin.is_none() => return Line::styled("not known: no node could be asked", BAD),
+        None if view.quorum_margin.is_none() => return Line::styled("unknown: no node is reachable", BAD),
         None => Span::styled("no leader", BAD),
     };
     let serving = format!("{} of {} voters serving", view.voters_serving, view.voters);

@@ -199,14 +199,14 @@ mod tests {
     }
 
     #[test]
-    fn what_was_acknowledged_and_is_there_once_is_in_order() {
+    fn acknowledged_transfers_applied_once_pass() {
         let audit = audited(&[transfer(10, 5)], &[payment()]);
         assert_eq!((audit.acknowledged_seen(), audit.lost.len(), audit.doubled.len()), (1, 0, 0));
         assert!(audit.altered.is_empty() && audit.unexplained.is_empty());
     }
 
     #[test]
-    fn an_acknowledged_transfer_that_is_nowhere_is_lost() {
+    fn a_missing_acknowledged_transfer_is_reported_as_lost() {
         assert_eq!(audited(&[transfer(10, 5), transfer(11, 5)], &[payment()]).lost, [TransferId(11)]);
     }
 

@@ -20,7 +20,7 @@ pub struct Replicas {
     pub log_index: u64,
     pub voters: usize,
     pub replicas: Vec<Replica>,
-    /// Nodes without an answer, and why.
+    /// Nodes without a response, and why.
     pub absent: Vec<String>,
 }
 
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn each_thing_that_can_be_wrong_is_named() {
+    fn each_kind_of_discrepancy_is_reported() {
         let problem = |change: fn(&mut Replicas)| three(change).problems(false).join("; ");
         assert_eq!(problem(|r| r.replicas[1] = replica(2, "bb")), "the replicas differ at log index 9");
         assert_eq!(

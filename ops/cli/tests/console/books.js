@@ -53,7 +53,7 @@ ${wallet(0)} = "Kim Minji"
 
 /** A client of one node's HTTP API, with the cluster's own certificate. */
 export function api(cluster) {
-  const certificates = join(cluster.folder, "certs");
+  const certificates = join(cluster.directory, "certs");
   const read = (name) => readFileSync(join(certificates, name));
   const agent = new Agent({
     keepAlive: true,

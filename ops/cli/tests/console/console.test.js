@@ -13,7 +13,7 @@ import { after, before, test } from "node:test";
 
 import { api, balanceOf, CASH, fill, MERCHANT, NAMES, POINTS, wallet } from "./books.js";
 
-const { PROGRAMS, WORK, CHROMIUM, PICTURES } = process.env;
+const { BINARIES, WORK, CHROMIUM, PICTURES } = process.env;
 const installed = createRequire(join(WORK, "package.json"));
 const { chromium } = installed("playwright-core");
 const axe = readFileSync(installed.resolve("axe-core/axe.min.js"), "utf8");
@@ -23,9 +23,9 @@ const DEADLINE_MS = 60_000;
 const DESK = { width: 1120, height: 800 };
 const PHONE = { width: 390, height: 844 };
 
-const folder = join(WORK, "cluster");
-const jangbu = (...words) => execFileSync(join(PROGRAMS, "jangbu"), words, { cwd: WORK, encoding: "utf8" });
-const dev = (...words) => jangbu("dev", ...words, "--dir", folder, "--timeout", "60s");
+const directory = join(WORK, "cluster");
+const jangbu = (...words) => execFileSync(join(BINARIES, "jangbu"), words, { cwd: WORK, encoding: "utf8" });
+const dev = (...words) => jangbu("dev", ...words, "--dir", directory, "--timeout", "60s");
 
 /** The messages of the pages, which are JSON behind `export default`. */
 function messages(language) {
@@ -37,7 +37,7 @@ const WORDS = { en: messages("en"), ko: messages("ko") };
 let browser;
 let cluster;
 let known;
-/** Programs that run until the end. */
+/** Processes that run until the end. */
 const running = [];
 
 /** Starts a console; returns its address. */
@@ -54,11 +54,11 @@ async function serve(...options) {
     ...credentials,
   ];
   const isForTeam = options.includes("--listen");
-  const process_ = spawn(join(PROGRAMS, "jangbu"), [...words, ...(isForTeam ? [] : own), ...options], {
+  const process_ = spawn(join(BINARIES, "jangbu"), [...words, ...(isForTeam ? [] : own), ...options], {
     stdio: ["ignore", "pipe", "inherit"],
   });
   running.push(process_);
-  // The pipe stays open: a program without a reader ends.
+  // The pipe stays open: a process without a reader ends.
   const [text] = await once(process_.stdout, "data");
   return String(text).split("\n")[0];
 }
@@ -78,7 +78,7 @@ async function open(address, { language = "en", viewport = DESK, ...options } = 
   );
   page.on("pageerror", (error) => faults.push(String(error.stack)));
   page.on("console", (message) => {
-    // The browser reports each answer with an error status, which the page handles.
+    // The browser reports each response with an error status, which the page handles.
     if (message.type() === "error" && !message.text().startsWith("Failed to load resource"))
       faults.push(message.text());
   });
@@ -119,9 +119,9 @@ before(
   async () => {
     mkdirSync(PICTURES, { recursive: true });
     writeFileSync(join(WORK, "names.toml"), NAMES);
-    cluster = JSON.parse(jangbu("dev", "start", "--dir", folder, "--timeout", "60s", "-o", "json"));
+    cluster = JSON.parse(jangbu("dev", "start", "--dir", directory, "--timeout", "60s", "-o", "json"));
     for (const role of ["auditor", "writer", "admin"]) {
-      jangbu("cert", "client", role, "--roles", role, "--ledgers", "all", "--dir", join(folder, "certs"));
+      jangbu("cert", "client", role, "--roles", role, "--ledgers", "all", "--dir", join(directory, "certs"));
     }
     known = await fill(cluster);
     browser = await chromium.launch({ executablePath: CHROMIUM });
@@ -153,7 +153,7 @@ function screens() {
 test("each screen in both languages, while payments are made", { timeout: 5 * DEADLINE_MS }, async () => {
   const address = await serve("--port", "0");
   const load = spawn(
-    join(PROGRAMS, "jangbu"),
+    join(BINARIES, "jangbu"),
     ["load", "--rate", "300", "--duration", "10m", "--ledger", "700", "--accounts", "50"],
     {
       cwd: WORK,
@@ -213,7 +213,7 @@ test("each screen in both languages, while payments are made", { timeout: 5 * DE
 
 /** Of the client that has this role and no other. */
 function credentialsOf(role) {
-  const file = (name) => join(folder, "certs", name);
+  const file = (name) => join(directory, "certs", name);
   return {
     JANGBU_CA: file("client-authority.crt"),
     JANGBU_CERT: file(`client-${role}.crt`),
@@ -383,7 +383,7 @@ test("a token decides what a team's browser sees", async () => {
   const token = (name, role, ledgers) => {
     const file = join(WORK, `${name}.token`);
     execFileSync(
-      join(PROGRAMS, "jangbu"),
+      join(BINARIES, "jangbu"),
       [
         "token",
         "create",

@@ -8,9 +8,9 @@ import { createRequire } from "node:module";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 
-const { PROGRAMS, WORK, CHROMIUM } = process.env;
+const { BINARIES, WORK, CHROMIUM } = process.env;
 const { chromium } = createRequire(join(WORK, "package.json"))("playwright-core");
-const [jangbu, folder] = [join(PROGRAMS, "jangbu"), join(WORK, "cluster")];
+const [jangbu, directory] = [join(BINARIES, "jangbu"), join(WORK, "cluster")];
 const dev = (dir, ...words) => JSON.parse(execFileSync(jangbu, ["dev", ...words, "--dir", dir, "-o", "json"]));
 
 /** As in status.js. */
@@ -18,7 +18,7 @@ const PAUSE_MS = 10_000;
 /** One tab is lost in the noise of a node's heartbeats. Each has a console of its own, as tabs of one share samples. */
 const TABS = 10;
 
-const { endpoints } = dev(folder, "start", "--network", "metro");
+const { endpoints } = dev(directory, "start", "--network", "metro");
 /** A cluster without tabs. What idle nodes use changes with the other work of the machine, and this one shows how. */
 const control = join(WORK, "control");
 dev(control, "start", "--network", "metro");
@@ -26,7 +26,7 @@ const browser = await chromium.launch({ executablePath: CHROMIUM });
 const consoles = [];
 
 async function openTab(script = () => {}) {
-  const file = (name) => join(folder, "certs", `client-${name}`);
+  const file = (name) => join(directory, "certs", `client-${name}`);
   const credentials = ["--ca", file("authority.crt"), "--cert", file("dev.crt"), "--key", file("dev.key")];
   const served = spawn(jangbu, ["console", "--port", "0", "--endpoints", endpoints.join(","), ...credentials]);
   consoles.push(served);
@@ -51,7 +51,7 @@ async function used(dir, ms) {
 }
 
 async function processor() {
-  const both = (ms) => Promise.all([used(folder, ms), used(control, ms).then(sum)]);
+  const both = (ms) => Promise.all([used(directory, ms), used(control, ms).then(sum)]);
   const [idle, controlBefore] = await both(PAUSE_MS);
   const tabs = [];
   while (tabs.length < TABS) tabs.push(await openTab());

@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # Tests `jangbu console` in a browser, on a cluster of three nodes on this machine with 100,000 transfers.
 #
-#   ops/cli/tests/console/run.sh              two to three minutes; the programs must be built
-#   ops/cli/tests/console/run.sh FOLDER       also leaves a picture of each screen there
+#   ops/cli/tests/console/run.sh              two to three minutes; the binaries must be built
+#   ops/cli/tests/console/run.sh DIRECTORY       also leaves a picture of each screen there
 #   ops/cli/tests/console/run.sh --document   also renews the two pictures in docs/
 #   ops/cli/tests/console/run.sh --cost       instead, measures what an open tab costs; wants a quiet machine
 set -euo pipefail

@@ -1,4 +1,4 @@
-//! Every command that does something, as `--help` shows them: so that a test that goes through them forgets none.
+//! Lists every leaf command from `--help`, so that tests over all commands miss none.
 
 use std::{path::Path, process::Command};
 
@@ -12,7 +12,9 @@ pub(crate) fn commands(jangbu: &Path) -> Vec<String> {
 fn below(jangbu: &Path, words: &str) -> Vec<String> {
     let help = Command::new(jangbu).args(words.split_whitespace()).arg("--help").output().expect("the command starts");
     let help = String::from_utf8_lossy(&help.stdout).into_owned();
-    let listed = help.lines().skip_while(|line| *line != "Commands:").skip(1).take_while(|line| !line.is_empty());
+    let sections = help.split("\n\n").filter_map(|section| section.split_once(":\n"));
+    let lists = sections.filter(|(heading, _)| heading.to_lowercase().ends_with("commands"));
+    let listed = lists.flat_map(|(_, list)| list.lines());
     // Two spaces and a name; what is indented further goes on with a description.
     let names = listed.filter_map(|line| line.strip_prefix("  ")?.split(' ').next().filter(|name| !name.is_empty()));
     let longer: Vec<String> = names.filter(|name| *name != "help").map(|name| format!("{words} {name}")).collect();

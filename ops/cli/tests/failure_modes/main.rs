@@ -1,4 +1,4 @@
-//! Every command, typed wrongly and typed where nobody answers: it names what is wrong, and its exit code is the one that
+//! Every command, with invalid arguments and without a reachable node: it names the cause, and its exit code is the one that
 //! `--help` promises.
 //!
 //! The commands are those that `--help` shows, so that a new one can't be forgotten.
@@ -67,7 +67,7 @@ const ASK_A_CLUSTER: &[&str] = &[
     "verify --audit",
 ];
 
-/// How each command that needs a file, a folder or a word is typed where that is missing, and the word that must be named.
+/// How each command that needs a file, a directory or a word is typed where that is missing, and the word that must be named.
 const ASK_A_FILE: &[(&str, &str)] = &[
     ("dev start --dir NOWHERE --jangbud NOWHERE", "NOWHERE"),
     ("dev stop --dir NOWHERE", "NOWHERE"),
@@ -81,7 +81,7 @@ const ASK_A_FILE: &[(&str, &str)] = &[
     ("backup list NOWHERE", "NOWHERE"),
     ("backup verify NOWHERE", "NOWHERE"),
     ("backup restore NOWHERE --into NOWHERE/2 --node-id 4 --peer-address a:1 --client-address a:2", "NOWHERE"),
-    ("backup drill NOWHERE", "NOWHERE"),
+    ("backup test-restore NOWHERE", "NOWHERE"),
     ("backup prune NOWHERE --keep 2", "NOWHERE"),
     ("recover NOWHERE", "NOWHERE"),
     ("skip-entry NOWHERE", "NOWHERE"),
@@ -91,7 +91,6 @@ const ASK_A_FILE: &[(&str, &str)] = &[
     ("inspect snapshot NOWHERE", "NOWHERE"),
     ("inspect state NOWHERE", "NOWHERE"),
     ("demo --data NOWHERE", "NOWHERE"),
-    ("drill NOWHERE", "NOWHERE"),
     ("console --names NOWHERE", "NOWHERE"),
     ("completion tcsh", "tcsh"),
 ];
@@ -133,7 +132,7 @@ fn a_wrong_flag_is_named_by_every_command_and_nothing_is_done() {
 }
 
 #[test]
-fn each_command_is_tried_where_what_it_needs_is_missing() {
+fn every_command_has_a_failure_case() {
     let tried = || ASK_A_CLUSTER.iter().chain(ASK_A_FILE.iter().map(|(line, _)| line)).chain(NEITHER);
     for command in commands(Path::new(JANGBU)) {
         let is_tried = tried().any(|line| *line == command || line.starts_with(&format!("{command} ")));
@@ -142,7 +141,7 @@ fn each_command_is_tried_where_what_it_needs_is_missing() {
 }
 
 #[test]
-fn where_no_node_answers_every_command_says_at_which_address_and_does_not_wait_for_long() {
+fn every_command_fails_fast_and_names_the_unreachable_address() {
     for line in ASK_A_CLUSTER {
         let began = Instant::now();
         let output = run(&format!("{line} --endpoints {UNREACHABLE} --timeout 1s"));
@@ -155,12 +154,12 @@ fn where_no_node_answers_every_command_says_at_which_address_and_does_not_wait_f
         assert!(said.contains(UNREACHABLE), "jangbu {line} doesn't name {UNREACHABLE}: {said}");
         assert!(said.contains("->"), "jangbu {line} doesn't say what to do next: {said}");
         assert!(began.elapsed() < Duration::from_secs(30), "jangbu {line} took {:?}", began.elapsed());
-        assert!(!nowhere().exists(), "jangbu {line} leaves a folder behind that it has nothing to put into");
+        assert!(!nowhere().exists(), "jangbu {line} leaves a directory behind that it has nothing to put into");
     }
 }
 
 #[test]
-fn what_is_missing_is_named() {
+fn a_missing_prerequisite_is_reported() {
     for (line, named) in ASK_A_FILE {
         let output = run(line);
         let said = complaint(&output);

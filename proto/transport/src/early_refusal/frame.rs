@@ -1,4 +1,4 @@
-//! The borders of HTTP/2 frames (RFC 9113, section 4.1).
+//! Parses the boundaries of HTTP/2 frames (RFC 9113, section 4.1).
 
 use bytes::{BufMut, BytesMut};
 

@@ -1,4 +1,4 @@
-//! As much of HPACK (RFC 7541) as finds the path of a call, and writes a response.
+//! A subset of HPACK (RFC 7541): decodes the path of a call, and encodes a response.
 //!
 //! A block of headers may refer to a table that earlier blocks have filled. hyper's decoder must see every block that changes this
 //! table, and only the decoder knows what a block takes from it. So a path is found only in blocks that do neither.
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn hyper_sees_what_reads_or_changes_the_table() {
+    fn headers_that_use_the_dynamic_table_are_left_to_hyper() {
         let path = [&[0x04][..], &text(PATH)].concat();
         let insertion = [&[0x40][..], &text("grpc-timeout"), &text("17m")].concat();
         let mut table_is_off = false;

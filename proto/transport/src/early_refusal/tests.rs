@@ -186,10 +186,10 @@ async fn call(channel: &Channel, number: usize, bytes: usize) -> Status {
     metadata.insert("bytes", bytes.into());
     metadata.insert("ledger", ["main", "seoul", "busan"][number % 3].parse().expect("it is ASCII"));
     let answer = timeout(Duration::from_secs(60), PeerClient::new(channel.clone()).forward(request)).await;
-    answer.expect("it is answered in time").expect_err("all answers are errors")
+    answer.expect("it is answered in time").expect_err("all responses are errors")
 }
 
-/// Whether the call was refused. Fails if the answer isn't exactly that to this call.
+/// Whether the call was refused. Fails if the response isn't exactly that to this call.
 fn is_refused(number: usize, answer: &Status) -> bool {
     if answer.code() == Code::Aborted {
         assert_eq!(answer.message(), format!("{number} {} true", ["main", "seoul", "busan"][number % 3]));
@@ -213,7 +213,7 @@ async fn until_refused(channel: &Channel) {
 }
 
 #[tokio::test]
-async fn each_call_gets_its_answer_while_overloads_come_and_go() {
+async fn each_call_gets_its_response_under_intermittent_overload() {
     let gate = Gate::new(false, 5);
     let channel = connected(Http2Settings::default(), &gate);
     let answers = stream::iter(0..10_000).map(|number| {
@@ -244,7 +244,7 @@ async fn connections_are_kept_alive_while_all_calls_are_refused() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_connection_rests_after_a_refusal_and_stays_open() {
+async fn a_connection_pauses_after_a_refusal_and_stays_open() {
     let gate = Gate::new(true, usize::MAX);
     let channel = connected(Http2Settings::default(), &gate);
     until_refused(&channel).await;
@@ -258,7 +258,7 @@ async fn a_connection_rests_after_a_refusal_and_stays_open() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_client_that_waits_as_it_was_asked_to_never_rests() {
+async fn a_client_that_honours_the_retry_delay_is_never_paused() {
     let gate = Gate::new(true, usize::MAX);
     let channel = connected(Http2Settings::default(), &gate);
     until_refused(&channel).await;
@@ -508,7 +508,7 @@ async fn calls_that_are_read_together_are_decided_by_their_messages_and_keep_the
 }
 
 #[test]
-fn only_hyper_answers_the_first_call_after_new_settings() {
+fn the_first_call_after_new_settings_is_left_to_hyper() {
     let gate = Gate::new(true, usize::MAX);
     let mut ends = Ends::new(&gate);
     ends.establish();
@@ -672,7 +672,7 @@ fn blocks() -> [Vec<u8>; 2] {
 /// --nocapture`
 #[test]
 #[ignore = "a measurement"]
-fn what_a_refusal_costs() {
+fn the_cost_of_a_refusal() {
     const AT_ONCE: u32 = 100;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("there are resources");
     let cases = [("hyper", false, false), ("hyper behind an idle filter", true, false), ("the filter", true, true)];

@@ -1,4 +1,4 @@
-//! Credentials are replaced by good ones only, and a refused connection says why.
+//! TLS tests: only valid credentials are reloaded, and a failed handshake reports its cause.
 
 use std::{fs, path::PathBuf, sync::atomic::AtomicU32, sync::atomic::Ordering};
 
@@ -39,22 +39,22 @@ fn certificate(issuer: &Authority, host: &str, years: std::ops::Range<i32>) -> (
     (params.signed_by(&key, issuer).unwrap().pem(), key.serialize_pem())
 }
 
-/// A folder with the files of one port.
+/// A directory with the files of one port.
 struct Files {
-    folder: TempDir,
+    directory: TempDir,
     count: AtomicU32,
 }
 
 impl Files {
     fn new(authority: &str, (certificate, key): &(String, String)) -> Self {
-        let files = Self { folder: TempDir::new().unwrap(), count: AtomicU32::new(0) };
+        let files = Self { directory: TempDir::new().unwrap(), count: AtomicU32::new(0) };
         files.put("authority", authority);
         files.put_own(certificate, key);
         files
     }
 
     fn path(&self, name: &str) -> PathBuf {
-        self.folder.path().join(name)
+        self.directory.path().join(name)
     }
 
     /// Replaces a file by another one, which is told from all earlier ones by its inode: they are still there.
@@ -111,7 +111,7 @@ fn a_certificate_that_others_refuse_replaces_none_that_they_accept() {
     for ((certificate, key), expected) in refused {
         files.put_own(&certificate, &key);
         let refusal = refusal(&credentials);
-        assert!(refusal.contains(expected) && refusal.contains(files.folder.path().to_str().unwrap()), "{refusal}");
+        assert!(refusal.contains(expected) && refusal.contains(files.directory.path().to_str().unwrap()), "{refusal}");
         assert_eq!(credentials.own().unwrap().expires_at_s, expires_at_s, "{expected}: the old one stays in use");
     }
     // An authority that hasn't signed the certificate beside it.
@@ -127,7 +127,7 @@ fn a_certificate_that_others_refuse_replaces_none_that_they_accept() {
 }
 
 #[test]
-fn a_certificate_of_tomorrow_is_used_from_tomorrow_on() {
+fn a_certificate_is_not_used_before_it_is_valid() {
     let root = authority("root");
     let files = Files::new(&root.pem(), &certificate(&root, HOST, 2026..2028));
     let credentials = files.open();
@@ -161,7 +161,7 @@ async fn tls_against_plain_text_or_the_reverse_is_reported_as_such() {
     let tls: Arc<dyn Transport> = Arc::new(TlsTransport::to_hosts(Arc::new(TcpTransport), files.open()));
     let plain: Arc<dyn Transport> = Arc::new(TcpTransport);
     let settings = Http2Settings::default();
-    for (here, there, expected) in [(&plain, &tls, "the node speaks TLS"), (&tls, &plain, "plain text is spoken here")]
+    for (here, there, expected) in [(&plain, &tls, "the node speaks TLS"), (&tls, &plain, "this port uses plain text")]
     {
         let listener = there.listen("127.0.0.1:0".into()).await.unwrap();
         let address = listener.address.clone();

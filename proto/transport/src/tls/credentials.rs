@@ -383,7 +383,9 @@ fn unusable(path: &Path, message: impl fmt::Display) -> TlsFileError {
 }
 
 fn provider() -> Arc<CryptoProvider> {
-    Arc::new(ring::default_provider())
+    #[expect(deprecated, reason = "ring has no post-quantum key exchange; see \"Not defended\" in docs/security.md")]
+    let provider = ring::default_provider();
+    Arc::new(provider)
 }
 
 fn server_config(own: &Own, authority: Arc<RootCertStore>, client_auth: ClientAuth) -> Result<ServerConfig, String> {

@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_kept_behind_an_entry_is_bounded_by_count_and_by_bytes() {
+    fn retention_is_bounded_by_count_and_by_bytes() {
         let mut index = Index::default();
         let bytes = record_bytes(10);
         (0..5).for_each(|at| index.append(log_id(1, 1, at), EntryLocation { position: at * bytes, body_bytes: 10 }));

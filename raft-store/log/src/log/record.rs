@@ -339,7 +339,7 @@ impl SegmentHeader {
         ChecksumKey(record[HEADER_BYTES + 8..][..16].try_into().expect("sixteen bytes"))
     }
 
-    /// `Err` with the version if this program doesn't know it.
+    /// `Err` with the version if this binary doesn't know it.
     pub fn parse(mut bytes: &[u8]) -> Result<Self, u32> {
         let version = if bytes.len() == Self::BYTES { bytes.get_u32_le() } else { 0 };
         if version != FORMAT_VERSION {

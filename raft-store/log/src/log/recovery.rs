@@ -12,11 +12,11 @@
 //!
 //! | found                                                                                  | meaning                                     | action                |
 //! |----------------------------------------------------------------------------------------|---------------------------------------------|-----------------------|
-//! | no segment, in a folder that was never initialized                                     | first start                                 | create the log        |
-//! | no segment, in an initialized folder                                                   | the log is lost                             | fail                  |
+//! | no segment, in a directory that was never initialized                                  | first start                                 | create the log        |
+//! | no segment, in an initialized directory                                                | the log is lost                             | fail                  |
 //! | a gap in the segments' numbers                                                         | purged, but the removal was not durable     | remove the older ones |
 //! | the oldest segment begins behind the first entry that wasn't purged                    | a segment is lost                           | fail                  |
-//! | a segment header of an unknown version                                                 | written by a later program                  | fail                  |
+//! | a segment header of an unknown version                                                 | written by a later binary                   | fail                  |
 //! | the newest segment, or the first of a new log, has no valid header and nothing durable | crash while the segment was created         | remove it             |
 //! | any other segment without a valid header                                               | damage                                      | fail                  |
 //! | an invalid record, and a later segment exists                                          | damage: segments are synced before the next | fail                  |
@@ -60,7 +60,7 @@ use crate::{
     vfs::{OpenMode, Vfs, create_dir_durable, replace_file},
 };
 
-/// How much of a tail is read again at a time: it stays in the processor's cache.
+/// How much of a tail is read again at a time: it stays in the CPU's cache.
 const COMPARED_BYTES: usize = 256 << 10;
 
 /// Blocks on a disk.
@@ -71,19 +71,19 @@ pub(super) fn open(
     fatal: Fatal,
 ) -> Result<Arc<Log>, StoreError> {
     let LogSetup { dir, group, config, must_exist, new_key } = setup;
-    let folder = Folder { vfs: &*vfs, dir: &dir, group };
-    create_dir_durable(&*vfs, &dir).map_err(|error| StoreError::io("make the log's folder", &dir, error))?;
-    let listing = folder.list()?;
-    let recovered = match folder.repair(folder.scan_and_confirm(&listing, must_exist)?)? {
+    let directory = Directory { vfs: &*vfs, dir: &dir, group };
+    create_dir_durable(&*vfs, &dir).map_err(|error| StoreError::io("create the log's directory", &dir, error))?;
+    let listing = directory.list()?;
+    let recovered = match directory.repair(directory.scan_and_confirm(&listing, must_exist)?)? {
         Some(recovered) => recovered,
-        None => folder.begin(new_key, config.segment_bytes)?,
+        None => directory.begin(new_key, config.segment_bytes)?,
     };
-    folder.remove(&listing, &recovered.segments)?;
+    directory.remove(&listing, &recovered.segments)?;
 
     let last = recovered.segments.last().expect("there is a segment to write to");
     let queue = Queue::new(last, recovered.end);
     let writer = SegmentWriter::new(last.clone(), recovered.end);
-    let (ready, spare_number) = folder.adopt_spares(&listing, config.spares_max)?;
+    let (ready, spare_number) = directory.adopt_spares(&listing, config.spares_max)?;
     let Replay { vote, committed, index, .. } = recovered.replay;
     let keep_from = index.first_position().unwrap_or(recovered.end);
     let memory = LogMemory { vote, committed, index, cache: Cache::default(), segments: recovered.segments, queue };
@@ -126,9 +126,9 @@ pub fn inspect_part(
     wanted: Range<u64>,
     entries_max: usize,
 ) -> Result<(Inspection, Range<u64>), StoreError> {
-    let folder = Folder { vfs, dir, group };
+    let directory = Directory { vfs, dir, group };
     let Scan { files, replay: Replay { vote, committed, index, .. }, .. } =
-        folder.scan(&folder.list()?, false, &mut Vec::new())?;
+        directory.scan(&directory.list()?, false, &mut Vec::new())?;
     let held = index.first()..index.next_or_first();
     let mut entries = Vec::new();
     let mut indexes = (held.start.max(wanted.start)..held.end.min(wanted.end)).take(entries_max).peekable();
@@ -137,10 +137,10 @@ pub fn inspect_part(
         if indexes.peek().is_none_or(|at| index.location(*at).position >= end) {
             continue;
         }
-        let image = folder.load(file, Vec::new())?;
+        let image = directory.load(file, Vec::new())?;
         while let Some(at) = indexes.next_if(|at| index.location(*at).position < end) {
             let offset = index.location(at).position - file.start();
-            let found = folder.parse(&image, offset).expect("the scan has just parsed it");
+            let found = directory.parse(&image, offset).expect("the scan has just parsed it");
             let entry = type_config::decode_entry(Bytes::copy_from_slice(found.body()));
             entries.push(entry.map_err(|error| StoreError::damaged(&file.path, offset, error.to_string()))?);
         }
@@ -151,14 +151,14 @@ pub fn inspect_part(
 /// Replaces an entry of a stopped node's log by another one with the same log id and length. Durable when it returns; after a crash the log
 /// has the old one or the new one. Blocks on a disk.
 pub fn replace_entry(vfs: &dyn Vfs, dir: &Path, group: u32, entry: &Entry) -> Result<(), StoreError> {
-    let folder = Folder { vfs, dir, group };
-    let Scan { files, replay: Replay { index, .. }, .. } = folder.scan(&folder.list()?, true, &mut Vec::new())?;
+    let directory = Directory { vfs, dir, group };
+    let Scan { files, replay: Replay { index, .. }, .. } = directory.scan(&directory.list()?, true, &mut Vec::new())?;
     assert!((index.first()..index.next_or_first()).contains(&entry.log_id.index), "the caller has read this entry");
     let position = index.location(entry.log_id.index).position;
     let file = files.iter().rfind(|file| file.start() <= position).expect("an entry lies in a segment");
-    let mut image = folder.load(file, Vec::new())?;
+    let mut image = directory.load(file, Vec::new())?;
     let offset = position - file.start();
-    let ParsedRecord { header: old, .. } = folder.parse(&image, offset).expect("the scan has just parsed it");
+    let ParsedRecord { header: old, .. } = directory.parse(&image, offset).expect("the scan has just parsed it");
     let (header, payload) = type_config::encode_entry(entry);
     let body = Body { header: Some(header), payload };
     assert_eq!(
@@ -189,7 +189,7 @@ struct Recovered {
     end: u64,
 }
 
-/// The contents of the log's folder, verified.
+/// The contents of the log's directory, verified.
 struct Scan {
     files: Vec<SegmentFile>,
     /// The newest segment, if a crash left it without a head.
@@ -210,7 +210,7 @@ struct Listing {
     spares: Vec<(u64, PathBuf)>,
 }
 
-struct Folder<'a> {
+struct Directory<'a> {
     vfs: &'a dyn Vfs,
     dir: &'a Path,
     group: u32,
@@ -247,7 +247,7 @@ struct Beyond {
     end: u64,
 }
 
-impl Folder<'_> {
+impl Directory<'_> {
     fn list(&self) -> Result<Listing, StoreError> {
         let paths = self.vfs.list(self.dir).map_err(|error| StoreError::io("list", self.dir, error))?;
         let mut listing = Listing { segments: Vec::new(), spares: Vec::new() };
@@ -255,7 +255,9 @@ impl Folder<'_> {
             match Name::of(&path) {
                 Name::Segment(sequence) => listing.segments.push(sequence),
                 Name::Spare(number) => listing.spares.push((number, path)),
-                Name::Unknown => tracing::warn!(path = %path.display(), "ignored an unknown file in the log's folder"),
+                Name::Unknown => {
+                    tracing::warn!(path = %path.display(), "ignored an unknown file in the log's directory")
+                }
             }
         }
         listing.segments.sort_unstable();
@@ -494,7 +496,7 @@ impl Folder<'_> {
             let file = self.vfs.open(path, OpenMode::Write)?;
             file.write_all_at(unconfirmed, offset - unconfirmed.len() as u64)?;
             if stale > 0 {
-                tracing::info!(path = %path.display(), offset, stale, "cut off a torn tail, which was never acknowledged");
+                tracing::info!(path = %path.display(), offset, stale, "truncated a torn tail, which was never acknowledged");
                 file.write_all_at(&vec![0; stale as usize], offset)?;
             }
             file.sync_data()?;

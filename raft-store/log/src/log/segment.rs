@@ -54,7 +54,7 @@ pub(super) struct Spares {
     number: u64,
 }
 
-/// The kind of a file in the log's folder, by its name.
+/// The kind of a file in the log's directory, by its name.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Name {
     Segment(u64),
@@ -103,12 +103,12 @@ pub(super) fn create(
         vfs.sync_dir(dir)?;
         Ok(file)
     };
-    let file = make().map_err(|error| StoreError::io("make a log segment", &path, error))?;
+    let file = make().map_err(|error| StoreError::io("create a log segment", &path, error))?;
     Ok(Segment { sequence, start, key, path, file })
 }
 
 impl Spares {
-    /// The spares found in the folder at start-up.
+    /// The spares found in the directory at start-up.
     pub(super) fn new(ready: Vec<PathBuf>, number: u64) -> Self {
         Self { ready, purged: Vec::new(), number }
     }
@@ -174,7 +174,7 @@ impl Log {
             Ok(()) => self.spares().ready.push(path),
             // Nothing depends on a spare. If the disk is full, creating the next segment fails with that error.
             Err(error) => {
-                tracing::warn!(path = %path.display(), %error, "cannot make a spare log segment");
+                tracing::warn!(path = %path.display(), %error, "cannot create a spare log segment");
                 let _may_not_exist = self.vfs.remove_file(&path);
             }
         }

@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn the_bounds_reach_from_a_good_disk_to_a_dead_one() {
+    fn the_buckets_cover_fast_and_stalled_disks() {
         assert_eq!(bounds().last(), Some(Duration::from_nanos(16_384_000_000)));
     }
 }

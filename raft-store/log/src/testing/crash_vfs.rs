@@ -178,7 +178,7 @@ impl CrashVfs {
         let mut names = disk.durable_names.clone();
         disk.unsynced_names[..names_kept].iter().for_each(|change| change.apply(&mut names));
         let files = disk.files.iter().map(|file| file.survive(survival, &mut dice)).collect();
-        // A file that comes back has its folder, whatever was done to that in the meantime.
+        // A file that comes back has its directory, whatever was done to that in the meantime.
         let mut dirs = disk.dirs.clone();
         dirs.extend(names.keys().flat_map(|name| name.ancestors().skip(1)).map(Path::to_path_buf));
         Self(Arc::new(Mutex::new(Disk { files, dirs, durable_names: names.clone(), names, ..Disk::default() })))
@@ -311,7 +311,7 @@ impl Vfs for CrashVfs {
         Ok(paths.cloned().collect::<BTreeSet<_>>().into_iter().collect())
     }
 
-    /// Folders are durable at once: losing them is losing everything in them, and no test needs that.
+    /// Directories are durable at once: losing them is losing everything in them, and no test needs that.
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
         let mut disk = self.begin()?;
         disk.dirs.extend(path.ancestors().map(Path::to_path_buf));
@@ -379,7 +379,7 @@ impl Vfs for CrashVfs {
 }
 
 impl Disk {
-    /// A folder moves with all that is in it, as one change.
+    /// A directory moves with all that is in it, as one change.
     fn rename_dir(&mut self, from: &Path, to: &Path) -> io::Result<()> {
         let moved = |path: &Path| to.join(path.strip_prefix(from).expect("chosen by this prefix"));
         let inside: Vec<_> = self.names.keys().filter(|name| name.starts_with(from)).cloned().collect();
@@ -488,7 +488,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_survives_once_its_folder_is_synced() {
+    fn a_name_survives_once_its_directory_is_synced() {
         let disk = CrashVfs::default();
         let (old, new) = (Path::new("/d/old"), Path::new("/d/new"));
         disk.create_dir_all(Path::new("/d")).unwrap();
@@ -501,7 +501,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_happens_after_death() {
+    fn no_operation_succeeds_after_a_crash() {
         let disk = CrashVfs::default();
         disk.create_dir_all(Path::new("/d")).unwrap();
         let file = disk.open(Path::new("/d/f"), OpenMode::Create).unwrap();

@@ -31,7 +31,7 @@ use super::PAGE_BYTES;
 /// that is longer than its copy takes; the largest entry lies above.
 pub(super) const WRITE_BYTES_MIN: usize = 768 << 10;
 
-/// A direct write needs aligned memory, which records don't have: they are copied into a piece of it, small enough for the processor's cache.
+/// A direct write needs aligned memory, which records don't have: they are copied into a piece of it, small enough for the CPU's cache.
 const PIECE_BYTES: usize = 512 << 10;
 
 /// The same file, opened once more to be written past the page cache.
@@ -133,7 +133,7 @@ mod tests {
         let dir = tempfile::tempdir_in(".").unwrap();
         let path = dir.path().join("file");
         let cached = fs::OpenOptions::new().read(true).write(true).create_new(true).open(&path).unwrap();
-        let direct = Direct::open(&path).expect("the folder that tests run in lies on a disk");
+        let direct = Direct::open(&path).expect("the directory that tests run in lies on a disk");
         let mut expected = vec![0xee; 3 * PIECE_BYTES];
         cached.write_all_at(&expected, 0).unwrap();
         let writes = [

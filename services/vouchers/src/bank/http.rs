@@ -1,4 +1,4 @@
-//! The simulated bank as a program of its own, and the service's connection to it.
+//! The simulated bank as a separate process, and the service's connection to it.
 //!
 //! ```text
 //! PUT /movements/{id}/take|give_back|pay_out  {"wallet": "7", "amount": "45000"}  ->  true, or false: refused
@@ -32,10 +32,10 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::{Bank, NoAnswer, SimulatedBank, Statement};
+use super::{Bank, NoResponse, SimulatedBank, Statement};
 use crate::json;
 
-/// A person waits for this answer.
+/// A person waits for this response.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How the bank misbehaves. The percentages are of all movements.
@@ -78,12 +78,12 @@ pub async fn serve(listener: TcpListener, entropy: Entropy) -> io::Result<()> {
 
 async fn set(State(server): State<Arc<Server>>, body: Bytes) -> Result<&'static str, (StatusCode, String)> {
     let settings = serde_json::from_slice(&body).map_err(bad_request)?;
-    *server.settings.lock().expect("nothing panics while it holds the lock") = settings;
+    *server.settings.lock().expect("the lock is not poisoned") = settings;
     Ok("ok\n")
 }
 
 async fn statement(State(server): State<Arc<Server>>) -> String {
-    serde_json::to_string(&server.books.statement()).expect("it is plain data")
+    serde_json::to_string(&server.books.statement()).expect("the value is serializable")
 }
 
 async fn move_money(
@@ -93,7 +93,7 @@ async fn move_money(
 ) -> Result<&'static str, (StatusCode, String)> {
     let id = json::id(&id).map_err(bad_request)?;
     let Movement { wallet, amount } = serde_json::from_slice(&body).map_err(bad_request)?;
-    let settings = *server.settings.lock().expect("nothing panics while it holds the lock");
+    let settings = *server.settings.lock().expect("the lock is not poisoned");
     // A sleep of no time lasts until the timer's next tick: a millisecond or two.
     if settings.delay_ms > 0 {
         sleep(Duration::from_millis(settings.delay_ms)).await;
@@ -139,49 +139,49 @@ impl HttpBank {
         Self { address, client: Client::builder(TokioExecutor::new()).build_http() }
     }
 
-    async fn ask(&self, id: u128, what: &str, wallet: u128, amount: u128) -> Result<bool, NoAnswer> {
-        let body = serde_json::to_vec(&Movement { wallet, amount }).expect("it is plain data");
+    async fn ask(&self, id: u128, what: &str, wallet: u128, amount: u128) -> Result<bool, NoResponse> {
+        let body = serde_json::to_vec(&Movement { wallet, amount }).expect("the value is serializable");
         let request = Request::put(format!("http://{}/movements/{id}/{what}", self.address));
-        self.call(request.body(Full::new(body.into())).map_err(|_| NoAnswer)?).await
+        self.call(request.body(Full::new(body.into())).map_err(|_| NoResponse)?).await
     }
 
     /// Asks for a movement that is owed. After a refusal it still is, and recovery asks again.
-    async fn pay(&self, id: u128, what: &str, wallet: u128, amount: u128) -> Result<(), NoAnswer> {
+    async fn pay(&self, id: u128, what: &str, wallet: u128, amount: u128) -> Result<(), NoResponse> {
         if self.ask(id, what, wallet, amount).await? {
             return Ok(());
         }
         tracing::warn!(%id, what, "the bank has refused a movement that is owed");
-        Err(NoAnswer)
+        Err(NoResponse)
     }
 
-    pub async fn statement(&self) -> Result<Statement, NoAnswer> {
+    pub async fn statement(&self) -> Result<Statement, NoResponse> {
         let request = Request::get(format!("http://{}/statement", self.address));
-        self.call(request.body(Full::default()).map_err(|_| NoAnswer)?).await
+        self.call(request.body(Full::default()).map_err(|_| NoResponse)?).await
     }
 
-    async fn call<T: DeserializeOwned>(&self, request: Request<Full<Bytes>>) -> Result<T, NoAnswer> {
+    async fn call<T: DeserializeOwned>(&self, request: Request<Full<Bytes>>) -> Result<T, NoResponse> {
         let answer = async {
-            let answer = self.client.request(request).await.map_err(|_| NoAnswer)?;
+            let answer = self.client.request(request).await.map_err(|_| NoResponse)?;
             if answer.status() != StatusCode::OK {
-                return Err(NoAnswer);
+                return Err(NoResponse);
             }
-            let body = answer.into_body().collect().await.map_err(|_| NoAnswer)?.to_bytes();
-            serde_json::from_slice(&body).map_err(|_| NoAnswer)
+            let body = answer.into_body().collect().await.map_err(|_| NoResponse)?.to_bytes();
+            serde_json::from_slice(&body).map_err(|_| NoResponse)
         };
-        timeout(ANSWER_TIMEOUT, answer).await.map_err(|_| NoAnswer)?
+        timeout(ANSWER_TIMEOUT, answer).await.map_err(|_| NoResponse)?
     }
 }
 
 impl Bank for HttpBank {
-    async fn take(&self, id: u128, wallet: u128, amount: u128) -> Result<bool, NoAnswer> {
+    async fn take(&self, id: u128, wallet: u128, amount: u128) -> Result<bool, NoResponse> {
         self.ask(id, "take", wallet, amount).await
     }
 
-    async fn give_back(&self, id: u128, wallet: u128, amount: u128) -> Result<(), NoAnswer> {
+    async fn give_back(&self, id: u128, wallet: u128, amount: u128) -> Result<(), NoResponse> {
         self.pay(id, "give_back", wallet, amount).await
     }
 
-    async fn pay_out(&self, id: u128, wallet: u128, amount: u128) -> Result<(), NoAnswer> {
+    async fn pay_out(&self, id: u128, wallet: u128, amount: u128) -> Result<(), NoResponse> {
         self.pay(id, "pay_out", wallet, amount).await
     }
 }
@@ -195,15 +195,15 @@ mod tests {
         for (status, body, taken) in [
             (StatusCode::OK, "true", Ok(true)),
             (StatusCode::OK, "false", Ok(false)),
-            (StatusCode::OK, "{}", Err(NoAnswer)),
-            (StatusCode::ACCEPTED, "true", Err(NoAnswer)),
-            (StatusCode::BAD_GATEWAY, "false", Err(NoAnswer)),
+            (StatusCode::OK, "{}", Err(NoResponse)),
+            (StatusCode::ACCEPTED, "true", Err(NoResponse)),
+            (StatusCode::BAD_GATEWAY, "false", Err(NoResponse)),
         ] {
             let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
             let bank = HttpBank::new(socket.local_addr().unwrap().to_string());
             let router: Router = Router::new().fallback(move || async move { (status, body) });
             tokio::spawn(axum::serve(socket, router).into_future());
-            let paid = if taken == Ok(true) { Ok(()) } else { Err(NoAnswer) };
+            let paid = if taken == Ok(true) { Ok(()) } else { Err(NoResponse) };
             let found = (bank.take(1, 7, 900).await, bank.give_back(1, 7, 900).await, bank.pay_out(2, 7, 900).await);
             assert_eq!(found, (taken, paid, paid), "{status} {body}");
         }

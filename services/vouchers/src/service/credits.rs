@@ -1,4 +1,4 @@
-//! Money that a wallet gets without buying it: compensations, and payments that are returned.
+//! Credits to a wallet other than purchases: compensations, and payments that are returned.
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use jangbu_client::CreateTransferStatus as Status;

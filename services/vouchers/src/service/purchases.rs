@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! purchase  reserved ─► the bank takes the price ─► posted      refund  owed ─► the bank pays ─► paid out
-//!                  └──► refused, or no answer ────► given up
+//!                  └──► refused, or no response ────► given up
 //! ```
 
 use jangbu_client::{CreateTransferStatus as Status, Transfer};

@@ -13,7 +13,7 @@ import { join } from "node:path";
 import { createInterface } from "node:readline";
 import { after, before, test } from "node:test";
 
-const { PROGRAMS, WORK, CHROMIUM, PICTURES } = process.env;
+const { BINARIES, WORK, CHROMIUM, PICTURES } = process.env;
 const installed = createRequire(join(WORK, "package.json"));
 const { chromium } = installed("playwright-core");
 const axe = readFileSync(installed.resolve("axe-core/axe.min.js"), "utf8");
@@ -24,10 +24,10 @@ const TERMS = new URL("../../terms.toml", import.meta.url).pathname;
 
 const file = (name) => join(WORK, name);
 const bearer = (name) => `Bearer ${readFileSync(file(name), "utf8").trim()}`;
-const jangbu = (...words) => execFileSync(join(PROGRAMS, "jangbu"), [...words, "--timeout", "60s"], { encoding: "utf8" });
+const jangbu = (...words) => execFileSync(join(BINARIES, "jangbu"), [...words, "--timeout", "60s"], { encoding: "utf8" });
 const dev = (...words) => jangbu("dev", ...words, "--dir", file("cluster"));
 /** Runs a command of the service to its end. */
-const vouchers = (words, input) => spawnSync(join(PROGRAMS, "jangbu-vouchers"), words, { input, encoding: "utf8", timeout: DEADLINE_MS });
+const vouchers = (words, input) => spawnSync(join(BINARIES, "jangbu-vouchers"), words, { input, encoding: "utf8", timeout: DEADLINE_MS });
 
 function succeed(words, input) {
   const { status, stdout, stderr } = vouchers(words, input);
@@ -47,7 +47,7 @@ const ledger = (role, secret = "secret") => [...credential(role), "--terms", TER
 
 /** Starts a part of the service; returns its process and the addresses of its listeners. */
 async function start(...words) {
-  const child = spawn(join(PROGRAMS, "jangbu-vouchers"), words, { stdio: ["ignore", "pipe", "inherit"] });
+  const child = spawn(join(BINARIES, "jangbu-vouchers"), words, { stdio: ["ignore", "pipe", "inherit"] });
   programs.push(child);
   const addresses = [];
   for await (const line of createInterface({ input: child.stdout })) {
@@ -56,7 +56,7 @@ async function start(...words) {
       return { child, address: addresses[0], operator: addresses[1] };
     }
   }
-  throw new Error("the program has ended");
+  throw new Error("the process has exited");
 }
 
 const serve = (listen) =>
@@ -79,7 +79,7 @@ function call(actor, route, body, { address, ...changes } = {}) {
   });
 }
 
-/** Asserts the HTTP status of a call, and returns its answer. */
+/** Asserts the HTTP status of a call, and returns its response. */
 async function expect(code, ...words) {
   const answer = await call(...words);
   assert.equal(answer.code, code, `${JSON.stringify(words)}: ${answer.detail ?? answer.status}`);
@@ -187,7 +187,7 @@ test("development mode lets the page choose its person, on loopback only", { tim
   await submit("buy", { amount: "50000" });
   await shows("balance", "50,000");
 
-  // The terminal cancels a payment whose answer the page has lost.
+  // The terminal cancels a payment whose response the page has lost.
   const body = { wallet: "10", merchant: "12", amount: "3000" };
   await expect(201, "person:10", "PUT /v1/payments/1", body);
   await expect(200, "merchant:12", "POST /v1/payments/1/cancel", { wallet: "10", merchant: "12" });

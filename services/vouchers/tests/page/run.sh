@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # Tests the voucher service, its commands and its page in a browser, on a cluster of three nodes with TLS on this machine.
 #
-#   services/vouchers/tests/page/run.sh            half a minute; the programs must be built
-#   services/vouchers/tests/page/run.sh FOLDER     also leaves pictures there
+#   services/vouchers/tests/page/run.sh            half a minute; the binaries must be built
+#   services/vouchers/tests/page/run.sh DIRECTORY     also leaves pictures there
 set -euo pipefail
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 root=$(cd "$here/../../../.." && pwd)

@@ -1,4 +1,4 @@
-//! Callers who choose their ids and reach for what isn't theirs, writers of other ledgers, and a ledger that was tampered with.
+//! Hostile callers: chosen ids, unauthorized access, writers of other ledgers, and a ledger that was tampered with.
 
 use jangbu_client::{Account, AccountFlags, CreateAccountStatus, CreateTransferStatus, Transfer, TransferId};
 use jangbu_vouchers::{
@@ -41,7 +41,7 @@ fn is_forbidden<T>(outcome: Result<T, Failure>) -> bool {
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_actor_touches_only_what_is_its_own() {
+async fn an_actor_accesses_only_its_own_resources() {
     let (world, service) = world().await;
     let held = Payment { is_by_card: true, ..PAYMENT };
     service.pay(ANN, &held).await.expect("it is her wallet");

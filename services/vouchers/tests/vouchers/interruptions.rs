@@ -128,11 +128,11 @@ async fn an_interrupted_operation_that_no_one_repeats_is_finished_or_reversed() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_bank_that_says_yes_after_we_gave_up_gives_the_money_back() {
+async fn a_withdrawal_confirmed_after_the_timeout_is_reversed() {
     let world = World::new(1);
     let service = world.service().await;
     let (wallet, holder) = (WALLETS[0], Actor::Person(WALLETS[0]));
-    // Each answer is lost: the bank's as well.
+    // Each response is lost: the bank's as well.
     world.behave(Manners { bank_is_silent: true, ..Manners::default() });
     let bought = service.purchase(holder, PURCHASE, wallet, 50_000).await;
     assert!(matches!(bought, Err(Failure::PartlyDone(_))), "{bought:?}");

@@ -17,7 +17,7 @@ use tokio::runtime::Runtime;
 use crate::world::{Manners, Service, World};
 
 #[test]
-fn each_script_gives_what_is_written_below_it() {
+fn golden_scripts_match() {
     let mut count = 0;
     for entry in std::fs::read_dir(Path::new("tests/scripts")).expect("the scripts are beside this file") {
         let path = entry.expect("an entry can be read").path();

@@ -1,6 +1,6 @@
-//! What surrounds the service: a ledger in memory, the bank, and time.
+//! The test environment of the service: a ledger in memory, the bank, and time.
 //!
-//! Each call crosses to the other side and back. On each crossing time passes, an answer can be lost, and the service can end.
+//! Each call crosses to the other side and back. On each crossing time passes, a response can be lost, and the service can end.
 
 use std::{
     future::pending,
@@ -18,7 +18,7 @@ use jangbu_client::{
 use jangbu_ledger::{Books, EventNumber, HashKey, IdState};
 use jangbu_vouchers::{
     audit::{Audit, Report},
-    bank::{Bank, NoAnswer, SimulatedBank, Statement},
+    bank::{Bank, NoResponse, SimulatedBank, Statement},
     ledger::Ledger,
     secret::Secret,
     service::Vouchers,
@@ -56,7 +56,7 @@ struct Inner {
 pub(crate) struct Manners {
     /// The longest time of a crossing.
     pub(crate) delay_ms: u64,
-    /// Of all answers of ledger and bank.
+    /// Of all responses of ledger and bank.
     pub(crate) lost_percent: u32,
     /// Stale balances still show an open purchase of this amount.
     pub(crate) stale_purchase: u128,
@@ -191,17 +191,17 @@ impl World {
         };
         match self.cross().await {
             true => Ok(written),
-            false => Err(ClientError::OutcomeUnknown { ids: vec![1], message: "the answer is lost".into() }),
+            false => Err(ClientError::OutcomeUnknown { ids: vec![1], message: "the response is lost".into() }),
         }
     }
 
-    async fn ask_bank<T>(&self, act: impl FnOnce(&SimulatedBank, Manners) -> T) -> Result<T, NoAnswer> {
+    async fn ask_bank<T>(&self, act: impl FnOnce(&SimulatedBank, Manners) -> T) -> Result<T, NoResponse> {
         let manners = *self.0.manners.lock().unwrap();
         if manners.bank_is_silent || !self.cross().await {
-            return Err(NoAnswer);
+            return Err(NoResponse);
         }
         let answer = act(&self.0.bank, manners);
-        if self.cross().await { Ok(answer) } else { Err(NoAnswer) }
+        if self.cross().await { Ok(answer) } else { Err(NoResponse) }
     }
 }
 
@@ -268,16 +268,16 @@ impl Ledger for World {
 }
 
 impl Bank for World {
-    async fn take(&self, id: u128, wallet: u128, amount: u128) -> Result<bool, NoAnswer> {
+    async fn take(&self, id: u128, wallet: u128, amount: u128) -> Result<bool, NoResponse> {
         self.ask_bank(|bank, manners| bank.take(id, wallet, amount, manners.bank_refuses)).await
     }
 
-    async fn give_back(&self, id: u128, wallet: u128, amount: u128) -> Result<(), NoAnswer> {
+    async fn give_back(&self, id: u128, wallet: u128, amount: u128) -> Result<(), NoResponse> {
         self.ask_bank(|bank, _| bank.give_back(id, wallet, amount)).await
     }
 
-    async fn pay_out(&self, id: u128, wallet: u128, amount: u128) -> Result<(), NoAnswer> {
-        self.ask_bank(|bank, _| bank.pay_out(id, wallet, amount)).await?.then_some(()).ok_or(NoAnswer)
+    async fn pay_out(&self, id: u128, wallet: u128, amount: u128) -> Result<(), NoResponse> {
+        self.ask_bank(|bank, _| bank.pay_out(id, wallet, amount)).await?.then_some(()).ok_or(NoResponse)
     }
 }
 

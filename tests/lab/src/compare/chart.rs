@@ -1,8 +1,7 @@
 //! Draws the rates as SVG: a bar for each system and workload, on a logarithmic scale.
 
-use jangbu_ops::svg::{WIDTH, head, line, rectangle, text};
-
-use crate::report::Report;
+use super::report::Report;
+use crate::svg::{WIDTH, head, line, rectangle, text};
 
 const NAMES_WIDTH: f64 = 320.0;
 const VALUES_WIDTH: f64 = 70.0;
@@ -12,7 +11,7 @@ const TOP: f64 = 80.0;
 const BOTTOM: f64 = 26.0;
 /// Start of the scale: lower rates have no bar.
 const LEAST: f64 = 100.0;
-const COLOURS: [&str; 4] = ["#1a7f64", "#5b7db1", "#c08b3e", "#9a5fa8"];
+const COLOURS: [&str; 3] = ["#1a7f64", "#5b7db1", "#c08b3e"];
 
 pub fn svg(report: &Report) -> String {
     let systems = report.systems();
@@ -32,7 +31,7 @@ pub fn svg(report: &Report) -> String {
         16.0,
         24.0,
         "start",
-        "Transfers or reads a second, three replicas, every write synced; logarithmic scale",
+        "Transfers or reads per second, three replicas, every write synced; logarithmic scale",
     );
     for (index, system) in systems.iter().enumerate() {
         let x = NAMES_WIDTH + 120.0 * index as f64;
@@ -65,11 +64,11 @@ pub fn svg(report: &Report) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::report::tests::report;
+    use crate::compare::report::tests::report;
 
     #[test]
     fn every_rate_has_a_bar_and_its_figure() {
-        let svg = svg(&report(&[("1 caller", "jangbu", 1_540.0), ("1 caller", "etcd", 336.0)]));
+        let svg = svg(&report(&[("1 caller", "jangbu", 1_540.0), ("1 caller", "postgres", 336.0)]));
         assert!(svg.contains(">1,540<") && svg.contains(">336<"), "{svg}");
         // A background, two in the legend, two bars.
         assert_eq!(svg.matches("<rect").count(), 5);

@@ -3,7 +3,7 @@
 mod unbatched;
 
 use std::{
-    path::{Path, PathBuf},
+    path::Path,
     time::{Duration, Instant},
 };
 
@@ -19,15 +19,16 @@ use jangbu_ops::{
     dev::{
         self,
         local_cluster::{LocalCluster, Node},
-        process::ProcessHandle,
     },
+    retry::retry_every,
 };
 use jangbu_proto::convert;
 
-use crate::{
+use super::{
     system::{Caller, PLACES, System},
     workload::{Access, Freshness, Payment, Request, Row, Work},
 };
+use crate::nodes::{self, Nodes};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY_PAUSE: Duration = Duration::from_millis(5);
@@ -41,18 +42,12 @@ pub struct Jangbu {
     _nodes: Nodes,
 }
 
-/// Kills the nodes of a folder on drop, also those of an interrupted start.
-pub struct Nodes(pub PathBuf);
-
-/// For a killed process to end.
-const KILL_LIMIT: Duration = Duration::from_secs(1);
-
 impl Jangbu {
-    pub async fn start(folder: &Path) -> Result<Jangbu> {
+    pub async fn start(directory: &Path) -> Result<Jangbu> {
         // Without encryption, like the other systems.
-        let nodes = Nodes(folder.to_owned());
-        dev::start(&dev::StartArgs { plain: true, ..dev::StartArgs::three_in(folder) }, TIMEOUT).await?;
-        Ok(Jangbu { cluster: LocalCluster::existing(folder)?, killed: None, _nodes: nodes })
+        let arguments = dev::StartArgs { plain: true, ..dev::StartArgs::three_in(directory) };
+        let (cluster, nodes) = nodes::start(&arguments, TIMEOUT).await?;
+        Ok(Jangbu { cluster, killed: None, _nodes: nodes })
     }
 
     /// A client that asks node `number` first.
@@ -73,28 +68,13 @@ impl Jangbu {
     }
 }
 
-impl Drop for Nodes {
-    fn drop(&mut self) {
-        let Ok(Some(cluster)) = LocalCluster::open(&self.0) else { return };
-        let running: Vec<ProcessHandle> = cluster.nodes.iter().filter_map(|node| cluster.process(node)).collect();
-        for process in &running {
-            let _ = process.kill(); // it has ended by itself
-        }
-        // Their folder is removed next.
-        let began = Instant::now();
-        while running.iter().any(ProcessHandle::is_running) && began.elapsed() < KILL_LIMIT {
-            std::thread::sleep(Duration::from_millis(2));
-        }
-    }
-}
-
 impl System for Jangbu {
     fn name(&self) -> &'static str {
         "jangbu"
     }
 
     fn replicas(&self) -> Vec<u32> {
-        self.cluster.nodes.iter().filter_map(|node| self.cluster.process(node)).map(|process| process.pid).collect()
+        nodes::pids(&self.cluster)
     }
 
     fn can(&self, _row: &Row) -> bool {
@@ -266,23 +246,13 @@ impl JangbuCaller {
     }
 
     async fn create(&self, transfers: &[Transfer]) -> Result<()> {
-        loop {
-            match self.attempt(transfers).await {
-                Ok(results) => {
-                    let refused = results
-                        .iter()
-                        .map(|result| result.status)
-                        .find(|status| !matches!(status, CreateTransferStatus::Created | CreateTransferStatus::Exists));
-                    return refused.map_or(Ok(()), |status| Err(anyhow!("a transfer is refused: {}", status.name())));
-                }
-                Err(ClientError::Overloaded { retry_after, .. }) => tokio::time::sleep(retry_after).await,
-                Err(error) if error.nothing_was_done() && !matches!(error, ClientError::Unavailable { .. }) => {
-                    return Err(connection::failure(error).into());
-                }
-                // Retries with the same ids resolve an unknown outcome.
-                Err(_) => tokio::time::sleep(RETRY_PAUSE).await,
-            }
-        }
+        let results =
+            retry_every(RETRY_PAUSE, TIMEOUT, || self.attempt(transfers)).await.map_err(connection::failure)?;
+        let refused = results
+            .iter()
+            .map(|result| result.status)
+            .find(|status| !matches!(status, CreateTransferStatus::Created | CreateTransferStatus::Exists));
+        refused.map_or(Ok(()), |status| Err(anyhow!("a transfer is refused: {}", status.name())))
     }
 }
 

@@ -3,14 +3,15 @@
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
+use jangbu_ops::load::tally::{Answer, Answers, Quantiles};
 use serde::Serialize;
 
-use crate::{
-    driver::{Answers, Load, Pace, Quantiles},
+use super::{
+    driver::{Load, Pace},
     system::{PLACES, System},
-    usage::{Usage, memory_bytes},
     workload::{LARGEST, ROWS, Row},
 };
+use crate::usage::{Usage, memory_bytes};
 
 /// Latency is measured in an open loop at this share of the highest rate, without coordinated omission.
 const OPEN_LOOP_SHARE: f64 = 0.8;
@@ -18,7 +19,7 @@ const OPEN_LOOP_SHARE: f64 = 0.8;
 /// How often, and how many times at most, the replicas are checked for background work between workloads.
 const SETTLE_INTERVAL: Duration = Duration::from_millis(200);
 const SETTLE_CHECKS_MAX: u32 = 15;
-/// Three idle replicas with heartbeats and timers use less of a processor, …
+/// Three idle replicas with heartbeats and timers use less of a CPU, …
 const IDLE_SHARE: f64 = 0.15;
 /// … and write less between two checks.
 const IDLE_BYTES: u64 = 1 << 20;
@@ -204,7 +205,7 @@ pub async fn recovery(system: &mut dyn System, times: Times) -> Result<Recovery>
     let (immediate_restart_ms, immediate_restart_serving_ms) = revival_ms(system).await?;
     Ok(Recovery {
         system: system.name(),
-        leader_killed_pause_ms: is_replaced.then_some(ms(answers.longest_pause())),
+        leader_killed_pause_ms: is_replaced.then_some(ms(answers.longest_pause().1)),
         start_after_crash_ms,
         start_after_crash_serving_ms,
         immediate_restart_ms,
@@ -244,7 +245,7 @@ pub async fn long(system: &mut dyn System, transfers_count: u64) -> Result<Vec<T
     let answers = Load::begin(system.callers(row).await?, row, 99, pace).finish().await?;
     let size = answers.answers.len().div_ceil(10).max(1);
     let mut from = answers.from;
-    let tenth = |(number, chunk): (usize, &[crate::driver::Answer])| {
+    let tenth = |(number, chunk): (usize, &[Answer])| {
         let until = chunk.last().map_or(from, |last| last.at);
         let part = Answers { from, until, answers: chunk.to_vec() };
         from = until;

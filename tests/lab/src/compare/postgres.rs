@@ -24,7 +24,7 @@ use jangbu_ops::{
 use tokio::process::Command;
 use tokio_postgres::{Client, NoTls, Statement, error::SqlState};
 
-use crate::{
+use super::{
     jangbu::one_found,
     process::{self, User},
     system::{Caller, System},
@@ -57,7 +57,7 @@ logging_collector = off
 pub struct Postgres {
     programs: PathBuf,
     user: Option<User>,
-    folder: PathBuf,
+    directory: PathBuf,
     ports: Vec<u16>,
     /// The primary first; `None` while killed.
     processes: Vec<Option<ProcessHandle>>,
@@ -67,18 +67,18 @@ pub struct Postgres {
 }
 
 impl Postgres {
-    pub async fn start(folder: &Path) -> Result<Postgres> {
+    pub async fn start(directory: &Path) -> Result<Postgres> {
         let user = User::instead_of_root("postgres")?;
         let mut postgres = Postgres {
             programs: programs()?,
-            folder: folder.to_path_buf(),
+            directory: directory.to_path_buf(),
             ports: free_ports(3).context("looking for free ports")?,
             processes: (0..3).map(|_| None).collect(),
             killed: None,
             next_caller: AtomicI64::new(0),
             user,
         };
-        process::own(folder, postgres.user)?;
+        process::own(directory, postgres.user)?;
         postgres
             .run("initdb", &["-D", &postgres.data(0), "-A", "trust", "-U", "postgres", "-E", "UTF8", "--locale=C"])
             .await?;
@@ -99,13 +99,13 @@ impl Postgres {
     }
 
     fn data(&self, replica: usize) -> String {
-        self.folder.join(format!("replica-{replica}")).display().to_string()
+        self.directory.join(format!("replica-{replica}")).display().to_string()
     }
 
     /// Runs one of its programs to the end; it is killed if the caller is interrupted.
     async fn run(&self, program: &str, arguments: &[&str]) -> Result<()> {
         let mut command = Command::new(self.programs.join(program));
-        command.args(arguments).current_dir(&self.folder).stdin(Stdio::null()).kill_on_drop(true);
+        command.args(arguments).current_dir(&self.directory).stdin(Stdio::null()).kill_on_drop(true);
         if let Some(user) = self.user {
             command.uid(user.uid).gid(user.gid);
         }
@@ -118,7 +118,7 @@ impl Postgres {
 
     fn configure(&self, replica: usize, more: &str) -> Result<()> {
         let path = Path::new(&self.data(replica)).join("postgresql.conf");
-        let own = format!("port = {}\nunix_socket_directories = '{}'\n", self.ports[replica], self.folder.display());
+        let own = format!("port = {}\nunix_socket_directories = '{}'\n", self.ports[replica], self.directory.display());
         let known = fs::read_to_string(&path).with_context(|| path.display().to_string())?;
         fs::write(&path, format!("{known}\n{SETTINGS}{own}{more}")).with_context(|| path.display().to_string())
     }
@@ -135,8 +135,8 @@ impl Postgres {
         let data = self.data(replica);
         let mut arguments = vec!["-D", &data];
         arguments.extend(more);
-        let log = self.folder.join(format!("replica-{replica}.log"));
-        let process = process::start(&self.programs.join("postgres"), &arguments, &self.folder, &log, self.user)?;
+        let log = self.directory.join(format!("replica-{replica}.log"));
+        let process = process::start(&self.programs.join("postgres"), &arguments, &self.directory, &log, self.user)?;
         self.processes[replica] = Some(process);
         Ok(())
     }
@@ -167,7 +167,7 @@ impl Postgres {
                 Err(error) => error,
             };
             if began.elapsed() > START_TIMEOUT {
-                let last_line = dev::last_log_line(&self.folder.join(format!("replica-{replica}.log")));
+                let last_line = dev::last_log_line(&self.directory.join(format!("replica-{replica}.log")));
                 bail!("PostgreSQL does not serve: {error}; {last_line}");
             }
             tokio::time::sleep(Duration::from_millis(10)).await;
@@ -217,7 +217,7 @@ impl System for Postgres {
     /// Chains within one transaction would each need a savepoint, and the other workloads have fewer accounts than the large one.
     fn can(&self, row: &Row) -> bool {
         !matches!(row.work, Work::Pay { mix: Mix::Chains, .. })
-            && row.accounts_count == crate::workload::ACCOUNTS_COUNT
+            && row.accounts_count == crate::compare::workload::ACCOUNTS_COUNT
             && row.work != Work::Lookup(Freshness::BoundedStaleness)
     }
 
@@ -288,13 +288,13 @@ impl System for Postgres {
     }
 }
 
-/// Debian installs every version in its own folder.
+/// Debian installs every version in its own directory.
 fn programs() -> Result<PathBuf> {
     let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
-    let mut folders: Vec<PathBuf> = versions.map(|version| version.path().join("bin")).collect();
-    folders.retain(|folder| folder.join("postgres").exists());
-    folders.sort();
-    folders.pop().ok_or_else(|| {
+    let mut directories: Vec<PathBuf> = versions.map(|version| version.path().join("bin")).collect();
+    directories.retain(|directory| directory.join("postgres").exists());
+    directories.sort();
+    directories.pop().ok_or_else(|| {
         anyhow!("PostgreSQL is not installed: apt-get install postgresql, or leave it out with --systems")
     })
 }

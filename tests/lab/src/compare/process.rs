@@ -32,10 +32,10 @@ impl User {
     }
 }
 
-/// Gives a folder to the user that will work in it.
-pub fn own(folder: &Path, user: Option<User>) -> Result<()> {
+/// Gives a directory to the user that will work in it.
+pub fn own(directory: &Path, user: Option<User>) -> Result<()> {
     let Some(user) = user else { return Ok(()) };
-    std::os::unix::fs::chown(folder, Some(user.uid), Some(user.gid)).with_context(|| folder.display().to_string())
+    std::os::unix::fs::chown(directory, Some(user.uid), Some(user.gid)).with_context(|| directory.display().to_string())
 }
 
 pub fn start(
@@ -66,7 +66,7 @@ pub async fn end(process: ProcessHandle, signal: libc::c_int, patience: Duration
 /// Ends a process and all its descendants by SIGKILL, like a power failure. All have ended when it returns: a new process might
 /// otherwise find their shared memory in use, and refuse to start.
 pub async fn kill_tree(process: ProcessHandle, patience: Duration) -> Result<()> {
-    let descendants: Vec<u32> = super::usage::tree(process.pid).into_iter().skip(1).collect();
+    let descendants: Vec<u32> = crate::usage::tree(process.pid).into_iter().skip(1).collect();
     end(process, libc::SIGKILL, patience).await?;
     for pid in &descendants {
         // SAFETY: `kill` takes two numbers; these were its descendants a moment ago.
@@ -107,9 +107,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn of_a_process_that_is_killed_with_all_that_it_started_nothing_is_left() {
+    async fn killing_a_tree_ends_all_descendants() {
         let process = start("sh", &["-c", "sleep 1000 & sleep 1000"]);
-        let started = || super::super::usage::tree(process.pid);
+        let started = || crate::usage::tree(process.pid);
         while started().iter().filter(|pid| is_running(**pid)).count() < 3 {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }

@@ -3,17 +3,17 @@
 //! Invariants
 //! * Ratios are between medians of the same workload in the same run.
 
-use std::{collections::BTreeMap, fs};
+use std::collections::BTreeMap;
 
-use jangbu_ops::{output, text};
+use jangbu_ops::{load::tally::Quantiles, output, text};
 use serde::Serialize;
 
-use crate::{
-    driver::Quantiles,
+use super::{
     measure::{Outcome, Place, Recovery, Tenth},
     system::PLACES,
     workload::ROWS,
 };
+use crate::results::{Machine, Spread, short};
 
 const OURS: &str = "jangbu";
 
@@ -44,73 +44,6 @@ pub struct FailedRound {
 impl FailedRound {
     pub fn text(&self) -> String {
         format!("Failed: {}, round {}: {}", self.system, self.round, self.cause)
-    }
-}
-
-#[derive(Debug, Serialize)]
-pub struct Machine {
-    cores: usize,
-    memory_gib: f64,
-    processor: String,
-    kernel: String,
-    /// Before the run; above a few tenths, other programs were running.
-    load_average: String,
-}
-
-impl Machine {
-    pub fn this() -> Machine {
-        let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
-        let field = |text: &str, name: &str| {
-            let line = text.lines().find(|line| line.starts_with(name)).unwrap_or_default();
-            line.split_once(':').map_or(String::new(), |(_, value)| value.trim().to_string())
-        };
-        let memory = field(&read("/proc/meminfo"), "MemTotal");
-        let kibibytes: f64 = memory.split_whitespace().next().and_then(|number| number.parse().ok()).unwrap_or(0.0);
-        Machine {
-            cores: std::thread::available_parallelism().map_or(0, usize::from),
-            memory_gib: (kibibytes / f64::from(1 << 20) * 10.0).round() / 10.0,
-            processor: field(&read("/proc/cpuinfo"), "model name"),
-            kernel: read("/proc/sys/kernel/osrelease").trim().to_string(),
-            load_average: read("/proc/loadavg").split_whitespace().take(3).collect::<Vec<_>>().join(" "),
-        }
-    }
-
-    pub fn text(&self) -> String {
-        let Machine { cores, memory_gib, processor, kernel, load_average } = self;
-        format!("{cores} cores ({processor}), {memory_gib} GiB, Linux {kernel}, load average before {load_average}")
-    }
-}
-
-/// A figure over all rounds.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Spread {
-    pub median: f64,
-    pub min: f64,
-    pub max: f64,
-}
-
-impl Spread {
-    fn of(values: impl IntoIterator<Item = f64>) -> Option<Spread> {
-        let mut values: Vec<f64> = values.into_iter().collect();
-        values.sort_by(f64::total_cmp);
-        let (min, max) = (*values.first()?, *values.last()?);
-        let median = (values[(values.len() - 1) / 2] + values[values.len() / 2]) / 2.0;
-        Some(Spread { median, min, max })
-    }
-
-    fn text(&self) -> String {
-        format!("{} ({}–{})", short(self.median), short(self.min), short(self.max))
-    }
-}
-
-/// Three digits, and `k` for thousands.
-fn short(value: f64) -> String {
-    match value {
-        _ if value >= 99_950.0 => format!("{:.0}k", value / 1e3),
-        _ if value >= 9_995.0 => format!("{:.1}k", value / 1e3),
-        _ if value >= 100.0 => text::grouped(value.round() as u128),
-        _ if value >= 10.0 => format!("{value:.1}"),
-        _ => format!("{value:.2}"),
     }
 }
 
@@ -188,20 +121,20 @@ impl Report {
     }
 
     pub fn text(&self) -> String {
-        let mut parts = vec![format!("{}\nmedians (least–most)", self.heading())];
+        let mut parts = vec![format!("{}\nmedian (min–max)", self.heading())];
         if let Some(cause) = &self.cut_short {
             parts.push(format!("Incomplete: {cause}"));
         }
         parts.extend(self.failed_rounds.iter().map(FailedRound::text));
         if !self.outcomes.is_empty() {
-            parts.push(format!("Transfers or reads a second\n{}", self.rates_text()));
+            parts.push(format!("Throughput, in transfers or reads per second\n{}", self.rates_text()));
             if self.outcomes.iter().all(|outcome| outcome.open.is_some()) {
                 parts.push(format!("Latency in ms at 80 % of that rate, p50 / p99 / p99.9\n{}", self.latency_text()));
-                parts.push(format!("Rate once a follower is killed\n{}", self.killed_text()));
+                parts.push(format!("Throughput after a follower is killed\n{}", self.killed_text()));
             } else {
                 parts.push(format!("Latency in ms at that rate, p50 / p99 / p99.9\n{}", self.latency_text()));
             }
-            parts.push(format!("Reads at each replica: a second, p50 / p99 in ms\n{}", self.places_text()));
+            parts.push(format!("Reads at each replica: per second, p50 / p99 in ms\n{}", self.places_text()));
             parts.push(format!(
                 "Per transfer and replica: CPU in µs, bytes written; memory of the largest replica\n{}",
                 self.cost_text()
@@ -337,7 +270,7 @@ impl Report {
                 short(tenth.closed.p99_ms),
             ]
         });
-        output::table(&["after", "a second", "p50 ms", "p99 ms"], lines)
+        output::table(&["after", "per second", "p50 ms", "p99 ms"], lines)
     }
 }
 
@@ -377,7 +310,7 @@ pub mod tests {
         let report = report(&[
             ("1 caller", "jangbu", 3_000.0),
             ("1 caller", "postgres", 1_000.0),
-            ("1 caller", "etcd", 1_500.0),
+            ("1 caller", "tigerbeetle", 1_500.0),
             ("16 callers", "jangbu", 5.0),
         ]);
         assert_eq!(report.ratio("1 caller"), Some(2.0));
@@ -385,25 +318,11 @@ pub mod tests {
     }
 
     #[test]
-    fn a_failed_round_is_named_and_what_it_left_out_is_no_rate_of_zero() {
-        let mut report = report(&[("1 caller", "etcd", 5.0), ("1 caller", "etcd", 5.0)]);
-        report.add_while_killed("etcd", "1 caller", 4.0);
-        report.failed_rounds.push(FailedRound { system: "etcd".into(), round: 1, cause: "no answer".into() });
-        assert!(report.text().contains("Failed: etcd, round 1: no answer"));
+    fn a_failed_round_is_reported_and_not_counted_as_zero() {
+        let mut report = report(&[("1 caller", "postgres", 5.0), ("1 caller", "postgres", 5.0)]);
+        report.add_while_killed("postgres", "1 caller", 4.0);
+        report.failed_rounds.push(FailedRound { system: "postgres".into(), round: 1, cause: "no answer".into() });
+        assert!(report.text().contains("Failed: postgres, round 1: no answer"));
         assert!(report.killed_text().contains("4.00 (4.00–4.00)"));
-    }
-
-    #[test]
-    fn the_median_lies_in_the_middle() {
-        let spread = Spread::of([3.0, 1.0, 2.5]).unwrap();
-        assert_eq!(spread, Spread { median: 2.5, min: 1.0, max: 3.0 });
-        assert_eq!(Spread::of([4.0, 1.0]).unwrap().median, 2.5);
-        assert_eq!(Spread::of([]), None);
-    }
-
-    #[test]
-    fn figures_are_written_with_three_digits() {
-        let texts: Vec<String> = [0.512, 12.34, 345.6, 1_540.4, 23_568.0, 429_359.0].map(short).to_vec();
-        assert_eq!(texts, ["0.51", "12.3", "346", "1,540", "23.6k", "429k"]);
     }
 }

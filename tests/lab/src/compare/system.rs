@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::Result;
 use futures_util::{FutureExt as _, future::BoxFuture};
 
-use crate::workload::{Request, Row};
+use super::workload::{Request, Row};
 
 /// Three running replicas, which end on drop.
 pub trait System: Send + Sync {

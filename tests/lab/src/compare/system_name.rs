@@ -4,8 +4,7 @@ use std::path::Path;
 
 use anyhow::Result;
 
-use crate::{
-    etcd::Etcd,
+use super::{
     jangbu::Jangbu,
     postgres::Postgres,
     system::System,
@@ -17,7 +16,6 @@ use crate::{
 pub enum Name {
     Jangbu,
     Postgres,
-    Etcd,
     Tigerbeetle,
 }
 
@@ -25,7 +23,7 @@ impl Name {
     /// All of them; TigerBeetle only if it is installed, as distributions don't package it.
     pub fn usual() -> Vec<Name> {
         let installed = tigerbeetle::program().map(|_| Name::Tigerbeetle);
-        [Name::Jangbu, Name::Postgres, Name::Etcd].into_iter().chain(installed).collect()
+        [Name::Jangbu, Name::Postgres].into_iter().chain(installed).collect()
     }
 
     /// As on the command line.
@@ -33,13 +31,12 @@ impl Name {
         format!("{self:?}").to_lowercase()
     }
 
-    /// Starts it in its own folder.
-    pub async fn start(self, folder: &Path) -> Result<Box<dyn System>> {
+    /// Starts it in its own directory.
+    pub async fn start(self, directory: &Path) -> Result<Box<dyn System>> {
         Ok(match self {
-            Name::Jangbu => Box::new(Jangbu::start(folder).await?),
-            Name::Postgres => Box::new(Postgres::start(folder).await?),
-            Name::Etcd => Box::new(Etcd::start(folder).await?),
-            Name::Tigerbeetle => Box::new(TigerBeetle::start(folder).await?),
+            Name::Jangbu => Box::new(Jangbu::start(directory).await?),
+            Name::Postgres => Box::new(Postgres::start(directory).await?),
+            Name::Tigerbeetle => Box::new(TigerBeetle::start(directory).await?),
         })
     }
 }

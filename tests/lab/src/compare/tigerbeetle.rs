@@ -24,7 +24,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use crate::{
+use super::{
     jangbu::{account_id, one_found},
     process,
     system::{Caller, System},
@@ -36,7 +36,7 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 
 pub struct TigerBeetle {
     program: PathBuf,
-    folder: PathBuf,
+    directory: PathBuf,
     addresses: String,
     client: Arc<Client>,
     /// `None` while killed.
@@ -50,7 +50,7 @@ pub fn program() -> Option<PathBuf> {
 }
 
 impl TigerBeetle {
-    pub async fn start(folder: &Path) -> Result<TigerBeetle> {
+    pub async fn start(directory: &Path) -> Result<TigerBeetle> {
         let program =
             program().context("`tigerbeetle` is not on the PATH: install it, or leave it out with --systems")?;
         let ports = free_ports(3).context("looking for free ports")?;
@@ -64,17 +64,17 @@ impl TigerBeetle {
                 &format!("--replica={replica}"),
                 &file(replica),
             ]);
-            let output = command.current_dir(folder).kill_on_drop(true).output().await?;
+            let output = command.current_dir(directory).kill_on_drop(true).output().await?;
             ensure!(output.status.success(), "tigerbeetle format: {}", String::from_utf8_lossy(&output.stderr).trim());
         }
-        let (client, folder) = (Arc::new(Client::new(1, &addresses)?), folder.to_owned());
-        let mut system = Self { program, folder, addresses, client, processes: [None; 3], accounts_count: 0.into() };
+        let (client, directory) = (Arc::new(Client::new(1, &addresses)?), directory.to_owned());
+        let mut system = Self { program, directory, addresses, client, processes: [None; 3], accounts_count: 0.into() };
         system.revive().await?;
         Ok(system)
     }
 
     fn log(&self, replica: usize) -> PathBuf {
-        self.folder.join(format!("replica-{replica}.log"))
+        self.directory.join(format!("replica-{replica}.log"))
     }
 
     /// The latest view in which a replica has worked since its start. Only its log tells.
@@ -152,7 +152,7 @@ impl System for TigerBeetle {
                     fs::write(&log, "")?;
                     let arguments = ["start", &addresses, &file(replica)];
                     self.processes[replica] =
-                        Some(process::start(&self.program, &arguments, &self.folder, &log, None)?);
+                        Some(process::start(&self.program, &arguments, &self.directory, &log, None)?);
                 }
             }
             let began = std::time::Instant::now();

@@ -9,8 +9,7 @@ use std::{
 };
 
 use jangbu_ledger::{AccountId, TransferId};
-
-use crate::{
+use jangbu_ops::{
     error::{During as _, Failure},
     import,
 };

@@ -6,10 +6,10 @@
 use std::collections::HashMap;
 
 use jangbu_client::{ChangeEvent, Client};
+use jangbu_ops::{error::Failure, events};
 use serde::Serialize;
 
 use super::people::Payment;
-use crate::{error::Failure, events};
 
 /// The code of a merchant's account.
 const MERCHANT_CODE: u16 = 2;

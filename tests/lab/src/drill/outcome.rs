@@ -4,15 +4,17 @@
 
 use std::{ops::Range, time::Duration};
 
+use jangbu_ops::{
+    load::tally::ClassSummary,
+    text,
+    verdict::{Check, Verdict},
+};
+
 use super::{
     books::Books,
     people::{Ask, ByAsk, Experience},
     plan::{Phase, Plan, What},
-};
-use crate::{
-    load::open_loop::tally::{ClassSummary, Tally},
-    text,
-    verdict::{Check, Verdict},
+    timeline::Sample,
 };
 
 pub struct Outcome {
@@ -28,6 +30,7 @@ pub struct Outcome {
     /// What `jangbu verify --audit` found wrong.
     pub problems: Vec<String>,
     pub machine: String,
+    pub timeline: Vec<Sample>,
 }
 
 /// An event of the plan.
@@ -66,19 +69,17 @@ impl Outcome {
     }
 
     pub fn summary(&self, ask: Ask, seconds: Range<usize>) -> ClassSummary {
-        let mut sum = Tally::default();
-        let known = self.experience.seconds.iter().take(seconds.end).skip(seconds.start);
-        known.for_each(|second| sum.add(&second[ask as usize]));
-        sum.summary()
+        self.experience.tally.summary(ask as usize, seconds)
     }
 
     /// The longest time without an answer that touches this one.
     pub fn longest_pause(&self, ask: Ask, from: Duration, until: Duration) -> Duration {
-        let answers = self.experience.answered_at[ask as usize].iter().copied();
-        let mut times: Vec<Duration> = answers.chain([Duration::ZERO, self.plan.lasts()]).collect();
-        times.sort_unstable();
-        let touching = times.windows(2).filter(|pair| pair[1] > from && pair[0] < until);
-        touching.map(|pair| pair[1] - pair[0]).max().unwrap_or_default()
+        let tally = &self.experience.tally;
+        let mut answers = tally.answers(|answer| answer.class == ask as usize);
+        answers.until = tally.began + self.plan.lasts();
+        let touching =
+            answers.pauses().filter(|(at, length)| *at + *length > tally.began + from && *at < tally.began + until);
+        touching.map(|(_, length)| length).max().unwrap_or_default()
     }
 
     /// How long people waited for the next answer because of an event.
@@ -98,11 +99,8 @@ impl Outcome {
         let pause = self.longest_pause(Ask::Payment, whole.0, whole.1);
         let payments = self.summary(Ask::Payment, 0..self.seconds());
         let (_, paid_share) = self.peak();
-        let without_balance = |second: &&ByAsk<Tally>| {
-            let balance = second[Ask::Balance as usize].clone().summary();
-            balance.offered > 0 && balance.answered == 0
-        };
-        let dark = self.experience.seconds.iter().filter(without_balance).count();
+        let balances = (0..self.seconds()).map(|second| self.summary(Ask::Balance, second..second + 1));
+        let dark = balances.filter(|balance| balance.offered > 0 && balance.answered == 0).count();
         let failed: Vec<String> = self.happened.iter().filter_map(|happened| happened.result.clone().err()).collect();
         let count = |what, count: u64| Check { what, found: text::grouped(count), good: count == 0 };
         let listed = |what, wrong: &[String], right: &str| {
@@ -134,7 +132,7 @@ impl Outcome {
                 good: pause <= PAUSE_MAX,
             },
             Check {
-                what: "99 of 100 payments took at most",
+                what: "p99 latency of payments",
                 found: format!("{:.0} ms", payments.p99_ms),
                 good: payments.answered > 0 && payments.p99_ms <= P99_MS_MAX,
             },
@@ -147,30 +145,39 @@ impl Outcome {
 
 #[cfg(test)]
 pub mod tests {
+    use std::time::Instant;
+
+    use jangbu_ops::load::tally::{self, Tally};
+
     use super::*;
-    use crate::drill::plan;
+
+    const PLAN: &str = r#"
+title = "A morning"
+about = "Nothing special."
+terms = "terms.toml"
+people = 1000
+requests = { balance = 90, payment = 7, purchase = 2, refund = 1 }
+phase = [{ name = "calm", lasts = "10s", load = 10 }]
+event = [{ at = "1s", what = "silence-leader", lasts = "4s" }]
+"#;
 
     /// Ten seconds at ten times the load. Nobody is answered in these.
     pub fn outcome(silent: Range<u64>) -> Outcome {
-        let mut experience = Experience::default();
-        for second in 0..10 {
-            let mut tallies = ByAsk::<Tally>::default();
-            for (ask, tally) in Ask::ALL.into_iter().zip(&mut tallies) {
-                tally.offered = 1_000;
-                if silent.contains(&second) {
-                    continue;
-                }
-                tally.refused = 900;
-                for number in 0..100 {
-                    tally.answered(Duration::from_millis(40));
-                    let at = Duration::from_millis(second * 1_000 + number * 10);
-                    experience.answered_at[ask as usize].push(at);
-                }
+        let mut tally = Tally::new(Instant::now());
+        for ms in 0..10_000 {
+            let outcome = match (silent.contains(&(ms / 1_000)), ms % 10) {
+                (true, _) => tally::Outcome::NotSent,
+                (false, 0) => tally::Outcome::Answered,
+                (false, _) => tally::Outcome::Refused,
+            };
+            let due = tally.began + Duration::from_millis(ms);
+            for ask in Ask::ALL {
+                tally.record(ask as usize, due, Duration::from_millis(40), outcome.clone());
             }
-            experience.seconds.push(tallies);
         }
+        let experience = Experience { tally, payments: Vec::new() };
         Outcome {
-            plan: Plan::parse(&plan::tests::PLAN.replace("load = 0.5", "load = 10")).expect("it is right"),
+            plan: Plan::parse(PLAN).expect("it is right"),
             has_overload_control: true,
             capacity: [100.0; 4],
             experience,
@@ -183,7 +190,8 @@ pub mod tests {
             books: Books { confirmed: 1_000, ..Books::default() },
             breaches: Vec::new(),
             problems: Vec::new(),
-            machine: "2 processors".into(),
+            machine: "2 CPUs".into(),
+            timeline: vec![Sample::default(); 10],
         }
     }
 

@@ -2,15 +2,15 @@
 
 use std::{fmt::Write as _, time::Duration};
 
+use jangbu_ops::{text::grouped, verdict::Check};
+
 use super::{
     outcome::{Happened, Outcome},
     people::Ask,
     plan::{Known, RealDay},
+    timeline,
 };
-use crate::{
-    svg::{self, escaped},
-    text::grouped,
-};
+use crate::svg::{self, escaped};
 
 const STYLE: &str = include_str!("report.css");
 
@@ -323,7 +323,7 @@ fn cited(known: &Known) -> String {
 /// What an engineer needs to judge and repeat it.
 fn details(outcome: &Outcome) -> String {
     let verdict = outcome.verdict();
-    let check = |check: &crate::verdict::Check| {
+    let check = |check: &Check| {
         let result = if check.good { "ok" } else { "<b>WRONG</b>" };
         format!("<tr><td>{}<td>{}<td>{result}\n", sentence(check.what), escaped(&check.found))
     };
@@ -350,20 +350,21 @@ fn details(outcome: &Outcome) -> String {
         }
     }
     let failures: Vec<String> =
-        outcome.experience.failures.iter().map(|(why, count)| format!("{why}: {}", grouped(*count))).collect();
+        outcome.experience.tally.failures.iter().map(|(why, count)| format!("{why}: {}", grouped(*count))).collect();
     let failures = if failures.is_empty() { "none".into() } else { escaped(&failures.join("; ")) };
     format!(
         "<details open>\n<summary>For engineers</summary>\n<table>\n<tr><th>Checked<th>Found<th>\n{checks}</table>\n\
          <table>\n<tr><th>Phase<th><th class=\"number\">asked a second<th class=\"number\">answered<th class=\"number\">refused\
-         <th class=\"number\">failed<th class=\"number\">median ms<th class=\"number\">99 % ms\n{phases}</table>\n\
+         <th class=\"number\">failed<th class=\"number\">p50 ms<th class=\"number\">p99 ms\n{phases}</table>\n\
          <p>Each request was sent when it was due, whether or not earlier ones were answered, through two instances of the voucher \
          service; times count from when it was due. A person waits for {} s. Refused: status 429 or 503, nothing was done. The capacity \
          is the most answers a second with a fixed number of requests in flight. Every confirmed payment was compared with the events of \
          the ledger; {} more were made although their answer came too late or not at all, and the next look at the balance shows them. \
-         Requests that failed: {failures}.</p>\n<p>{}</p>\n</details>\n</html>\n",
+         Requests that failed: {failures}.</p>\n<p>{}</p>\n<pre>\n{}</pre>\n</details>\n</html>\n",
         super::people::PATIENCE.as_secs(),
         grouped(outcome.books.made_without_answer),
         escaped(&outcome.machine),
+        timeline::table(outcome),
     )
 }
 

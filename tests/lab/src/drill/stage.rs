@@ -15,26 +15,28 @@ use std::{
     time::{Duration, Instant},
 };
 
+use jangbu_ops::{
+    connection::Global,
+    credentials::Credentials,
+    dev::{
+        self,
+        local_cluster::{ClusterSpec, LocalCluster, Node, free_ports},
+        process::{self, Lifetime, ProcessHandle},
+    },
+    error::{During as _, Failure, Kind},
+    http, import, member, text,
+};
 use jangbu_proto::identity::{Grant, Ledgers, Role};
 use serde::Deserialize;
 use tokio::time::sleep;
 
 use super::{
     balances::{self, LEDGER, Wallet},
-    network::Network,
     people::MERCHANTS_COUNT,
 };
 use crate::{
-    connection::Global,
-    credentials::Credentials,
-    dev::{
-        self,
-        confinement::Confinement,
-        local_cluster::{ClusterSpec, LocalCluster, Node, free_ports},
-        process::{self, Lifetime, ProcessHandle},
-    },
-    error::{During as _, Failure, Kind},
-    http, import, member,
+    confinement::Confinement,
+    network::{self, Network, Packets},
 };
 
 const DATA_CENTERS: [&str; 3] = ["seoul", "daejeon", "busan"];
@@ -69,7 +71,8 @@ pub struct Setting {
 pub struct Stage<'a> {
     setting: Setting,
     cluster: LocalCluster,
-    network: Network,
+    /// Has a namespace for each data centre. `None`: all nodes use loopback.
+    network: Option<Network>,
     confinement: &'a Confinement,
     services: Vec<Service>,
     bank: String,
@@ -88,7 +91,8 @@ struct Service {
 impl<'a> Stage<'a> {
     /// Starts the first nodes, the bank and the service.
     pub async fn set(setting: Setting, confinement: &'a Confinement, global: &Global) -> Result<Stage<'a>, Failure> {
-        let network = Network::new(DATA_CENTERS.len())?;
+        let network = network::has_left_the_host().then(|| Network::new(DATA_CENTERS.len()));
+        let host = |number| if network.is_some() { network::address(number) } else { "127.0.0.1".into() };
         let mut settings = Vec::new();
         if !setting.has_overload_control {
             settings.push(("limits.overload_control".into(), "false".into()));
@@ -96,7 +100,7 @@ impl<'a> Stage<'a> {
         let spec = ClusterSpec {
             nodes_count: NODES_COUNT,
             data_centers: &DATA_CENTERS.map(String::from),
-            hosts: &std::array::from_fn::<_, 3, _>(|number| network.host(number)),
+            hosts: &[1, 2, 3].map(host),
             jangbud: confinement.program.clone(),
             network: "metro",
             settings: &settings,
@@ -133,7 +137,10 @@ impl<'a> Stage<'a> {
     }
 
     fn start_nodes(&self, nodes: &[Node]) -> Result<(), Failure> {
-        nodes.iter().try_for_each(|node| self.network.at(data_center(node), || dev::spawn(&self.cluster, node)))
+        nodes.iter().try_for_each(|node| match &self.network {
+            Some(network) => network.at_node(data_center(node), || dev::spawn(&self.cluster, node)),
+            None => dev::spawn(&self.cluster, node),
+        })
     }
 
     async fn until_ready(&self, nodes: &[Node]) -> Result<(), Failure> {
@@ -270,7 +277,7 @@ impl Stage<'_> {
                 format!("the import of {name} isn't complete:\n{}", report.text()),
             ));
         }
-        Ok(format!("{named}{} balances were imported, and agree", crate::text::grouped(wallets.len() as u64)))
+        Ok(format!("{named}{} balances were imported, and agree", text::grouped(wallets.len() as u64)))
     }
 
     /// Adds two nodes, and makes voters of them in one change.
@@ -301,16 +308,14 @@ impl Stage<'_> {
         let lost = self.cluster.nodes.iter().filter(|node| data_center(node) == number);
         let processes: Vec<ProcessHandle> = lost.filter_map(|node| self.cluster.process(node)).collect();
         let signal = |signal| processes.iter().try_for_each(|process| process.signal(signal));
-        if self.network.is_own() {
-            self.network.silence(number)?
+        if let Some(network) = &self.network {
+            network.lose(Packets::All, &network::around(number, DATA_CENTERS.len()));
+            sleep(lasts).await;
+            network.repair();
         } else {
-            signal(libc::SIGSTOP)?
-        }
-        sleep(lasts).await;
-        if self.network.is_own() {
-            self.network.repair()?
-        } else {
-            signal(libc::SIGCONT)?
+            signal(libc::SIGSTOP)?;
+            sleep(lasts).await;
+            signal(libc::SIGCONT)?;
         }
         Ok(match processes.len() {
             1 => format!("the leading server, in {}, couldn't be reached", leader.data_center),
@@ -350,9 +355,9 @@ impl Stage<'_> {
 
     /// In which circumstances the figures were measured.
     pub fn machine(&self) -> String {
-        let silence = if self.network.is_own() { "packets are lost" } else { "processes are paused" };
+        let silence = if self.network.is_some() { "packets are lost" } else { "processes are paused" };
         format!(
-            "Each node has {:.1} % of a processor. In a silent data centre, {silence}.",
+            "Each node has {:.1} % of a CPU. In a silent data centre, {silence}.",
             self.confinement.cpu_percent / FOUNDERS_COUNT as f64
         )
     }
@@ -369,7 +374,7 @@ fn failed(command: &str, output: &Output) -> Failure {
     Failure::general(format!("jangbu-vouchers {command}: {}", String::from_utf8_lossy(&output.stderr).trim()))
 }
 
-/// The number of a node's data centre, from 0.
-fn data_center(node: &Node) -> usize {
-    (node.id as usize - 1) % DATA_CENTERS.len()
+/// The number of a node's data centre, from 1.
+fn data_center(node: &Node) -> u64 {
+    (node.id - 1) % DATA_CENTERS.len() as u64 + 1
 }

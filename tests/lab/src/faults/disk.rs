@@ -26,6 +26,8 @@ pub(crate) fn make(count: usize) -> Vec<File> {
         file
     };
     let disks = (0..count).map(disk).collect();
+    // Otherwise what is mounted in this namespace would be mounted outside, too.
+    run("mount", &["--make-rprivate", "/"], "");
     run("mount", &["-t", "tmpfs", "tmpfs", &folder.display().to_string()], "");
     disks
 }

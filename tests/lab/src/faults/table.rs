@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use crate::faults::Fault;
+use super::cluster::Fault;
 
 /// From this many waits on, their median is judged. Of fewer, only those that didn't end.
 const JUDGED_COUNT: usize = 5;

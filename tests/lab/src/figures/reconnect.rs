@@ -6,7 +6,8 @@ use jangbu_client::{Client, ClientConfig};
 use jangbu_tests::{Cluster, History, Settings, Sizes, check_history, open_accounts, payment};
 use tokio::task::JoinSet;
 
-use crate::report::{Report, median};
+use super::Figure;
+use crate::results::Spread;
 
 const CLIENTS_COUNT: usize = 5_000;
 
@@ -17,7 +18,7 @@ const OPENING_COUNT: usize = 50;
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
-pub(crate) async fn measure(report: &mut Report) {
+pub async fn measure() -> Vec<Figure> {
     let mut cluster = Cluster::not_started(Settings { sizes: Sizes::Shipped, tls: true, ..Settings::default() });
     // All clients have one address here.
     let settings =
@@ -44,10 +45,8 @@ pub(crate) async fn measure(report: &mut Report) {
     drop(clients);
     cluster.node_mut(leader).start_in(&settings, None);
     check_history(&mut cluster, &history).await;
-    let waits_ms: Vec<f64> = waits.iter().map(|wait| wait.as_secs_f64() * 1e3).collect();
-    report.add("reconnect_clients_count", CLIENTS_COUNT as f64, "");
-    report.add("reconnect_wait_worst_ms", waits_ms.iter().copied().fold(0.0, f64::max), "ms");
-    report.add("reconnect_wait_median_ms", median(waits_ms), "ms");
+    let waits_ms = Spread::of(waits.iter().map(|wait| wait.as_secs_f64() * 1e3)).expect("there are clients");
+    vec![("reconnect_wait_median_ms", waits_ms.median), ("reconnect_wait_worst_ms", waits_ms.max)]
 }
 
 /// All clients make one payment at once, and repeat it until it is answered. Returns when each was, from `since`.

@@ -1,11 +1,9 @@
 //! Draws the overload experiment as SVG: a column for each kind of client, and what it got over the offered load.
 
-use jangbu_ops::{
-    svg::{WIDTH, head, line, path, rectangle, text},
-    text::grouped,
-};
+use jangbu_ops::text::grouped;
 
 use super::report::{Curve, Report, StepResult};
+use crate::svg::{WIDTH, head, line, path, rectangle, text};
 
 const LEFT: f64 = 50.0;
 const GAP: f64 = 45.0;
@@ -20,7 +18,7 @@ type Series = (&'static str, &'static str, fn(&StepResult) -> f64);
 const ANSWERED: [Series; 3] = [
     ("posts and voids", "#1a7f64", |step| step.per_second(step.summary.classes.finish.answered)),
     ("payments", "#6dbb9f", StepResult::paid),
-    ("inquiries", "#b9cfe8", |step| step.per_second(step.summary.all(|class| class.answered))),
+    ("lookups", "#b9cfe8", |step| step.per_second(step.summary.all(|class| class.answered))),
 ];
 const UNANSWERED: [Series; 2] = [
     ("refused", "#c08b3e", |step| share(step, step.summary.all(|class| class.refused))),
@@ -40,10 +38,10 @@ pub fn svg(report: &Report, before: Option<&Report>) -> String {
         16.0,
         22.0,
         "start",
-        "What is answered within a second, over the offered load in multiples of the capacity",
+        "Goodput (responses within 1 s) over offered load, in multiples of the capacity",
     );
     if before.is_some() {
-        text(&mut svg, 16.0, 38.0, "start", "Dashed: before");
+        text(&mut svg, 16.0, 38.0, "start", "Dashed: baseline");
     }
     let width = (WIDTH - LEFT) / report.curves.len().max(1) as f64 - GAP;
     for (column, curve) in report.curves.iter().enumerate() {
@@ -52,18 +50,12 @@ pub fn svg(report: &Report, before: Option<&Report>) -> String {
         text(&mut svg, left, TOP - 20.0, "start", &name);
         let before = before.and_then(|before| before.curves.iter().find(|before| before.client == curve.client));
         let panel = |row: usize| Panel::new(curve, before, left, TOP + row as f64 * (PANEL_HEIGHT + PANEL_GAP), width);
-        panel(0).draw(&mut svg, "answered a second", &ANSWERED, None, true);
-        panel(1).draw(&mut svg, "of the offered, %", &UNANSWERED, Some(100.0), false);
+        panel(0).draw(&mut svg, "goodput, per second", &ANSWERED, None, true);
+        panel(1).draw(&mut svg, "share of offered load, %", &UNANSWERED, Some(100.0), false);
         panel(2).draw(&mut svg, "p99 of payments, ms", &LATENCY, Some(1_000.0), false);
     }
     text(&mut svg, 16.0, height - 22.0, "start", &report.machine);
-    text(
-        &mut svg,
-        16.0,
-        height - 8.0,
-        "start",
-        &format!("{}; *: more than one processor could send", report.settings()),
-    );
+    text(&mut svg, 16.0, height - 8.0, "start", &format!("{}; *: limited by the load generator", report.settings()));
     svg.push_str("</svg>\n");
     svg
 }

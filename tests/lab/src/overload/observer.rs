@@ -16,7 +16,7 @@ use jangbu_ops::{
 use tokio::{task::JoinSet, time::sleep};
 
 use super::TIMEOUT;
-use crate::usage;
+use crate::{nodes::pids, usage};
 
 const CPU_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -99,10 +99,6 @@ impl Observer {
     }
 }
 
-fn pids(cluster: &LocalCluster) -> Vec<u32> {
-    cluster.nodes.iter().filter_map(|node| cluster.process(node)).map(|process| process.pid).collect()
-}
-
 async fn sample_cpu(pids: Vec<u32>, seen: Arc<Seen>) {
     loop {
         let cpu_seconds = pids.iter().filter_map(|pid| usage::cpu_seconds(*pid)).sum();
@@ -114,7 +110,7 @@ async fn sample_cpu(pids: Vec<u32>, seen: Arc<Seen>) {
 async fn probe(address: String, path: &'static str, interval: Duration, limit: Duration, seen: Arc<Seen>) {
     loop {
         let response = http::get(&address, path, limit).await;
-        if !response.as_ref().is_some_and(|(head, _)| head.starts_with("HTTP/1.1 200")) {
+        if !response.as_ref().is_some_and(|(status, _)| status.is_success()) {
             output::note(format!("{address}{path} failed: {:?}", response.map(|(_, body)| body)));
             seen.probes_failed.fetch_add(1, Ordering::Relaxed);
         }

@@ -4,15 +4,13 @@ use std::{fs, path::Path};
 
 use jangbu_ops::{
     error::Failure,
-    load::open_loop::{
-        client::Kind,
-        tally::{ClassSummary, Summary},
-    },
+    load::{report::Summary, tally::ClassSummary},
     output, text,
 };
 use serde::{Deserialize, Serialize};
 
-use crate::report::Machine;
+use super::client::Kind;
+use crate::results::Machine;
 
 /// What the load must reach again after the surge.
 const RECOVERED: f64 = 0.95;
@@ -26,7 +24,7 @@ pub struct Report {
     pub connections: u32,
     /// Duration of each step.
     pub seconds: u32,
-    /// What the nodes had together, of one processor.
+    /// What the nodes had together, of one CPU.
     pub cpu_percent: f64,
     /// Why the run is incomplete.
     pub cut_short: Option<String>,
@@ -82,6 +80,8 @@ pub struct StepResult {
     pub cpu_seconds: f64,
     /// The payments of a modest client in another ledger.
     pub bystander: ClassSummary,
+    /// Requests on the connections, with retries. Fewer than were offered if the library holds some back or batches them.
+    pub sent: u64,
     #[serde(flatten)]
     pub summary: Summary,
 }
@@ -110,13 +110,9 @@ impl Report {
             .map_err(|error| Failure::usage(format!("{} is no result of this experiment: {error}", path.display())))
     }
 
-    pub fn json(&self) -> String {
-        serde_json::to_string_pretty(self).expect("it is plain data")
-    }
-
     pub fn settings(&self) -> String {
         format!(
-            "three nodes with {:.0} % of one processor, {} connections, {} s a step",
+            "three nodes with {:.0} % of one CPU, {} connections, {} s a step",
             self.cpu_percent, self.connections, self.seconds
         )
     }
@@ -175,15 +171,15 @@ impl Curve {
                 rate(step.summary.all(|class| class.failed) - step.summary.not_sent),
                 percent(step.bystander.answered as f64, step.bystander.offered as f64),
                 format!("{:.0}", classes.pay.p99_ms),
-                format!("{:.2}", step.summary.sent_per_offered()),
+                format!("{:.2}", step.sent as f64 / step.summary.all(|class| class.offered).max(1) as f64),
                 format!("{:.0} %", 100.0 * step.cpu_seconds / f64::from(step.seconds)),
             ]
         });
         let heading = [
             "load",
             "offered/s",
-            "paid/s",
-            "of best",
+            "goodput/s",
+            "of peak",
             "finished",
             "read/s",
             "refused/s",
@@ -199,7 +195,7 @@ impl Curve {
             ("failed health probes", self.probes_failed.to_string()),
             ("accounts imported beside", text::grouped(self.imported)),
             ("memory of a node", format!("up to {} MiB", self.memory_mib)),
-            ("CPU of idle nodes", format!("{:.1} % of a processor", 100.0 * self.idle_cpu)),
+            ("CPU of idle nodes", format!("{:.1} % of a CPU", 100.0 * self.idle_cpu)),
         ];
         if let Some(Costs { payment, lookup }) = self.costs {
             pairs.push(("CPU time of a payment", format!("{:.0} µs", payment.cpu_us)));
@@ -210,14 +206,14 @@ impl Curve {
             false => pairs.extend(self.problems.iter().map(|problem| ("PROBLEM", problem.clone()))),
         }
         let mut text = format!(
-            "{}: capacity {} requests a second\n{}\n{}",
+            "{}: capacity {} requests per second\n{}\n{}",
             self.client,
             text::grouped(self.capacity.round() as u128),
             output::table(&heading, rows),
             output::pairs(pairs)
         );
         if self.steps.iter().any(StepResult::is_beyond_this_program) {
-            text += "\n* more than this program can send from one processor; offered/s is what it did send";
+            text += "\n* limited by the load generator; offered/s is what it sent";
         }
         text
     }
@@ -229,14 +225,15 @@ fn percent(part: f64, whole: f64) -> String {
 
 #[cfg(test)]
 pub mod tests {
-    use jangbu_ops::load::open_loop::tally::ByClass;
+    use jangbu_ops::load::report::ByClass;
 
     use super::*;
+    use crate::results::json;
 
     fn second(offered: u64, answered: u64) -> Summary {
         let pay =
             ClassSummary { offered, answered, failed: offered - answered, p99_ms: 40.0, ..ClassSummary::default() };
-        Summary { classes: ByClass { pay, ..ByClass::default() }, sent: offered, ..Summary::default() }
+        Summary { classes: ByClass { pay, ..ByClass::default() }, ..Summary::default() }
     }
 
     pub fn report(answered: &[u64]) -> Report {
@@ -245,6 +242,7 @@ pub mod tests {
             seconds: 10,
             cpu_seconds: 2.0,
             bystander: ClassSummary::default(),
+            sent: 100 * (index as u64 + 1),
             summary: second(100 * (index as u64 + 1), *answered),
         };
         let curve = Curve {
@@ -265,7 +263,7 @@ pub mod tests {
     }
 
     #[test]
-    fn it_has_recovered_when_enough_is_paid_and_remains_so() {
+    fn recovery_needs_goodput_to_stay_above_the_threshold() {
         let recovered = |answered: &[u64]| recovered_after(answered.iter().map(|answered| second(100, *answered)));
         assert_eq!(recovered(&[95, 100]), Some(0));
         assert_eq!(recovered(&[100, 20, 96, 100]), Some(2));
@@ -274,7 +272,7 @@ pub mod tests {
     }
 
     #[test]
-    fn each_step_is_compared_with_the_best() {
+    fn goodput_is_shown_relative_to_its_peak() {
         let text = report(&[100, 150, 75]).text();
         let shares: Vec<&str> = text.lines().filter(|line| line.contains(" x ")).collect();
         assert!(shares[1].contains("100.0 %") && shares[2].contains("50.0 %"), "{text}");
@@ -283,7 +281,7 @@ pub mod tests {
     #[test]
     fn a_result_is_read_as_it_was_written() {
         let report = report(&[100]);
-        let read: Report = serde_json::from_str(&report.json()).unwrap();
-        assert_eq!(read.json(), report.json());
+        let read: Report = serde_json::from_str(&json(&report)).unwrap();
+        assert_eq!(json(&read), json(&report));
     }
 }

@@ -10,7 +10,7 @@ use tokio::time::{sleep, timeout};
 use super::*;
 use crate::fake::{Act, Cluster, LEDGER_AT_ITS_QUOTA, LEDGER_NOT_GRANTED, LEDGER_OF_A_NEW_RULE, payment};
 
-/// How long answers take.
+/// How long responses take.
 const ANSWER: Duration = Duration::from_millis(50);
 
 /// Takes every slot for 50 ms, with payment 1.
@@ -39,7 +39,7 @@ async fn a_lone_caller_is_not_delayed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_later_answers_are_the_larger_requests_grow() {
+async fn batches_grow_with_latency() {
     for (answer_ms, requests_expected) in [(1, 200..=400), (50, 8..=10), (200, 3..=8)] {
         let cluster = Cluster::start(1).await;
         let client = &cluster.client();
@@ -179,7 +179,7 @@ async fn an_unknown_outcome_names_the_ids_of_its_call() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_call_that_ends_before_it_is_sent_never_is_and_the_others_are() {
+async fn a_cancelled_call_is_dropped_from_its_batch() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client();
     take_slots(&cluster, &client).await;
@@ -212,7 +212,7 @@ async fn a_caller_that_is_not_polled_delays_no_other() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn requests_grow_no_further_than_is_answered_in_time() {
+async fn batch_size_is_bounded_by_the_latency_target() {
     let cluster = Cluster::start(1).await;
     let client = &cluster.client().with_deadline(Duration::from_secs(4));
     cluster.nodes[0].script(std::iter::repeat_n(Act::Slow(Duration::from_secs(2)), 2));
@@ -229,7 +229,7 @@ async fn requests_grow_no_further_than_is_answered_in_time() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn requests_of_posts_shrink_as_well_when_they_are_late() {
+async fn batches_of_posts_shrink_when_latency_is_high() {
     let cluster = Cluster::start(1).await;
     let client = &cluster.client().with_deadline(Duration::from_secs(4));
     cluster.nodes[0].script([Act::Slow(Duration::from_secs(3))]);
@@ -319,7 +319,7 @@ async fn lookups_of_different_consistency_are_not_batched() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn lookups_that_wait_for_a_leader_hold_back_no_stale_one() {
+async fn linearizable_lookups_do_not_block_stale_ones() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client();
     cluster.nodes[0].set_silent(true);

@@ -80,7 +80,7 @@ async fn a_request_that_crosses_the_end_of_an_idle_stream_counts_as_never_sent()
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stream_survives_many_deaths() {
+async fn a_stream_survives_repeated_node_crashes() {
     let mut cluster = Cluster::start(3).await;
     let stream = stream(&cluster);
     for round in 0..20u128 {
@@ -159,7 +159,7 @@ async fn a_lasting_overload_is_reported_and_nothing_was_done() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_shuts_down_or_knows_no_leader_is_left() {
+async fn a_stream_fails_over_from_a_stopping_or_leaderless_node() {
     let shutting_down = reason::status(tonic::Code::Unavailable, reason::SHUTTING_DOWN, "bye");
     for failure in [shutting_down, no_leader()] {
         let cluster = Cluster::start(2).await;
@@ -181,7 +181,7 @@ async fn no_request_is_in_doubt_because_a_node_refuses_them_all() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_silent_node_is_left_soon() {
+async fn a_stream_fails_over_from_an_unresponsive_node() {
     let cluster = Cluster::start(2).await;
     let stream = stream(&cluster);
     for ticket in submit(&stream, 20).await {
@@ -246,7 +246,7 @@ async fn a_streams_writes_are_part_of_the_session() {
 
 /// As for single calls (`client/tests.rs`): what is reported as done was done once, and what is reported as not done never is.
 #[tokio::test(start_paused = true)]
-async fn whatever_nodes_do_the_stream_reports_the_truth() {
+async fn stream_outcomes_are_correct_under_random_faults() {
     let (mut done_count, mut not_done_count, mut unknown_count) = (0, 0, 0);
     for seed in 0..300 {
         let mut cluster = Cluster::start(3).await;

@@ -73,8 +73,8 @@ pub struct Reader<R> {
 }
 
 impl<R: Record> Reader<R> {
-    pub fn open(folder: &Path) -> Result<Reader<R>, Failure> {
-        let path = folder.join(Format::Csv.file_of::<R>());
+    pub fn open(directory: &Path) -> Result<Reader<R>, Failure> {
+        let path = directory.join(Format::Csv.file_of::<R>());
         let file = File::open(&path).map_err(|error| Failure::unreadable(&path, &error))?;
         let mut records = ReaderBuilder::new().buffer_capacity(1 << 20).from_reader(file);
         let header = records.byte_headers().map_err(|error| malformed(&path, 0, "header", &error.to_string()))?;

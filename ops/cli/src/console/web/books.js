@@ -1,4 +1,4 @@
-/** Do the books balance? Every node counts all accounts and all transfers again, when somebody asks. */
+/** Verification: every node counts all accounts and all transfers again, when somebody asks. */
 
 import { html, nothing } from "./lit-html.js";
 import { currency, duration, group, ledgerName, money, t } from "./format.js";

@@ -1,4 +1,4 @@
-/** What happens now: the stream of change events, while somebody watches. */
+/** The live stream of change events, while somebody watches. */
 
 import { html, nothing } from "./lit-html.js";
 import { accountNamed, currency, decimals, money, parseId, t, time, transferKind, zones } from "./format.js";

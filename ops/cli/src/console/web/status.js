@@ -1,4 +1,4 @@
-/** How is it: one sentence, what is wrong, the last ten minutes, and the nodes. */
+/** Status: one sentence, what is wrong, the last ten minutes, and the nodes. */
 
 import { html, nothing } from "./lit-html.js";
 import { line } from "./chart.js";

@@ -18,7 +18,7 @@ use tokio::net::TcpStream;
 use tonic::transport::Channel;
 
 use super::{RETRY_PAUSE, STALENESS_MAX, TIMEOUT, account_id, consistency, one_found};
-use crate::{
+use crate::compare::{
     system::{Caller, PLACES},
     workload::{Access, Freshness, Request, Row, Work},
 };

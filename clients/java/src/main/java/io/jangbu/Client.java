@@ -38,7 +38,7 @@ import java.util.stream.Stream;
 import javax.net.ssl.SSLHandshakeException;
 
 /**
- * A client of one cluster, for all threads of a program. Makes each call on one node after another, until there is an
+ * A client of one cluster, for all threads of an application. Makes each call on one node after another, until there is an
  * answer or no time left.
  *
  * <pre>
@@ -46,7 +46,7 @@ import javax.net.ssl.SSLHandshakeException;
  * refused by the rules, malformed, forbidden ─► throw it
  * overloaded                                 ─► the same node, after the delay that it asks for
  * unavailable, no connection                 ─► the next node
- * cut, silent, or no answer of ours          ─► the next node; the call is now in doubt
+ * cut, silent, or no response of ours          ─► the next node; the call is now in doubt
  * </pre>
  *
  * Invariants
@@ -62,7 +62,7 @@ import javax.net.ssl.SSLHandshakeException;
 public final class Client implements AutoCloseable {
     /** The most attempts of a call that reach a node: one for each of a small cluster. */
     private static final int ATTEMPTS_MAX = 3;
-    /** The most records of one answer. */
+    /** The most records of one response. */
     private static final int PAGE_MAX = 8189;
     /** The bounds of the random pauses: the longest is about as long as an election takes. */
     private static final double PAUSE_MIN_MS = 20;
@@ -419,7 +419,7 @@ public final class Client implements AutoCloseable {
             String method, String path, Map<String, Object> body, List<BigInteger> ids, Duration wait,
             Function<Map<String, Object>, T> parse) {
         double endsAt = now() + settings.timeout.plus(wait).toMillis();
-        // A retry without the time for an answer could only put the call in doubt.
+        // A retry without the time for a response could only put the call in doubt.
         double retriesEndAt = endsAt - Math.min(100, settings.timeout.toMillis() / 5);
         String data = body == null ? null : Json.write(body);
         Map<Node, Integer> tries = new HashMap<>();
@@ -483,7 +483,7 @@ public final class Client implements AutoCloseable {
             // One call tests the node; the others stay away until it has answered.
             node.avoidedUntil = Math.max(node.avoidedUntil, now() + AVOIDED_FOR_MS);
         }
-        // The node ends a little earlier, so that its answer arrives: it knows whether anything was done.
+        // The node ends a little earlier, so that its response arrives: it knows whether anything was done.
         String timeout = (path.contains("?") ? "&" : "?") + "timeout=" + Math.max(1, (long) (limit * 0.9)) + "ms";
         HttpRequest.Builder request = HttpRequest.newBuilder(node.uri.resolve(isWaiting ? path : path + timeout))
                 .method(method, data == null ? BodyPublishers.noBody() : BodyPublishers.ofString(data))
@@ -507,7 +507,7 @@ public final class Client implements AutoCloseable {
                 error = errorOf(node, status, type, answer);
             }
         } catch (IllegalArgumentException | ClassCastException | NullPointerException cause) {
-            String message = "%s: HTTP %d %s, which is no answer of a node"
+            String message = "%s: HTTP %d %s, which is no response of a node"
                     .formatted(node.uri.getAuthority(), response.statusCode(), type);
             throw new Failed(new Unavailable(message, cause), true, true, true);
         }
@@ -518,7 +518,7 @@ public final class Client implements AutoCloseable {
         return value;
     }
 
-    /** The whole answer within {@code limit}; a request's own timeout would end with its first bytes. */
+    /** The whole response within {@code limit}; a request's own timeout would end with its first bytes. */
     private HttpResponse<String> send(Node node, HttpRequest request, double limit) throws Failed {
         CompletableFuture<HttpResponse<String>> response = http.sendAsync(request, BodyHandlers.ofString());
         String address = node.uri.getAuthority();
@@ -526,7 +526,7 @@ public final class Client implements AutoCloseable {
             return response.get((long) Math.max(1, limit), TimeUnit.MILLISECONDS);
         } catch (TimeoutException cause) {
             response.cancel(true);
-            throw new Failed(new Unavailable(address + ": no answer in time", cause), true, true, true);
+            throw new Failed(new Unavailable(address + ": no response in time", cause), true, true, true);
         } catch (InterruptedException cause) {
             response.cancel(true);
             Thread.currentThread().interrupt();
@@ -538,7 +538,7 @@ public final class Client implements AutoCloseable {
             boolean isNotSent = Stream.iterate(cause, Objects::nonNull, Throwable::getCause)
                     .anyMatch(each -> each instanceof ConnectException || each instanceof HttpConnectTimeoutException
                             || each instanceof SSLHandshakeException);
-            throw new Failed(new Unavailable(address + ": no answer: " + cause, cause), !isNotSent, !isNotSent, true);
+            throw new Failed(new Unavailable(address + ": no response: " + cause, cause), !isNotSent, !isNotSent, true);
         }
     }
 
@@ -571,7 +571,7 @@ public final class Client implements AutoCloseable {
                 : new InvalidRequest((String) problem.getOrDefault("field", ""), message);
     }
 
-    /** Throws if an answer isn't one. */
+    /** Throws if a response isn't one. */
     private static void check(boolean isAnswer, String otherwise) {
         if (!isAnswer) {
             throw new IllegalArgumentException(otherwise);

@@ -8,7 +8,7 @@ import java.util.Map;
 
 /** JSON as {@link Map}, {@link List}, {@link String}, {@link BigDecimal}, {@link Boolean} and {@code null}. */
 final class Json {
-    /** Deeper than any answer. */
+    /** Deeper than any response. */
     private static final int DEPTH_MAX = 32;
 
     private final String text;

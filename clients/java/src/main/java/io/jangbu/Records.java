@@ -41,7 +41,7 @@ final class Records {
     }
 
     /**
-     * The record in an answer. Fields that this version doesn't know are ignored. Throws if the answer has another
+     * The record in a response. Fields that this version doesn't know are ignored. Throws if the response has another
      * form.
      */
     static <R extends Record> R fromJson(Class<R> type, Object json) {

@@ -1,0 +1,60 @@
+//! Confirms the leader by a heartbeat to one follower, where the two are a quorum.
+//!
+//! openraft sends heartbeats to all followers for each round of reads, though only the first response counts. So the follower that
+//! gave it becomes the read confirmer, and for a second it is asked alone. If it is late once, all are asked for the rest of that second.
+//!
+//! Invariants
+//! * A read confirmer that has become slow or has failed delays one round, by [`MARGIN`] and twice the time that it took before.
+//!
+//! Not here: whether a response confirms a read. It is recorded like any other (`peers/acknowledgements.rs`).
+
+use std::{sync::Arc, time::Duration};
+
+use jangbu_raft_store::{LeaderId, Vote};
+use openraft::raft::AppendEntriesRequest;
+use tokio::time::{Instant, timeout};
+
+use crate::peers::{Link, heartbeat::Heartbeats};
+
+/// How long a read confirmer is kept; then another may have become quicker.
+const TENURE: Duration = Duration::from_secs(1);
+
+/// Allows for a busy CPU, or a sync of the read confirmer's log.
+const MARGIN: Duration = Duration::from_millis(3);
+
+#[derive(Default)]
+pub(super) struct ReadConfirmer {
+    /// With the time limit of its responses.
+    follower: Option<(Arc<Link>, Duration)>,
+    chosen_at: Option<Instant>,
+    heartbeats: Heartbeats,
+}
+
+impl ReadConfirmer {
+    /// Whether another is to be chosen.
+    pub(super) fn is_due(&self) -> bool {
+        self.chosen_at.is_none_or(|at| at.elapsed() >= TENURE)
+    }
+
+    /// Whether there is one to ask.
+    pub(super) fn is_present(&self) -> bool {
+        self.follower.is_some() && !self.is_due()
+    }
+
+    /// Chooses the follower that was the first to answer, after `took`.
+    pub(super) fn choose(&mut self, follower: Arc<Link>, took: Duration) {
+        std::mem::take(&mut self.heartbeats).end();
+        (self.follower, self.chosen_at) = (Some((follower, 2 * took + MARGIN)), Some(Instant::now()));
+    }
+
+    /// Sends a heartbeat of `leader`, and waits for the response unless it is late.
+    pub(super) async fn ask(&mut self, leader_id: LeaderId) {
+        // Taken, so that a call which is dropped dismisses the read confirmer, too.
+        let Some((link, limit)) = self.follower.take() else { return };
+        let vote = Vote { leader_id, committed: true };
+        let heartbeat = AppendEntriesRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None };
+        if let Ok(Ok(Ok(_))) = timeout(limit, self.heartbeats.send(&link, heartbeat)).await {
+            self.follower = Some((link, limit));
+        }
+    }
+}

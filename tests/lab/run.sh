@@ -1,0 +1,26 @@
+#!/usr/bin/env bash
+# Builds and runs `jangbu-lab`, and installs what the experiment needs. Use an idle machine.
+#
+#   tests/lab/run.sh compare [--quick]   beside PostgreSQL, and TigerBeetle if it is on the PATH; up to 20 GB of disk
+#   tests/lab/run.sh overload            goodput at up to 20 times the capacity; two CPUs, and root to limit the nodes' share
+#   tests/lab/run.sh faults              how long clients wait when a network, a disk or a process fails; needs root
+#   tests/lab/run.sh drill PLAN          an outage scenario of tests/drills; as root with packet loss
+#   tests/lab/run.sh figures             a reconnection storm; start-up, memory and disk after ten million transfers
+#
+# Each has --help.
+set -euo pipefail
+root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
+# shellcheck source=ops/prepare.sh
+. "$root/ops/prepare.sh"
+
+prepare_build
+launcher=exec
+case " $* " in
+    *" --help "* | *" -h "*) ;;
+    *" compare "*) need pg_lsclusters:postgresql ;; # the cluster that the package starts is not touched
+    *" faults "*) need ip:iproute2 nft:nftables mkfs.ext4:e2fsprogs; launcher=as_root ;;
+    *" drill "*) [ "$(id -u)" -ne 0 ] || need ip:iproute2 nft:nftables ;;
+esac
+# A load generator at the tests' level of optimization would take CPU time from the systems that it measures.
+(cd "$root" && build --bins --config profile.release.package.jangbu-lab.opt-level=3)
+"$launcher" "$CARGO_TARGET_DIR/release/jangbu-lab" "$@"

@@ -1,0 +1,98 @@
+//! `jangbu-lab`: experiments that measure the shipped binaries on this machine. It is not shipped itself.
+//!
+//! ```text
+//!     compare       throughput and latency beside PostgreSQL and TigerBeetle
+//!     overload      goodput at many times the capacity
+//!     faults        how long clients wait when a network, a disk or a process fails
+//!     drill         an outage scenario under load, through the voucher service
+//!     figures       a reconnection storm; start-up, memory and disk after ten million transfers
+//!
+//!     nodes         a cluster that ends with the experiment;  confinement, network: its CPUs and its network
+//!     http_pool     an HTTP/1.1 client that is cheap enough to overload a server from one CPU
+//!     usage         CPU time, memory and bytes written, from /proc
+//!     results       the machine, medians, result files;  svg: elements of charts
+//! ```
+//!
+//! `tests/lab/run.sh` builds and runs it.
+//!
+//! Not here: the operator's load test (`jangbu load`), instruction counts (`tests/budget`), flame graphs (`profile.sh`).
+
+#![allow(unreachable_pub, reason = "a binary has no public interface")]
+
+mod compare;
+mod confinement;
+mod drill;
+mod faults;
+mod figures;
+mod http_pool;
+mod network;
+mod nodes;
+mod overload;
+mod results;
+mod svg;
+mod usage;
+
+use std::{process::ExitCode, time::Duration};
+
+use clap::{Parser, Subcommand};
+use jangbu_ops::{connection::Global, credentials::Credentials, error::Failure, output::Output, text};
+
+/// Measures Jangbu on this machine. Each experiment starts its own clusters, and needs an idle machine.
+#[derive(Debug, Parser)]
+#[command(name = "jangbu-lab", version, max_term_width = 110)]
+struct Cli {
+    #[command(subcommand)]
+    experiment: Experiment,
+    /// Output format.
+    #[arg(short, long, global = true, value_enum, default_value_t, help_heading = "Global options")]
+    output: Output,
+    /// Deadline of the drill's calls to the nodes, as 500ms, 5s or 1m.
+    #[arg(long, global = true, value_name = "DURATION", default_value = "10s", value_parser = text::duration)]
+    #[arg(help_heading = "Global options")]
+    timeout: Duration,
+}
+
+#[derive(Debug, Subcommand)]
+enum Experiment {
+    /// Run the same workloads on Jangbu, PostgreSQL and TigerBeetle, three replicas each.
+    Compare(compare::Arguments),
+    /// Measure goodput and latency at up to 20 times the capacity.
+    Overload(overload::Arguments),
+    /// Measure how long clients wait when a network, a disk or a process fails.
+    Faults(faults::Arguments),
+    /// Run an outage scenario under load and write a report.
+    Drill(drill::Arguments),
+    /// Measure a reconnection storm, and start-up, memory and disk after ten million transfers.
+    Figures(figures::Arguments),
+}
+
+fn main() -> ExitCode {
+    raise_open_files_limit();
+    jangbu_ops::main(Cli::run)
+}
+
+impl Cli {
+    async fn run(self) -> Result<(), Failure> {
+        let Cli { experiment, output, timeout } = self;
+        let global = Global { endpoints: Vec::new(), output, timeout, credentials: Credentials::default() };
+        match experiment {
+            Experiment::Compare(arguments) => arguments.run(output).await,
+            Experiment::Overload(arguments) => arguments.run(output).await,
+            Experiment::Faults(arguments) => arguments.run().await,
+            Experiment::Drill(arguments) => arguments.run(&global).await,
+            Experiment::Figures(arguments) => arguments.run(output).await,
+        }
+    }
+}
+
+/// Experiments open thousands of connections. Child processes inherit the limit.
+fn raise_open_files_limit() {
+    let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
+    // SAFETY: both calls only use this struct. If they fail, the limit stays, and connections report it.
+    unsafe {
+        if libc::getrlimit(libc::RLIMIT_NOFILE, &raw mut limit) == 0 {
+            limit.rlim_cur = limit.rlim_max;
+            libc::setrlimit(libc::RLIMIT_NOFILE, &raw const limit);
+        }
+    }
+}

@@ -1,0 +1,233 @@
+//! The kinds of clients of the overload experiment, and how each behaves when it is refused.
+
+use std::{
+    fmt,
+    sync::{Arc, LazyLock},
+    time::{Duration, Instant},
+};
+
+use clap::ValueEnum;
+use http::Uri;
+use jangbu_client::Client;
+use jangbu_ops::{
+    connection,
+    credentials::SharedTransport,
+    error::Failure,
+    load::{
+        open_loop::Sender,
+        request::{Request, Results},
+        tally::Outcome,
+    },
+};
+use jangbu_proto::{
+    convert,
+    jangbu::v1::{AccountsReply, CreateTransfersReply, LookupAccountsRequest},
+    reason,
+};
+use serde::{Deserialize, Serialize};
+use tokio::{
+    sync::Mutex,
+    time::{sleep, timeout_at},
+};
+use tonic::{Code, Status};
+
+use super::{
+    grpc_connection::GrpcConnection,
+    http_client::{self, HttpClient},
+};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Kind {
+    /// This project's client library, as applications use it.
+    Library,
+    /// Another gRPC client, which waits as long as RetryInfo says before it retries.
+    Backoff,
+    /// A gRPC client that retries up to three times, without waiting.
+    RetryStorm,
+    /// The same, with a new connection for each attempt.
+    ConnectionStorm,
+    /// A client of the HTTP API with a pool of 32 connections, and more for posts and voids. It sends no token.
+    Http,
+    /// The same, but it retries up to three times, without waiting.
+    HttpRetryStorm,
+}
+
+impl Kind {
+    pub fn is_http(self) -> bool {
+        matches!(self, Kind::Http | Kind::HttpRetryStorm)
+    }
+}
+
+impl fmt::Display for Kind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.to_possible_value().expect("none is hidden").get_name())
+    }
+}
+
+/// A client with its own connection.
+pub enum LoadClient {
+    Library(Client),
+    Grpc(GrpcClient),
+    Http(HttpClient),
+}
+
+impl LoadClient {
+    /// Prefers the first of `endpoints`; only the library uses the others.
+    pub fn new(
+        kind: Kind,
+        endpoints: &[String],
+        patience: Duration,
+        transport: SharedTransport,
+    ) -> Result<LoadClient, Failure> {
+        if kind == Kind::Library {
+            return connection::client(endpoints, patience, &transport).map(LoadClient::Library);
+        }
+        if kind.is_http() {
+            let retries_max = if kind == Kind::Http { 0 } else { RETRIES_MAX };
+            return Ok(LoadClient::Http(HttpClient::new(endpoints[0].clone(), transport, retries_max)));
+        }
+        Ok(LoadClient::Grpc(GrpcClient {
+            kind,
+            transport,
+            address: endpoints[0].clone(),
+            connection: Mutex::default(),
+        }))
+    }
+}
+
+impl Sender for LoadClient {
+    async fn send(&self, request: &Request, deadline: Instant) -> Result<Results, Outcome> {
+        let in_time = match self {
+            LoadClient::Library(client) => Ok(Sender::send(client, request, deadline).await),
+            // Boxed, so that a call that isn't sent is small.
+            LoadClient::Grpc(client) => timeout_at(deadline.into(), Box::pin(client.call(request, deadline))).await,
+            LoadClient::Http(client) => timeout_at(deadline.into(), Box::pin(client.call(request))).await,
+        };
+        in_time.unwrap_or(Err(Outcome::failed("no_reply_in_time")))
+    }
+
+    fn connections_count(&self) -> usize {
+        match self {
+            LoadClient::Grpc(client) if client.kind == Kind::ConnectionStorm => 0,
+            LoadClient::Http(_) => http_client::CONNECTIONS_MAX,
+            _ => 1,
+        }
+    }
+}
+
+/// A client that someone else might have written: one call for each request, and retries of its own.
+pub struct GrpcClient {
+    kind: Kind,
+    transport: SharedTransport,
+    address: String,
+    connection: Mutex<Option<Arc<GrpcConnection>>>,
+}
+
+/// Of a client that doesn't wait.
+const RETRIES_MAX: u32 = 3;
+
+/// The pause after a refusal without RetryInfo.
+const BACKOFF_DEFAULT: Duration = Duration::from_millis(100);
+
+impl GrpcClient {
+    async fn connection(&self) -> Result<Arc<GrpcConnection>, Status> {
+        let open = async || Box::pin(GrpcConnection::open(&self.transport, &self.address)).await.map(Arc::new);
+        if self.kind == Kind::ConnectionStorm {
+            return open().await;
+        }
+        let mut kept = self.connection.lock().await;
+        match kept.as_ref().filter(|connection| connection.is_open()) {
+            Some(connection) => Ok(connection.clone()),
+            None => Ok(kept.insert(open().await?).clone()),
+        }
+    }
+
+    async fn attempt(&self, request: &Request, deadline: Instant) -> Result<Results, Status> {
+        static LOOKUP: LazyLock<Uri> =
+            LazyLock::new(|| Uri::from_static("http://node/jangbu.v1.Ledger/LookupAccounts"));
+        static CREATE: LazyLock<Uri> =
+            LazyLock::new(|| Uri::from_static("http://node/jangbu.v1.Ledger/CreateTransfers"));
+        let connection = self.connection().await?;
+        let timeout = deadline.saturating_duration_since(Instant::now());
+        match request {
+            Request::Lookup(ids) => {
+                let request =
+                    LookupAccountsRequest { ids: convert::ids_to_wire(ids.iter().map(|id| id.0)), read: None };
+                connection.call::<AccountsReply>(&LOOKUP, &request, timeout).await.map(|_| Vec::new())
+            }
+            Request::Create(transfers) => {
+                let request = convert::transfers_to_wire(transfers);
+                let reply: CreateTransfersReply = connection.call(&CREATE, &request, timeout).await?;
+                convert::results(&reply.results, transfers.len())
+                    .map_err(|malformed| Status::internal(malformed.to_string()))
+            }
+        }
+    }
+
+    /// Sends the request with the same ids until it is answered, has failed, or would be retried after the deadline.
+    async fn call(&self, request: &Request, deadline: Instant) -> Result<Results, Outcome> {
+        let mut retries_count = 0;
+        let mut in_doubt = None;
+        loop {
+            let status = match self.attempt(request, deadline).await {
+                Ok(results) => return Ok(results),
+                Err(status) => status,
+            };
+            if status.code() != Code::ResourceExhausted {
+                in_doubt = Some(Outcome::failed(name(status.code())));
+            }
+            let pause = pause(self.kind, &status, retries_count, rand::random());
+            let Some(pause) = pause.filter(|pause| Instant::now() + *pause < deadline) else {
+                return Err(in_doubt.unwrap_or(Outcome::Refused));
+            };
+            if !pause.is_zero() {
+                sleep(pause).await;
+            }
+            retries_count += 1;
+        }
+    }
+}
+
+/// How long a client waits before its next attempt; `None`: it gives up. `random`: from 0 to 1.
+fn pause(kind: Kind, status: &Status, retries_count: u32, random: f64) -> Option<Duration> {
+    match kind {
+        Kind::Backoff if status.code() == Code::ResourceExhausted => {
+            let delay = reason::details(status).retry_after.unwrap_or(BACKOFF_DEFAULT);
+            Some(delay + delay.mul_f64(random))
+        }
+        Kind::RetryStorm | Kind::ConnectionStorm if retries_count < RETRIES_MAX => Some(Duration::ZERO),
+        _ => None,
+    }
+}
+
+/// For the report.
+fn name(code: Code) -> &'static str {
+    match code {
+        Code::Unavailable => "unavailable",
+        Code::DeadlineExceeded | Code::Cancelled | Code::Unknown | Code::Internal => "outcome_unknown",
+        _ => "not_allowed",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_client_that_backs_off_waits_for_the_retry_delay_and_retries_nothing_else() {
+        let refused = reason::overloaded("full", Duration::from_millis(200));
+        let pause = |status: &Status, random| pause(Kind::Backoff, status, 50, random);
+        assert_eq!(pause(&refused, 0.0), Some(Duration::from_millis(200)));
+        assert_eq!(pause(&refused, 0.5), Some(Duration::from_millis(300)));
+        assert_eq!(pause(&Status::resource_exhausted("by a proxy"), 0.0), Some(BACKOFF_DEFAULT));
+        assert_eq!(pause(&Status::unavailable("no leader"), 0.0), None);
+    }
+
+    #[test]
+    fn a_storm_waits_for_nothing_and_ends_after_three_retries() {
+        let refused = reason::overloaded("full", Duration::from_secs(5));
+        let pauses = [0, 2, 3].map(|retries_count| pause(Kind::ConnectionStorm, &refused, retries_count, 0.7));
+        assert_eq!(pauses, [Some(Duration::ZERO), Some(Duration::ZERO), None]);
+    }
+}

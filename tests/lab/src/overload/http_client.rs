@@ -1,0 +1,86 @@
+//! A client of the HTTP API as services write them: HTTP/1.1, and a pool of connections with a limit.
+//!
+//! One that heeds `Retry-After` retries nothing: that is a second at least.
+
+use std::cell::Cell;
+
+use jangbu_ledger::{CreateResult, CreateTransferStatus};
+use jangbu_ops::{
+    credentials::SharedTransport,
+    load::{
+        request::{Class, Request, Results},
+        tally::Outcome,
+    },
+};
+use jangbu_proto::json::TransferView;
+use serde::Deserialize;
+
+use crate::http_pool::{self, Pool};
+
+/// Requests in flight, each on a connection of its own. Further ones are held back, and count as refused.
+pub(super) const CONNECTIONS_MAX: usize = 32;
+
+/// Posts and voids may use more: a node can't prefer requests that it never gets.
+const FINISHING_CONNECTIONS_MAX: usize = 2 * CONNECTIONS_MAX;
+
+pub struct HttpClient {
+    pool: Pool,
+    /// After refusals, without waiting.
+    retries_max: u32,
+    in_flight: Cell<usize>,
+}
+
+struct InFlight<'a>(&'a Cell<usize>);
+
+impl Drop for InFlight<'_> {
+    fn drop(&mut self) {
+        self.0.update(|count| count - 1);
+    }
+}
+
+impl HttpClient {
+    pub fn new(address: String, transport: SharedTransport, retries_max: u32) -> HttpClient {
+        HttpClient { pool: Pool::new(address, transport), retries_max, in_flight: Cell::new(0) }
+    }
+
+    /// Sends a request of one transfer or id.
+    pub async fn call(&self, request: &Request) -> Result<Results, Outcome> {
+        let limit = if request.class() == Class::Finish { FINISHING_CONNECTIONS_MAX } else { CONNECTIONS_MAX };
+        if self.in_flight.get() >= limit {
+            return Err(Outcome::Refused);
+        }
+        self.in_flight.update(|count| count + 1);
+        let _in_flight = InFlight(&self.in_flight);
+        let text = match request {
+            Request::Lookup(ids) => http_pool::request("GET", &format!("/v1/accounts/{}", ids[0].0), ""),
+            Request::Create(transfers) => {
+                let body = serde_json::to_string(&TransferView::from(&transfers[0])).expect("it is plain data");
+                http_pool::request("PUT", &format!("/v1/transfers/{}", transfers[0].id.0), &body)
+            }
+        };
+        let mut answer = self.pool.send(&text).await;
+        for _ in 0..self.retries_max {
+            if matches!(answer, Ok((429, _))) {
+                answer = self.pool.send(&text).await;
+            }
+        }
+        match (answer, request) {
+            (Ok((200, _)), Request::Lookup(_)) => Ok(Vec::new()),
+            (Ok((200, body)), _) => created(CreateTransferStatus::Exists, &body),
+            (Ok((201, body)), _) => created(CreateTransferStatus::Created, &body),
+            (Ok((429, _)), _) => Err(Outcome::Refused),
+            (Ok((400..500, _)), _) => Err(Outcome::failed("not_allowed")),
+            (Ok((503, _)), _) => Err(Outcome::failed("unavailable")),
+            _ => Err(Outcome::failed("outcome_unknown")),
+        }
+    }
+}
+
+fn created(status: CreateTransferStatus, body: &[u8]) -> Result<Results, Outcome> {
+    #[derive(Deserialize)]
+    struct Created<'a> {
+        timestamp: &'a str,
+    }
+    let timestamp = serde_json::from_slice::<Created>(body).ok().and_then(|created| created.timestamp.parse().ok());
+    Ok(vec![CreateResult { status, timestamp: timestamp.ok_or(Outcome::failed("outcome_unknown"))? }])
+}
