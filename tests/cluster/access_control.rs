@@ -486,16 +486,7 @@ async fn a_client_granted_one_ledger_neither_changes_nor_sees_another() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn encrypted_payments_go_on_when_the_leader_is_killed_under_load() {
-    let mut cluster = Cluster::start_with(SECURED).await;
-    let workload = Workload::start(&cluster).await;
-    workload.until_progress(100, "before anything happens").await;
-    let leader = cluster.leader().await;
-    cluster.node_mut(leader).kill();
-    workload.until_progress(200, "without the dead leader").await;
-    cluster.node_mut(leader).start();
-    cluster.until_serving().await;
-    workload.until_progress(100, "with all three again").await;
-    check_history(&mut cluster, &workload.stop().await).await;
+    crate::failover::kill_the_leader_under_load(Cluster::start_with(SECURED).await).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -169,7 +169,7 @@ pub(crate) async fn restored(bank: &Bank) -> Cluster {
     cluster
 }
 
-fn hex(bytes: &[u8]) -> String {
+pub(crate) fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 

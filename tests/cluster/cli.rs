@@ -134,9 +134,7 @@ async fn member_update_reconnects_a_cluster_whose_addresses_all_changed() {
 async fn json_output_is_machine_readable() {
     let cluster = Cluster::start().await;
     for question in [&["cluster", "status"][..], &["cluster", "health"], &["member", "list"], &["verify"]] {
-        let output = exits(WELL, &cluster, &[question, &["-o", "json"]].concat());
-        let read: Result<serde_json::Value, _> = serde_json::from_slice(&output.stdout);
-        assert!(read.is_ok(), "{question:?} printed:\n{}", String::from_utf8_lossy(&output.stdout));
+        told(&cluster, question);
     }
 }
 
@@ -181,6 +179,11 @@ async fn a_quota_is_set_by_command_refuses_an_account_and_is_in_the_audit_trail(
     printed(&["quota", "set", "accounts", "default", "--ledger", "77"]);
     printed(&create);
     assert!(printed(&["audit", "list"]).contains("quota set"));
+}
+
+pub(crate) fn told(cluster: &Cluster, arguments: &[&str]) -> serde_json::Value {
+    let output = exits(WELL, cluster, &[arguments, &["-o", "json"]].concat());
+    serde_json::from_slice(&output.stdout).expect("JSON was asked for")
 }
 
 pub(crate) fn exits(expected: i32, cluster: &Cluster, arguments: &[&str]) -> Output {

@@ -190,7 +190,8 @@ async fn goes_on_and_is_replaced(mut cluster: Cluster, workload: Workload, harme
     check_history(&mut cluster, &workload.stop().await).await;
 }
 
-fn heavy() -> Payments {
+/// Enough in a few seconds for several snapshots of the smallest size.
+pub(crate) fn heavy() -> Payments {
     Payments { callers_count: 2, batch_count: 100, ..Payments::default() }
 }
 

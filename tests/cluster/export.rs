@@ -10,7 +10,7 @@ use jangbu_tests::{Cluster, Consistency, Settings, Signal, Workload, damage, unt
 use serde_json::Value;
 
 use crate::backup::{code, json};
-use crate::cli::{CONFLICT, UNAVAILABLE, UNHEALTHY, USAGE, WELL, exits};
+use crate::cli::{CONFLICT, UNAVAILABLE, UNHEALTHY, USAGE, WELL, exits, told};
 
 const ONE: Settings = Settings { nodes_count: 1, sizes: jangbu_tests::Sizes::Small, tls: true };
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -139,11 +139,6 @@ impl Inhabited for Cluster {
         create_accounts(&self, &[account(999, AccountFlags::NONE)]).await;
         self
     }
-}
-
-fn told(cluster: &Cluster, arguments: &[&str]) -> Value {
-    let output = exits(WELL, cluster, &[arguments, &["-o", "json"]].concat());
-    serde_json::from_slice(&output.stdout).expect("JSON was asked for")
 }
 
 fn export(cluster: &Cluster, arguments: &[&str]) -> Value {

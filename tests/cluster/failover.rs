@@ -7,7 +7,10 @@ use tonic::Code;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn payments_go_on_when_the_leader_is_killed_under_load() {
-    let mut cluster = Cluster::start().await;
+    kill_the_leader_under_load(Cluster::start().await).await;
+}
+
+pub(crate) async fn kill_the_leader_under_load(mut cluster: Cluster) {
     let workload = Workload::start(&cluster).await;
     workload.until_progress(100, "before anything happens").await;
 

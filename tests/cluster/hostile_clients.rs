@@ -102,10 +102,7 @@ fn call(cluster: &Cluster, path: &str) -> Request<()> {
 
 /// A gRPC message, with its head.
 pub(crate) fn framed(message: &impl prost::Message) -> Bytes {
-    let mut bytes = vec![0];
-    bytes.extend_from_slice(&(message.encoded_len() as u32).to_be_bytes());
-    bytes.extend_from_slice(&message.encode_to_vec());
-    bytes.into()
+    framed_bytes(&message.encode_to_vec())
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -13,7 +13,7 @@ use std::{
 };
 
 use jangbu_proto::cluster::v1::TakeSnapshotRequest;
-use jangbu_tests::{Cluster, Payments, Workload, check_history, jangbu, until};
+use jangbu_tests::{Cluster, Payments, Workload, check_history, damage, jangbu, until};
 use serde_json::Value;
 
 use crate::cli::{CONFLICT, USAGE, WELL, ask, exits};
@@ -127,16 +127,9 @@ fn json(arguments: &[&str]) -> Value {
 
 /// Every file below, but for the messages that RocksDB writes beside its tables.
 fn contents(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
-    let mut found = BTreeMap::new();
-    for entry in fs::read_dir(dir).expect("it can be listed") {
-        let path = entry.expect("it can be listed").path();
-        if path.is_dir() {
-            found.extend(contents(&path));
-        } else if !path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("LOG")) {
-            found.insert(path.clone(), fs::read(&path).expect("it can be read"));
-        }
-    }
-    found
+    let mut files = damage::files_under(dir);
+    files.retain(|path| !path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("LOG")));
+    files.into_iter().map(|path| (path.clone(), fs::read(&path).expect("it can be read"))).collect()
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -490,7 +490,7 @@ async fn an_interrupted_backup_or_export_leaves_no_partial_result() {
 }
 
 /// Processes of nodes that have something below this directory on their command line.
-fn nodes_in(directory: &Path) -> Vec<u32> {
+pub(crate) fn nodes_in(directory: &Path) -> Vec<u32> {
     let directory = directory.display().to_string();
     let processes = fs::read_dir("/proc").expect("Linux shows its processes").flatten();
     let pids = processes.filter_map(|process| process.file_name().to_str()?.parse().ok());

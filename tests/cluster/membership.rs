@@ -6,6 +6,8 @@ use jangbu_proto::cluster::v1::{AddMemberRequest, RemoveMemberRequest};
 use jangbu_tests::{Cluster, Payments, Settings, Sizes, Workload, check_history, damage, payment, until, until_ok};
 use tonic::Code;
 
+use crate::durability::heavy;
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lagging_node_catches_up_by_snapshot_despite_a_crash_during_the_transfer() {
     let mut cluster = Cluster::start().await;
@@ -196,9 +198,4 @@ async fn a_node_of_another_cluster_is_refused() {
     cluster.node_mut(1).start();
     cluster.until_serving().await;
     check_history(&mut cluster, &workload.stop().await).await;
-}
-
-/// Enough in a few seconds for several snapshots of the smallest size.
-fn heavy() -> Payments {
-    Payments { callers_count: 2, batch_count: 100, ..Payments::default() }
 }

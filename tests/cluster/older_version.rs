@@ -12,7 +12,7 @@ use jangbu_tests::{Cluster, Settings, Sizes};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::cli::{UNHEALTHY, USAGE, WELL, exits};
+use crate::cli::{UNHEALTHY, USAGE, WELL, exits, told};
 
 const ONE: Settings = Settings { nodes_count: 1, sizes: Sizes::Small, tls: false };
 
@@ -80,11 +80,6 @@ fn unpacked() -> TempDir {
 
 fn accounts(cluster: &Cluster) -> Value {
     told(cluster, &["account", "show", "1", "2", "3", "4", "5"])
-}
-
-fn told(cluster: &Cluster, arguments: &[&str]) -> Value {
-    let output = exits(WELL, cluster, &[arguments, &["-o", "json"]].concat());
-    serde_json::from_slice(&output.stdout).expect("JSON was asked for")
 }
 
 fn json(path: &Path) -> Value {

@@ -3,7 +3,6 @@
 
 use std::{
     fs,
-    path::Path,
     process::{Command, Output},
 };
 
@@ -14,6 +13,7 @@ use tempfile::TempDir;
 use crate::{
     cli::{CONFLICT, DENIED, UNAVAILABLE, USAGE, WELL, ask, exits, until_healthy},
     drill,
+    interrupted_commands::nodes_in,
 };
 
 #[tokio::test(flavor = "multi_thread")]
@@ -175,10 +175,10 @@ async fn an_interrupted_or_invalid_demo_leaves_nothing_behind() {
     for (binary, command, begun) in [(jangbu(), demo, "clients pay"), (jangbu_lab(), drill.to_vec(), "are ready")] {
         let running = Process::start(&binary, &command, &log);
         until(begun, async || running.output().contains(begun).then_some(())).await;
-        assert_eq!(processes_of(&dir), 3, "three nodes run");
+        assert_eq!(nodes_in(&dir).len(), 3, "three nodes run");
         running.signal(Signal::Interrupt);
         running.ended("it was interrupted").await.assert_gave_up_saying(&["interrupted"]);
-        assert_eq!(processes_of(&dir), 0, "no node is left");
+        assert_eq!(nodes_in(&dir).len(), 0, "no node is left");
         assert!(!dir.exists(), "nor what they kept");
     }
 }
@@ -216,14 +216,6 @@ async fn a_dev_cluster_accepts_a_token_alone_and_refuses_a_client_without_creden
     assert_eq!(refused.status.code(), Some(DENIED), "{}", complaint(&refused));
     assert!(complaint(&refused).contains("--token-file"), "{}", complaint(&refused));
     well(&["dev", "stop", "--remove"]);
-}
-
-/// How many running nodes have their data in this directory.
-fn processes_of(dir: &Path) -> usize {
-    let dir = dir.display().to_string();
-    let commands = fs::read_dir("/proc").expect("Linux shows its processes").flatten();
-    let commands = commands.filter_map(|process| fs::read_to_string(process.path().join("cmdline")).ok());
-    commands.filter(|command| command.contains("jangbud\0") && command.contains(&dir)).count()
 }
 
 fn pay(cluster: &Cluster) {

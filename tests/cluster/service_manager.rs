@@ -1,13 +1,10 @@
 //! Readiness, liveness and logs, as a service manager sees them.
 
-use std::{
-    io::{Read as _, Write as _},
-    net::TcpStream,
-    os::unix::net::UnixDatagram,
-    process::Stdio,
-};
+use std::{os::unix::net::UnixDatagram, process::Stdio};
 
 use jangbu_tests::{Cluster, Settings, Signal, Workload, check_history, until};
+
+use crate::access_control::metrics;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_service_manager_gets_ready_watchdog_and_stopping_notifications() {
@@ -94,11 +91,7 @@ fn manager_hears(manager: &UnixDatagram) -> Option<String> {
 }
 
 fn lines_lost(http_address: &str) -> u64 {
-    let mut connection = TcpStream::connect(http_address).expect("the port is open");
-    let request = format!("GET /metrics HTTP/1.1\r\nhost: {http_address}\r\nconnection: close\r\n\r\n");
-    connection.write_all(request.as_bytes()).expect("it hears");
-    let mut metrics = String::new();
-    connection.read_to_string(&mut metrics).expect("it answers");
+    let metrics = metrics(http_address);
     let line = metrics.lines().find(|line| line.starts_with("jangbu_log_lines_lost_total{")).expect("it is told");
     line.rsplit(' ').next().and_then(|count| count.parse().ok()).expect("a number")
 }

@@ -21,6 +21,8 @@ use tokio::{net::TcpListener, time::sleep};
 use tokio_stream::wrappers::TcpListenerStream;
 use tonic::{Request, Response, Status};
 
+use crate::backup::hex;
+
 /// The prefix of trace ids that the test requests.
 const ASKED_FOR: &str = "0af7651916cd43dd8448eb211c8031";
 const CALLER: &str = "b7ad6b7169203331";
@@ -182,8 +184,4 @@ fn node_of(resource: &Resource) -> String {
         Some(Value::StringValue(node)) => node,
         other => panic!("who sends spans says who it is, not {other:?}"),
     }
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }

@@ -92,14 +92,6 @@ impl AnswerTimes {
         later.iter().find(|(sent_at, _)| *sent_at >= since).map(|(_, answered_at)| *answered_at - since)
     }
 
-    /// The longest time without a response from `since` until now.
-    pub fn longest_pause(&self, since: Instant) -> Duration {
-        let mut times = vec![since];
-        times.extend(self.lock().iter().map(|(_, answered_at)| *answered_at).filter(|at| *at > since));
-        times.push(Instant::now());
-        times.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or_default()
-    }
-
     fn lock(&self) -> MutexGuard<'_, Vec<(Instant, Instant)>> {
         self.0.lock().expect("the lock is not poisoned")
     }
@@ -161,11 +153,6 @@ impl Workload {
         waits?.into_iter().max()
     }
 
-    /// The longest that a client was without a response from `since` until now.
-    pub fn longest_pause(&self, since: Instant) -> Duration {
-        self.answer_times.iter().map(|times| times.longest_pause(since)).max().unwrap_or_default()
-    }
-
     /// Slows the clients down, so that a lagging node can catch up.
     pub fn slow_down(&self) {
         self.pace.eased.store(true, Ordering::Relaxed);
@@ -185,14 +172,10 @@ impl Workload {
 pub struct Latencies(Vec<Duration>);
 
 impl Latencies {
-    pub fn longest(&self) -> Duration {
-        self.0.last().copied().unwrap_or_default()
-    }
-
     /// For runs with `--nocapture`.
     pub fn print(&self, when: &str) {
         let at = |share: f64| self.0.get((self.0.len() as f64 * share) as usize).copied().unwrap_or_default();
-        let (p50, p99, longest) = (at(0.5), at(0.99), self.longest());
+        let (p50, p99, longest) = (at(0.5), at(0.99), self.0.last().copied().unwrap_or_default());
         println!("{when}: {} requests, p50 {p50:.1?}, p99 {p99:.1?}, longest {longest:.1?}", self.0.len());
     }
 }

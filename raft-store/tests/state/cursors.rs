@@ -12,8 +12,6 @@ use jangbu_raft_store::{StateConfig, reader::EXAMINED_MAX};
 
 use crate::harness::*;
 
-const SECOND: u64 = 1_000_000_000;
-
 /// More events than one call examines.
 const MANY: u128 = EXAMINED_MAX as u128 + 5_000;
 

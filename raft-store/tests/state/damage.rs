@@ -12,8 +12,6 @@ use openraft::storage::RaftStateMachine;
 
 use crate::harness::*;
 
-const SECOND: u64 = 1_000_000_000;
-
 /// A replica whose state has every kind of value, all of it flushed.
 fn filled(kind: Kind) -> Replica {
     let mut replica = Replica::new(kind, tiny());
@@ -93,13 +91,8 @@ fn a_flipped_bit_in_any_value_is_found() {
         let mut replica = filled(Kind::Memory);
         replica.store = None;
         let dir = replica.dir.path().join("group-0/state-0");
-        let mut rows = Vec::new();
         let engine = replica.engines.open(&dir).unwrap();
-        let mut visit = |key: &[u8], value: &[u8]| {
-            rows.push((key.to_vec(), value.to_vec()));
-            Ok(())
-        };
-        engine.scan(family, &[], &[0xff; 40], &mut visit).unwrap();
+        let rows = rows(&*engine, family);
         // Some thirty of each family: every value has the same seal.
         for (place, (key, value)) in rows.iter().enumerate().step_by(rows.len().div_ceil(30)) {
             let mut damaged = value.clone();
@@ -124,12 +117,7 @@ fn a_scrub_finds_a_flipped_bit_in_any_value_and_names_its_key() {
     replica.store = None;
     let engine = replica.engines.open(&replica.dir.path().join("group-0/state-0")).unwrap();
     for family in [Family::Journal, Family::Runs, Family::Rows] {
-        let mut rows = Vec::new();
-        let mut visit = |key: &[u8], value: &[u8]| {
-            rows.push((key.to_vec(), value.to_vec()));
-            Ok(())
-        };
-        engine.scan(family, &[], &[0xff; 40], &mut visit).unwrap();
+        let mut rows = rows(&*engine, family);
         let (key, value) = rows.swap_remove(rows.len() / 2);
         let mut damaged = value.clone();
         damaged[0] ^= 1;

@@ -15,16 +15,6 @@ fn put(engine: &dyn Engine, family: Family, key: &[u8], value: &[u8]) {
     engine.write(batch).unwrap();
 }
 
-fn rows(engine: &dyn Engine, family: Family) -> Vec<(Vec<u8>, Vec<u8>)> {
-    let mut rows = Vec::new();
-    let mut visit = |key: &[u8], value: &[u8]| {
-        rows.push((key.to_vec(), value.to_vec()));
-        Ok(())
-    };
-    engine.scan(family, &[], &[0xff; 40], &mut visit).unwrap();
-    rows
-}
-
 fn on_each(test: impl Fn(Arc<dyn EngineFactory>, &Path)) {
     for kind in KINDS {
         let dir = tempfile::tempdir().unwrap();

@@ -8,8 +8,6 @@ use jangbu_ledger::{AccountId, Amount, TransferId};
 
 use crate::harness::*;
 
-const SECOND: u64 = 1_000_000_000;
-
 /// The digest of the fixture's state.
 const DIGEST: &str = "c1c2a8be43f443a965b0ced8ae999141";
 

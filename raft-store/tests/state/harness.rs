@@ -13,13 +13,15 @@ use futures_util::{FutureExt, future::BoxFuture};
 use jangbu_ledger::{Account, AccountFlags, AccountId, Amount, Transfer, TransferFlags, TransferId};
 use jangbu_proto::{
     batch::{BatchBuilder, Operation, pulse},
+    convert::packed,
     entry::NodeInfo,
 };
 use jangbu_raft_store::{
     Command, Entry, Keys, LogConfig, StateConfig, Store, StoreConfig, StoreEnv, StoreError, TypeConfig,
     blocking::{Blocking, Lane, Work},
-    engine::{EngineFactory, memory::MemoryEngines, rocks::RocksEngines},
+    engine::{Engine, EngineFactory, memory::MemoryEngines, rocks::RocksEngines},
     log_id,
+    schema::Family,
     vfs::StdVfs,
 };
 use openraft::{
@@ -27,6 +29,8 @@ use openraft::{
     storage::{RaftSnapshotBuilder, RaftStateMachine},
     type_config::alias::SnapshotOf,
 };
+
+pub(crate) const SECOND: u64 = 1_000_000_000;
 
 pub(crate) type Snapshot = SnapshotOf<TypeConfig, jangbu_raft_store::SnapshotData>;
 
@@ -172,13 +176,13 @@ pub(crate) fn membership(ids: &[u64]) -> EntryPayload<Command, u64, NodeInfo> {
 
 pub(crate) fn accounts_body(time: u64, accounts: &[Account]) -> Bytes {
     let mut batch = BatchBuilder::new();
-    batch.push(Operation::CreateAccounts, &pack(accounts, Account::encode));
+    batch.push(Operation::CreateAccounts, &packed(accounts, Account::encode));
     batch.finish(time)
 }
 
 pub(crate) fn transfers_body(time: u64, transfers: &[Transfer]) -> Bytes {
     let mut batch = BatchBuilder::new();
-    batch.push(Operation::CreateTransfers, &pack(transfers, Transfer::encode));
+    batch.push(Operation::CreateTransfers, &packed(transfers, Transfer::encode));
     batch.finish(time)
 }
 
@@ -186,14 +190,14 @@ pub(crate) fn pulse_body(time: u64) -> Bytes {
     pulse(time)
 }
 
-pub(crate) fn pack<T>(records: &[T], encode: impl Fn(&T, &mut [u8; 128])) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(records.len() * 128);
-    for record in records {
-        let mut packed = [0; 128];
-        encode(record, &mut packed);
-        bytes.extend_from_slice(&packed);
-    }
-    bytes
+pub(crate) fn rows(engine: &dyn Engine, family: Family) -> Vec<(Vec<u8>, Vec<u8>)> {
+    let mut rows = Vec::new();
+    let mut visit = |key: &[u8], value: &[u8]| {
+        rows.push((key.to_vec(), value.to_vec()));
+        Ok(())
+    };
+    engine.scan(family, &[], &[0xff; 40], &mut visit).unwrap();
+    rows
 }
 
 pub(crate) fn account(id: u128) -> Account {

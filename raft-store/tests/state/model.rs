@@ -16,8 +16,6 @@ use openraft::{EntryPayload, storage::RaftStateMachine};
 
 use crate::harness::*;
 
-const SECOND: u64 = 1_000_000_000;
-
 /// The same requests on books that keep everything in memory.
 struct Model {
     books: Books,

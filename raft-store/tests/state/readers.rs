@@ -23,8 +23,6 @@ use openraft::{
 
 use crate::harness::*;
 
-const SECOND: u64 = 1_000_000_000;
-
 /// Of these, each entry debits account 1 with the first.
 const TRANSFERS_PER_ENTRY: u64 = 10;
 

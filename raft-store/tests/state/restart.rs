@@ -31,8 +31,6 @@ use openraft::{
 
 use crate::harness::*;
 
-const SECOND: u64 = 1_000_000_000;
-
 /// Counts the rows that are read.
 struct Counting {
     inner: Arc<dyn EngineFactory>,

@@ -20,8 +20,6 @@ use openraft::{
 
 use crate::{harness::*, snapshots::raise_version};
 
-const SECOND: u64 = 1_000_000_000;
-
 type Payload = EntryPayload<Command, u64, NodeInfo>;
 
 /// These transfers would be later than log time can be: an assertion of the rules fails. The last one is a retry of what was done.

@@ -25,7 +25,6 @@ use prost::Message as _;
 
 use crate::harness::*;
 
-const SECOND: u64 = 1_000_000_000;
 const CHUNK: usize = 3_000;
 
 /// Applies `entries` entries of 20 transfers among ten accounts, ids from `first_id` on.
@@ -107,12 +106,7 @@ fn same_answers(one: &mut Replica, other: &mut Replica) {
 fn key_and_runs(replica: &mut Replica, state: &str) -> (Option<Bytes>, Vec<Vec<u8>>) {
     replica.store = None;
     let engine = replica.engines.open(&replica.dir.path().join("group-0").join(state)).unwrap();
-    let mut rows = Vec::new();
-    let mut visit = |_: &[u8], value: &[u8]| {
-        rows.push(value.to_vec());
-        Ok(())
-    };
-    engine.scan(Family::Runs, &[], &[0xff; 40], &mut visit).unwrap();
+    let rows = rows(&*engine, Family::Runs).into_iter().map(|(_, value)| value).collect();
     (engine.get(Family::Meta, HASH_KEY).unwrap(), rows)
 }
 

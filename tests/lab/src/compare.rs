@@ -5,7 +5,7 @@
 //!     system     what a system must be able to do          jangbu  postgres  tigerbeetle
 //!     driver     clients in closed and open loops
 //!     measure    one workload on one system
-//!     report     medians, spreads, ratios: a table, JSON, a chart
+//!     report     medians, spreads, ratios: tables or JSON
 //! ```
 //!
 //! Runs of the systems are interleaved, round by round, each with three fresh replicas that sync what they acknowledge. Compare ratios within one
@@ -17,7 +17,6 @@
 //!
 //! Not here: proofs that nothing is lost (`jangbu verify`, `jangbu demo`, the simulation).
 
-mod chart;
 mod driver;
 mod jangbu;
 mod measure;
@@ -25,11 +24,12 @@ mod postgres;
 mod process;
 mod report;
 mod system;
-mod system_name;
 mod tigerbeetle;
 mod workload;
 
 use std::{
+    fs::{self, Permissions},
+    os::unix::fs::PermissionsExt as _,
     path::{Path, PathBuf},
     time::{Duration, Instant},
 };
@@ -37,20 +37,19 @@ use std::{
 use anyhow::{Context as _, Result, anyhow};
 use clap::Args;
 use jangbu_ops::{
-    error::{During as _, Failure, Kind},
+    error::{During as _, Failure},
     interruption,
     output::{self, Output},
-    progress, text,
+    progress,
 };
 
 use self::{
     measure::{Outcome, Times},
     report::{FailedRound, Report},
-    system::System,
-    system_name::Name,
+    system::{Name, System},
     workload::{ROWS, Row},
 };
-use crate::{nodes, results};
+use crate::nodes;
 
 /// Long enough to connect, to fill queues, and for clients to batch their calls.
 const WARM_UP: Duration = Duration::from_millis(500);
@@ -67,13 +66,11 @@ const PHASE_PATIENCE: Duration = Duration::from_secs(180);
   jangbu-lab compare --quick                               the main workloads, within five minutes
   jangbu-lab compare --systems jangbu --rounds 1           Jangbu alone
   jangbu-lab compare --rows callers --seconds 2            workloads whose name contains a word
-  jangbu-lab compare --chart bench.svg --json bench.json   with a chart and JSON
-  jangbu-lab compare --long 20000000 --rows none           throughput as the state grows
 
 TigerBeetle must be 0.17.9 or later, and needs 10 GiB of memory.")]
 pub struct Arguments {
     /// Only the main workloads, only their highest rate, for a second each, and only as many rounds as fit into five minutes.
-    #[arg(long, conflicts_with = "long")]
+    #[arg(long)]
     quick: bool,
     /// What to compare. By default TigerBeetle is included if `tigerbeetle` is on the PATH.
     #[arg(long, value_delimiter = ',', value_enum, default_values_t = Name::usual())]
@@ -88,15 +85,6 @@ pub struct Arguments {
     #[arg(long, value_name = "SECONDS", default_value_t = 2, value_parser = clap::value_parser!(u32).range(1..=600))]
     #[arg(default_value_if("quick", "true", "1"))]
     seconds: u32,
-    /// At the end, create so many transfers in largest requests, and show the rate of each tenth.
-    #[arg(long, value_name = "TRANSFERS", value_parser = clap::value_parser!(u64).range(100_000..=1_000_000_000))]
-    long: Option<u64>,
-    /// Write a chart of the rates to this file, as SVG.
-    #[arg(long, value_name = "FILE")]
-    chart: Option<PathBuf>,
-    /// Write all results to this file, as JSON.
-    #[arg(long, value_name = "FILE")]
-    json: Option<PathBuf>,
     /// A directory for the data of the systems; created, and removed at the end. Needs up to 20 GB.
     #[arg(long, value_name = "DIR", default_value_os_t = nodes::default_directory())]
     dir: PathBuf,
@@ -107,7 +95,7 @@ fn failure(error: anyhow::Error) -> Failure {
     let message = format!("{error:#}");
     match error.downcast::<Failure>() {
         Ok(cause) => Failure { message, ..cause },
-        Err(_) => Failure::new(Kind::General, message),
+        Err(_) => Failure::general(message),
     }
 }
 
@@ -128,8 +116,6 @@ impl Arguments {
         drop(directory);
         report.seconds_taken = began.elapsed().as_secs();
         report.cut_short = ended.as_ref().err().map(|failure| failure.message.clone());
-        results::write(self.chart.as_deref(), || chart::svg(&report))?;
-        results::write(self.json.as_deref(), || results::json(&report))?;
         output::show(output, &report, Report::text)?;
         ended?;
         match report.failed_rounds.len() {
@@ -160,18 +146,12 @@ impl Arguments {
                         report.failed_rounds.push(failed);
                     }
                 }
-                std::fs::remove_dir_all(&directory).during(|| directory.display().to_string())?;
+                fs::remove_dir_all(&directory).during(|| directory.display().to_string())?;
             }
             if self.quick && began.elapsed() / round * (round + 1) > QUICK_TIME {
                 report.rounds = round;
                 break;
             }
-        }
-        if let Some(count) = self.long {
-            bar.set_message(format!("{} transfers", text::grouped(count)));
-            let mut system = Name::Jangbu.start(&self.directory(Name::Jangbu)?).await?;
-            system.open_accounts(workload::ACCOUNTS_COUNT).await?;
-            report.long = measure::long(system.as_mut(), count).await?;
         }
         bar.finish_and_clear();
         Ok(())
@@ -198,7 +178,7 @@ impl Arguments {
         }
         self.phase("opening accounts", &announce, system.open_accounts(workload::ACCOUNTS_COUNT)).await?;
         let recovery = self.phase("recovery", &announce, measure::recovery(system.as_mut(), self.times())).await?;
-        report.recovered(recovery);
+        report.recoveries.push(recovery);
         Ok(())
     }
 
@@ -221,7 +201,7 @@ impl Arguments {
             };
             for outcome in rows.iter().map(|row| Outcome { row: row.name, ..outcome.clone() }) {
                 note(&outcome);
-                report.add(outcome);
+                report.outcomes.push(outcome);
             }
         }
         for rows in groups.iter().filter(|_| !self.quick) {
@@ -250,16 +230,10 @@ impl Arguments {
     }
 
     fn directory(&self, name: Name) -> Result<PathBuf> {
-        let directory = std::fs::canonicalize(&self.dir)?.join(name.text());
-        std::fs::create_dir_all(&directory).during(|| directory.display().to_string())?;
-        readable(&self.dir)?;
+        let directory = fs::canonicalize(&self.dir)?.join(name.text());
+        fs::create_dir_all(&directory).during(|| directory.display().to_string())?;
+        // A system that runs as another user needs access to its directory.
+        fs::set_permissions(&self.dir, Permissions::from_mode(0o755)).during(|| self.dir.display().to_string())?;
         Ok(directory)
     }
-}
-
-/// A system that runs as another user needs access to its directory.
-fn readable(directory: &Path) -> Result<()> {
-    use std::os::unix::fs::PermissionsExt as _;
-    std::fs::set_permissions(directory, std::fs::Permissions::from_mode(0o755))
-        .with_context(|| directory.display().to_string())
 }

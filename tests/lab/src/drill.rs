@@ -24,7 +24,7 @@ pub mod stage;
 pub mod timeline;
 
 use std::{
-    path::{Path, PathBuf},
+    path::PathBuf,
     process::Command,
     time::{Duration, Instant},
 };
@@ -33,11 +33,11 @@ use clap::{Args, ValueEnum};
 use futures_util::future::join_all;
 use jangbu_drill_plan::{self as plan, Event, Plan, What};
 use jangbu_ops::{
-    connection::Global,
     dev,
     error::{During as _, Failure, Kind},
     load::driver::{self, Step},
-    output, text,
+    output::{self, Output},
+    text,
     verdict::Verdict,
     verify,
 };
@@ -69,9 +69,6 @@ pub struct Arguments {
     /// Do without a defence, to see what it is good for.
     #[arg(long, value_enum, value_name = "DEFENCE")]
     without: Vec<Defence>,
-    /// Number of people, instead of the plan's.
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(100..=10_000_000))]
-    people: Option<u64>,
     /// Where to write the report.
     #[arg(long, value_name = "FILE", default_value = "drill.html")]
     report: PathBuf,
@@ -85,9 +82,6 @@ pub struct Arguments {
     /// Path of the node binary. Default: `jangbud` beside this binary.
     #[arg(long, value_name = "PATH", env = "JANGBU_JANGBUD")]
     jangbud: Option<PathBuf>,
-    /// Path of the voucher service. Default: `jangbu-vouchers` beside this binary.
-    #[arg(long, value_name = "PATH", env = "JANGBU_VOUCHERS")]
-    vouchers: Option<PathBuf>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -95,6 +89,9 @@ enum Defence {
     /// Load shedding and client batching.
     OverloadControl,
 }
+
+/// For stopping the nodes.
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// With so many requests in flight, the capacity is looked for.
 const IN_FLIGHT: [usize; 4] = [16, 32, 64, 128];
@@ -104,21 +101,20 @@ const SATURATED: Duration = Duration::from_secs(4);
 const GAIN_MIN: f64 = 0.1;
 
 impl Arguments {
-    pub async fn run(self, global: &Global) -> Result<(), Failure> {
-        let mut plan = Plan::read(&self.plan).map_err(|wrong| {
+    pub async fn run(self, output: Output) -> Result<(), Failure> {
+        let plan = Plan::read(&self.plan).map_err(|wrong| {
             Failure::usage(wrong).advise("docs/internals/drill.md describes the fields; tests/drills has examples")
         })?;
-        plan.people = self.people.unwrap_or(plan.people);
         if self.check {
             let lasts = plan.lasts().as_secs();
             return output::line(&format!("{} can be carried out, and lasts {lasts} s", self.plan.display()));
         }
-        let (jangbud, vouchers) = (dev::jangbud(self.jangbud.as_deref())?, vouchers(self.vouchers.as_deref())?);
+        let (jangbud, vouchers) = (dev::jangbud(self.jangbud.as_deref())?, vouchers()?);
         let has_tools = ["ip", "nft"].iter().all(|tool| Command::new(tool).arg("-V").output().is_ok());
         if has_tools && let Err(error) = network::leave_the_host() {
             output::note(format!("no network namespace can be made, so all nodes use loopback: {error}"));
         }
-        dev::clear(&self.dir, global.timeout).await?;
+        dev::clear(&self.dir, STOP_TIMEOUT).await?;
         let made = std::fs::create_dir_all(&self.dir).and_then(|()| std::fs::canonicalize(&self.dir));
         let setting = Setting {
             dir: made.during(|| self.dir.display().to_string())?,
@@ -128,16 +124,16 @@ impl Arguments {
         };
         // Outlives the nodes, whose control group it removes.
         let confinement = Confinement::new(&setting.dir, &jangbud, self.cpu)?;
-        let story = self.story(plan, setting, &confinement, global);
-        let verdict = dev::undone_if_interrupted(&self.dir, global.timeout, story).await?;
+        let story = self.story(plan, setting, &confinement);
+        let verdict = dev::undone_if_interrupted(&self.dir, STOP_TIMEOUT, story).await?;
         if verdict.as_ref().is_ok_and(|verdict| verdict.good) {
-            dev::clear(&self.dir, global.timeout).await?;
+            dev::clear(&self.dir, STOP_TIMEOUT).await?;
         } else {
-            dev::stop_in(&self.dir, global.timeout).await?;
+            dev::stop_in(&self.dir, STOP_TIMEOUT).await?;
             output::note(format!("the nodes' data and logs are in {}", self.dir.display()));
         }
         let verdict = verdict?;
-        output::show(global.output, &verdict, Verdict::text)?;
+        output::show(output, &verdict, Verdict::text)?;
         output::note(format!("\nreport: {}", self.report.display()));
         match verdict.good {
             true => Ok(()),
@@ -145,15 +141,9 @@ impl Arguments {
         }
     }
 
-    async fn story(
-        &self,
-        plan: Plan,
-        setting: Setting,
-        confinement: &Confinement,
-        global: &Global,
-    ) -> Result<Verdict, Failure> {
+    async fn story(&self, plan: Plan, setting: Setting, confinement: &Confinement) -> Result<Verdict, Failure> {
         let has_overload_control = setting.has_overload_control;
-        let stage = Stage::set(setting, confinement, global).await?;
+        let stage = Stage::set(setting, confinement).await?;
         output::note("three data centres, and two instances of the voucher service are ready");
         let imported_max = plan.event.iter().filter_map(|event| event.accounts).max().unwrap_or_default();
         let wallets = stage.wallets(plan.people + imported_max).await?;
@@ -205,15 +195,12 @@ impl Arguments {
     }
 }
 
-/// The path of the voucher service.
-fn vouchers(named: Option<&Path>) -> Result<PathBuf, Failure> {
-    let path = match named {
-        Some(path) => path.to_path_buf(),
-        None => std::env::current_exe()?.with_file_name("jangbu-vouchers"),
-    };
+/// The path of the voucher service, which lies beside this binary.
+fn vouchers() -> Result<PathBuf, Failure> {
+    let path = std::env::current_exe()?.with_file_name("jangbu-vouchers");
     std::fs::canonicalize(&path).map_err(|error| {
         Failure::usage(format!("{}: {error}", path.display()))
-            .advise("build it with `cargo build --release -p jangbu-vouchers`, or name it with --vouchers")
+            .advise("build it with `cargo build --release -p jangbu-vouchers`")
     })
 }
 

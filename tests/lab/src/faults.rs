@@ -4,7 +4,7 @@
 //!     cluster     the faults, and a cluster that can have them
 //!     disk        a file system for each node, which can hang
 //!     clients     plain gRPC clients, one at each node
-//!     table       median and worst waits beside their bounds, in Markdown
+//!     table       median and worst waits beside their bounds
 //! ```
 //!
 //! For each fault: the time until a payment that was sent after it is acknowledged, to a plain client at each healthy
@@ -30,10 +30,9 @@ mod table;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use jangbu_ledger::EVENTS_MAX;
 use jangbu_ops::{error::Failure, output};
 use jangbu_tests::{History, Payments, Workload, check_history, open_accounts, until};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use self::{
     clients::PlainClients,
@@ -60,9 +59,6 @@ const LIBRARY_CLIENTS: Payments = Payments {
     pause: Duration::from_millis(10),
 };
 
-/// The same for large requests: two seconds after the largest.
-const PAUSE_PER_TRANSFER: Duration = Duration::from_micros(250);
-
 /// Transfers before each fault, from which the library learns how long answers take: ten requests of each client.
 const WARM_UP_COUNT: usize = 10 * NODES_COUNT * LIBRARY_CLIENTS.batch_count;
 
@@ -72,9 +68,8 @@ const NODES_COUNT: usize = 3;
 #[command(after_help = "Examples:
   jangbu-lab faults                                            17 faults, five times each, on two networks: 20 minutes
   jangbu-lab faults --network loopback --times 1 'leader is'   the faults with these words in their names
-  jangbu-lab faults --times 1 --seconds 60 --transfers 8189 frozen
 
-Prints a table in Markdown. Needs root. Exit code 1 if a wait is above its bound, 77 without root.")]
+Needs root. Exit code 1 if a wait is above its bound, 77 without root.")]
 pub struct Arguments {
     /// Only the faults with one of these texts in their names.
     words: Vec<String>,
@@ -84,13 +79,6 @@ pub struct Arguments {
     /// Repetitions of each fault.
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
     times: u32,
-    /// Let each fault last this long, and measure the longest pause. Default: until all clients are served again.
-    #[arg(long, value_name = "N")]
-    seconds: Option<u64>,
-    /// Transfers in a request of the client library: 1 is some 100 bytes, 8189 a mebibyte.
-    #[arg(long, value_name = "N", default_value_t = LIBRARY_CLIENTS.batch_count as u32)]
-    #[arg(value_parser = clap::value_parser!(u32).range(1..=EVENTS_MAX as i64))]
-    transfers: u32,
 }
 
 impl Arguments {
@@ -103,8 +91,8 @@ impl Arguments {
             std::process::exit(CANNOT_RUN);
         }
         let table = self.measure().await;
-        output::line(&table.to_string())?;
-        if table.has_broken_bounds() { Err(Failure::general("a wait is above its bound")) } else { Ok(()) }
+        output::line(&table.text())?;
+        if table.has_broken_bounds { Err(Failure::general("a wait is above its bound")) } else { Ok(()) }
     }
 
     async fn measure(&self) -> Table {
@@ -113,19 +101,21 @@ impl Arguments {
         distances.retain(|distance| self.network.as_deref().is_none_or(|wanted| wanted == *distance));
         let mut disks = disk::make(distances.len() * NODES_COUNT);
         let network = Network::new(NODES_COUNT).with_far_bridge();
-        let mut table = Table::new(&faults, &distances);
-        for (column, distance) in distances.iter().enumerate() {
+        let mut table = Table::default();
+        for distance in distances {
             let disks = disks.split_off(disks.len() - NODES_COUNT);
             let mut cluster = FaultyCluster::start(&network, distance, disks).await;
             open_accounts(&cluster.nodes, 1).await;
             let mut history = History::default();
-            for (row, fault) in faults.iter().enumerate() {
+            for fault in &faults {
+                let mut all = Vec::new();
                 for _ in 0..self.times {
                     let waits;
-                    (waits, history) = measure_once(self, &mut cluster, fault, history).await;
-                    eprintln!("{distance:<9} {:<60} {waits}", fault.name);
-                    table.add(row, column, &waits);
+                    (waits, history) = measure_once(&mut cluster, fault, history).await;
+                    eprintln!("{distance:<9} {:<60} plain, client library: {waits:.0?} ms", fault.name);
+                    all.push(waits);
                 }
+                table.add(fault, distance, &all);
             }
             check_history(&mut cluster.nodes, &history).await;
             eprintln!("{distance:<9} {} transfers are acknowledged once, on every node", history.acknowledged_count());
@@ -135,16 +125,9 @@ impl Arguments {
 }
 
 /// Has the fault once. Returns when all nodes serve again.
-async fn measure_once(
-    arguments: &Arguments,
-    cluster: &mut FaultyCluster<'_>,
-    fault: &Fault,
-    history: History,
-) -> (Waits, History) {
+async fn measure_once(cluster: &mut FaultyCluster<'_>, fault: &Fault, history: History) -> (Waits, History) {
     let ids = cluster.nodes.ids();
-    let pause = LIBRARY_CLIENTS.pause.max(PAUSE_PER_TRANSFER * arguments.transfers);
-    let payments = Payments { batch_count: arguments.transfers as usize, pause, ..LIBRARY_CLIENTS };
-    let library = Workload::go_on_at(&cluster.nodes, &ids, payments, history);
+    let library = Workload::go_on_at(&cluster.nodes, &ids, LIBRARY_CLIENTS, history);
     let plain = PlainClients::start(&cluster.nodes, &library.history);
     let started_at = Instant::now();
     let all_served = |nodes: &[u64], since| plain.resumed_after(nodes, since).zip(library.resumed_after(since));
@@ -153,16 +136,10 @@ async fn measure_once(
 
     let healthy = cluster.begin(fault).await;
     let since = Instant::now();
-    let mut waits = if let Some(lasts) = arguments.seconds.map(Duration::from_secs) {
-        sleep(lasts).await;
-        let ended = |pause: Duration| Some(pause).filter(|pause| *pause < lasts.min(FAULT_MAX));
-        Waits { plain: ended(plain.longest_pause(&healthy, since)), library: ended(library.longest_pause(since)) }
-    } else {
-        // An error: some wait until it is repaired.
-        let _ = timeout(FAULT_MAX, until("each client is served again", async || all_served(&healthy, since))).await;
-        Waits { plain: plain.resumed_after(&healthy, since), library: library.resumed_after(since) }
-    };
-    waits.library = waits.library.map(|wait| wait.saturating_sub(pause - LIBRARY_CLIENTS.pause));
+    // An error: some wait until it is repaired.
+    let _ = timeout(FAULT_MAX, until("each client is served again", async || all_served(&healthy, since))).await;
+    let waits = [plain.resumed_after(&healthy, since), library.resumed_after(since)];
+    let waits = waits.map(|wait| wait.map_or(f64::INFINITY, |wait| wait.as_secs_f64() * 1e3));
 
     cluster.repair();
     let repaired_at = Instant::now();

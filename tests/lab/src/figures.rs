@@ -21,7 +21,7 @@ use jangbu_ops::{
 };
 use serde::Serialize;
 
-use crate::results::{Machine, short};
+use crate::results::{machine, short};
 
 #[derive(Debug, Args)]
 pub struct Arguments {
@@ -41,13 +41,13 @@ type Figure = (&'static str, f64);
 
 #[derive(Serialize)]
 struct Report {
-    machine: Machine,
+    machine: String,
     figures: BTreeMap<&'static str, f64>,
 }
 
 impl Arguments {
     pub async fn run(self, output: Output) -> Result<(), Failure> {
-        let mut report = Report { machine: Machine::this(), figures: BTreeMap::new() };
+        let mut report = Report { machine: machine(), figures: BTreeMap::new() };
         for measurement in self.measurements {
             report.figures.extend(match measurement {
                 Measurement::Reconnect => reconnect::measure().await,
@@ -56,7 +56,7 @@ impl Arguments {
         }
         output::show(output, &report, |report| {
             let figures = report.figures.iter().map(|(name, value)| (*name, short(*value)));
-            format!("{}\n{}", report.machine.text(), output::pairs(figures))
+            format!("{}\n{}", report.machine, output::pairs(figures))
         })
     }
 }

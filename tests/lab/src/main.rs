@@ -10,7 +10,7 @@
 //!     nodes         a cluster that ends with the experiment;  confinement, network: its CPUs and its network
 //!     http_pool     an HTTP/1.1 client that is cheap enough to overload a server from one CPU
 //!     usage         CPU time, memory and bytes written, from /proc
-//!     results       the machine, medians, result files;  svg: elements of charts
+//!     results       the machine, and medians;  svg: elements of charts
 //! ```
 //!
 //! `tests/lab/run.sh` builds and runs it.
@@ -32,10 +32,10 @@ mod results;
 mod svg;
 mod usage;
 
-use std::{process::ExitCode, time::Duration};
+use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
-use jangbu_ops::{connection::Global, credentials::Credentials, error::Failure, output::Output, text};
+use jangbu_ops::{error::Failure, output::Output};
 
 /// Measures Jangbu on this machine. Each experiment starts its own clusters, and needs an idle machine.
 #[derive(Debug, Parser)]
@@ -46,10 +46,6 @@ struct Cli {
     /// Output format.
     #[arg(short, long, global = true, value_enum, default_value_t, help_heading = "Global options")]
     output: Output,
-    /// Deadline of the drill's calls to the nodes, as 500ms, 5s or 1m.
-    #[arg(long, global = true, value_name = "DURATION", default_value = "10s", value_parser = text::duration)]
-    #[arg(help_heading = "Global options")]
-    timeout: Duration,
 }
 
 #[derive(Debug, Subcommand)]
@@ -73,13 +69,12 @@ fn main() -> ExitCode {
 
 impl Cli {
     async fn run(self) -> Result<(), Failure> {
-        let Cli { experiment, output, timeout } = self;
-        let global = Global { endpoints: Vec::new(), output, timeout, credentials: Credentials::default() };
+        let Cli { experiment, output } = self;
         match experiment {
             Experiment::Compare(arguments) => arguments.run(output).await,
             Experiment::Overload(arguments) => arguments.run(output).await,
             Experiment::Faults(arguments) => arguments.run().await,
-            Experiment::Drill(arguments) => arguments.run(&global).await,
+            Experiment::Drill(arguments) => arguments.run(output).await,
             Experiment::Figures(arguments) => arguments.run(output).await,
         }
     }

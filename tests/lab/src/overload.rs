@@ -8,7 +8,7 @@
 //!
 //! Each kind of client gets fresh nodes. Their capacity is the most that these clients are answered with a fixed number of requests in
 //! flight. Then follow the steps, from half of it to many times as much, on the same connections, and at last the recovery. The result
-//! is a table, JSON and a chart, which can show an earlier result beside it.
+//! is a table or JSON, and a chart.
 //!
 //! Invariants
 //! * An interrupted run stops its nodes, removes their control group, and reports what it has measured.
@@ -33,7 +33,7 @@ use jangbu_ops::{
     connection::Global,
     credentials::SharedTransport,
     dev::{self, StartArgs},
-    error::Failure,
+    error::{During as _, Failure},
     interruption::{self, Shutdown},
     load::{self, Run, driver::Step, open_loop::Load, report::Summary, tally::Tally},
     output::{self, Output},
@@ -46,18 +46,16 @@ use crate::{
     overload::{
         client::{Kind, LoadClient},
         observer::Observer,
-        report::{Cost, Costs, Curve, Report, StepResult},
+        report::{Cost, Curve, Report, StepResult},
         transport::CountingTransport,
     },
-    results,
 };
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   jangbu-lab overload                                          three kinds of clients: eight minutes
   jangbu-lab overload --clients library --connections 2000     this project's library, on many connections
-  jangbu-lab overload --jangbud OLD --json old.json            another build of the node, …
-  jangbu-lab overload --before old.json                        … and this one, in one chart
+  jangbu-lab overload --jangbud OTHER                          another build of the node
   jangbu-lab overload --steps 1,3 --seconds 5                  a first look")]
 pub struct Arguments {
     /// The kinds of clients, one after the other.
@@ -72,33 +70,15 @@ pub struct Arguments {
     /// Duration of each step.
     #[arg(long, default_value_t = 12, value_parser = clap::value_parser!(u32).range(2..=3_600))]
     seconds: u32,
-    /// The capacity, in requests per second. Default: measured, with the CPU time of a payment and of a lookup.
-    #[arg(long, value_name = "REQUESTS", value_parser = clap::value_parser!(u32).range(1..))]
-    capacity: Option<u32>,
-    /// The share of requests that read balances.
-    #[arg(long, value_name = "SHARE", default_value = "50%", value_parser = text::share)]
-    read: u32,
-    /// The load goes to so many of the three nodes.
-    #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=3))]
-    nodes: u8,
-    /// The share of the capacity that a bystander asks for throughout: it pays in another ledger, at the third node.
-    #[arg(long, value_name = "SHARE", default_value = "1%", value_parser = text::share)]
-    bystander: u32,
     /// The share of a CPU that all nodes have together. Below 100%, this needs root and control groups.
     #[arg(long, value_name = "SHARE", default_value = "20%", value_parser = text::share)]
     cpu: u32,
     /// Path of the node binary. Default: `jangbud` beside this binary.
     #[arg(long, value_name = "PATH")]
     jangbud: Option<PathBuf>,
-    /// An earlier result (--json), to show beside this one in the chart.
-    #[arg(long, value_name = "FILE")]
-    before: Option<PathBuf>,
     /// Write a chart to this file, as SVG.
     #[arg(long, value_name = "FILE", default_value = "overload.svg")]
     chart: PathBuf,
-    /// Write the result to this file, as JSON.
-    #[arg(long, value_name = "FILE")]
-    json: Option<PathBuf>,
     /// A directory for the nodes' data; created, and removed at the end.
     #[arg(long, value_name = "DIR", default_value_os_t = nodes::default_directory())]
     dir: PathBuf,
@@ -109,6 +89,12 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How long a client waits for an answer.
 const PATIENCE: Duration = Duration::from_secs(1);
+
+/// Of all requests, those that read balances, in millionths.
+const READ: u32 = 500_000;
+
+/// The share of the capacity that a bystander asks for throughout: it pays in another ledger, at the third node.
+const BYSTANDER: f64 = 0.01;
 
 /// Of all transfers, those in two phases: half of them are new, and half post or void earlier ones.
 const TWO_PHASE: u32 = 120_000;
@@ -133,7 +119,6 @@ const CONNECTION_STORM_MAX: f64 = 3.0;
 
 impl Arguments {
     pub async fn run(self, output: Output) -> Result<(), Failure> {
-        let before = self.before.as_deref().map(Report::read).transpose()?;
         let directory = nodes::new_directory(&self.dir)?;
         let mut shutdown = interruption::graceful_shutdown("the nodes are stopped, and what was measured is reported");
         let mut report = Report::new(self.connections, self.seconds);
@@ -144,8 +129,7 @@ impl Arguments {
             ended = Err(shutdown.failure());
         }
         report.cut_short = ended.as_ref().err().map(|failure| failure.message.clone());
-        results::write(Some(&self.chart), || chart::svg(&report, before.as_ref()))?;
-        results::write(self.json.as_deref(), || results::json(&report))?;
+        std::fs::write(&self.chart, chart::svg(&report)).during(|| self.chart.display().to_string())?;
         output::show(output, &report, Report::text)?;
         ended
     }
@@ -189,16 +173,10 @@ struct Experiment<'a> {
 impl Experiment<'_> {
     async fn run(self, shutdown: &mut Shutdown, phase: impl Fn(String)) -> Result<Curve, Failure> {
         phase("capacity".into());
-        let (capacity, costs) = match self.arguments.capacity {
-            Some(capacity) => (capacity.into(), None),
-            None => {
-                let (capacity, in_flight) = shutdown.or(self.capacity()).await?;
-                phase("CPU time per request".into());
-                let payment = shutdown.or(self.saturate(in_flight, 0, 0)).await?;
-                let lookup = shutdown.or(self.saturate(in_flight, 1_000_000, 0)).await?;
-                (capacity, Some(Costs { payment, lookup }))
-            }
-        };
+        let (capacity, in_flight) = shutdown.or(self.capacity()).await?;
+        phase("CPU time per request".into());
+        let payment = shutdown.or(self.saturate(in_flight, 0, 0)).await?;
+        let lookup = shutdown.or(self.saturate(in_flight, 1_000_000, 0)).await?;
         let term = shutdown.or(self.observer.term()).await?;
 
         let multiples = self.multiples();
@@ -206,8 +184,7 @@ impl Experiment<'_> {
         let steps: Vec<Step> = multiples.iter().map(|multiple| step(multiple * capacity, seconds)).collect();
         phase(format!("{} steps of {seconds} s, from {:.0} requests a second", steps.len(), steps[0].per_second));
         let counted = Arc::new(CountingTransport::new(self.observer.transport.clone()));
-        let crowd =
-            load::Arguments { ack_log: Some(self.ack_log.clone()), ..self.load(self.arguments.read, TWO_PHASE) };
+        let crowd = load::Arguments { ack_log: Some(self.ack_log.clone()), ..self.load(READ, TWO_PHASE) };
         let crowd = shutdown.or(self.prepare(crowd)).await?;
         let bystander = load::Arguments { clients: 1, accounts: 100, ledger: 701, ..self.load(0, 0) };
         let bystander = shutdown.or(self.prepare(bystander)).await?;
@@ -252,7 +229,8 @@ impl Experiment<'_> {
             client: self.kind,
             capacity,
             idle_cpu: self.observer.idle_cpu,
-            costs,
+            payment,
+            lookup,
             recovered_after_s: report::recovered_after(recovery_seconds),
             recovery,
             steps,
@@ -266,9 +244,9 @@ impl Experiment<'_> {
 
     /// Pays at a constant rate until it is stopped, which is expected after so many seconds.
     async fn stand_by(&self, run: &Arc<Run>, capacity: f64, seconds: u32) -> Result<Tally, Failure> {
-        let per_second = (capacity * f64::from(self.arguments.bystander) / 1e6).max(1.0);
+        let per_second = (capacity * BYSTANDER).max(1.0);
         let steps = [step(per_second, seconds + TIMEOUT.as_secs() as u32)];
-        let endpoints = self.observer.cluster.client_addresses()[2..].to_vec();
+        let endpoints = self.endpoints()[2..].to_vec();
         self.send(Kind::Backoff, Load { endpoints, ..self.offer(run, &steps) }, self.observer.transport.clone()).await
     }
 
@@ -305,7 +283,7 @@ impl Experiment<'_> {
     async fn capacity(&self) -> Result<(f64, u32), Failure> {
         let mut best = (0.0, IN_FLIGHT[0]);
         for in_flight in IN_FLIGHT {
-            let per_second = self.saturate(in_flight, self.arguments.read, TWO_PHASE).await?.per_second;
+            let per_second = self.saturate(in_flight, READ, TWO_PHASE).await?.per_second;
             if per_second < best.0 * (1.0 + GAIN_MIN) {
                 break;
             }
@@ -340,7 +318,7 @@ impl Experiment<'_> {
 
     /// Sends a load through clients of one kind, which prefer the nodes in turn.
     async fn send(&self, kind: Kind, load: Load, transport: SharedTransport) -> Result<Tally, Failure> {
-        let nodes = self.observer.cluster.nodes.iter().take(self.arguments.nodes.into());
+        let nodes = self.observer.cluster.nodes.iter();
         let addresses: Vec<String> =
             if kind.is_http() { nodes.filter_map(|node| node.api.clone()).collect() } else { load.endpoints.clone() };
         let connect =
@@ -372,14 +350,13 @@ impl Experiment<'_> {
         load.prepare(&self.endpoints(), TIMEOUT, &self.observer.transport).await
     }
 
-    /// Of the nodes that get the load.
     fn endpoints(&self) -> Vec<String> {
-        self.observer.cluster.client_addresses()[..self.arguments.nodes.into()].to_vec()
+        self.observer.cluster.client_addresses()
     }
 
     async fn verify(&self) -> Result<Vec<String>, Failure> {
         let global = Global {
-            endpoints: self.observer.cluster.client_addresses(),
+            endpoints: self.endpoints(),
             output: Output::Table,
             timeout: TIMEOUT,
             credentials: self.observer.cluster.credentials(),

@@ -1,46 +1,21 @@
-//! What the reports of all experiments share: the machine, medians, and result files.
+//! What the reports of all experiments share: the machine, and medians.
 
-use std::{fs, path::Path};
+use std::fs;
 
-use jangbu_ops::{
-    atomic_file,
-    error::{During as _, Failure},
-    text,
-};
-use serde::Serialize;
+use jangbu_ops::text;
 
-#[derive(Debug, Serialize)]
-pub struct Machine {
-    cores: usize,
-    memory_gib: f64,
-    cpu: String,
-    kernel: String,
-    /// Before the run; above a few tenths, other processes were running.
-    load_average: String,
-}
+use crate::usage;
 
-impl Machine {
-    pub fn this() -> Machine {
-        let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
-        let field = |text: &str, name: &str| {
-            let line = text.lines().find(|line| line.starts_with(name)).unwrap_or_default();
-            line.split_once(':').map_or(String::new(), |(_, value)| value.trim().to_string())
-        };
-        let memory = field(&read("/proc/meminfo"), "MemTotal");
-        let kibibytes: f64 = memory.split_whitespace().next().and_then(|number| number.parse().ok()).unwrap_or(0.0);
-        Machine {
-            cores: std::thread::available_parallelism().map_or(0, usize::from),
-            memory_gib: (kibibytes / f64::from(1 << 20) * 10.0).round() / 10.0,
-            cpu: field(&read("/proc/cpuinfo"), "model name"),
-            kernel: read("/proc/sys/kernel/osrelease").trim().to_string(),
-            load_average: read("/proc/loadavg").split_whitespace().take(3).collect::<Vec<_>>().join(" "),
-        }
-    }
-
-    pub fn text(&self) -> String {
-        let Machine { cores, memory_gib, cpu, kernel, load_average } = self;
-        format!("{cores} cores ({cpu}), {memory_gib} GiB, Linux {kernel}, load average before {load_average}")
-    }
+/// Describes this machine. Call it before a run: a load average above a few tenths then means that other processes run.
+pub fn machine() -> String {
+    let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
+    let cores = std::thread::available_parallelism().map_or(0, usize::from);
+    let cpus = read("/proc/cpuinfo");
+    let cpu = cpus.lines().find_map(|line| line.strip_prefix("model name\t: ")).unwrap_or_default();
+    let memory_gib = usage::field("/proc/meminfo", "MemTotal:").unwrap_or(0) as f64 / f64::from(1 << 20);
+    let kernel = read("/proc/sys/kernel/osrelease");
+    let load = read("/proc/loadavg").split_whitespace().take(3).collect::<Vec<_>>().join(" ");
+    format!("{cores} cores ({cpu}), {memory_gib:.1} GiB, Linux {}, load average before {load}", kernel.trim())
 }
 
 /// A figure over several samples.
@@ -73,18 +48,6 @@ pub fn short(value: f64) -> String {
         _ if value >= 100.0 => text::grouped(value.round() as u128),
         _ if value >= 10.0 => format!("{value:.1}"),
         _ => format!("{value:.2}"),
-    }
-}
-
-pub fn json(report: &impl Serialize) -> String {
-    serde_json::to_string_pretty(report).expect("it is plain data")
-}
-
-/// Writes a result to a file, if one was named.
-pub fn write(path: Option<&Path>, content: impl FnOnce() -> String) -> Result<(), Failure> {
-    match path {
-        Some(path) => atomic_file::replace(path, content().as_bytes(), 0o644).during(|| path.display().to_string()),
-        None => Ok(()),
     }
 }
 

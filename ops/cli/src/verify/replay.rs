@@ -24,8 +24,6 @@ type Sums = [u128; 4];
 #[derive(Default)]
 pub struct Replay {
     acknowledged: HashMap<TransferId, Transfer>,
-    /// Number of acknowledged transfers in the events.
-    seen_count: u64,
     /// Ids of the current share.
     seen: HashSet<TransferId>,
     /// Which share of the ids is in memory, of how many.
@@ -86,20 +84,13 @@ impl Replay {
         id.0 % u128::from(self.shares) == u128::from(self.share)
     }
 
-    pub fn acknowledged_seen(&self) -> u64 {
-        self.seen_count
-    }
-
     fn transfer(&mut self, transfer: &Transfer) {
         if !self.seen.insert(transfer.id) {
             self.doubled.push(transfer.id);
             return;
         }
-        if let Some(acknowledged) = self.acknowledged.get(&transfer.id) {
-            self.seen_count += 1;
-            if acknowledged != transfer {
-                self.altered.push(transfer.id);
-            }
+        if self.acknowledged.get(&transfer.id).is_some_and(|acknowledged| acknowledged != transfer) {
+            self.altered.push(transfer.id);
         }
     }
 
@@ -201,7 +192,7 @@ mod tests {
     #[test]
     fn acknowledged_transfers_applied_once_pass() {
         let audit = audited(&[transfer(10, 5)], &[payment()]);
-        assert_eq!((audit.acknowledged_seen(), audit.lost.len(), audit.doubled.len()), (1, 0, 0));
+        assert_eq!((audit.lost.len(), audit.doubled.len()), (0, 0));
         assert!(audit.altered.is_empty() && audit.unexplained.is_empty());
     }
 

@@ -156,11 +156,6 @@ impl CrashVfs {
         self.disk().syncs
     }
 
-    pub fn is_dead(&self) -> bool {
-        let disk = self.disk();
-        disk.die_at.is_some_and(|die_at| disk.operations > die_at)
-    }
-
     /// The disk that the next process finds. This one is not changed.
     pub fn restart(&self, survival: Survival) -> Self {
         let disk = self.disk();
@@ -507,7 +502,6 @@ mod tests {
         let file = disk.open(Path::new("/d/f"), OpenMode::Create).unwrap();
         disk.die_at(disk.operations());
         assert!(file.sync_data().is_err());
-        assert!(disk.is_dead());
         assert!(file.write_all_at(b"late", 0).is_err());
         assert!(file.read_at(&mut [0], 0).is_err());
     }

@@ -12,7 +12,7 @@
 use std::{
     sync::{
         Arc, OnceLock, Weak,
-        atomic::{AtomicI64, AtomicU64, Ordering},
+        atomic::{AtomicU64, Ordering},
     },
     thread,
     time::{Duration, Instant},
@@ -44,8 +44,6 @@ pub struct Pace {
     pub measured: Duration,
     /// Requests per second, over all callers; `None`: a closed loop.
     pub rate: Option<f64>,
-    /// Stop after so many requests, if that comes first.
-    pub requests_max: Option<u64>,
 }
 
 /// A running load. The class of a request is the replica that its caller prefers ([`Caller::place`]).
@@ -62,7 +60,6 @@ type Ended = (Tally, Box<dyn Caller>);
 impl Load {
     pub fn begin(callers: Vec<Box<dyn Caller>>, row: &Row, seed: u64, pace: Pace) -> Load {
         let (began, lasts) = (Instant::now(), pace.warm_up + pace.measured);
-        let requests_left = Arc::new(AtomicI64::new(pace.requests_max.map_or(i64::MAX, |count| count as i64)));
         let slots = pace.rate.map(|rate| Slots::start(began, began + lasts, rate, callers.len()));
         let mut tasks = JoinSet::new();
         for (number, caller) in callers.into_iter().enumerate() {
@@ -70,7 +67,7 @@ impl Load {
                 Some(slots) => driver::Pace::queued(began, slots.clone().arrivals()),
                 None => driver::Pace::closed(began, lasts, 1),
             };
-            tasks.spawn(work(caller, Requests::new(*row, seed << 32 | number as u64), pace, requests_left.clone()));
+            tasks.spawn(work(caller, Requests::new(*row, seed << 32 | number as u64), pace));
         }
         Load { began, measured_from: began + pace.warm_up, until: began + lasts, callers: tasks }
     }
@@ -99,7 +96,7 @@ impl Load {
 }
 
 /// Drives one caller. Its first error ends it.
-async fn work(caller: Box<dyn Caller>, requests: Requests, pace: driver::Pace, left: Arc<AtomicI64>) -> Result<Ended> {
+async fn work(caller: Box<dyn Caller>, requests: Requests, pace: driver::Pace) -> Result<Ended> {
     let class = caller.place();
     let (state, first_error) = (Mutex::new((caller, requests)), OnceLock::<anyhow::Error>::new());
     let (shared, error) = (&state, &first_error);
@@ -111,8 +108,7 @@ async fn work(caller: Box<dyn Caller>, requests: Requests, pace: driver::Pace, l
             let _ = error.set(failure);
             Outcome::failed("error")
         };
-        let may_send = error.get().is_none() && left.fetch_sub(1, Ordering::Relaxed) > 0;
-        may_send.then_some(Call { class, may_skip: false, outcome })
+        error.get().is_none().then_some(Call { class, may_skip: false, outcome })
     };
     let tally = driver::drive(pace, next).await;
     first_error.into_inner().map_or(Ok((tally, state.into_inner().0)), Err)
@@ -171,29 +167,24 @@ fn release(slots: &Weak<Slots>, callers_count: usize) {
 
 #[cfg(test)]
 mod tests {
+    use futures_util::future::BoxFuture;
+
     use super::*;
+    use crate::compare::workload::{ROWS, Request};
 
     struct Quick;
 
     impl Caller for Quick {
-        fn ask<'a>(
-            &'a mut self,
-            _: &'a crate::compare::workload::Request,
-        ) -> futures_util::future::BoxFuture<'a, Result<()>> {
+        fn ask<'a>(&'a mut self, _: &'a Request) -> BoxFuture<'a, Result<()>> {
             Box::pin(async { Ok(()) })
         }
     }
 
     #[tokio::test]
     async fn an_open_loop_asks_for_each_slot_once_and_ends() {
-        let pace = Pace {
-            warm_up: Duration::ZERO,
-            measured: Duration::from_millis(100),
-            rate: Some(1_000.0),
-            requests_max: None,
-        };
+        let pace = Pace { warm_up: Duration::ZERO, measured: Duration::from_millis(100), rate: Some(1_000.0) };
         let callers: Vec<Box<dyn Caller>> = vec![Box::new(Quick), Box::new(Quick)];
-        let load = Load::begin(callers, &crate::compare::workload::ROWS[0], 1, pace);
+        let load = Load::begin(callers, &ROWS[0], 1, pace);
         assert_eq!(load.finish_due().await.unwrap().answers.len(), 100);
     }
 }

@@ -3,13 +3,13 @@
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
-use jangbu_ops::load::tally::{Answer, Answers, Quantiles};
+use jangbu_ops::load::tally::{Answers, Quantiles};
 use serde::Serialize;
 
 use super::{
     driver::{Load, Pace},
     system::{PLACES, System},
-    workload::{LARGEST, ROWS, Row},
+    workload::{ROWS, Row},
 };
 use crate::usage::{Usage, memory_bytes};
 
@@ -71,7 +71,7 @@ impl Outcome {
 
 impl Times {
     fn closed_loop(self) -> Pace {
-        Pace { warm_up: self.warm_up, measured: self.measured, rate: None, requests_max: None }
+        Pace { warm_up: self.warm_up, measured: self.measured, rate: None }
     }
 }
 
@@ -222,38 +222,4 @@ async fn revival_ms(system: &mut dyn System) -> Result<(f64, Option<f64>)> {
 
 fn ms(duration: Duration) -> f64 {
     duration.as_secs_f64() * 1e3
-}
-
-/// A tenth of a long run.
-#[derive(Clone, Debug, Serialize)]
-pub struct Tenth {
-    pub transfers_before: u64,
-    pub per_second: f64,
-    pub closed: Quantiles,
-}
-
-/// Whether the rate decays as the state grows: largest requests, until so many transfers are created.
-pub async fn long(system: &mut dyn System, transfers_count: u64) -> Result<Vec<Tenth>> {
-    let row = ROWS.iter().find(|row| row.name == "largest requests").expect("it exists");
-    let requests_count = transfers_count.div_ceil(u64::from(LARGEST));
-    let pace = Pace {
-        warm_up: Duration::ZERO,
-        measured: Duration::from_secs(3_600),
-        rate: None,
-        requests_max: Some(requests_count),
-    };
-    let answers = Load::begin(system.callers(row).await?, row, 99, pace).finish().await?;
-    let size = answers.answers.len().div_ceil(10).max(1);
-    let mut from = answers.from;
-    let tenth = |(number, chunk): (usize, &[Answer])| {
-        let until = chunk.last().map_or(from, |last| last.at);
-        let part = Answers { from, until, answers: chunk.to_vec() };
-        from = until;
-        Tenth {
-            transfers_before: (number * size) as u64 * u64::from(LARGEST),
-            per_second: part.per_second() * f64::from(LARGEST),
-            closed: part.quantiles(),
-        }
-    };
-    Ok(answers.answers.chunks(size).enumerate().map(tenth).collect())
 }

@@ -5,21 +5,21 @@
 
 use std::collections::BTreeMap;
 
-use jangbu_ops::{load::tally::Quantiles, output, text};
+use jangbu_ops::{load::tally::Quantiles, output};
 use serde::Serialize;
 
 use super::{
-    measure::{Outcome, Place, Recovery, Tenth},
+    measure::{Outcome, Place, Recovery},
     system::PLACES,
     workload::ROWS,
 };
-use crate::results::{Machine, Spread, short};
+use crate::results::{Spread, machine, short};
 
 const OURS: &str = "jangbu";
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize)]
 pub struct Report {
-    pub machine: Machine,
+    pub machine: String,
     pub rounds: u32,
     /// Duration of each measurement.
     pub seconds: u32,
@@ -28,9 +28,8 @@ pub struct Report {
     /// Why the run is incomplete.
     pub cut_short: Option<String>,
     pub failed_rounds: Vec<FailedRound>,
-    outcomes: Vec<Outcome>,
-    recoveries: Vec<Recovery>,
-    pub long: Vec<Tenth>,
+    pub outcomes: Vec<Outcome>,
+    pub recoveries: Vec<Recovery>,
 }
 
 /// A round of another system that ended early. What was measured before the failure counts.
@@ -49,21 +48,7 @@ impl FailedRound {
 
 impl Report {
     pub fn new(rounds: u32, seconds: u32) -> Report {
-        Report {
-            machine: Machine::this(),
-            rounds,
-            seconds,
-            seconds_taken: 0,
-            cut_short: None,
-            failed_rounds: Vec::new(),
-            outcomes: Vec::new(),
-            recoveries: Vec::new(),
-            long: Vec::new(),
-        }
-    }
-
-    pub fn add(&mut self, outcome: Outcome) {
-        self.outcomes.push(outcome);
+        Report { machine: machine(), rounds, seconds, ..Report::default() }
     }
 
     /// Completes the latest outcome of a workload on a system.
@@ -72,12 +57,8 @@ impl Report {
         latest.expect("its highest rate was measured before").per_second_while_killed = Some(per_second);
     }
 
-    pub fn recovered(&mut self, recovery: Recovery) {
-        self.recoveries.push(recovery);
-    }
-
     /// In the order in which they were measured.
-    pub fn systems(&self) -> Vec<&'static str> {
+    fn systems(&self) -> Vec<&'static str> {
         let mut systems: Vec<&'static str> = Vec::new();
         for outcome in &self.outcomes {
             if !systems.contains(&outcome.system) {
@@ -87,17 +68,21 @@ impl Report {
         systems
     }
 
-    pub fn rows(&self) -> Vec<&'static str> {
+    fn rows(&self) -> Vec<&'static str> {
         let is_there = |name: &&str| self.outcomes.iter().any(|outcome| outcome.row == *name);
         ROWS.iter().map(|row| row.name).filter(is_there).collect()
     }
 
-    pub fn figure(&self, row: &str, system: &str, figure: impl Fn(&Outcome) -> f64) -> Option<Spread> {
-        let found = self.outcomes.iter().filter(|outcome| outcome.row == row && outcome.system == system);
-        Spread::of(found.map(figure))
+    /// The outcome of each round.
+    fn rounds_of(&self, row: &str, system: &str) -> impl Iterator<Item = &Outcome> {
+        self.outcomes.iter().filter(move |outcome| outcome.row == row && outcome.system == system)
     }
 
-    pub fn rate(&self, row: &str, system: &str) -> Option<Spread> {
+    fn figure(&self, row: &str, system: &str, figure: impl Fn(&Outcome) -> f64) -> Option<Spread> {
+        Spread::of(self.rounds_of(row, system).map(figure))
+    }
+
+    fn rate(&self, row: &str, system: &str) -> Option<Spread> {
         self.figure(row, system, |outcome| outcome.per_second)
     }
 
@@ -109,19 +94,11 @@ impl Report {
         Some(ours / best)
     }
 
-    /// The machine, and how long it was measured.
-    pub fn heading(&self) -> String {
-        format!(
-            "{}; {} rounds, each measurement {} s, {} min in all",
-            self.machine.text(),
-            self.rounds,
-            self.seconds,
-            self.seconds_taken.div_ceil(60)
-        )
-    }
-
     pub fn text(&self) -> String {
-        let mut parts = vec![format!("{}\nmedian (min–max)", self.heading())];
+        let Report { machine, rounds, seconds, .. } = self;
+        let minutes = self.seconds_taken.div_ceil(60);
+        let heading = format!("{machine}; {rounds} rounds, each measurement {seconds} s, {minutes} min in all");
+        let mut parts = vec![format!("{heading}\nmedian (min–max)")];
         if let Some(cause) = &self.cut_short {
             parts.push(format!("Incomplete: {cause}"));
         }
@@ -143,9 +120,6 @@ impl Report {
         if !self.recoveries.is_empty() {
             parts.push(format!("Recovery, in ms. From its start, a killed replica serves (a payment and a balance), and has caught up\n{}", self.recovery_text()));
         }
-        if !self.long.is_empty() {
-            parts.push(format!("A long run, tenth by tenth\n{}", self.long_text()));
-        }
         parts.join("\n\n")
     }
 
@@ -163,20 +137,15 @@ impl Report {
                 self.figure(row, system, |outcome| quantile(&outcome.open.unwrap_or(outcome.closed)))
                     .map(|spread| short(spread.median))
             };
-            Some(format!(
-                "{} / {} / {}",
-                at(|quantiles| quantiles.p50_ms)?,
-                at(|quantiles| quantiles.p99_ms)?,
-                at(|quantiles| quantiles.p999_ms)?
-            ))
+            let (p50, p99) = (at(|quantiles| quantiles.p50_ms)?, at(|quantiles| quantiles.p99_ms)?);
+            Some(format!("{p50} / {p99} / {}", at(|quantiles| quantiles.p999_ms)?))
         };
         self.table(&[], cell, |_| vec![])
     }
 
     fn killed_text(&self) -> String {
         let cell = |row: &str, system: &str| {
-            let outcomes = self.outcomes.iter().filter(|outcome| outcome.row == row && outcome.system == system);
-            Some(Spread::of(outcomes.filter_map(|outcome| outcome.per_second_while_killed))?.text())
+            Some(Spread::of(self.rounds_of(row, system).filter_map(|outcome| outcome.per_second_while_killed))?.text())
         };
         self.table(&[], cell, |_| vec![])
     }
@@ -196,9 +165,8 @@ impl Report {
 
     fn place_text(&self, row: &str, system: &str, place: &str) -> Option<String> {
         let figure = |figure: fn(&Place) -> f64| {
-            let outcomes = self.outcomes.iter().filter(|outcome| outcome.row == row && outcome.system == system);
-            let places = outcomes.flat_map(|outcome| &outcome.places).filter(|measured| measured.place == place);
-            Some(short(Spread::of(places.map(figure))?.median))
+            let places = self.rounds_of(row, system).flat_map(|outcome| &outcome.places);
+            Some(short(Spread::of(places.filter(|measured| measured.place == place).map(figure))?.median))
         };
         let (rate, p50) = (figure(|place| place.per_second)?, figure(|place| place.closed.p50_ms)?);
         Some(format!("{rate}, {p50} / {}", figure(|place| place.closed.p99_ms)?))
@@ -260,28 +228,16 @@ impl Report {
         ];
         output::table(&heading, lines)
     }
-
-    fn long_text(&self) -> String {
-        let lines = self.long.iter().map(|tenth| {
-            [
-                text::grouped(tenth.transfers_before),
-                short(tenth.per_second),
-                short(tenth.closed.p50_ms),
-                short(tenth.closed.p99_ms),
-            ]
-        });
-        output::table(&["after", "per second", "p50 ms", "p99 ms"], lines)
-    }
 }
 
 #[cfg(test)]
-pub mod tests {
+mod tests {
     use super::*;
 
-    pub fn report(rates: &[(&'static str, &'static str, f64)]) -> Report {
+    fn report(rates: &[(&'static str, &'static str, f64)]) -> Report {
         let mut report = Report::new(1, 1);
         for (row, system, per_second) in rates {
-            report.add(Outcome {
+            report.outcomes.push(Outcome {
                 row,
                 system,
                 per_second: *per_second,
@@ -292,14 +248,6 @@ pub mod tests {
                 cpu_us_per_transfer_and_replica: 0.0,
                 bytes_written_per_transfer_and_replica: 0.0,
                 memory_mib_largest_replica: 0.0,
-            });
-            report.recovered(Recovery {
-                system,
-                leader_killed_pause_ms: None,
-                start_after_crash_ms: 1.0,
-                start_after_crash_serving_ms: None,
-                immediate_restart_ms: 1.0,
-                immediate_restart_serving_ms: None,
             });
         }
         report

@@ -82,6 +82,17 @@ impl Outcome {
         touching.map(|(_, length)| length).max().unwrap_or_default()
     }
 
+    /// The longest time in which nobody could pay.
+    pub fn payment_pause(&self) -> Duration {
+        self.longest_pause(Ask::Payment, Duration::ZERO, self.plan.lasts())
+    }
+
+    /// The number of seconds in which people asked, and none was answered.
+    pub fn seconds_unserved(&self, ask: Ask) -> usize {
+        let seconds = (0..self.seconds()).map(|second| self.summary(ask, second..second + 1));
+        seconds.filter(|second| second.offered > 0 && second.answered == 0).count()
+    }
+
     /// How long people waited for the next answer because of an event.
     pub fn felt(&self, ask: Ask, happened: &Happened) -> Duration {
         self.longest_pause(ask, happened.from, happened.until + AFTERMATH)
@@ -95,12 +106,9 @@ impl Outcome {
     }
 
     pub fn verdict(&self) -> Verdict {
-        let whole = (Duration::ZERO, self.plan.lasts());
-        let pause = self.longest_pause(Ask::Payment, whole.0, whole.1);
+        let pause = self.payment_pause();
         let payments = self.summary(Ask::Payment, 0..self.seconds());
         let (_, paid_share) = self.peak();
-        let balances = (0..self.seconds()).map(|second| self.summary(Ask::Balance, second..second + 1));
-        let dark = balances.filter(|balance| balance.offered > 0 && balance.answered == 0).count();
         let failed: Vec<String> = self.happened.iter().filter_map(|happened| happened.result.clone().err()).collect();
         let count = |what, count: u64| Check { what, found: text::grouped(count), good: count == 0 };
         let listed = |what, wrong: &[String], right: &str| {
@@ -136,7 +144,7 @@ impl Outcome {
                 found: format!("{:.0} ms", payments.p99_ms),
                 good: payments.answered > 0 && payments.p99_ms <= P99_MS_MAX,
             },
-            count("seconds in which no balance was shown", dark as u64),
+            count("seconds in which no balance was shown", self.seconds_unserved(Ask::Balance) as u64),
             listed("what the plan did", &failed, "everything"),
             listed("replicas, balances and sums", &self.problems, "agree"),
         ])
@@ -202,7 +210,7 @@ event = [{ at = "1s", what = "silence-leader", lasts = "4s" }]
         assert!(good.peak().1 > 0.99);
 
         let bad = outcome(3..8);
-        assert_eq!(bad.longest_pause(Ask::Payment, Duration::ZERO, bad.plan.lasts()), Duration::from_millis(5_010));
+        assert_eq!(bad.payment_pause(), Duration::from_millis(5_010));
         assert_eq!(bad.felt(Ask::Payment, &bad.happened[0]), Duration::from_millis(5_010));
         let wrong: Vec<&str> =
             bad.verdict().checks.iter().filter(|check| !check.good).map(|check| check.what).collect();

@@ -1,6 +1,6 @@
 //! The report of a drill: one HTML file without scripts that needs no network. The first part is for everybody, the second for engineers.
 
-use std::{fmt::Write as _, time::Duration};
+use std::time::Duration;
 
 use jangbu_ops::{text::grouped, verdict::Check};
 
@@ -15,19 +15,16 @@ use crate::svg::{self, escaped};
 const STYLE: &str = include_str!("report.css");
 
 pub fn html(outcome: &Outcome) -> String {
-    let mut page = String::new();
     let title = escaped(&outcome.plan.title);
     let defence = if outcome.has_overload_control { "" } else { " (without overload control)" };
     let is_good = outcome.verdict().good;
     let (class, summary) = (if is_good { "" } else { "bad " }, escaped(&summary(outcome)));
-    write!(
-        page,
+    let mut page = format!(
         "<!doctype html>\n<html lang=\"en\">\n<meta charset=\"utf-8\">\n<meta name=\"viewport\" content=\"width=device-width\">\n\
          <title>{title}</title>\n<style>\n{STYLE}</style>\n<h1>{title}{defence}</h1>\n<p class=\"quiet\">A drill on real servers. {}</p>\n\
          <p class=\"{class}verdict\">{summary}</p>\n",
         escaped(outcome.plan.about.trim())
-    )
-    .expect("a string can grow");
+    );
     page += &figures(outcome);
     page += "<h2>What people could do at each moment</h2>\n";
     page += &moments(outcome);
@@ -44,7 +41,7 @@ pub fn html(outcome: &Outcome) -> String {
 /// What a reader should know who reads nothing else.
 fn summary(outcome: &Outcome) -> String {
     let books = &outcome.books;
-    let pause = outcome.longest_pause(Ask::Payment, Duration::ZERO, outcome.plan.lasts());
+    let pause = outcome.payment_pause();
     let peak = outcome.summary(Ask::Payment, outcome.highest_phase().1);
     let [paid, failed] = [peak.answered, peak.failed].map(|count| 100 * count / peak.offered.max(1));
     let paying = if pause >= Duration::from_secs(10) {
@@ -74,7 +71,7 @@ fn spoken(time: Duration) -> String {
 }
 
 fn figures(outcome: &Outcome) -> String {
-    let pause = outcome.longest_pause(Ask::Payment, Duration::ZERO, outcome.plan.lasts());
+    let pause = outcome.payment_pause();
     let (_, share) = outcome.peak();
     let figures = [
         (grouped(outcome.books.confirmed), "payments confirmed"),
@@ -225,26 +222,32 @@ fn payments(outcome: &Outcome) -> String {
     chart + "</svg>\n"
 }
 
+/// A table whose cells are HTML. The columns from `first_number` on are aligned to the right.
+fn table<const N: usize>(
+    heading: [&str; N],
+    first_number: usize,
+    rows: impl IntoIterator<Item = [String; N]>,
+) -> String {
+    let row = |tag: &str, cells: [String; N]| {
+        let class = |column: usize| if column >= first_number { " class=\"number\"" } else { "" };
+        let cells = cells.iter().enumerate().map(|(column, cell)| format!("<{tag}{}>{cell}", class(column)));
+        format!("<tr>{}\n", cells.collect::<String>())
+    };
+    let rows: String = rows.into_iter().map(|cells| row("td", cells)).collect();
+    format!("<table>\n{}{rows}</table>\n", row("th", heading.map(String::from)))
+}
+
 fn events(outcome: &Outcome) -> String {
     let row = |happened: &Happened| {
         let (Ok(message) | Err(message)) = &happened.result;
         let failed = if happened.result.is_err() { "<b>Failed:</b> " } else { "" };
         let felt = |ask| format!("{:.1} s", outcome.felt(ask, happened).as_secs_f64());
-        let at = happened.from.as_secs();
-        format!(
-            "<tr><td>{}:{:02}<td>{failed}{}<td class=\"number\">{}<td class=\"number\">{}\n",
-            at / 60,
-            at % 60,
-            escaped(&sentence(message)),
-            felt(Ask::Payment),
-            felt(Ask::Balance)
-        )
+        let (at, what) = (happened.from.as_secs(), escaped(&sentence(message)));
+        [format!("{}:{:02}", at / 60, at % 60), format!("{failed}{what}"), felt(Ask::Payment), felt(Ask::Balance)]
     };
-    let rows: String = outcome.happened.iter().map(row).collect();
-    format!(
-        "<h2>What happened meanwhile, and how long it was felt</h2>\n<table>\n<tr><th>At<th>What<th class=\"number\">Nobody could pay \
-         for<th class=\"number\">Nobody saw a balance for\n{rows}</table>\n"
-    )
+    let heading = ["At", "What", "Nobody could pay for", "Nobody saw a balance for"];
+    let table = table(heading, 2, outcome.happened.iter().map(row));
+    format!("<h2>What happened meanwhile, and how long it was felt</h2>\n{table}")
 }
 
 fn sentence(text: &str) -> String {
@@ -281,19 +284,13 @@ fn rules(outcome: &Outcome) -> String {
 
 /// The drill beside the day that it replays.
 fn beside(outcome: &Outcome, day: &RealDay) -> String {
-    let served = |ask| {
-        let none_served = |second: &usize| {
-            let summary = outcome.summary(ask, *second..second + 1);
-            summary.offered > 0 && summary.answered == 0
-        };
-        match (0..outcome.seconds()).filter(none_served).count() {
-            _ if outcome.summary(ask, 0..outcome.seconds()).offered == 0 => "Not part of this drill".into(),
-            0 => "Possible in every second".into(),
-            seconds => format!("Impossible in {seconds} of {} seconds", outcome.seconds()),
-        }
+    let served = |ask: Ask| match outcome.seconds_unserved(ask) {
+        _ if outcome.summary(ask, 0..outcome.seconds()).offered == 0 => "Not part of this drill".into(),
+        0 => "Possible in every second".into(),
+        seconds => format!("Impossible in {seconds} of {} seconds", outcome.seconds()),
     };
     let highest = outcome.plan.phase.iter().map(|phase| phase.load).fold(0.0, f64::max);
-    let pause = outcome.longest_pause(Ask::Payment, Duration::ZERO, outcome.plan.lasts());
+    let pause = outcome.payment_pause();
     let rows = [
         (named(Ask::Balance), &day.balance, served(Ask::Balance)),
         (named(Ask::Payment), &day.payment, served(Ask::Payment)),
@@ -304,14 +301,8 @@ fn beside(outcome: &Outcome, day: &RealDay) -> String {
         ("Payments lost", &day.lost, grouped(outcome.books.lost)),
         ("Payments made twice", &day.doubled, grouped(outcome.books.doubled)),
     ];
-    let row = |(what, known, here): &(&str, &Option<Known>, String)| {
-        format!("<tr><td>{what}<td>{}<td>{here}\n", known.as_ref().map_or_else(|| "Not known".into(), cited))
-    };
-    let rows: String = rows.iter().map(row).collect();
-    format!(
-        "<h2>The real day, and this drill</h2>\n<table>\n<tr><th><th>{}<th>This drill\n{rows}</table>\n",
-        escaped(&day.name)
-    )
+    let rows = rows.map(|(what, known, here)| [what.into(), known.as_ref().map_or("Not known".into(), cited), here]);
+    format!("<h2>The real day, and this drill</h2>\n{}", table(["", &escaped(&day.name), "This drill"], 3, rows))
 }
 
 fn cited(known: &Known) -> String {
@@ -325,37 +316,26 @@ fn details(outcome: &Outcome) -> String {
     let verdict = outcome.verdict();
     let check = |check: &Check| {
         let result = if check.good { "ok" } else { "<b>WRONG</b>" };
-        format!("<tr><td>{}<td>{}<td>{result}\n", sentence(check.what), escaped(&check.found))
+        [sentence(check.what), escaped(&check.found), result.into()]
     };
-    let checks: String = verdict.checks.iter().map(check).collect();
-    let mut phases = String::new();
-    for (phase, seconds) in outcome.phases() {
-        for ask in Ask::ALL {
+    let checks = table(["Checked", "Found", ""], 3, verdict.checks.iter().map(check));
+    let rows = outcome.phases().flat_map(|(phase, seconds)| {
+        Ask::ALL.map(|ask| {
             let summary = outcome.summary(ask, seconds.clone());
-            let each = |count: u64| format!("{:.0}", count as f64 / seconds.len() as f64);
-            writeln!(
-                phases,
-                "<tr><td>{}<td>{}<td class=\"number\">{}<td class=\"number\">{}<td class=\"number\">{}<td class=\"number\">{}\
-                 <td class=\"number\">{:.0}<td class=\"number\">{:.0}",
-                if ask == Ask::Balance { escaped(&phase.name) } else { String::new() },
-                named(ask),
-                each(summary.offered),
-                each(summary.answered),
-                each(summary.refused),
-                each(summary.failed),
-                summary.p50_ms,
-                summary.p99_ms,
-            )
-            .expect("a string can grow");
-        }
-    }
+            let name = if ask == Ask::Balance { escaped(&phase.name) } else { String::new() };
+            let counts = [summary.offered, summary.answered, summary.refused, summary.failed];
+            let [asked, answered, refused, failed] =
+                counts.map(|count| format!("{:.0}", count as f64 / seconds.len() as f64));
+            let [p50, p99] = [summary.p50_ms, summary.p99_ms].map(|ms| format!("{ms:.0}"));
+            [name, named(ask).into(), asked, answered, refused, failed, p50, p99]
+        })
+    });
+    let phases = table(["Phase", "", "asked a second", "answered", "refused", "failed", "p50 ms", "p99 ms"], 2, rows);
     let failures: Vec<String> =
         outcome.experience.tally.failures.iter().map(|(why, count)| format!("{why}: {}", grouped(*count))).collect();
     let failures = if failures.is_empty() { "none".into() } else { escaped(&failures.join("; ")) };
     format!(
-        "<details open>\n<summary>For engineers</summary>\n<table>\n<tr><th>Checked<th>Found<th>\n{checks}</table>\n\
-         <table>\n<tr><th>Phase<th><th class=\"number\">asked a second<th class=\"number\">answered<th class=\"number\">refused\
-         <th class=\"number\">failed<th class=\"number\">p50 ms<th class=\"number\">p99 ms\n{phases}</table>\n\
+        "<details open>\n<summary>For engineers</summary>\n{checks}{phases}\
          <p>Each request was sent when it was due, whether or not earlier ones were answered, through two instances of the voucher \
          service; times count from when it was due. A person waits for {} s. Refused: status 429 or 503, nothing was done. The capacity \
          is the most answers a second with a fixed number of requests in flight. Every confirmed payment was compared with the events of \

@@ -90,7 +90,7 @@ struct Service {
 
 impl<'a> Stage<'a> {
     /// Starts the first nodes, the bank and the service.
-    pub async fn set(setting: Setting, confinement: &'a Confinement, global: &Global) -> Result<Stage<'a>, Failure> {
+    pub async fn set(setting: Setting, confinement: &'a Confinement) -> Result<Stage<'a>, Failure> {
         let network = network::has_left_the_host().then(|| Network::new(DATA_CENTERS.len()));
         let host = |number| if network.is_some() { network::address(number) } else { "127.0.0.1".into() };
         let mut settings = Vec::new();
@@ -114,7 +114,7 @@ impl<'a> Stage<'a> {
         let writer = issue("vouchers", &[Role::Writer], Ledgers::Only(vec![LEDGER]))?;
         let reader = issue("vouchers-audit", &[Role::Reader], Ledgers::Only(vec![LEDGER]))?;
         let credentials = issue("operator", &[Role::Operator, Role::Auditor], Ledgers::All)?;
-        let global = Global { endpoints, credentials, timeout: TIMEOUT, ..global.clone() };
+        let global = Global { endpoints, credentials, timeout: TIMEOUT, output: Default::default() };
         let address = |port| format!("127.0.0.1:{port}");
         let ports = free_ports(1 + SERVICES_COUNT).during(|| "looking for free ports".into())?;
         let service = |port: &u16| Service { address: address(*port), process: Cell::new(None) };

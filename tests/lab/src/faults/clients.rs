@@ -2,19 +2,17 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{
-        Arc, Mutex,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::{Arc, Mutex},
     time::{Duration, Instant},
 };
 
 use jangbu_ledger::{CreateTransferStatus, TransferId};
-use jangbu_tests::{AnswerTimes, Cluster, Consistency, History, NodeClient, payment};
-use tokio::{
-    task::{JoinHandle, JoinSet},
-    time::{MissedTickBehavior, interval, sleep},
+use jangbu_ops::load::{
+    driver::{self, Call, Pace, Schedule, Step},
+    tally::Outcome,
 };
+use jangbu_tests::{AnswerTimes, Cluster, Consistency, History, NodeClient, payment};
+use tokio::{task::JoinSet, time::sleep};
 
 /// A payment begins this often, whether or not earlier ones were answered: a client that waited for them would measure
 /// its own deadline.
@@ -26,8 +24,7 @@ const DEADLINE: Duration = Duration::from_millis(500);
 /// Running clients.
 pub(crate) struct PlainClients {
     answer_times: BTreeMap<u64, Arc<AnswerTimes>>,
-    is_stopped: Arc<AtomicBool>,
-    tasks: Vec<JoinHandle<()>>,
+    tasks: JoinSet<()>,
 }
 
 /// What all of them share.
@@ -35,18 +32,16 @@ pub(crate) struct PlainClients {
 struct Shared {
     history: Arc<History>,
     newest: Arc<Mutex<Option<TransferId>>>,
-    is_stopped: Arc<AtomicBool>,
 }
 
 impl PlainClients {
     pub(crate) fn start(cluster: &Cluster, history: &Arc<History>) -> PlainClients {
-        let is_stopped = Arc::<AtomicBool>::default();
-        let shared = Shared { history: history.clone(), newest: Arc::default(), is_stopped: is_stopped.clone() };
-        let mut clients = PlainClients { answer_times: BTreeMap::new(), is_stopped, tasks: Vec::new() };
+        let shared = Shared { history: history.clone(), newest: Arc::default() };
+        let mut clients = PlainClients { answer_times: BTreeMap::new(), tasks: JoinSet::new() };
         for id in cluster.ids() {
             let (client, answer_times) = (cluster.client(id), Arc::<AnswerTimes>::default());
-            clients.tasks.push(tokio::spawn(shared.clone().pay(client.clone(), answer_times.clone())));
-            clients.tasks.push(tokio::spawn(shared.clone().read(client.clone())));
+            clients.tasks.spawn(shared.clone().pay(client.clone(), answer_times.clone()));
+            clients.tasks.spawn(shared.clone().read(client.clone()));
             clients.answer_times.insert(id, answer_times);
         }
         clients
@@ -58,50 +53,43 @@ impl PlainClients {
         waits?.into_iter().max()
     }
 
-    /// The longest that one of these nodes acknowledged nothing from `since` until now.
-    pub(crate) fn longest_pause(&self, nodes: &[u64], since: Instant) -> Duration {
-        nodes.iter().map(|id| self.answer_times[id].longest_pause(since)).max().unwrap_or_default()
-    }
-
     /// Stops them. Panics if one has seen a wrong answer.
-    pub(crate) async fn stop(self) {
-        self.is_stopped.store(true, Ordering::Relaxed);
-        for task in self.tasks {
-            task.await.expect("an answer was wrong: see above");
+    pub(crate) async fn stop(mut self) {
+        self.tasks.abort_all();
+        while let Some(ended) = self.tasks.join_next().await {
+            assert!(!ended.is_err_and(|error| error.is_panic()), "an answer was wrong: see above");
         }
     }
 }
 
 impl Shared {
     async fn pay(self, client: NodeClient, answer_times: Arc<AnswerTimes>) {
-        let mut due = interval(INTERVAL);
-        due.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut payments = JoinSet::new();
-        while !self.is_stopped.load(Ordering::Relaxed) {
-            due.tick().await;
-            payments.spawn(self.clone().pay_once(client.clone(), answer_times.clone()));
-            while let Some(ended) = payments.try_join_next() {
-                ended.expect("an answer was wrong: see above");
-            }
-        }
-        payments.shutdown().await;
+        let schedule = Schedule::new(&[Step { per_second: 1.0 / INTERVAL.as_secs_f64(), lasts: Duration::MAX }], 0, 1);
+        let next = move |_: Instant| {
+            let outcome = self.clone().pay_once(client.clone(), answer_times.clone());
+            Some(Call { class: 0, may_skip: true, outcome })
+        };
+        driver::drive(Pace::open(Instant::now(), schedule, usize::MAX), next).await;
     }
 
     /// Whatever the error is, the outcome counts as unknown.
-    async fn pay_once(self, client: NodeClient, answer_times: Arc<AnswerTimes>) {
+    async fn pay_once(self, client: NodeClient, answer_times: Arc<AnswerTimes>) -> Outcome {
         let transfer = payment(1);
         self.history.asked(transfer);
         let sent_at = Instant::now();
-        let Ok(reply) = client.create_transfers(&[transfer], DEADLINE).await else { return };
+        let Ok(reply) = client.create_transfers(&[transfer], DEADLINE).await else {
+            return Outcome::failed("outcome_unknown");
+        };
         answer_times.add(sent_at);
         let result = reply.results[0];
         let status = CreateTransferStatus::from_code(result.status).expect("the node answers with known statuses");
         self.history.answered(transfer.id, status, result.timestamp);
         *self.newest.lock().expect("nothing here panics while it holds the lock") = Some(transfer.id);
+        Outcome::Answered
     }
 
     async fn read(self, client: NodeClient) {
-        while !self.is_stopped.load(Ordering::Relaxed) {
+        loop {
             let newest = *self.newest.lock().expect("nothing here panics while it holds the lock");
             if let Some(id) = newest
                 && let Ok((_, found)) = client.transfers(&[id], Consistency::Linearizable).await

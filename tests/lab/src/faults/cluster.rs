@@ -148,26 +148,18 @@ impl<'a> FaultyCluster<'a> {
         let peers: Vec<u64> = ids.iter().copied().filter(|id| *id != leader).collect();
         let everyone = |ill: u64| ids.iter().copied().filter(|id| *id != ill).chain([CLIENTS]).collect::<Vec<u64>>();
         let network = self.network;
-        let lose = |packets, paths: &[Path]| network.lose(packets, paths);
+        // Returns the node that may refuse its clients.
+        let lose = |ill: u64, packets: Packets, paths: &[Path]| {
+            network.lose(packets, paths);
+            ill
+        };
         let ill = match fault.kind {
             Kind::LeaderKilled => self.kill(leader),
             Kind::LeaderStopped => self.stop(leader),
-            Kind::LeaderIsolated => {
-                lose(Packets::All, &around(leader, ids.len()));
-                leader
-            }
-            Kind::LeaderCutFromPeers => {
-                lose(Packets::All, &between(leader, &peers));
-                leader
-            }
-            Kind::LeaderNotHeard => {
-                lose(Packets::All, &[Path { from: vec![leader], to: everyone(leader) }]);
-                leader
-            }
-            Kind::LeaderDeaf => {
-                lose(Packets::All, &[Path { from: everyone(leader), to: vec![leader] }]);
-                leader
-            }
+            Kind::LeaderIsolated => lose(leader, Packets::All, &around(leader, ids.len())),
+            Kind::LeaderCutFromPeers => lose(leader, Packets::All, &between(leader, &peers)),
+            Kind::LeaderNotHeard => lose(leader, Packets::All, &[Path { from: vec![leader], to: everyone(leader) }]),
+            Kind::LeaderDeaf => lose(leader, Packets::All, &[Path { from: everyone(leader), to: vec![leader] }]),
             Kind::LeaderFarAway => {
                 network.move_away(leader);
                 leader
@@ -180,24 +172,15 @@ impl<'a> FaultyCluster<'a> {
                 self.stopped = Some(StoppedThread::of_log(self.nodes.node(leader).pid()));
                 leader
             }
-            Kind::LeaderLosesLargePackets => {
-                lose(Packets::Large, &[Path { from: vec![leader], to: peers }]);
-                leader
-            }
+            Kind::LeaderLosesLargePackets => lose(leader, Packets::Large, &[Path { from: vec![leader], to: peers }]),
             // A node that can't reach the leader may refuse; a client that knows the others must be served.
-            Kind::LeaderCutFromFollower => {
-                lose(Packets::All, &between(leader, &[follower]));
-                follower
-            }
+            Kind::LeaderCutFromFollower => lose(follower, Packets::All, &between(leader, &[follower])),
             Kind::FollowerKilled => self.kill(follower),
             Kind::FollowerStopped => self.stop(follower),
-            Kind::FollowerIsolated => {
-                lose(Packets::All, &around(follower, ids.len()));
-                follower
-            }
+            Kind::FollowerIsolated => lose(follower, Packets::All, &around(follower, ids.len())),
             Kind::FollowerTakesNoConnections => {
                 let others: Vec<u64> = ids.iter().copied().filter(|id| *id != follower).collect();
-                lose(Packets::Opening, &between(follower, &others));
+                network.lose(Packets::Opening, &between(follower, &others));
                 self.restart(&[leader]);
                 follower
             }

@@ -30,26 +30,17 @@ fn share(step: &StepResult, count: u64) -> f64 {
     100.0 * count as f64 / (step.summary.all(|class| class.offered) - step.summary.not_sent).max(1) as f64
 }
 
-pub fn svg(report: &Report, before: Option<&Report>) -> String {
+pub fn svg(report: &Report) -> String {
     let height = TOP + 3.0 * (PANEL_HEIGHT + PANEL_GAP) + 20.0;
     let mut svg = head(height);
-    text(
-        &mut svg,
-        16.0,
-        22.0,
-        "start",
-        "Goodput (responses within 1 s) over offered load, in multiples of the capacity",
-    );
-    if before.is_some() {
-        text(&mut svg, 16.0, 38.0, "start", "Dashed: baseline");
-    }
+    let title = "Goodput (responses within 1 s) over offered load, in multiples of the capacity";
+    text(&mut svg, 16.0, 22.0, "start", title);
     let width = (WIDTH - LEFT) / report.curves.len().max(1) as f64 - GAP;
     for (column, curve) in report.curves.iter().enumerate() {
         let left = LEFT + column as f64 * (width + GAP);
         let name = format!("{}, capacity {}/s", curve.client, grouped(curve.capacity.round() as u128));
         text(&mut svg, left, TOP - 20.0, "start", &name);
-        let before = before.and_then(|before| before.curves.iter().find(|before| before.client == curve.client));
-        let panel = |row: usize| Panel::new(curve, before, left, TOP + row as f64 * (PANEL_HEIGHT + PANEL_GAP), width);
+        let panel = |row: usize| Panel { curve, left, top: TOP + row as f64 * (PANEL_HEIGHT + PANEL_GAP), width };
         panel(0).draw(&mut svg, "goodput, per second", &ANSWERED, None, true);
         panel(1).draw(&mut svg, "share of offered load, %", &UNANSWERED, Some(100.0), false);
         panel(2).draw(&mut svg, "p99 of payments, ms", &LATENCY, Some(1_000.0), false);
@@ -62,59 +53,39 @@ pub fn svg(report: &Report, before: Option<&Report>) -> String {
 
 struct Panel<'a> {
     curve: &'a Curve,
-    before: Option<&'a Curve>,
     left: f64,
     top: f64,
     width: f64,
-    /// Of the lowest and the highest load.
-    logarithms: (f64, f64),
 }
 
-impl<'a> Panel<'a> {
-    fn new(curve: &'a Curve, before: Option<&'a Curve>, left: f64, top: f64, width: f64) -> Panel<'a> {
-        let logarithms = curve.steps.iter().map(|step| step.multiple.ln());
-        let lowest = logarithms.clone().fold(f64::INFINITY, f64::min);
-        Panel { curve, before, left, top, width, logarithms: (lowest, logarithms.fold(lowest, f64::max)) }
-    }
-
+impl Panel<'_> {
+    /// The scale is logarithmic, from the lowest load to the highest.
     fn x(&self, multiple: f64) -> f64 {
-        let (lowest, highest) = self.logarithms;
+        let logarithms = self.curve.steps.iter().map(|step| step.multiple.ln());
+        let lowest = logarithms.clone().fold(f64::INFINITY, f64::min);
+        let highest = logarithms.fold(lowest, f64::max);
         self.left + self.width * (multiple.ln() - lowest) / (highest - lowest).max(f64::EPSILON)
     }
 
     /// `highest`: of the scale; by default that of the values. `is_filled`: each series has the area down to the one before it.
     fn draw(&self, svg: &mut String, title: &str, series: &[Series], highest: Option<f64>, is_filled: bool) {
         let bottom = self.top + PANEL_HEIGHT;
-        let steps = self.curve.steps.iter().chain(self.before.iter().flat_map(|before| &before.steps));
-        let values = steps.flat_map(|step| series.iter().map(|(_, _, value)| value(step)));
+        let values = self.curve.steps.iter().flat_map(|step| series.iter().map(|(_, _, value)| value(step)));
         let highest = highest.unwrap_or_else(|| values.fold(1.0, f64::max));
         let y = |value: f64| bottom - PANEL_HEIGHT * value.min(highest) / highest;
 
-        if is_filled {
-            for (_, colour, value) in series.iter().rev() {
-                let line = self.curve.steps.iter().map(|step| (self.x(step.multiple), y(value(step))));
+        for (_, colour, value) in series.iter().rev() {
+            let points = self.curve.steps.iter().map(|step| (self.x(step.multiple), y(value(step))));
+            if is_filled {
                 let corners = [(self.left + self.width, bottom), (self.left, bottom)];
-                path(svg, line.chain(corners), &format!(r#"fill="{colour}""#));
+                path(svg, points.chain(corners), &format!(r#"fill="{colour}""#));
+            } else {
+                path(svg, points, &format!(r#"fill="none" stroke="{colour}" stroke-width="2""#));
             }
         }
         for part in [0.0, 0.5, 1.0] {
             line(svg, (self.left, y(highest * part)), (self.left + self.width, y(highest * part)));
             text(svg, self.left - 5.0, y(highest * part) + 4.0, "end", &grouped((highest * part).round() as u128));
-        }
-        for (_, colour, value) in series {
-            if !is_filled {
-                let points = self.curve.steps.iter().map(|step| (self.x(step.multiple), y(value(step))));
-                path(svg, points, &format!(r#"fill="none" stroke="{colour}" stroke-width="2""#));
-            }
-            // At the load that it was in requests a second, whatever the capacity was.
-            let before = self.before.iter().flat_map(|before| {
-                before.steps.iter().map(|step| (step.multiple * before.capacity / self.curve.capacity, step))
-            });
-            let (lowest, highest) = self.logarithms;
-            let visible = before.filter(|(multiple, _)| (lowest - 0.01..=highest + 0.01).contains(&multiple.ln()));
-            let points = visible.map(|(multiple, step)| (self.x(multiple), y(value(step))));
-            let colour = if is_filled { "#333" } else { colour };
-            path(svg, points, &format!(r#"fill="none" stroke="{colour}" stroke-dasharray="4 3""#));
         }
         for step in &self.curve.steps {
             let mark = if step.is_beyond_this_program() { "*" } else { "" };
@@ -135,11 +106,9 @@ mod tests {
     use super::{super::report::tests::report, *};
 
     #[test]
-    fn the_earlier_result_is_dashed_and_at_its_own_load() {
-        let (now, before) = (report(&[100, 200, 250]), report(&[100, 150, 20]));
-        let alone = svg(&now, None);
-        assert!(!alone.contains("dasharray") && alone.contains("capacity 10/s"), "{alone}");
-        let both = svg(&now, Some(&before));
-        assert_eq!(both.matches("dasharray").count(), ANSWERED.len() + UNANSWERED.len() + LATENCY.len());
+    fn each_series_is_drawn() {
+        let svg = svg(&report(&[100, 200, 250]));
+        assert!(svg.contains("capacity 10/s"), "{svg}");
+        assert_eq!(svg.matches("stroke-width").count(), UNANSWERED.len() + LATENCY.len());
     }
 }

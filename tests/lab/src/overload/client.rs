@@ -24,7 +24,7 @@ use jangbu_proto::{
     jangbu::v1::{AccountsReply, CreateTransfersReply, LookupAccountsRequest},
     reason,
 };
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use tokio::{
     sync::Mutex,
     time::{sleep, timeout_at},
@@ -36,7 +36,7 @@ use super::{
     http_client::{self, HttpClient},
 };
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Kind {
     /// This project's client library, as applications use it.

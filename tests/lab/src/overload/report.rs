@@ -1,16 +1,13 @@
-//! Result of the overload experiment: a table for each kind of client, and JSON that a later run can be compared with.
-
-use std::{fs, path::Path};
+//! Result of the overload experiment: a table for each kind of client, or JSON.
 
 use jangbu_ops::{
-    error::Failure,
     load::{report::Summary, tally::ClassSummary},
     output, text,
 };
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 
 use super::client::Kind;
-use crate::results::Machine;
+use crate::results::machine;
 
 /// What the load must reach again after the surge.
 const RECOVERED: f64 = 0.95;
@@ -18,7 +15,7 @@ const RECOVERED: f64 = 0.95;
 /// If more requests than this aren't sent, a step shows the limits of this program, not those of the nodes.
 const NOT_SENT_MAX: f64 = 0.05;
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize)]
 pub struct Report {
     pub machine: String,
     pub connections: u32,
@@ -32,14 +29,16 @@ pub struct Report {
 }
 
 /// What one kind of client got, on its own cluster.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize)]
 pub struct Curve {
     pub client: Kind,
     /// Requests per second.
     pub capacity: f64,
     /// CPU time of all nodes in a second without clients.
     pub idle_cpu: f64,
-    pub costs: Option<Costs>,
+    /// With payments only, and with lookups only.
+    pub payment: Cost,
+    pub lookup: Cost,
     pub steps: Vec<StepResult>,
     /// The step after them, with less than the capacity.
     pub recovery: Option<StepResult>,
@@ -56,22 +55,15 @@ pub struct Curve {
     pub problems: Vec<String>,
 }
 
-/// With payments only, and with lookups only.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub struct Costs {
-    pub payment: Cost,
-    pub lookup: Cost,
-}
-
 /// What the nodes do if as many requests are in flight as for the highest rate.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize)]
 pub struct Cost {
     pub per_second: f64,
     /// CPU time of all nodes together for each request, beyond what they use anyway.
     pub cpu_us: f64,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize)]
 pub struct StepResult {
     /// The offered load, in multiples of the capacity.
     pub multiple: f64,
@@ -100,14 +92,7 @@ pub fn recovered_after(seconds: impl Iterator<Item = Summary>) -> Option<usize> 
 
 impl Report {
     pub fn new(connections: u32, seconds: u32) -> Report {
-        let machine = Machine::this().text();
-        Report { machine, connections, seconds, cpu_percent: 100.0, cut_short: None, curves: Vec::new() }
-    }
-
-    pub fn read(path: &Path) -> Result<Report, Failure> {
-        let text = fs::read_to_string(path).map_err(|error| Failure::unreadable(path, &error))?;
-        serde_json::from_str(&text)
-            .map_err(|error| Failure::usage(format!("{} is no result of this experiment: {error}", path.display())))
+        Report { machine: machine(), connections, seconds, cpu_percent: 100.0, cut_short: None, curves: Vec::new() }
     }
 
     pub fn settings(&self) -> String {
@@ -127,7 +112,7 @@ impl Report {
 
     /// What a lookup costs more if each has a new connection.
     fn handshake_us(&self) -> Option<f64> {
-        let lookup_us = |kind| Some(self.curves.iter().find(|curve| curve.client == kind)?.costs?.lookup.cpu_us);
+        let lookup_us = |kind| Some(self.curves.iter().find(|curve| curve.client == kind)?.lookup.cpu_us);
         Some(lookup_us(Kind::ConnectionStorm)? - lookup_us(Kind::Backoff)?)
     }
 }
@@ -196,11 +181,9 @@ impl Curve {
             ("accounts imported beside", text::grouped(self.imported)),
             ("memory of a node", format!("up to {} MiB", self.memory_mib)),
             ("CPU of idle nodes", format!("{:.1} % of a CPU", 100.0 * self.idle_cpu)),
+            ("CPU time of a payment", format!("{:.0} µs", self.payment.cpu_us)),
+            ("CPU time of a lookup", format!("{:.0} µs", self.lookup.cpu_us)),
         ];
-        if let Some(Costs { payment, lookup }) = self.costs {
-            pairs.push(("CPU time of a payment", format!("{:.0} µs", payment.cpu_us)));
-            pairs.push(("CPU time of a lookup", format!("{:.0} µs", lookup.cpu_us)));
-        }
         match self.problems.is_empty() {
             true => pairs.push(("verification", "no problems found".into())),
             false => pairs.extend(self.problems.iter().map(|problem| ("PROBLEM", problem.clone()))),
@@ -228,7 +211,6 @@ pub mod tests {
     use jangbu_ops::load::report::ByClass;
 
     use super::*;
-    use crate::results::json;
 
     fn second(offered: u64, answered: u64) -> Summary {
         let pay =
@@ -249,7 +231,8 @@ pub mod tests {
             client: Kind::Backoff,
             capacity: 10.0,
             idle_cpu: 0.1,
-            costs: None,
+            payment: Cost::default(),
+            lookup: Cost::default(),
             steps: answered.iter().enumerate().map(step).collect(),
             recovery: None,
             recovered_after_s: None,
@@ -276,12 +259,5 @@ pub mod tests {
         let text = report(&[100, 150, 75]).text();
         let shares: Vec<&str> = text.lines().filter(|line| line.contains(" x ")).collect();
         assert!(shares[1].contains("100.0 %") && shares[2].contains("50.0 %"), "{text}");
-    }
-
-    #[test]
-    fn a_result_is_read_as_it_was_written() {
-        let report = report(&[100]);
-        let read: Report = serde_json::from_str(&json(&report)).unwrap();
-        assert_eq!(json(&read), json(&report));
     }
 }
