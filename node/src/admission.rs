@@ -3,8 +3,8 @@
 //! The bounds are on requests, bytes and time: when the oldest request has waited too long, more arrives than gets done, and a
 //! longer queue would only delay every caller. Posts and voids go before new payments, and those before imports: imports may
 //! use half of the capacity, new payments nine tenths, and the rest is reserved for what releases held money. Callers
-//! that were granted only some ledgers have a much smaller bound of their own: a full request of repeated ids takes the replicas a
-//! tenth of a second, and a queue of those would keep all other ledgers out.
+//! that were granted only some ledgers (tenants) have much smaller bounds of their own, on bytes and on lookups on disk: a full
+//! request of stored ids takes every replica a third of a second, and a stream of those would keep all other ledgers out.
 //!
 //! Invariants
 //! * A refusal means that nothing was done: `RESOURCE_EXHAUSTED`, with a delay before the retry.
@@ -40,11 +40,16 @@ fn share_tenths(priority: Priority) -> usize {
 /// The first ledger of a caller that was granted only some.
 type Tenant = u32;
 
+/// A tenant may use the lookups of this time at once, and one request beyond them.
+const LOOKUPS_BURST: Duration = Duration::from_secs(1);
+
 /// The capacity for writes.
 pub struct Admission {
     requests_max: usize,
     bytes_max: usize,
     tenant_bytes_max: usize,
+    /// What one lookup on disk costs a tenant.
+    lookup_interval: Duration,
     wait_max: Duration,
     entropy: Arc<dyn Entropy>,
     metrics: Arc<Metrics>,
@@ -58,6 +63,8 @@ struct Usage {
     bytes: usize,
     /// Only tenants with requests in progress.
     tenant_bytes: BTreeMap<Tenant, usize>,
+    /// When the lookups that were admitted for a tenant are paid for. At most one entry for each ledger that was granted.
+    lookups_paid_at: BTreeMap<Tenant, Instant>,
     closed: bool,
     /// By priority: since when the oldest request waits although a leader is known; set by the batcher.
     oldest: [Option<Instant>; Priority::ALL.len()],
@@ -106,6 +113,7 @@ impl Admission {
             requests_max: limits.requests_max,
             bytes_max: limits.requests_bytes_max,
             tenant_bytes_max: limits.tenant_bytes_max,
+            lookup_interval: Duration::from_secs(1) / limits.tenant_lookups_per_second,
             wait_max: limits.queue_wait_max(),
             entropy,
             metrics,
@@ -158,6 +166,21 @@ impl Admission {
             permit.tenant = Some(tenant);
         }
         Ok(permit)
+    }
+
+    /// Charges a tenant for the lookups on disk that its request needs, or refuses it. A request that needs none always passes.
+    pub fn admit_lookups(&self, priority: Priority, tenant: Tenant, count: usize) -> Result<(), CallError> {
+        if count == 0 {
+            return Ok(());
+        }
+        let (mut usage, now) = (self.usage(), Instant::now());
+        let paid_at = usage.lookups_paid_at.entry(tenant).or_insert(now);
+        let debt = paid_at.saturating_duration_since(now);
+        if debt > LOOKUPS_BURST {
+            return Err(self.refuse(priority, "lookups of stored ids for this ledger", debt - LOOKUPS_BURST));
+        }
+        *paid_at = now + debt + self.lookup_interval * count as u32;
+        Ok(())
     }
 
     /// Capacity for requests that another node has admitted and forwards. They are never refused for overload: their callers would

@@ -304,6 +304,8 @@ pub struct Limits {
     pub requests_bytes_max: usize,
     /// Of those, the bytes from which callers of only some ledgers are refused, counted by their first ledger. 64 KiB to 16 GiB.
     pub tenant_bytes_max: usize,
+    /// Ids and timestamps that the writes of such callers may cause to be looked up on disk, per second. 1 to 10,000,000.
+    pub tenant_lookups_per_second: u32,
     /// Milliseconds that a new transfer may wait in the queue while a leader is known; then it is refused. 1 to 60,000.
     pub queue_wait_ms_max: u64,
     /// Microseconds that a request may be delayed for batching, at most. While an entry is in flight, the delay is half of what an
@@ -353,6 +355,8 @@ impl Default for Limits {
             requests_bytes_max: 256 << 20,
             // Two full requests, so that those of three nodes leave some of the leader's entries in flight to other ledgers.
             tenant_bytes_max: 2_000_000,
+            // At some 20 µs each, a quarter of the replicas' time if a tenant writes through three nodes.
+            tenant_lookups_per_second: 4_000,
             // Longer than it takes to replace a leader that hangs, and as long as most callers wait.
             queue_wait_ms_max: 1_000,
             // Under load, fewer and larger entries increase the throughput. Where an entry takes long because the nodes are far
@@ -362,7 +366,7 @@ impl Default for Limits {
             reads_max: 1_000,
             stream_window_max: 256,
             // 8,189 typed transfers take up to 1.3 MiB.
-            message_bytes_max: 4 << 20,
+            message_bytes_max: jangbu_proto::CLIENT_MESSAGE_BYTES_MAX,
             drain_ms_max: 10_000,
             worker_threads: None,
             // Clocks that are kept by NTP are within some tens of milliseconds, holds last for seconds at least.
@@ -559,6 +563,7 @@ impl NodeConfig {
         within("limits.requests_max", limits.requests_max as u64, 1, 1_000_000)?;
         within("limits.requests_bytes_max", limits.requests_bytes_max as u64, 2 << 20, 16 << 30)?;
         within("limits.tenant_bytes_max", limits.tenant_bytes_max as u64, 64 << 10, 16 << 30)?;
+        within("limits.tenant_lookups_per_second", limits.tenant_lookups_per_second.into(), 1, 10_000_000)?;
         within("limits.queue_wait_ms_max", limits.queue_wait_ms_max, 1, 60_000)?;
         within("limits.gather_us_max", limits.gather_us_max, 0, 100_000)?;
         within("limits.entries_in_flight_max", limits.entries_in_flight_max as u64, 1, 256)?;

@@ -22,7 +22,7 @@ use jangbu_ledger::{
 };
 use jangbu_proto::{
     batch::{Operation, ReplyView},
-    convert::{ChangeEvents, Consistency, PendingOutcome, Refusal, record_ids},
+    convert::{ChangeEvents, Consistency, PendingOutcome, Refusal, record_ids, unpack_accounts, unpack_transfers},
     reason,
     request::{PackedRequest, Priority},
 };
@@ -139,6 +139,9 @@ impl LedgerService {
         let started = self.start(call, Demand::write(&request)).await?;
         let tenant = call.caller.ledgers().map(|_| call.caller.own_ledger());
         let permit = self.admission.admit_request(&request, tenant)?;
+        if let Some(tenant) = tenant {
+            self.admission.admit_lookups(request.priority, tenant, self.disk_lookups(&request))?;
+        }
         let (operation, records) = (request.operation, request.records.clone());
         let outcome_unknown = || CallError::OutcomeUnknown { ids: record_ids(&records).collect() };
         let refused = self.quotas.admit(&mut request, call.deadline).await?;
@@ -156,6 +159,13 @@ impl LedgerService {
             reply = corrected.map_err(|_| outcome_unknown())?;
         }
         Ok(Created { log_index: applied.log_index, term: applied.term, reply, operation })
+    }
+
+    fn disk_lookups(&self, PackedRequest { operation, records, .. }: &PackedRequest) -> usize {
+        match operation {
+            Operation::CreateAccounts => self.state.disk_lookups(&Vec::from_iter(unpack_accounts(records)), &[]),
+            Operation::CreateTransfers => self.state.disk_lookups(&[], &Vec::from_iter(unpack_transfers(records))),
+        }
     }
 
     pub async fn lookup_accounts(

@@ -158,6 +158,11 @@ impl StateReader {
         self.shared.read().control.tokens().filter(|token| matches(token)).cloned().collect()
     }
 
+    /// Returns how many ids and timestamps of these events would be looked up on disk if they were applied now.
+    pub fn disk_lookups(&self, accounts: &[Account], transfers: &[jangbu_ledger::Transfer]) -> usize {
+        crate::state_machine::DiskLookup::of(&self.shared.read(), accounts, transfers).count()
+    }
+
     /// Returns the refusal that a command on tokens or quotas would get if it were applied now.
     pub fn check_admin(&self, command: &AdminCommand) -> Result<(), String> {
         self.shared.read().control.check(command)

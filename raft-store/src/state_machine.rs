@@ -79,7 +79,7 @@ struct Scratch {
 
 /// What an entry needs that is not in memory.
 #[derive(Default)]
-struct DiskLookup {
+pub(crate) struct DiskLookup {
     /// Open pending transfers that the cache had.
     cached: Vec<(EventNumber, Transfer)>,
     ids: Vec<TransferId>,
@@ -234,24 +234,11 @@ impl StateMachine {
     }
 
     fn disk_lookup(&self) -> DiskLookup {
-        let mut lookup = DiskLookup::default();
-        let state = self.shared.read();
-        state.books.unresolved_timestamps(&self.scratch.accounts, &mut lookup.timestamps);
-        let mut unresolved = Vec::with_capacity(self.scratch.transfers.len());
-        state.books.unresolved_ids(&self.scratch.transfers, &mut unresolved);
-        // Most ids are new, and the filters in memory rule them out.
-        lookup.ids = state.flushed.suspects(&unresolved);
-        lookup.ids.retain(|id| {
-            let cached = state.flushed.open_pendings.get(*id);
-            lookup.cached.extend(cached);
-            cached.is_none()
-        });
-        lookup.timestamps.retain(|timestamp| *timestamp <= state.flushed.header.head.last_transfer_timestamp);
-        lookup
+        DiskLookup::of(&self.shared.read(), &self.scratch.accounts, &self.scratch.transfers)
     }
 
     async fn look_up_on_disk(&self, lookup: DiskLookup) -> Result<DiskLookupResults, StoreError> {
-        if lookup.ids.is_empty() && lookup.timestamps.is_empty() && lookup.due.is_empty() {
+        if lookup.count() == 0 {
             return Ok(DiskLookupResults { open: lookup.cached, ..DiskLookupResults::default() });
         }
         let flushed = self.shared.read().flushed.clone();
@@ -383,6 +370,26 @@ fn first_of<'a, T>(events: &mut &'a [T], request: &RequestView) -> &'a [T] {
 }
 
 impl DiskLookup {
+    pub(crate) fn of(state: &ReplicaState, accounts: &[Account], transfers: &[Transfer]) -> DiskLookup {
+        let mut lookup = DiskLookup::default();
+        state.books.unresolved_timestamps(accounts, &mut lookup.timestamps);
+        let mut unresolved = Vec::with_capacity(transfers.len());
+        state.books.unresolved_ids(transfers, &mut unresolved);
+        // Most ids are new, and the filters in memory rule them out.
+        lookup.ids = state.flushed.suspects(&unresolved);
+        lookup.ids.retain(|id| {
+            let cached = state.flushed.open_pendings.get(*id);
+            lookup.cached.extend(cached);
+            cached.is_none()
+        });
+        lookup.timestamps.retain(|timestamp| *timestamp <= state.flushed.header.head.last_transfer_timestamp);
+        lookup
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        self.ids.len() + self.timestamps.len() + self.due.len()
+    }
+
     /// Reads the disk.
     fn run(mut self, flushed: &FlushedState) -> Result<DiskLookupResults, StoreError> {
         let mut results = DiskLookupResults { open: self.cached, ..DiskLookupResults::default() };

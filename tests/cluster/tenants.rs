@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
-use jangbu_ledger::{Account, AccountId, Transfer};
+use jangbu_ledger::{Account, AccountId, Transfer, TransferFlags};
 use jangbu_proto::{
     cluster::v1::{
-        AuditRequest, CreateTokenRequest, EntryId, ListTokensRequest, ReadLogRequest, RevokeTokenRequest, Role, Token,
-        VerifyRequest,
+        AuditRequest, CreateTokenRequest, EntryId, ListTokensRequest, ReadLogRequest, RevokeTokenRequest, Role,
+        TakeSnapshotRequest, Token, VerifyRequest,
     },
     jangbu::v1 as wire,
     reason,
@@ -188,6 +188,27 @@ async fn long_polls_are_limited_and_end_with_their_token() {
     while let Some((status, body)) = polls.next().await {
         assert_eq!((status, &body["reason"]), (401, &json!(reason::IDENTITY_REVOKED)), "{body}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_tenant_that_repeats_stored_ids_is_refused_and_new_transfers_go_on() {
+    let bank = Bank::open().await;
+    let writer = bank.client("writer", "writer", &[LEDGER]).await;
+    // Posts of nothing, each with two ids that are on disk.
+    let stored: Vec<Transfer> = (0..8_000).map(|_| payment(1)).collect();
+    bank.root.create_transfers(&stored, DEADLINE).await.expect("it serves");
+    bank.root.operator().take_snapshot(TakeSnapshotRequest {}).await.expect("it flushes");
+    let flags = TransferFlags::POST_PENDING_TRANSFER;
+    let posts: Vec<Transfer> = stored.iter().map(|old| Transfer { flags, pending_id: old.id, ..*old }).collect();
+    bank.pay(1).await;
+
+    let mut refusal = None;
+    for _ in 0..10 {
+        refusal = refusal.or(writer.create_transfers(&posts, DEADLINE).await.err());
+    }
+    assert!(refusal.expect("one is refused").message().contains("lookups of stored ids"));
+    writer.create_transfers(&[payment(1)], DEADLINE).await.expect("a new id needs no lookup");
+    bank.root.create_transfers(&posts, DEADLINE).await.expect("a writer of all ledgers has no limit");
 }
 
 /// Sends the headers of a call, revokes its token, sends its body, and returns the response's status and its gRPC status.
