@@ -33,7 +33,7 @@ suite_default() {
 
 suite_lint() {
     stage "clippy" clippy
-    # The fuzz targets are a workspace of their own, for another compiler.
+    # The fuzz targets are a workspace of their own, for other compiler flags.
     stage "fuzz targets compile" cargo check --release --locked --manifest-path tests/fuzz/Cargo.toml
     stage "the client library by itself" check_client
     stage "documentation" cargo doc --release --locked --workspace --lib --no-deps --config 'build.rustdocflags=["-Dwarnings"]'

@@ -5,7 +5,7 @@
 #   tests/fuzz/run.sh 60 log_record        these
 #
 # A line for each target: executions, edges reached, findings. Ends with 1 if there is a finding; its input then lies in
-# artifacts/TARGET/. Built as `cargo fuzz` builds, with nightly Rust and AddressSanitizer, into a directory of its own.
+# artifacts/TARGET/. Built as `cargo fuzz` builds, with AddressSanitizer, into a directory of its own.
 set -euo pipefail
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 cd "$here"
@@ -15,11 +15,12 @@ targets=("$@")
 [ ${#targets[@]} -gt 0 ] || mapfile -t targets < <(cd fuzz_targets && printf '%s\n' *.rs | sed 's/\.rs$//')
 
 export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-${XDG_CACHE_HOME:-$HOME/.cache}/jangbu/fuzz}
-host=$(rustc +nightly -vV | sed -n 's/^host: //p')
+export RUSTC_BOOTSTRAP=1 # allows the sanitizer on a stable compiler
+host=$(rustc -vV | sed -n 's/^host: //p')
 RUSTFLAGS="-Cpasses=sancov-module -Cllvm-args=-sanitizer-coverage-level=4 -Cllvm-args=-sanitizer-coverage-inline-8bit-counters \
 -Cllvm-args=-sanitizer-coverage-pc-table -Cllvm-args=-sanitizer-coverage-trace-compares --cfg fuzzing --cfg tokio_unstable \
 -Cdebug-assertions -Coverflow-checks=on -Ccodegen-units=1 -Zsanitizer=address" \
-    cargo +nightly build --release --locked --target "$host" --bins
+    cargo build --release --locked --target "$host" --bins
 
 status=0
 for target in "${targets[@]}"; do
