@@ -30,7 +30,7 @@ async fn a_cluster_is_made_of_fresh_nodes_by_hand_and_grows() {
     let peers: Vec<&str> = cluster.ids().into_iter().map(|id| cluster.node(id).addresses.peer.as_str()).collect();
     let (peers, with_a_stranger) = (peers.join(","), [&peers[..], &["127.0.0.1:1"]].concat().join(","));
     let unreached = exits(UNAVAILABLE, &cluster, &["cluster", "init", &with_a_stranger]);
-    assert!(complaint(&unreached).contains("no node answers at 127.0.0.1:1"), "{}", complaint(&unreached));
+    assert!(complaint(&unreached).contains("no node responds at 127.0.0.1:1"), "{}", complaint(&unreached));
     exits(WELL, &cluster, &["cluster", "init", &peers]);
     let made = exits(CONFLICT, &cluster, &["cluster", "init", &peers]);
     assert!(complaint(&made).contains("in a cluster already"), "{}", complaint(&made));

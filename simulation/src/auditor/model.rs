@@ -154,11 +154,6 @@ impl Model {
         Ok(())
     }
 
-    /// How long the oldest open pending transfer is overdue at `now`.
-    pub fn overdue_ns(&self, now: u64) -> u64 {
-        self.expiries.first().map_or(0, |&(expires_at, _)| now.saturating_sub(expires_at))
-    }
-
     /// Marks an id as burnt by an attempt that left no other trace.
     pub fn assume_burnt(&mut self, id: u128) {
         if self.burnt.insert(id)
