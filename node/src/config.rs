@@ -355,8 +355,8 @@ impl Default for Limits {
             requests_bytes_max: 256 << 20,
             // Two full requests, so that those of three nodes leave some of the leader's entries in flight to other ledgers.
             tenant_bytes_max: 2_000_000,
-            // At some 20 µs each, a quarter of the replicas' time if a tenant writes through three nodes.
-            tenant_lookups_per_second: 4_000,
+            // At some 20 µs each, an eighth of the replicas' time if a tenant writes through three nodes.
+            tenant_lookups_per_second: 2_000,
             // Longer than it takes to replace a leader that hangs, and as long as most callers wait.
             queue_wait_ms_max: 1_000,
             // Under load, fewer and larger entries increase the throughput. Where an entry takes long because the nodes are far

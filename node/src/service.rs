@@ -53,6 +53,9 @@ pub const QUERY_ITEMS: usize = 16;
 /// Of one call, as many as threads read the disk, so that other calls get their turn in between.
 const QUERIES_AT_ONCE: usize = 4;
 
+/// Bloom filters fail to rule out some new ids, under one in a hundred. A tenant isn't charged for those.
+const EVENTS_PER_FREE_LOOKUP: usize = 16;
+
 /// Of one identity. Each reads again whenever entries were applied, and a consumer needs one.
 const LONG_POLLS_MAX: usize = 16;
 
@@ -140,7 +143,9 @@ impl LedgerService {
         let tenant = call.caller.ledgers().map(|_| call.caller.own_ledger());
         let permit = self.admission.admit_request(&request, tenant)?;
         if let Some(tenant) = tenant {
-            self.admission.admit_lookups(request.priority, tenant, self.disk_lookups(&request))?;
+            let count =
+                self.disk_lookups(&request).saturating_sub(request.events_count as usize / EVENTS_PER_FREE_LOOKUP);
+            self.admission.admit_lookups(request.priority, tenant, count)?;
         }
         let (operation, records) = (request.operation, request.records.clone());
         let outcome_unknown = || CallError::OutcomeUnknown { ids: record_ids(&records).collect() };

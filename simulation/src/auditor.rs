@@ -274,6 +274,11 @@ impl Judge<'_> {
     /// Corrects the events of a chain that follow one whose id exists: if their own id existed before them, they get `exists` or
     /// the field that differs instead of `linked_event_failed`. `timestamp`: that of the request's last event.
     fn resolve_chains(&mut self, op: &Op, timestamp: u64, expected: &mut [Outcome]) {
+        let repeats_own_chain = |index: &usize| {
+            status_name(op, expected[*index].status) == "EXISTS"
+                && (op.chain_of(*index).start..*index).any(|earlier| op.event_id(earlier) == op.event_id(*index))
+        };
+        let undone: Vec<usize> = (0..expected.len()).filter(repeats_own_chain).collect();
         let is_taken = |outcome: &Outcome| status_name(op, outcome.status).starts_with("EXISTS");
         for index in 0..expected.len() {
             // The code is the same for accounts and transfers.
@@ -293,6 +298,11 @@ impl Judge<'_> {
                     self.verdict.chain_events_changed += 1;
                 }
             }
+        }
+        // What these found was undone with their chain.
+        for index in undone {
+            expected[index].status = codes::transfer::LINKED_EVENT_FAILED;
+            expected[index].timestamp = timestamp - (expected.len() - 1 - index) as u64;
         }
     }
 

@@ -207,7 +207,8 @@ async fn a_tenant_that_repeats_stored_ids_is_refused_and_new_transfers_go_on() {
         refusal = refusal.or(writer.create_transfers(&posts, DEADLINE).await.err());
     }
     assert!(refusal.expect("one is refused").message().contains("lookups of stored ids"));
-    writer.create_transfers(&[payment(1)], DEADLINE).await.expect("a new id needs no lookup");
+    let new: Vec<Transfer> = (0..4_000).map(|_| payment(1)).collect();
+    writer.create_transfers(&new, DEADLINE).await.expect("new ids need no lookup, or few");
     bank.root.create_transfers(&posts, DEADLINE).await.expect("a writer of all ledgers has no limit");
 }
 

@@ -7,8 +7,8 @@ import os
 import sys
 from pathlib import Path
 
-sdk = Path(__file__).parent.parent.parent
-sys.path[:0] = [str(sdk / "python/src"), str(sdk / "vectors")]
+clients = Path(__file__).parent.parent.parent
+sys.path[:0] = [str(clients / "python/src"), str(clients / "conformance")]
 import jangbu  # noqa: E402
 from node import Node  # noqa: E402
 

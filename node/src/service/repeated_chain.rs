@@ -5,7 +5,8 @@
 //! they get `exists`, or the first field that differs.
 //!
 //! Invariants
-//! * An event is corrected to `exists` only if it was in the ledger before, with the same body.
+//! * An event has the status `exists` only if it was in the ledger before, with the same body: not if it repeats an earlier event
+//!   of its own chain, which the ledger undoes.
 //! * Records of a ledger that the caller wasn't granted aren't compared.
 //! * Nothing is read for a request without such a chain.
 
@@ -16,7 +17,7 @@ use jangbu_ledger::{
 };
 use jangbu_proto::{
     batch::{EventResult, Operation, Replies, RepliesBuilder, ReplyView},
-    convert::{Consistency, unpack_accounts, unpack_transfers},
+    convert::{Consistency, record_ids, unpack_accounts, unpack_transfers},
 };
 
 use super::{CallContext, LedgerService, status_name};
@@ -42,18 +43,23 @@ impl LedgerService {
         reply: ReplyView,
     ) -> Result<ReplyView, CallError> {
         let mut results: Vec<EventResult> = reply.results().collect();
-        let unresolved = unresolved(operation, records, &results);
-        if unresolved.is_empty() {
+        let Doubtful { unresolved, undone } = doubtful(operation, records, &results);
+        if unresolved.is_empty() && undone.is_empty() {
             return Ok(reply);
         }
+        let last = results.len() - 1;
+        let timestamp_of = |index: usize| reply.timestamp - (last - index) as u64;
+        for index in undone {
+            results[index] = EventResult { status: LINKED_EVENT_FAILED, timestamp: timestamp_of(index) };
+        }
         let repetitions = match operation {
+            _ if unresolved.is_empty() => Vec::new(),
             Operation::CreateAccounts => self.compare_accounts(call, records, &unresolved).await?,
             Operation::CreateTransfers => self.compare_transfers(call, records, &unresolved).await?,
         };
         for (index, repetition) in unresolved.into_iter().zip(repetitions) {
             // The lookup reads a later state, which may have records that were created after this event.
-            let event_timestamp = reply.timestamp - (results.len() - 1 - index) as u64;
-            if let Some((status, timestamp)) = repetition.filter(|(_, timestamp)| *timestamp < event_timestamp) {
+            if let Some((status, timestamp)) = repetition.filter(|(_, timestamp)| *timestamp < timestamp_of(index)) {
                 results[index].status = status;
                 if status_name(operation, status) == "exists" {
                     results[index].timestamp = timestamp;
@@ -93,8 +99,17 @@ impl LedgerService {
     }
 }
 
-/// The indexes of the events that failed because an earlier event of their chain has an id that exists.
-fn unresolved(operation: Operation, records: &[u8], results: &[EventResult]) -> Vec<usize> {
+/// The indexes of events whose status would mislead.
+#[derive(Default)]
+struct Doubtful {
+    /// They failed because an earlier event of their chain has an id that exists.
+    unresolved: Vec<usize>,
+    /// They got `exists` from an earlier event of their own chain, which was undone with it.
+    undone: Vec<usize>,
+}
+
+fn doubtful(operation: Operation, records: &[u8], results: &[EventResult]) -> Doubtful {
+    let ids: Vec<u128> = record_ids(records).collect();
     let linked: Vec<bool> = match operation {
         Operation::CreateAccounts => {
             unpack_accounts(records).map(|event| event.flags.contains(AccountFlags::LINKED)).collect()
@@ -103,14 +118,18 @@ fn unresolved(operation: Operation, records: &[u8], results: &[EventResult]) -> 
             unpack_transfers(records).map(|event| event.flags.contains(TransferFlags::LINKED)).collect()
         }
     };
-    let (mut unresolved, mut is_repeated) = (Vec::new(), false);
+    let (mut doubtful, mut chain_start, mut is_repeated) = (Doubtful::default(), 0, false);
     for (index, result) in results.iter().enumerate() {
+        let status = status_name(operation, result.status);
         if is_repeated && result.status == LINKED_EVENT_FAILED {
-            unresolved.push(index);
+            doubtful.unresolved.push(index);
+        } else if status == "exists" && ids[chain_start..index].contains(&ids[index]) {
+            doubtful.undone.push(index);
         }
-        is_repeated = linked[index] && (is_repeated || status_name(operation, result.status).starts_with("exists"));
+        is_repeated = linked[index] && (is_repeated || status.starts_with("exists"));
+        chain_start = if linked[index] { chain_start } else { index + 1 };
     }
-    unresolved
+    doubtful
 }
 
 fn compare_account(event: &Account, found: &BTreeMap<AccountId, Account>) -> Option<Repetition> {
@@ -155,7 +174,7 @@ mod tests {
             records.extend(record);
             results.push(EventResult { status: status.code(), timestamp: 1 });
         }
-        assert_eq!(unresolved(Operation::CreateTransfers, &records, &results), [1, 2, 9]);
+        assert_eq!(doubtful(Operation::CreateTransfers, &records, &results).unresolved, [1, 2, 9]);
     }
 
     #[test]

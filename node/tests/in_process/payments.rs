@@ -158,6 +158,18 @@ async fn a_repeated_chain_gets_the_same_results_from_a_call_and_a_stream() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_chain_with_one_id_twice_fails_and_none_of_it_exists() {
+    let cluster = Cluster::of(1).await;
+    cluster.open_accounts().await;
+    let mut transfers = vec![payment(1, 10), payment(1, 10), payment(2, 20)];
+    transfers[..2].iter_mut().for_each(|transfer| transfer.flags = TransferFlags::LINKED.0.into());
+    let reply = cluster.ledger(1).await.create_transfers(CreateTransfersRequest { transfers }).await.unwrap();
+    let statuses: Vec<u32> = reply.into_inner().results.iter().map(|result| result.status).collect();
+    assert_eq!(statuses, [CreateTransferStatus::LinkedEventFailed.code(); 3]);
+    assert_eq!(cluster.paid(1, None).await.unwrap(), 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_request_that_waits_for_a_leader_is_withdrawn_when_its_stream_is_dropped() {
     // Neither the batcher nor the deadline ends the request while this test waits.
     let cluster = Cluster::fresh(1, |config| config.limits.queue_wait_ms_max = 60_000).await;
