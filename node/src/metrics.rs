@@ -174,7 +174,7 @@ struct ProcessGauges {
     disk_size: Gauge,
 }
 
-/// What [`RaftGauges`] and [`ProcessGauges`] show.
+/// What `RaftGauges` and `ProcessGauges` show.
 #[derive(Debug, Default)]
 pub struct Readings {
     /// For how long each kind of threads was busy, on average.

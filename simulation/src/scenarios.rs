@@ -1,7 +1,7 @@
 //! Hand-written scenarios: each for one specific risk or past bug. A scenario is a plan, so it runs, replays and shrinks as a
 //! seed does; the seed still draws the requests, and where a crash tears writes.
 //!
-//! To add one: an entry in [`STORIES`], beginning with its story. Each fault of `plan::KINDS` is a scenario by itself as well,
+//! To add one: an entry in `STORIES`, beginning with its story. Each fault of `plan::KINDS` is a scenario by itself as well,
 //! and so is a plan file of `jangbu-lab drill`.
 
 use std::{fs, path::Path};

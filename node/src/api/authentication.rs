@@ -3,7 +3,7 @@
 //! Invariants
 //! * Every request of the client port, and every forwarded one, carries an [`Authorization`].
 //! * Only a node can call the peer port, and only a member can name another caller than itself.
-//! * The peer port serves `cluster.v1.Peer`, `Identify` and [`FORWARDED_CALLS`], and nothing else.
+//! * The peer port serves `cluster.v1.Peer`, `Identify` and `FORWARDED_CALLS`, and nothing else.
 //! * It refuses a removed or unknown node before a byte of its message is read: the messages of nodes may be large.
 //!
 //! Not here: what a caller may do (`authorization.rs`).

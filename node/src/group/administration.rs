@@ -100,7 +100,7 @@ impl Administration {
     }
 
     /// Does `work`, an action that may be the cure for a cluster that commits nothing, in any case; recorded before and after if a quorum takes the record in time.
-    /// Blocks on a quorum, at most for [`RECORD_LIMIT`] each time.
+    /// Blocks on a quorum, at most for `RECORD_LIMIT` each time.
     pub async fn audited_if_possible<T>(
         &self,
         caller: &Actor,
@@ -120,7 +120,7 @@ impl Administration {
     }
 
     /// Records that a client reads the whole state of this node. It may do so in any case: a backup may be all that is left where
-    /// there is no quorum. Blocks on a quorum, at most for [`RECORD_LIMIT`].
+    /// there is no quorum. Blocks on a quorum, at most for `RECORD_LIMIT`.
     pub async fn record_reading(&self, caller: &Actor, action: &str, detail: String, deadline: Instant) {
         if self.state.version() < VERSION_WITH_ADMIN {
             return;
@@ -154,7 +154,7 @@ impl Administration {
     }
 
     /// Records an action that is done by other means, here or at the leader. While there is no leader, retries for up to
-    /// [`RECORD_LIMIT`]. Blocks on a quorum.
+    /// `RECORD_LIMIT`. Blocks on a quorum.
     pub async fn record(&self, caller: &Actor, note: Note, deadline: Instant) -> Result<AuditRecord, CallError> {
         let command = self.command(caller, Command::Note(note));
         // Here too: a refusal by another node would look like an unknown outcome.

@@ -13,7 +13,7 @@
 //!
 //! Invariants
 //! * An event is refused only if its id was unused in a linearizable read that began after the request arrived.
-//! * A replica that is staler, or is loading its accounts, admits at most [`UNCHECKED_COUNT_MAX`] events before it catches up.
+//! * A replica that is staler, or is loading its accounts, admits at most `UNCHECKED_COUNT_MAX` events before it catches up.
 //! * Payments, posts and voids take no lock here while a quorum has disk space.
 //! * At a limit a request costs two rounds of lookups at most, within its own permit and deadline.
 //!

@@ -89,7 +89,7 @@ pub struct ReadAt {
     pub term: u64,
     /// Log time of the last entry in it.
     pub timestamp: u64,
-    /// Upper bound of how long ago it was the newest; 0 for a linearizable read, [`STALENESS_UNKNOWN`] if not known.
+    /// Upper bound of how long ago it was the newest; 0 for a linearizable read, `STALENESS_UNKNOWN` if not known.
     pub staleness_ns: u64,
 }
 

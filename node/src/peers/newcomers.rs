@@ -10,7 +10,7 @@
 //!
 //! Invariants
 //! * A node that reaches a quorum with its own membership lets no unknown caller in.
-//! * No call waits for the voters, and callers can't make this node ask more often than every [`PAUSE`].
+//! * No call waits for the voters, and callers can't make this node ask more often than every `PAUSE`.
 //!
 //! Not here: which calls are Raft's, and removed nodes, which are known (`envelope.rs`).
 

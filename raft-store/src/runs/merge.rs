@@ -4,7 +4,7 @@
 //! level 0   ■ ■ ■ ■   ->   level 1   ■■■■ …   four of those   ->   level 2 …
 //! ```
 //!
-//! Each level has at most one merge in progress. After a flush of n pairs every merge advances by n and a quarter more ([`ahead_of`]): it ends
+//! Each level has at most one merge in progress. After a flush of n pairs every merge advances by n and a quarter more (`ahead_of`): it ends
 //! before the next four runs of its level exist. So a level has at most seven runs, and a flush is followed by a bounded amount of work, however
 //! long the history. Larger steps would only delay the entries that wait for the next flush.
 //!

@@ -25,7 +25,7 @@
 //!
 //! Invariants
 //! * A submission is proposed only if its caller still waits: either the caller gives up or the batcher claims it, never both
-//!   ([`Ticket`]). So `NOT_PROPOSED` is true.
+//!   (`Ticket`). So `NOT_PROPOSED` is true.
 //! * Callers that leave don't free an entry's place, or their capacity, before it has had the time to be applied.
 //! * Requests keep their boundaries, and those of one submission stay together in one entry.
 //! * What another node has forwarded is proposed here or returned to that node, never forwarded again.

@@ -10,7 +10,7 @@
 //!
 //! Invariants
 //! * A lone caller isn't delayed.
-//! * At most one in [`SKIPPED`] + 1 entries is delayed in vain.
+//! * At most one in `SKIPPED` + 1 entries is delayed in vain.
 //!
 //! Not here: gathering while an entry is in flight (`batcher.rs`).
 
