@@ -131,9 +131,10 @@ check_alerts() {
     promtool test rules ops/deploy/prometheus/alerts.test.yaml
 }
 
-# nextest, if it is installed, runs the tests of all binaries side by side.
+# nextest, if it is installed, runs the tests of all binaries side by side: two for each CPU, as most of them wait.
 rust_tests() {
     local runner=(test)
+    export NEXTEST_TEST_THREADS=${NEXTEST_TEST_THREADS:-$((2 * $(nproc)))}
     ! cargo nextest --version >/dev/null 2>&1 || runner=(nextest run)
     cargo "${runner[@]}" --release --locked --workspace --no-fail-fast "$@" 2>&1 | tee -a "$report"
 }
