@@ -138,6 +138,8 @@ struct Call<F> {
     retry_at: Option<Instant>,
     /// Where to retry: at a node that has just learnt of a new leader. One that wasn't asked yet may be the old leader.
     retry_node: Option<usize>,
+    /// The error of the latest attempt that has failed.
+    last_error: Option<ClientError>,
     /// The latest refusal for overload.
     refusal: Option<(Next, ClientError)>,
 }
@@ -175,6 +177,7 @@ impl Retrier {
             attempts: Attempts::default(),
             retry_at: None,
             retry_node: None,
+            last_error: None,
             refusal: None,
         };
         self.budget.refill();
@@ -218,12 +221,17 @@ impl Retrier {
                     if call.retry_at.is_none() && call.attempts.in_flight.is_empty() {
                         return ControlFlow::Break(Err(call.failed(error)));
                     }
+                    call.last_error = Some(error);
                 }
                 Err(_) if Instant::now() >= call.deadline => {
                     let silent = &call.attempts.in_flight;
                     self.avoid_silent(call.kind, silent.iter().map(|attempt| (attempt.node, attempt.sent_at)));
                     let addresses: Vec<_> = silent.iter().map(|attempt| self.address(attempt)).collect();
-                    let error = ClientError::unavailable(format!("no reply in time from {}", addresses.join(", ")));
+                    let error = match call.last_error.take() {
+                        // A retry was due, and this task woke too late for it.
+                        Some(error) if addresses.is_empty() => error,
+                        _ => ClientError::unavailable(format!("no reply in time from {}", addresses.join(", "))),
+                    };
                     return ControlFlow::Break(Err(call.failed(error)));
                 }
                 Err(_) if call.retry_at.take().is_some() || self.may_hedge(call) => return ControlFlow::Continue(()),

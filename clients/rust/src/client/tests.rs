@@ -56,6 +56,19 @@ async fn a_call_fails_over_from_a_leaderless_node() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_deadline_that_passes_before_a_retry_reports_the_last_error() {
+    let cluster = Cluster::start(1).await;
+    cluster.nodes[0].script([Act::Fail(jangbu_proto::reason::overloaded("full", Duration::from_millis(500)))]);
+    let (client, transfers) = (unbatched(&cluster), [payment(1, 1)]);
+    let oversleep = async {
+        sleep(Duration::from_millis(100)).await;
+        tokio::time::advance(Duration::from_secs(600)).await;
+    };
+    let (outcome, ()) = tokio::join!(client.create_transfers(&transfers), oversleep);
+    assert!(matches!(outcome, Err(ClientError::Overloaded { .. })), "{outcome:?}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_new_client_leaves_a_silent_node_after_half_a_second() {
     let cluster = Cluster::start(2).await;
     cluster.nodes[0].set_silent(true);
