@@ -2,7 +2,7 @@
 # Runs the tests, in tiers. Times are for two cores, when everything is built.
 #
 #   ops/test.sh            before a commit: format, unit, golden and property tests, a failover with real processes, and ten
-#                          simulated seeds. No root, no browser; 4 minutes
+#                          simulated seeds. No root, no browser; 2 minutes
 #   ops/test.sh SUITE…     slower suites:
 #       lint       clippy, rustdoc and its examples, licences and duplicates of dependencies, alert rules
 #       cluster    end-to-end tests with real processes; as root also partitions, and full and hanging disks
@@ -10,7 +10,7 @@
 #       web        the console and the voucher page, in a browser
 #       budget     instructions, allocations and bytes written for each transfer
 #       sim        every scenario of the simulation, and four minutes of seeds
-#   ops/test.sh all        the default and all of these, as CI runs them; 20 minutes
+#   ops/test.sh all        the default and all of these, as CI runs them; 17 minutes
 #   ops/test.sh nightly    advisories, all faults, fuzzing, planted bugs, fresh seeds with openraft's assertions; hours, as root
 #
 # One test: cargo test --release -p CRATE NAME. The exit code is 1 if a stage failed, 2 for an unknown suite.
