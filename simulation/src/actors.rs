@@ -467,17 +467,7 @@ const HOLD_MAX: Duration = Duration::from_secs(5);
 
 /// Makes a pending transfer and waits until it expires. Log time may be ahead of all clocks, and must go on.
 async fn hold_ends(recorder: &Recorder, client: &Client) {
-    let hold = Transfer {
-        id: 0xf2u128 << 64,
-        debit_account_id: 1,
-        credit_account_id: 1_000,
-        amount: 1,
-        timeout: 1,
-        ledger: 1,
-        code: 1,
-        flags: transfer_flags::PENDING,
-        ..Transfer::default()
-    };
+    let hold = Transfer { timeout: 1, flags: transfer_flags::PENDING, ..small_payment(0xf2u128 << 64) };
     let op = Op::CreateTransfers(vec![hold]);
     let Answer::Written { results, .. } = ask(recorder, client, 4_000, op, Level::Linearizable, true).await else {
         return;

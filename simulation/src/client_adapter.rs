@@ -6,9 +6,10 @@
 
 use std::time::Duration;
 
-use jangbu_client::{Client, ClientError, Consistency, Page, Read, StreamConfig};
+use jangbu_client::{AppliedAt, Client, ClientError, Consistency, Page, Read, StreamConfig};
 use jangbu_ledger as product;
 use jangbu_ledger::{CreateAccountStatus, CreateResult, CreateTransferStatus};
+use jangbu_proto::convert::CreateStatus;
 
 use crate::auditor::records::{
     Account, AccountFilter, Answer, Balance, ChangeEvent, EventsFilter, Level, Op, Outcome, QueryFilter, Rows, Transfer,
@@ -29,20 +30,11 @@ pub async fn try_call(client: &Client, op: &Op, level: Level) -> Result<Answer, 
     match op {
         Op::CreateAccounts(events) => {
             let events: Vec<_> = events.iter().map(account_out).collect();
-            client.create_accounts(&events).await.map(|created| {
-                written(created.at.log_index, created.at.term, created.at.timestamp, account_outcomes(&created.results))
-            })
+            client.create_accounts(&events).await.map(|created| written(created.at, &created.results))
         }
         Op::CreateTransfers(events) => {
             let events: Vec<_> = events.iter().map(transfer_out).collect();
-            client.create_transfers(&events).await.map(|created| {
-                written(
-                    created.at.log_index,
-                    created.at.term,
-                    created.at.timestamp,
-                    transfer_outcomes(&created.results),
-                )
-            })
+            client.create_transfers(&events).await.map(|created| written(created.at, &created.results))
         }
         Op::LookupAccounts(ids) => {
             let ids: Vec<_> = ids.iter().map(|&id| product::AccountId(id)).collect();
@@ -94,12 +86,11 @@ pub async fn call_packed(client: &Client, ops: &[Op], deadline: Duration) -> Vec
         };
         answers.push(match answered {
             Ok(reply) => {
-                let outcomes = match op {
-                    Op::CreateAccounts(_) => account_outcomes(&reply.results::<CreateAccountStatus>()),
-                    _ => transfer_outcomes(&reply.results::<CreateTransferStatus>()),
+                let answer = match op {
+                    Op::CreateAccounts(_) => written(reply.at, &reply.results::<CreateAccountStatus>()),
+                    _ => written(reply.at, &reply.results::<CreateTransferStatus>()),
                 };
-                let at = reply.at;
-                (written(at.log_index, at.term, at.timestamp, outcomes), reply.resubmitted)
+                (answer, reply.resubmitted)
             }
             Err(error) => (failed(error), true),
         });
@@ -116,26 +107,13 @@ pub fn failed(error: ClientError) -> Answer {
     }
 }
 
-fn written(log_index: u64, term: u64, timestamp: u64, results: Vec<Outcome>) -> Answer {
-    Answer::Written { log_index, term, timestamp, results }
+fn written<S: CreateStatus>(at: AppliedAt, results: &[CreateResult<S>]) -> Answer {
+    let results = results.iter().map(|result| Outcome { status: result.status.code(), timestamp: result.timestamp });
+    Answer::Written { log_index: at.log_index, term: at.term, timestamp: at.timestamp, results: results.collect() }
 }
 
-fn account_outcomes(results: &[CreateResult<CreateAccountStatus>]) -> Vec<Outcome> {
-    results.iter().map(|result| Outcome { status: result.status.code(), timestamp: result.timestamp }).collect()
-}
-
-fn transfer_outcomes(results: &[CreateResult<CreateTransferStatus>]) -> Vec<Outcome> {
-    results.iter().map(|result| Outcome { status: result.status.code(), timestamp: result.timestamp }).collect()
-}
-
-fn read<T>(answer: Read<Vec<T>>, rows: impl Fn(&[T]) -> Rows) -> Answer {
-    Answer::Read {
-        log_index: answer.at.log_index,
-        timestamp: answer.at.timestamp,
-        staleness_ns: answer.at.staleness_ns,
-        rows: rows(&answer.value),
-        scanned_to: 0,
-    }
+fn read<T>(Read { at, value }: Read<Vec<T>>, rows: impl Fn(&[T]) -> Rows) -> Answer {
+    page(Read { at, value: Page { items: value, scanned_to: 0 } }, rows)
 }
 
 fn page<T>(answer: Read<Page<T>>, rows: impl Fn(&[T]) -> Rows) -> Answer {

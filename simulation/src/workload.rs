@@ -65,24 +65,18 @@ impl Workload {
         accounts.extend(MERCHANTS.iter().map(|&id| account(id, 1, 0)));
         accounts.extend(VAULTS.iter().map(|&id| account(id, 1, af::CREDITS_MUST_NOT_EXCEED_DEBITS | af::HISTORY)));
         accounts.extend(FOREIGN.iter().map(|&id| account(id, 2, 0)));
-        let funds = (0..self.wallets).map(|index| Transfer {
-            id: 1 + u128::from(index),
-            debit_account_id: BANK,
-            credit_account_id: WALLETS + u128::from(index),
-            amount: 5 + u128::from(index % 7) * 10,
+        let transfer = |id, debit_account_id, credit_account_id, amount| Transfer {
+            id,
+            debit_account_id,
+            credit_account_id,
+            amount,
             ledger: 1,
             code: 1,
             ..Transfer::default()
-        });
-        let vaults = VAULTS.iter().zip(0..).map(|(&vault, index)| Transfer {
-            id: 10_000 + index,
-            debit_account_id: vault,
-            credit_account_id: BANK,
-            amount: 100,
-            ledger: 1,
-            code: 1,
-            ..Transfer::default()
-        });
+        };
+        let wallets = 0..u128::from(self.wallets);
+        let funds = wallets.map(|index| transfer(1 + index, BANK, WALLETS + index, 5 + index % 7 * 10));
+        let vaults = VAULTS.iter().zip(0..).map(|(&vault, index)| transfer(10_000 + index, vault, BANK, 100));
         vec![
             Op::CreateAccounts(imported.collect()),
             Op::CreateAccounts(accounts),

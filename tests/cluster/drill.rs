@@ -59,8 +59,9 @@ lasts = "3s"
 
 #[test]
 fn the_answers_given_in_a_drill_agree_with_the_ledger() {
-    let folder = tempfile::Builder::new().prefix("drill-").tempdir_in(scratch_dir()).expect("there is room for tests");
-    let path = |name: &str| folder.path().join(name);
+    let directory =
+        tempfile::Builder::new().prefix("drill-").tempdir_in(scratch_dir()).expect("there is room for tests");
+    let path = |name: &str| directory.path().join(name);
     fs::write(path("plan.toml"), plan()).expect("it is written");
     let mut command = Command::new(jangbu_lab());
     command.arg("drill").arg(path("plan.toml")).arg("--dir").arg(path("drill")).arg("--report").arg(path("drill.html"));

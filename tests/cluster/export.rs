@@ -56,7 +56,10 @@ async fn an_export_under_load_is_consistent_and_imports_with_the_same_balances()
             continue;
         }
         // It keeps its timestamps: only an empty cluster can take it.
-        exits(CONFLICT, &Cluster::start_with(ONE).await.inhabited().await, &["import", &out, "--format", "export"]);
+        let inhabited = Cluster::start_with(ONE).await;
+        create_accounts(&inhabited, &[account(999, AccountFlags::NONE)]).await;
+        exits(CONFLICT, &inhabited, &["import", &out, "--format", "export"]);
+        drop(inhabited);
 
         let copy = Cluster::start_with(ONE).await;
         let dry = told(&copy, &["import", &out, "--format", "export", "--dry-run"]);
@@ -128,17 +131,6 @@ async fn an_incomplete_or_altered_export_is_refused() {
         &["export", &directory.join("b").display().to_string(), "--endpoints", &endpoints, "--timeout", "1s"],
     );
     assert_eq!(fs::read_dir(&directory).expect("a directory").count(), 1, "the one that was whole");
-}
-
-trait Inhabited {
-    async fn inhabited(self) -> Cluster;
-}
-
-impl Inhabited for Cluster {
-    async fn inhabited(self) -> Cluster {
-        create_accounts(&self, &[account(999, AccountFlags::NONE)]).await;
-        self
-    }
 }
 
 fn export(cluster: &Cluster, arguments: &[&str]) -> Value {

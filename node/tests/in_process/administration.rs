@@ -1,7 +1,5 @@
 //! Administrative actions: their audit trail on every node, and the cluster version that gates them.
 
-use std::time::Duration;
-
 use futures_util::future::join_all;
 use jangbu_proto::audit_chain;
 use jangbu_proto::cluster::v1::{
@@ -15,7 +13,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tonic::Code;
 
-use crate::harness::{CREATED, Cluster, PATIENCE, pay_once, reason, slow_elections};
+use crate::harness::{CREATED, Cluster, PATIENCE, pay_once, reason, slow_elections, until};
 
 async fn trail(cluster: &Cluster, id: u64) -> Vec<AuditRecord> {
     let reply = cluster.operator(id).await.audit(AuditRequest { from_number: 1, limit: 1_000 }).await.unwrap();
@@ -27,16 +25,8 @@ async fn trail(cluster: &Cluster, id: u64) -> Vec<AuditRecord> {
 
 /// Waits until a node has so many records.
 async fn trail_of(cluster: &Cluster, id: u64, count: usize) -> Vec<AuditRecord> {
-    let grown = async {
-        loop {
-            let records = trail(cluster, id).await;
-            if records.len() >= count {
-                return records;
-            }
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    };
-    timeout(PATIENCE, grown).await.expect("the record comes")
+    until(async || trail(cluster, id).await.len(), |length: &usize| *length >= count).await;
+    trail(cluster, id).await
 }
 
 /// Action and outcome, of notes; what else there is by its name.

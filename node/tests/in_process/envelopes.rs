@@ -8,10 +8,10 @@ use jangbu_proto::{
     },
     reason::details,
 };
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::timeout;
 use tonic::{Code, Status};
 
-use crate::harness::{Cluster, PATIENCE, channel, long_leases, reason};
+use crate::harness::{Cluster, PATIENCE, channel, long_leases, reason, until};
 
 impl Cluster {
     /// What node `from` would say to node `to`.
@@ -94,11 +94,7 @@ async fn an_unknown_node_gets_only_rafts_calls_and_only_from_a_node_that_may_hav
 
     cluster.kill(2).await;
     cluster.kill(3).await;
-    let deadline = Instant::now() + PATIENCE;
-    while let Err(status) = cluster.digests(1, envelope.clone()).await {
-        assert!(Instant::now() < deadline, "{status:?}");
-        sleep(Duration::from_millis(20)).await;
-    }
+    until(async || cluster.digests(1, envelope.clone()).await, Result::is_ok).await;
     let mut peer = PeerClient::new(channel(&cluster.nodes[&1].peer_address));
     let answers = [
         peer.read_index(ReadIndexRequest { envelope: envelope.clone(), vote: None }).await.map(drop),
@@ -113,8 +109,7 @@ async fn an_unknown_node_gets_only_rafts_calls_and_only_from_a_node_that_may_hav
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_wiped_node_is_refused_under_its_old_id_and_says_why() {
-    let mut cluster = Cluster::of(3).await;
-    cluster.open_accounts().await;
+    let mut cluster = Cluster::with_accounts(3).await;
     let follower = cluster.a_follower().await;
     cluster.stop(follower).await;
     fs::remove_dir_all(cluster.data_dir(follower)).unwrap();

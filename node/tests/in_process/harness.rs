@@ -2,6 +2,7 @@
 
 use std::{
     collections::BTreeMap,
+    fmt::Debug,
     net::{TcpListener, UdpSocket},
     ops::Range,
     path::PathBuf,
@@ -56,21 +57,29 @@ pub struct Running {
     store_work: Weak<()>,
 }
 
-/// The store's threads, which keep `alive` until they have done all that they were handed.
-struct TrackedBlocking {
+/// The store's threads behind a filter.
+struct Intercepted<F> {
     blocking: Arc<dyn Blocking>,
-    alive: Arc<()>,
+    filter: F,
 }
 
-impl Blocking for TrackedBlocking {
+impl<F: Fn(Lane, Work) -> Option<Work> + Send + Sync + 'static> Blocking for Intercepted<F> {
     fn run(&self, lane: Lane, work: Work) -> BoxFuture<'static, ()> {
-        let alive = self.alive.clone();
-        let tracked = move || {
-            work();
-            drop(alive);
-        };
-        self.blocking.run(lane, Box::new(tracked))
+        match (self.filter)(lane, work) {
+            Some(work) => self.blocking.run(lane, work),
+            // `run_blocking` waits for the result itself.
+            None => Box::pin(async {}),
+        }
     }
+}
+
+/// Passes the store's work through `filter`, which returns what to run instead, or `None` if it holds the work back.
+pub fn intercepted(
+    mut environment: Environment,
+    filter: impl Fn(Lane, Work) -> Option<Work> + Send + Sync + 'static,
+) -> Environment {
+    environment.store.blocking = Arc::new(Intercepted { blocking: environment.store.blocking, filter });
+    environment
 }
 
 impl Running {
@@ -102,6 +111,13 @@ impl Cluster {
     /// Nodes 1 to `count`, running and made into a cluster.
     pub async fn of(count: u64) -> Self {
         Self::adjusted(count, slow_elections).await
+    }
+
+    /// The same, with accounts 1 and 2.
+    pub async fn with_accounts(count: u64) -> Self {
+        let cluster = Self::of(count).await;
+        cluster.open_accounts().await;
+        cluster
     }
 
     pub async fn adjusted(count: u64, adjust: fn(&mut NodeConfig)) -> Self {
@@ -309,8 +325,15 @@ pub async fn run(config: NodeConfig, world: &(dyn Fn() -> Environment + Sync)) -
     let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("a runtime");
     let alive = Arc::new(());
     let store_work = Arc::downgrade(&alive);
-    let mut environment = world();
-    environment.store.blocking = Arc::new(TrackedBlocking { blocking: environment.store.blocking, alive });
+    // The store's threads keep `alive` until they have done all that they were handed.
+    let environment = intercepted(world(), move |_, work| {
+        let alive = alive.clone();
+        let tracked: Work = Box::new(move || {
+            work();
+            drop(alive);
+        });
+        Some(tracked)
+    });
     let node = match runtime.spawn(Node::start(config, environment)).await.expect("no panic") {
         Ok(node) => node,
         Err(error) => {
@@ -329,6 +352,19 @@ pub async fn run(config: NodeConfig, world: &(dyn Fn() -> Environment + Sync)) -
         runtime: Some(runtime),
         store_work,
     })
+}
+
+/// Waits until a node gives a response that `is_expected`.
+pub async fn until<T: Debug>(ask: impl AsyncFn() -> T, is_expected: impl Fn(&T) -> bool) {
+    let deadline = Instant::now() + PATIENCE;
+    loop {
+        let answer = ask().await;
+        if is_expected(&answer) {
+            return;
+        }
+        assert!(Instant::now() < deadline, "{answer:?}");
+        sleep(Duration::from_millis(20)).await;
+    }
 }
 
 /// The status of a transfer that was made before, with the same body.

@@ -30,8 +30,7 @@ impl Cluster {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_serves_is_ready_and_shows_its_metrics() {
-    let cluster = Cluster::of(1).await;
-    cluster.open_accounts().await;
+    let cluster = Cluster::with_accounts(1).await;
     cluster.pay(1, 1, 10).await;
     for path in ["/livez", "/startupz", "/readyz?verbose", "/readyz/payments"] {
         let answer = cluster.get(1, path).await;

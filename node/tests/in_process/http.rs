@@ -11,7 +11,7 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-use crate::harness::{Cluster, PATIENCE};
+use crate::harness::{Cluster, PATIENCE, until};
 
 const JSON: &str = "content-type: application/json\r\n";
 
@@ -194,11 +194,7 @@ async fn the_outcome_of_a_pending_transfer_is_read_from_memory_and_disk() {
         assert!(posted.as_object_mut().expect("an object").remove("expires_at").is_some(), "{posted}");
         assert_eq!(posted, json!({"state": "posted", "by": "12", "amount": "20"}));
         assert_eq!(pending(3).await, json!({"state": "voided", "by": "13", "amount": "50"}));
-        let deadline = Instant::now() + PATIENCE;
-        while pending(4).await["state"] != "expired" {
-            assert!(Instant::now() < deadline, "{}", pending(4).await);
-            sleep(Duration::from_millis(50)).await;
-        }
+        until(async || pending(4).await, |held: &Value| held["state"] == "expired").await;
     }
 }
 

@@ -1,23 +1,21 @@
 //! A node that starts with many accounts: what it does before it has loaded them.
 
 use std::{
-    fmt::Debug,
     sync::{Arc, Mutex},
     time::Duration,
 };
 
-use futures_util::future::BoxFuture;
 use jangbu_node::{Environment, NodeConfig};
 use jangbu_proto::{
     cluster::v1::{CreateTokenRequest, ListTokensRequest, MoveLeaderRequest, RevokeTokenRequest, Role, Token},
     jangbu::v1::LookupTransfersRequest,
 };
-use jangbu_raft_store::blocking::{Blocking, Lane, Work};
-use tokio::time::{Instant, sleep};
+use jangbu_raft_store::blocking::{Lane, Work};
+use tokio::time::sleep;
 use tonic::Status;
 
 use crate::{
-    harness::{Cluster, PATIENCE, local, number, reason, slow_elections},
+    harness::{Cluster, intercepted, local, number, reason, slow_elections, until},
     quotas::hold,
 };
 
@@ -29,21 +27,13 @@ impl Gate {
     fn open(&self) {
         self.0.lock().unwrap().drain(..).for_each(|work| work());
     }
-}
 
-struct GatedLoading {
-    gate: Arc<Gate>,
-    blocking: Arc<dyn Blocking>,
-}
-
-impl Blocking for GatedLoading {
-    fn run(&self, lane: Lane, work: Work) -> BoxFuture<'static, ()> {
+    fn filter(&self, lane: Lane, work: Work) -> Option<Work> {
         if lane != Lane::Load {
-            return self.blocking.run(lane, work);
+            return Some(work);
         }
-        self.gate.0.lock().unwrap().push(work);
-        // `run_blocking` waits for the result itself.
-        Box::pin(async {})
+        self.0.lock().unwrap().push(work);
+        None
     }
 }
 
@@ -59,10 +49,8 @@ async fn cluster() -> (Cluster, Arc<Gate>) {
     let gate = Arc::new(Gate::default());
     let kept = gate.clone();
     let world = move |_| {
-        let mut environment = Environment::production();
-        let blocking = environment.store.blocking;
-        environment.store.blocking = Arc::new(GatedLoading { gate: kept.clone(), blocking });
-        environment
+        let gate = kept.clone();
+        intercepted(Environment::production(), move |lane, work| gate.filter(lane, work))
     };
     let cluster = Cluster::in_world(3, loads_in_background, world).await;
     cluster.open_accounts().await;
@@ -82,19 +70,6 @@ async fn restart_a_follower(cluster: &mut Cluster) -> (u64, u64) {
     cluster.start(follower).await;
     cluster.pay(follower, 2, 10).await;
     (follower, cluster.leader(follower).await)
-}
-
-/// Waits until a node gives a response that `is_expected`.
-async fn until<T: Debug>(ask: impl AsyncFn() -> T, is_expected: impl Fn(&T) -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        let answer = ask().await;
-        if is_expected(&answer) {
-            return;
-        }
-        assert!(Instant::now() < deadline, "{answer:?}");
-        sleep(Duration::from_millis(20)).await;
-    }
 }
 
 async fn transfers_found(cluster: &Cluster, id: u64) -> Result<usize, Status> {

@@ -10,8 +10,7 @@ use crate::harness::{Cluster, PATIENCE, long_leases, reason, slow_elections};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_is_added_promoted_and_takes_the_place_of_a_dead_one() {
-    let mut cluster = Cluster::of(3).await;
-    cluster.open_accounts().await;
+    let mut cluster = Cluster::with_accounts(3).await;
     cluster.pay(1, 1, 10).await;
     let dead = cluster.a_follower().await;
     cluster.kill(dead).await;

@@ -7,18 +7,17 @@ use std::sync::{
     atomic::{AtomicBool, Ordering},
 };
 
-use futures_util::future::BoxFuture;
 use jangbu_node::Environment;
 use jangbu_proto::{
     cluster::v1::TakeSnapshotRequest,
     jangbu::v1::{ChangeEventsFilter, GetChangeEventsRequest},
 };
 use jangbu_raft_store::{
-    blocking::{Blocking, Lane, Work},
+    blocking::{Lane, Work},
     panics::is_critical,
 };
 
-use crate::harness::Cluster;
+use crate::harness::{Cluster, intercepted};
 
 #[derive(Default)]
 struct Bug {
@@ -27,17 +26,14 @@ struct Bug {
     queued: Mutex<Vec<(Lane, bool)>>,
 }
 
-/// Lanes in which every query panics while the bug is armed.
-struct FaultyLanes(Arc<dyn Blocking>, Arc<Bug>);
-
-impl Blocking for FaultyLanes {
-    fn run(&self, lane: Lane, work: Work) -> BoxFuture<'static, ()> {
-        let FaultyLanes(lanes, bug) = self;
-        if !bug.is_armed.load(Ordering::Relaxed) {
-            return lanes.run(lane, work);
+impl Bug {
+    /// Makes every query panic while the bug is armed.
+    fn filter(&self, lane: Lane, work: Work) -> Work {
+        if !self.is_armed.load(Ordering::Relaxed) {
+            return work;
         }
-        bug.queued.lock().unwrap().push((lane, is_critical()));
-        lanes.run(lane, if lane == Lane::Read { Box::new(|| panic!("a bug in a query")) } else { work })
+        self.queued.lock().unwrap().push((lane, is_critical()));
+        if lane == Lane::Read { Box::new(|| panic!("a bug in a query")) } else { work }
     }
 }
 
@@ -46,9 +42,8 @@ async fn a_panic_in_a_query_aborts_only_its_call() {
     let bug = Arc::new(Bug::default());
     let planted = bug.clone();
     let world = move |_| {
-        let mut environment = Environment::production();
-        environment.store.blocking = Arc::new(FaultyLanes(environment.store.blocking, planted.clone()));
-        environment
+        let bug = planted.clone();
+        intercepted(Environment::production(), move |lane, work| Some(bug.filter(lane, work)))
     };
     let cluster = Cluster::in_world(1, |_| {}, world).await;
     cluster.open_accounts().await;

@@ -16,8 +16,7 @@ use crate::harness::{CREATED, Cluster, EXISTS, PATIENCE, pay_once, payment, uint
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_payment_through_each_node_is_seen_on_all() {
-    let cluster = Cluster::of(3).await;
-    cluster.open_accounts().await;
+    let cluster = Cluster::with_accounts(3).await;
     for node in 1..=3 {
         cluster.pay(node, node.into(), 10).await;
         for reader in 1..=3 {
@@ -29,8 +28,7 @@ async fn a_payment_through_each_node_is_seen_on_all() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_retried_payment_is_made_once_and_reports_exists() {
-    let cluster = Cluster::of(3).await;
-    cluster.open_accounts().await;
+    let cluster = Cluster::with_accounts(3).await;
     let first = pay_once(&mut cluster.ledger(1).await, 7, 10).await.unwrap();
     let again = pay_once(&mut cluster.ledger(2).await, 7, 10).await.unwrap();
     assert_eq!((first.results[0].status, again.results[0].status), (CREATED, EXISTS));
@@ -40,8 +38,7 @@ async fn a_retried_payment_is_made_once_and_reports_exists() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn many_callers_share_entries() {
-    let cluster = Cluster::of(3).await;
-    cluster.open_accounts().await;
+    let cluster = Cluster::with_accounts(3).await;
     let before = cluster.until_applied_everywhere().await;
     let follower = cluster.a_follower().await;
     join_all((0..200).map(|id| cluster.pay(follower, 100 + id, 1))).await;
@@ -52,8 +49,7 @@ async fn many_callers_share_entries() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn payments_continue_after_a_failover() {
-    let mut cluster = Cluster::of(3).await;
-    cluster.open_accounts().await;
+    let mut cluster = Cluster::with_accounts(3).await;
     let leader = cluster.leader(1).await;
     let others: Vec<u64> = (1..=3).filter(|id| *id != leader).collect();
     cluster.pay(others[0], 1, 10).await;
@@ -70,8 +66,7 @@ async fn payments_continue_after_a_failover() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restart_of_all_nodes_loses_nothing() {
-    let mut cluster = Cluster::of(3).await;
-    cluster.open_accounts().await;
+    let mut cluster = Cluster::with_accounts(3).await;
     for id in 1..=20 {
         cluster.pay(1 + (id as u64) % 3, id, 1).await;
     }
@@ -90,8 +85,7 @@ async fn a_restart_of_all_nodes_loses_nothing() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pending_payment_expires_by_itself() {
-    let cluster = Cluster::of(3).await;
-    cluster.open_accounts().await;
+    let cluster = Cluster::with_accounts(3).await;
     let mut pending = payment(1, 10);
     pending.flags = 1 << 1;
     pending.timeout = 1;
@@ -104,8 +98,7 @@ async fn a_pending_payment_expires_by_itself() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_packed_stream_tags_each_response() {
-    let cluster = Cluster::of(3).await;
-    cluster.open_accounts().await;
+    let cluster = Cluster::with_accounts(3).await;
     let follower = cluster.a_follower().await;
     let requests = (0..50_u64).map(|tag| {
         let transfers = (0..10).map(|n| payment(1 + u128::from(tag) * 10 + n, 1)).collect();
@@ -131,8 +124,7 @@ async fn a_packed_stream_tags_each_response() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_repeated_chain_gets_the_same_results_from_a_call_and_a_stream() {
-    let cluster = Cluster::of(1).await;
-    cluster.open_accounts().await;
+    let cluster = Cluster::with_accounts(1).await;
     let chain = |last_amount| {
         let mut transfers = vec![payment(1, 10), payment(2, 20), payment(3, last_amount)];
         transfers[..2].iter_mut().for_each(|transfer| transfer.flags = TransferFlags::LINKED.0.into());
@@ -159,8 +151,7 @@ async fn a_repeated_chain_gets_the_same_results_from_a_call_and_a_stream() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_chain_with_one_id_twice_fails_and_none_of_it_exists() {
-    let cluster = Cluster::of(1).await;
-    cluster.open_accounts().await;
+    let cluster = Cluster::with_accounts(1).await;
     let mut transfers = vec![payment(1, 10), payment(1, 10), payment(2, 20)];
     transfers[..2].iter_mut().for_each(|transfer| transfer.flags = TransferFlags::LINKED.0.into());
     let reply = cluster.ledger(1).await.create_transfers(CreateTransfersRequest { transfers }).await.unwrap();
@@ -194,8 +185,7 @@ async fn a_request_that_waits_for_a_leader_is_withdrawn_when_its_stream_is_dropp
 
 #[tokio::test(flavor = "multi_thread")]
 async fn requests_waiting_for_a_dead_leader_block_no_later_call() {
-    let mut cluster = Cluster::of(3).await;
-    cluster.open_accounts().await;
+    let mut cluster = Cluster::with_accounts(3).await;
     let leader = cluster.leader(1).await;
     let follower = cluster.a_follower().await;
     // More callers than entries may be in flight, all forwarded to a leader that dies under them.

@@ -5,7 +5,6 @@ use std::{
     time::Duration,
 };
 
-use futures_util::future::BoxFuture;
 use jangbu_ledger::{CreateAccountStatus, CreateTransferStatus, TransferFlags};
 use jangbu_node::{Environment, NodeConfig};
 use jangbu_proto::{
@@ -13,11 +12,10 @@ use jangbu_proto::{
     jangbu::v1::{Account, CreateAccountsRequest, CreateTransfersRequest, Transfer},
     reason::{LOW_DISK_SPACE, QUOTA_EXCEEDED},
 };
-use jangbu_raft_store::blocking::{Blocking, Lane, Work};
-use tokio::time::{Instant, sleep};
+use jangbu_raft_store::blocking::{Lane, Work};
 use tonic::{Code, Request};
 
-use crate::harness::{Cluster, PATIENCE, payment, reason, slow_elections, uint};
+use crate::harness::{Cluster, intercepted, payment, reason, slow_elections, uint, until};
 
 /// The names of the statuses, or the reason of the error.
 type Outcome = Result<Vec<&'static str>, String>;
@@ -93,8 +91,7 @@ async fn a_full_ledger_leaves_room_for_others_and_a_raised_quota_applies_at_once
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_pending_quota_refuses_only_new_pending_transfers_also_after_a_restart() {
-    let mut cluster = Cluster::of(1).await;
-    cluster.open_accounts().await;
+    let mut cluster = Cluster::with_accounts(1).await;
     cluster.set_quota(Resource::Pendings, Some(1), 2).await;
     let burnt = Transfer { debit_account_id: uint(9), ..hold(3) };
     assert_eq!(cluster.transfers(1, &[burnt]).await.unwrap(), ["debit_account_not_found"]);
@@ -126,21 +123,13 @@ async fn the_pending_quota_refuses_only_new_pending_transfers_also_after_a_resta
 }
 
 /// Holds back the disk reads of a state machine while it has a queue.
-struct ApplyGate {
-    held: Arc<Mutex<Option<Vec<Work>>>>,
-    blocking: Arc<dyn Blocking>,
-}
-
-impl Blocking for ApplyGate {
-    fn run(&self, lane: Lane, work: Work) -> BoxFuture<'static, ()> {
-        match &mut *self.held.lock().unwrap() {
-            Some(held) if lane == Lane::Apply => {
-                held.push(work);
-                // `run_blocking` waits for the result itself.
-                Box::pin(async {})
-            }
-            _ => self.blocking.run(lane, work),
+fn hold_back(held: &Mutex<Option<Vec<Work>>>, lane: Lane, work: Work) -> Option<Work> {
+    match &mut *held.lock().unwrap() {
+        Some(held) if lane == Lane::Apply => {
+            held.push(work);
+            None
         }
+        _ => Some(work),
     }
 }
 
@@ -149,10 +138,8 @@ async fn a_lagging_follower_does_not_refuse_an_id_that_exists() {
     let gates: [Arc<Mutex<Option<Vec<Work>>>>; 3] = Default::default();
     let kept = gates.clone();
     let world = move |id: u64| {
-        let mut environment = Environment::production();
-        let (held, blocking) = (kept[id as usize - 1].clone(), environment.store.blocking);
-        environment.store.blocking = Arc::new(ApplyGate { held, blocking });
-        environment
+        let held = kept[id as usize - 1].clone();
+        intercepted(Environment::production(), move |lane, work| hold_back(&held, lane, work))
     };
     let cluster = Cluster::in_world(3, slow_elections, world).await;
     let (leader, follower) = (cluster.leader(1).await, cluster.a_follower().await);
@@ -197,14 +184,10 @@ async fn low_disk_space_refuses_new_transfers_only_while_no_quorum_has_any() {
         cluster.adjust = adjust;
         cluster.stop(2).await;
         cluster.start(2).await;
-        let deadline = Instant::now() + PATIENCE;
         // The rules refuse it if it is admitted, and it leaves no trace.
         let probe = [Transfer { code: 0, ..payment(99, 1) }];
         let expected = if is_refused { Err(LOW_DISK_SPACE.to_owned()) } else { Ok(vec!["code_must_not_be_zero"]) };
-        while cluster.transfers(3, &probe).await != expected {
-            assert!(Instant::now() < deadline, "waited in vain for {expected:?}");
-            sleep(Duration::from_millis(20)).await;
-        }
+        until(async || cluster.transfers(3, &probe).await, |outcome: &Outcome| *outcome == expected).await;
     };
     restart_node_2(&mut cluster, low_disks::<2>, true).await;
     assert_eq!(cluster.accounts(3, &[(3, 1)]).await.unwrap_err(), LOW_DISK_SPACE);

@@ -19,8 +19,7 @@ fn bounded(max_ms: u32) -> Option<Consistency> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn without_a_quorum_only_stale_reads_are_available() {
-    let mut cluster = Cluster::of(3).await;
-    cluster.open_accounts().await;
+    let mut cluster = Cluster::with_accounts(3).await;
     cluster.pay(1, 1, 10).await;
     for id in 1..=3 {
         assert_eq!(cluster.paid(id, None).await.unwrap(), 10);
@@ -53,8 +52,7 @@ async fn without_a_quorum_only_stale_reads_are_available() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_read_reports_its_staleness() {
-    let cluster = Cluster::of(3).await;
-    cluster.open_accounts().await;
+    let cluster = Cluster::with_accounts(3).await;
     let follower = cluster.a_follower().await;
     let mut ledger = cluster.ledger(follower).await;
     let mut read = async |consistency| {
@@ -92,8 +90,7 @@ async fn a_follower_and_its_leader_are_no_quorum_of_four() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_call_reads_several_histories() {
-    let cluster = Cluster::of(1).await;
-    cluster.open_accounts().await;
+    let cluster = Cluster::with_accounts(1).await;
     for id in 1..=3 {
         cluster.pay(1, id, 10).await;
     }
@@ -107,8 +104,7 @@ async fn one_call_reads_several_histories() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_stream_of_histories_matches_unary_calls_and_ends_with_its_first_error() {
-    let cluster = Cluster::of(1).await;
-    cluster.open_accounts().await;
+    let cluster = Cluster::with_accounts(1).await;
     for id in 1..=3 {
         cluster.pay(1, id, 10).await;
     }

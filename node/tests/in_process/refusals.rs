@@ -29,8 +29,7 @@ fn refused_field(answer: Result<(), Status>) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_malformed_request_names_its_field_on_every_call() {
-    let cluster = Cluster::of(1).await;
-    cluster.open_accounts().await;
+    let cluster = Cluster::with_accounts(1).await;
     let mut ledger = cluster.ledger(1).await;
     let mut wide = payment(2, 1);
     wide.code = 65_536;
@@ -62,8 +61,7 @@ async fn a_post_without_an_amount_is_refused_and_leaves_the_pending_transfer_ope
     const PENDING: u32 = 1 << 1;
     const POST: u32 = 1 << 2;
     const VOID: u32 = 1 << 3;
-    let cluster = Cluster::of(1).await;
-    cluster.open_accounts().await;
+    let cluster = Cluster::with_accounts(1).await;
     let ledger = cluster.ledger(1).await;
     let create = async |transfer: Transfer| {
         let request = CreateTransfersRequest { transfers: vec![transfer] };
@@ -87,8 +85,7 @@ async fn a_post_without_an_amount_is_refused_and_leaves_the_pending_transfer_ope
 
 #[tokio::test(flavor = "multi_thread")]
 async fn too_many_events_are_refused_and_as_many_as_allowed_are_not() {
-    let cluster = Cluster::of(1).await;
-    cluster.open_accounts().await;
+    let cluster = Cluster::with_accounts(1).await;
     let mut ledger = cluster.ledger(1).await;
     let transfers = |count: u128| CreateTransfersRequest { transfers: (1..=count).map(|id| payment(id, 1)).collect() };
     assert_eq!(field!(ledger.create_transfers(transfers(8_190))), "transfers");

@@ -6,8 +6,7 @@ use crate::harness::{CREATED, Cluster, pay_once, reason};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_graceful_shutdown_transfers_leadership_and_loses_nothing() {
-    let mut cluster = Cluster::of(3).await;
-    cluster.open_accounts().await;
+    let mut cluster = Cluster::with_accounts(3).await;
     let leader = cluster.leader(1).await;
     let follower = cluster.a_follower().await;
     let mut ledger = cluster.ledger(follower).await;

@@ -13,7 +13,6 @@
 
 use std::{
     io,
-    pin::Pin,
     sync::Arc,
     task::{Context, Poll},
     time::Duration,
@@ -38,7 +37,7 @@ use object_store::{
     path,
 };
 use tokio::{
-    io::{AsyncRead, AsyncWrite, ReadBuf},
+    io::{AsyncRead, AsyncWrite},
     net::TcpStream,
     time::timeout,
 };
@@ -124,10 +123,10 @@ impl Dialer {
         let stream = TcpStream::connect((host.as_str(), port)).await?;
         stream.set_nodelay(true)?;
         if !is_tls {
-            return Ok(Stream(Box::pin(stream)));
+            return Ok(Box::new(stream));
         }
         let name = ServerName::try_from(host).map_err(io::Error::other)?;
-        Ok(Stream(Box::pin(self.tls.connect(name, stream).await?)))
+        Ok(Box::new(self.tls.connect(name, stream).await?))
     }
 }
 
@@ -164,34 +163,14 @@ fn root(error: &dyn std::error::Error) -> String {
     root.to_string()
 }
 
-trait ReadWrite: AsyncRead + AsyncWrite + Send {}
-impl<S: AsyncRead + AsyncWrite + Send> ReadWrite for S {}
+trait ReadWrite: AsyncRead + AsyncWrite + Send + Unpin {}
+impl<S: AsyncRead + AsyncWrite + Send + Unpin> ReadWrite for S {}
 
 /// A connection, encrypted or not.
-struct Stream(Pin<Box<dyn ReadWrite>>);
+type Stream = Box<dyn ReadWrite>;
 
 impl Connection for Stream {
     fn connected(&self) -> Connected {
         Connected::new()
-    }
-}
-
-impl AsyncRead for Stream {
-    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        self.0.as_mut().poll_read(cx, into)
-    }
-}
-
-impl AsyncWrite for Stream {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        self.0.as_mut().poll_write(cx, bytes)
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.0.as_mut().poll_flush(cx)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.0.as_mut().poll_shutdown(cx)
     }
 }

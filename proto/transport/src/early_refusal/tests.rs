@@ -202,11 +202,12 @@ fn is_refused(number: usize, answer: &Status) -> bool {
     true
 }
 
-/// Calls until the client has learnt to do without the table for headers.
-async fn until_refused(channel: &Channel) {
+/// Connects, and calls until the client has learnt to do without the table for headers.
+async fn refusing(settings: Http2Settings, gate: &Arc<Gate>) -> Channel {
+    let channel = connected(settings, gate);
     for number in 0..100 {
-        if is_refused(number, &call(channel, number, 0).await) {
-            return;
+        if is_refused(number, &call(&channel, number, 0).await) {
+            return channel;
         }
     }
     panic!("no call is refused");
@@ -230,8 +231,7 @@ async fn each_call_gets_its_response_under_intermittent_overload() {
 #[tokio::test(start_paused = true)]
 async fn connections_are_kept_alive_while_all_calls_are_refused() {
     let gate = Gate::new(true, usize::MAX);
-    let channel = connected(Http2Settings::default(), &gate);
-    until_refused(&channel).await;
+    let channel = refusing(Http2Settings::default(), &gate).await;
     for number in 0..600 {
         assert!(is_refused(number, &call(&channel, number, 100).await));
         sleep(Duration::from_millis(100)).await;
@@ -246,8 +246,7 @@ async fn connections_are_kept_alive_while_all_calls_are_refused() {
 #[tokio::test(start_paused = true)]
 async fn a_connection_pauses_after_a_refusal_and_stays_open() {
     let gate = Gate::new(true, usize::MAX);
-    let channel = connected(Http2Settings::default(), &gate);
-    until_refused(&channel).await;
+    let channel = refusing(Http2Settings::default(), &gate).await;
     gate.pause_ms.store(700, Relaxed);
     let began = tokio::time::Instant::now();
     for number in 0..100 {
@@ -260,8 +259,7 @@ async fn a_connection_pauses_after_a_refusal_and_stays_open() {
 #[tokio::test(start_paused = true)]
 async fn a_client_that_honours_the_retry_delay_is_never_paused() {
     let gate = Gate::new(true, usize::MAX);
-    let channel = connected(Http2Settings::default(), &gate);
-    until_refused(&channel).await;
+    let channel = refusing(Http2Settings::default(), &gate).await;
     gate.pause_ms.store(700, Relaxed);
     for number in 0..10 {
         sleep(gate.response.retry_after).await;
@@ -273,8 +271,7 @@ async fn a_client_that_honours_the_retry_delay_is_never_paused() {
 #[tokio::test(start_paused = true)]
 async fn calls_that_were_cancelled_during_a_pause_are_neither_decided_nor_served() {
     let gate = Gate::new(true, usize::MAX);
-    let channel = connected(Http2Settings::default(), &gate);
-    until_refused(&channel).await;
+    let channel = refusing(Http2Settings::default(), &gate).await;
     gate.pause_ms.store(700, Relaxed);
     assert!(is_refused(1, &call(&channel, 1, 100).await));
     for number in 2..6 {
@@ -289,8 +286,7 @@ async fn calls_that_were_cancelled_during_a_pause_are_neither_decided_nor_served
 #[tokio::test(start_paused = true)]
 async fn only_a_client_that_retries_too_early_gets_its_refusals_late() {
     let gate = Gate::new(true, usize::MAX);
-    let channel = connected(Http2Settings::default(), &gate);
-    until_refused(&channel).await;
+    let channel = refusing(Http2Settings::default(), &gate).await;
     gate.has_unique_messages.store(true, Relaxed);
     // Messages of the same size are the same.
     let refused_after_ms = async |bytes| {
@@ -310,8 +306,7 @@ async fn only_a_client_that_retries_too_early_gets_its_refusals_late() {
 
 #[test]
 fn hyper_gets_no_more_calls_than_it_serves_at_once() {
-    let mut ends = Ends::new(&Gate::new(true, 1));
-    ends.establish();
+    let mut ends = Ends::established(&Gate::new(true, 1));
     let passes = |ends: &mut Ends, stream| {
         !ends.send(&frame(HEADERS, END_HEADERS | END_STREAM, stream, &block(PATH))).0.is_empty()
     };
@@ -324,8 +319,7 @@ fn hyper_gets_no_more_calls_than_it_serves_at_once() {
 #[tokio::test]
 async fn refused_uploads_use_up_no_window() {
     let gate = Gate::new(true, 10);
-    let channel = connected(Http2Settings::default(), &gate);
-    until_refused(&channel).await;
+    let channel = refusing(Http2Settings::default(), &gate).await;
     // Three times the connection's window.
     let calls = stream::iter(0..100).map(|number| {
         let channel = &channel;
@@ -342,8 +336,7 @@ async fn refused_uploads_use_up_no_window() {
 #[tokio::test]
 async fn a_refused_request_that_exceeds_its_window_still_ends() {
     let gate = Gate::new(true, usize::MAX);
-    let channel = connected(Http2Settings { streams_max: 2, ..Http2Settings::default() }, &gate);
-    until_refused(&channel).await;
+    let channel = refusing(Http2Settings { streams_max: 2, ..Http2Settings::default() }, &gate).await;
     for number in 0..6 {
         assert!(is_refused(number, &call(&channel, number, 10 << 20).await));
     }
@@ -352,8 +345,7 @@ async fn a_refused_request_that_exceeds_its_window_still_ends() {
 #[tokio::test]
 async fn cancelled_calls_leave_the_connection_intact() {
     let gate = Gate::new(true, 3);
-    let channel = connected(Http2Settings::default(), &gate);
-    until_refused(&channel).await;
+    let channel = refusing(Http2Settings::default(), &gate).await;
     for number in 0..2_000 {
         let mut cancelled = std::pin::pin!(call(&channel, number, 100));
         for _ in 0..number % 7 {
@@ -397,16 +389,18 @@ impl Ends {
     }
 
     /// hyper has answered a first call, and the client does without the table for headers.
-    fn establish(&mut self) {
+    fn established(gate: &Arc<Gate>) -> Self {
+        let mut ends = Self::new(gate);
         let settings = [frame(SETTINGS, 0, 0, &[]), frame(SETTINGS, ACK, 0, &[])].concat();
         let response = frame(HEADERS, END_HEADERS | END_STREAM, 1, &[0x88]);
         let bytes = [settings, response].concat();
-        self.answer(&bytes);
+        ends.answer(&bytes);
         let first = [&b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"[..], &frame(SETTINGS, ACK, 0, &[])].concat();
-        let (seen, received) = self.send(&first);
+        let (seen, received) = ends.send(&first);
         assert_eq!(seen, first);
         assert_eq!(received, [bytes, frame(SETTINGS, 0, 0, &frame::settings(0, STREAMS_UNDER_OVERLOAD))].concat());
-        assert_eq!(self.send(&frame(SETTINGS, ACK, 0, &[])), (vec![], vec![]));
+        assert_eq!(ends.send(&frame(SETTINGS, ACK, 0, &[])), (vec![], vec![]));
+        ends
     }
 }
 
@@ -459,8 +453,7 @@ fn frames_may_be_cut_anywhere() {
     gate.response.write(&mut responses, 3);
     gate.response.write(&mut responses, 9);
     for cut in 0..=sent.len() {
-        let mut ends = Ends::new(&gate);
-        ends.establish();
+        let mut ends = Ends::established(&gate);
         let (first, second) = (ends.send(&sent[..cut]), ends.send(&sent[cut..]));
         assert_eq!([first.0, second.0].concat(), expected, "cut at {cut}");
         assert_eq!([first.1, second.1].concat(), responses, "cut at {cut}");
@@ -471,8 +464,7 @@ fn frames_may_be_cut_anywhere() {
 fn a_call_is_decided_by_its_message_unless_that_is_long() {
     const PING: u8 = 6;
     let gate = Gate::new(true, usize::MAX);
-    let mut ends = Ends::new(&gate);
-    ends.establish();
+    let mut ends = Ends::established(&gate);
     let message = |length: u32| [&[0][..], &length.to_be_bytes(), &vec![7; length as usize]].concat();
     let data = |stream, length| frame(DATA, END_STREAM, stream, &message(length));
     for (stream, next, seen) in [
@@ -492,8 +484,7 @@ fn a_call_is_decided_by_its_message_unless_that_is_long() {
 #[tokio::test(start_paused = true)]
 async fn calls_that_are_read_together_are_decided_by_their_messages_and_keep_their_reservations() {
     let gate = Gate::new(true, 1);
-    let mut ends = Ends::new(&gate);
-    ends.establish();
+    let mut ends = Ends::established(&gate);
     let [_, block] = blocks();
     let streams = (3..).step_by(2).take(190);
     let headers = streams.clone().flat_map(|stream| frame(HEADERS, END_HEADERS, stream, &block));
@@ -510,8 +501,7 @@ async fn calls_that_are_read_together_are_decided_by_their_messages_and_keep_the
 #[test]
 fn the_first_call_after_new_settings_is_left_to_hyper() {
     let gate = Gate::new(true, usize::MAX);
-    let mut ends = Ends::new(&gate);
-    ends.establish();
+    let mut ends = Ends::established(&gate);
     let call = |stream| frame(HEADERS, END_HEADERS | END_STREAM, stream, &block(PATH));
     assert!(ends.send(&call(3)).0.is_empty());
     ends.answer(&frame(SETTINGS, ACK, 0, &[]));
@@ -523,8 +513,7 @@ fn the_first_call_after_new_settings_is_left_to_hyper() {
 #[test]
 fn after_an_overload_the_client_has_its_window_and_its_table_again() {
     let gate = Gate::new(true, usize::MAX);
-    let mut ends = Ends::new(&gate);
-    ends.establish();
+    let mut ends = Ends::established(&gate);
     assert_eq!(ends.send(&frame(HEADERS, END_HEADERS, 3, &block(PATH))), (vec![], vec![]));
     let mut response = BytesMut::new();
     gate.response.write(&mut response, 3);
@@ -547,8 +536,7 @@ fn after_an_overload_the_client_has_its_window_and_its_table_again() {
 #[test]
 fn while_hyper_is_amid_a_frame_it_gets_the_calls() {
     let gate = Gate::new(true, usize::MAX);
-    let mut ends = Ends::new(&gate);
-    ends.establish();
+    let mut ends = Ends::established(&gate);
     ends.answer(&frame(DATA, 0, 1, &[1; 10])[..12]);
     let call = frame(HEADERS, END_HEADERS | END_STREAM, 3, &block(PATH));
     assert_eq!(ends.send(&call).0, call);
@@ -591,8 +579,7 @@ fn whatever_a_client_sends_its_frames_and_those_of_hyper_stay_whole() {
     for seed in 1..300 {
         let mut random = Random(seed);
         let gate = Gate::new(true, 1 + random.below(4));
-        let mut ends = Ends::new(&gate);
-        ends.establish();
+        let mut ends = Ends::established(&gate);
         let pings: Vec<u8> = (0..200u64).flat_map(|number| frame(6, 0, 0, &number.to_be_bytes())).collect();
         let (mut unsent, mut received) = (&pings[..], Vec::new());
         while !unsent.is_empty() {

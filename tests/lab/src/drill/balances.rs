@@ -61,7 +61,7 @@ pub struct Planted {
 
 /// Writes the files for these wallets, and returns the import of them. `has_errors`: as they come from a hurried operator.
 pub fn write(
-    folder: &Path,
+    directory: &Path,
     name: &str,
     wallets: &[Wallet],
     has_errors: bool,
@@ -87,7 +87,7 @@ pub fn write(
         written.expect("a string can grow");
     }
     let file = |kind: &str, content: &str| -> Result<PathBuf, Failure> {
-        let path = folder.join(format!("{name}-{kind}.csv"));
+        let path = directory.join(format!("{name}-{kind}.csv"));
         fs::write(&path, content).during(|| path.display().to_string())?;
         Ok(path)
     };

@@ -56,7 +56,7 @@ const SETTLED_MAX: Duration = Duration::from_secs(90);
 /// Requests in progress that a service without overload control takes on.
 const NO_LIMIT: &str = "1000000";
 
-/// Files in the drill's folder.
+/// Files in the drill's directory.
 const SECRET: &str = "secret";
 const GATEWAY_TOKEN: &str = "gateway-token";
 

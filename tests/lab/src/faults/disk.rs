@@ -19,28 +19,28 @@ const BYTES: u64 = 8 << 30;
 /// Makes empty disks: files without a name on a real disk. All other files of this program go to memory from now on, so
 /// that nothing is left of them either.
 pub(crate) fn make(count: usize) -> Vec<File> {
-    let folder = scratch_dir();
+    let directory = scratch_dir();
     let disk = |_| {
-        let file = tempfile::tempfile_in(&folder).expect("the build's folder takes files");
+        let file = tempfile::tempfile_in(&directory).expect("the build's directory takes files");
         file.set_len(BYTES).expect("a file can have holes");
         file
     };
     let disks = (0..count).map(disk).collect();
     // Otherwise what is mounted in this namespace would be mounted outside, too.
     run("mount", &["--make-rprivate", "/"], "");
-    run("mount", &["-t", "tmpfs", "tmpfs", &folder.display().to_string()], "");
+    run("mount", &["-t", "tmpfs", "tmpfs", &directory.display().to_string()], "");
     disks
 }
 
 /// Formats a disk and mounts it.
-pub(crate) fn mount(disk: &File, folder: &Path) {
-    fs::create_dir_all(folder).expect("the test's folder takes more");
-    let (disk, folder) =
-        (format!("/proc/{}/fd/{}", std::process::id(), disk.as_raw_fd()), folder.display().to_string());
+pub(crate) fn mount(disk: &File, directory: &Path) {
+    fs::create_dir_all(directory).expect("the test's directory takes more");
+    let (disk, directory) =
+        (format!("/proc/{}/fd/{}", std::process::id(), disk.as_raw_fd()), directory.display().to_string());
     // Few inodes, written at once: otherwise the kernel writes them in the background, while waits are measured.
     run("mkfs.ext4", &["-q", "-F", "-N", "4096", "-E", "lazy_itable_init=0,lazy_journal_init=0", &disk], "");
-    run("mount", &["-o", "loop", &disk, &folder], "");
-    fs::remove_dir(format!("{folder}/lost+found")).expect("mkfs has made it");
+    run("mount", &["-o", "loop", &disk, &directory], "");
+    fs::remove_dir(format!("{directory}/lost+found")).expect("mkfs has made it");
 }
 
 /// A mounted disk on which every write waits. Dropping it lets them go on.
@@ -49,16 +49,16 @@ pub(crate) struct FrozenDisk {
 }
 
 impl FrozenDisk {
-    pub(crate) fn freeze(folder: &Path) -> FrozenDisk {
+    pub(crate) fn freeze(directory: &Path) -> FrozenDisk {
         // The disk is released when the script's input ends, which it does however this program ends: a process that
         // waits for a frozen disk can't even be killed. In a process group of its own, so that Ctrl-C doesn't end it.
         let script = r#"fsfreeze --freeze "$0" && echo frozen && read -r _; fsfreeze --unfreeze "$0""#;
         let mut command = Command::new("sh");
-        command.args(["-c", script]).arg(folder).process_group(0).stdin(Stdio::piped()).stdout(Stdio::piped());
+        command.args(["-c", script]).arg(directory).process_group(0).stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut freezer = command.spawn().expect("there is a shell");
         let mut answer = String::new();
         BufReader::new(freezer.stdout.take().expect("it is piped")).read_line(&mut answer).expect("a pipe can be read");
-        assert_eq!(answer, "frozen\n", "{} can't be frozen", folder.display());
+        assert_eq!(answer, "frozen\n", "{} can't be frozen", directory.display());
         FrozenDisk { freezer }
     }
 }

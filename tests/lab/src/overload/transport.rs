@@ -4,10 +4,8 @@
 //! tells: each HTTP/2 frame of type HEADERS begins a request, and in HTTP/1.1 its method does.
 
 use std::{
-    io::{self, IoSlice},
-    pin::Pin,
+    io,
     sync::{Arc, Mutex},
-    task::{Context, Poll, ready},
     time::Instant,
 };
 
@@ -15,7 +13,7 @@ use futures_util::future::BoxFuture;
 use jangbu_ops::credentials::SharedTransport;
 use jangbu_proto::Secret;
 use jangbu_transport::{Io, Listener, Transport};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio_util::io::InspectWriter;
 
 pub struct CountingTransport {
     inner: SharedTransport,
@@ -61,59 +59,14 @@ impl Transport for CountingTransport {
     fn connect(&self, address: String) -> BoxFuture<'static, io::Result<Io>> {
         let (connecting, counts) = (self.inner.connect(address), self.counts.clone());
         Box::pin(async move {
-            let io = connecting.await?;
-            Ok(Box::new(CountingIo { io, frames: Frames::default(), counts }) as Io)
+            let mut frames = Frames::default();
+            let count = move |written: &[u8]| counts.add(frames.requests_in(written));
+            Ok(Box::new(InspectWriter::new(connecting.await?, count)) as Io)
         })
     }
 
     fn token(&self) -> Option<&Secret> {
         self.inner.token()
-    }
-}
-
-struct CountingIo {
-    io: Io,
-    frames: Frames,
-    counts: Arc<Counts>,
-}
-
-impl AsyncRead for CountingIo {
-    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.io).poll_read(cx, buf)
-    }
-}
-
-impl AsyncWrite for CountingIo {
-    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
-        self.poll_write_vectored(cx, &[IoSlice::new(buf)])
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        bufs: &[IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        let written = ready!(Pin::new(&mut self.io).poll_write_vectored(cx, bufs))?;
-        let mut left = written;
-        for buf in bufs {
-            let part = &buf[..buf.len().min(left)];
-            left -= part.len();
-            let requests = self.frames.requests_in(part);
-            self.counts.add(requests);
-        }
-        Poll::Ready(Ok(written))
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.io.is_write_vectored()
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.io).poll_flush(cx)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.io).poll_shutdown(cx)
     }
 }
 
