@@ -122,15 +122,6 @@ impl Admission {
         }
     }
 
-    /// Capacity for this request, or the reason why not.
-    pub fn admit_request(
-        self: &Arc<Self>,
-        request: &PackedRequest,
-        tenant: Option<Tenant>,
-    ) -> Result<Permit, CallError> {
-        self.admit(request.priority, tenant, BatchBuilder::bytes_of(request.records.len()))
-    }
-
     /// Capacity for a request of this size, which need not be decoded yet.
     pub fn admit(
         self: &Arc<Self>,
@@ -177,7 +168,10 @@ impl Admission {
         let paid_at = usage.lookups_paid_at.entry(tenant).or_insert(now);
         let debt = paid_at.saturating_duration_since(now);
         if debt > LOOKUPS_BURST {
-            return Err(self.refuse(priority, "lookups of stored ids for this ledger", debt - LOOKUPS_BURST));
+            self.metrics.shed(priority.name());
+            // An earlier retry would be refused again, so jitter only adds to the delay.
+            let retry_after = debt - LOOKUPS_BURST + self.retry_after(Duration::ZERO);
+            return Err(CallError::Overloaded { what: "lookups of stored ids for this ledger", retry_after });
         }
         *paid_at = now + debt + self.lookup_interval * count as u32;
         Ok(())
@@ -264,5 +258,15 @@ mod tests {
         assert_eq!((0..10).map_while(|_| full(None)).collect::<Vec<_>>().len(), 10, "callers of all ledgers");
         drop(admitted);
         assert!(admission.usage().tenant_bytes.is_empty());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_tenant_with_too_many_lookups_is_admitted_after_its_retry_delay() {
+        let admission = Admission::new(&Limits::default(), Environment::production().entropy, Metrics::new(1));
+        let admit = || admission.admit_lookups(Priority::Start, 700, 2 * EVENTS_MAX);
+        assert!(admit().is_ok());
+        let Err(CallError::Overloaded { retry_after, .. }) = admit() else { panic!("it isn't refused") };
+        tokio::time::advance(retry_after).await;
+        assert!(admit().is_ok(), "after {retry_after:?}");
     }
 }

@@ -150,6 +150,11 @@ impl Authorization {
         self.ledgers().and_then(<[u32]>::first).copied().unwrap_or(0)
     }
 
+    /// The ledger whose tenant limits apply to the caller; `None` if it was granted all ledgers.
+    pub fn tenant(&self) -> Option<u32> {
+        self.ledgers().map(|_| self.own_ledger())
+    }
+
     pub fn includes(&self, ledger: u32) -> bool {
         self.grant.as_ref().is_none_or(|grant| grant.ledgers.include(ledger))
     }

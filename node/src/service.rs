@@ -21,8 +21,11 @@ use jangbu_ledger::{
     CreateTransferStatus, PendingState, QueryFilter, Transfer, TransferFlags, TransferId,
 };
 use jangbu_proto::{
-    batch::{Operation, ReplyView},
-    convert::{ChangeEvents, Consistency, PendingOutcome, Refusal, record_ids, unpack_accounts, unpack_transfers},
+    batch::{BatchBuilder, Operation, ReplyView},
+    convert::{
+        ChangeEvents, Consistency, CreateStatus as _, PendingOutcome, Refusal, record_ids, unpack_accounts,
+        unpack_transfers,
+    },
     reason,
     request::{PackedRequest, Priority},
 };
@@ -53,7 +56,7 @@ pub const QUERY_ITEMS: usize = 16;
 /// Of one call, as many as threads read the disk, so that other calls get their turn in between.
 const QUERIES_AT_ONCE: usize = 4;
 
-/// Bloom filters fail to rule out some new ids, under one in a hundred. A tenant isn't charged for those.
+/// Bloom filters fail to rule out some new ids: one in 1,000 for each run, and ten billion transfers have under 50. A tenant isn't charged for those.
 const EVENTS_PER_FREE_LOOKUP: usize = 16;
 
 /// Of one identity. Each reads again whenever entries were applied, and a consumer needs one.
@@ -140,8 +143,8 @@ impl LedgerService {
     pub async fn create(&self, call: &CallContext, mut request: PackedRequest) -> Result<Created, CallError> {
         call.caller.check_request(&request.ledgers)?;
         let started = self.start(call, Demand::write(&request)).await?;
-        let tenant = call.caller.ledgers().map(|_| call.caller.own_ledger());
-        let permit = self.admission.admit_request(&request, tenant)?;
+        let tenant = call.caller.tenant();
+        let permit = self.admission.admit(request.priority, tenant, BatchBuilder::bytes_of(request.records.len()))?;
         if let Some(tenant) = tenant {
             let count =
                 self.disk_lookups(&request).saturating_sub(request.events_count as usize / EVENTS_PER_FREE_LOOKUP);
@@ -389,7 +392,7 @@ impl LedgerService {
 
     /// Runs a query in the queue of the caller's tenant.
     fn queued<T>(&self, caller: &Authorization, query: impl Future<Output = T>) -> impl Future<Output = T> {
-        self.tenant_reads.run(caller.ledgers().map(|_| caller.own_ledger()), query)
+        self.tenant_reads.run(caller.tenant(), query)
     }
 
     /// Admits a read and runs its query outside the tenant's queue, which suits accounts: they are all in memory.
@@ -409,11 +412,10 @@ impl LedgerService {
 
 /// A leader of a newer version may answer with a code that has no name here.
 fn status_name(operation: Operation, code: u32) -> &'static str {
-    let name = match operation {
-        Operation::CreateAccounts => CreateAccountStatus::from_code(code).map(CreateAccountStatus::name),
-        Operation::CreateTransfers => CreateTransferStatus::from_code(code).map(CreateTransferStatus::name),
-    };
-    name.unwrap_or("unknown")
+    match operation {
+        Operation::CreateAccounts => CreateAccountStatus::from_wire(code).name(),
+        Operation::CreateTransfers => CreateTransferStatus::from_wire(code).name(),
+    }
 }
 
 fn slow() -> CallError {

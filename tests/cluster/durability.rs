@@ -23,7 +23,7 @@ async fn a_flipped_byte_in_the_log_is_named_and_the_node_is_replaced() {
 
     cluster.node_mut(harmed).start();
     let ended = cluster.node_ended(harmed, "its log is damaged").await;
-    ended.assert_gave_up_saying(&["damaged", &name(&segment), "at byte", "jangbu member"]);
+    ended.assert_gave_up_saying(&["damaged", &name(&segment), "at byte", "jangbu node replace"]);
     goes_on_and_is_replaced(cluster, workload, harmed).await;
 }
 
@@ -66,7 +66,7 @@ async fn corrupted_state_is_reported_and_never_served() {
     }
     let ended = ended.expect("one of five attempts meets damage that no snapshot has healed");
     // RocksDB names the table, or its own manifest where it can't read what a table says of itself.
-    ended.assert_gave_up_saying(&["Corruption", "group-0/state-", "jangbu member"]);
+    ended.assert_gave_up_saying(&["Corruption", "group-0/state-", "jangbu node replace"]);
     goes_on_and_is_replaced(cluster, workload, harmed).await;
 }
 

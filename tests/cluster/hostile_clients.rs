@@ -380,43 +380,44 @@ async fn compressed_messages_and_large_ones_for_health_and_operators_are_refused
 #[tokio::test(flavor = "multi_thread")]
 async fn one_identity_on_many_connections_takes_bounded_memory() {
     const CONNECTIONS: usize = 24;
-    assert_harmless(
-        cluster("connections_bytes_max = 67108864\nunread_ms_max = 600000", false).await,
-        async |cluster| {
-            let half_sent = framed_bytes(&vec![0; MESSAGE_BYTES_MAX]).slice(..MESSAGE_BYTES_MAX);
-            let answered =
-                framed(&SubmitRequest { records: vec![0; MESSAGE_BYTES_MAX - 100].into(), ..Default::default() });
-            let account_id = Some(Uint128 { high: 1, low: 1 });
-            let filter = Some(AccountFilter { account_id, limit: 1, flags: 3, ..Default::default() });
-            let query = Some(GetAccountTransfersRequest { filter, ..Default::default() });
-            let query = framed(&HistoriesRequest { query, deadline_ms: 0 });
-            // Its replies are never read, so its requests stay in HTTP/2's buffers.
-            let queued = Bytes::from(query.repeat(MESSAGE_BYTES_MAX / query.len()));
+    const LIMIT_KIB: u64 = 64 << 10;
+    // docs/security.md: an attack costs about three times the limit. A fourth is for that "about" and for the workload.
+    const GROWN_MAX_KIB: u64 = 4 * LIMIT_KIB;
+    let limits = format!("connections_bytes_max = {}\nunread_ms_max = 600000", LIMIT_KIB << 10);
+    let half_sent = framed_bytes(&vec![0; MESSAGE_BYTES_MAX]).slice(..MESSAGE_BYTES_MAX);
+    let answered = framed(&SubmitRequest { records: vec![0; MESSAGE_BYTES_MAX - 100].into(), ..Default::default() });
+    let account_id = Some(Uint128 { high: 1, low: 1 });
+    let filter = Some(AccountFilter { account_id, limit: 1, flags: 3, ..Default::default() });
+    let query = Some(GetAccountTransfersRequest { filter, ..Default::default() });
+    let query = framed(&HistoriesRequest { query, deadline_ms: 0 });
+    // Its replies are never read, so its requests stay in HTTP/2's buffers.
+    let queued = Bytes::from(query.repeat(MESSAGE_BYTES_MAX / query.len()));
+    for (method, bytes, window) in
+        [("CreateTransfers", half_sent, 65_535), ("Submit", answered, 65_535), ("Histories", queued, 0)]
+    {
+        // A node for each attack: the peak would include what the allocator has kept of the earlier ones.
+        assert_harmless(cluster(&limits, false).await, async |cluster| {
             let before = peak_memory_kib(cluster);
-            for (method, bytes, window) in
-                [("CreateTransfers", half_sent, 65_535), ("Submit", answered, 65_535), ("Histories", queued, 0)]
-            {
-                let (mut connections, mut calls) = (Vec::new(), Vec::new());
-                for _ in 0..CONNECTIONS {
-                    let (sender, ended) = http2(&cluster.node(1).addresses.client, window).await;
-                    for _ in 0..4 {
-                        calls.push(
-                            send(&sender, call(cluster, &format!("/jangbu.v1.Ledger/{method}")), bytes.clone(), false)
-                                .await,
-                        );
-                    }
-                    connections.push((sender, ended));
+            let (mut connections, mut calls) = (Vec::new(), Vec::new());
+            for _ in 0..CONNECTIONS {
+                let (sender, ended) = http2(&cluster.node(1).addresses.client, window).await;
+                for _ in 0..4 {
+                    calls.push(
+                        send(&sender, call(cluster, &format!("/jangbu.v1.Ledger/{method}")), bytes.clone(), false)
+                            .await,
+                    );
                 }
-                let open_count = || connections.iter().filter(|(_, ended)| !ended.is_finished()).count();
-                until("most connections are closed", async || (open_count() <= CONNECTIONS / 4).then_some(())).await;
-                let grown = peak_memory_kib(cluster) - before;
-                println!("{method}: the node grew by {grown} KiB while 384 MiB were offered");
-                assert!(grown < 256 << 10, "{method}: the node grew by {grown} KiB");
-                connections.iter().for_each(|(_, ended)| ended.abort());
+                connections.push((sender, ended));
             }
-        },
-    )
-    .await;
+            let open_count = || connections.iter().filter(|(_, ended)| !ended.is_finished()).count();
+            until("most connections are closed", async || (open_count() <= CONNECTIONS / 4).then_some(())).await;
+            let grown = peak_memory_kib(cluster) - before;
+            println!("{method}: the node grew by {grown} KiB while 384 MiB were offered");
+            assert!(grown < GROWN_MAX_KIB, "{method}: the node grew by {grown} KiB");
+            connections.iter().for_each(|(_, ended)| ended.abort());
+        })
+        .await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

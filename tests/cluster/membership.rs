@@ -87,7 +87,7 @@ async fn a_wiped_node_is_refused_under_its_old_id_with_advice() {
     cluster.node_mut(wiped).wipe();
     cluster.node_mut(wiped).start();
     let ended = cluster.node_ended(wiped, "it has forgotten what it promised").await;
-    ended.assert_gave_up_saying(&["lost its data directory", "new node_id"]);
+    ended.assert_gave_up_saying(&["lost its data directory", "new node_id", "jangbu node replace"]);
     workload.until_progress(100, "without the wiped node").await;
 
     // Under a new id it can be added.

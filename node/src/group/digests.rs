@@ -81,7 +81,7 @@ impl Digests {
                 self.metrics.digest_mismatches.inc();
                 self.state.fence(format!(
                     "at log index {index} the state of this replica has digest {} and a majority has {}. It must not \
-                     serve any more: remove this node and add it again under a new id with an empty data directory",
+                     serve any more: replace this node by one with a new node_id and an empty data_dir (jangbu node replace)",
                     hex(&own),
                     hex(&theirs),
                 ));

@@ -208,7 +208,8 @@ impl EnvelopeCheck {
     fn disowned(&self, envelope: &Claim) -> CallError {
         let message = format!(
             "node {} of cluster {} has lost its data directory (incarnation {} is gone, this one is {}). It must not vote \
-             again under its old id: remove node {} from the cluster and add this machine under a new node_id",
+             again under its old id: start it with a new node_id and an empty data_dir, and run: \
+             jangbu node replace {} PEER (its peer address)",
             self.identity.node_id,
             hex(&envelope.cluster_id),
             hex(&envelope.to_incarnation),

@@ -89,7 +89,7 @@ async fn a_divergent_replica_fences_itself_and_the_cluster_stays_available() {
     let cause = ended(&mut cluster, harmed).await;
     assert!(matches!(cause, NodeError::Fenced(_)), "{cause}");
     let says = cause.to_string();
-    assert!(says.contains("remove this node and add it again under a new id"), "{says}");
+    assert!(says.contains("jangbu node replace"), "{says}");
     assert!(cluster.status(harmed).await.is_none(), "it answers nobody");
     assert!(cluster.paid(harmed, local()).await.is_err(), "not even with what it has");
     says_again_that_it_was_fenced(&cluster, harmed).await;
@@ -140,7 +140,7 @@ async fn a_deep_verification_finds_index_damage_and_stops_the_node() {
     let status = operator.verify(VerifyRequest { log_index: 0, deep: true }).await.expect_err("this one does");
     assert!(status.message().contains("runs/"), "it names the key: {status}");
     let cause = ended(&mut cluster, harmed).await.to_string();
-    assert!(cause.contains("runs/") && cause.contains("add it again under a new id"), "{cause}");
+    assert!(cause.contains("runs/") && cause.contains("jangbu node replace"), "{cause}");
 
     let well = (1..=3).find(|id| *id != harmed).expect("there are others");
     let mut operator = cluster.operator(well).await;

@@ -12,11 +12,11 @@ use std::{
 use futures_util::future::BoxFuture;
 use jangbu_node::{Environment, NodeConfig};
 use jangbu_proto::{
-    cluster::v1::{FinalizeUpgradeRequest, MoveLeaderRequest},
+    cluster::v1::{FinalizeUpgradeRequest, MoveLeaderRequest, TakeSnapshotRequest},
     jangbu::v1::CreateTransfersRequest,
     reason,
 };
-use jangbu_raft_store::blocking::{Blocking, Lane, Work};
+use jangbu_raft_store::blocking::{Lane, Work};
 use jangbu_transport::{Io, Listener, TcpTransport, Transport};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _, duplex, split},
@@ -25,7 +25,7 @@ use tokio::{
 };
 use tonic::{Code, Request};
 
-use crate::harness::{Cluster, long_leases, pay_once, payment, reason as reason_of, slow_elections};
+use crate::harness::{Cluster, intercepted, long_leases, pay_once, payment, reason as reason_of, slow_elections};
 
 /// A path with a smaller MTU than the machines assume loses larger packets.
 const PACKET_BYTES_MAX: usize = 1_400;
@@ -45,6 +45,8 @@ struct Faults {
     /// The peers whose responses wait in the network.
     delayed: watch::Sender<Vec<String>>,
     disk_hangs: Mutex<bool>,
+    /// A hanging disk stops the lookups that applying needs, instead of the log.
+    hangs_in_apply: AtomicBool,
     disk_changed: Condvar,
     /// Each write of its log, and each sync, takes [`SLOW_DISK_PAUSE`] longer.
     is_disk_slow: AtomicBool,
@@ -109,26 +111,18 @@ impl Transport for Network {
 }
 
 /// A disk whose log hangs, or is slow, while the fault lasts.
-struct Disk {
-    faults: Arc<Faults>,
-    blocking: Arc<dyn Blocking>,
-}
-
-impl Blocking for Disk {
-    fn run(&self, lane: Lane, work: Work) -> BoxFuture<'static, ()> {
-        let faults = self.faults.clone();
-        let work = move || {
-            if lane == Lane::Log {
-                drop(faults.disk_changed.wait_while(faults.disk_hangs.lock().unwrap(), |hangs| *hangs));
-                if faults.is_disk_slow.load(Ordering::Relaxed) {
-                    #[expect(clippy::disallowed_methods, reason = "this is the thread of the disk")]
-                    std::thread::sleep(SLOW_DISK_PAUSE);
-                }
+fn on_faulty_disk(faults: Arc<Faults>, lane: Lane, work: Work) -> Work {
+    Box::new(move || {
+        let faulty_lane = if faults.hangs_in_apply.load(Ordering::Relaxed) { Lane::Apply } else { Lane::Log };
+        if lane == faulty_lane {
+            drop(faults.disk_changed.wait_while(faults.disk_hangs.lock().unwrap(), |hangs| *hangs));
+            if faults.is_disk_slow.load(Ordering::Relaxed) {
+                #[expect(clippy::disallowed_methods, reason = "this is the thread of the disk")]
+                std::thread::sleep(SLOW_DISK_PAUSE);
             }
-            work();
-        };
-        self.blocking.run(lane, Box::new(work))
-    }
+        }
+        work();
+    })
 }
 
 async fn cluster() -> (Cluster, [Arc<Faults>; 3]) {
@@ -142,8 +136,7 @@ async fn adjusted(adjust: fn(&mut NodeConfig)) -> (Cluster, [Arc<Faults>; 3]) {
         let faults = kept[id as usize - 1].clone();
         let mut environment = Environment::production();
         environment.transport = Arc::new(Network(faults.clone()));
-        environment.store.blocking = Arc::new(Disk { faults, blocking: environment.store.blocking });
-        environment
+        intercepted(environment, move |lane, work| Some(on_faulty_disk(faults.clone(), lane, work)))
     };
     let cluster = Cluster::in_world(3, adjust, world).await;
     cluster.open_accounts().await;
@@ -331,6 +324,35 @@ async fn an_operator_moves_a_leader_that_commits_nothing_and_its_followers_keep_
     let (reason, moved) = tokio::join!(early_error(&cluster, healthy, 100), moving);
     assert_eq!(reason, reason::OUTCOME_UNKNOWN);
     assert_ne!(moved.leader_id, sick);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_that_is_slow_to_apply_reports_overload_instead_of_no_quorum() {
+    let (cluster, faults) = adjusted(slow_elections).await;
+    let leader = cluster.leader(1).await;
+    cluster.pay(leader, 1, 1).await;
+    cluster.operator(leader).await.take_snapshot(TakeSnapshotRequest {}).await.expect("the id is on disk");
+    cluster.pay(leader, 1_000, 1).await;
+    let faults = &faults[leader as usize - 1];
+    faults.hangs_in_apply.store(true, Ordering::Relaxed);
+    faults.let_disk_hang(true);
+    let refusal = async {
+        let mut ledger = cluster.ledger(leader).await;
+        loop {
+            let mut request = Request::new(CreateTransfersRequest { transfers: vec![payment(1, 1)] });
+            request.set_timeout(Duration::from_millis(500));
+            let status = ledger.create_transfers(request).await.expect_err("nothing is applied");
+            if status.code() == Code::Unavailable || status.message().contains("wait to be applied") {
+                break status;
+            }
+        }
+    };
+    tokio::select! {
+        biased;
+        error = early_error(&cluster, leader, 1) => panic!("the entry in flight has ended with {error}"),
+        status = refusal => assert_eq!(reason_of(&status), reason::OVERLOADED, "{status:?}"),
+    }
+    faults.let_disk_hang(false);
 }
 
 #[tokio::test(flavor = "multi_thread")]

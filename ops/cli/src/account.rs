@@ -36,7 +36,8 @@ pub enum Command {
     /// List an account's transfers, or with --balances the balance after each of them.
     #[command(after_help = "Examples:
   jangbu account history 1001 --reversed --limit 10
-  jangbu account history 1001 --balances      for accounts with the flag `history`")]
+  # for accounts with the flag `history`
+  jangbu account history 1001 --balances")]
     History(HistoryArgs),
     /// List accounts by their attributes, in order of creation.
     #[command(after_help = "Example:\n  jangbu account list --ledger 700 --limit 20")]

@@ -38,9 +38,12 @@ use crate::{backup::catalog::Catalog, connection::Global, error::Failure, output
 pub enum Command {
     /// Make a full backup and archive the log; with --follow continuously.
     #[command(after_help = "Examples:
-  jangbu backup run /mnt/backup/bank                         a full backup; known files aren't copied again
-  jangbu backup run s3://bank-backup/main --key-file k --follow   and every change from then on, within seconds
-  openssl rand -hex 32 > k; chmod 600 k                      creates a key; keep a copy elsewhere
+  # a full backup; known files aren't copied again
+  jangbu backup run /mnt/backup/bank
+  # creates a key; keep a copy elsewhere
+  openssl rand -hex 32 > k; chmod 600 k
+  # a full backup, and every change from then on, within seconds
+  jangbu backup run s3://bank-backup/main --key-file k --follow
 
 Reads from a follower, if possible. Needs the role operator for all ledgers.
 A backup location belongs to one cluster. S3: AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION, AWS_ENDPOINT.")]
@@ -49,24 +52,28 @@ A backup location belongs to one cluster. S3: AWS_ACCESS_KEY_ID, AWS_SECRET_ACCE
     List(PlaceArguments),
     /// Read a whole backup, and report what is missing or damaged.
     #[command(
-        after_help = "Exit code 3: something is missing or damaged. `jangbu backup test-restore` proves more: it restores the newest backup and starts a
-node with it. Both also compare the end of the backup with what the cluster has recorded of this location, and fail
+        after_help = "Exit code 3: something is missing or damaged. `jangbu backup test-restore` proves more: it restores the newest backup and starts a \
+node with it. Both also compare the end of the backup with what the cluster has recorded of this location, and fail \
 if there is no record. Without a cluster (--endpoints ''), a backup whose newest objects were deleted looks complete."
     )]
     Verify(PlaceArguments),
     /// Remove old full backups, and everything that only they need.
     #[command(after_help = "Examples:
-  jangbu backup prune /mnt/backup/bank --keep 7 --dry-run        what would be removed, and how much space that frees
+  # what would be removed, and how much space that frees
+  jangbu backup prune /mnt/backup/bank --keep 7 --dry-run
   jangbu backup prune s3://bank-backup/main --key-file k --keep-days 90 --keep 3
 
-Keeps everything from one full backup on: it, newer ones, and the log after it. With both flags, the older of the two. Run
+Keeps everything from one full backup on: it, newer ones, and the log after it. With both flags, the older of the two. Run \
 `test-restore` first. Needs permission to delete objects, which `run` doesn't.")]
     Prune(prune::Arguments),
     /// Create the data directory of a new cluster's first node, as of the end, an index or a time.
     #[command(after_help = "Examples:
-  jangbu backup restore /mnt/backup/bank --into /var/lib/jangbu --node-id 4 --peer-address 10.0.1.5:7401 --client-address 10.0.1.5:7400
-  … --index 120345                    as of that log entry
-  … --time 2026-11-23T09:00:00Z       as of that log time
+  jangbu backup restore /mnt/backup/bank --into /var/lib/jangbu --node-id 4 \\
+    --peer-address 10.0.1.5:7401 --client-address 10.0.1.5:7400
+  # as of that log entry
+  … --index 120345
+  # as of that log time
+  … --time 2026-11-23T09:00:00Z
 
 Needs no running cluster. The node is the only member of a new cluster: start it, check it, then add others (jangbu member add).
 An interrupted restore can be repeated, and continues.")]

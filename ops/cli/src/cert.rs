@@ -45,7 +45,8 @@ Keep the two .key files away from the nodes: they can issue any identity.")]
     /// Issue a node's certificates: one for other nodes, one for clients.
     #[command(after_help = "Examples:
   jangbu cert node 1 --host node1.example.org --host 10.0.0.1
-  jangbu cert node 1 --host node1.example.org --renew    replaces the old ones; the node reloads them")]
+  # replaces the old ones; the node reloads them
+  jangbu cert node 1 --host node1.example.org --renew")]
     Node(NodeArgs),
     /// Issue a client's certificate, with its roles and ledgers.
     #[command(after_help = "Examples:

@@ -31,8 +31,10 @@ const GROUPS: &[(&str, &[&str])] = &[
 #[derive(Debug, Parser)]
 #[command(name = "jangbu", version, propagate_version = true, arg_required_else_help = true, max_term_width = 110)]
 #[command(help_template = help_template(), after_help = format!("To begin:
-  jangbu dev start       starts a cluster of three nodes on this machine
-  jangbu cluster status  shows their status
+  # starts a cluster of three nodes on this machine
+  jangbu dev start
+  # shows their status
+  jangbu cluster status
 
 {EXIT_CODES}"))]
 pub struct Cli {

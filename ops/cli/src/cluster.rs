@@ -80,8 +80,8 @@ fn status_text(nodes: &[Node]) -> String {
             if status.ready { "yes".into() } else { format!("no: {}", status.not_ready_because) },
         ],
         None => vec![
-            "?".into(),
-            "-".into(),
+            node.member.as_ref().map_or_else(|| "?".into(), |(id, _)| id.to_string()),
+            node.member.as_ref().map_or_else(|| "-".into(), |(_, data_center)| data_center.clone()),
             node.endpoint.clone(),
             format!("no response: {}", node.error.as_deref().unwrap_or("")),
         ],
@@ -242,6 +242,13 @@ mod tests {
         let health = Health::of(&[node(1, "Follower", 7), node(2, "Leader", 7), node(3, "Follower", 7)]);
         assert_eq!(health.healthy, Some(true), "{health:?}");
         assert_eq!((health.leader_id, health.quorum_margin), (Some(2), Some(1)));
+    }
+
+    #[test]
+    fn the_status_names_a_member_that_is_down() {
+        let text = status_text(&[Node { member: Some((3, "busan".into())), ..gone("a") }, gone("b")]);
+        let words = text.split_whitespace().collect::<Vec<_>>().join(" ");
+        assert!(words.contains("3 busan a no response") && words.contains("? - b no response"), "{text}");
     }
 
     #[test]

@@ -43,10 +43,12 @@ const GRACE: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
-  jangbu console                        for you, at http://127.0.0.1:7480
-  jangbu console --names names.toml     with currencies, and names instead of numbers
+  # for you, at http://127.0.0.1:7480
+  jangbu console
+  # with currencies, and names instead of numbers
+  jangbu console --names names.toml
+  # for a team: each browser asks for a token, which decides what it shows
   jangbu console --listen 10.0.0.9:443 --listen-cert console.crt --listen-key console.key
-                                        for a team: each browser asks for a token, which decides what it shows
 
 Without --listen, the pages show what your own credentials allow, to everyone who is logged in on this machine.
 See docs/operating/console.md.")]

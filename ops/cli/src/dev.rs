@@ -34,14 +34,18 @@ use crate::{
 pub enum Command {
     /// Start the cluster of a directory; create it if there is none.
     #[command(after_help = "Examples:
-  jangbu dev start                           three nodes in ./jangbu-dev
-  jangbu dev start --dir /tmp/a --nodes 5    five nodes elsewhere
-  jangbu dev start -o json                   the endpoints, for scripts")]
+  # three nodes in ./jangbu-dev
+  jangbu dev start
+  # five nodes elsewhere
+  jangbu dev start --dir /tmp/a --nodes 5
+  # the endpoints, for scripts
+  jangbu dev start -o json")]
     Start(StartArgs),
     /// Stop all nodes gracefully.
     #[command(after_help = "Examples:
   jangbu dev stop
-  jangbu dev stop --remove    and delete the directory with all its data")]
+  # also deletes the directory with all its data
+  jangbu dev stop --remove")]
     Stop(StopArgs),
     /// Show which nodes run, and their state.
     Status(DirArg),
@@ -54,7 +58,8 @@ pub enum Command {
     /// Restart a node, or start those that don't run.
     #[command(after_help = "Examples:
   jangbu dev restart 2
-  jangbu dev restart        all that don't run")]
+  # all that don't run
+  jangbu dev restart")]
     Restart(RestartArgs),
 }
 

@@ -23,8 +23,10 @@ use crate::{
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   jangbu events --limit 20
-  jangbu events --follow                                 until Ctrl-C
-  jangbu events --follow -o json --since 1763838000000000001   one JSON value per line")]
+  # until Ctrl-C
+  jangbu events --follow
+  # one JSON value per line
+  jangbu events --follow -o json --since 1763838000000000001")]
 pub struct Arguments {
     /// First timestamp (RFC 3339, or nanoseconds since 1970): to continue, one more than the last that you have seen.
     #[arg(long, value_name = "TIME", value_parser = text::timestamp, default_value = "0", hide_default_value = true)]

@@ -51,9 +51,12 @@ use crate::{
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
-  jangbu export books-2026-11 --format parquet         the cluster's current state
-  jangbu export books --from /mnt/backup/bank --time 2026-11-23T09:00:00Z   a backup, as of then
-  jangbu import books --format export                  imports a CSV export into an empty cluster
+  # the cluster's current state
+  jangbu export books-2026-11 --format parquet
+  # a backup, as of then
+  jangbu export books --from /mnt/backup/bank --time 2026-11-23T09:00:00Z
+  # imports a CSV export into an empty cluster
+  jangbu import books --format export
 
 Writes accounts, transfers, expiries and manifest.json. Needs the role operator for all ledgers, and disk space beside OUT for a
 copy of the state. An interrupted export leaves nothing.")]

@@ -30,7 +30,8 @@ use crate::{connection::Global, error::Failure, import::report::Report, output, 
 #[command(after_help = "Examples:
   jangbu import payments.csv --format csv --accounts accounts.csv --scale 2 --dry-run
   jangbu import payments.csv --format csv --map id=nr --map amount=betrag --amounts 1.234,56
-  jangbu import books --format export        a directory of `jangbu export` (CSV), into an empty cluster
+  # a directory of `jangbu export` (CSV), into an empty cluster
+  jangbu import books --format export
 
 CSV columns of transfers: id debit_account_id credit_account_id amount ledger code
   optional:               pending_id user_data_128 user_data_64 user_data_32 timeout flags

@@ -28,7 +28,8 @@ use crate::{
 pub enum Command {
     /// Show entries of the replicated log, and check every record.
     #[command(after_help = "Examples:
-  jangbu inspect log /var/lib/jangbu                       the newest entries
+  # the newest entries
+  jangbu inspect log /var/lib/jangbu
   jangbu inspect log /var/lib/jangbu --from 1000 --limit 5
   jangbu inspect log /var/lib/jangbu -o json")]
     Log(LogArguments),

@@ -12,7 +12,10 @@ pub enum Command {
     /// Show the leader.
     Show,
     /// Transfer leadership to another voter that has caught up.
-    #[command(after_help = "Examples:\n  jangbu leader move      to any other voter\n  jangbu leader move 2")]
+    #[command(after_help = "Examples:
+  # to any other voter
+  jangbu leader move
+  jangbu leader move 2")]
     Move {
         /// The id of the new leader. Default: any other voter.
         node: Option<u64>,

@@ -24,8 +24,10 @@ pub enum Command {
         after_help = "Four voters tolerate the loss of one, as three do, and five the loss of two: add and promote two at once.
 
 Examples:
-  jangbu member add 10.0.4.5:7401 10.0.5.5:7401              then: jangbu member promote 4 5
-  jangbu member add 10.0.4.5:7401 10.0.5.5:7401 --promote    waits until they have caught up, then promotes them"
+  # adds learners; then: jangbu member promote 4 5
+  jangbu member add 10.0.4.5:7401 10.0.5.5:7401
+  # waits until they have caught up, then promotes them
+  jangbu member add 10.0.4.5:7401 10.0.5.5:7401 --promote"
     )]
     Add {
         /// The new nodes' peer addresses, host:port.
@@ -41,7 +43,8 @@ Examples:
 address. One node at a time keeps the cluster serving.
 
 If all nodes have new addresses, they find no leader. Start them all, and name them all:
-  jangbu member update 10.0.9.1:7401 10.0.9.2:7401 10.0.9.3:7401 --endpoints 10.0.9.1:7400,10.0.9.2:7400,10.0.9.3:7400
+  jangbu member update 10.0.9.1:7401 10.0.9.2:7401 10.0.9.3:7401 \\
+    --endpoints 10.0.9.1:7400,10.0.9.2:7400,10.0.9.3:7400
 
 Example:
   jangbu member update 10.0.9.5:7401"
@@ -60,7 +63,8 @@ Example:
     /// Remove a node permanently; its id is never reused.
     #[command(after_help = "Examples:
   jangbu member remove 3
-  jangbu member remove 3 --force    even if too few reachable voters would be left")]
+  # even if too few reachable voters would be left
+  jangbu member remove 3 --force")]
     Remove {
         /// The node's id.
         node: u64,

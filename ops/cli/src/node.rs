@@ -30,7 +30,8 @@ pub enum Command {
 
 Examples:
   jangbu node drain 2 --dry-run
-  jangbu node drain 2        then: systemctl restart jangbud, on that machine")]
+  # before `systemctl restart jangbud` on that machine
+  jangbu node drain 2")]
     Drain {
         /// The node's id.
         node: u64,
@@ -46,7 +47,8 @@ Examples:
     /// Drain a node and remove it permanently, without a replacement.
     #[command(after_help = "Examples:
   jangbu node decommission 5 --dry-run
-  jangbu node decommission 3 --force    even if no voter may fail afterwards")]
+  # even if no voter may fail afterwards
+  jangbu node decommission 3 --force")]
     Decommission {
         /// The node's id, which is never reused.
         node: u64,

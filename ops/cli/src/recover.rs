@@ -35,9 +35,12 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
-  jangbu recover /var/lib/jangbu                           shows what would be kept, and what may be lost
-  jangbu recover /var/lib/jangbu --compare /mnt/node-2     is there a better survivor?
-  jangbu recover /var/lib/jangbu --i-understand 120345     recovers; 120345 is the last entry, as the first call showed
+  # shows what would be kept, and what may be lost
+  jangbu recover /var/lib/jangbu
+  # is there a better survivor?
+  jangbu recover /var/lib/jangbu --compare /mnt/node-2
+  # recovers; 120345 is the last entry, as the first call showed
+  jangbu recover /var/lib/jangbu --i-understand 120345
 
 If a majority can be started again with its disks, do that instead: then nothing is lost. If a backup reaches further than the
 survivor, restore that instead (jangbu backup list).")]

@@ -33,8 +33,10 @@ use crate::{
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
-  jangbu skip-entry /var/lib/jangbu                                           on each member's machine: shows the entry and a code
-  jangbu skip-entry /var/lib/jangbu --codes 1:8f3a12cd,2:0b77e1f0,3:5cc2a94e  then on each: marks it
+  # on each member's machine: shows the entry and a code
+  jangbu skip-entry /var/lib/jangbu
+  # then on each: marks it
+  jangbu skip-entry /var/lib/jangbu --codes 1:8f3a12cd,2:0b77e1f0,3:5cc2a94e
 
 If a version can apply the entry, install that instead: then nothing is skipped. After an upgrade, try the previous one first.")]
 pub struct Arguments {

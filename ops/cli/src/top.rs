@@ -43,9 +43,12 @@ const HISTORY: usize = 120;
 Examples:
   jangbu top
   jangbu top --interval 5s
-  jangbu top --once             one sample, as text; exit code 3 if there is a problem, 4 without a leader
-  jangbu top --once -o json     the same as JSON
-  jangbu top -o json            a line of JSON per sample")]
+  # one sample, as text; exit code 3 if there is a problem, 4 without a leader
+  jangbu top --once
+  # the same as JSON
+  jangbu top --once -o json
+  # a line of JSON per sample
+  jangbu top -o json")]
 pub struct Arguments {
     /// Time between samples, for which rates are computed.
     #[arg(long, value_name = "DURATION", default_value = "1s", value_parser = text::duration)]

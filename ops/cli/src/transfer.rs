@@ -22,7 +22,8 @@ pub enum Command {
     #[command(after_help = "Examples:
   jangbu transfer create --from 1001 --to 1002 --amount 5000 --ledger 700 --code 1
   jangbu transfer create --id 77 --from 1001 --to 1002 --amount 5000 --ledger 700 --code 1
-  jangbu transfer create --from 1001 --to 1002 --amount 5000 --ledger 700 --code 1 --pending --expires-after 60
+  jangbu transfer create --from 1001 --to 1002 --amount 5000 --ledger 700 --code 1 \\
+    --pending --expires-after 60
 Repeated with the same --id, it transfers the amount only once.")]
     Create(CreateArgs),
     /// Show transfers by id.

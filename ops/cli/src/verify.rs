@@ -31,9 +31,12 @@ use crate::{
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   jangbu verify
-  jangbu verify --acknowledged acks    the file of `jangbu load --ack-log acks`
-  jangbu verify --audit                checks every balance against all events
-  jangbu verify --deep --timeout 60s   checks everything on every node's disk against its checksums
+  # the file of `jangbu load --ack-log acks`
+  jangbu verify --acknowledged acks
+  # checks every balance against all events
+  jangbu verify --audit
+  # checks everything on every node's disk against its checksums
+  jangbu verify --deep --timeout 60s
 
 Exit code 3 if there is a problem.")]
 pub struct Arguments {

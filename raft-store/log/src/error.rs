@@ -43,8 +43,8 @@ pub enum StoreError {
 }
 
 /// What an operator does about damage: the other replicas have the data.
-pub const REPLACE_ADVICE: &str = "Keep the directory for analysis, remove this node from the cluster, and add it again under a new id with an empty \
-     directory (jangbu member --help); the other replicas have its data. If they have been lost too, restore a backup.";
+pub const REPLACE_ADVICE: &str = "Keep the directory for analysis, and replace this node by one with a new node_id and an empty \
+     data_dir (jangbu node replace); the other replicas have its data. If they have been lost too, restore a backup.";
 
 impl StoreError {
     pub fn io(doing: &'static str, path: impl Into<PathBuf>, source: io::Error) -> Self {

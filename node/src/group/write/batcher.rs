@@ -22,6 +22,7 @@
 //!
 //! When no entry is answered for longer than a change of the leader takes, the leader has lost its quorum or can't be reached from here.
 //! From then on one entry at a time is tried, and the other submissions are refused at once: their callers can ask another node.
+//! A leader whose committed entries wait to be applied reports overload instead; other nodes can't tell that from a lost leader.
 //!
 //! Invariants
 //! * A submission is proposed only if its caller still waits: either the caller gives up or the batcher claims it, never both
@@ -467,7 +468,7 @@ impl BatchLoop {
             self.queues[work.permit.priority as usize].push_front(work);
         }
         if self.is_cut_off(Instant::now()) {
-            self.refuse_all(no_quorum);
+            self.refuse_all();
         }
     }
 
@@ -490,7 +491,7 @@ impl BatchLoop {
             let now = Instant::now();
             let is_unknown = matches!(route, Route::Unknown);
             if is_unknown && now - self.led_since > self.silence_max || self.is_cut_off(now) && self.in_flight > 0 {
-                self.refuse_all(if is_unknown { no_leader } else { no_quorum });
+                self.refuse_all();
             } else if !is_unknown {
                 self.refuse_late(now);
             }
@@ -590,10 +591,19 @@ impl BatchLoop {
         }
     }
 
-    fn refuse_all(&mut self, error: fn() -> CallError) {
+    /// Refuses all queued submissions, with the reason why no entry is answered.
+    fn refuse_all(&mut self) {
+        let route = self.leadership.borrow().route();
         for work in self.queues.iter_mut().flat_map(|queue| queue.drain(..)) {
             if work.ticket.claim() {
-                let _ = work.reply.send(Err(error()));
+                let error = match route {
+                    Route::Unknown => no_leader(),
+                    Route::Here if self.dispatcher.proposer.has_unapplied_commits() => {
+                        self.admission.refuse(work.permit.priority, "entries that wait to be applied", self.silence_max)
+                    }
+                    Route::Here | Route::There(..) => no_quorum(),
+                };
+                let _ = work.reply.send(Err(error));
             }
         }
         self.waiting = Size::default();
@@ -691,7 +701,8 @@ fn no_leader() -> CallError {
 }
 
 fn no_quorum() -> CallError {
-    CallError::unavailable(reason::NO_QUORUM, "no leader with a quorum can be reached from here; nothing was done")
+    let message = "the leader has no quorum, can't be reached from here, or is too slow to answer; nothing was done";
+    CallError::unavailable(reason::NO_QUORUM, message)
 }
 
 fn answer_all(entry: Vec<Submission>, error: &CallError) {

@@ -26,6 +26,7 @@ use jangbu_raft_store::{
     type_config::TypeConfig,
 };
 use openraft::{
+    async_runtime::WatchReceiver as _,
     errors::{ClientWriteError, Fatal, RaftError},
     raft::ClientWriteResponse,
 };
@@ -73,6 +74,13 @@ impl Proposer {
         let time = self.clock_skew.timestamp().ok_or(Unapplied::NotProposed)?;
         let applied = self.commit(batch::admin(command, time), None).await?;
         Ok(AuditRecord::decode(applied.replies).expect("this replica wrote the record itself"))
+    }
+
+    /// Whether committed entries wait to be applied here.
+    pub fn has_unapplied_commits(&self) -> bool {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        metrics.local_committed > metrics.last_applied
     }
 
     async fn write(&self, body: Bytes, observer: Option<Arc<dyn WriteObserver>>) -> ProposalOutcome {

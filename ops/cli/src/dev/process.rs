@@ -57,10 +57,7 @@ pub fn start(mut command: Command, lifetime: Lifetime<'_>, log: &Path) -> io::Re
     });
     let stat = Stat::read(pid).ok_or_else(|| io::Error::other("it ended immediately"))?;
     let mark = ProcessHandle { pid, started: stat.started };
-    // A new process has no command line for a moment, and `running` needs it.
-    while mark.is_running() && command_line(pid).is_none_or(|line| line.is_empty()) {
-        std::thread::yield_now();
-    }
+    until_it_has_a_command_line(pid);
     if let Lifetime::Detached(file) = lifetime {
         mark.write(file)?;
     }
@@ -92,6 +89,14 @@ fn write_own_pid(path: &CStr) -> io::Result<()> {
         written
     };
     if usize::try_from(written) == Ok(text.len()) { Ok(()) } else { Err(io::Error::last_os_error()) }
+}
+
+/// A new process has none for a moment, and [`ProcessHandle::running`] needs it. Also returns if the process ends.
+fn until_it_has_a_command_line(pid: u32) {
+    while Stat::read(pid).is_some_and(|stat| !stat.has_ended()) && command_line(pid).is_none_or(|line| line.is_empty())
+    {
+        std::thread::yield_now();
+    }
 }
 
 fn command_line(pid: u32) -> Option<Vec<u8>> {
@@ -218,6 +223,7 @@ mod tests {
         write_pid_file(command.arg("1000"), &pid_file).unwrap();
         let mut child = command.spawn().unwrap();
         assert_eq!(fs::read_to_string(&pid_file).unwrap(), child.id().to_string());
+        until_it_has_a_command_line(child.id());
         assert_eq!(ProcessHandle::running(&pid_file, "1000").map(|mark| mark.pid), Some(child.id()));
         assert_eq!(ProcessHandle::running(&pid_file, "2000"), None, "another command line");
         child.kill().unwrap();
