@@ -1,16 +1,18 @@
-//! Measures the cost of applying plain transfers through the state machine, without Raft.
+//! Measures how the store's costs change as history grows: applies plain transfers through the state machine, without Raft.
 //!
 //! ```text
-//! cargo run --release -p jangbu-raft-store --example apply -- [transfers] [accounts] [time|random] [directory]
+//! cargo run --release -p jangbu-raft-store --example apply -- [transfers] [accounts] [time|random] [filter MiB] [cache MiB]
 //! ```
 //!
-//! Reports microseconds of CPU per transfer, background included, less what it takes to make the requests; bytes written per transfer;
-//! memory; the pauses; what a snapshot, a restart and an account's history take. Without a directory, a temporary one is made under the current
-//! one, so that it lies on a real disk. A directory that is named is kept; with 0 transfers it is only opened and read.
+//! For each ten million transfers: microseconds of CPU per transfer, background included, less what it takes to make the requests; the
+//! pauses; memory and disk. After the second ten million and at the end: what a restart, lookups and a repeated request take. The state is
+//! in a temporary directory under the current one, so that it lies on a real disk.
 
 #![allow(clippy::disallowed_methods, reason = "a measurement reads the real clock")]
 
 use std::{
+    error::Error,
+    ops::Range,
     path::Path,
     sync::Arc,
     time::{Duration, Instant},
@@ -18,133 +20,187 @@ use std::{
 
 use jangbu_ledger::{Account, AccountFilter, AccountFilterFlags, AccountId, Amount, Transfer, TransferId};
 use jangbu_proto::batch::{BatchBuilder, Operation};
-use jangbu_raft_store::{Command, Entry, Keys, Store, StoreConfig, StoreEnv, blocking::Lanes, log_id};
+use jangbu_raft_store::{
+    Command, Entry, Keys, StateConfig, Store, StoreConfig, StoreEnv, engine::rocks::RocksEngines, log_id,
+};
 use openraft::{
     EntryPayload,
     storage::{RaftSnapshotBuilder, RaftStateMachine},
 };
 
-const EVENTS: u64 = 8_189;
+/// Of a request.
+const EVENTS: u64 = 8_000;
 
-/// Histories are read by so many callers at once, as in `jangbu-lab compare`, …
-const CALLERS: u64 = 16;
-/// … each of which makes so many queries.
-const QUERIES: u64 = 1_000;
+/// Transfers in one line of the report.
+const PERIOD: u64 = 10_000_000;
+
+/// Of each kind; as many before them warm the caches.
+const QUERIES: u64 = 5_000;
+
+/// As in a node whose limit of file descriptors is 65,536.
+const OPEN_TABLES_MAX: usize = 14_000;
+
+struct Setup {
+    accounts: u64,
+    random_ids: bool,
+    filter_bytes: usize,
+    cache_bytes: usize,
+}
 
 #[tokio::main]
-async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let mut arguments = std::env::args().skip(1);
-    let transfers: u64 = arguments.next().map_or(Ok(10_000_000), |text| text.parse())?;
-    let accounts: u64 = arguments.next().map_or(Ok(10_000), |text| text.parse())?;
-    let random_ids = arguments.next().is_some_and(|text| text == "random");
+async fn main() -> Result<(), Box<dyn Error>> {
+    let argument = |place| std::env::args().nth(place);
+    let number = |place, default: u64| argument(place).map_or(Ok(default), |text| text.parse());
+    let transfers = number(1, 2 * PERIOD)?;
+    let setup = Setup {
+        accounts: number(2, 1_000_000)?,
+        random_ids: argument(3).as_deref() == Some("random"),
+        filter_bytes: (number(4, 1_024)? as usize) << 20,
+        cache_bytes: (number(5, 64)? as usize) << 20,
+    };
     allocate_like_a_node();
-    let temporary = tempfile::tempdir_in(".")?;
-    let dir = arguments.next().map_or(temporary.path().to_owned(), Into::into);
-    let digest = if transfers > 0 { Some(fill(&dir, transfers, accounts, random_ids).await?) } else { None };
-
-    let (cpu, began) = (cpu(), Instant::now());
-    let store = open(&dir).await?;
-    println!("restart  {:.0} ms, {:.0} ms of CPU", ms(began.elapsed()), ms(self::cpu() - cpu));
-    assert!(digest.is_none_or(|digest| digest == store.reader.applied().digest));
-    println!("memory   {} MiB after the restart", rss("VmRSS:"));
-    for limit in [10, 100] {
-        read_histories(&store, accounts, limit).await;
+    let dir = tempfile::tempdir_in(".")?;
+    let mut store = setup.open(dir.path()).await?;
+    for first in (1..=setup.accounts).step_by(EVENTS as usize) {
+        apply(&mut store, accounts_body(first, setup.accounts)).await?;
     }
-    let began = Instant::now();
-    let report = store.reader.verify(None).await?.expect("nothing is applied meanwhile");
+    println!("transfers  CPU µs  time µs  p99 ms  max ms  RSS MiB  filters MiB  filter reads  written B  disk B");
+    for first in (0..transfers).step_by(PERIOD as usize) {
+        let end = transfers.min(first + PERIOD);
+        setup.fill(&mut store, first..end).await?;
+        if end == 2 * PERIOD || end == transfers {
+            store = setup.restart(store, dir.path()).await?;
+            setup.query(&mut store, end).await?;
+        }
+    }
+    let report = timed("verify", store.reader.verify(None)).await?.expect("nothing is applied meanwhile");
     assert_eq!(report.digest_recount, report.at.digest);
-    println!("verify   {:.0} ms: digest {:02x?}", ms(began.elapsed()), report.at.digest);
+    println!("  {} MiB of memory at most", rss("VmHWM:"));
     Ok(())
 }
 
-/// Creates the accounts and transfers; returns the digest.
-async fn fill(
-    dir: &Path,
-    transfers: u64,
-    accounts: u64,
-    random_ids: bool,
-) -> Result<[u8; 16], Box<dyn std::error::Error>> {
-    let mut store = open(dir).await?;
-    let mut index = 0;
-    for first in (1..=accounts).step_by(EVENTS as usize) {
-        index += 1;
-        apply(&mut store, index, accounts_body(first, accounts)).await?;
+impl Setup {
+    async fn open(&self, dir: &Path) -> Result<Store, Box<dyn Error>> {
+        let config = StoreConfig {
+            node_id: 1,
+            data_dir: dir.to_owned(),
+            new_incarnation: [1; 16],
+            new_keys: Keys::new([2; 16], [3; 16]),
+            group: 0,
+            log: Default::default(),
+            state: StateConfig { filter_bytes: self.filter_bytes, ..StateConfig::default() },
+        };
+        let engines = Arc::new(RocksEngines::new(self.cache_bytes).with_open_files_max(OPEN_TABLES_MAX));
+        Ok(jangbu_raft_store::open(config, StoreEnv { engines, ..StoreEnv::production() }).await?)
     }
 
-    let (mut making, mut slowest, mut pauses) = (Duration::ZERO, Duration::ZERO, Vec::new());
-    let (cpu, written, started) = (cpu(), written(), Instant::now());
-    for first in (0..transfers).step_by(EVENTS as usize) {
-        let made = self::cpu();
-        let body = transfers_body(first, accounts, random_ids);
-        making += self::cpu() - made;
-        index += 1;
-        let began = Instant::now();
-        apply(&mut store, index, body).await?;
-        slowest = slowest.max(began.elapsed());
-        pauses.push(began.elapsed());
-    }
-    let built = Instant::now();
-    let mut builder = store.state.get_snapshot_builder().await;
-    drop(builder.build_snapshot().await?);
-    let built = built.elapsed();
-    let used = self::cpu() - cpu - making;
-    pauses.sort();
-
-    let per = |duration: Duration| duration.as_secs_f64() * 1e6 / transfers as f64;
-    println!("{transfers} transfers, {accounts} accounts, {} ids", if random_ids { "random" } else { "growing" });
-    println!(
-        "cpu      {:.3} us per transfer, background included ({:.3} us to make them not counted)",
-        per(used),
-        per(making)
-    );
-    println!("time     {:.3} us per transfer, flush and snapshot at the end included", per(started.elapsed()));
-    println!(
-        "entry    p50 {:.1} ms, p99 {:.1} ms, max {:.1} ms",
-        ms(pauses[pauses.len() / 2]),
-        ms(pauses[pauses.len() * 99 / 100]),
-        ms(slowest)
-    );
-    println!("written  {:.0} bytes per transfer", (self::written() - written) as f64 / transfers as f64);
-    println!("disk     {:.0} bytes per transfer", store.reader.usage().disk_bytes as f64 / transfers as f64);
-    println!("memory   {} MiB now, {} MiB at most", rss("VmRSS:"), rss("VmHWM:"));
-    println!("snapshot {:.0} ms", ms(built));
-    Ok(store.reader.applied().digest)
-}
-
-/// Reads the newest transfers of random accounts. After a restart, none of them is in memory.
-async fn read_histories(store: &Store, accounts: u64, limit: u32) {
-    let flags = AccountFilterFlags::DEBITS.with(AccountFilterFlags::CREDITS).with(AccountFilterFlags::REVERSED);
-    let caller = async |caller: u64| {
-        let mut found = 0;
-        for query in caller * QUERIES..(caller + 1) * QUERIES {
-            let account_id = AccountId(account_id(1 + mixed(!query) % accounts));
-            let filter = AccountFilter { account_id, limit, flags, ..AccountFilter::default() };
-            found += store.reader.get_account_transfers(filter).await.expect("nothing is damaged").value.items.len();
+    /// Creates these transfers, and prints their line.
+    async fn fill(&self, store: &mut Store, transfers: Range<u64>) -> std::io::Result<()> {
+        let (mut making, mut pauses) = (Duration::ZERO, Vec::new());
+        let (cpu_before, written_before, started) = (cpu(), io("write_bytes:"), Instant::now());
+        let reads_before = store.reader.filter_usage().page_reads;
+        for first in transfers.clone().step_by(EVENTS as usize) {
+            let made = cpu_of(libc::CLOCK_THREAD_CPUTIME_ID);
+            let body = self.transfers_body(first..first + EVENTS);
+            making += cpu_of(libc::CLOCK_THREAD_CPUTIME_ID) - made;
+            let began = Instant::now();
+            apply(store, body).await?;
+            pauses.push(began.elapsed());
         }
-        found
-    };
-    let before = cpu();
-    let found: usize = futures_util::future::join_all((0..CALLERS).map(caller)).await.into_iter().sum();
-    let queries = (CALLERS * QUERIES) as f64;
-    let (us, found) = (ms(cpu() - before) * 1e3 / queries, found as f64 / queries);
-    println!("history  {us:.1} us of CPU per query for the newest {limit} transfers, {found:.1} found");
+        pauses.sort();
+        let (count, filters) = ((transfers.end - transfers.start) as f64, store.reader.filter_usage());
+        println!(
+            "{:>7} M  {:>6.2}  {:>7.2}  {:>6.0}  {:>6.0}  {:>7}  {:>4} of {:>3}  {:>12.3}  {:>9.0}  {:>6}",
+            transfers.end / 1_000_000,
+            ms(cpu() - cpu_before - making) * 1e3 / count,
+            ms(started.elapsed() - making) * 1e3 / count,
+            ms(pauses[pauses.len() * 99 / 100]),
+            ms(pauses[pauses.len() - 1]),
+            rss("VmRSS:"),
+            filters.memory_bytes >> 20,
+            filters.total_bytes >> 20,
+            (filters.page_reads - reads_before) as f64 / count,
+            (io("write_bytes:") - written_before) as f64 / count,
+            store.reader.usage().disk_bytes / transfers.end,
+        );
+        Ok(())
+    }
+
+    /// After a snapshot, as there is no log to replay.
+    async fn restart(&self, mut store: Store, dir: &Path) -> Result<Store, Box<dyn Error>> {
+        drop(timed("snapshot", store.state.get_snapshot_builder().await.build_snapshot()).await?);
+        let digest = store.reader.applied().digest;
+        drop(store);
+        let store = timed("opening", self.open(dir)).await?;
+        assert_eq!(digest, store.reader.applied().digest);
+        Ok(store)
+    }
+
+    /// Reads what was stored before a restart, so none of it is among the recent events.
+    async fn query(&self, store: &mut Store, stored: u64) -> std::io::Result<()> {
+        let old = |first: u64| (first..first + EVENTS).map(move |n| mixed(!n) % stored);
+        timed("first request, of stored ids", apply(store, self.transfers_body(old(0)))).await?;
+        timed("second request, of stored ids", apply(store, self.transfers_body(old(EVENTS)))).await?;
+        let by_id = async |query| {
+            let found = store.reader.lookup_transfers(vec![self.transfer_id(query % stored)]).await;
+            assert_eq!(found.expect("nothing is damaged").value.len(), 1);
+        };
+        measure_queries("lookup by id", by_id).await;
+        let flags = AccountFilterFlags::DEBITS.with(AccountFilterFlags::CREDITS).with(AccountFilterFlags::REVERSED);
+        let newest = async |query| {
+            let account_id = AccountId(account_id(1 + query % self.accounts));
+            let filter = AccountFilter { account_id, limit: 10, flags, ..AccountFilter::default() };
+            store.reader.get_account_transfers(filter).await.expect("nothing is damaged");
+        };
+        measure_queries("an account's newest ten", newest).await;
+        Ok(())
+    }
+
+    fn transfers_body(&self, numbers: impl Iterator<Item = u64>) -> bytes::Bytes {
+        let transfers = numbers.map(|n| {
+            let debit = mixed(n) % self.accounts;
+            let credit = (debit + 1 + mixed(n ^ 0x5555) % (self.accounts - 1)) % self.accounts;
+            Transfer {
+                id: self.transfer_id(n),
+                debit_account_id: AccountId(account_id(debit + 1)),
+                credit_account_id: AccountId(account_id(credit + 1)),
+                amount: Amount(u128::from(1 + n % 1_000)),
+                ledger: 1,
+                code: 1,
+                ..Transfer::default()
+            }
+        });
+        body(Operation::CreateTransfers, transfers, Transfer::encode)
+    }
+
+    fn transfer_id(&self, n: u64) -> TransferId {
+        let high = if self.random_ids { mixed(!n) } else { n };
+        TransferId(u128::from(high) << 64 | u128::from(mixed(n)))
+    }
 }
 
-async fn open(dir: &Path) -> Result<Store, Box<dyn std::error::Error>> {
-    let config = StoreConfig {
-        node_id: 1,
-        data_dir: dir.to_owned(),
-        new_incarnation: [1; 16],
-        new_keys: Keys::new([2; 16], [3; 16]),
-        group: 0,
-        log: Default::default(),
-        state: Default::default(),
-    };
-    let env = StoreEnv { blocking: Arc::new(Lanes::new("apply")), ..StoreEnv::production() };
-    Ok(jangbu_raft_store::open(config, env).await?)
+async fn timed<T>(what: &str, work: impl Future<Output = T>) -> T {
+    let began = Instant::now();
+    let result = work.await;
+    println!("  {what}: {:.0} ms", ms(began.elapsed()));
+    result
 }
 
-async fn apply(store: &mut Store, index: u64, body: bytes::Bytes) -> std::io::Result<()> {
+/// `query` gets a random number. Reads are system calls: those of indexes and of opening tables count too.
+async fn measure_queries(what: &str, query: impl AsyncFn(u64)) {
+    let mut before = (cpu(), 0);
+    for n in 0..2 * QUERIES {
+        if n == QUERIES {
+            before = (cpu(), io("syscr:"));
+        }
+        query(mixed(n << 32)).await;
+    }
+    let (us, reads) = (ms(cpu() - before.0) * 1e3 / QUERIES as f64, (io("syscr:") - before.1) as f64 / QUERIES as f64);
+    println!("  {what}: {us:.0} µs of CPU, {reads:.1} reads");
+}
+
+async fn apply(store: &mut Store, body: bytes::Bytes) -> std::io::Result<()> {
+    let index = store.reader.applied().log_index + 1;
     let entry = Entry { log_id: log_id(1, 1, index), payload: EntryPayload::Normal(Command(body)) };
     store.state.apply_alone(entry).await.map(drop)
 }
@@ -154,24 +210,6 @@ fn accounts_body(first: u64, last: u64) -> bytes::Bytes {
     let accounts =
         accounts.map(|id| Account { id: AccountId(account_id(id)), ledger: 1, code: 1, ..Account::default() });
     body(Operation::CreateAccounts, accounts, Account::encode)
-}
-
-fn transfers_body(first: u64, accounts: u64, random_ids: bool) -> bytes::Bytes {
-    let transfers = (first..first + EVENTS).map(|n| {
-        let debit = mixed(n) % accounts;
-        let credit = (debit + 1 + mixed(n ^ 0x5555) % (accounts - 1)) % accounts;
-        let high = if random_ids { mixed(!n) } else { n };
-        Transfer {
-            id: TransferId(u128::from(high) << 64 | u128::from(mixed(n))),
-            debit_account_id: AccountId(account_id(debit + 1)),
-            credit_account_id: AccountId(account_id(credit + 1)),
-            amount: Amount(u128::from(1 + n % 1_000)),
-            ledger: 1,
-            code: 1,
-            ..Transfer::default()
-        }
-    });
-    body(Operation::CreateTransfers, transfers, Transfer::encode)
 }
 
 fn body<T>(
@@ -212,18 +250,18 @@ fn allocate_like_a_node() {
 }
 
 fn cpu() -> Duration {
-    // SAFETY: the call fills the structure in, or fails and leaves it as it is.
-    let usage = unsafe {
-        let mut usage = std::mem::zeroed::<libc::rusage>();
-        libc::getrusage(libc::RUSAGE_SELF, &mut usage);
-        usage
-    };
-    let part = |time: libc::timeval| Duration::new(time.tv_sec as u64, time.tv_usec as u32 * 1_000);
-    part(usage.ru_utime) + part(usage.ru_stime)
+    cpu_of(libc::CLOCK_PROCESS_CPUTIME_ID)
 }
 
-fn written() -> u64 {
-    line("/proc/self/io", "write_bytes:")
+fn cpu_of(clock: libc::clockid_t) -> Duration {
+    let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
+    // SAFETY: the call fills the structure in, or fails and leaves it as it is.
+    unsafe { libc::clock_gettime(clock, &mut time) };
+    Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
+}
+
+fn io(field: &str) -> u64 {
+    line("/proc/self/io", field)
 }
 
 fn rss(field: &str) -> u64 {

@@ -9,22 +9,24 @@
 //! Not here: what happened since (`ledger`'s Books), and which of the two to use (`state_machine.rs`, `reader.rs`).
 
 mod books;
+mod ids;
 mod open_pendings;
 
-use std::sync::Arc;
+use std::sync::{Arc, atomic::AtomicU64};
 
 use jangbu_control::ControlState;
-use jangbu_ledger::{EventNumber, HashKey, IdHash, JournalEvent, PendingState, TransferId};
+use jangbu_ledger::{EventNumber, HashKey, JournalEvent, PendingState, TransferId};
 use jangbu_proto::cluster::v1::AuditRecord;
 use jangbu_raft_log::error::StoreError;
 use prost::Message as _;
 
+pub use self::ids::{FilterUsage, FoundId};
 use self::open_pendings::OpenPendings;
 use crate::{
     codec,
     engine::{Engine, get_sealed},
     journal::{self, JournalPage},
-    runs::{BURNT, Catalogue, RunKind},
+    runs::{Catalogue, Cursor, RunKind, pair},
     schema::{self, ADMIN, CATALOGUE, EVENTS_PER_PAGE, Family, HASH_KEY, TAIL},
     state_header::StateHeader,
 };
@@ -40,32 +42,20 @@ pub struct FlushedState {
     /// The highest timestamp of a transfer before the tail.
     pub tail_floor: u64,
     pub open_pendings: OpenPendings,
-}
-
-/// What a transfer id was used for.
-#[derive(Clone, Debug)]
-pub enum FoundId {
-    Event(EventNumber, Box<JournalEvent>),
-    Burnt(TransferId),
+    /// Since the state was opened.
+    pub filter_page_reads: Arc<AtomicU64>,
 }
 
 impl FlushedState {
-    /// Opens what the last flush wrote. Reads the catalogue, and filters up to the budget. `new_key` is used if nothing was
-    /// flushed yet; `None` for a snapshot, which always was.
-    pub fn open(
-        engine: Arc<dyn Engine>,
-        filter_budget_bytes: usize,
-        new_key: Option<HashKey>,
-    ) -> Result<FlushedState, StoreError> {
+    /// Opens what the last flush wrote; its filters have no memory yet. `new_key` is used if nothing was flushed yet; `None` for a snapshot,
+    /// which always was.
+    pub fn open(engine: Arc<dyn Engine>, new_key: Option<HashKey>) -> Result<FlushedState, StoreError> {
         let header = StateHeader::read(engine.as_ref())?;
         let hash_key = read_hash_key(engine.as_ref(), new_key.filter(|_| header.applied.is_none()))?;
         let catalogue = match get_sealed(engine.as_ref(), Family::Meta, CATALOGUE)? {
             None => Catalogue::default(),
-            Some(payload) => {
-                let (next_run, infos) = Catalogue::decode(&payload)
-                    .ok_or_else(|| codec::corrupt(Family::Meta, CATALOGUE, "is not a catalogue"))?;
-                Catalogue::open(engine.as_ref(), next_run, infos, filter_budget_bytes)?
-            }
+            Some(payload) => Catalogue::decode(&payload)
+                .ok_or_else(|| codec::corrupt(Family::Meta, CATALOGUE, "is not a catalogue"))?,
         };
         let (tail, tail_floor) = read_tail(engine.as_ref(), &header)?;
         Ok(FlushedState {
@@ -76,6 +66,7 @@ impl FlushedState {
             tail,
             tail_floor,
             open_pendings: OpenPendings::default(),
+            filter_page_reads: Arc::default(),
         })
     }
 
@@ -238,45 +229,6 @@ impl FlushedState {
         Ok(number)
     }
 
-    /// Returns those ids that the filters in memory can't rule out. Run by run, so that the CPU fetches many filters' lines at once.
-    pub fn suspects(&self, ids: &[(TransferId, IdHash)]) -> Vec<TransferId> {
-        let mut suspected = vec![false; ids.len()];
-        for run in self.catalogue.of(RunKind::Ids) {
-            for ((id, IdHash(key)), suspected) in ids.iter().zip(&mut suspected) {
-                *suspected |= !run.rules_out(*id, *key);
-            }
-        }
-        ids.iter().zip(suspected).filter(|(_, suspected)| *suspected).map(|((id, _), _)| *id).collect()
-    }
-
-    /// What the id was used for. Reads the disk.
-    pub fn find_id(&self, id: TransferId) -> Result<Option<FoundId>, StoreError> {
-        let IdHash(key) = self.hash_key.hash(id.0);
-        let mut values = Vec::new();
-        for run in self.catalogue.of(RunKind::Ids).iter().rev() {
-            if run.rules_out(id, key) {
-                continue;
-            }
-            values.clear();
-            run.values(self.engine.as_ref(), key, &mut values)?;
-            for value in &values {
-                if let Some(found) = self.confirm(id, *value)? {
-                    return Ok(Some(found));
-                }
-            }
-        }
-        Ok(None)
-    }
-
-    fn confirm(&self, id: TransferId, value: u64) -> Result<Option<FoundId>, StoreError> {
-        if value == BURNT {
-            let row = get_sealed(self.engine.as_ref(), Family::Rows, &schema::burnt_row(id))?;
-            return Ok(row.map(|_| FoundId::Burnt(id)));
-        }
-        let event = self.event(EventNumber(value))?;
-        Ok((event.transfer.id == id).then_some(FoundId::Event(EventNumber(value), Box::new(event))))
-    }
-
     /// As of the flush.
     pub fn control(&self) -> Result<ControlState, StoreError> {
         match get_sealed(self.engine.as_ref(), Family::Meta, ADMIN)? {
@@ -300,21 +252,28 @@ impl FlushedState {
         Ok(records)
     }
 
-    /// The state of a pending transfer as of the last flush. Reads the disk.
-    pub fn pending_state(&self, pending: EventNumber) -> Result<PendingState, StoreError> {
-        let mut values = Vec::new();
-        for run in self.catalogue.of(RunKind::Resolutions).iter().rev() {
-            if run.info.first.key <= pending.0 && pending.0 <= run.info.last.key {
-                run.values(self.engine.as_ref(), pending.0, &mut values)?;
-            }
-            if let Some(value) = values.first() {
-                let state = u8::try_from(*value).ok().and_then(PendingState::from_code);
-                return state.ok_or_else(|| {
-                    StoreError::DamagedState(format!("event {} is resolved to {value}, which is invalid", pending.0))
-                });
+    /// The states of pending transfers, whose numbers ascend, as of the last flush. Reads the disk, in one pass over each run.
+    pub fn pending_states(&self, pendings: &[EventNumber]) -> Result<Vec<PendingState>, StoreError> {
+        let mut states = vec![PendingState::Open; pendings.len()];
+        for run in self.catalogue.of(RunKind::Resolutions) {
+            let (first, last) = (run.info.first, run.info.last);
+            let (mut cursor, mut next) = (Cursor::new(run.info.clone(), first, last), first);
+            for (EventNumber(pending), state) in pendings.iter().zip(&mut states) {
+                if *state != PendingState::Open || *pending > last.key {
+                    continue;
+                }
+                if next.key < *pending {
+                    cursor.skip_to(pair(*pending, 0));
+                    next = cursor.next(self.engine.as_ref())?.unwrap_or(last);
+                }
+                if next.key == *pending {
+                    *state = u8::try_from(next.value).ok().and_then(PendingState::from_code).ok_or_else(|| {
+                        StoreError::DamagedState(format!("event {pending} is resolved to the invalid {}", next.value))
+                    })?;
+                }
             }
         }
-        Ok(PendingState::Open)
+        Ok(states)
     }
 
     /// Visits the pending transfers that expire, with their time and their ledger.

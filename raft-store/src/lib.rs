@@ -56,6 +56,7 @@ use state::ReplicaState;
 use vfs::{StdVfs, Vfs};
 
 pub use engine::Scrubbed;
+pub use flushed_state::FilterUsage;
 pub use jangbu_control as control;
 pub use jangbu_raft_log::{
     AppliedEntry, ChecksumKey, Command, DataDirectory, Entry, Fatal, Identity, LeaderId, LogConfig, LogId, LogSetup,
@@ -72,7 +73,7 @@ pub use state_machine::StateMachine;
 
 pub type Raft = openraft::Raft<TypeConfig, StateMachine>;
 
-/// The block cache of the state's engine.
+/// The block cache of the state's engine in tools and tests. A node configures its own.
 const CACHE_BYTES: usize = 64 << 20;
 
 /// The parameters for opening a store.

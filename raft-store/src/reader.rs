@@ -41,6 +41,7 @@ pub use verify::VerifyReport;
 use crate::{
     engine::Usage,
     export_reader::ExportReader,
+    flushed_state::FilterUsage,
     snapshot::Snapshots,
     state::{AppliedPoint, ReplicaState, SharedState, StateMark},
 };
@@ -158,9 +159,10 @@ impl StateReader {
         self.shared.read().control.tokens().filter(|token| matches(token)).cloned().collect()
     }
 
-    /// Returns how many ids and timestamps of these events would be looked up on disk if they were applied now.
+    /// Returns how many ids and timestamps of these events would be looked up on disk if they were applied now, beyond what new ids cost.
     pub fn disk_lookups(&self, accounts: &[Account], transfers: &[jangbu_ledger::Transfer]) -> usize {
-        crate::state_machine::DiskLookup::of(&self.shared.read(), accounts, transfers).count()
+        let state = self.shared.read();
+        crate::state_machine::DiskLookup::of(&state, accounts, transfers).costly_count(&state.flushed)
     }
 
     /// Returns the refusal that a command on tokens or quotas would get if it were applied now.
@@ -217,6 +219,11 @@ impl StateReader {
     pub fn usage(&self) -> Usage {
         let flushed = self.shared.read().flushed.clone();
         flushed.engine.usage()
+    }
+
+    pub fn filter_usage(&self) -> FilterUsage {
+        let flushed = self.shared.read().flushed.clone();
+        flushed.filter_usage()
     }
 
     /// Stops this replica because its state differs from the others', and prevents any start with this state. Blocks on the disk, on the

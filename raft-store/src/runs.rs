@@ -9,11 +9,14 @@
 //! Each flush writes one run of each kind; four runs of a level are merged into one of the next, a bounded step after each flush
 //! (`runs/merge.rs`). So there are few runs, and each covers consecutive events: those of an older run precede those of a newer one.
 //!
+//! Hashes are spread evenly, so each page of a run of ids, and of its filter, takes an equal range of them. The row of a hash is then
+//! computed, not searched, and the rows of a whole request are read together. Pages of other kinds are full, and lie under their first pair.
+//!
 //! Invariants
 //! * The pairs of a run ascend by key, then value, and are written once.
 //! * A hash only narrows the search: the full id is compared before an event is used.
 //! * Clients can't choose ids that share a hash or a block of a filter: the hash has a secret key, which is stored with the runs.
-//! * Memory holds a few bytes per run, and Bloom filters up to a budget; the other filters are read from disk.
+//! * Memory holds a few bytes per run, and Bloom filters up to a budget (`runs/filter.rs`).
 //!
 //! Not here: what is written into runs (`flush/flusher.rs`), and the lookups (`flushed_state.rs`).
 
@@ -35,8 +38,7 @@ use jangbu_raft_log::error::StoreError;
 pub use writer::{RunRows, RunWriter};
 
 use crate::{
-    codec,
-    engine::Engine,
+    engine::{Engine, RowRef},
     schema::{self, Family, RunPart},
 };
 
@@ -58,8 +60,8 @@ impl RunKind {
         RunKind::ALL.into_iter().find(|kind| *kind as u8 == byte)
     }
 
-    /// Only lookups by id are often for absent keys; the others exist, or are ruled out by the run's bounds.
-    fn has_filter(self) -> bool {
+    /// Whether its keys are hashes. Only those have a filter: keys of other kinds exist, or are ruled out by the run's bounds.
+    fn is_hashed(self) -> bool {
         self == RunKind::Ids
     }
 }
@@ -99,47 +101,21 @@ pub struct RunInfo {
     pub ids: (u128, u128),
 }
 
-/// A run, with its filters if they fit the budget.
 #[derive(Debug)]
 pub struct Run {
     pub info: RunInfo,
-    filters: Filters,
+    pub filter: Filter,
     /// Held by every reader of this run: it isn't deleted before they drop it.
     in_use: Arc<()>,
 }
 
-#[derive(Debug)]
-enum Filters {
-    /// This kind has none.
-    None,
-    /// Each partition under its first key.
-    Resident(Vec<(u64, Filter)>),
-    OnDisk,
-}
-
 impl Run {
-    /// Opens a run of the catalogue. Its filters are loaded if they fit the rest of the budget.
-    pub fn open(engine: &dyn Engine, info: RunInfo, budget_bytes: &mut usize) -> Result<Arc<Run>, StoreError> {
-        let filters = if !info.kind.has_filter() {
-            Filters::None
-        } else if take_budget(&info, budget_bytes) {
-            Filters::Resident(read_filters(engine, &info)?)
-        } else {
-            Filters::OnDisk
-        };
-        Ok(Arc::new(Run { info, filters, in_use: Arc::default() }))
+    fn new(info: RunInfo) -> Arc<Run> {
+        Arc::new(Run { filter: Filter::of(&info), info, in_use: Arc::default() })
     }
 
-    pub fn filter_bytes(&self) -> usize {
-        match &self.filters {
-            Filters::Resident(partitions) => partitions.iter().map(|(_, filter)| filter.bytes()).sum(),
-            Filters::None | Filters::OnDisk => 0,
-        }
-    }
-
-    /// The same run without its filters in memory.
-    pub fn evicted(&self) -> Arc<Run> {
-        Arc::new(Run { info: self.info.clone(), filters: Filters::OnDisk, in_use: self.in_use.clone() })
+    fn with_filter_within(&self, budget_bytes: &mut usize) -> Arc<Run> {
+        Arc::new(Run { info: self.info.clone(), filter: self.filter.within(budget_bytes), in_use: self.in_use.clone() })
     }
 
     /// After the catalogue has dropped the run: whether there is still a reader.
@@ -147,82 +123,55 @@ impl Run {
         Arc::downgrade(&self.in_use)
     }
 
-    fn may_hold_id(&self, id: TransferId) -> bool {
+    /// Whether the id lies within the run's bounds.
+    pub fn spans(&self, id: TransferId) -> bool {
         (self.info.ids.0..=self.info.ids.1).contains(&id.0)
     }
 
-    /// Whether bounds or filters in memory exclude the id.
-    pub fn rules_out(&self, id: TransferId, key: u64) -> bool {
-        if !self.may_hold_id(id) {
-            return true;
-        }
-        match &self.filters {
-            Filters::Resident(partitions) => {
-                !partition_of(partitions, key).is_some_and(|filter| filter.may_contain(key))
+    /// Adds the pairs that have one of these hashes, which ascend. Reads the disk.
+    pub fn find_hashes(&self, engine: &dyn Engine, keys: &[u64], found: &mut Vec<Pair>) -> Result<(), StoreError> {
+        let (run, mut pairs) = (self.info.id, Vec::new());
+        read_pages(engine, run, RunPart::Page, page::hashed_pages_count(self.info.pairs), keys, &mut |row, wanted| {
+            page::read_page(run, Some(row), &mut pairs)?;
+            for key in wanted {
+                let from = pairs.partition_point(|pair| pair.key < *key);
+                found.extend(pairs[from..].iter().take_while(|pair| pair.key == *key));
             }
-            Filters::None | Filters::OnDisk => false,
-        }
-    }
-
-    /// Adds the values under a key, ascending. Reads the disk.
-    pub fn values(&self, engine: &dyn Engine, key: u64, out: &mut Vec<u64>) -> Result<(), StoreError> {
-        if matches!(self.filters, Filters::OnDisk) && !self.filter_on_disk_may_contain(engine, key)? {
-            return Ok(());
-        }
-        let mut cursor = Cursor::new(self.info.clone(), pair(key, 0), pair(key, u64::MAX));
-        while let Some(pair) = cursor.next(engine)? {
-            out.push(pair.value);
-        }
-        Ok(())
-    }
-
-    fn filter_on_disk_may_contain(&self, engine: &dyn Engine, key: u64) -> Result<bool, StoreError> {
-        let wanted = schema::run_key(self.info.id, RunPart::Filter, key, u64::MAX);
-        let Some((found, value)) = engine.at_or_before(Family::Runs, &wanted)? else {
-            return Ok(false);
-        };
-        if !schema::is_run_part(&found, self.info.id, RunPart::Filter) {
-            return Ok(false);
-        }
-        Ok(decode_filter(&found, &value)?.may_contain(key))
+            Ok(())
+        })
     }
 }
 
-fn take_budget(info: &RunInfo, budget_bytes: &mut usize) -> bool {
-    let bytes = info.pairs as usize * 2;
-    let fits = bytes <= *budget_bytes;
-    if fits {
-        *budget_bytes -= bytes;
-    }
-    fits
+/// The page of a hash, among pages that each take an equal range.
+fn page_of(key: u64, pages_count: u64) -> u64 {
+    ((u128::from(key) * u128::from(pages_count)) >> 64) as u64
 }
 
-/// Finds the partition of a key. Keys are hashes, spread evenly: it is the one estimated, or next to it.
-fn partition_of(partitions: &[(u64, Filter)], key: u64) -> Option<&Filter> {
-    let mut place = ((u128::from(key) * partitions.len() as u128) >> 64) as usize;
-    while partitions.get(place + 1).is_some_and(|(first, _)| *first <= key) {
-        place += 1;
-    }
-    while partitions.get(place)?.0 > key {
-        place = place.checked_sub(1)?;
-    }
-    Some(&partitions[place].1)
-}
+type VisitPage<'v> = dyn FnMut(RowRef<'_>, &[u64]) -> Result<(), StoreError> + 'v;
 
-fn read_filters(engine: &dyn Engine, info: &RunInfo) -> Result<Vec<(u64, Filter)>, StoreError> {
-    let mut partitions = Vec::new();
-    let from = schema::run_key(info.id, RunPart::Filter, 0, 0);
-    engine.scan(Family::Runs, &from, &schema::run_end(info.id), &mut |key, value| {
-        let first = u64::from_be_bytes(key[9..17].try_into().expect("keys of runs have 25 bytes"));
-        partitions.push((first, decode_filter(key, value)?));
-        Ok(())
+/// Reads the pages of hashes, which ascend, together; visits each with the hashes that belong to it.
+fn read_pages(
+    engine: &dyn Engine,
+    run: u64,
+    part: RunPart,
+    pages_count: u64,
+    keys: &[u64],
+    visit: &mut VisitPage<'_>,
+) -> Result<(), StoreError> {
+    let pages = keys.chunk_by(|one, other| page_of(*one, pages_count) == page_of(*other, pages_count));
+    let pages: Vec<_> =
+        pages.map(|keys| (schema::run_key(run, part, page_of(keys[0], pages_count), 0), keys)).collect();
+    let rows: Vec<&[u8]> = pages.iter().map(|(row, _)| row.as_slice()).collect();
+    let mut unread = pages.iter();
+    engine.get_many(Family::Runs, &rows, &mut |key, value| match unread.next() {
+        Some((row, keys)) if row == key => visit((key, value), keys),
+        _ => Err(missing_page(run)),
     })?;
-    Ok(partitions)
+    unread.next().map_or(Ok(()), |_| Err(missing_page(run)))
 }
 
-fn decode_filter(key: &[u8], value: &[u8]) -> Result<Filter, StoreError> {
-    let payload = codec::unseal(Family::Runs, key, value)?;
-    Filter::decode(payload).ok_or_else(|| codec::corrupt(Family::Runs, key, "is not a filter"))
+fn missing_page(run: u64) -> StoreError {
+    StoreError::DamagedState(format!("a page of run {run} is missing"))
 }
 
 #[cfg(test)]
@@ -244,9 +193,9 @@ mod tests {
 
     fn write(engine: &dyn Engine, id: u64, kind: RunKind, pairs: &[Pair]) -> Arc<Run> {
         let mut batch = WriteBatch::new();
-        let mut writer = RunWriter::new(id, kind, 0, (0, u128::MAX), usize::MAX);
+        let mut writer = RunWriter::new(id, kind, 0, pairs.len() as u64, (0, u128::MAX));
         pairs.iter().for_each(|pair| writer.push(*pair, &mut batch));
-        let run = writer.finish(&mut batch).unwrap();
+        let run = writer.finish(&mut batch);
         engine.write(batch).unwrap();
         run
     }
@@ -305,56 +254,88 @@ mod tests {
         assert_eq!(backward(engine.as_ref(), &run, pair(8, 3_001), pair(8, 6_000)), pairs[601..=1_200]);
     }
 
-    #[test]
-    fn a_filter_gives_the_same_results_from_memory_and_from_disk() {
-        let engine = engine();
-        let mut pairs: Vec<Pair> = (0..100_000u128).map(|n| pair(id_key(TransferId(n)), n as u64)).collect();
+    /// A run of the ids below 200,000, whose filter has 100 pages; each id is its own value.
+    fn run_of_ids(engine: &dyn Engine) -> Arc<Run> {
+        let mut pairs: Vec<Pair> = (0..200_000).map(|n| pair(id_key(TransferId(n)), n as u64)).collect();
         pairs.sort_unstable();
-        let run = write(engine.as_ref(), 0, RunKind::Ids, &pairs);
-        let mut catalogue = Catalogue { next_run: 1, runs: Default::default() };
-        catalogue.of_mut(RunKind::Ids).push(run.clone());
-        let (next_run, infos) = Catalogue::decode(&catalogue.encode()).unwrap();
-        assert_eq!(infos, std::slice::from_ref(&run.info));
-        for budget in [0, 1 << 20] {
-            let reopened = Catalogue::open(engine.as_ref(), next_run, infos.clone(), budget).unwrap();
-            let run = &reopened.of(RunKind::Ids)[0];
-            assert_eq!(run.filter_bytes() > 0, budget > 0);
-            for n in (0..200_000u128).step_by(997) {
-                let mut found = Vec::new();
-                let key = id_key(TransferId(n));
-                if !run.rules_out(TransferId(n), key) {
-                    run.values(engine.as_ref(), key, &mut found).unwrap();
-                }
-                assert_eq!(found, if n < 100_000 { vec![n as u64] } else { vec![] });
+        write(engine, 0, RunKind::Ids, &pairs)
+    }
+
+    /// The values of these hashes, ascending, and the pages of the filter that were read.
+    fn find(engine: &dyn Engine, run: &Run, keys: impl Iterator<Item = u64>) -> Result<(Vec<u64>, u64), StoreError> {
+        let (mut keys, mut found) = (Vec::from_iter(keys), Vec::new());
+        keys.sort_unstable();
+        let reads = run.filter.retain(engine, &mut keys)?;
+        run.find_hashes(engine, &keys, &mut found)?;
+        found.sort_unstable_by_key(|pair| pair.value);
+        Ok((found.iter().map(|pair| pair.value).collect(), reads))
+    }
+
+    #[test]
+    fn each_page_of_a_filter_is_read_once_if_it_fits_the_budget_and_else_once_per_request() {
+        let engine = engine();
+        let mut catalogue = Catalogue::default();
+        catalogue.of_mut(RunKind::Ids).push(run_of_ids(engine.as_ref()));
+        let mut catalogue = Catalogue::decode(&catalogue.encode()).unwrap();
+        let keys = || (0..400_000).step_by(97).map(|n| id_key(TransferId(n)));
+        let stored: Vec<u64> = (0..200_000).step_by(97).collect();
+        for (budget, first_reads, later_reads) in
+            [(0, 100, 100), (300_000, 100, 36), (500_000, 36, 0), (150_000, 68, 68)]
+        {
+            catalogue.keep_filters_within(budget);
+            let run = &catalogue.of(RunKind::Ids)[0];
+            for reads in [first_reads, later_reads] {
+                assert_eq!(find(engine.as_ref(), run, keys()).unwrap(), (stored.clone(), reads), "budget {budget}");
             }
+            assert!(run.filter.memory_bytes() <= budget as u64);
         }
     }
 
     #[test]
-    fn filters_beyond_the_budget_are_read_from_disk() {
+    fn a_missing_page_of_ids_or_of_a_filter_is_damage_and_not_a_new_id() {
+        for (part, budget) in [(RunPart::Page, 0), (RunPart::Filter, 0), (RunPart::Filter, 1 << 20)] {
+            let last = if part == RunPart::Page { page::hashed_pages_count(200_000) - 1 } else { 99 };
+            for page in [0, 50, last] {
+                let engine = engine();
+                let run = run_of_ids(engine.as_ref()).with_filter_within(&mut { budget });
+                let mut batch = WriteBatch::new();
+                batch.delete(Family::Runs, &schema::run_key(0, part, page, 0));
+                engine.write(batch).unwrap();
+                let found = find(engine.as_ref(), &run, (0..20_000).map(|n| id_key(TransferId(n))));
+                assert!(found.is_err(), "{part:?} {page}, budget {budget}");
+            }
+        }
+    }
+
+    /// Whoever has the hashes' key, from a backup, can choose such ids.
+    #[test]
+    fn hashes_that_crowd_into_two_pages_are_found_and_merged() {
         let engine = engine();
-        let mut keys: Vec<u64> = (0..100_000u128).map(|n| id_key(TransferId(n))).collect();
-        keys.sort_unstable();
-        let mut batch = WriteBatch::new();
-        let mut writer = RunWriter::new(0, RunKind::Ids, 1, (0, u128::MAX), 100_000);
-        keys.iter().zip(0..).for_each(|(key, value)| writer.push(pair(*key, value), &mut batch));
-        let run = writer.finish(&mut batch).unwrap();
-        engine.write(batch).unwrap();
-        assert_eq!(run.filter_bytes(), 0, "all or none: a part would rule out what is in the rest");
-        let mut found = Vec::new();
-        run.values(engine.as_ref(), keys[99_999], &mut found).unwrap();
-        assert!(!run.rules_out(TransferId(5), keys[5]));
-        assert_eq!(found, [99_999]);
+        let mut pairs: Vec<Pair> = (0..5_000).map(|n| pair(n / 2, n)).collect();
+        pairs.extend([pair(2_500, BURNT), pair(u64::MAX, BURNT)]);
+        let run = write(engine.as_ref(), 0, RunKind::Ids, &pairs);
+        let (values, _) = find(engine.as_ref(), &run, [0, 2_499, 2_500, 1 << 63, u64::MAX].into_iter()).unwrap();
+        assert_eq!(values, [0, 1, 4_998, 4_999, BURNT, BURNT]);
+        let (mut pages, mut page, mut all) = (Pages::of(run.info.clone()), Vec::new(), Vec::new());
+        while all.is_empty() || !page.is_empty() {
+            pages.next(pages.rows(engine.as_ref()).as_mut(), &mut page).unwrap();
+            all.extend_from_slice(&page);
+        }
+        assert_eq!(all, pairs);
     }
 
     #[test]
-    fn a_burnt_ids_value_is_kept() {
+    fn a_cursor_that_skips_finds_what_a_new_one_would() {
         let engine = engine();
-        let run = write(engine.as_ref(), 0, RunKind::Ids, &[pair(3, 7), pair(3, BURNT), pair(u64::MAX, BURNT)]);
-        let mut values = Vec::new();
-        run.values(engine.as_ref(), 3, &mut values).unwrap();
-        run.values(engine.as_ref(), u64::MAX, &mut values).unwrap();
-        assert_eq!(values, [7, BURNT, BURNT]);
+        let pairs: Vec<Pair> = (0..2_000).map(|n| pair(n * 10, n)).collect();
+        let run = write(engine.as_ref(), 0, RunKind::Resolutions, &pairs);
+        for step in [15, 5_115, 12_000] {
+            let mut cursor = Cursor::new(run.info.clone(), pair(0, 0), pair(u64::MAX, 0));
+            for key in (0..30_000).step_by(step) {
+                cursor.skip_to(pair(key, 0));
+                assert_eq!(cursor.next(engine.as_ref()).unwrap(), pairs.iter().copied().find(|pair| pair.key >= key));
+            }
+        }
     }
 
     #[test]

@@ -9,8 +9,9 @@
 //! | `meta`     | `tail`                                         | the last events, fewer than a page ([`crate::journal`])      |
 //! | `accounts` | page u32 = slot / 32                           | up to 32 accounts of 128 bytes, in slot order                |
 //! | `journal`  | page u64 = event number / 32                   | exactly 32 events                                            |
-//! | `runs`     | run u64, 0 u8, key u64, value u64 (first pair) | up to 512 sorted pairs                                       |
-//! | `runs`     | run u64, 1 u8, key u64 (first key), 0 u64      | the filter of up to 32,768 pairs                             |
+//! | `runs`     | run u64, 0 u8, key u64, value u64 (first pair) | history, resolutions: up to 512 sorted pairs                 |
+//! | `runs`     | run u64, 0 u8, page u64, 0 u64                 | ids: the pairs of a range of hashes, about 192               |
+//! | `runs`     | run u64, 1 u8, page u64, 0 u64                 | ids: the Bloom filter of a range of hashes, about 2,016      |
 //! | `rows`     | `e`, expires_at u64, event number u64          | ledger u32: an open pending transfer that expires            |
 //! | `rows`     | `b`, transfer id u128                          | applied log index u64 of its flush: an id that is burnt      |
 //! | `rows`     | `a`, number u64                                | a record of the audit trail                                  |
@@ -26,7 +27,7 @@
 use jangbu_ledger::{EventNumber, TransferId};
 
 /// The version of everything in this table. Values of another version are refused.
-pub const FORMAT: u8 = 2;
+pub const FORMAT: u8 = 3;
 
 /// Accounts in one page: 4 KiB.
 pub const ACCOUNTS_PER_PAGE: usize = 32;

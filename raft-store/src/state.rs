@@ -32,7 +32,7 @@ pub struct StateConfig {
     /// A flush is due after this many bytes of applied log, which a restart has to replay. It limits refused and repeated events, which
     /// gather nothing but may each read the disk: the default is twice the log of `flush_events` transfers.
     pub flush_log_bytes: u64,
-    /// Memory for Bloom filters over transfer ids: two bytes per id. Ids beyond it are looked up on disk, unless they grow with time.
+    /// Memory for Bloom filters over transfer ids: two bytes per id, unless ids grow with time. The filters beyond it are read from disk.
     pub filter_bytes: usize,
     /// The newest cluster version that this replica takes part in; lower than [`VERSION_MAX`] only where an upgrade is rehearsed.
     pub version_max: u32,
@@ -45,7 +45,7 @@ impl Default for StateConfig {
         StateConfig {
             flush_events: 128 << 10,
             flush_log_bytes: 32 << 20,
-            filter_bytes: 64 << 20,
+            filter_bytes: 1 << 30,
             version_max: VERSION_MAX,
             background_load_accounts_min: None,
         }

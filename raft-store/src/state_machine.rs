@@ -13,6 +13,7 @@
 //! Not here: the rules (`ledger`), when to flush (`flush.rs`), snapshots (`snapshot.rs`), a start with many accounts (`loading.rs`).
 
 use std::{
+    collections::BTreeMap,
     io,
     sync::{Arc, Mutex},
 };
@@ -21,7 +22,7 @@ use bytes::Bytes;
 use futures_util::{Stream, TryStreamExt};
 use jangbu_control::{ControlError, VERSION_WITH_ADMIN};
 use jangbu_ledger::{
-    Account, CreateAccountStatus, CreateResult, CreateTransferStatus, EventNumber, PendingState, Transfer,
+    Account, CreateAccountStatus, CreateResult, CreateTransferStatus, EventNumber, IdHash, PendingState, Transfer,
     TransferFlags, TransferId,
 };
 use jangbu_proto::{
@@ -82,7 +83,7 @@ struct Scratch {
 pub(crate) struct DiskLookup {
     /// Open pending transfers that the cache had.
     cached: Vec<(EventNumber, Transfer)>,
-    ids: Vec<TransferId>,
+    ids: Vec<(TransferId, IdHash)>,
     timestamps: Vec<u64>,
     due: Vec<EventNumber>,
 }
@@ -92,7 +93,9 @@ pub(crate) struct DiskLookup {
 struct DiskLookupResults {
     /// Open pending transfers.
     open: Vec<(EventNumber, Transfer)>,
-    found: Vec<(FoundId, Option<PendingState>)>,
+    found: BTreeMap<TransferId, FoundId>,
+    /// Of the pending transfers among them.
+    states: BTreeMap<EventNumber, PendingState>,
     timestamps: Vec<u64>,
 }
 
@@ -238,7 +241,7 @@ impl StateMachine {
     }
 
     async fn look_up_on_disk(&self, lookup: DiskLookup) -> Result<DiskLookupResults, StoreError> {
-        if lookup.count() == 0 {
+        if lookup.ids.is_empty() && lookup.timestamps.is_empty() && lookup.due.is_empty() {
             return Ok(DiskLookupResults { open: lookup.cached, ..DiskLookupResults::default() });
         }
         let flushed = self.shared.read().flushed.clone();
@@ -373,11 +376,11 @@ impl DiskLookup {
     pub(crate) fn of(state: &ReplicaState, accounts: &[Account], transfers: &[Transfer]) -> DiskLookup {
         let mut lookup = DiskLookup::default();
         state.books.unresolved_timestamps(accounts, &mut lookup.timestamps);
-        let mut unresolved = Vec::with_capacity(transfers.len());
-        state.books.unresolved_ids(transfers, &mut unresolved);
+        lookup.ids.reserve(transfers.len());
+        state.books.unresolved_ids(transfers, &mut lookup.ids);
         // Most ids are new, and the filters in memory rule them out.
-        lookup.ids = state.flushed.suspects(&unresolved);
-        lookup.ids.retain(|id| {
+        state.flushed.retain_suspects(&mut lookup.ids);
+        lookup.ids.retain(|(id, _)| {
             let cached = state.flushed.open_pendings.get(*id);
             lookup.cached.extend(cached);
             cached.is_none()
@@ -386,20 +389,22 @@ impl DiskLookup {
         lookup
     }
 
-    pub(crate) fn count(&self) -> usize {
-        self.ids.len() + self.timestamps.len() + self.due.len()
+    /// Of the ids and timestamps that cost more than new ones. Not every suspect: beyond the filters' budget each new id is one.
+    pub(crate) fn costly_count(&self, flushed: &FlushedState) -> usize {
+        self.ids.iter().filter(|(id, hash)| flushed.is_likely_stored(*id, *hash)).count() + self.timestamps.len()
     }
 
     /// Reads the disk.
     fn run(mut self, flushed: &FlushedState) -> Result<DiskLookupResults, StoreError> {
-        let mut results = DiskLookupResults { open: self.cached, ..DiskLookupResults::default() };
-        self.ids.sort_unstable();
-        self.ids.dedup();
-        for id in self.ids {
-            if let Some(found) = flushed.find_id(id)? {
-                results.add(flushed, found)?;
-            }
-        }
+        let found = flushed.find_ids(self.ids)?;
+        let pendings = found.values().filter_map(|found| match found {
+            FoundId::Event(number, event) => event.transfer.flags.contains(TransferFlags::PENDING).then_some(*number),
+            FoundId::Burnt => None,
+        });
+        let mut pendings = Vec::from_iter(pendings);
+        pendings.sort_unstable();
+        let states = pendings.iter().copied().zip(flushed.pending_states(&pendings)?).collect();
+        let mut results = DiskLookupResults { open: self.cached, found, states, timestamps: Vec::new() };
         // What is due is open.
         self.due.sort_unstable();
         let due = flushed.events(&self.due)?.into_iter().map(|event| event.transfer);
@@ -410,28 +415,17 @@ impl DiskLookup {
     }
 }
 
-impl DiskLookupResults {
-    fn add(&mut self, flushed: &FlushedState, found: FoundId) -> Result<(), StoreError> {
-        let state = match &found {
-            FoundId::Event(number, event) if event.transfer.flags.contains(TransferFlags::PENDING) => {
-                Some(flushed.pending_state(*number)?)
-            }
-            _ => None,
-        };
-        self.found.push((found, state));
-        Ok(())
-    }
-}
-
 /// Loads what was found into the books. Pendings that were resolved since the last flush are newer there, and stay.
 fn load(state: &mut ReplicaState, results: DiskLookupResults) {
     for (number, transfer) in results.open {
         state.books.load_transfer(number, transfer, Some(PendingState::Open));
     }
-    for (found, pending_state) in results.found {
+    for (id, found) in results.found {
         match found {
-            FoundId::Event(number, event) => state.books.load_transfer(number, event.transfer, pending_state),
-            FoundId::Burnt(id) => state.books.load_burnt(id),
+            FoundId::Event(number, event) => {
+                state.books.load_transfer(number, event.transfer, results.states.get(&number).copied())
+            }
+            FoundId::Burnt => state.books.load_burnt(id),
         }
     }
     for timestamp in results.timestamps {

@@ -16,7 +16,7 @@ use crate::type_config::{LogId, SnapshotMeta, StoredMembership, decode_membershi
 
 pub const FILE_NAME: &str = "jangbu.manifest";
 
-/// That many files are 64 TiB of state: no manifest of ours names more.
+/// More than fit into a peer message: no manifest of ours names as many.
 const FILES_MAX: usize = 1 << 20;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -207,6 +207,17 @@ mod tests {
         assert_eq!(parsed, manifest);
         assert_eq!(parsed.directory_name(), "snap-00000000000000000077-2");
         assert_eq!(parsed.meta().unwrap().last_log_id, Some(log_id(2, 1, 77)));
+    }
+
+    /// Ten billion transfers.
+    #[test]
+    fn a_manifest_of_150_000_files_takes_less_than_a_quarter_of_a_peer_message() {
+        let file = |number| FileInfo { name: format!("{number:08}.sst"), bytes: 64 << 20, xxh3_128: "0f".repeat(16) };
+        let large = Manifest { files: (0..150_000_u32).map(file).collect(), ..manifest(&[]) };
+        let bytes = large.encode();
+        assert!(bytes.len() < jangbu_proto::PEER_MESSAGE_BYTES_MAX / 4, "{} bytes", bytes.len());
+        let parsed = Manifest::parse(&bytes).unwrap();
+        assert!(large.files.iter().all(|file| parsed.file(&file.name) == Some(file)));
     }
 
     #[test]

@@ -47,8 +47,14 @@ const STAGED_DIR: &str = "staged";
 /// newest files, compaction moves each version once, and not once per level.
 const ACCOUNTS_LEVEL_BYTES: u64 = 1 << 40;
 
-/// Bounds the memory that open tables take, at the price of opening some again.
-const OPEN_FILES_MAX: i32 = 512;
+/// Half of the usual soft limit of a process. A table beyond it is opened again when it is read.
+const OPEN_FILES_DEFAULT: usize = 512;
+
+/// Bounds the memory of open tables, a few KiB each. More than the tables of ten billion transfers.
+const OPEN_FILES_MAX: usize = 200_000;
+
+/// The size of RocksDB's own batches. Their blocks are pinned in memory, and still in the CPU's cache when they are visited.
+const KEYS_PER_READ: usize = 32;
 
 /// Two threads: one may move files while the other flushes.
 const BACKGROUND_JOBS: i32 = 2;
@@ -61,11 +67,21 @@ pub struct RocksEngines {
     /// Blocks read from disk, tables' indexes included. Shared by all that this factory opens.
     cache: Cache,
     compacts: bool,
+    open_files_max: i32,
 }
 
 impl RocksEngines {
     pub fn new(cache_bytes: usize) -> RocksEngines {
-        RocksEngines { cache: Cache::new_lru_cache(cache_bytes), compacts: true }
+        RocksEngines {
+            cache: Cache::new_lru_cache(cache_bytes),
+            compacts: true,
+            open_files_max: OPEN_FILES_DEFAULT as i32,
+        }
+    }
+
+    /// Sets how many files each state keeps open. One that is opened read-only keeps half as many.
+    pub fn with_open_files_max(self, count: usize) -> RocksEngines {
+        RocksEngines { open_files_max: count.min(OPEN_FILES_MAX) as i32, ..self }
     }
 
     /// For simulations: which files there are follows from the flushes alone, and not from RocksDB's own threads.
@@ -75,6 +91,14 @@ impl RocksEngines {
 }
 
 impl RocksEngines {
+    fn families(&self) -> impl IntoIterator<Item = ColumnFamilyDescriptor> {
+        Family::ALL.map(|family| {
+            let mut options = family_options(family, &self.cache);
+            options.set_disable_auto_compactions(!self.compacts);
+            ColumnFamilyDescriptor::new(family.name(), options)
+        })
+    }
+
     fn engine(&self, db: DB, dir: &Path) -> RocksEngine {
         RocksEngine {
             db,
@@ -94,20 +118,17 @@ impl std::fmt::Debug for RocksEngine {
 
 impl EngineFactory for RocksEngines {
     fn open(&self, dir: &Path) -> Result<Arc<dyn Engine>, StoreError> {
-        let families = Family::ALL.map(|family| {
-            let mut options = family_options(family, &self.cache);
-            options.set_disable_auto_compactions(!self.compacts);
-            ColumnFamilyDescriptor::new(family.name(), options)
-        });
-        let db = DB::open_cf_descriptors(&database_options(), dir, families)
+        let db = DB::open_cf_descriptors(&database_options(self.open_files_max), dir, self.families())
             .map_err(|error| failed("opening the state", dir, error))?;
         clear_staged(&dir.join(STAGED_DIR))?;
         Ok(Arc::new(self.engine(db, dir)))
     }
 
     fn open_read_only(&self, dir: &Path) -> Result<Arc<dyn Engine>, StoreError> {
-        let families = Family::ALL.map(Family::name);
-        let db = DB::open_cf_for_read_only(&Options::default(), dir, families, false)
+        let mut options = Options::default();
+        options.set_max_open_files(self.open_files_max / 2);
+        options.set_skip_stats_update_on_db_open(true);
+        let db = DB::open_cf_descriptors_read_only(&options, dir, self.families(), false)
             .map_err(|error| failed("opening the checkpoint", dir, error))?;
         Ok(Arc::new(self.engine(db, dir)))
     }
@@ -115,7 +136,7 @@ impl EngineFactory for RocksEngines {
     fn forget(&self, _dir: &Path) {}
 }
 
-fn database_options() -> Options {
+fn database_options(open_files_max: i32) -> Options {
     let mut options = Options::default();
     options.create_if_missing(true);
     options.create_missing_column_families(true);
@@ -126,7 +147,7 @@ fn database_options() -> Options {
     options.set_paranoid_checks(true);
     options.set_force_consistency_checks(true);
     options.set_allow_concurrent_memtable_write(false);
-    options.set_max_open_files(OPEN_FILES_MAX);
+    options.set_max_open_files(open_files_max);
     options.set_max_background_jobs(BACKGROUND_JOBS);
     options.set_bytes_per_sync(BYTES_PER_SYNC);
     options.set_skip_stats_update_on_db_open(true);
@@ -245,9 +266,11 @@ impl Engine for RocksEngine {
     }
 
     fn get_many(&self, family: Family, keys: &[&[u8]], visit: &mut Visit<'_>) -> Result<(), StoreError> {
-        for (key, value) in keys.iter().zip(self.db.batched_multi_get_cf(self.family(family), keys, false)) {
-            if let Some(value) = value.map_err(|error| self.failed("reading", error))? {
-                visit(key, &value)?;
+        for keys in keys.chunks(KEYS_PER_READ) {
+            for (key, value) in keys.iter().zip(self.db.batched_multi_get_cf(self.family(family), keys, false)) {
+                if let Some(value) = value.map_err(|error| self.failed("reading", error))? {
+                    visit(key, &value)?;
+                }
             }
         }
         Ok(())

@@ -36,11 +36,9 @@ impl Flusher {
         filter_budget_bytes: usize,
     ) -> Result<(Flusher, Arc<FlushedState>), StoreError> {
         sweep(&mut flushed)?;
+        flushed.catalogue.keep_filters_within(filter_budget_bytes);
         let flushed = Arc::new(flushed);
-        Ok((
-            Flusher { flushed: flushed.clone(), merges: Merges::new(filter_budget_bytes), filter_budget_bytes },
-            flushed,
-        ))
+        Ok((Flusher { flushed: flushed.clone(), merges: Merges::default(), filter_budget_bytes }, flushed))
     }
 
     /// Makes `input` durable, and advances the merges. Blocks on the disk.
@@ -74,6 +72,7 @@ impl Flusher {
             hash_key: before.hash_key,
             tail: tail.events,
             tail_floor: tail.floor,
+            filter_page_reads: before.filter_page_reads.clone(),
             open_pendings: before.open_pendings.after(&input.frozen),
         });
         Ok(self.flushed.clone())
@@ -154,10 +153,9 @@ fn write_run(
         return 0;
     }
     sort::sort(&mut pairs);
-    let mut writer = RunWriter::new(catalogue.next_run_id(), kind, 0, ids, usize::MAX);
+    let mut writer = RunWriter::new(catalogue.next_run_id(), kind, 0, pairs.len() as u64, ids);
     pairs.iter().for_each(|pair| writer.push(*pair, batch));
-    let run = writer.finish(batch).expect("there are pairs");
-    catalogue.of_mut(kind).push(run);
+    catalogue.of_mut(kind).push(writer.finish(batch));
     pairs.len() as u64
 }
 

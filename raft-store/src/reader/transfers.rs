@@ -8,7 +8,7 @@ use std::{
 };
 
 use jangbu_ledger::{
-    AccountBalance, AccountFilter, AccountFilterFlags, AccountFlags, Balances, EventKind, EventNumber, IdHash, IdState,
+    AccountBalance, AccountFilter, AccountFilterFlags, AccountFlags, Balances, EventKind, EventNumber, IdState,
     JournalEvent, PendingState, Slot, Transfer, TransferId,
 };
 use jangbu_proto::convert::{PendingOutcome, Refusal};
@@ -35,79 +35,60 @@ const EVENTS_AT_ONCE: usize = 128;
 impl StateReader {
     /// Those that exist, in the order of `ids`.
     pub async fn lookup_transfers(&self, ids: Vec<TransferId>) -> Result<Read<Vec<Transfer>>, StoreError> {
-        let (at, mut found, suspects, flushed) = {
-            let state = self.loaded_state();
-            let (found, unknown) = recent_transfers(&state, &ids);
-            (state.point(), found, state.flushed.suspects(&unknown), state.flushed.clone())
+        let Read { at, value: found } = self.find_ids(&ids).await?;
+        let transfer = |id| match found.get(id)? {
+            FoundId::Event(_, event) => Some(event.transfer),
+            FoundId::Burnt => None,
         };
-        if !suspects.is_empty() {
-            let old = self.on_disk(move || {
-                let mut old = BTreeMap::new();
-                for id in suspects {
-                    if let Some(FoundId::Event(_, event)) = flushed.find_id(id)? {
-                        old.insert(id, event.transfer);
-                    }
-                }
-                Ok(old)
-            });
-            found.extend(old.await?);
-        }
-        let value = ids.iter().filter_map(|id| found.get(id).copied()).collect();
-        Ok(Read { at, value })
+        Ok(Read { at, value: ids.iter().filter_map(transfer).collect() })
     }
 
     /// Those of `ids` that are used: by a transfer, or burnt.
     pub async fn used_transfer_ids(&self, ids: &[TransferId]) -> Result<BTreeMap<TransferId, IdState>, StoreError> {
-        let (mut used, mut unknown) = (BTreeMap::new(), Vec::new());
-        let flushed = {
-            let state = self.loaded_state();
-            for id in ids {
-                match state.books.recent_id(*id) {
-                    Some(recent) => used.extend([(*id, recent)]),
-                    None => unknown.push((*id, state.flushed.hash_key.hash(id.0))),
-                }
-            }
-            state.flushed.clone()
+        let state = |(id, found)| match found {
+            FoundId::Event(number, _) => (id, IdState::Event(number)),
+            FoundId::Burnt => (id, IdState::Burnt),
         };
-        let suspects = flushed.suspects(&unknown);
-        if suspects.is_empty() {
-            return Ok(used);
-        }
-        let all = self.on_disk(move || {
-            for id in suspects {
-                used.extend(flushed.find_id(id)?.map(|found| match found {
-                    FoundId::Event(number, _) => (id, IdState::Event(number)),
-                    FoundId::Burnt(_) => (id, IdState::Burnt),
-                }));
-            }
-            Ok(used)
-        });
-        all.await
+        Ok(self.find_ids(ids).await?.value.into_iter().map(state).collect())
     }
 
     /// What is known of those that were refused and haven't been created since, in the order of `ids`.
     pub async fn lookup_refusals(&self, ids: Vec<TransferId>) -> Result<Read<Vec<Refusal>>, StoreError> {
-        let (at, known, flushed) = {
+        // Before the ids are looked up, so that what is created in between is seen to be.
+        let noted: Vec<_> = {
             let state = self.loaded_state();
-            let known = ids.into_iter().map(|id| (id, state.books.recent_id(id), state.refusals.get(id)));
-            (state.point(), known.collect::<Vec<_>>(), state.flushed.clone())
+            ids.iter().map(|id| state.refusals.get(*id)).collect()
         };
-        let refusals = self.on_disk(move || {
-            let mut refusals = Vec::new();
-            for (id, recent, noted) in known {
-                let is_burnt = match recent {
-                    Some(recent) => Some(matches!(recent, IdState::Burnt)),
-                    None => flushed.find_id(id)?.map(|found| matches!(found, FoundId::Burnt(_))),
-                };
-                refusals.extend(match is_burnt {
-                    Some(true) => noted.filter(|noted| noted.status.is_transient()).or(Some(Refusal::of_burnt(id))),
-                    Some(false) => None,
-                    None => noted,
-                });
+        let Read { at, value: found } = self.find_ids(&ids).await?;
+        let refusal = |(id, noted): (TransferId, Option<Refusal>)| match found.get(&id) {
+            Some(FoundId::Burnt) => noted.filter(|noted| noted.status.is_transient()).or(Some(Refusal::of_burnt(id))),
+            Some(FoundId::Event(..)) => None,
+            None => noted,
+        };
+        Ok(Read { at, value: ids.into_iter().zip(noted).filter_map(refusal).collect() })
+    }
+
+    /// What those of `ids` were used for that were used.
+    async fn find_ids(&self, ids: &[TransferId]) -> Result<Read<BTreeMap<TransferId, FoundId>>, StoreError> {
+        let (mut found, mut unknown) = (BTreeMap::new(), Vec::new());
+        let (at, flushed) = {
+            let state = self.loaded_state();
+            for id in ids.iter().copied() {
+                match state.books.recent_id(id) {
+                    Some(IdState::Event(number)) => {
+                        found.insert(id, FoundId::Event(number, Box::new(*event_in_memory(&state, number))));
+                    }
+                    Some(IdState::Burnt) => drop(found.insert(id, FoundId::Burnt)),
+                    None => unknown.push((id, state.flushed.hash_key.hash(id.0))),
+                }
             }
-            Ok(refusals)
-        });
-        Ok(Read { at, value: refusals.await? })
+            (state.point(), state.flushed.clone())
+        };
+        flushed.retain_suspects(&mut unknown);
+        if !unknown.is_empty() {
+            found.append(&mut self.on_disk(move || flushed.find_ids(unknown)).await?);
+        }
+        Ok(Read { at, value: found })
     }
 
     pub async fn get_account_transfers(&self, filter: AccountFilter) -> Result<Read<Page<Transfer>>, StoreError> {
@@ -128,24 +109,12 @@ impl StateReader {
 
     /// The outcome of a pending transfer. `None`: the id is not that of one.
     pub async fn resolution(&self, id: TransferId) -> Result<Read<Option<PendingOutcome>>, StoreError> {
-        let (at, recent, flushed) = {
-            let state = self.loaded_state();
-            let event = match state.books.recent_id(id) {
-                Some(IdState::Event(number)) => Some((number, *event_in_memory(&state, number))),
-                Some(IdState::Burnt) | None => None,
-            };
-            (state.point(), event, state.flushed.clone())
-        };
-        let found = match recent {
-            Some(recent) => Some(recent),
-            None => match self.on_disk(move || flushed.find_id(id)).await? {
-                Some(FoundId::Event(number, event)) => Some((number, *event)),
-                Some(FoundId::Burnt(_)) | None => None,
-            },
-        };
-        match found.filter(|(_, event)| event.kind == EventKind::Pending) {
-            Some((number, pending)) => self.resolution_of(number, pending.debit.slot).await,
-            None => Ok(Read { at, value: None }),
+        let Read { at, value: found } = self.find_ids(&[id]).await?;
+        match found.get(&id) {
+            Some(FoundId::Event(number, event)) if event.kind == EventKind::Pending => {
+                self.resolution_of(*number, event.debit.slot).await
+            }
+            _ => Ok(Read { at, value: None }),
         }
     }
 
@@ -288,28 +257,9 @@ impl Walk {
     }
 }
 
-/// The transfers that are in memory, and the ids that aren't.
-fn recent_transfers(
-    state: &ReplicaState,
-    ids: &[TransferId],
-) -> (BTreeMap<TransferId, Transfer>, Vec<(TransferId, IdHash)>) {
-    let mut found = BTreeMap::new();
-    let mut unknown = Vec::new();
-    for id in ids {
-        match state.books.recent_id(*id) {
-            Some(IdState::Event(number)) => {
-                found.insert(*id, event_in_memory(state, number).transfer);
-            }
-            Some(IdState::Burnt) => {}
-            None => unknown.push((*id, state.flushed.hash_key.hash(id.0))),
-        }
-    }
-    (found, unknown)
-}
-
 /// What became of a pending transfer before the last flush.
 fn resolution_on_disk(flushed: &FlushedState, pending: EventNumber, debit: Slot) -> Result<PendingOutcome, StoreError> {
-    let state = flushed.pending_state(pending)?;
+    let state = flushed.pending_states(&[pending])?[0];
     if !matches!(state, PendingState::Posted | PendingState::Voided) {
         return Ok(PendingOutcome { state, by: None });
     }

@@ -2,13 +2,8 @@
 
 use std::sync::Arc;
 
-use jangbu_raft_log::error::StoreError;
-
 use super::{Run, RunInfo, RunKind, pair};
-use crate::{
-    codec::{Put, Take},
-    engine::Engine,
-};
+use crate::codec::{Put, Take};
 
 /// Marks the id of a merged run.
 const MERGED: u64 = 1 << 63;
@@ -49,14 +44,10 @@ impl Catalogue {
         self.runs.iter().flatten()
     }
 
-    /// Evicts the oldest runs' filters until the others fit the budget.
-    pub fn keep_filters_within(&mut self, budget_bytes: usize) {
-        let mut left = budget_bytes;
+    /// Divides the memory for filters, newest run first: every run is probed as often, and the newer ones are smaller.
+    pub fn keep_filters_within(&mut self, mut budget_bytes: usize) {
         for run in self.of_mut(RunKind::Ids).iter_mut().rev() {
-            match left.checked_sub(run.filter_bytes()) {
-                Some(rest) => left = rest,
-                None => *run = run.evicted(),
-            }
+            *run = run.with_filter_within(&mut budget_bytes);
         }
     }
 
@@ -80,30 +71,15 @@ impl Catalogue {
         out
     }
 
-    /// The next run's id, and the descriptions of all runs.
-    pub fn decode(payload: &[u8]) -> Option<(u64, Vec<RunInfo>)> {
+    /// Its filters have no memory yet.
+    pub fn decode(payload: &[u8]) -> Option<Catalogue> {
         let mut take = Take::new(payload);
-        let next_run = take.u64()?;
-        let count = take.u32()?;
-        let runs = (0..count).map(|_| take_run(&mut take)).collect::<Option<Vec<_>>>()?;
-        take.is_empty().then_some((next_run, runs))
-    }
-
-    /// Opens the runs of a decoded catalogue. The newest filters get the memory.
-    pub fn open(
-        engine: &dyn Engine,
-        next_run: u64,
-        infos: Vec<RunInfo>,
-        mut budget_bytes: usize,
-    ) -> Result<Catalogue, StoreError> {
-        let mut catalogue = Catalogue { next_run, runs: Default::default() };
-        for info in infos.into_iter().rev() {
-            let kind = info.kind;
-            let run = Run::open(engine, info, &mut budget_bytes)?;
-            catalogue.of_mut(kind).push(run);
+        let mut catalogue = Catalogue { next_run: take.u64()?, runs: Default::default() };
+        for _ in 0..take.u32()? {
+            let info = take_run(&mut take)?;
+            catalogue.of_mut(info.kind).push(Run::new(info));
         }
-        catalogue.runs.iter_mut().for_each(|runs| runs.reverse());
-        Ok(catalogue)
+        take.is_empty().then_some(catalogue)
     }
 }
 

@@ -15,7 +15,7 @@ use crate::{
 /// Reads a whole run, page by page, ascending; can be interrupted and resumed.
 pub struct Pages {
     info: RunInfo,
-    /// The first pair of the page that was read last.
+    /// The pair in the key of the page that was read last.
     read: Option<Pair>,
     at_end: bool,
 }
@@ -28,7 +28,7 @@ impl Pages {
     /// An iterator over the remaining pages. While it exists, the files that they are in are not deleted.
     pub fn rows<'e>(&self, engine: &'e dyn Engine) -> Box<dyn Rows + 'e> {
         let from = match self.read {
-            None => page_key(self.info.id, self.info.first).to_vec(),
+            None => page_key(self.info.id, pair(0, 0)).to_vec(),
             Some(first) => behind_page(self.info.id, first),
         };
         engine.rows(Family::Runs, &from, &schema::run_key(self.info.id, RunPart::Filter, 0, 0), 0)
@@ -37,7 +37,7 @@ impl Pages {
     /// Decodes the next page, which is the next of [`Pages::rows`], into `pairs`; leaves it empty at the end. Reads the disk.
     pub fn next(&mut self, rows: &mut dyn Rows, pairs: &mut Vec<Pair>) -> Result<(), StoreError> {
         pairs.clear();
-        if !self.at_end {
+        while pairs.is_empty() && !self.at_end {
             self.read = Some(read_page(self.info.id, rows.next()?, pairs)?);
             self.at_end = pairs.last() >= Some(&self.info.last);
         }
@@ -68,6 +68,7 @@ enum CursorState {
 impl Cursor {
     /// Both bounds are inclusive.
     pub fn new(info: RunInfo, from: Pair, to: Pair) -> Cursor {
+        assert!(!info.kind.is_hashed(), "pages of hashes are found by their number");
         let outside = to < info.first || info.last < from || to < from;
         Cursor { info, from, to, page: Vec::new(), state: if outside { CursorState::End } else { CursorState::Start } }
     }
@@ -82,6 +83,18 @@ impl Cursor {
                 self.page.partition_point(|pair| if is_descending { *pair <= self.to } else { *pair < self.from });
             self.state = CursorState::Within { page_first, next };
         }
+    }
+
+    /// Ascending: continues at `from`, which lies behind the pairs returned so far. Reads nothing again if that is within the page.
+    pub fn skip_to(&mut self, from: Pair) {
+        self.from = from;
+        self.state = match self.state {
+            CursorState::Within { page_first, .. } if self.page.last() >= Some(&from) => {
+                CursorState::Within { page_first, next: self.page.partition_point(|pair| *pair < from) }
+            }
+            CursorState::End => CursorState::End,
+            CursorState::Start | CursorState::Within { .. } => CursorState::Start,
+        };
     }
 
     /// Ascending.

@@ -1,104 +1,191 @@
-//! A blocked Bloom filter: rules out most keys that a run doesn't have, with two bytes per key and one cache line per lookup.
+//! The Bloom filter of a run of ids: rules out most keys that the run doesn't have, with two bytes per key and one cache line per probe.
 //!
-//! A run's filter is divided into partitions of consecutive keys, so that building one takes no more memory than a partition, however long the run.
+//! ```text
+//! pages on disk   ■■■■■■■■ ■■■■■■■■ ■■■■■■■■ ■■■■■■■■      each for an equal range of hashes
+//! in memory       ■■■■■■■■ □□□□□□□□                         the first chunks, as far as the budget goes; each read at its first probe
+//! ```
 //!
-//! Not here: which partition a key belongs to, and what happens when the memory for filters is used up (`runs.rs`).
+//! So a start reads no filter, and ids that grow with time, which the runs' bounds rule out, take no memory. Probes beyond the budget read
+//! their pages through the engine's cache, together.
+//!
+//! Invariants
+//! * A page is the same in memory and on disk: what is in memory changes the cost of a probe, never its result.
+//!
+//! Not here: which runs get the memory (`catalogue.rs`).
 
-/// Keys per partition: 64 KiB of bits.
-pub const KEYS_PER_PARTITION: usize = 32_768;
+use std::sync::{Arc, OnceLock};
 
-/// With eight probes in one block of 512 bits: about one false positive in 1,000 (measured in the tests below).
-const BITS_PER_KEY: usize = 16;
-const PROBES: u32 = 8;
-const WORDS_PER_BLOCK: usize = 8;
+use jangbu_raft_log::error::StoreError;
 
-/// The bits of one partition. Keys are hashes already, but sorted ones: neighbours share their high bits, so they are mixed once more.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Filter {
-    words: Box<[u64]>,
-}
+use super::{RunInfo, page_of, read_pages};
+use crate::{
+    codec,
+    engine::Engine,
+    schema::{self, Family, RunPart},
+};
 
-impl Filter {
-    pub fn build(keys: &[u64]) -> Filter {
-        let blocks = (keys.len() * BITS_PER_KEY).div_ceil(64 * WORDS_PER_BLOCK).max(1);
-        let mut filter = Filter { words: vec![0; blocks * WORDS_PER_BLOCK].into() };
-        for key in keys {
-            let (block, probes) = filter.place(*key);
-            for bit in bits(probes) {
-                filter.words[block + bit / 64] |= 1 << (bit % 64);
-            }
-        }
-        filter
-    }
+/// With its key and its seal a page fills one block of RocksDB, 4 KiB.
+const BLOCKS_PER_PAGE: usize = 63;
 
-    /// `false`: certainly not among the keys.
-    pub fn may_contain(&self, key: u64) -> bool {
-        let (block, probes) = self.place(key);
-        bits(probes).all(|bit| self.words[block + bit / 64] & (1 << (bit % 64)) != 0)
-    }
+/// 16 bits for each: about one false positive in 1,000 (measured in the tests below).
+const KEYS_PER_PAGE: u64 = BLOCKS_PER_PAGE as u64 * 32;
 
-    /// Where the key's block begins, and the bits that choose its probes.
-    fn place(&self, key: u64) -> (usize, u64) {
-        let mixed = (key ^ (key >> 32)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-        let blocks = (self.words.len() / WORDS_PER_BLOCK) as u64;
-        let block = ((mixed >> 32) * blocks) >> 32;
-        (block as usize * WORDS_PER_BLOCK, (mixed ^ (mixed >> 29)).wrapping_mul(0xbf58_476d_1ce4_e5b9))
-    }
+const PAGE_BYTES: usize = size_of::<FilterPage>();
 
-    pub fn bytes(&self) -> usize {
-        self.words.len() * 8
+/// Pages that are loaded into memory with one read, 126 KiB: a cold disk takes hardly longer for them than for one.
+const PAGES_PER_CHUNK: usize = 32;
+
+/// One cache line.
+type Block = [u64; 8];
+
+/// A split block Bloom filter: a key sets one bit in each word of one block.
+#[derive(Clone, Debug)]
+#[repr(align(64))]
+pub struct FilterPage([Block; BLOCKS_PER_PAGE]);
+
+impl FilterPage {
+    pub const EMPTY: FilterPage = FilterPage([[0; 8]; BLOCKS_PER_PAGE]);
+
+    pub fn insert(&mut self, key: u64) {
+        let Probe { block, bits, .. } = Probe::of(key);
+        self.0[block].iter_mut().zip(bits).for_each(|(word, bit)| *word |= bit);
     }
 
     pub fn encode(&self) -> Vec<u8> {
-        self.words.iter().flat_map(|word| word.to_le_bytes()).collect()
-    }
-
-    pub fn decode(payload: &[u8]) -> Option<Filter> {
-        let (words, rest) = payload.as_chunks::<8>();
-        if words.is_empty() || words.len() % WORDS_PER_BLOCK != 0 || !rest.is_empty() {
-            return None;
-        }
-        Some(Filter { words: words.iter().map(|word| u64::from_le_bytes(*word)).collect() })
+        let mut out = Vec::with_capacity(PAGE_BYTES + codec::SEAL_BYTES);
+        out.extend(self.0.as_flattened().iter().flat_map(|word| word.to_le_bytes()));
+        out
     }
 }
 
-/// The positions of a key's bits in its block: seven of nine bits each, and one more from a further mix.
-fn bits(probes: u64) -> impl Iterator<Item = usize> {
-    let last = probes.wrapping_mul(0x94d0_49bb_1331_11eb) >> 55;
-    (0..PROBES - 1).map(move |probe| (probes >> (9 * probe)) % 512).chain([last]).map(|bit| bit as usize)
+/// A key, its block in a page, and its bit in each word: the same for all filters.
+pub struct Probe {
+    key: u64,
+    block: usize,
+    bits: [u64; 8],
+}
+
+impl Probe {
+    /// The keys of a page share their high bits, so the block follows from the low ones.
+    #[inline]
+    pub fn of(key: u64) -> Probe {
+        let block = (u64::from(key as u32) * BLOCKS_PER_PAGE as u64) >> 32;
+        let mixed = key.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        Probe { key, block: block as usize, bits: std::array::from_fn(|word| 1 << (mixed >> (16 + 6 * word) & 63)) }
+    }
+
+    /// Without a branch, so that the CPU fetches the blocks of many filters at once.
+    #[inline]
+    fn matches(&self, block: &Block) -> bool {
+        self.bits.iter().zip(block).fold(0, |missing, (bit, word)| missing | bit & !word) == 0
+    }
+}
+
+/// The number of pages of a filter of so many keys.
+pub fn pages_count(keys_count: u64) -> u64 {
+    keys_count.div_ceil(KEYS_PER_PAGE)
+}
+
+#[derive(Debug)]
+pub struct Filter {
+    run: u64,
+    pages_count: u64,
+    /// Those that may be in memory.
+    chunks: Box<[OnceLock<Arc<[FilterPage]>>]>,
+}
+
+impl Filter {
+    /// Without memory. Has no pages if the run's kind has no filter.
+    pub fn of(info: &RunInfo) -> Filter {
+        let pages_count = if info.kind.is_hashed() { pages_count(info.pairs) } else { 0 };
+        Filter { run: info.id, pages_count, chunks: Box::default() }
+    }
+
+    /// The same filter, with as much memory as it can take from the budget.
+    pub fn within(&self, budget_bytes: &mut usize) -> Filter {
+        let (all, affordable) = (self.pages_count as usize, *budget_bytes / PAGE_BYTES);
+        let pages = if all <= affordable { all } else { affordable - affordable % PAGES_PER_CHUNK };
+        *budget_bytes -= pages * PAGE_BYTES;
+        let kept = |chunk| self.chunks.get(chunk).cloned().unwrap_or_default();
+        Filter { chunks: (0..pages.div_ceil(PAGES_PER_CHUNK)).map(kept).collect(), ..*self }
+    }
+
+    pub fn total_bytes(&self) -> u64 {
+        self.pages_count * PAGE_BYTES as u64
+    }
+
+    pub fn memory_bytes(&self) -> u64 {
+        self.chunks.iter().filter_map(OnceLock::get).map(|pages| size_of_val(&**pages) as u64).sum()
+    }
+
+    /// Whether the run may have the key; `None` if its page is not in memory.
+    #[inline(always)]
+    pub fn probe(&self, probe: &Probe) -> Option<bool> {
+        let page = page_of(probe.key, self.pages_count) as usize;
+        let page = &self.chunks.get(page / PAGES_PER_CHUNK)?.get()?[page % PAGES_PER_CHUNK];
+        Some(probe.matches(&page.0[probe.block]))
+    }
+
+    /// Keeps those of the keys, which ascend, that the run may have. Reads the disk, and returns how many pages.
+    pub fn retain(&self, engine: &dyn Engine, keys: &mut Vec<u64>) -> Result<u64, StoreError> {
+        let chunk_of = |key: &u64| page_of(*key, self.pages_count) as usize / PAGES_PER_CHUNK;
+        let beyond = keys.split_off(keys.partition_point(|key| chunk_of(key) < self.chunks.len()));
+        let mut reads = 0;
+        for chunk in keys.iter().map(chunk_of).filter(|chunk| self.chunks[*chunk].get().is_none()) {
+            let pages = self.read_chunk(engine, chunk)?;
+            reads += self.chunks[chunk].get_or_init(|| pages).len() as u64;
+        }
+        keys.retain(|key| self.probe(&Probe::of(*key)) != Some(false));
+        read_pages(engine, self.run, RunPart::Filter, self.pages_count, &beyond, &mut |row, wanted| {
+            let blocks = blocks(row)?;
+            let probes = wanted.iter().copied().map(Probe::of);
+            keys.extend(probes.filter(|probe| probe.matches(&blocks(probe.block))).map(|probe| probe.key));
+            reads += 1;
+            Ok(())
+        })?;
+        Ok(reads)
+    }
+
+    fn read_chunk(&self, engine: &dyn Engine, chunk: usize) -> Result<Arc<[FilterPage]>, StoreError> {
+        let first = (chunk * PAGES_PER_CHUNK) as u64;
+        let end = self.pages_count.min(first + PAGES_PER_CHUNK as u64);
+        let key = |page| schema::run_key(self.run, RunPart::Filter, page, 0);
+        let mut rows = engine.rows(Family::Runs, &key(first), &key(end), PAGES_PER_CHUNK << 12);
+        let mut pages = Vec::with_capacity(PAGES_PER_CHUNK);
+        for page in first..end {
+            let row = rows.next()?.filter(|(found, _)| *found == key(page));
+            pages.push(FilterPage(std::array::from_fn(blocks(row.ok_or_else(|| super::missing_page(self.run))?)?)));
+        }
+        Ok(pages.into())
+    }
+}
+
+/// Verifies a page's row, and returns its blocks by their index.
+fn blocks<'r>((key, value): (&[u8], &'r [u8])) -> Result<impl Fn(usize) -> Block + use<'r>, StoreError> {
+    let payload = codec::unseal(Family::Runs, key, value)?;
+    if payload.len() != PAGE_BYTES {
+        return Err(codec::corrupt(Family::Runs, key, "is not a page of a filter"));
+    }
+    let (words, _) = payload.as_chunks::<8>();
+    Ok(move |block: usize| std::array::from_fn(|word| u64::from_le_bytes(words[block * 8 + word])))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn keys(from: u64, count: u64) -> Vec<u64> {
-        let mut keys: Vec<u64> = (from..from + count).map(|n| xxhash_rust::xxh3::xxh3_64(&n.to_le_bytes())).collect();
-        keys.sort_unstable();
-        keys
+    /// As in a page of a run of billions: they share their high bits.
+    fn keys(from: u64, count: u64) -> impl Iterator<Item = u64> {
+        (from..from + count).map(|n| 7 << 50 | xxhash_rust::xxh3::xxh3_64(&n.to_le_bytes()) >> 22)
     }
 
     #[test]
-    fn every_key_is_found() {
-        let keys = keys(0, KEYS_PER_PARTITION as u64);
-        let filter = Filter::build(&keys);
-        assert!(keys.iter().all(|key| filter.may_contain(*key)));
-        assert_eq!(Filter::decode(&filter.encode()), Some(filter));
-    }
-
-    #[test]
-    fn false_positives_are_rare() {
-        let filter = Filter::build(&keys(0, KEYS_PER_PARTITION as u64));
-        let wrong = keys(1 << 40, 100_000).iter().filter(|key| filter.may_contain(**key)).count();
+    fn every_key_is_found_and_false_positives_are_rare() {
+        let mut page = FilterPage::EMPTY;
+        keys(0, KEYS_PER_PAGE).for_each(|key| page.insert(key));
+        let is_found = |key: &u64| Probe::of(*key).matches(&page.0[Probe::of(*key).block]);
+        assert!(keys(0, KEYS_PER_PAGE).all(|key| is_found(&key)));
+        let wrong = keys(1 << 40, 100_000).filter(is_found).count();
         assert!(wrong < 150, "{wrong} of 100,000");
-    }
-
-    /// A partition of a long run holds keys that share their first bits.
-    #[test]
-    fn neighbouring_keys_are_distinguished() {
-        let dense: Vec<u64> = (0..10_000u64).map(|n| (7 << 50) + n * 2).collect();
-        let filter = Filter::build(&dense);
-        let wrong = (0..10_000u64).filter(|n| filter.may_contain((7 << 50) + n * 2 + 1)).count();
-        assert!(wrong < 100, "{wrong} of 10,000");
     }
 }

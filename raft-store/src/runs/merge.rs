@@ -6,7 +6,8 @@
 //!
 //! Each level has at most one merge in progress. After a flush of n pairs every merge advances by n and a quarter more (`ahead_of`): it ends
 //! before the next four runs of its level exist. So a level has at most seven runs, and a flush is followed by a bounded amount of work, however
-//! long the history. Larger steps would only delay the entries that wait for the next flush.
+//! long the history. Larger steps would only delay the entries that wait for the next flush. But a restart begins each merge again, and a long one
+//! may take months of traffic: so its steps double with each run that its level has beyond seven.
 //!
 //! A merge stages its output in files that become part of the state when it ends, and that the engine never rewrites.
 //!
@@ -30,7 +31,13 @@ use crate::{
 /// Fewer: more merging. More: more runs to search.
 const RUNS_PER_MERGE: usize = 4;
 
-/// Runs of this level stay as they are. 4^7 flushes of 256 k events are 4 billion events: from there on the number of runs grows by one per billion.
+/// What a level has at most while its merges keep up.
+const RUNS_PER_LEVEL: usize = 2 * RUNS_PER_MERGE - 1;
+
+/// Steps that are 64 times the usual take some tenths of a second, for which a cluster at full load waits.
+const DOUBLINGS_MAX: usize = 6;
+
+/// Runs of this level stay as they are: each has 4^6 flushes, half a billion events.
 const LEVEL_MAX: u8 = 6;
 
 /// The least that a step moves, so that merges of small flushes end.
@@ -40,17 +47,13 @@ const STEP_PAIRS_MIN: u64 = 4_096;
 const FILE_BYTES: usize = 4 << 20;
 
 /// The merges in progress, and the runs that wait to be deleted.
+#[derive(Default)]
 pub struct Merges {
     active: Vec<Merge>,
     retired: Vec<(u64, Weak<()>)>,
-    filter_budget_bytes: usize,
 }
 
 impl Merges {
-    pub fn new(filter_budget_bytes: usize) -> Merges {
-        Merges { active: Vec::new(), retired: Vec::new(), filter_budget_bytes }
-    }
-
     /// Deletes merged runs that have no reader. Only after a flush: before it, the catalogue on disk still lists them.
     pub fn delete_retired(&mut self, engine: &dyn Engine, catalogue: &Catalogue) -> Result<(), StoreError> {
         self.retired.retain(|(_, readers)| readers.strong_count() > 0);
@@ -72,7 +75,9 @@ impl Merges {
         }
         let mut index = 0;
         while index < self.active.len() {
-            let budget = ahead_of(flushed[self.active[index].kind as usize]);
+            let Merge { kind, level, .. } = self.active[index];
+            let runs = catalogue.of(kind).iter().filter(|run| run.info.level == level).count();
+            let budget = ahead_of(flushed[kind as usize]) << runs.saturating_sub(RUNS_PER_LEVEL).min(DOUBLINGS_MAX);
             if self.active[index].advance(engine, budget)? {
                 let done = self.active.swap_remove(index);
                 self.finish(engine, catalogue, done)?;
@@ -96,15 +101,13 @@ impl Merges {
             .collect();
         if inputs.len() == RUNS_PER_MERGE {
             let id = catalogue.next_merged_id();
-            self.active.push(Merge::begin(id, inputs, self.filter_budget_bytes));
+            self.active.push(Merge::begin(id, inputs));
         }
     }
 
     fn finish(&mut self, engine: &dyn Engine, catalogue: &mut Catalogue, done: Merge) -> Result<(), StoreError> {
         let Merge { kind, inputs, writer, mut aside, .. } = done;
-        let expected: u64 = inputs.iter().map(|info| info.pairs).sum();
-        let merged = writer.finish(&mut aside).expect("runs are never empty, nor is what they merge into");
-        assert_eq!(merged.info.pairs, expected, "a merge neither loses nor adds a pair");
+        let merged = writer.finish(&mut aside);
         engine.ingest(Family::Runs, aside.into_parts(engine)?)?;
         for run in replace(catalogue.of_mut(kind), &inputs, merged) {
             self.retired.push((run.info.id, run.readers()));
@@ -218,12 +221,13 @@ impl InputReader {
 }
 
 impl Merge {
-    fn begin(id: u64, inputs: Vec<RunInfo>, filter_budget_bytes: usize) -> Merge {
+    fn begin(id: u64, inputs: Vec<RunInfo>) -> Merge {
         let (kind, level) = (inputs[0].kind, inputs[0].level);
         let least = inputs.iter().map(|info| info.ids.0).min().expect("a merge has inputs");
         let greatest = inputs.iter().map(|info| info.ids.1).max().expect("a merge has inputs");
         let readers = inputs.iter().map(InputReader::of).collect();
-        let writer = RunWriter::new(id, kind, level + 1, (least, greatest), filter_budget_bytes);
+        let pairs = inputs.iter().map(|info| info.pairs).sum();
+        let writer = RunWriter::new(id, kind, level + 1, pairs, (least, greatest));
         Merge { kind, level, inputs, readers, window: Vec::new(), writer, aside: Aside::default() }
     }
 
@@ -264,9 +268,9 @@ mod tests {
 
     fn flush_and_step(engine: &dyn Engine, catalogue: &mut Catalogue, merges: &mut Merges, first: u64) {
         let mut batch = WriteBatch::new();
-        let mut writer = RunWriter::new(catalogue.next_run_id(), RunKind::History, 0, (0, 0), 0);
+        let mut writer = RunWriter::new(catalogue.next_run_id(), RunKind::History, 0, FLUSHED, (0, 0));
         (0..FLUSHED).for_each(|n| writer.push(pair(n, first + n), &mut batch));
-        catalogue.of_mut(RunKind::History).extend(writer.finish(&mut batch));
+        catalogue.of_mut(RunKind::History).push(writer.finish(&mut batch));
         engine.write(batch).unwrap();
         engine.flush().unwrap();
         merges.delete_retired(engine, catalogue).unwrap();
@@ -277,7 +281,7 @@ mod tests {
     fn merges_keep_all_pairs_and_at_most_seven_runs_per_level() {
         let dir = tempfile::tempdir().unwrap();
         let engine = MemoryEngines::new(Arc::new(StdVfs)).open(dir.path()).unwrap();
-        let (mut catalogue, mut merges) = (Catalogue::default(), Merges::new(0));
+        let (mut catalogue, mut merges) = (Catalogue::default(), Merges::default());
         let flushes = 150;
         for flush in 0..flushes {
             flush_and_step(engine.as_ref(), &mut catalogue, &mut merges, flush * FLUSHED);
@@ -295,5 +299,20 @@ mod tests {
             }
         }
         assert_eq!(values, (0..flushes).map(|flush| flush * FLUSHED + 77).collect::<Vec<_>>());
+    }
+
+    #[test]
+    fn merges_that_restarts_interrupt_again_and_again_still_end() {
+        let dir = tempfile::tempdir().unwrap();
+        let engine = MemoryEngines::new(Arc::new(StdVfs)).open(dir.path()).unwrap();
+        let mut catalogue = Catalogue::default();
+        for start in 0..30 {
+            let mut merges = Merges::default();
+            for flush in start * 5..(start + 1) * 5 {
+                flush_and_step(engine.as_ref(), &mut catalogue, &mut merges, flush * FLUSHED);
+            }
+            let runs = catalogue.of(RunKind::History).iter().filter(|run| run.info.level == 1).count();
+            assert!(runs <= 10, "{runs} runs of level 1 after {start} restarts");
+        }
     }
 }

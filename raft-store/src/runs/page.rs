@@ -1,4 +1,4 @@
-//! Encodes a page of an index run: up to 512 sorted key-value pairs, delta-encoded.
+//! Encodes a page of an index run: sorted key-value pairs, delta-encoded.
 //!
 //! ```text
 //! count, base value, then per pair: key minus the key before; value minus the value before (same key) or minus the base
@@ -6,15 +6,18 @@
 
 use jangbu_raft_log::error::StoreError;
 
-use super::{Pair, pair};
+use super::{Pair, missing_page, pair};
 use crate::{
     codec::{self, Put, Take},
     engine::RowRef,
     schema::{self, Family, RunPart},
 };
 
-/// A page of ids is then about 5 KiB, one of history 2 KiB: unpacked in a few microseconds.
+/// A page of history is then about 2 KiB: unpacked in a few microseconds.
 pub(super) const PAIRS_PER_PAGE: usize = 512;
+
+/// The same on average where keys are hashes, which pack less well.
+const HASHED_PAIRS_PER_PAGE: u64 = 192;
 
 /// Most packed pairs are smaller: seven bytes of a hash, three of an event's number.
 const PACKED_PAIR_BYTES: usize = 11;
@@ -22,13 +25,17 @@ const PACKED_PAIR_BYTES: usize = 11;
 /// Count and base value.
 const PAGE_HEAD_BYTES_MAX: usize = 12;
 
-/// The first pair's key lies in the page's own key.
-pub(super) fn encode_page(pairs: &[Pair]) -> Vec<u8> {
-    let base = pairs.iter().map(|pair| pair.value).min().expect("a page holds a pair");
+pub(super) fn hashed_pages_count(pairs_count: u64) -> u64 {
+    pairs_count.div_ceil(HASHED_PAIRS_PER_PAGE)
+}
+
+/// `first_key` lies in the page's own key; no pair's key is less.
+pub(super) fn encode_page(first_key: u64, pairs: &[Pair]) -> Vec<u8> {
+    let base = pairs.iter().map(|pair| pair.value).min().unwrap_or(0);
     let mut out = Vec::with_capacity(pairs.len() * PACKED_PAIR_BYTES + PAGE_HEAD_BYTES_MAX + codec::SEAL_BYTES);
     out.put_varint(pairs.len() as u128);
     out.put_varint(u128::from(base));
-    let mut before = pair(pairs[0].key, base);
+    let mut before = pair(first_key, base);
     for pair in pairs {
         if pair.key == before.key {
             out.put_varint(0);
@@ -48,7 +55,7 @@ fn decode_page(first_key: u64, payload: &[u8], pairs: &mut Vec<Pair>) -> Option<
     let mut take = Take::new(payload);
     let count = take.varint_u32()? as usize;
     let base = take.varint_u64()?;
-    if count == 0 || count > PAIRS_PER_PAGE {
+    if count > payload.len() {
         return None;
     }
     pairs.reserve(count);
@@ -62,10 +69,10 @@ fn decode_page(first_key: u64, payload: &[u8], pairs: &mut Vec<Pair>) -> Option<
     take.is_empty().then_some(())
 }
 
-/// Decodes a row that must be a page into `pairs`, and returns its first pair. A missing page is damage, not the end of the run.
+/// Decodes a row that must be a page into `pairs`, and returns the pair in its key. A missing page is damage, not the end of the run.
 pub(super) fn read_page(run: u64, row: Option<RowRef<'_>>, pairs: &mut Vec<Pair>) -> Result<Pair, StoreError> {
     let Some((key, value)) = row.filter(|(key, _)| schema::is_run_part(key, run, RunPart::Page)) else {
-        return Err(StoreError::DamagedState(format!("a page of run {run} is missing")));
+        return Err(missing_page(run));
     };
     let number = |at: usize| u64::from_be_bytes(key[at..at + 8].try_into().expect("keys of runs have 25 bytes"));
     let first = pair(number(9), number(17));

@@ -1,12 +1,12 @@
-//! Writes a run: its pages, and the Bloom filters over their keys.
+//! Writes a run: its pages, and the Bloom filter over their keys.
 
 use std::sync::Arc;
 
 use super::{
-    Filters, Pair, Run, RunInfo, RunKind,
-    filter::{Filter, KEYS_PER_PARTITION},
-    page::{PAIRS_PER_PAGE, encode_page},
-    pair,
+    Pair, Run, RunInfo, RunKind,
+    filter::{self, FilterPage},
+    page::{PAIRS_PER_PAGE, encode_page, hashed_pages_count},
+    page_of, pair,
 };
 use crate::{
     engine::WriteBatch,
@@ -16,12 +16,12 @@ use crate::{
 /// Writes one run, pair by pair, in ascending order.
 pub struct RunWriter {
     info: RunInfo,
+    pushed: u64,
     page: Vec<Pair>,
-    /// The keys of the current partition.
-    filter_keys: Vec<u64>,
-    filters: Vec<(u64, Filter)>,
-    /// The memory for them; filters beyond it are read from disk.
-    filters_budget_bytes: usize,
+    filter: Box<FilterPage>,
+    /// If keys are hashes: the numbers of `page` and of `filter`.
+    page_number: u64,
+    filter_number: u64,
 }
 
 /// Takes the rows of a run: its pages ascend, and so do its filters, which sort behind them.
@@ -41,77 +41,59 @@ impl RunRows for WriteBatch {
 }
 
 impl RunWriter {
-    /// `ids`: the least and the greatest transfer id that will be in it.
-    pub fn new(id: u64, kind: RunKind, level: u8, ids: (u128, u128), filters_budget_bytes: usize) -> RunWriter {
-        let info = RunInfo { id, kind, level, pairs: 0, first: pair(0, 0), last: pair(0, 0), ids };
-        let page = Vec::with_capacity(PAIRS_PER_PAGE);
-        RunWriter { info, page, filter_keys: Vec::new(), filters: Vec::new(), filters_budget_bytes }
+    /// `pairs`: how many will be in it, at least one. `ids`: the least and the greatest transfer id among them.
+    pub fn new(id: u64, kind: RunKind, level: u8, pairs: u64, ids: (u128, u128)) -> RunWriter {
+        assert!(pairs > 0, "a run is never empty");
+        let info = RunInfo { id, kind, level, pairs, first: pair(0, 0), last: pair(0, 0), ids };
+        let (page, filter) = (Vec::with_capacity(PAIRS_PER_PAGE), Box::new(FilterPage::EMPTY));
+        RunWriter { info, pushed: 0, page, filter, page_number: 0, filter_number: 0 }
     }
 
     pub fn push(&mut self, pair: Pair, rows: &mut impl RunRows) {
-        if self.info.pairs == 0 {
+        if self.pushed == 0 {
             self.info.first = pair;
-        } else {
-            assert!(self.info.last <= pair, "pairs of a run ascend");
         }
+        assert!(self.info.last <= pair, "pairs of a run ascend");
         self.info.last = pair;
-        self.info.pairs += 1;
+        self.pushed += 1;
+        if self.info.kind.is_hashed() {
+            self.write_hashed_before(|count| page_of(pair.key, count), rows);
+            self.filter.insert(pair.key);
+        } else if self.page.len() == PAIRS_PER_PAGE {
+            self.write_page(self.page[0], rows);
+        }
         self.page.push(pair);
-        if self.page.len() == PAIRS_PER_PAGE {
-            self.write_page(rows);
+    }
+
+    pub fn finish(mut self, rows: &mut impl RunRows) -> Arc<Run> {
+        assert_eq!(self.pushed, self.info.pairs, "a run neither loses nor gains a pair");
+        match self.info.kind.is_hashed() {
+            true => self.write_hashed_before(|count| count, rows),
+            false => self.write_page(self.page[0], rows),
         }
-        if self.info.kind.has_filter() {
-            // A key belongs to one partition, whatever the number of its values.
-            if self.filter_keys.len() >= KEYS_PER_PARTITION && self.filter_keys.last() != Some(&pair.key) {
-                self.write_filter(rows);
-            }
-            self.filter_keys.push(pair.key);
+        Run::new(self.info)
+    }
+
+    /// Writes the pages of pairs and of the filter before the number that `end` returns for their count. Empty ones too: a missing
+    /// page is damage.
+    fn write_hashed_before(&mut self, end: impl Fn(u64) -> u64, rows: &mut impl RunRows) {
+        while self.page_number < end(hashed_pages_count(self.info.pairs)) {
+            self.write_page(pair(self.page_number, 0), rows);
+            self.page_number += 1;
+        }
+        while self.filter_number < end(filter::pages_count(self.info.pairs)) {
+            rows.put_filter(
+                &schema::run_key(self.info.id, RunPart::Filter, self.filter_number, 0),
+                self.filter.encode(),
+            );
+            *self.filter = FilterPage::EMPTY;
+            self.filter_number += 1;
         }
     }
 
-    /// The run, or `None` if nothing was pushed.
-    pub fn finish(mut self, rows: &mut impl RunRows) -> Option<Arc<Run>> {
-        if self.info.pairs == 0 {
-            return None;
-        }
-        self.write_page(rows);
-        self.write_filter(rows);
-        let filters = match self.info.kind.has_filter() {
-            false => Filters::None,
-            true if self.filters.is_empty() => Filters::OnDisk,
-            true => Filters::Resident(self.filters),
-        };
-        Some(Arc::new(Run { info: self.info, filters, in_use: Arc::default() }))
-    }
-
-    fn write_page(&mut self, rows: &mut impl RunRows) {
-        if let Some(first) = self.page.first() {
-            let key = schema::run_key(self.info.id, RunPart::Page, first.key, first.value);
-            rows.put_page(&key, encode_page(&self.page));
-            self.page.clear();
-        }
-    }
-
-    fn write_filter(&mut self, rows: &mut impl RunRows) {
-        if let Some(first) = self.filter_keys.first().copied() {
-            let filter = Filter::build(&self.filter_keys);
-            rows.put_filter(&schema::run_key(self.info.id, RunPart::Filter, first, 0), filter.encode());
-            self.filter_keys.clear();
-            self.keep_filter(first, filter);
-        }
-    }
-
-    /// Either all of a run's filters are in memory, or none.
-    fn keep_filter(&mut self, first: u64, filter: Filter) {
-        match self.filters_budget_bytes.checked_sub(filter.bytes()) {
-            Some(left) => {
-                self.filters_budget_bytes = left;
-                self.filters.push((first, filter));
-            }
-            None => {
-                self.filters_budget_bytes = 0;
-                self.filters = Vec::new();
-            }
-        }
+    fn write_page(&mut self, under: Pair, rows: &mut impl RunRows) {
+        let key = schema::run_key(self.info.id, RunPart::Page, under.key, under.value);
+        rows.put_page(&key, encode_page(under.key, &self.page));
+        self.page.clear();
     }
 }

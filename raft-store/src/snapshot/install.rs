@@ -137,7 +137,7 @@ fn check_is_described(state: &ReplicaState, manifest: &Manifest, dir: &Path) -> 
 pub(crate) fn try_open(directory: &GroupDirectory, dir: &Path, manifest: &Manifest) -> Result<(), StoreError> {
     let engine = directory.engines.open_read_only(dir)?;
     engine::scrub(&*engine)?;
-    let flushed = Arc::new(FlushedState::open(engine, 0, None)?);
+    let flushed = Arc::new(FlushedState::open(engine, None)?);
     check_is_described(&ReplicaState::new(flushed.restore_books()?, flushed.control()?, flushed), manifest, dir)
 }
 
@@ -149,5 +149,5 @@ pub(crate) fn open_flushed(
     new_key: Option<HashKey>,
 ) -> Result<(Flusher, Arc<FlushedState>), StoreError> {
     let engine = directory.engines.open(&directory.state(number))?;
-    Flusher::new(FlushedState::open(engine, filter_bytes, new_key)?, filter_bytes)
+    Flusher::new(FlushedState::open(engine, new_key)?, filter_bytes)
 }

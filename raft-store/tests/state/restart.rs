@@ -164,7 +164,7 @@ fn an_id_that_is_repeated_within_an_entry_is_read_once() {
     replica.crash_and_replay();
     rows.store(0, Ordering::Relaxed);
     replica.apply_body(transfers_body(SECOND, &[transfer(1, 1, 2, 1); 90]));
-    assert_eq!(rows.load(Ordering::Relaxed), 2, "a page of the run and one of the journal");
+    assert_eq!(rows.load(Ordering::Relaxed), 3, "a page of the filter, one of the run and one of the journal");
 }
 
 #[test]
@@ -209,6 +209,32 @@ fn a_flushed_pending_transfer_is_posted_without_the_disk_and_only_once() {
     assert_ne!(rows_to_post(3), 0, "it has left the cache");
     let payee = now(replica.store().reader.lookup_accounts(vec![AccountId(2)])).unwrap().value[0];
     assert_eq!(payee.credits_posted.0, 5);
+}
+
+#[test]
+fn pending_transfers_beyond_the_cache_are_posted_from_the_disk_and_expire_after_a_restart() {
+    // The cache holds 131,072.
+    const COUNT: u128 = 132_000;
+    let (mut replica, rows) = counting_replica();
+    let hold = |id| Transfer { flags: TransferFlags::PENDING, timeout: 10, ..transfer(id, 1, 2, 1) };
+    for holds in (1..=COUNT).map(hold).collect::<Vec<_>>().chunks(EVENTS_MAX) {
+        replica.apply_body(transfers_body(SECOND, holds));
+    }
+    replica.snapshot();
+    let mut rows_to_post = |pending| {
+        rows.store(0, Ordering::Relaxed);
+        let (flags, pending_id) = (TransferFlags::POST_PENDING_TRANSFER, TransferId(pending));
+        let post = Transfer { flags, pending_id, ..transfer(COUNT + pending, 1, 2, 1) };
+        replica.apply_body(transfers_body(SECOND, &[post]));
+        rows.load(Ordering::Relaxed)
+    };
+    assert_ne!(rows_to_post(1), 0, "the oldest has left the cache");
+    assert_eq!(rows_to_post(COUNT), 0);
+    replica.crash_and_replay();
+    replica.apply_body(pulse_body(20 * SECOND));
+    let payee = now(replica.store().reader.lookup_accounts(vec![AccountId(2)])).unwrap().value[0];
+    assert_eq!(payee.credits_posted.0, 2);
+    assert!((1..COUNT - 2).contains(&payee.credits_pending.0), "one entry expires a part of them: {payee:?}");
 }
 
 #[test]

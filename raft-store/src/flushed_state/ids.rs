@@ -1,0 +1,109 @@
+//! Finds what transfer ids were used for, all those of a request together.
+//!
+//! ```text
+//! memory   bounds of each run -> its filter                                             -> suspects
+//! disk     the rest of each filter -> pages of ids -> pages of the journal, burnt rows  -> what was found
+//! ```
+//!
+//! Invariants
+//! * A call reads each page at most once.
+//! * A hash only narrows the search: the id is compared in full.
+//!
+//! Not here: ids used since the last flush (`ledger`'s Books).
+
+use std::{collections::BTreeMap, sync::atomic::Ordering};
+
+use jangbu_ledger::{EventNumber, IdHash, JournalEvent, TransferId};
+use jangbu_raft_log::error::StoreError;
+
+use super::FlushedState;
+use crate::{
+    engine::get_sealed,
+    runs::{BURNT, Pair, RunKind, filter::Probe},
+    schema::{self, Family},
+};
+
+/// What a transfer id was used for.
+#[derive(Clone, Debug)]
+pub enum FoundId {
+    Event(EventNumber, Box<JournalEvent>),
+    Burnt,
+}
+
+/// The Bloom filters over transfer ids, for the metrics.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct FilterUsage {
+    /// All of them, on disk.
+    pub total_bytes: u64,
+    pub memory_bytes: u64,
+    /// Pages of 4 KiB that were read from the engine since the state was opened.
+    pub page_reads: u64,
+}
+
+impl FlushedState {
+    /// Keeps those ids that memory can't rule out.
+    pub fn retain_suspects(&self, ids: &mut Vec<(TransferId, IdHash)>) {
+        let greatest = self.catalogue.of(RunKind::Ids).iter().map(|run| TransferId(run.info.ids.1)).max();
+        ids.retain(|(id, _)| Some(*id) <= greatest);
+        ids.retain(|(id, hash)| self.probes(*id, *hash).fold(false, |any, found| any | (found != Some(false))));
+    }
+
+    /// Whether a filter in memory has the id: then it is stored, but for one in some tens.
+    pub fn is_likely_stored(&self, id: TransferId, hash: IdHash) -> bool {
+        self.probes(id, hash).any(|found| found == Some(true))
+    }
+
+    /// For each run whose bounds include the id: whether its filter has it, or `None` if that isn't in memory.
+    fn probes(&self, id: TransferId, IdHash(key): IdHash) -> impl Iterator<Item = Option<bool>> {
+        let (runs, probe) = (self.catalogue.of(RunKind::Ids).iter(), Probe::of(key));
+        runs.filter(move |run| run.spans(id)).map(move |run| run.filter.probe(&probe))
+    }
+
+    /// What those of the ids were used for that were used. Reads the disk.
+    pub fn find_ids(&self, mut ids: Vec<(TransferId, IdHash)>) -> Result<BTreeMap<TransferId, FoundId>, StoreError> {
+        ids.sort_unstable_by_key(|(id, IdHash(key))| (*key, *id));
+        ids.dedup_by_key(|(id, _)| *id);
+        let ids_of = |key| {
+            let from = ids.partition_point(|(_, hash)| hash.0 < key);
+            ids[from..].iter().take_while(move |(_, hash)| hash.0 == key).map(|(id, _)| *id)
+        };
+        let mut pairs = self.pairs_of(&ids)?;
+        pairs.sort_unstable_by_key(|pair| pair.value);
+        let (stored, burnt) = pairs.split_at(pairs.partition_point(|pair| pair.value != BURNT));
+        let numbers: Vec<EventNumber> = stored.iter().map(|pair| EventNumber(pair.value)).collect();
+        let mut found = BTreeMap::new();
+        for (pair, event) in stored.iter().zip(self.events(&numbers)?) {
+            if ids_of(pair.key).any(|id| id == event.transfer.id) {
+                found.insert(event.transfer.id, FoundId::Event(EventNumber(pair.value), Box::new(event)));
+            }
+        }
+        for id in burnt.iter().flat_map(|pair| ids_of(pair.key)) {
+            if get_sealed(self.engine.as_ref(), Family::Rows, &schema::burnt_row(id))?.is_some() {
+                found.entry(id).or_insert(FoundId::Burnt);
+            }
+        }
+        Ok(found)
+    }
+
+    /// The pairs of all runs that have the hash of one of these ids, which ascend by it.
+    fn pairs_of(&self, ids: &[(TransferId, IdHash)]) -> Result<Vec<Pair>, StoreError> {
+        let (mut keys, mut pairs) = (Vec::new(), Vec::new());
+        for run in self.catalogue.of(RunKind::Ids) {
+            keys.clear();
+            keys.extend(ids.iter().filter(|(id, _)| run.spans(*id)).map(|(_, hash)| hash.0));
+            let reads = run.filter.retain(self.engine.as_ref(), &mut keys)?;
+            self.filter_page_reads.fetch_add(reads, Ordering::Relaxed);
+            run.find_hashes(self.engine.as_ref(), &keys, &mut pairs)?;
+        }
+        Ok(pairs)
+    }
+
+    pub fn filter_usage(&self) -> FilterUsage {
+        let filters = || self.catalogue.of(RunKind::Ids).iter().map(|run| &run.filter);
+        FilterUsage {
+            total_bytes: filters().map(|filter| filter.total_bytes()).sum(),
+            memory_bytes: filters().map(|filter| filter.memory_bytes()).sum(),
+            page_reads: self.filter_page_reads.load(Ordering::Relaxed),
+        }
+    }
+}
