@@ -19,6 +19,9 @@ use tonic::metadata::MetadataMap;
 
 use crate::config::Limits;
 
+/// The longest verification: enough to read terabytes.
+const VERIFICATION_MAX: Duration = Duration::from_secs(24 * 3_600);
+
 /// When a call must be answered that has just arrived: the caller's deadline or the default, up to the maximum.
 pub fn deadline(metadata: &MetadataMap, limits: &Limits) -> Instant {
     deadline_within(Instant::now(), time_left(metadata), limits)
@@ -28,6 +31,11 @@ pub fn deadline(metadata: &MetadataMap, limits: &Limits) -> Instant {
 fn deadline_within(arrived: Instant, left: Option<Duration>, limits: &Limits) -> Instant {
     let left = left.map_or(limits.deadline_default(), less_answer_margin);
     arrived + left.min(limits.deadline_max())
+}
+
+/// The deadline of a verification of all ledgers. It reads the whole history, so `limits.deadline_ms_max` doesn't apply.
+pub fn verification_deadline(metadata: &MetadataMap, limits: &Limits) -> Instant {
+    Instant::now() + time_left(metadata).map_or(limits.deadline_default(), less_answer_margin).min(VERIFICATION_MAX)
 }
 
 /// The header `grpc-timeout`: up to eight digits and a unit.
@@ -64,6 +72,13 @@ mod tests {
         assert_eq!(left("2H"), Some(Duration::from_secs(7_200)));
         assert_eq!(left("250m"), Some(Duration::from_millis(250)));
         assert_eq!(left("99999999n"), Some(Duration::from_nanos(99_999_999)));
+    }
+
+    #[test]
+    fn a_verification_may_take_longer_than_other_calls() {
+        let (mut metadata, limits) = (MetadataMap::new(), Limits::default());
+        metadata.insert("grpc-timeout", "2H".parse().unwrap());
+        assert!(verification_deadline(&metadata, &limits) > deadline(&metadata, &limits) + Duration::from_secs(3_600));
     }
 
     #[test]

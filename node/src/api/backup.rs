@@ -12,6 +12,7 @@
 //! * Only applied entries are sent: they are committed, and the mark behind them identifies this replica's state there.
 //! * The log is sent without a gap, or the call fails: if entries were purged, or if the client's last entry is another one here.
 //! * A client that makes no progress is disconnected: the snapshot that it reads takes space on this disk.
+//! * While a client reads a snapshot or catches up with the log, the next snapshot is postponed: it would purge what the client needs.
 //! * Nothing that was read after the caller's credential has expired or was revoked is sent.
 //!
 //! Not here: when a snapshot is taken (`group/snapshot_schedule.rs`), where a backup is stored (`ops`).
@@ -95,7 +96,12 @@ impl BackupApi {
             CallError::precondition(reason::NOT_INITIALIZED, "this node has no snapshot yet; take one first")
         })?;
         let index = newest.meta.last_log_id.map_or(0, |id| id.index);
-        Ok((index, self.answer(caller, permit, |replies| send_files(newest.snapshot, requests, replies))))
+        let outgoing = self.process.peers.common.outgoing_snapshots.clone();
+        let files = self.answer(caller, permit, move |replies| async move {
+            let _sending = outgoing.begin();
+            send_files(newest.snapshot, requests, replies).await
+        });
+        Ok((index, files))
     }
 
     pub async fn log(
@@ -154,10 +160,11 @@ impl BackupApi {
             let message = format!("entry {} isn't applied here yet; use another node", after.index);
             return Err(CallError::unavailable(reason::STALE, message));
         }
+        let outgoing = &self.process.peers.common.outgoing_snapshots;
         loop {
             self.check_history(after)?;
             let mark = self.group.state.mark();
-            self.send_entries(&mut after, &mark, &replies).await?;
+            outgoing.retain_log_if_slow(self.send_entries(&mut after, &mark, &replies)).await?;
             self.check_fresh()?;
             if !follow {
                 return Ok(());

@@ -25,6 +25,7 @@ use super::{
     backup::BackupApi,
     deadline,
     status::to_status,
+    verification_deadline,
 };
 use crate::{
     authorization::Authorization,
@@ -315,8 +316,11 @@ impl Operator for OperatorApi {
     }
 
     async fn verify(&self, request: Request<v1::VerifyRequest>) -> Result<Response<v1::VerifyReply>, Status> {
-        let deadline = deadline(request.metadata(), &self.process.config.limits);
         let caller = valid_authorization_of(&request)?;
+        let deadline = match caller.ledgers() {
+            None => verification_deadline(request.metadata(), &self.process.config.limits),
+            Some(_) => deadline(request.metadata(), &self.process.config.limits),
+        };
         self.verified(&caller, request.into_inner(), deadline).await.map(Response::new).map_err(to_status)
     }
 

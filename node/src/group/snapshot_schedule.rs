@@ -4,7 +4,8 @@
 //! next snapshot is taken, and those kept in the log behind it for peers that were briefly away. A restart reads what isn't purged.
 //!
 //! A peer that was sent a snapshot needs the log behind it. If the next snapshot purged that log, the peer would need the next one,
-//! and under load so on for ever; so the node waits for the peer, up to `PATIENCE` times as many bytes.
+//! and under load so on for ever; so the node waits for the peer, up to `PATIENCE` times as many bytes. A backup is
+//! waited for in the same way.
 //!
 //! Not here: the contents of a snapshot (`raft-store`), sending it (`peers/snapshot_sender.rs`).
 

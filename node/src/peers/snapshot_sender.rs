@@ -5,17 +5,18 @@
 //! receiver                   want (files, offsets)               installed (vote)
 //! ```
 //!
-//! The receiver requests only what it lacks, so an interrupted transfer resumes, and files that it has from an earlier snapshot
-//! aren't sent again.
+//! The receiver requests only what it lacks, so an interrupted transfer of the same snapshot resumes.
 //!
 //! Invariants
 //! * After the receiver reports that it can't open a snapshot, this node verifies its own files, and offers the same snapshot again
 //!   only after `OFFER_AGAIN_AFTER`. If the receiver finds a damaged file, this node takes another snapshot.
-//! * A transfer without progress ends after `snapshot_progress_timeout`.
+//! * A transfer without progress ends after `snapshot_progress_timeout`. Where the receiver reads all files before it replies, the
+//!   limit grows with their size.
 //!
 //! Not here: the receiving side (`snapshot_receiver.rs`), the contents of a snapshot (`raft-store`).
 
 use std::{
+    pin::pin,
     sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
@@ -51,8 +52,14 @@ const CHUNK_BYTES: usize = 1 << 20;
 /// Chunks read ahead of the network.
 const CHUNKS_AHEAD: usize = 2;
 
-/// Verifying and installing reads all files several times; it may take this many times a chunk's limit.
+/// Installing a small snapshot may take this many times a chunk's limit.
 const INSTALL_LIMITS: u32 = 60;
+
+/// The slowest verification that is waited for: two reads of every file, on a slow and busy disk.
+const VERIFIED_BYTES_PER_SECOND_MIN: u64 = 10 << 20;
+
+/// A peer or a backup that takes longer for one step has much to read. Refusals, and the steps of one that is current, are shorter.
+const SLOW: Duration = Duration::from_secs(1);
 
 /// How long a snapshot that its receiver couldn't open isn't offered again: the cause may have been temporary, but megabytes must
 /// not be sent in a loop.
@@ -63,7 +70,7 @@ const CATCH_UP_LIMIT: Duration = Duration::from_secs(10);
 
 type Failure = StreamingError<TypeConfig>;
 
-/// Counts the snapshots that this node is sending.
+/// Counts the snapshots that this node is sending, to peers and to backups.
 #[derive(Default)]
 pub struct OutgoingSnapshots {
     transfers: Mutex<Transfers>,
@@ -84,6 +91,16 @@ impl OutgoingSnapshots {
     pub fn begin(&self) -> OutgoingSnapshot<'_> {
         self.state().in_progress += 1;
         OutgoingSnapshot(self)
+    }
+
+    /// Runs `work`, which counts as a transfer once it has taken `SLOW`.
+    pub async fn retain_log_if_slow<T>(&self, work: impl Future<Output = T>) -> T {
+        let mut work = pin!(work);
+        if let Ok(done) = timeout(SLOW, &mut work).await {
+            return done;
+        }
+        let _sending = self.begin();
+        work.await
     }
 
     /// Whether a peer may still need the log behind a snapshot that it was sent.
@@ -152,19 +169,21 @@ impl Transfer {
     }
 
     async fn run(mut self, snapshot: &SnapshotData) -> Result<SnapshotResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let want = match self.reply(self.limit).await? {
+        let outgoing = self.link.common.outgoing_snapshots.clone();
+        let verifying = verification_limit(snapshot.description().files.iter().map(|file| file.bytes).sum());
+        // The receiver first verifies the files of an interrupted attempt.
+        let want = match outgoing.retain_log_if_slow(self.reply(self.limit + verifying)).await? {
             Replied::Want(want) => want,
             // It has this state already, or a newer one.
             Replied::Installed(installed) => return response(installed),
         };
         // Not before it has answered: a dead peer is offered a snapshot again and again, and no log is kept for it.
-        let outgoing = self.link.common.outgoing_snapshots.clone();
         let _sending = outgoing.begin();
         for file in want.files {
             self.send_file(snapshot, file).await?;
         }
         self.push(Sent::End(SnapshotEnd {})).await?;
-        match self.reply(self.limit * INSTALL_LIMITS).await? {
+        match self.reply(self.limit * INSTALL_LIMITS + verifying).await? {
             Replied::Installed(installed) => response(installed),
             Replied::Want(_) => Err(network_error("the receiver sent a second request".into())),
         }
@@ -212,6 +231,11 @@ impl Transfer {
     }
 }
 
+/// How long a receiver may take to verify so many bytes. A dead one is noticed earlier, by the connection's keepalive.
+fn verification_limit(bytes: u64) -> Duration {
+    Duration::from_secs(bytes / VERIFIED_BYTES_PER_SECOND_MIN)
+}
+
 fn response(installed: SnapshotInstalled) -> Result<SnapshotResponse<TypeConfig>, RPCError<TypeConfig>> {
     let vote = convert::vote_from_wire(installed.vote).map_err(|error| network_error(error.to_string()))?;
     Ok(SnapshotResponse::new(vote))
@@ -241,5 +265,23 @@ mod tests {
         assert!(snapshots.need_log(Instant::now()), "it has just been installed");
         tokio::time::advance(CATCH_UP_LIMIT).await;
         assert!(!snapshots.need_log(Instant::now()));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_log_is_retained_during_slow_work_only() {
+        let snapshots = OutgoingSnapshots::default();
+        let is_retained_after = async |time| {
+            tokio::time::sleep(time).await;
+            snapshots.need_log(Instant::now())
+        };
+        assert!(!snapshots.retain_log_if_slow(is_retained_after(SLOW / 2)).await);
+        assert!(!snapshots.need_log(Instant::now()));
+        assert!(snapshots.retain_log_if_slow(is_retained_after(CATCH_UP_LIMIT * 2)).await);
+    }
+
+    #[test]
+    fn a_receiver_has_time_to_read_a_terabyte_twice() {
+        let (bytes, disk_bytes_per_second) = (1 << 40, 50 << 20);
+        assert!(verification_limit(bytes).as_secs() > 2 * bytes / disk_bytes_per_second);
     }
 }

@@ -1,5 +1,5 @@
 use jangbu_proto::{
-    cluster::v1::{TakeSnapshotRequest, VerifyRequest},
+    cluster::v1::{ReadSnapshotRequest, TakeSnapshotRequest, VerifyRequest},
     jangbu::v1::CreateTransfersRequest,
 };
 
@@ -52,11 +52,26 @@ async fn log_retention_behind_a_snapshot_is_bounded_by_bytes() {
     assert!((12_800..=30_000).contains(&kept), "two such entries stay, not {kept} bytes");
 }
 
+/// Otherwise a backup that takes longer than the time between two snapshots would never find the log after its own.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_next_snapshot_is_postponed_while_a_backup_reads_one_but_not_for_ever() {
+    let cluster = Cluster::adjusted(1, |config| config.storage.snapshot_after_log_bytes = 16 << 10).await;
+    cluster.open_accounts().await;
+    let (mut operator, mut ledger) = (cluster.operator(1).await, cluster.ledger(1).await);
+    let read = operator.take_snapshot(TakeSnapshotRequest {}).await.unwrap().into_inner().log_index;
+    let _reading = operator.read_snapshot(tokio_stream::pending::<ReadSnapshotRequest>()).await.unwrap();
+    let mut ids = 1..;
+    while cluster.status(1).await.expect("it answers").snapshot_index <= read {
+        let transfers = ids.by_ref().take(20).map(|id| payment(id, 1)).collect();
+        ledger.create_transfers(CreateTransfersRequest { transfers }).await.unwrap();
+    }
+    assert!(cluster.metric(1, "jangbu_log_unpurged_bytes").await >= 64 * (16 << 10));
+}
+
 /// A backup that began while the node took one by itself waited for ten minutes, in vain.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_snapshot_requested_during_another_is_taken_too() {
-    let cluster = Cluster::of(1).await;
-    cluster.open_accounts().await;
+    let cluster = Cluster::with_accounts(1).await;
     for round in 0..10 {
         cluster.pay(1, 1 + 2 * round, 1).await;
         let (mut first, mut second) = (cluster.operator(1).await, cluster.operator(1).await);

@@ -163,7 +163,9 @@ impl Operator {
         &self,
         requests: impl Stream<Item = ReadSnapshotRequest> + Send + 'static,
     ) -> Result<Streaming<ReadSnapshotReply>, Failure> {
-        self.answer(self.client.clone().read_snapshot(requests).await)
+        // The manifest is as large as between nodes.
+        let mut client = self.client.clone().max_decoding_message_size(PEER_MESSAGE_BYTES_MAX);
+        self.answer(client.read_snapshot(requests).await)
     }
 
     /// Without a deadline; with `follow` it never ends.

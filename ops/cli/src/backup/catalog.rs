@@ -168,9 +168,12 @@ impl Catalog {
     /// The segments with the entries after `index`, in order, up to the first gap.
     pub fn segments_after(&self, index: u64) -> Vec<Span> {
         let (mut chain, mut end) = (Vec::new(), index);
+        // One pass: `--follow` stores a million segments a month.
+        let mut spans = self.spans.iter().peekable();
         loop {
-            let follows = self.spans.iter().filter(|span| span.first <= end + 1 && span.last > end);
-            match follows.max_by_key(|span| span.last) {
+            let reached = std::iter::from_fn(|| spans.next_if(|span| span.first <= end + 1));
+            let furthest = reached.filter(|span| span.last > end).max_by_key(|span| span.last);
+            match furthest {
                 None => return chain,
                 Some(span) => {
                     end = span.last;
@@ -273,6 +276,12 @@ mod tests {
         let catalog = catalog(&[(1, 10), (3, 5), (4, 15), (11, 12), (16, 18)]);
         let chain: Vec<(u64, u64)> = catalog.segments_after(0).iter().map(|span| (span.first, span.last)).collect();
         assert_eq!(chain, [(1, 10), (4, 15), (16, 18)]);
+    }
+
+    #[test]
+    fn a_month_of_segments_is_chained_in_one_pass() {
+        let spans: Vec<(u64, u64)> = (1..=1_300_000).map(|index| (index, index)).collect();
+        assert_eq!(catalog(&spans).restorable_to(0), 1_300_000);
     }
 
     #[test]

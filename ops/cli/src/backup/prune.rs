@@ -12,7 +12,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
-use jangbu_archive::backup::repository::Repository;
+use jangbu_archive::backup::{repository::Repository, segment::Span};
 use serde::Serialize;
 
 use super::{
@@ -84,7 +84,7 @@ impl Arguments {
             read_files(repository, kept).await?;
         }
         let oldest = kept[0].last.index;
-        let is_old = |name: &String| catalog.spans.iter().any(|span| span.last <= oldest && span.name() == *name);
+        let is_old = |name: &String| Span::parse(name).is_some_and(|span| span.last <= oldest);
         let damaged = catalog.damaged.iter().filter(|record| record.index().is_some_and(|index| index < oldest));
         Ok(Plan {
             oldest: kept[0].clone(),

@@ -166,10 +166,12 @@ impl Arguments {
         let began = Instant::now();
         archiver.line.set_message(format!("waiting for a snapshot of node {}", source.status.node_id));
         source.snapshot().await?;
+        // Before the snapshot is opened: a long listing would leave that call idle.
+        let there = repository.list("files").await?;
         let mut reading = SnapshotReader::open(&source.operator).await?;
         let first = reading.describe().await?;
         let full = FullBackup::new(&first.manifest, first.timestamp, source.status.node_id, now_ns())?;
-        let bytes_new = copy_files(repository, &mut reading, &full, &mut archiver.pace, &archiver.line).await?;
+        let bytes_new = copy_files(repository, &there, &mut reading, &full, &mut archiver.pace, &archiver.line).await?;
         full.put(repository).await?;
         check_pieces(repository, &full).await?;
         archiver.full = full.last;
@@ -244,17 +246,17 @@ async fn check_pieces(repository: &Repository, full: &FullBackup) -> Result<(), 
 /// Copies the pieces that are missing in the repository, and returns their size.
 async fn copy_files(
     repository: &Repository,
+    there: &BTreeMap<String, u64>,
     reading: &mut SnapshotReader,
     full: &FullBackup,
     pace: &mut RateLimit,
     line: &ProgressBar,
 ) -> Result<u64, Failure> {
-    let there = repository.list("files").await?;
     let bar = progress::bytes("backing up", full.bytes);
     line.set_message("");
     let mut copying = Copying { repository, reading, pace, bar, bytes_new: 0 };
     for file in &full.manifest()?.files {
-        copying.file(file, &there).await?;
+        copying.file(file, there).await?;
     }
     copying.bar.finish_and_clear();
     Ok(copying.bytes_new)
@@ -280,6 +282,7 @@ impl Copying<'_> {
                 }
                 Err(failure) => return Err(failure),
             }
+            self.reading.keep_alive(file).await?;
             count += 1;
             self.bar.inc(bytes);
         }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use jangbu_proto::cluster::v1::{ReadSnapshotReply, ReadSnapshotRequest};
+use jangbu_raft_store::manifest::FileInfo;
 use tokio::{
     sync::mpsc,
     time::{sleep, sleep_until, timeout},
@@ -100,6 +101,12 @@ impl SnapshotReader {
             Ok(()) => Ok(()),
             Err(_) => self.next().await.map(drop),
         }
+    }
+
+    /// Asks for the empty end of a file: the node ends a call that has had no request for two minutes.
+    pub async fn keep_alive(&mut self, file: &FileInfo) -> Result<(), Failure> {
+        self.ask(&file.name, file.bytes).await?;
+        self.next().await.map(drop)
     }
 
     pub async fn next(&mut self) -> Result<ReadSnapshotReply, Failure> {

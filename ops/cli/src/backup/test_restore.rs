@@ -31,8 +31,9 @@ use crate::{
     text,
 };
 
-const START_TIMEOUT: Duration = Duration::from_secs(120);
-const VERIFY_TIMEOUT: Duration = Duration::from_secs(3_600);
+/// Both are enough for 100 million accounts and a terabyte of history.
+const START_TIMEOUT: Duration = Duration::from_secs(900);
+const VERIFY_TIMEOUT: Duration = Duration::from_secs(24 * 3_600);
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Args)]
