@@ -1,4 +1,5 @@
-//! The stages of the payment path, each on the same transfers: single-phase, between ten thousand accounts, with ascending ids.
+//! The stages of the payment path, each on the same transfers: single-phase, between ten thousand accounts, with ascending ids
+//! unless a stage says otherwise.
 //!
 //! ```text
 //!     decode        a typed request, from the bytes of its message to packed records
@@ -6,6 +7,8 @@
 //!     encode        the response, to the bytes of its message
 //!     log_record    the entry in the log, up to the kernel
 //!     state_write   applying and flushing through the store: the rules again, pages, runs, and RocksDB
+//!     random_ids    the same with random ids and no memory for filters: each request reads their pages from RocksDB
+//!     repeated_ids  requests that repeat flushed transfers with random ids, likewise without memory for filters
 //! ```
 //!
 //! Calls shipped code in the way the node does. Not here: gRPC, Raft, the network.
@@ -23,7 +26,7 @@ use jangbu_raft_store::{
     TypeConfig, blocking::Lanes, log_id, vfs::StdVfs,
 };
 use openraft::EntryPayload;
-use openraft::storage::{IOFlushed, RaftLogStorage as _};
+use openraft::storage::{IOFlushed, RaftLogStorage as _, RaftSnapshotBuilder as _, RaftStateMachine as _};
 use openraft::type_config::TypeConfigExt as _;
 use prost::Message as _;
 
@@ -32,6 +35,8 @@ pub(crate) const TRANSFERS_PER_ROUND: u64 = 1_024;
 const ACCOUNTS_COUNT: u64 = 10_000;
 /// Small enough that a short run flushes, merges, and does all that a long one does.
 const FLUSH_EVENTS: usize = 16 << 10;
+/// After so many rounds the second flush has begun, so the first has ended.
+const TWO_FLUSHES_ROUNDS: u64 = 2 * FLUSH_EVENTS as u64 / TRANSFERS_PER_ROUND;
 const TIME: u64 = 1_700_000_000_000_000_000;
 
 #[derive(Clone, Copy)]
@@ -41,11 +46,20 @@ pub(crate) enum Stage {
     Encode,
     LogRecord,
     StateWrite,
+    RandomIds,
+    RepeatedIds,
 }
 
 impl Stage {
-    pub(crate) const ALL: [Stage; 5] =
-        [Stage::Decode, Stage::Apply, Stage::Encode, Stage::LogRecord, Stage::StateWrite];
+    pub(crate) const ALL: [Stage; 7] = [
+        Stage::Decode,
+        Stage::Apply,
+        Stage::Encode,
+        Stage::LogRecord,
+        Stage::StateWrite,
+        Stage::RandomIds,
+        Stage::RepeatedIds,
+    ];
 
     pub(crate) const fn name(self) -> &'static str {
         match self {
@@ -54,6 +68,8 @@ impl Stage {
             Stage::Encode => "encode",
             Stage::LogRecord => "log_record",
             Stage::StateWrite => "state_write",
+            Stage::RandomIds => "random_ids",
+            Stage::RepeatedIds => "repeated_ids",
         }
     }
 
@@ -64,6 +80,9 @@ impl Stage {
             Stage::Apply => 128,
             // Eight flushes, then sixteen.
             Stage::StateWrite => 128,
+            // Four flushes, then eight: the difference is taken on top of several runs.
+            Stage::RandomIds => 64,
+            Stage::RepeatedIds => TWO_FLUSHES_ROUNDS,
         }
     }
 
@@ -74,6 +93,8 @@ impl Stage {
             Stage::Encode => encode(rounds),
             Stage::LogRecord => block_on(log_record(rounds)),
             Stage::StateWrite => block_on(state_write(rounds)),
+            Stage::RandomIds => block_on(random_ids(rounds)),
+            Stage::RepeatedIds => block_on(repeated_ids(rounds)),
         }
     }
 }
@@ -147,7 +168,7 @@ async fn log_record(rounds: u64) {
     let mut log = LogStore::open(setup, Arc::new(StdVfs), lanes, Fatal::default()).await.expect("a log");
     for round in 0..rounds {
         let (done, durable) = TypeConfig::oneshot();
-        log.append([entry(round, transfers_body(round))], IOFlushed::signal(done)).await.expect("appended");
+        log.append([entry(round, transfers_body(&transfers(round)))], IOFlushed::signal(done)).await.expect("appended");
         durable.await.expect("answered").expect("durable");
         // As behind a snapshot: segments are reused, not created.
         log.purge(log_id(1, 1, round)).await.expect("purged");
@@ -156,22 +177,44 @@ async fn log_record(rounds: u64) {
 
 async fn state_write(rounds: u64) {
     let directory = tempfile::tempdir().expect("a directory to write to");
-    let mut store = open(directory.path()).await;
-    let mut index = 0;
-    let accounts: Vec<Account> = (0..ACCOUNTS_COUNT).map(account).collect();
-    for accounts in accounts.chunks(1_000) {
-        index += 1;
-        let body = body(Operation::CreateAccounts, accounts, Account::encode);
-        store.state.apply_alone(entry(index, body)).await.expect("applied");
-    }
+    let mut store = open(directory.path(), StateConfig::default().filter_bytes).await;
     for round in 0..rounds {
-        index += 1;
-        let applied = store.state.apply_alone(entry(index, transfers_body(round))).await.expect("applied");
-        std::hint::black_box(applied);
+        std::hint::black_box(apply_next(&mut store, transfers_body(&transfers(round))).await);
     }
 }
 
-async fn open(directory: &Path) -> Store {
+async fn random_ids(rounds: u64) {
+    let directory = tempfile::tempdir().expect("a directory to write to");
+    let mut store = open(directory.path(), 0).await;
+    for round in 0..rounds {
+        let page_reads = store.reader.filter_usage().page_reads;
+        std::hint::black_box(apply_next(&mut store, transfers_body(&random_transfers(round))).await);
+        let has_read = store.reader.filter_usage().page_reads > page_reads;
+        assert!(has_read || round < TWO_FLUSHES_ROUNDS, "each request reads pages of filters");
+    }
+}
+
+async fn repeated_ids(rounds: u64) {
+    let directory = tempfile::tempdir().expect("a directory to write to");
+    let mut store = open(directory.path(), 0).await;
+    for round in 0..TWO_FLUSHES_ROUNDS {
+        apply_next(&mut store, transfers_body(&random_transfers(round))).await;
+    }
+    // Flushes the rest, and waits for it.
+    let mut builder = store.state.get_snapshot_builder().await;
+    drop(builder.build_snapshot().await.expect("a snapshot"));
+    for round in 0..rounds {
+        let page_reads = store.reader.filter_usage().page_reads;
+        let replies = apply_next(&mut store, transfers_body(&random_transfers(round % TWO_FLUSHES_ROUNDS))).await;
+        assert!(store.reader.filter_usage().page_reads > page_reads, "each request reads pages of filters");
+        for reply in Replies::parse(replies).expect("they were built just now").iter() {
+            assert!(reply.results().all(|result| result.status == CreateTransferStatus::Exists.code()));
+        }
+    }
+}
+
+/// Opens a new store, and creates the accounts.
+async fn open(directory: &Path, filter_bytes: usize) -> Store {
     let config = StoreConfig {
         node_id: 1,
         data_dir: directory.to_owned(),
@@ -179,17 +222,28 @@ async fn open(directory: &Path) -> Store {
         new_keys: Keys::new([2; 16], [3; 16]),
         group: 0,
         log: LogConfig::default(),
-        state: StateConfig { flush_events: FLUSH_EVENTS, ..StateConfig::default() },
+        state: StateConfig { flush_events: FLUSH_EVENTS, filter_bytes, ..StateConfig::default() },
     };
-    jangbu_raft_store::open(config, StoreEnv::production()).await.expect("a store")
+    let mut store = jangbu_raft_store::open(config, StoreEnv::production()).await.expect("a store");
+    let accounts: Vec<Account> = (0..ACCOUNTS_COUNT).map(account).collect();
+    for accounts in accounts.chunks(1_000) {
+        apply_next(&mut store, body(Operation::CreateAccounts, accounts, Account::encode)).await;
+    }
+    store
+}
+
+/// Applies the next entry, and returns its replies.
+async fn apply_next(store: &mut Store, body: Bytes) -> Bytes {
+    let index = store.reader.applied().log_index + 1;
+    store.state.apply_alone(entry(index, body)).await.expect("applied").replies
 }
 
 fn entry(index: u64, body: Bytes) -> Entry {
     Entry { log_id: log_id(1, 1, index), payload: EntryPayload::Normal(Command(body)) }
 }
 
-fn transfers_body(round: u64) -> Bytes {
-    let body = body(Operation::CreateTransfers, &transfers(round), Transfer::encode);
+fn transfers_body(transfers: &[Transfer]) -> Bytes {
+    let body = body(Operation::CreateTransfers, transfers, Transfer::encode);
     // As the node reads it before applying it.
     Batch::parse(body.clone()).expect("it was built just now");
     body
@@ -225,6 +279,13 @@ fn transfers(round: u64) -> Vec<Transfer> {
         }
     };
     (first..first + TRANSFERS_PER_ROUND).map(transfer).collect()
+}
+
+/// The same with the halves of each id swapped: the scattered one decides the order.
+fn random_transfers(round: u64) -> Vec<Transfer> {
+    let mut transfers = transfers(round);
+    transfers.iter_mut().for_each(|transfer| transfer.id.0 = transfer.id.0.rotate_left(64));
+    transfers
 }
 
 /// Ids as they come from outside: in no order.

@@ -6,6 +6,7 @@ use std::{
     process::{Command, Output},
 };
 
+use jangbu_ledger::Transfer;
 use jangbu_tests::{Cluster, Process, Settings, Signal, jangbu, jangbu_lab, replicas_agree, until};
 use serde_json::Value;
 use tempfile::TempDir;
@@ -89,6 +90,23 @@ async fn a_hold_is_voided_by_command_once_and_load_keeps_to_the_given_node() {
         exits(USAGE, &cluster, &["load", "--node", nowhere]);
     }
     exits(USAGE, &cluster, &["verify", "--acknowledged", "no-such-file"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_load_has_ids_of_the_chosen_kind_that_no_other_run_repeats() {
+    let cluster = Cluster::start_with(Settings { nodes_count: 1, ..Settings::default() }).await;
+    let path = cluster.node(1).data.with_file_name("acks");
+    let acks = path.to_str().expect("a plain path");
+    for kind in ["time", "random", "random"] {
+        let size = ["--count", "100", "--batch", "50", "--clients", "1", "--duration", "60s"];
+        exits(WELL, &cluster, &[&["load", "--ids", kind, "--ack-log", acks][..], &size].concat());
+        let log = fs::read(&path).expect("it was written");
+        // The first record is the header.
+        let ids = log.as_chunks().0[1..].iter().map(|record| Transfer::decode(record).id);
+        assert_eq!((ids.len(), ids.is_sorted()), (100, kind == "time"));
+    }
+    exits(WELL, &cluster, &["verify", "--acknowledged", acks]);
+    assert_eq!(cluster.status(1).await.events_count, 300);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -35,8 +35,10 @@ const DURATION_MIN: Duration = Duration::from_secs(3);
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   jangbu demo
-  jangbu demo --data DIR                with accounts and transfers of your own
-  jangbu demo --keep                    leave the cluster running")]
+  # with accounts and transfers of your own
+  jangbu demo --data DIR
+  # leave the cluster running
+  jangbu demo --keep")]
 pub struct Arguments {
     /// The cluster's directory; an earlier demo in it is removed.
     #[arg(long, value_name = "DIR", default_value = "jangbu-demo")]
@@ -128,6 +130,7 @@ impl Arguments {
             hot: 100_000,
             two_phase: 200_000,
             read: 0,
+            ids: load::Ids::Time,
             node: Vec::new(),
             packed: false,
             ack_log: Some(self.ack_log()),

@@ -34,7 +34,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use clap::{Args, builder::ArgPredicate};
+use clap::{Args, ValueEnum, builder::ArgPredicate};
 use futures_util::FutureExt as _;
 use jangbu_client::Client;
 use jangbu_ledger::{Account, CreateAccountStatus, CreateResult, CreateTransferStatus, EVENTS_MAX, Transfer};
@@ -64,6 +64,7 @@ use crate::{
   jangbu load                                          16 clients, one transfer per request, 10 seconds
   jangbu load --clients 4 --batch 8189 --packed        full batches on packed streams
   jangbu load --rate 2000 --duration 1m                open loop: 2,000 requests per second, however slow the responses
+  jangbu load --batch 8000 --ids random                random ids, which cost more as the ledger grows
   jangbu load --hot 10% --two-phase 20% --read 90%     a hot account, two-phase transfers, and mostly reads
   jangbu load --ack-log acks && jangbu verify --acknowledged acks")]
 pub struct Arguments {
@@ -93,6 +94,9 @@ pub struct Arguments {
     /// The share of requests that read balances (linearizable).
     #[arg(long, value_name = "SHARE", default_value = "0", value_parser = text::share)]
     pub read: u32,
+    /// The kind of transfer ids.
+    #[arg(long, value_name = "KIND", value_enum, default_value_t)]
+    pub ids: Ids,
     /// Use only this node, by its position in the list of endpoints, from 1. May be repeated. Default: all, in turn.
     #[arg(long, value_name = "N")]
     pub node: Vec<usize>,
@@ -112,6 +116,26 @@ pub struct Arguments {
     #[arg(long, value_name = "DURATION", default_value = "30s", hide_default_value = true, value_parser = text::duration,
           default_value_if("per_second", ArgPredicate::IsPresent, "1s"))]
     pub patience: Duration,
+}
+
+/// The kind of transfer ids. Neither depends on the seed, so ids are unique across runs.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
+pub enum Ids {
+    /// Time-ordered, as the client libraries make them.
+    #[default]
+    Time,
+    /// In no order, like UUIDs of version 4 and derived ids.
+    Random,
+}
+
+impl Ids {
+    /// Returns a new id of this kind.
+    pub fn generate(self, time_ordered: impl FnOnce() -> u128) -> u128 {
+        match self {
+            Ids::Time => time_ordered(),
+            Ids::Random => rand::random_range(1..u128::MAX),
+        }
+    }
 }
 
 /// Shared by all clients of a run.
@@ -198,7 +222,7 @@ impl Run {
             if !self.may_send() {
                 return None;
             }
-            let request = workload.lock().expect("it doesn't panic").request(&next_id);
+            let request = workload.lock().expect("it doesn't panic").request(|| self.arguments.ids.generate(&next_id));
             let class = request.class();
             let outcome = send(request, due + self.arguments.patience).map(move |ended| match ended {
                 (Request::Create(transfers), Ok(results)) => {

@@ -2,10 +2,10 @@
 //!
 //! ```text
 //!     reconnect     5,000 clients with TLS whose node is killed: until the last one is served again
-//!     history       after ten million transfers: start-up, memory, bytes on disk
+//!     history       sixty million transfers with random ids: their cost in each tenth; then restart, replacement, backup and restore
 //! ```
 //!
-//! Three nodes on loopback, every write synced. No figure has a bound.
+//! Three nodes on loopback, every write synced. Only the CPU time of `history` has a bound.
 //!
 //! Not here: throughput (`compare`, `jangbu load`), failover (`faults`).
 
@@ -25,9 +25,12 @@ use crate::results::{machine, short};
 
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// What to measure. `history` needs about 10 GB of disk.
+    /// What to measure. `history` needs about 500 bytes of disk per transfer, beside the build.
     #[arg(value_enum, default_values_t = [Measurement::Reconnect, Measurement::History])]
     measurements: Vec<Measurement>,
+    /// The length of `history`. Below the default, the aim for CPU time is reported but not checked.
+    #[arg(long, default_value_t = history::TRANSFERS_COUNT, value_parser = clap::value_parser!(u64).range(100_000..))]
+    transfers: u64,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -43,20 +46,41 @@ type Figure = (&'static str, f64);
 struct Report {
     machine: String,
     figures: BTreeMap<&'static str, f64>,
+    tenths: Vec<history::Tenth>,
 }
 
 impl Arguments {
+    /// A run that fails still reports what it has measured.
     pub async fn run(self, output: Output) -> Result<(), Failure> {
-        let mut report = Report { machine: machine(), figures: BTreeMap::new() };
-        for measurement in self.measurements {
-            report.figures.extend(match measurement {
-                Measurement::Reconnect => reconnect::measure().await,
-                Measurement::History => history::measure().await,
-            });
+        let mut report = Report { machine: machine(), figures: BTreeMap::new(), tenths: Vec::new() };
+        let ended = self.measure(&mut report).await;
+        output::show(output, &report, Report::text)?;
+        ended
+    }
+
+    async fn measure(&self, report: &mut Report) -> Result<(), Failure> {
+        for measurement in &self.measurements {
+            match measurement {
+                Measurement::Reconnect => report.add(reconnect::measure().await),
+                Measurement::History => history::measure(self.transfers, report).await?,
+            }
         }
-        output::show(output, &report, |report| {
-            let figures = report.figures.iter().map(|(name, value)| (*name, short(*value)));
-            format!("{}\n{}", report.machine, output::pairs(figures))
-        })
+        Ok(())
+    }
+}
+
+impl Report {
+    /// Records figures, and shows them as progress.
+    fn add(&mut self, figures: impl IntoIterator<Item = Figure>) {
+        for (name, value) in figures {
+            output::note(format!("{name}: {}", short(value)));
+            self.figures.insert(name, value);
+        }
+    }
+
+    fn text(&self) -> String {
+        let figures = self.figures.iter().map(|(name, value)| (*name, short(*value)));
+        let text = format!("{}\n{}", self.machine, output::pairs(figures));
+        if self.tenths.is_empty() { text } else { format!("{text}\n\n{}", history::table(&self.tenths)) }
     }
 }

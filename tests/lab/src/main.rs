@@ -5,7 +5,7 @@
 //!     overload      goodput at many times the capacity
 //!     faults        how long clients wait when a network, a disk or a process fails
 //!     drill         an outage scenario under load, through the voucher service
-//!     figures       a reconnection storm; start-up, memory and disk after ten million transfers
+//!     figures       a reconnection storm; cost, restart, replacement and restore with a long history
 //!
 //!     nodes         a cluster that ends with the experiment;  confinement, network: its CPUs and its network
 //!     http_pool     an HTTP/1.1 client that is cheap enough to overload a server from one CPU
@@ -58,7 +58,7 @@ enum Experiment {
     Faults(faults::Arguments),
     /// Run an outage scenario under load and write a report.
     Drill(drill::Arguments),
-    /// Measure a reconnection storm, and start-up, memory and disk after ten million transfers.
+    /// Measure a reconnection storm, and cost, restart, replacement and restore with a long history.
     Figures(figures::Arguments),
 }
 

@@ -337,6 +337,7 @@ impl Experiment<'_> {
             hot: 0,
             two_phase,
             read,
+            ids: load::Ids::Time,
             node: Vec::new(),
             packed: false,
             ack_log: None,

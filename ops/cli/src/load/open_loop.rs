@@ -131,7 +131,7 @@ impl Load {
         let share = (1.0 - f64::from(arguments.read) / 1e6) * f64::from(arguments.two_phase) / 1e6 / 2.0;
         let count = (requests_count * share * f64::from(arguments.batch)).min(HOLDS_MAX) as usize / threads_count;
         let client = connection::client(&self.endpoints, PREPARATION_TIMEOUT, &self.transport)?;
-        let holds = workload.holds(count, || id().0);
+        let holds = workload.holds(count, || arguments.ids.generate(|| id().0));
         for holds in holds.chunks(EVENTS_MAX) {
             let created = retry(PREPARATION_TIMEOUT, || client.create_transfers(holds)).await?;
             self.run.record(workload, holds, &created.results);

@@ -20,6 +20,7 @@ use jangbu_ops::{
         self,
         local_cluster::{LocalCluster, Node},
     },
+    load::Ids,
     retry::retry_every,
 };
 use jangbu_proto::convert;
@@ -128,7 +129,7 @@ impl System for Jangbu {
             let caller = |number: usize| {
                 let place = number % clients_count;
                 let stream = (row.access == Access::Stream).then(|| clients[place].stream(StreamConfig::default()));
-                Box::new(JangbuCaller { client: clients[place].clone(), stream, place, held: Vec::new() })
+                Box::new(JangbuCaller { client: clients[place].clone(), stream, place, ids: row.ids, held: Vec::new() })
                     as Box<dyn Caller>
             };
             Ok((0..row.callers_count as usize).map(caller).collect())
@@ -219,14 +220,19 @@ struct JangbuCaller {
     client: Client,
     stream: Option<PackedStream>,
     place: usize,
+    ids: Ids,
     /// The pending transfers of the last `Hold`.
     held: Vec<Transfer>,
 }
 
 impl JangbuCaller {
+    fn next_id(&self) -> TransferId {
+        TransferId(self.ids.generate(|| self.client.next_id()))
+    }
+
     fn transfers(&self, payments: &[Payment], flags: TransferFlags) -> Vec<Transfer> {
         let transfer = |payment: &Payment| Transfer {
-            id: TransferId(self.client.next_id()),
+            id: self.next_id(),
             debit_account_id: account_id(payment.debit),
             credit_account_id: account_id(payment.credit),
             amount: Amount(u128::from(payment.amount)),
@@ -267,7 +273,7 @@ impl Caller for JangbuCaller {
                 }
                 Request::Post => {
                     let post = |hold: &Transfer| Transfer {
-                        id: TransferId(self.client.next_id()),
+                        id: self.next_id(),
                         pending_id: hold.id,
                         flags: TransferFlags::POST_PENDING_TRANSFER,
                         ..*hold

@@ -20,6 +20,7 @@ use futures_util::{FutureExt as _, future::BoxFuture};
 use jangbu_ops::{
     dev,
     dev::{local_cluster::free_ports, process::ProcessHandle},
+    load::Ids,
 };
 use tokio::process::Command;
 use tokio_postgres::{Client, NoTls, Statement, error::SqlState};
@@ -248,7 +249,7 @@ impl System for Postgres {
                 let connection = connections[number % connections.len()].clone();
                 let number = self.next_caller.fetch_add(1, Ordering::Relaxed);
                 let others = connections.clone();
-                Box::new(PostgresCaller { connection, others, next_id: number << 40, held: Vec::new() })
+                Box::new(PostgresCaller { connection, others, ids: row.ids, next_id: number << 40, held: Vec::new() })
                     as Box<dyn Caller>
             };
             Ok((0..row.callers_count as usize).map(caller).collect())
@@ -328,6 +329,7 @@ struct PostgresCaller {
     connection: Arc<Connection>,
     /// To fall back to when its replica is killed.
     others: Arc<[Arc<Connection>]>,
+    ids: Ids,
     next_id: i64,
     held: Vec<i64>,
 }
@@ -344,7 +346,8 @@ impl PostgresCaller {
     fn ids(&mut self, count: usize) -> Vec<i64> {
         let first = self.next_id;
         self.next_id += count as i64;
-        (first..self.next_id).collect()
+        // Random ids are cut to the 64 bits of the schema's `bigint`.
+        (first..self.next_id).map(|id| self.ids.generate(|| id as u128) as i64).collect()
     }
 
     fn columns(&mut self, payments: &[Payment]) -> Columns {

@@ -18,7 +18,10 @@ use ::tigerbeetle::{
 };
 use anyhow::{Context as _, Result, bail, ensure};
 use futures_util::{FutureExt as _, future::BoxFuture};
-use jangbu_ops::dev::{self, local_cluster::free_ports, process::ProcessHandle};
+use jangbu_ops::{
+    dev::{self, local_cluster::free_ports, process::ProcessHandle},
+    load::Ids,
+};
 use tokio::{
     process::Command,
     time::{sleep, timeout},
@@ -132,7 +135,9 @@ impl System for TigerBeetle {
     }
 
     fn callers<'a>(&'a self, row: &'a Row) -> BoxFuture<'a, Result<Vec<Box<dyn Caller>>>> {
-        let caller = |_| Box::new(BeetleCaller { client: self.client.clone(), sent: Vec::new() }) as Box<dyn Caller>;
+        let caller = |_| {
+            Box::new(BeetleCaller { client: self.client.clone(), ids: row.ids, sent: Vec::new() }) as Box<dyn Caller>
+        };
         std::future::ready(Ok((0..row.callers_count).map(caller).collect())).boxed()
     }
 
@@ -168,9 +173,9 @@ impl System for TigerBeetle {
     }
 }
 
-fn transfers(payments: &[Payment], flags: TransferFlags) -> Vec<Transfer> {
+fn transfers(payments: &[Payment], flags: TransferFlags, ids: Ids) -> Vec<Transfer> {
     let transfer = |payment: &Payment| Transfer {
-        id: id(),
+        id: ids.generate(id),
         debit_account_id: account_id(payment.debit).0,
         credit_account_id: account_id(payment.credit).0,
         amount: payment.amount.into(),
@@ -184,6 +189,7 @@ fn transfers(payments: &[Payment], flags: TransferFlags) -> Vec<Transfer> {
 
 struct BeetleCaller {
     client: Arc<Client>,
+    ids: Ids,
     /// The transfers of the last request.
     sent: Vec<Transfer>,
 }
@@ -191,11 +197,13 @@ struct BeetleCaller {
 impl BeetleCaller {
     async fn send(&mut self, request: &Request) -> Result<()> {
         self.sent = match request {
-            Request::Pay(payments) => transfers(payments, TransferFlags::empty()),
-            Request::Hold(payments) => transfers(payments, TransferFlags::Pending),
+            Request::Pay(payments) => transfers(payments, TransferFlags::empty(), self.ids),
+            Request::Hold(payments) => transfers(payments, TransferFlags::Pending, self.ids),
             Request::Post => {
                 let flags = TransferFlags::PostPendingTransfer;
-                self.sent.iter().map(|hold| Transfer { id: id(), pending_id: hold.id, flags, ..*hold }).collect()
+                let post =
+                    |hold: &Transfer| Transfer { id: self.ids.generate(id), pending_id: hold.id, flags, ..*hold };
+                self.sent.iter().map(post).collect()
             }
             Request::Lookup(number) => {
                 return one_found(self.client.lookup_accounts(&[account_id(*number).0]).await?.len(), *number);

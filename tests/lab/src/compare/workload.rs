@@ -1,5 +1,6 @@
 //! The workloads of the comparison, and their requests: pure, and the same for every system.
 
+use jangbu_ops::load::Ids;
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 
 /// Accounts of most workloads: all fit into the memory of any system.
@@ -18,6 +19,7 @@ pub struct Row {
     pub work: Work,
     pub accounts_count: u64,
     pub access: Access,
+    pub ids: Ids,
     /// Whether `--quick` measures it.
     pub is_quick: bool,
 }
@@ -69,7 +71,15 @@ pub enum Freshness {
 }
 
 const fn row(name: &'static str, callers_count: u32, work: Work) -> Row {
-    Row { name, callers_count, work, accounts_count: ACCOUNTS_COUNT, access: Access::ClientPerNode, is_quick: false }
+    Row {
+        name,
+        callers_count,
+        work,
+        accounts_count: ACCOUNTS_COUNT,
+        access: Access::ClientPerNode,
+        ids: Ids::Time,
+        is_quick: false,
+    }
 }
 
 const fn pay(name: &'static str, callers_count: u32, per_request: u32, mix: Mix) -> Row {
@@ -79,7 +89,8 @@ const fn pay(name: &'static str, callers_count: u32, per_request: u32, mix: Mix)
 const LINEARIZABLE: Work = Work::Lookup(Freshness::Linearizable);
 const LOCAL: Work = Work::Lookup(Freshness::Local);
 
-/// Payments come first, so that accounts have a history. The large workload is last, as its accounts remain.
+/// Payments come first, so that accounts have a history. Random ids come late, as they remain in the indexes, and PostgreSQL orders a
+/// history by id. The large workload is last, as its accounts remain.
 pub const ROWS: &[Row] = &[
     pay("1 caller", 1, 1, Mix::Uniform).quick(),
     pay("1 caller, stream", 1, 1, Mix::Uniform).by(Access::Stream).quick(),
@@ -113,6 +124,8 @@ pub const ROWS: &[Row] = &[
     row("lookup, local, 1,000 callers, HTTP", 1_000, LOCAL).by(Access::Http),
     row("history of an account, 16 callers", 16, Work::History).quick(),
     row("history of an account, 16 callers, one client", 16, Work::History).by(Access::OneClient).quick(),
+    pay("random ids, 100 callers", 100, 1, Mix::Uniform).with_random_ids(),
+    pay("random ids, largest requests", 4, LARGEST, Mix::Uniform).with_random_ids().quick(),
     Row {
         accounts_count: ACCOUNTS_COUNT_LARGE,
         ..pay("largest requests, 5 million accounts, Zipf", 4, LARGEST, Mix::Zipf).quick()
@@ -204,9 +217,14 @@ impl Row {
         Row { access, ..self }
     }
 
+    const fn with_random_ids(self) -> Row {
+        Row { ids: Ids::Random, ..self }
+    }
+
     /// Whether they differ at most in how Jangbu is reached.
     pub fn has_requests_of(&self, other: &Row) -> bool {
-        (self.callers_count, self.work, self.accounts_count) == (other.callers_count, other.work, other.accounts_count)
+        let requests = |row: &Row| (row.callers_count, row.work, row.accounts_count, row.ids);
+        requests(self) == requests(other)
     }
 
     pub fn is_read(&self) -> bool {
@@ -243,6 +261,11 @@ mod tests {
             let (mut one, mut other) = (Requests::new(*row, 1), Requests::new(*row, 1));
             assert!((0..4).all(|_| one.draw() == other.draw()), "{}", row.name);
         }
+    }
+
+    #[test]
+    fn rows_with_other_ids_are_measured_separately() {
+        assert!(!ROWS[0].has_requests_of(&ROWS[0].with_random_ids()));
     }
 
     #[test]
