@@ -21,8 +21,7 @@ const INTERNAL_CONNECTIONS_MAX: usize = 256;
 /// Connections of a port that have yet to authenticate. An honest client does so with its first call.
 const ANONYMOUS_CONNECTIONS_MAX: usize = 1_000;
 
-/// File descriptors that no port may take: 512 tables of the state, twice while a snapshot is installed; segments of the log;
-/// connections to other nodes.
+/// File descriptors that no port may take: for tables of the state, segments of the log, and connections to other nodes.
 const RESERVED_DESCRIPTORS: usize = 1_500;
 
 #[derive(Debug, Clone, PartialEq, Deserialize)]
@@ -424,6 +423,11 @@ pub struct Storage {
     pub log_segment_bytes: Option<u64>,
     /// Bytes of the newest log entries that stay in memory; what lies further back is read from the disk when a replica lacks it. 4 KiB to 64 GiB.
     pub log_cache_bytes: Option<u64>,
+    /// Bytes of memory for the Bloom filters of transfer ids, two for each id; taken only when a filter is read, which ascending ids
+    /// never cause. Filters beyond it are read from the disk. 0 to 1 TiB; an eighth of the memory if it isn't set.
+    pub filter_bytes: Option<usize>,
+    /// Bytes of RocksDB's block cache. 8 MiB to 1 TiB; 1/64 of the memory and at least 64 MiB if it isn't set.
+    pub block_cache_bytes: Option<usize>,
     /// A node with at least so many accounts opens its ports before it has loaded them; one with fewer, afterwards. 0 to 4,294,967,295.
     pub background_load_accounts_min: u32,
     /// With fewer bytes free this node's disk is low; once no quorum has space, new accounts and transfers are refused. 0: never. If
@@ -441,9 +445,20 @@ impl Default for Storage {
             flush_events: None,
             log_segment_bytes: None,
             log_cache_bytes: None,
+            filter_bytes: None,
+            block_cache_bytes: None,
             background_load_accounts_min: 250_000,
             disk_free_bytes_min: None,
         }
+    }
+}
+
+impl Storage {
+    /// Returns `filter_bytes` and `block_cache_bytes` for a process with so much memory. Only `main.rs` calls it: a node in a
+    /// simulation or a test doesn't depend on the machine.
+    pub fn cache_sizes(&self, memory_bytes: usize) -> (usize, usize) {
+        let filter_bytes = self.filter_bytes.unwrap_or(memory_bytes / 8);
+        (filter_bytes, self.block_cache_bytes.unwrap_or((memory_bytes / 64).max(64 << 20)))
     }
 }
 
@@ -597,6 +612,12 @@ impl NodeConfig {
         if let Some(bytes) = storage.log_cache_bytes {
             within("storage.log_cache_bytes", bytes, 4 << 10, 64 << 30)?;
         }
+        if let Some(bytes) = storage.filter_bytes {
+            within("storage.filter_bytes", bytes as u64, 0, 1 << 40)?;
+        }
+        if let Some(bytes) = storage.block_cache_bytes {
+            within("storage.block_cache_bytes", bytes as u64, 8 << 20, 1 << 40)?;
+        }
         self.tracing.check()
     }
 
@@ -646,11 +667,19 @@ impl NodeConfig {
     /// descriptors. `allowed`: those of the process; the store gets half of them if there are few.
     pub fn connections_that_fit(&self, allowed: usize) -> usize {
         let available = allowed - RESERVED_DESCRIPTORS.min(allowed / 2);
+        (1..=self.limits.connections_max).rfind(|max| self.descriptors_of_ports(*max) <= available).unwrap_or(1)
+    }
+
+    /// The tables that a state may keep open: a third of the file descriptors that the ports leave. Two states are open while a
+    /// snapshot is installed; the last third is for a snapshot being verified, the log, and connections to other nodes.
+    pub fn tables_that_fit(&self, allowed: usize) -> usize {
+        allowed.saturating_sub(self.descriptors_of_ports(self.limits.connections_max)) / 3
+    }
+
+    fn descriptors_of_ports(&self, connections_max: usize) -> usize {
         let [for_clients, internal] = [&self.listen.api, &self.listen.http].map(|port| 1 + usize::from(port.is_some()));
-        let needed = |max: usize| {
-            for_clients * descriptors_max(max) + internal * descriptors_max(max.min(INTERNAL_CONNECTIONS_MAX))
-        };
-        (1..=self.limits.connections_max).rfind(|max| needed(*max) <= available).unwrap_or(1)
+        for_clients * descriptors_max(connections_max)
+            + internal * descriptors_max(connections_max.min(INTERNAL_CONNECTIONS_MAX))
     }
 
     pub fn log(&self) -> LogConfig {
@@ -672,6 +701,11 @@ impl NodeConfig {
         };
         if let Some(events) = self.storage.flush_events {
             state.flush_events = events;
+            // Twice their log, or that bound would come first.
+            state.flush_log_bytes = state.flush_log_bytes.max(256 * events as u64);
+        }
+        if let Some(bytes) = self.storage.filter_bytes {
+            state.filter_bytes = bytes;
         }
         state
     }
@@ -756,7 +790,21 @@ mod tests {
                 [fitted.http2_of_clients(), fitted.http2_of_clients(), fitted.http2(), fitted.http2_of_monitoring()];
             let taken: usize = ports.iter().map(|port| descriptors_max(port.connections_max)).sum();
             assert!((reserved..reserved + 10).contains(&(allowed - taken)), "{taken} of {allowed}");
+            assert_eq!(fitted.tables_that_fit(allowed), (allowed - taken) / 3);
         }
+        assert!(config.tables_that_fit(65_536) > 14_000, "tables get what the ports don't need");
+    }
+
+    #[test]
+    fn cache_sizes_follow_the_memory_unless_they_are_set() {
+        let with = |settings: &str| read(&format!("{SMALLEST}\n[storage]\n{settings}"));
+        let unset = with("").unwrap().storage;
+        assert_eq!(unset.cache_sizes(64 << 30), (8 << 30, 1 << 30));
+        assert_eq!(unset.cache_sizes(1 << 30), (128 << 20, 64 << 20));
+        let set = with("filter_bytes = 0\nblock_cache_bytes = 8388608").unwrap();
+        assert_eq!(set.storage.cache_sizes(64 << 30), (0, 8 << 20));
+        assert_eq!(set.state().filter_bytes, 0);
+        assert!(with("block_cache_bytes = 0").unwrap_err().contains("storage.block_cache_bytes"));
     }
 
     #[test]

@@ -162,6 +162,7 @@ impl Health {
         let raft = self.group.raft.metrics().borrow_watched().clone();
         let index = |id: &Option<jangbu_raft_store::LogId>| id.as_ref().map_or(0, |id| id.index);
         let head = self.group.state.head();
+        let filters = self.group.state.filter_usage();
         let peers = raft.membership_config.membership().nodes().map(|(id, _)| *id).filter(|id| *id != raft.id);
         let runtimes = [(metrics::CORE, Some(Handle::current())), (metrics::CLIENTS, self.process.clients.runtime())];
         Readings {
@@ -190,6 +191,10 @@ impl Health {
             transfers_refused: self.group.state.refusals_count(),
             pendings_open: head.pendings_open,
             quota_ratios: self.group.quotas.ratios(),
+            filter_bytes: filters.total_bytes,
+            filter_memory_bytes: filters.memory_bytes,
+            filter_memory_limit_bytes: self.process.config.state().filter_bytes as u64,
+            filter_page_reads: filters.page_reads,
             log_bytes: self.group.log_stats.bytes_unpurged(),
             log_syncs: self.group.log_stats.sync_times(),
             log_unsynced: self.group.log_stats.unsynced_for(),

@@ -18,11 +18,15 @@ use jangbu_node::{
     Environment, Node, NodeConfig,
     config::{ENVIRONMENT_PREFIX, LogFormat, Logging},
     environment::{LinesLost, Term},
-    process_stats::raise_max_fds,
+    process_stats::{memory_limit_bytes, raise_max_fds},
     systemd::ServiceManager,
     traces::Exporter,
 };
-use jangbu_raft_store::panics::{critical_task, is_critical};
+use jangbu_raft_store::{
+    StoreEnv,
+    engine::rocks::RocksEngines,
+    panics::{critical_task, is_critical},
+};
 use tokio::{
     runtime::Runtime,
     signal::unix::{SignalKind, signal},
@@ -41,6 +45,9 @@ use tracing_subscriber::{
 
 /// Log lines that may wait to be written: a few seconds of a busy node, and a few megabytes.
 const LOG_LINES_MAX: usize = 16_384;
+
+/// Assumed if the memory can't be read: that of a small machine.
+const MEMORY_BYTES_ASSUMED: u64 = 2 << 30;
 
 /// Dropping it writes the log lines that are still buffered.
 static LOG_WRITER: Mutex<Option<WorkerGuard>> = Mutex::new(None);
@@ -96,7 +103,9 @@ fn main() -> ExitCode {
     let (writer, lines_lost) = log_to_stderr(&config.logging, config.node_id, term.clone());
     *LOG_WRITER.lock().expect("no other thread has used it") = Some(writer);
     panic::set_hook(Box::new(on_panic));
-    fit_connections_to_open_files(&mut config);
+    let open_files_max = raise_max_fds() as usize;
+    fit_connections_to_open_files(&mut config, open_files_max);
+    let store = fit_store_to_machine(&mut config, open_files_max);
     let threads = worker_threads(&config);
     let runtimes = runtime("jangbud", threads.div_ceil(CLIENT_THREADS_PER_RAFT_THREAD), || {})
         .and_then(|core| Ok((core, runtime("clients", threads, give_way)?)));
@@ -108,6 +117,7 @@ fn main() -> ExitCode {
         }
     };
     let environment = Environment {
+        store,
         log_lines_lost: lines_lost,
         term,
         client_runtime: Some(clients.handle().clone()),
@@ -164,8 +174,7 @@ fn give_way() {
 }
 
 /// Lowers the limit on connections if they could take the file descriptors that the store needs.
-fn fit_connections_to_open_files(config: &mut NodeConfig) {
-    let allowed = raise_max_fds() as usize;
+fn fit_connections_to_open_files(config: &mut NodeConfig, allowed: usize) {
     let connections_max = config.connections_that_fit(allowed);
     if connections_max < config.limits.connections_max {
         tracing::warn!(
@@ -176,6 +185,17 @@ fn fit_connections_to_open_files(config: &mut NodeConfig) {
         );
         config.limits.connections_max = connections_max;
     }
+}
+
+/// Sizes the store's caches by the memory, and its open tables by the file descriptors that the ports leave.
+fn fit_store_to_machine(config: &mut NodeConfig, open_files_max: usize) -> StoreEnv {
+    let memory_bytes = memory_limit_bytes().unwrap_or(MEMORY_BYTES_ASSUMED) as usize;
+    let (filter_bytes, block_cache_bytes) = config.storage.cache_sizes(memory_bytes);
+    let open_tables_max = config.tables_that_fit(open_files_max);
+    tracing::info!(memory_bytes, filter_bytes, block_cache_bytes, open_tables_max, "sized the store's caches");
+    config.storage.filter_bytes = Some(filter_bytes);
+    let engines = RocksEngines::new(block_cache_bytes).with_open_files_max(open_tables_max);
+    StoreEnv { engines: Arc::new(engines), ..StoreEnv::production() }
 }
 
 /// Prints why the node ends, for a second at most: the process must end even if nothing reads its output.

@@ -152,6 +152,10 @@ struct RaftGauges {
     transfers_refused: Counter,
     pendings_open: Gauge,
     quota_ratios: Family<QuotaLabels, FloatGauge>,
+    filter_bytes: Gauge,
+    filter_memory: Gauge,
+    filter_memory_limit: Gauge,
+    filter_page_reads: Counter,
     log_bytes: Gauge,
     log_syncs: LogSyncs,
     log_unsynced: FloatGauge,
@@ -199,6 +203,11 @@ pub struct Readings {
     pub pendings_open: u64,
     /// The used part of each quota, by resource and scope.
     pub quota_ratios: BTreeMap<(&'static str, &'static str), f64>,
+    /// The Bloom filters of transfer ids: all of them, on disk.
+    pub filter_bytes: u64,
+    pub filter_memory_bytes: u64,
+    pub filter_memory_limit_bytes: u64,
+    pub filter_page_reads: u64,
     pub log_bytes: u64,
     pub log_syncs: SyncHistogram,
     /// For how long the disk has synced nothing although something waits.
@@ -440,6 +449,29 @@ impl RaftGauges {
             self.quota_ratios.clone(),
         );
         registry.register_with_unit(
+            "id_filter",
+            "Size of all id filters on disk",
+            Unit::Bytes,
+            self.filter_bytes.clone(),
+        );
+        registry.register_with_unit(
+            "id_filter_memory",
+            "Id filters in memory",
+            Unit::Bytes,
+            self.filter_memory.clone(),
+        );
+        registry.register_with_unit(
+            "id_filter_memory_limit",
+            "Memory that id filters may take",
+            Unit::Bytes,
+            self.filter_memory_limit.clone(),
+        );
+        registry.register(
+            "id_filter_page_reads",
+            "Pages of id filters read from RocksDB",
+            self.filter_page_reads.clone(),
+        );
+        registry.register_with_unit(
             "log_unpurged",
             "Size of the replicated log on disk",
             Unit::Bytes,
@@ -496,6 +528,10 @@ impl RaftGauges {
         for ((resource, scope), ratio) in now.quota_ratios {
             self.quota_ratios.get_or_create(&QuotaLabels { resource, scope }).set(ratio);
         }
+        self.filter_bytes.set(now.filter_bytes as i64);
+        self.filter_memory.set(now.filter_memory_bytes as i64);
+        self.filter_memory_limit.set(now.filter_memory_limit_bytes as i64);
+        self.filter_page_reads.inner().store(now.filter_page_reads, Ordering::Relaxed);
         self.log_bytes.set(now.log_bytes as i64);
         self.log_syncs.set(now.log_syncs);
         self.log_unsynced.set(now.log_unsynced.as_secs_f64());

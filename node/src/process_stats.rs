@@ -91,17 +91,26 @@ pub fn raise_max_fds() -> u64 {
     max_fds()
 }
 
-/// Control groups of version 2. One without a limit has `max` in its file.
-fn memory_limit_bytes() -> Option<u64> {
-    let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    let group = Path::new(groups.lines().find_map(|line| line.strip_prefix("0::/")).unwrap_or_default());
-    let limit_of = |group: &Path| {
-        fs::read_to_string(Path::new("/sys/fs/cgroup").join(group).join("memory.max")).ok()?.trim().parse::<u64>().ok()
+/// Returns the lowest limit of this process's control groups and their ancestors, or the machine's memory if that is less.
+pub fn memory_limit_bytes() -> Option<u64> {
+    memory_limit_in(|path| fs::read_to_string(path).unwrap_or_default())
+}
+
+/// A group without a limit has `max` in its file (version 2), or a huge number (version 1).
+fn memory_limit_in(read: impl Fn(&Path) -> String) -> Option<u64> {
+    let groups = read(Path::new("/proc/self/cgroup"));
+    let limit_of = |controller: &str, root: &str, file: &str| {
+        let group = groups.lines().find_map(|line| line.split_once(':')?.1.strip_prefix(controller));
+        let files =
+            Path::new(group.unwrap_or_default()).ancestors().map(|group| Path::new(root).join(group).join(file));
+        files.filter_map(|path| read(&path).trim().parse::<u64>().ok()).min()
     };
-    let memory = fs::read_to_string("/proc/meminfo").unwrap_or_default();
+    let version_2 = limit_of(":/", "/sys/fs/cgroup", "memory.max");
+    let version_1 = limit_of("memory:/", "/sys/fs/cgroup/memory", "memory.limit_in_bytes");
+    let memory = read(Path::new("/proc/meminfo"));
     let total = memory.lines().find_map(|line| line.strip_prefix("MemTotal:")?.strip_suffix("kB"));
     let total_kib = total.and_then(|total| total.trim().parse::<u64>().ok());
-    group.ancestors().filter_map(limit_of).chain(total_kib.map(|kib| kib << 10)).min()
+    [version_2, version_1, total_kib.map(|kib| kib << 10)].into_iter().flatten().min()
 }
 
 #[cfg(test)]
@@ -123,6 +132,24 @@ mod tests {
         assert!(machine.resident_bytes < machine.memory_limit_bytes, "{machine:?}");
         assert!(machine.open_fds >= 3 && machine.open_fds <= machine.max_fds, "{machine:?}");
         assert!(machine.disk_free_bytes > 0 && machine.disk_free_bytes <= machine.disk_size_bytes, "{machine:?}");
+    }
+
+    #[test]
+    fn the_memory_limit_is_the_lowest_of_the_control_groups_and_the_machine() {
+        let limit = |groups: &str| {
+            let files = [
+                ("/proc/self/cgroup", groups),
+                ("/proc/meminfo", "MemTotal:  8 kB\n"),
+                ("/sys/fs/cgroup/a/memory.max", "2000\n"),
+                ("/sys/fs/cgroup/a/b/memory.max", "max\n"),
+                ("/sys/fs/cgroup/memory/memory.limit_in_bytes", "9223372036854771712\n"),
+                ("/sys/fs/cgroup/memory/c/memory.limit_in_bytes", "3000\n"),
+            ];
+            memory_limit_in(|path| files.iter().filter(|file| Path::new(file.0) == path).map(|file| file.1).collect())
+        };
+        assert_eq!(limit("0::/a/b\n"), Some(2_000));
+        assert_eq!(limit("5:cpu:/a\n4:memory:/c\n0::/\n"), Some(3_000));
+        assert_eq!(limit("0::/\n"), Some(8_192));
     }
 
     #[test]

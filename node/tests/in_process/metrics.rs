@@ -33,8 +33,7 @@ async fn exported(cluster: &Cluster) -> BTreeMap<String, String> {
 /// What a cluster tells once it has been at work for a moment: some metrics begin with the first call or the first response of a
 /// peer.
 async fn exported_under_load() -> BTreeMap<String, String> {
-    let cluster = Cluster::of(3).await;
-    cluster.open_accounts().await;
+    let cluster = Cluster::with_accounts(3).await;
     cluster.pay(1, 1, 10).await;
     let deadline = Instant::now() + PATIENCE;
     loop {
@@ -69,6 +68,12 @@ async fn every_metric_in_an_alert_or_on_a_dashboard_is_exported_by_a_running_clu
     }
     let unknown: Vec<&String> = asked.iter().filter(|name| !exported.contains_key(base_of(name, &exported))).collect();
     assert!(unknown.is_empty(), "nobody tells {unknown:?}; told are {:?}", exported.keys());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_memory_limit_of_the_id_filters_is_the_configured_one() {
+    let cluster = Cluster::adjusted(1, |config| config.storage.filter_bytes = Some(12_288)).await;
+    assert_eq!(cluster.metric(1, "jangbu_id_filter_memory_limit_bytes").await, 12_288);
 }
 
 #[test]

@@ -180,8 +180,8 @@ spec:
           resources:
             # Enough for the default quotas: 10 million accounts and as many pending transfers (docs/operating/quotas.md).
             # With less memory, lower them. No CPU limit: a throttled leader misses heartbeats.
-            requests: { cpu: "2", memory: 6Gi }
-            limits: { memory: 6Gi }
+            requests: { cpu: "2", memory: 8Gi }
+            limits: { memory: 8Gi }
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

@@ -547,6 +547,25 @@ tests:
               runbook_url: docs/operating/runbook/JangbuLimitReached.md
       - { alertname: JangbuLimitReached, eval_time: 10m, exp_alerts: [] }
 
+  - name: id filters above 80 % of their limit fire, unless it is 0
+    interval: 1m
+    input_series:
+      - { series: 'jangbu_id_filter_memory_bytes{job="jangbu",node="1"}', values: '900x20' }
+      - { series: 'jangbu_id_filter_memory_bytes{job="jangbu",node="2"}', values: '700x20' }
+      - { series: 'jangbu_id_filter_memory_bytes{job="jangbu",node="3"}', values: '10x20' }
+      - { series: 'jangbu_id_filter_memory_limit_bytes{job="jangbu",node="1"}', values: '1000x20' }
+      - { series: 'jangbu_id_filter_memory_limit_bytes{job="jangbu",node="2"}', values: '1000x20' }
+      - { series: 'jangbu_id_filter_memory_limit_bytes{job="jangbu",node="3"}', values: '0x20' }
+    alert_rule_test:
+      - { alertname: JangbuIdFiltersFilling, eval_time: 10m, exp_alerts: [] }
+      - alertname: JangbuIdFiltersFilling
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: jangbu, node: "1" }
+            exp_annotations:
+              summary: "the id filters of node 1 of jangbu take 90% of their memory"
+              runbook_url: docs/operating/runbook/JangbuIdFiltersFilling.md
+
   - name: memory above 80 % of a known limit fires
     interval: 30s
     input_series:

@@ -249,6 +249,15 @@ groups:
           summary: "node {{ $labels.node }} of {{ $labels.job }} uses {{ $value | humanizePercentage }} of its memory"
           runbook_url: docs/operating/runbook/JangbuMemoryShort.md
 
+      - alert: JangbuIdFiltersFilling
+        # 0: the operator has chosen to keep no filter in memory.
+        expr: jangbu_id_filter_memory_bytes / (jangbu_id_filter_memory_limit_bytes > 0) > 0.8
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "the id filters of node {{ $labels.node }} of {{ $labels.job }} take {{ $value | humanizePercentage }} of their memory"
+          runbook_url: docs/operating/runbook/JangbuIdFiltersFilling.md
+
       - alert: JangbuLogNotPurged
         # Half of what a leader may keep for a new node; otherwise it is 192 MiB (storage.snapshot_after_log_bytes, log_bytes_kept).
         expr: jangbu_log_unpurged_bytes > 4 * 1024 * 1024 * 1024

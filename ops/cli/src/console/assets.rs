@@ -63,7 +63,7 @@ const RUNBOOK: &[(&str, &str, &[u8])] = runbook! {
     "JangbuNoLeader" "JangbuNodeDown" "JangbuNodeNotReady" "JangbuPaymentsSlow" "JangbuPaymentsStalled"
     "JangbuLimitReached" "JangbuMemoryShort" "JangbuQuorumMarginZero" "JangbuQuotaFilling"
     "JangbuReplicaBehind" "JangbuReplicasDiffer" "JangbuRestarts" "JangbuSheddingOthers" "JangbuSheddingPayments"
-    "JangbuSnapshotRefused" "JangbuUnknownOutcomes"
+    "JangbuIdFiltersFilling" "JangbuSnapshotRefused" "JangbuUnknownOutcomes"
 };
 
 static ASSETS: LazyLock<BTreeMap<&str, Asset>> = LazyLock::new(|| {
