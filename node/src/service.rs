@@ -59,6 +59,9 @@ const QUERIES_AT_ONCE: usize = 4;
 /// Bloom filters fail to rule out some new ids: one in 1,000 for each run, and ten billion transfers have under 50. A tenant isn't charged for those.
 const EVENTS_PER_FREE_LOOKUP: usize = 16;
 
+/// So few ids share no pages of filters on disk, and cost about as much new as stored: a payment needn't wait to be told apart.
+const UNCHECKED_IDS_MAX: usize = 16;
+
 /// Of one identity. Each reads again whenever entries were applied, and a consumer needs one.
 const LONG_POLLS_MAX: usize = 16;
 
@@ -146,8 +149,8 @@ impl LedgerService {
         let tenant = call.caller.tenant();
         let permit = self.admission.admit(request.priority, tenant, BatchBuilder::bytes_of(request.records.len()))?;
         if let Some(tenant) = tenant {
-            let count =
-                self.disk_lookups(&request).saturating_sub(request.events_count as usize / EVENTS_PER_FREE_LOOKUP);
+            let free = request.events_count as usize / EVENTS_PER_FREE_LOOKUP;
+            let count = self.disk_lookups(call, &request).await?.saturating_sub(free);
             self.admission.admit_lookups(request.priority, tenant, count)?;
         }
         let (operation, records) = (request.operation, request.records.clone());
@@ -169,11 +172,20 @@ impl LedgerService {
         Ok(Created { log_index: applied.log_index, term: applied.term, reply, operation })
     }
 
-    fn disk_lookups(&self, PackedRequest { operation, records, .. }: &PackedRequest) -> usize {
-        match operation {
+    /// The stored ids and timestamps that a request names. Blocks on the disk where the filters of ids aren't in memory.
+    async fn disk_lookups(&self, call: &CallContext, request: &PackedRequest) -> Result<usize, CallError> {
+        let records = &request.records;
+        let (count, undecided) = match request.operation {
             Operation::CreateAccounts => self.state.disk_lookups(&Vec::from_iter(unpack_accounts(records)), &[]),
             Operation::CreateTransfers => self.state.disk_lookups(&[], &Vec::from_iter(unpack_transfers(records))),
+        };
+        if undecided.len() <= UNCHECKED_IDS_MAX {
+            return Ok(count);
         }
+        // Boxed, so that the usual write doesn't carry its state.
+        let stored =
+            Box::pin(timeout_at(call.deadline, self.queued(&call.caller, self.state.count_likely_stored(undecided))));
+        Ok(count + stored.await.map_err(|_| slow())??)
     }
 
     pub async fn lookup_accounts(

@@ -131,6 +131,8 @@ impl Setup {
         drop(timed("snapshot", store.state.get_snapshot_builder().await.build_snapshot()).await?);
         let digest = store.reader.applied().digest;
         drop(store);
+        // SAFETY: it only returns free memory to the kernel, as the end of a process would.
+        unsafe { libc::malloc_trim(0) };
         let store = timed("opening", self.open(dir)).await?;
         assert_eq!(digest, store.reader.applied().digest);
         Ok(store)

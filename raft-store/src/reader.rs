@@ -24,7 +24,7 @@ mod verify;
 use std::sync::{self, Arc, RwLockReadGuard};
 
 use jangbu_control::Quotas;
-use jangbu_ledger::{Account, AccountId, EventNumber, Head, JournalEvent, QueryFilter};
+use jangbu_ledger::{Account, AccountId, EventNumber, Head, JournalEvent, QueryFilter, Transfer, TransferId};
 use jangbu_proto::cluster::v1::{AdminCommand, AuditRecord, Token};
 use jangbu_raft_log::{
     blocking::{Blocking, Lane, run_blocking},
@@ -159,10 +159,18 @@ impl StateReader {
         self.shared.read().control.tokens().filter(|token| matches(token)).cloned().collect()
     }
 
-    /// Returns how many ids and timestamps of these events would be looked up on disk if they were applied now, beyond what new ids cost.
-    pub fn disk_lookups(&self, accounts: &[Account], transfers: &[jangbu_ledger::Transfer]) -> usize {
+    /// Returns how many stored ids and timestamps these events would look up on disk if they were applied now, as far as memory can tell; and
+    /// the ids of which it can't ([`Self::count_likely_stored`]).
+    pub fn disk_lookups(&self, accounts: &[Account], transfers: &[Transfer]) -> (usize, Vec<TransferId>) {
         let state = self.shared.read();
-        crate::state_machine::DiskLookup::of(&state, accounts, transfers).costly_count(&state.flushed)
+        crate::state_machine::DiskLookup::of(&state, accounts, transfers).estimate(&state.flushed)
+    }
+
+    /// Returns how many of these ids are stored on disk, by the filters: a few in a hundred too many. Blocks on the disk.
+    pub async fn count_likely_stored(&self, ids: Vec<TransferId>) -> Result<usize, StoreError> {
+        let flushed = self.shared.read().flushed.clone();
+        let ids = ids.into_iter().map(|id| (id, flushed.hash_key.hash(id.0))).collect();
+        self.on_disk(move || flushed.count_likely_stored(ids)).await
     }
 
     /// Returns the refusal that a command on tokens or quotas would get if it were applied now.

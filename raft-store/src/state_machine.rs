@@ -389,9 +389,11 @@ impl DiskLookup {
         lookup
     }
 
-    /// Of the ids and timestamps that cost more than new ones. Not every suspect: beyond the filters' budget each new id is one.
-    pub(crate) fn costly_count(&self, flushed: &FlushedState) -> usize {
-        self.ids.iter().filter(|(id, hash)| flushed.is_likely_stored(*id, *hash)).count() + self.timestamps.len()
+    /// The number of timestamps and of ids that are likely stored; and the ids whose filters are not in memory.
+    pub(crate) fn estimate(self, flushed: &FlushedState) -> (usize, Vec<TransferId>) {
+        let undecided = self.ids.iter().filter(|(id, hash)| !flushed.is_likely_stored(*id, *hash));
+        let undecided: Vec<TransferId> = undecided.map(|(id, _)| *id).collect();
+        (self.timestamps.len() + self.ids.len() - undecided.len(), undecided)
     }
 
     /// Reads the disk.

@@ -333,7 +333,9 @@ async fn missing_damaged_or_truncated_objects_are_reported_and_not_restored() {
 
     let scratch = bank.place.with_file_name("scratch");
     fs::create_dir(&scratch).expect("a directory");
-    let tested = json(&["backup", "test-restore", &place, "--key-file", &key, "--dir", &scratch.display().to_string()]);
+    let up = "../".repeat(std::env::current_dir().expect("there is one").components().count() - 1);
+    let relative = format!("{up}{}", scratch.display());
+    let tested = json(&["backup", "test-restore", &place, "--key-file", &key, "--dir", &relative]);
     assert_eq!(tested["digest"], tested["restored"]["digest"], "{tested}");
     assert_eq!(fs::read_dir(&scratch).expect("a directory").count(), 0, "a test restore leaves nothing behind");
 }

@@ -46,7 +46,16 @@ struct Bank {
 
 impl Bank {
     async fn open() -> Bank {
-        let cluster = Cluster::start_with(Settings { nodes_count: 1, sizes: Sizes::Small, tls: true }).await;
+        Bank::with("").await
+    }
+
+    /// `storage`: more lines for that section, the last of the configuration.
+    async fn with(storage: &str) -> Bank {
+        let mut cluster = Cluster::not_started(Settings { nodes_count: 1, sizes: Sizes::Small, tls: true });
+        cluster.node(1).adjust(storage);
+        cluster.start_all();
+        cluster.initialize().await;
+        cluster.until_serving().await;
         let certs = cluster.certs.clone().expect("it is secured");
         let root = certs.transport(Some(certs.client("tenants-root", "writer,auditor,admin", "all")));
         let root = NodeClient::new(root, &cluster.node(1).addresses.client);
@@ -159,8 +168,7 @@ async fn an_admin_of_some_ledgers_gets_no_more_tokens_through_further_admins() {
 async fn waiting_verifications_are_limited_and_end_with_their_token() {
     let bank = Bank::open().await;
     let auditor = bank.client("own", "auditor", &[OWN]).await;
-    // That of the revocation.
-    let log_index = bank.root.status().await.unwrap().applied_index + 1;
+    let log_index = u32::MAX.into();
     let verify = async |_| {
         let mut request = Request::new(VerifyRequest { log_index, deep: false });
         request.set_timeout(DEADLINE);
@@ -192,7 +200,11 @@ async fn long_polls_are_limited_and_end_with_their_token() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_tenant_that_repeats_stored_ids_is_refused_and_new_transfers_go_on() {
-    let bank = Bank::open().await;
+    repeats_stored_ids(Bank::open().await).await;
+    repeats_stored_ids(Bank::with("filter_bytes = 0").await).await;
+}
+
+async fn repeats_stored_ids(bank: Bank) {
     let writer = bank.client("writer", "writer", &[LEDGER]).await;
     // Posts of nothing, each with two ids that are on disk.
     let stored: Vec<Transfer> = (0..8_000).map(|_| payment(1)).collect();

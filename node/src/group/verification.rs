@@ -6,13 +6,13 @@
 //!
 //! Not here: the recount itself, and its reads of the disk (`raft-store/src/reader/verify.rs`).
 
-use std::time::Duration;
+use std::{pin::pin, time::Duration};
 
 use jangbu_proto::reason;
 use jangbu_raft_store::{Scrubbed, StateReader, VerifyReport};
 use tokio::{
     sync::{Mutex, Semaphore},
-    time::{Instant, sleep, timeout_at},
+    time::{Instant, sleep, timeout, timeout_at},
 };
 
 use crate::{authorization::Authorization, error::CallError, identity_limit::IdentityLimit};
@@ -26,6 +26,9 @@ const INTERVAL_NS_PER_RECORD: u64 = 2_000;
 
 /// Recounts that may follow another without that interval: `jangbu verify --deep` makes two, and more if its first index is past.
 const BURST: u32 = 2;
+
+/// How soon a verification ends after its credential.
+const CREDENTIAL_INTERVAL: Duration = Duration::from_secs(1);
 
 pub struct Verifier {
     state: StateReader,
@@ -58,13 +61,14 @@ impl Verifier {
             what: "other verifications on this node",
             retry_after: Duration::from_secs(1),
         })?;
-        let mut report = timeout_at(deadline, self.recount(budget, log_index)).await.map_err(|_| {
+        let recount = while_valid(caller, timeout_at(deadline, self.recount(budget, log_index)));
+        let mut report = recount.await?.map_err(|_| {
             let message = format!(
                 "entry {log_index} isn't applied here yet, or the recount waits for others or takes longer than the deadline"
             );
             CallError::unavailable(reason::STALE, message)
         })??;
-        let scrubbed = if deep { self.scrub(deadline).await? } else { Scrubbed::default() };
+        let scrubbed = if deep { while_valid(caller, self.scrub(deadline)).await?? } else { Scrubbed::default() };
         caller.check_credential()?;
         report.totals.retain(|ledger, _| caller.includes(*ledger));
         Ok((report, scrubbed))
@@ -90,6 +94,17 @@ impl Verifier {
             CallError::unavailable(reason::STALE, message)
         })?;
         Ok(scrubbed?)
+    }
+}
+
+/// Ends `work` when the caller's credential does: it could otherwise hold its place for hours.
+async fn while_valid<T>(caller: &Authorization, work: impl Future<Output = T>) -> Result<T, CallError> {
+    let mut work = pin!(work);
+    loop {
+        match timeout(CREDENTIAL_INTERVAL, &mut work).await {
+            Ok(done) => return Ok(done),
+            Err(_) => caller.check_credential()?,
+        }
     }
 }
 

@@ -86,8 +86,10 @@ impl Arguments {
         output::show(global.output, &report, Report::text)?;
         match report.problems.len() {
             0 => Ok(()),
-            count => Err(Failure::new(Kind::Unhealthy, format!("{count} problem(s) found"))
-                .advise("stop writing, keep all data directories, and inspect the nodes listed above")),
+            count => Err(Failure::new(Kind::Unhealthy, format!("{count} problem(s) found")).advise(
+                "if nodes only didn't answer, repeat this, perhaps with a longer --timeout; after any other problem, stop \
+                 writing, keep all data directories, and inspect the nodes listed above",
+            )),
         }
     }
 

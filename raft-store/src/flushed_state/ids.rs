@@ -19,7 +19,7 @@ use jangbu_raft_log::error::StoreError;
 use super::FlushedState;
 use crate::{
     engine::get_sealed,
-    runs::{BURNT, Pair, RunKind, filter::Probe},
+    runs::{BURNT, Pair, Run, RunKind, filter::Probe},
     schema::{self, Family},
 };
 
@@ -51,6 +51,12 @@ impl FlushedState {
     /// Whether a filter in memory has the id: then it is stored, but for one in some tens.
     pub fn is_likely_stored(&self, id: TransferId, hash: IdHash) -> bool {
         self.probes(id, hash).any(|found| found == Some(true))
+    }
+
+    /// How often the filters have one of these ids, those on disk too. Reads the disk.
+    pub fn count_likely_stored(&self, mut ids: Vec<(TransferId, IdHash)>) -> Result<usize, StoreError> {
+        ids.sort_unstable_by_key(|(_, IdHash(key))| *key);
+        self.catalogue.of(RunKind::Ids).iter().map(|run| Ok(self.filtered(run, &ids)?.len())).sum()
     }
 
     /// For each run whose bounds include the id: whether its filter has it, or `None` if that isn't in memory.
@@ -87,15 +93,19 @@ impl FlushedState {
 
     /// The pairs of all runs that have the hash of one of these ids, which ascend by it.
     fn pairs_of(&self, ids: &[(TransferId, IdHash)]) -> Result<Vec<Pair>, StoreError> {
-        let (mut keys, mut pairs) = (Vec::new(), Vec::new());
+        let mut pairs = Vec::new();
         for run in self.catalogue.of(RunKind::Ids) {
-            keys.clear();
-            keys.extend(ids.iter().filter(|(id, _)| run.spans(*id)).map(|(_, hash)| hash.0));
-            let reads = run.filter.retain(self.engine.as_ref(), &mut keys)?;
-            self.filter_page_reads.fetch_add(reads, Ordering::Relaxed);
-            run.find_hashes(self.engine.as_ref(), &keys, &mut pairs)?;
+            run.find_hashes(self.engine.as_ref(), &self.filtered(run, ids)?, &mut pairs)?;
         }
         Ok(pairs)
+    }
+
+    /// The hashes of those ids that the run's bounds and filter don't rule out. Reads the disk.
+    fn filtered(&self, run: &Run, ids: &[(TransferId, IdHash)]) -> Result<Vec<u64>, StoreError> {
+        let mut keys = ids.iter().filter(|(id, _)| run.spans(*id)).map(|(_, IdHash(key))| *key).collect();
+        let reads = run.filter.retain(self.engine.as_ref(), &mut keys)?;
+        self.filter_page_reads.fetch_add(reads, Ordering::Relaxed);
+        Ok(keys)
     }
 
     pub fn filter_usage(&self) -> FilterUsage {

@@ -397,10 +397,10 @@ fn random_requests_match_the_in_memory_model() {
     }
 }
 
-/// Else a tenant's limit on lookups would limit its payments, once the filters exceed their budget.
+/// A tenant's limit on lookups must neither end at the filters' budget, nor limit its payments beyond it.
 #[test]
-fn new_ids_are_not_counted_as_lookups_whatever_the_budget_for_filters() {
-    for (filter_bytes, stored_count) in [(0, 0), (1 << 20, 500)] {
+fn stored_ids_are_counted_and_new_ones_are_not_whatever_the_budget_for_filters() {
+    for filter_bytes in [0, 1 << 20] {
         let mut replica = Replica::new(Kind::Memory, StateConfig { filter_bytes, ..tiny() });
         replica.apply_body(accounts_body(SECOND, &[account(1), account(2)]));
         let transfers = |first: u128| (first..1_001).step_by(2).map(|id| transfer(id, 1, 2, 1)).collect::<Vec<_>>();
@@ -408,9 +408,10 @@ fn new_ids_are_not_counted_as_lookups_whatever_the_budget_for_filters() {
         drop(replica.snapshot());
         replica.crash_and_replay();
         let reader = replica.store().reader.clone();
-        assert_eq!(now(reader.lookup_transfers(vec![TransferId(1)])).unwrap().value.len(), 1);
-        assert_eq!(reader.disk_lookups(&[], &transfers(1)), stored_count);
-        assert!(reader.disk_lookups(&[], &transfers(2)) < 5);
+        for (first, stored) in [(1, 500), (2, 0), (1, 500)] {
+            let (count, undecided) = reader.disk_lookups(&[], &transfers(first));
+            assert_eq!(count + now(reader.count_likely_stored(undecided)).unwrap(), stored);
+        }
     }
 }
 
