@@ -227,6 +227,14 @@ async fn a_dev_cluster_accepts_a_token_alone_and_refuses_a_client_without_creden
     assert_eq!(not_granted.status.code(), Some(DENIED), "only the authority is a default");
     let elsewhere = jangbu(&[&["--endpoints", "127.0.0.1:1", "--token-file", "shop.token"][..], &ask].concat());
     assert_eq!(elsewhere.status.code(), Some(USAGE), "{}", complaint(&elsewhere));
+    // The first has the name of the nodes' authority and another key; the second has another name.
+    well(&["cert", "authority", "--cluster", "dev", "--dir", "other"]);
+    for authority in ["other/client-authority.crt", "other/peer-authority.crt"] {
+        for command in [&ask[..], &["export", "books"]] {
+            let told = complaint(&jangbu(&[&["--ca", authority][..], command].concat()));
+            assert!(told.contains("another authority") && told.contains("check --ca"), "{command:?}: {told}");
+        }
+    }
     well(&["backup", "run", "backup"]);
     assert!(!said(&well(&["backup", "verify", "backup"])).contains("not compared"));
     assert!(said(&well(&["backup", "verify", "backup", "--endpoints", ""])).contains("not compared"));
@@ -234,6 +242,29 @@ async fn a_dev_cluster_accepts_a_token_alone_and_refuses_a_client_without_creden
     assert_eq!(refused.status.code(), Some(DENIED), "{}", complaint(&refused));
     assert!(complaint(&refused).contains("--token-file"), "{}", complaint(&refused));
     well(&["dev", "stop", "--remove"]);
+}
+
+#[test]
+fn dev_start_prints_why_a_node_exited_and_refuses_options_that_the_cluster_lacks() {
+    let directory = TempDir::new().expect("a temporary directory");
+    let start = |options: &str| {
+        let mut command = Command::new(jangbu());
+        command.args(["dev", "start"]).args(options.split_whitespace()).current_dir(directory.path());
+        command.output().expect("the command starts")
+    };
+    // The node never starts, so nothing is left running.
+    let first = "--nodes 1 --data-centers a --network metro --set storage.filter_bytes=64KiB";
+    for options in [first, first, ""] {
+        let cause = complaint(&start(options));
+        assert!(cause.contains("invalid type") && cause.contains("`storage.filter_bytes`"), "{options}: {cause}");
+    }
+    let others = ["--nodes 3", "--data-centers b", "--jangbud /bin/sh", "--network loopback", "--plain"];
+    for options in others.into_iter().chain(["--set storage.filter_bytes=65536"]) {
+        let refused = start(options);
+        assert_eq!(refused.status.code(), Some(USAGE), "{options}: {}", complaint(&refused));
+        let option = options.split(' ').next().expect("it has a name");
+        assert!(complaint(&refused).contains(&format!("{option} differs")), "{}", complaint(&refused));
+    }
 }
 
 fn pay(cluster: &Cluster) {

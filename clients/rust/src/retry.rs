@@ -227,10 +227,13 @@ impl Retrier {
                     let silent = &call.attempts.in_flight;
                     self.avoid_silent(call.kind, silent.iter().map(|attempt| (attempt.node, attempt.sent_at)));
                     let addresses: Vec<_> = silent.iter().map(|attempt| self.address(attempt)).collect();
+                    let silence = format!("no reply in time from {}", addresses.join(", "));
                     let error = match call.last_error.take() {
                         // A retry was due, and this task woke too late for it.
                         Some(error) if addresses.is_empty() => error,
-                        _ => ClientError::unavailable(format!("no reply in time from {}", addresses.join(", "))),
+                        // The last attempt may still wait to connect, after a refused handshake for example.
+                        Some(error) => ClientError::unavailable(format!("{silence}; before, {}", message_of(&error))),
+                        None => ClientError::unavailable(silence),
                     };
                     return ControlFlow::Break(Err(call.failed(error)));
                 }

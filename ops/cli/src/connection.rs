@@ -110,8 +110,9 @@ pub fn failure(error: ClientError) -> Failure {
         ClientError::InvalidRequest(_) => Failure::usage(message),
         ClientError::Overloaded { .. } => Failure::new(Kind::Unavailable, message)
             .advise("nothing was done; try again in a moment, or with a longer --timeout"),
-        ClientError::Unavailable { .. } => Failure::new(Kind::Unavailable, message)
-            .advise("nothing was done; see which nodes answer: jangbu cluster health"),
+        ClientError::Unavailable { .. } => {
+            credentials::unavailable(message, "nothing was done; see which nodes answer: jangbu cluster health")
+        }
         ClientError::OutcomeUnknown { .. } => Failure::new(Kind::OutcomeUnknown, message)
             .advise("it may have been done: repeat it with the same ids, which is always safe"),
         ClientError::NotAllowed { reason, .. } if is_denial(&reason) => credentials::denied(message),

@@ -86,6 +86,15 @@ impl Credentials {
     }
 }
 
+/// No node was reached. `advice` is replaced if the message blames TLS: any other command would fail in the same way.
+pub fn unavailable(message: String, advice: &str) -> Failure {
+    let advice = match message.contains("certificate") || message.contains("TLS") {
+        true => "nothing was done; check --ca, --cert and --key: they must be those of this cluster",
+        false => advice,
+    };
+    Failure::new(Kind::Unavailable, message).advise(advice)
+}
+
 /// The node doesn't accept these credentials, or they don't allow the call.
 pub fn denied(message: String) -> Failure {
     Failure::new(Kind::Denied, message)

@@ -39,7 +39,9 @@ pub enum Command {
   # five nodes elsewhere
   jangbu dev start --dir /tmp/a --nodes 5
   # the endpoints, for scripts
-  jangbu dev start -o json")]
+  jangbu dev start -o json
+
+A cluster keeps the options that it was created with; other ones are refused.")]
     Start(StartArgs),
     /// Stop all nodes gracefully.
     #[command(after_help = "Examples:
@@ -74,18 +76,18 @@ pub struct DirArg {
 pub struct StartArgs {
     #[command(flatten)]
     pub dir: DirArg,
-    /// Number of nodes; an odd number tolerates the loss of the smaller half.
-    #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=9))]
-    pub nodes: u8,
-    /// Names of data centres, assigned to the nodes in turn.
-    #[arg(long, value_name = "NAMES", value_delimiter = ',', default_value = "seoul,daejeon,busan")]
-    pub data_centers: Vec<String>,
+    /// Number of nodes; an odd number tolerates the loss of the smaller half. Default: 3.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=9))]
+    pub nodes: Option<u8>,
+    /// Names of data centres, assigned to the nodes in turn. Default: seoul,daejeon,busan.
+    #[arg(long, value_name = "NAMES", value_delimiter = ',')]
+    pub data_centers: Option<Vec<String>>,
     /// Path of the node binary. Default: `jangbud` beside this binary.
     #[arg(long, value_name = "PATH", env = "JANGBU_JANGBUD")]
     pub jangbud: Option<PathBuf>,
-    /// Preset of timeouts between nodes: loopback, metro or continent.
-    #[arg(long, value_name = "NAME", default_value = "loopback")]
-    pub network: String,
+    /// Preset of timeouts between nodes: loopback, metro or continent. Default: loopback.
+    #[arg(long, value_name = "NAME")]
+    pub network: Option<String>,
     /// An additional setting for every node, such as limits.requests_max=100. May be repeated.
     #[arg(long, value_name = "KEY=VALUE", value_parser = key_value)]
     pub set: Vec<(String, String)>,
@@ -127,14 +129,39 @@ impl StartArgs {
     pub fn three_in(path: &Path) -> StartArgs {
         StartArgs {
             dir: DirArg { dir: path.to_path_buf() },
-            nodes: 3,
-            data_centers: ["seoul", "daejeon", "busan"].map(String::from).to_vec(),
+            nodes: Some(3),
+            data_centers: None,
             jangbud: None,
-            network: "loopback".into(),
+            network: None,
             set: Vec::new(),
             plain: false,
             no_init: false,
         }
+    }
+
+    /// Refuses options that an existing cluster doesn't have. Equal ones are accepted, so that a command can be repeated.
+    fn check_against(&self, cluster: &LocalCluster) -> Result<(), Failure> {
+        let binary = self.jangbud.as_deref().map(|path| jangbud(Some(path))).transpose()?;
+        let are_assigned = |names: &[String]| {
+            cluster.nodes.iter().zip(names.iter().cycle()).all(|(node, name)| node.data_center == *name)
+        };
+        let has_network = |name: &str| cluster.has_settings(&[("network".to_string(), name.to_string())]);
+        let agreements = [
+            ("--nodes", self.nodes.is_none_or(|count| usize::from(count) == cluster.nodes.len())),
+            ("--data-centers", self.data_centers.as_deref().is_none_or(are_assigned)),
+            ("--jangbud", binary.is_none_or(|binary| binary == cluster.jangbud)),
+            ("--network", self.network.as_deref().is_none_or(has_network)),
+            ("--set", self.set.is_empty() || cluster.has_settings(&self.set)),
+            ("--plain", !self.plain || cluster.credentials().are_none()),
+        ];
+        let Some((option, _)) = agreements.iter().find(|(_, agrees)| !agrees) else { return Ok(()) };
+        let dir = output::shell_word(self.dir.dir.display());
+        Err(Failure::usage(format!("{option} differs from the existing cluster in {dir}; nothing was changed")).advise(
+            format!(
+                "leave it out, or first delete the cluster with its data: jangbu dev stop --remove --dir {dir}; to change \
+                 a setting, stop the cluster and edit {dir}/node-*/config.toml"
+            ),
+        ))
     }
 }
 
@@ -280,14 +307,18 @@ fn curl(cluster: &LocalCluster) -> String {
 pub async fn start(args: &StartArgs, timeout: Duration) -> Result<Started, Failure> {
     let began = Instant::now();
     let cluster = match LocalCluster::open(&args.dir.dir)? {
-        Some(cluster) => cluster,
+        Some(cluster) => {
+            args.check_against(&cluster)?;
+            cluster
+        }
         None => {
+            let data_centers = ["seoul", "daejeon", "busan"].map(String::from);
             let spec = ClusterSpec {
-                nodes_count: usize::from(args.nodes),
-                data_centers: &args.data_centers,
+                nodes_count: usize::from(args.nodes.unwrap_or(3)),
+                data_centers: args.data_centers.as_deref().unwrap_or(&data_centers[..]),
                 jangbud: jangbud(args.jangbud.as_deref())?,
                 hosts: &["127.0.0.1".to_string()],
-                network: &args.network,
+                network: args.network.as_deref().unwrap_or("loopback"),
                 settings: &args.set,
                 plain: args.plain,
             };
@@ -372,7 +403,7 @@ async fn wait_for(
     let (operator, log) = (cluster.operator(node, timeout)?, cluster.log_path(node));
     let answer = wait_for_status(&operator, || cluster.process(node).is_some(), timeout, is_reached).await;
     answer.map_err(|why| match why {
-        NotServing::Exited => Failure::general(format!("node {} exited: {}", node.id, last_log_line(&log)))
+        NotServing::Exited => Failure::general(format!("node {} exited: {}", node.id, last_log_message(&log)))
             .advise(format!("read {}", log.display())),
         NotServing::TimedOut(why) => {
             Failure::new(Kind::Unavailable, format!("node {} is not ready yet: {why}", node.id))
@@ -413,10 +444,17 @@ pub async fn wait_for_status(
     }
 }
 
-/// The last line of a process's log.
-pub fn last_log_line(log: &Path) -> String {
+/// The end of a process's log: all lines of the error with which `jangbud` exited, or else the last line.
+pub fn last_log_message(log: &Path) -> String {
     let log = std::fs::read_to_string(log).unwrap_or_default();
-    log.lines().rev().find(|line| !line.trim().is_empty()).unwrap_or("its log is empty").to_string()
+    let lines: Vec<&str> = log.lines().filter(|line| !line.trim().is_empty()).collect();
+    // An error that is followed by a log record, in JSON or with a date, is that of an earlier start.
+    let is_record = |line: &str| matches!(line.as_bytes(), [b'{', ..] | [b'0'..=b'9', _, _, _, b'-', ..]);
+    let is_error = |line: &str| line.starts_with("jangbud: ");
+    match lines.iter().rposition(|&line| is_error(line) || is_record(line)) {
+        Some(first) if is_error(lines[first]) => lines[first..].join("\n"),
+        _ => lines.last().copied().unwrap_or("its log is empty").to_string(),
+    }
 }
 
 /// The leader; waits for an election.
@@ -616,4 +654,24 @@ fn status_text(status: &ClusterStatus) -> String {
         ]
     });
     output::table(&["node", "data centre", "endpoint", "pid", "role", "applied", "ready"], rows)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_last_log_message_is_the_whole_error_of_the_last_start() {
+        let path = std::env::temp_dir().join(format!("jangbu-last-message-{}", std::process::id()));
+        let (error, record) = ("jangbud: invalid type\nin `network`", "2026-01-01T00:00:00Z  INFO started");
+        for (log, expected) in [
+            (format!("{record}\njangbud: earlier\n{error}\n\n"), error),
+            (format!("{error}\n{record}\n"), record),
+            (String::new(), "its log is empty"),
+        ] {
+            std::fs::write(&path, log).unwrap();
+            assert_eq!(last_log_message(&path), expected);
+        }
+        std::fs::remove_file(path).unwrap();
+    }
 }

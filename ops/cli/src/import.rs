@@ -24,7 +24,12 @@ use std::{
 use clap::{Args, ValueEnum};
 use jangbu_archive::import::{amount::Notation, csv};
 
-use crate::{connection::Global, error::Failure, import::report::Report, output, text};
+use crate::{
+    connection::Global,
+    error::Failure,
+    import::report::{EndBalances, Report},
+    output, text,
+};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -190,7 +195,7 @@ impl Arguments {
             return Ok(report);
         }
         let (loaded, differ) = run::run(&global.client()?, &plan, self.batch as usize, self.patience).await?;
-        (report.loaded, report.end_balances_that_differ) = (Some(loaded), differ);
+        (report.loaded, report.end_balances_that_differ) = (Some(loaded), EndBalances::of(&plan, Some(differ)));
         Ok(report)
     }
 }

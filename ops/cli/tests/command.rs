@@ -100,6 +100,20 @@ fn a_dry_run_needs_no_cluster_and_names_each_balance_that_does_not_agree() {
 }
 
 #[test]
+fn balances_that_are_not_recorded_or_not_known_are_reported_as_not_compared() {
+    let header = "id,debit_account_id,credit_account_id,amount,ledger,code,flags";
+    for (flags, accounts) in [("", "id,ledger,code\n7,1,1\n"), ("pending", "id,ledger,code,balance\n7,1,1,5\n")] {
+        let transfers = Sample::new("uncompared-transfers.csv", &format!("{header}\n1,10,7,5,1,1,{flags}\n"));
+        let accounts = Sample::new("uncompared-accounts.csv", accounts);
+        let import = ["import", transfers.path(), "--format", "csv", "--accounts", accounts.path(), "--dry-run"];
+        for (format, said) in [("table", "not compared"), ("json", r#""end_balances_that_differ": null"#)] {
+            let output = jangbu(&[&import[..], &["-o", format]].concat());
+            assert!(stdout(&output).contains(said), "{}{}", stdout(&output), stderr(&output));
+        }
+    }
+}
+
+#[test]
 fn an_invalid_row_stops_an_import_before_it_begins() {
     let file = Sample::new("rows.csv", "id,debit_account_id,credit_account_id,amount,ledger,code\n1,2,3,0.5,1,1\n");
     let output = jangbu(&["import", file.path(), "--format", "csv", "--endpoints", UNREACHABLE]);

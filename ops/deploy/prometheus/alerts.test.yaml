@@ -547,12 +547,12 @@ tests:
               runbook_url: docs/operating/runbook/JangbuLimitReached.md
       - { alertname: JangbuLimitReached, eval_time: 10m, exp_alerts: [] }
 
-  - name: id filters above 80 % of their limit fire, unless it is 0
+  - name: id filters above 80 % of their limit fire
     interval: 1m
     input_series:
       - { series: 'jangbu_id_filter_memory_bytes{job="jangbu",node="1"}', values: '900x20' }
       - { series: 'jangbu_id_filter_memory_bytes{job="jangbu",node="2"}', values: '700x20' }
-      - { series: 'jangbu_id_filter_memory_bytes{job="jangbu",node="3"}', values: '10x20' }
+      - { series: 'jangbu_id_filter_memory_bytes{job="jangbu",node="3"}', values: '0x20' }
       - { series: 'jangbu_id_filter_memory_limit_bytes{job="jangbu",node="1"}', values: '1000x20' }
       - { series: 'jangbu_id_filter_memory_limit_bytes{job="jangbu",node="2"}', values: '1000x20' }
       - { series: 'jangbu_id_filter_memory_limit_bytes{job="jangbu",node="3"}', values: '0x20' }
@@ -563,7 +563,44 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: jangbu, node: "1" }
             exp_annotations:
-              summary: "the id filters of node 1 of jangbu take 90% of their memory"
+              summary: "the id filters of node 1 of jangbu are near or above their memory limit"
+              runbook_url: docs/operating/runbook/JangbuIdFiltersFilling.md
+
+  - name: id filters beyond their limit fire while pages are read, also if none is in memory
+    interval: 1m
+    input_series:
+      # Less than a chunk.
+      - { series: 'jangbu_id_filter_bytes{job="jangbu",node="1"}', values: '1000000x20' }
+      - { series: 'jangbu_id_filter_memory_bytes{job="jangbu",node="1"}', values: '0x20' }
+      - { series: 'jangbu_id_filter_memory_limit_bytes{job="jangbu",node="1"}', values: '65536x20' }
+      - { series: 'jangbu_id_filter_page_reads_total{job="jangbu",node="1"}', values: '0+600x20' }
+      # No memory.
+      - { series: 'jangbu_id_filter_bytes{job="jangbu",node="2"}', values: '1000000x20' }
+      - { series: 'jangbu_id_filter_memory_bytes{job="jangbu",node="2"}', values: '0x20' }
+      - { series: 'jangbu_id_filter_memory_limit_bytes{job="jangbu",node="2"}', values: '0x20' }
+      - { series: 'jangbu_id_filter_page_reads_total{job="jangbu",node="2"}', values: '0+600x20' }
+      # Ascending ids, and a rare lookup.
+      - { series: 'jangbu_id_filter_bytes{job="jangbu",node="3"}', values: '1000000x20' }
+      - { series: 'jangbu_id_filter_memory_bytes{job="jangbu",node="3"}', values: '0x20' }
+      - { series: 'jangbu_id_filter_memory_limit_bytes{job="jangbu",node="3"}', values: '65536x20' }
+      - { series: 'jangbu_id_filter_page_reads_total{job="jangbu",node="3"}', values: '0+1x20' }
+      # Filters that fit are being loaded.
+      - { series: 'jangbu_id_filter_bytes{job="jangbu",node="4"}', values: '1000000x20' }
+      - { series: 'jangbu_id_filter_memory_bytes{job="jangbu",node="4"}', values: '0x20' }
+      - { series: 'jangbu_id_filter_memory_limit_bytes{job="jangbu",node="4"}', values: '2000000x20' }
+      - { series: 'jangbu_id_filter_page_reads_total{job="jangbu",node="4"}', values: '0+600x20' }
+    alert_rule_test:
+      - { alertname: JangbuIdFiltersFilling, eval_time: 10m, exp_alerts: [] }
+      - alertname: JangbuIdFiltersFilling
+        eval_time: 18m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: jangbu, node: "1" }
+            exp_annotations:
+              summary: "the id filters of node 1 of jangbu are near or above their memory limit"
+              runbook_url: docs/operating/runbook/JangbuIdFiltersFilling.md
+          - exp_labels: { severity: warning, job: jangbu, node: "2" }
+            exp_annotations:
+              summary: "the id filters of node 2 of jangbu are near or above their memory limit"
               runbook_url: docs/operating/runbook/JangbuIdFiltersFilling.md
 
   - name: memory above 80 % of a known limit fires

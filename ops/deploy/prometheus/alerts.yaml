@@ -250,12 +250,14 @@ groups:
           runbook_url: docs/operating/runbook/JangbuMemoryShort.md
 
       - alert: JangbuIdFiltersFilling
-        # 0: the operator has chosen to keep no filter in memory.
-        expr: jangbu_id_filter_memory_bytes / (jangbu_id_filter_memory_limit_bytes > 0) > 0.8
+        # Filters are loaded in chunks of 126 KiB, so a small limit can be exceeded while its memory stays unused.
+        expr: |
+          jangbu_id_filter_memory_bytes > 0.8 * jangbu_id_filter_memory_limit_bytes
+          or (jangbu_id_filter_bytes > jangbu_id_filter_memory_limit_bytes and rate(jangbu_id_filter_page_reads_total[5m]) > 1)
         for: 15m
         labels: { severity: warning }
         annotations:
-          summary: "the id filters of node {{ $labels.node }} of {{ $labels.job }} take {{ $value | humanizePercentage }} of their memory"
+          summary: "the id filters of node {{ $labels.node }} of {{ $labels.job }} are near or above their memory limit"
           runbook_url: docs/operating/runbook/JangbuIdFiltersFilling.md
 
       - alert: JangbuLogNotPurged

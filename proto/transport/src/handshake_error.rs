@@ -112,9 +112,10 @@ fn tls_explanation(error: &TlsError) -> Option<String> {
             "the node doesn't accept the client certificate ({alert:?}): use one that this cluster's authority for clients \
              has signed"
         ),
-        TlsError::InvalidCertificate(CertificateError::UnknownIssuer) => {
+        // A bad signature: the configured authority has the same name and another key.
+        TlsError::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => {
             "the node's certificate is signed by another authority than the configured one: configure the one that \
-             signed it (the peer port has another than the client port)"
+             signed it (jangbu: --ca; the peer port has another than the client port)"
                 .into()
         }
         TlsError::InvalidCertificate(CertificateError::Expired | CertificateError::ExpiredContext { .. }) => {

@@ -142,7 +142,7 @@ impl Arguments {
             let directory = directory.join(kind.to_string());
             let arguments = StartArgs {
                 jangbud: Some(confinement.program.clone()),
-                network: "metro".into(),
+                network: Some("metro".into()),
                 ..StartArgs::three_in(&directory)
             };
             let (cluster, _nodes) = shutdown.or(nodes::start(&arguments, TIMEOUT)).await?;

@@ -69,6 +69,23 @@ async fn a_deadline_that_passes_before_a_retry_reports_the_last_error() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_deadline_that_passes_during_a_retry_reports_the_earlier_error_too() {
+    let cluster = Cluster::start(1).await;
+    let (client, mut first) = (cluster.client(), Some(no_leader()));
+    let outcome = client.retrier().call::<(), _>(client.retry_policy(), Kind::Read, |_, _| {
+        let failure = first.take();
+        async move {
+            match failure {
+                Some(status) => Err(status),
+                None => std::future::pending().await,
+            }
+        }
+    });
+    let error = outcome.await.unwrap_err().read_error().to_string();
+    assert!(error.contains("no reply in time") && error.contains("no leader is known"), "{error}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_new_client_leaves_a_silent_node_after_half_a_second() {
     let cluster = Cluster::start(2).await;
     cluster.nodes[0].set_silent(true);

@@ -13,6 +13,7 @@ use tonic::Streaming;
 
 use crate::{
     connection::Global,
+    credentials,
     error::{Failure, Kind},
     nodes::{self, NodeStatus},
     operator::{self, Operator},
@@ -46,8 +47,8 @@ impl SnapshotSource {
         });
         let (endpoint, status) = best.ok_or_else(|| {
             let why = unreachable.map(|why| format!(" ({why})")).unwrap_or_default();
-            Failure::new(Kind::Unavailable, format!("no node is ready to be read{why}"))
-                .advise("see which nodes are reachable: jangbu cluster health")
+            let message = format!("no node is ready to be read{why}");
+            credentials::unavailable(message, "see which nodes are reachable: jangbu cluster health")
         })?;
         Ok(SnapshotSource { operator: global.operator(&endpoint)?, status })
     }

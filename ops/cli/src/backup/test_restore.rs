@@ -69,6 +69,8 @@ impl Arguments {
         let recorded = RecordedEnd::ask(global, &repository).await;
         let jangbud = dev::jangbud(self.jangbud.as_deref())?;
         let parent = self.dir.unwrap_or_else(std::env::temp_dir);
+        // The test node runs in another directory.
+        let parent = std::path::absolute(&parent).during(|| parent.display().to_string())?;
         let directory = scratch(&parent)?;
         let began = Instant::now();
 
@@ -186,7 +188,7 @@ impl Running {
             dev::wait_for_status(operator, || self.process.is_running(), START_TIMEOUT, |status| status.ready).await;
         served.map(drop).map_err(|why| {
             let why = match why {
-                NotServing::Exited => dev::last_log_line(&self.log),
+                NotServing::Exited => dev::last_log_message(&self.log),
                 NotServing::TimedOut(why) => why,
             };
             Failure::new(Kind::Unhealthy, format!("no node starts with what was restored: {why}"))

@@ -243,6 +243,19 @@ impl LocalCluster {
         })
     }
 
+    /// Whether every node's configuration has these values already.
+    pub fn has_settings(&self, settings: &[(String, String)]) -> bool {
+        self.nodes.iter().all(|node| {
+            let text = fs::read_to_string(self.config_path(node)).unwrap_or_default();
+            let config: toml::Table = text.parse().unwrap_or_default();
+            let mut changed = config.clone();
+            for (key, value) in settings {
+                set(&mut changed, key, value);
+            }
+            changed == config
+        })
+    }
+
     fn write_config(&self, node: &Node, spec: &ClusterSpec) -> Result<(), Failure> {
         let mut config = toml::Table::new();
         let data_dir = self.node_path(node).join("data");

@@ -50,12 +50,13 @@ pub fn start(mut command: Command, lifetime: Lifetime<'_>, log: &Path) -> io::Re
     }
     let child = command.spawn()?;
     let pid = child.id();
+    // Before it is reaped: a child that exits at once is reported by its log, like one that exits later.
+    let stat = Stat::read(pid).ok_or_else(|| io::Error::other("it ended immediately"))?;
     // Reaps the child if it ends first.
     std::thread::spawn(move || {
         let mut child = child;
         let _ = child.wait();
     });
-    let stat = Stat::read(pid).ok_or_else(|| io::Error::other("it ended immediately"))?;
     let mark = ProcessHandle { pid, started: stat.started };
     until_it_has_a_command_line(pid);
     if let Lifetime::Detached(file) = lifetime {

@@ -23,9 +23,35 @@ pub struct Report {
     /// An id with leading zeros, if there is one: the ledger's ids are numbers.
     pub padded_id: Option<String>,
     /// Accounts whose recorded balance isn't the ledger's after the import. Of a dry run: isn't the sum of their transfers.
-    pub end_balances_that_differ: Vec<EndBalance>,
+    pub end_balances_that_differ: EndBalances,
     /// `None` of a dry run, or if rows were refused.
     pub loaded: Option<Loaded>,
+}
+
+/// The result of comparing the recorded balances. In JSON a list, or null.
+#[derive(Debug, Serialize)]
+#[serde(untagged)]
+pub enum EndBalances {
+    Compared(Vec<EndBalance>),
+    NotCompared(#[serde(skip)] &'static str),
+}
+
+impl EndBalances {
+    /// `differing`: `None` if the balances aren't known.
+    pub fn of(plan: &Plan, differing: Option<Vec<EndBalance>>) -> EndBalances {
+        match differing {
+            _ if plan.recorded.is_empty() => Self::NotCompared("not compared: --accounts gives no `balance`"),
+            Some(differing) => Self::Compared(differing),
+            None => Self::NotCompared("not compared: they can't be computed from the file alone"),
+        }
+    }
+
+    pub fn differing(&self) -> &[EndBalance] {
+        match self {
+            Self::Compared(differing) => differing,
+            Self::NotCompared(_) => &[],
+        }
+    }
 }
 
 /// What was created.
@@ -77,7 +103,7 @@ impl Report {
             rows_refused: plan.refused.clone(),
             unused_columns: plan.unused_columns.clone(),
             padded_id: plan.padded_id.clone(),
-            end_balances_that_differ: plan.sums().map(differ).unwrap_or_default(),
+            end_balances_that_differ: EndBalances::of(plan, plan.sums().map(differ)),
             loaded: None,
         }
     }
@@ -116,11 +142,15 @@ impl Report {
         if let Some(id) = &self.padded_id {
             pairs.push(("leading zeros", format!("ids are numbers: `{id}` is {}", id.trim_start_matches('0'))));
         }
-        let differ = text::grouped(self.end_balances_that_differ.len() as u64);
         let condition = if self.dry_run { ", if the accounts are new" } else { "" };
-        pairs.push(("end balances that differ", format!("{differ}{condition}")));
+        pairs.push(match &self.end_balances_that_differ {
+            EndBalances::Compared(differing) => {
+                ("end balances that differ", format!("{}{condition}", text::grouped(differing.len() as u64)))
+            }
+            EndBalances::NotCompared(why) => ("end balances", (*why).to_string()),
+        });
         let mut lines: Vec<String> = self.rows_refused.iter().take(ROWS_SHOWN).map(RefusedRow::to_string).collect();
-        lines.extend(self.end_balances_that_differ.iter().take(ROWS_SHOWN).map(|account| {
+        lines.extend(self.end_balances_that_differ.differing().iter().take(ROWS_SHOWN).map(|account| {
             format!("account {}: the file records {}, not {}", account.account_id, account.recorded, account.balance)
         }));
         match &self.loaded {

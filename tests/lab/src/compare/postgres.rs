@@ -168,7 +168,7 @@ impl Postgres {
                 Err(error) => error,
             };
             if began.elapsed() > START_TIMEOUT {
-                let last_line = dev::last_log_line(&self.directory.join(format!("replica-{replica}.log")));
+                let last_line = dev::last_log_message(&self.directory.join(format!("replica-{replica}.log")));
                 bail!("PostgreSQL does not serve: {error}; {last_line}");
             }
             tokio::time::sleep(Duration::from_millis(10)).await;

@@ -163,7 +163,7 @@ impl System for TigerBeetle {
             let began = std::time::Instant::now();
             while let Some(replica) = (0..3).find(|replica| self.view(*replica).is_none()) {
                 if began.elapsed() > TIMEOUT || !self.processes[replica].is_some_and(|process| process.is_running()) {
-                    bail!("TigerBeetle does not serve: {}", dev::last_log_line(&self.log(replica)));
+                    bail!("TigerBeetle does not serve: {}", dev::last_log_message(&self.log(replica)));
                 }
                 sleep(Duration::from_millis(20)).await;
             }

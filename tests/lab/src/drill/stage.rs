@@ -177,7 +177,7 @@ impl Stage<'_> {
         while http::get(&service.address, "/livez", TIMEOUT).await.is_none() {
             if Instant::now() > deadline || !service.process.get().is_some_and(|process| process.is_running()) {
                 let log = self.setting.dir.join(format!("{name}.log"));
-                return Err(Failure::general(format!("{name} doesn't answer: {}", dev::last_log_line(&log))));
+                return Err(Failure::general(format!("{name} doesn't answer: {}", dev::last_log_message(&log))));
             }
             sleep(Duration::from_millis(20)).await;
         }
@@ -257,8 +257,11 @@ impl Stage<'_> {
             let report = arguments.report_of(&importer).await?;
             let lines: Vec<u64> = report.rows_refused.iter().map(|row| row.line).collect();
             let balance = planted.balance.map(|account| account.to_string());
-            let is_named =
-                report.end_balances_that_differ.iter().any(|found| Some(&found.account_id) == balance.as_ref());
+            let is_named = report
+                .end_balances_that_differ
+                .differing()
+                .iter()
+                .any(|found| Some(&found.account_id) == balance.as_ref());
             if lines != planted.lines || !is_named {
                 return Err(Failure::new(
                     Kind::Unhealthy,
@@ -271,7 +274,7 @@ impl Stage<'_> {
         let (arguments, _) = balances::write(&self.setting.dir, name, wallets, false)?;
         let report: import::report::Report = arguments.report_of(&importer).await?;
         let is_complete = report.loaded.as_ref().is_some_and(import::report::Loaded::is_complete);
-        if !is_complete || !report.end_balances_that_differ.is_empty() {
+        if !is_complete || !report.end_balances_that_differ.differing().is_empty() {
             return Err(Failure::new(
                 Kind::Unhealthy,
                 format!("the import of {name} isn't complete:\n{}", report.text()),
