@@ -12,7 +12,7 @@ use std::sync::Arc;
 use jangbu_ledger::{Account, Digest, EventNumber, JournalEvent};
 use jangbu_raft_log::error::StoreError;
 
-use crate::{accounts, flushed_state::FlushedState, schema::ACCOUNTS_PER_PAGE};
+use crate::{accounts, flushed_state::FlushedState, journal, schema::ACCOUNTS_PER_PAGE};
 
 /// Accounts in one piece: 128 MiB. Each costs a scan of the events since the oldest stripe was written.
 const ACCOUNTS_AT_ONCE: usize = (1 << 20) / ACCOUNTS_PER_PAGE * ACCOUNTS_PER_PAGE;
@@ -84,13 +84,10 @@ impl ExportReader {
 
     /// The events from a number on; none at the end.
     pub fn events(&self, first: EventNumber) -> Result<Vec<JournalEvent>, StoreError> {
-        let (end, mut next) = (self.flushed.header.head.next_event, first);
+        let end = journal::first_of_page(journal::place(EventNumber(first.0 + EVENTS_AT_ONCE as u64)).0);
+        let end = end.min(self.flushed.header.head.next_event);
         let mut events = Vec::with_capacity(EVENTS_AT_ONCE);
-        while next < end && events.len() < EVENTS_AT_ONCE {
-            let more = self.flushed.events_from(next)?;
-            next.0 += more.len() as u64;
-            events.extend(more);
-        }
+        self.flushed.each_page(first.min(end)..end, &mut |page| events.extend_from_slice(page))?;
         Ok(events)
     }
 

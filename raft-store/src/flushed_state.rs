@@ -12,7 +12,10 @@ mod books;
 mod ids;
 mod open_pendings;
 
-use std::sync::{Arc, atomic::AtomicU64};
+use std::{
+    ops::Range,
+    sync::{Arc, atomic::AtomicU64},
+};
 
 use jangbu_control::ControlState;
 use jangbu_ledger::{EventNumber, HashKey, JournalEvent, PendingState, TransferId};
@@ -128,10 +131,16 @@ impl FlushedState {
         Ok(events)
     }
 
-    /// Visits the events from `first` to the last flushed one, oldest first, a page at a time.
-    fn each_page_from(&self, first: EventNumber, visit: &mut dyn FnMut(&[JournalEvent])) -> Result<(), StoreError> {
-        let (mut page, mut skip) = journal::place(first);
-        let (from, to) = (schema::journal_page(page), schema::journal_page(journal::place(self.tail_first()).0));
+    /// Visits the events from `first` up to `end`, oldest first, a page at a time; `end` begins a page, or is behind the last flushed event.
+    /// Reads ahead, and past the cache.
+    pub(crate) fn each_page(
+        &self,
+        Range { start: first, end }: Range<EventNumber>,
+        visit: &mut dyn FnMut(&[JournalEvent]),
+    ) -> Result<(), StoreError> {
+        let ((mut page, mut skip), (end_page, in_tail)) = (journal::place(first), journal::place(end));
+        assert!(in_tail == 0 || end == self.header.head.next_event, "only the tail is less than a page");
+        let (from, to) = (schema::journal_page(page), schema::journal_page(end_page));
         self.engine.scan(Family::Journal, &from, &to, &mut |key, value| {
             let payload = codec::unseal(Family::Journal, key, value)?;
             let events = JournalPage::decode(payload, EVENTS_PER_PAGE);
@@ -140,11 +149,10 @@ impl FlushedState {
             (page, skip) = (page + 1, 0);
             Ok(())
         })?;
-        if journal::first_of_page(page) < self.tail_first() {
+        if page < end_page {
             return Err(missing_page(page));
         }
-        let skip = first.0.saturating_sub(self.tail_first().0) as usize;
-        visit(&self.tail[skip..]);
+        visit(&self.tail[skip..in_tail]);
         Ok(())
     }
 

@@ -43,7 +43,7 @@ impl FlushedState {
     pub(crate) fn roll_forward(&self, first: usize, accounts: &mut [Account]) -> Result<(), StoreError> {
         // Beyond the end for a slot that isn't among them.
         let place = |side: &Side| (side.slot.0 as usize).wrapping_sub(first);
-        self.each_page_from(accounts::carry_from(&self.header), &mut |events| {
+        self.each_page(accounts::carry_from(&self.header)..self.header.head.next_event, &mut |events| {
             // Loads the accounts into the CPU's cache first, in a short loop, so that the misses overlap.
             let load = |side: &Side| accounts.get(place(side)).map_or(0, |it| it.debits_pending.0 as u16 ^ it.flags.0);
             black_box(events.iter().fold(0, |bits, event| bits ^ load(&event.debit) ^ load(&event.credit)));

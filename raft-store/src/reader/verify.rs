@@ -13,7 +13,7 @@ use crate::{
     state::AppliedPoint,
 };
 
-/// Events that are read in one piece of work.
+/// Events that are read in one piece of work: whole pages.
 const RECOUNT_EVENTS: u64 = 32_768;
 
 /// The result of recomputing the digest from all data.
@@ -99,15 +99,10 @@ impl StateReader {
 }
 
 fn recount(flushed: &FlushedState, from: u64, to: u64) -> Result<u128, StoreError> {
-    let mut sum = 0u128;
-    let mut number = from;
-    while number < to {
-        for event in flushed.events_from(EventNumber(number))? {
-            if number < to {
-                sum = sum.wrapping_add(Digest::of_event(EventNumber(number), &event));
-                number += 1;
-            }
-        }
-    }
+    let (mut sum, mut numbers) = (0u128, (from..).map(EventNumber));
+    flushed.each_page(EventNumber(from)..EventNumber(to), &mut |events| {
+        let digests = events.iter().zip(&mut numbers).map(|(event, number)| Digest::of_event(number, event));
+        sum = digests.fold(sum, u128::wrapping_add);
+    })?;
     Ok(sum)
 }
