@@ -12,6 +12,7 @@
 
 import re
 import sys
+import time
 from pathlib import Path
 
 import cluster
@@ -25,7 +26,7 @@ AUTHORIZATION = f"Bearer {cluster.SETTINGS['token']}"
 #: Why a request that fits the document may be malformed. JSON Schema can't bound a number in a string, compare
 #: two fields, or tell 1.0 from 1.
 BEYOND_SCHEMAS = re.compile(
-    r"`\d{20,}…?` is no|^(since|until|after): must|^id: must not be|within 1ms and 60m"
+    r"`\d{20,}…?` is no|^(at|since|until|after): must|^id: must not be|within 1ms and 60m"
     r"|is not the id of the URL|is a fraction"
 )
 
@@ -111,7 +112,9 @@ def documented(context, response, case):
 
 @schemathesis.hook
 def before_call(context, case, kwargs):
-    """Shortens long polls."""
+    """Shortens long polls, and moves the example of `at` to a time at which the accounts exist."""
+    if isinstance(case.query, dict) and case.query.get("at") == DOCUMENT["components"]["parameters"]["at"]["example"]:
+        case.query["at"] = str(time.time_ns())
     if isinstance(case.query, dict) and re.fullmatch(r"[1-9][0-9]*(ms|s|m)", str(case.query.get("wait"))):
         case.query["wait"] = "1ms"
 

@@ -84,6 +84,7 @@ const REQUIRED_ROLES: &[(&str, RequiredRoles)] = &[
     ("/jangbu.v1.Ledger/CreateTransfers", WRITE),
     ("/jangbu.v1.Ledger/GetAccountBalances", READ),
     ("/jangbu.v1.Ledger/GetAccountTransfers", READ),
+    ("/jangbu.v1.Ledger/GetBalanceAt", READ),
     ("/jangbu.v1.Ledger/GetChangeEvents", READ),
     ("/jangbu.v1.Ledger/Histories", READ),
     ("/jangbu.v1.Ledger/LookupAccounts", READ),

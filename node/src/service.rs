@@ -17,14 +17,16 @@ use std::sync::Arc;
 
 use futures_util::future::try_join_all;
 use jangbu_ledger::{
-    Account, AccountBalance, AccountFilter, AccountId, Balances, ChangeEventsFilter, CreateAccountStatus,
-    CreateTransferStatus, PendingState, QueryFilter, Transfer, TransferFlags, TransferId,
+    Account, AccountBalance, AccountFilter, AccountFilterFlags, AccountId, Balances, ChangeEventsFilter,
+    CreateAccountStatus, CreateTransferStatus, PendingState, QueryFilter, TIMESTAMP_MAX, Transfer, TransferFlags,
+    TransferId,
 };
 use jangbu_proto::{
+    Malformed,
     batch::{BatchBuilder, Operation, ReplyView},
     convert::{
-        ChangeEvents, Consistency, CreateStatus as _, PendingOutcome, Refusal, record_ids, unpack_accounts,
-        unpack_transfers,
+        ChangeEvents, Consistency, CreateStatus as _, PendingOutcome, PostedBalance, Refusal, record_ids,
+        unpack_accounts, unpack_transfers,
     },
     reason,
     request::{PackedRequest, Priority},
@@ -35,6 +37,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::{
     admission::Admission,
     authorization::Authorization,
+    clock_skew::ClockSkew,
     concurrency_limit::{ConcurrencyLimit, Demand, Permit},
     error::CallError,
     group::{
@@ -76,6 +79,7 @@ pub struct LedgerService {
     state: StateReader,
     at_leader: LeaderLookup,
     long_polls: Arc<IdentityLimit>,
+    clock: Arc<ClockSkew>,
 }
 
 /// The response to a request that was applied. Refused events are in the reply, too.
@@ -134,6 +138,7 @@ impl LedgerService {
             state: group.state.clone(),
             at_leader: LeaderLookup { peers: process.peers.clone(), leadership: group.leadership.clone() },
             long_polls: Arc::new(IdentityLimit::new(LONG_POLLS_MAX, "long polls of this identity")),
+            clock: process.clock_skew.clone(),
         }
     }
 
@@ -262,6 +267,59 @@ impl LedgerService {
     ) -> Result<(ReadAt, Page<(Transfer, Balances)>), CallError> {
         let query = self.state.get_account_statement(filter);
         self.read(call, consistency, QUERY_ITEMS, self.of_granted_account(&call.caller, filter.account_id, query)).await
+    }
+
+    /// The posted sums of an account after its transfers with a timestamp up to `time`, which must be past. `None`: the
+    /// account didn't exist then.
+    pub async fn get_balance_at(
+        &self,
+        call: &CallContext,
+        consistency: Consistency,
+        id: AccountId,
+        time: u64,
+    ) -> Result<(ReadAt, Option<PostedBalance>), CallError> {
+        if time == 0 {
+            return Err(Malformed::new("at", "must be set, to a time after the start of 1970").into());
+        }
+        // Before the read: a time that passes during it is later than the state that it sees.
+        let now = self.clock.timestamp();
+        let (at, balance) = self.read(call, consistency, QUERY_ITEMS, self.balance_at(&call.caller, id, time)).await?;
+        // The log's time stands still in an idle cluster, and may be ahead of this node's clock in a busy one.
+        if time > at.timestamp {
+            let now = now.ok_or_else(|| CallError::unavailable(reason::NOT_READY, "this node's clock is wrong"))?;
+            if time >= now {
+                return Err(Malformed::new("at", format!("must be past: the cluster's clock is at {now}")).into());
+            }
+        }
+        Ok((at, balance))
+    }
+
+    /// Reads the newest row of the statement up to `time`. Imported transfers are in the order of their timestamps too.
+    async fn balance_at(
+        &self,
+        caller: &Authorization,
+        account_id: AccountId,
+        time: u64,
+    ) -> Result<Read<Option<PostedBalance>>, StoreError> {
+        let Read { at, value: found } = self.state.lookup_accounts(vec![account_id]).await?;
+        if !found.first().is_some_and(|account| caller.includes(account.ledger) && account.timestamp <= time) {
+            return Ok(Read { at, value: None });
+        }
+        let flags = AccountFilterFlags::DEBITS.with(AccountFilterFlags::CREDITS).with(AccountFilterFlags::REVERSED);
+        let timestamp_max = time.min(TIMESTAMP_MAX);
+        let mut filter = AccountFilter { account_id, timestamp_max, limit: 1, flags, ..AccountFilter::default() };
+        loop {
+            let Read { at, value: page } = self.state.get_account_statement(filter).await?;
+            let Balances { debits_posted, credits_posted, .. } = match page.items.first() {
+                Some((_, after)) => *after,
+                None if page.scanned_to <= 1 => Balances::default(),
+                None => {
+                    filter.timestamp_max = page.scanned_to - 1;
+                    continue;
+                }
+            };
+            return Ok(Read { at, value: Some(PostedBalance { debits_posted, credits_posted }) });
+        }
     }
 
     /// A transfer and, if it is a pending one, what became of it.

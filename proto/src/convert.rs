@@ -26,10 +26,11 @@ pub use read::{
 };
 pub use record::{account_from_wire, account_to_wire, transfer_from_wire, transfer_to_wire};
 pub use reply::{
-    ChangeEvent, ChangeEvents, CreateStatus, PendingOutcome, Refusal, accounts, accounts_reply, applied, applied_at,
-    balances, balances_reply, change_events, change_events_reply, create_accounts_reply, create_transfers_reply,
-    event_result, outcome_reply, packed_transfers, refusals, refusals_reply, results, results_of, statement,
-    statement_reply, transfer_with_outcome, transfers, transfers_of_packed, transfers_reply, view_of_applied,
+    ChangeEvent, ChangeEvents, CreateStatus, PendingOutcome, PostedBalance, Refusal, accounts, accounts_reply, applied,
+    applied_at, balance_at, balance_at_reply, balances, balances_reply, change_events, change_events_reply,
+    create_accounts_reply, create_transfers_reply, event_result, outcome_reply, packed_transfers, refusals,
+    refusals_reply, results, results_of, statement, statement_reply, transfer_with_outcome, transfers,
+    transfers_of_packed, transfers_reply, view_of_applied,
 };
 pub(crate) use request::AMOUNT_NOT_SET;
 pub use request::{

@@ -17,5 +17,6 @@ mod write;
 pub use read::{ACCOUNT_FIELDS, TRANSFER_FIELDS, read_account, read_accounts, read_ids, read_transfer, read_transfers};
 pub use value::{parse_id, parse_number};
 pub use write::{
-    AccountView, BalanceView, ChangeEventView, TransferView, difference, event_kind_name, pending_state_name,
+    AccountView, BalanceAtView, BalanceView, ChangeEventView, TransferView, difference, event_kind_name,
+    pending_state_name,
 };

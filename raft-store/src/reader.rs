@@ -263,21 +263,27 @@ impl StateReader {
         Ok(Read { at: state.point(), value })
     }
 
-    /// Examines all accounts, which are in memory. The fields that a filter compares never change, so matches are found in chunks and then read at
-    /// one moment, together with those among the accounts that were created meanwhile.
+    /// Examines the accounts of the filter's time range, which a binary search finds in memory. The fields that a filter compares never change, so
+    /// matches are found in chunks and then read at one moment, together with those among the accounts that were created meanwhile.
     pub async fn query_accounts(&self, filter: QueryFilter) -> Result<Read<Vec<Account>>, StoreError> {
         let limit = filter.limit as usize;
-        let count = self.loaded_state().books.accounts_count();
+        let (count, slots) = {
+            let state = self.loaded_state();
+            let accounts = state.books.accounts();
+            let max = if filter.timestamp_max == 0 { u64::MAX } else { filter.timestamp_max };
+            let first = accounts.partition_point(|account| account.timestamp < filter.timestamp_min);
+            (accounts.len(), first..accounts.partition_point(|account| account.timestamp <= max))
+        };
         let mut found: Vec<usize> = Vec::new();
         let mut examined = 0;
-        while examined < count && found.len() < limit {
+        while examined < slots.len() && found.len() < limit {
             if examined > 0 {
                 yield_now().await;
             }
-            let end = (examined + ACCOUNTS_CHUNK).min(count);
+            let end = (examined + ACCOUNTS_CHUNK).min(slots.len());
             let state = self.loaded_state();
             let matching = (examined..end)
-                .map(|place| if filter.is_reversed() { count - 1 - place } else { place })
+                .map(|place| if filter.is_reversed() { slots.end - 1 - place } else { slots.start + place })
                 .filter(|slot| filter.matches_account(&state.books.accounts()[*slot]));
             found.extend(matching.take(limit - found.len()));
             examined = end;

@@ -46,6 +46,7 @@ fn promised(call: &str) -> Option<&'static [&'static str]> {
         | "jangbu.v1.Ledger/GetAccountTransfers"
         | "jangbu.v1.Ledger/Histories"
         | "jangbu.v1.Ledger/GetAccountBalances"
+        | "jangbu.v1.Ledger/GetBalanceAt"
         | "jangbu.v1.Ledger/QueryAccounts"
         | "jangbu.v1.Ledger/QueryTransfers"
         | "jangbu.v1.Ledger/GetChangeEvents" => &["reader", "writer", "auditor"],
@@ -469,6 +470,10 @@ async fn a_client_granted_one_ledger_neither_changes_nor_sees_another() {
     assert!(shop.ledger().lookup_transfers(request).await.unwrap().into_inner().transfers.is_empty());
     let request = wire::GetAccountBalancesRequest { filter: Some(filter), read: None };
     assert!(shop.ledger().get_account_balances(request).await.unwrap().into_inner().balances.is_empty());
+    let request = wire::GetBalanceAtRequest { account_id: filter.account_id, at: 1, read: None };
+    let at = shop.ledger().get_balance_at(request).await.unwrap().into_inner().read_at.unwrap().timestamp;
+    let request = wire::GetBalanceAtRequest { account_id: filter.account_id, at, read: None };
+    assert_eq!(shop.ledger().get_balance_at(request).await.unwrap().into_inner().balance, None);
     for (ledger, is_granted) in [(LEDGER, true), (FOREIGN_LEDGER, false), (0, false)] {
         let filter = Some(wire::QueryFilter { ledger, limit: 10, ..Default::default() });
         let accounts = shop.ledger().query_accounts(wire::QueryAccountsRequest { filter, read: None }).await;

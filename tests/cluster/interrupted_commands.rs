@@ -105,6 +105,7 @@ const COMMANDS: &[(&str, Tried)] = &[
     ("transfer post", Waiting("transfer post 1", "with --id ")),
     ("transfer void", Waiting("transfer void 1", "with --id ")),
     ("transfer list", Waiting("transfer list", UNCHANGED)),
+    ("balances", Waiting("balances", UNCHANGED)),
     ("events", Waiting("events", UNCHANGED)),
     ("import", Waiting("import DIRECTORY/payments.csv --format csv --accounts DIRECTORY/accounts.csv", PERHAPS)),
     ("export", In("an_interrupted_backup_or_export_")),

@@ -25,6 +25,7 @@
 //!     interrupted_changes    … also while a change is under way whose outcome it doesn't know
 //!     backup                 a restored backup has the digest that it had, or is refused by name
 //!     export                 an export is consistent as of one moment, and imports with the same balances
+//!     balances               balances as of a time are exact while writes go on
 //!     older_version          files that an older binary wrote are read as before
 //!     recover                after the loss of a majority, one survivor goes on with all that it has
 //!     skip_entry             requests that stop every node are skipped on all, and never executed
@@ -39,6 +40,7 @@
 
 mod access_control;
 mod backup;
+mod balances;
 mod checker;
 mod chosen_ids;
 mod cli;

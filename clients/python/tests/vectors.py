@@ -7,6 +7,7 @@ they reported.
 import json
 import pickle
 import sys
+from datetime import datetime
 from itertools import islice
 from pathlib import Path
 
@@ -57,6 +58,9 @@ def make(client, call):
     if name == "get_transfer":
         found = client.get_transfer(int(call["id"]))
         return {"id": str(found.id), "amount": str(found.amount), "state": found.pending.state} if found else "absent"
+    if name == "get_balance_at":
+        found = client.get_balance_at(int(call["id"]), datetime.fromisoformat(call["at"]))
+        return [str(found.at), str(found.debits_posted), str(found.balance)] if found else "absent"
     if name == "account_transfers":
         rows = client.account_transfers(int(call["id"]), until=call["until"], limit=call["limit"])
         return [[str(row.id), str(row.balance_after)] for row in rows]

@@ -1,4 +1,4 @@
-//! A client of a cluster: the nine operations of the ledger, with retries.
+//! A client of a cluster: the operations of the ledger, with retries.
 
 mod batching;
 mod packed_stream;
@@ -18,7 +18,7 @@ use jangbu_ledger::{
 };
 use jangbu_proto::{
     CLIENT_REPLY_BYTES_MAX, Malformed,
-    convert::{self, ChangeEvents, Consistency, CreateStatus, PendingOutcome},
+    convert::{self, ChangeEvents, Consistency, CreateStatus, PendingOutcome, PostedBalance},
     jangbu::v1::{self, AppliedAt, ReadAt, ledger_client::LedgerClient},
     reason,
 };
@@ -374,6 +374,16 @@ impl Client {
             (reply.read_at, Ok(Page { items: convert::balances(&reply.balances), scanned_to: reply.scanned_to }))
         };
         self.read(send, page).await
+    }
+
+    /// The posted sums of an account after its transfers with a timestamp up to `at` (nanoseconds since 1970), whatever its
+    /// flags. `None`: the account didn't exist then. A time that isn't past is [`ClientError::InvalidRequest`].
+    pub async fn get_balance_at(&self, id: AccountId, at: u64) -> Result<Read<Option<PostedBalance>>, ClientError> {
+        let send = |node: Arc<Endpoint>, limit: TimeLimit, read| {
+            let request = limit.request(v1::GetBalanceAtRequest { account_id: convert::u128_to_wire(id.0), at, read });
+            async move { stub(&node).get_balance_at(request).await }
+        };
+        self.read(send, |reply| (reply.read_at, Ok(convert::balance_at(&reply)))).await
     }
 
     /// Accounts by their attributes.

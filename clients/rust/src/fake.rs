@@ -426,6 +426,13 @@ impl Ledger for Node {
         Ok(Response::new(convert::balances_reply(self.read_at(), &[], 0)))
     }
 
+    async fn get_balance_at(
+        &self,
+        _: Request<v1::GetBalanceAtRequest>,
+    ) -> Result<Response<v1::BalanceAtReply>, Status> {
+        Ok(Response::new(convert::balance_at_reply(self.read_at(), None)))
+    }
+
     async fn query_accounts(
         &self,
         _: Request<v1::QueryAccountsRequest>,

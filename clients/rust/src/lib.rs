@@ -9,7 +9,7 @@
 //!
 //! | | |
 //! |---|---|
-//! | [`Client`] | the nine operations of the ledger; tries another node if one fails, and batches concurrent calls |
+//! | [`Client`] | the operations of the ledger; tries another node if one fails, and batches concurrent calls |
 //! | [`PackedStream`] | many requests in flight, for high throughput |
 //! | [`IdGenerator`], [`id`] | time-ordered ids |
 //!
@@ -53,7 +53,7 @@ pub use jangbu_ledger::{
 pub use jangbu_proto::{
     Malformed, Secret,
     batch::{EVENTS_MAX, Operation},
-    convert::{ChangeEvent, ChangeEvents, Consistency, PendingOutcome, Refusal},
+    convert::{ChangeEvent, ChangeEvents, Consistency, PendingOutcome, PostedBalance, Refusal},
     jangbu::v1::{AppliedAt, ReadAt},
     reason,
 };

@@ -132,6 +132,12 @@ export class Client {
     return this.#get("account", id, options);
   }
 
+  async getBalanceAt(id, at, options) {
+    const parse = ({ readAt, ...found }) => withId()(found);
+    const path = `/v1/accounts/${toDecimal("id", id)}/balance?at=${toDecimal("at", at)}&read=${this.#settings.read}`;
+    return this.#find(path, parse, options);
+  }
+
   getTransfer(id, options) {
     return this.#get("transfer", id, options);
   }
@@ -172,7 +178,10 @@ export class Client {
 
   async #get(name, id, options) {
     const parse = (body) => ({ ...withId(name)(body)[name], ...(body.pending && { pending: body.pending }) });
-    const path = `/v1/${name}s/${toDecimal("id", id)}?read=${this.#settings.read}`;
+    return this.#find(`/v1/${name}s/${toDecimal("id", id)}?read=${this.#settings.read}`, parse, options);
+  }
+
+  async #find(path, parse, options) {
     try {
       return await this.#call("GET", path, parse, options);
     } catch (error) {

@@ -27,6 +27,17 @@ export interface Account extends Required<NewAccount> {
   timestamp: bigint;
 }
 
+/** An account's posted sums as of a time. */
+export interface BalanceAt {
+  id: bigint;
+  /** Nanoseconds since 1970. */
+  at: bigint;
+  debitsPosted: bigint;
+  creditsPosted: bigint;
+  /** Posted credits less posted debits; may be negative. */
+  balance: bigint;
+}
+
 export interface NewTransfer {
   /** Your idempotency key: choose and store it before the first attempt (`Client.nextId`). */
   id: bigint;
@@ -106,9 +117,9 @@ export interface CallOptions {
 }
 
 export interface AccountFilter {
-  /** Nanoseconds since 1970. */
-  since?: bigint;
-  until?: bigint;
+  /** A bigint is nanoseconds since 1970. */
+  since?: Date | bigint;
+  until?: Date | bigint;
   /** The most records; all if left out. */
   limit?: number;
   /** The newest first. */
@@ -142,6 +153,8 @@ export class Client {
 
   /** `undefined`: there is none. */
   getAccount(id: bigint, options?: CallOptions): Promise<Account | undefined>;
+  /** As of a past time (a bigint: nanoseconds since 1970), inclusive. `undefined`: the account didn't exist then. */
+  getBalanceAt(id: bigint, at: Date | bigint, options?: CallOptions): Promise<BalanceAt | undefined>;
   /** `undefined` isn't final while a request with this id may be in progress: only `createTransfer` resolves an unknown
   outcome. */
   getTransfer(id: bigint, options?: CallOptions): Promise<Transfer | undefined>;

@@ -5,8 +5,11 @@ import { InvalidRequest } from "./errors.js";
 const WIDE = new Set([
   "id", "debit_account_id", "credit_account_id", "amount", "pending_id", "user_data_128", "user_data_64",
   "debits_pending", "debits_posted", "credits_pending", "credits_posted", "balance", "balance_after", "timestamp", "by",
-  "expires_at", "next_after", "since", "until", "log_index",
+  "expires_at", "next_after", "since", "until", "at", "log_index",
 ]);
+
+// What may be given as a Date.
+const TIMES = new Set(["since", "until", "at"]);
 
 // What the ledger sets. A request with one of them is refused.
 const ANSWERED = new Set([
@@ -57,6 +60,10 @@ const toField = ([name, value]) => [name, WIDE.has(name) ? toDecimal(name, value
 
 /** A value of 64 or 128 bits, for a body or a URL. */
 export function toDecimal(name, value) {
+  if (TIMES.has(name) && value instanceof Date) {
+    if (Number.isNaN(value.getTime())) throw new InvalidRequest(name, "is an invalid Date");
+    return (BigInt(value.getTime()) * 1_000_000n).toString();
+  }
   // A number may have been rounded already.
   if (typeof value !== "bigint") throw new InvalidRequest(name, `must be a bigint such as 5n, and is ${value}`);
   return value.toString();

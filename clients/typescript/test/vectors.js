@@ -25,6 +25,10 @@ const calls = {
     const found = await client.getTransfer(BigInt(id));
     return found ? { id: found.id, amount: found.amount, state: found.pending.state } : "absent";
   },
+  async get_balance_at(client, { id, at }) {
+    const found = await client.getBalanceAt(BigInt(id), new Date(at));
+    return found ? [found.at, found.debitsPosted, found.balance] : "absent";
+  },
   async account_transfers(client, { id, until, limit }) {
     const rows = [];
     for await (const row of client.accountTransfers(BigInt(id), { until: BigInt(until), limit })) {

@@ -139,6 +139,19 @@ impl Ledger for LedgerApi {
         self.answer("get_account_balances", request, work).await
     }
 
+    async fn get_balance_at(
+        &self,
+        request: Request<v1::GetBalanceAtRequest>,
+    ) -> Result<Response<v1::BalanceAtReply>, Status> {
+        let work = async |call: CallContext, asked: v1::GetBalanceAtRequest| {
+            let id = AccountId(convert::u128_from_wire(&asked.account_id));
+            let consistency = consistency(asked.read.as_ref())?;
+            let (at, balance) = self.service.get_balance_at(&call, consistency, id, asked.at).await?;
+            Ok(convert::balance_at_reply(at.into(), balance))
+        };
+        self.answer("get_balance_at", request, work).await
+    }
+
     async fn query_accounts(
         &self,
         request: Request<v1::QueryAccountsRequest>,

@@ -2,11 +2,11 @@
 //!
 //! Each protocol writes to a cluster of its own. Both then read the same cluster, so that timestamps are equal too.
 
-use jangbu_ledger::{CreateAccountStatus, CreateTransferStatus};
+use jangbu_ledger::{AccountId, CreateAccountStatus, CreateTransferStatus};
 use jangbu_proto::{
     convert,
     jangbu::v1,
-    json::{self, AccountView, BalanceView, ChangeEventView, TransferView},
+    json::{self, AccountView, BalanceAtView, BalanceView, ChangeEventView, TransferView},
 };
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -78,6 +78,26 @@ async fn grpc_and_http_give_the_same_responses() {
     let balances = convert::balances(&ok(reply).balances);
     assert_eq!(balances.len(), 4);
     same("/v1/accounts/1/balances", json!({"balances": views::<_, BalanceView>(&balances)})).await;
+
+    // Account 2 has no flag `history`. The last time is after the idle cluster's last event.
+    let time_of = |result: usize| by_grpc[result].1.parse::<u64>().expect("a timestamp");
+    let (opened, paid) = (time_of(1), time_of(4));
+    let of_time = |at| v1::GetBalanceAtRequest { account_id: uint(2), at, read: None };
+    let idle = ok(grpc.get_balance_at(of_time(opened)).await).read_at.expect("a position").timestamp + 1;
+    for (at, credits) in [(opened, 0), (paid - 1, 0), (paid, 10), (hold.timestamp, 30), (by.timestamp, 35), (idle, 35)]
+    {
+        let posted = convert::balance_at(&ok(grpc.get_balance_at(of_time(at)).await)).expect("the account existed");
+        assert_eq!((posted.debits_posted.0, posted.credits_posted.0), (0, credits), "at {at}");
+        same(&format!("/v1/accounts/2/balance?at={at}"), json!(BalanceAtView::new(AccountId(2), at, posted))).await;
+    }
+    assert_eq!(ok(grpc.get_balance_at(of_time(opened - 1)).await).balance, None);
+    let early = cluster.http(1, "GET", "/v1/accounts/2/balance?at=1971-01-01T09:00:00+09:00", None).await;
+    assert_eq!(early.body["reason"], "NOT_FOUND");
+    for at in [0, idle + 3_600_000_000_000, u64::MAX] {
+        let status = grpc.get_balance_at(of_time(at)).await.expect_err("it is no past time");
+        assert!(status.code() == tonic::Code::InvalidArgument && status.message().contains("at: must"), "{status}");
+        assert_eq!(cluster.http(1, "GET", &format!("/v1/accounts/2/balance?at={at}"), None).await.body["field"], "at");
+    }
 
     let filter = Some(v1::QueryFilter { ledger: 700, limit: 100, ..Default::default() });
     let reply = grpc.query_accounts(v1::QueryAccountsRequest { filter, read: None }).await;

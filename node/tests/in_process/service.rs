@@ -3,8 +3,8 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use jangbu_ledger::{
-    Account, AccountFilter, AccountFilterFlags, AccountId, Amount, ChangeEventsFilter, CreateAccountStatus,
-    CreateTransferStatus, QueryFilter, Transfer, TransferFlags, TransferId,
+    Account, AccountFilter, AccountFilterFlags, AccountFlags, AccountId, Amount, ChangeEventsFilter,
+    CreateAccountStatus, CreateTransferStatus, QueryFilter, Transfer, TransferFlags, TransferId,
 };
 use jangbu_node::{
     Environment, NodeConfig,
@@ -115,5 +115,32 @@ async fn the_service_pays_holds_and_reads_without_a_server() {
     assert_eq!(service.query_transfers(&call, fresh, of_ledger).await.expect("it is read").1.items.len(), 2);
     let all = ChangeEventsFilter { limit: 10, ..ChangeEventsFilter::default() };
     assert_eq!(service.get_change_events(&call, fresh, all).await.expect("it is read").1.events.len(), 2);
+    process.background.stop.cancel();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_balance_as_of_a_time_follows_imported_timestamps() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let (process, service) = service_in(&directory).await;
+    let mut record = [0; RECORD_BYTES];
+    for (id, timestamp) in [(1, 10), (2, 11)] {
+        let flags = AccountFlags::IMPORTED;
+        Account { id: AccountId(id), ledger: 700, code: 1, flags, timestamp, ..Account::default() }.encode(&mut record);
+        let status: CreateAccountStatus = create(&service, Operation::CreateAccounts, record).await;
+        assert_eq!(status, CreateAccountStatus::Created);
+    }
+    for (id, timestamp, flags) in
+        [(1, 20, TransferFlags::IMPORTED), (2, 30, TransferFlags::IMPORTED), (3, 0, TransferFlags::NONE)]
+    {
+        let (debit_account_id, credit_account_id) = (AccountId(1), AccountId(2));
+        let transfer = Transfer { debit_account_id, credit_account_id, ledger: 700, code: 1, ..Transfer::default() };
+        Transfer { id: TransferId(id), amount: Amount(5), flags, timestamp, ..transfer }.encode(&mut record);
+        let status: CreateTransferStatus = create(&service, Operation::CreateTransfers, record).await;
+        assert_eq!(status, CreateTransferStatus::Created);
+    }
+    for (at, debits) in [(9, None), (10, Some(0)), (20, Some(5)), (29, Some(5)), (1_000, Some(10))] {
+        let read = service.get_balance_at(&call(), Consistency::Linearizable, AccountId(1), at).await;
+        assert_eq!(read.expect("it is read").1.map(|posted| posted.debits_posted.0), debits, "at {at}");
+    }
     process.background.stop.cancel();
 }

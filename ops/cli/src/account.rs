@@ -5,7 +5,7 @@ use jangbu_ledger::{
     Account, AccountBalance, AccountFilter, AccountFilterFlags, AccountFlags, AccountId, CreateAccountStatus,
     QueryFilter, QueryFilterFlags, Transfer,
 };
-use jangbu_proto::json::{AccountView, BalanceView};
+use jangbu_proto::json::{AccountView, BalanceAtView, BalanceView};
 use serde::Serialize;
 
 use crate::{
@@ -25,11 +25,17 @@ pub enum Command {
   jangbu account create --id 1001 --ledger 700 --code 1 --debits-must-not-exceed-credits --history")]
     Create(CreateArgs),
     /// Show accounts by id, with their balances.
-    #[command(after_help = "Examples:\n  jangbu account show 1001 1002\n  jangbu account show 1001 --read local")]
+    #[command(after_help = "Examples:
+  jangbu account show 1001 1002
+  jangbu account show 1001 --read local
+  jangbu account show 1001 --at 2026-02-01T00:00:00+09:00")]
     Show {
         /// Account ids.
         #[arg(required = true, value_parser = account_id)]
         ids: Vec<AccountId>,
+        /// Only the posted balances, as of this past time (RFC 3339, or nanoseconds since 1970), inclusive.
+        #[arg(long, value_name = "TIME", value_parser = text::timestamp)]
+        at: Option<u64>,
         #[command(flatten)]
         consistency: ReadConsistency,
     },
@@ -145,7 +151,8 @@ impl Command {
     pub async fn run(self, global: &Global) -> Result<(), Failure> {
         match self {
             Command::Create(args) => create(args, global).await,
-            Command::Show { ids, consistency } => {
+            Command::Show { ids, at: Some(at), consistency } => show_at(&ids, at, &consistency, global).await,
+            Command::Show { ids, at: None, consistency } => {
                 let accounts =
                     consistency.client(global)?.lookup_accounts(&ids).await.map_err(connection::failure)?.value;
                 show(global, &accounts)?;
@@ -170,6 +177,25 @@ impl Command {
 fn show(global: &Global, accounts: &[Account]) -> Result<(), Failure> {
     let views: Vec<AccountView> = accounts.iter().map(AccountView::from).collect();
     output::show(global.output, &views, |views| accounts_text(views))
+}
+
+async fn show_at(ids: &[AccountId], at: u64, consistency: &ReadConsistency, global: &Global) -> Result<(), Failure> {
+    let client = consistency.client(global)?;
+    let (mut views, mut missing) = (Vec::new(), None);
+    for id in ids.iter().copied() {
+        match client.get_balance_at(id, at).await.map_err(connection::failure)?.value {
+            Some(posted) => views.push(BalanceAtView::new(id, at, posted)),
+            None => missing = missing.or(Some(id)),
+        }
+    }
+    let time = text::timestamp_text(at);
+    output::show(global.output, &views, |views| {
+        let rows = views
+            .iter()
+            .map(|view| [&view.id, &view.debits_posted, &view.credits_posted, &view.balance, &time].map(String::clone));
+        output::table(&["id", "debits", "credits", "balance", "as of"], rows)
+    })?;
+    missing.map_or(Ok(()), |id| Err(Failure::general(format!("there was no account {id} at {time}"))))
 }
 
 fn absent(ids: &[AccountId], accounts: &[Account]) -> Result<(), Failure> {

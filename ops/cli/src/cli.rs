@@ -8,7 +8,7 @@ use clap::{CommandFactory as _, Parser, Subcommand, builder::Styles};
 use serde::Serialize;
 
 use crate::{
-    account, audit, backup, cert, cluster,
+    account, audit, backup, balances, cert, cluster,
     connection::Global,
     console, demo, dev,
     error::{EXIT_CODES, Failure},
@@ -19,7 +19,7 @@ use crate::{
 /// The sections of `jangbu --help`, by task. Every command is in exactly one.
 const GROUPS: &[(&str, &[&str])] = &[
     ("Development", &["dev", "demo", "load"]),
-    ("Ledger", &["account", "transfer", "events", "import", "export"]),
+    ("Ledger", &["account", "transfer", "balances", "events", "import", "export"]),
     ("Cluster", &["cluster", "member", "node", "leader", "upgrade", "quota"]),
     ("Security", &["cert", "token", "audit"]),
     ("Monitoring and diagnosis", &["top", "console", "verify", "inspect", "support-bundle"]),
@@ -89,6 +89,8 @@ pub enum Command {
     /// Create and read transfers: create, show, post, void, list.
     #[command(subcommand)]
     Transfer(transfer::Command),
+    /// Show all balances as of a time, or the trial balance.
+    Balances(balances::Arguments),
     /// List or follow change events, in order and without gaps.
     Events(events::Arguments),
     /// Import accounts and transfers from CSV or an export.
@@ -139,6 +141,7 @@ impl Cli {
             Command::Leader(command) => command.run(&global).await,
             Command::Account(command) => command.run(&global).await,
             Command::Transfer(command) => command.run(&global).await,
+            Command::Balances(arguments) => arguments.run(&global).await,
             Command::Events(arguments) => arguments.run(&global).await,
             Command::Import(arguments) => arguments.run(&global).await,
             Command::Export(arguments) => arguments.run(&global).await,

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!     cli           the tree of commands, and every --help
-//!     one file per command: account · audit · backup · cert · cluster · console · demo · dev · events · export · import ·
+//!     one file per command: account · audit · backup · balances · cert · cluster · console · demo · dev · events · export · import ·
 //!                   inspect · leader · load · member · node · quota · recover · support_bundle · token · top · transfer · upgrade · verify
 //!     connection    global options: which cluster, with which credentials;  operator: client of one node's operator API
 //!     nodes         asks all nodes, any node, or the leader
@@ -22,6 +22,7 @@ pub mod account;
 pub mod atomic_file;
 pub mod audit;
 pub mod backup;
+pub mod balances;
 pub mod cert;
 pub mod cli;
 pub mod clock;

@@ -36,8 +36,13 @@ pub fn json_line<T: Serialize>(value: &T) -> Result<(), Failure> {
 
 /// Writes a line to standard output.
 pub fn line(text: &str) -> Result<(), Failure> {
-    let mut stdout = io::stdout().lock();
-    match writeln!(stdout, "{}", printable(text)).and_then(|()| stdout.flush()) {
+    stream(|out| writeln!(out, "{}", printable(text)))
+}
+
+/// Writes to standard output through a buffer, for long results. Escapes nothing: `write` passes foreign text through `printable`.
+pub fn stream(write: impl FnOnce(&mut dyn io::Write) -> io::Result<()>) -> Result<(), Failure> {
+    let mut stdout = io::BufWriter::new(io::stdout().lock());
+    match write(&mut stdout).and_then(|()| stdout.flush()) {
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => std::process::exit(0),
         other => Ok(other?),
     }

@@ -202,6 +202,21 @@ pub fn balances_reply(read_at: v1::ReadAt, balances: &[AccountBalance], scanned_
     }
 }
 
+/// The posted sums of an account as of a time. Pending sums aren't known: an account's history doesn't record expiries.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct PostedBalance {
+    pub debits_posted: Amount,
+    pub credits_posted: Amount,
+}
+
+pub fn balance_at_reply(read_at: v1::ReadAt, balance: Option<PostedBalance>) -> v1::BalanceAtReply {
+    let balance = balance.map(|balance| v1::PostedBalance {
+        debits_posted: u128_to_wire(balance.debits_posted.0),
+        credits_posted: u128_to_wire(balance.credits_posted.0),
+    });
+    v1::BalanceAtReply { read_at: Some(read_at), balance }
+}
+
 fn balance_to_wire(balance: &AccountBalance) -> v1::AccountBalance {
     v1::AccountBalance {
         debits_pending: u128_to_wire(balance.balances.debits_pending.0),
@@ -268,6 +283,13 @@ pub fn transfers(wire: &[v1::Transfer]) -> Result<Vec<Transfer>, Malformed> {
 
 pub fn balances(wire: &[v1::AccountBalance]) -> Vec<AccountBalance> {
     wire.iter().map(read_balance).collect()
+}
+
+pub fn balance_at(reply: &v1::BalanceAtReply) -> Option<PostedBalance> {
+    reply.balance.as_ref().map(|wire| PostedBalance {
+        debits_posted: Amount(u128_from_wire(&wire.debits_posted)),
+        credits_posted: Amount(u128_from_wire(&wire.credits_posted)),
+    })
 }
 
 pub fn change_events(wire: &[v1::ChangeEvent]) -> Result<Vec<ChangeEvent>, Malformed> {

@@ -1,9 +1,9 @@
 //! Serializes accounts, transfers and change events to JSON.
 
-use jangbu_ledger::{Account, AccountBalance, EventKind, PendingState, Transfer};
+use jangbu_ledger::{Account, AccountBalance, AccountId, EventKind, PendingState, Transfer};
 use serde::Serialize;
 
-use crate::convert::ChangeEvent;
+use crate::convert::{ChangeEvent, PostedBalance};
 
 #[derive(Debug, Serialize)]
 pub struct AccountView {
@@ -60,6 +60,28 @@ impl From<&AccountBalance> for BalanceView {
             debits_posted: balance.balances.debits_posted.to_string(),
             credits_pending: balance.balances.credits_pending.to_string(),
             credits_posted: balance.balances.credits_posted.to_string(),
+        }
+    }
+}
+
+#[derive(Debug, Serialize)]
+pub struct BalanceAtView {
+    pub id: String,
+    pub at: String,
+    pub debits_posted: String,
+    pub credits_posted: String,
+    /// Posted credits less posted debits; may be negative.
+    pub balance: String,
+}
+
+impl BalanceAtView {
+    pub fn new(id: AccountId, at: u64, posted: PostedBalance) -> BalanceAtView {
+        BalanceAtView {
+            id: id.to_string(),
+            at: at.to_string(),
+            debits_posted: posted.debits_posted.to_string(),
+            credits_posted: posted.credits_posted.to_string(),
+            balance: difference(posted.credits_posted.0, posted.debits_posted.0),
         }
     }
 }

@@ -122,6 +122,24 @@ fn a_query_of_many_accounts_yields_and_includes_those_created_meanwhile() {
     }
 }
 
+#[test]
+fn a_query_of_accounts_examines_only_its_time_range() {
+    let replica = &mut replica(&[account(1)]);
+    for accounts in (2..40_000).map(account).collect::<Vec<_>>().chunks(EVENTS_MAX) {
+        replica.apply_body(accounts_body(2 * SECOND, accounts));
+    }
+    let reader = replica.store().reader.clone();
+    let middle = now(reader.lookup_accounts(vec![AccountId(20_000)])).unwrap().value[0].timestamp;
+    for (flags, expected) in
+        [(QueryFilterFlags::NONE, [20_000, 20_001]), (QueryFilterFlags::REVERSED, [20_001, 20_000])]
+    {
+        let filter =
+            QueryFilter { timestamp_min: middle, timestamp_max: middle + 1, limit: 10, flags, ..Default::default() };
+        let read = reader.query_accounts(filter).now_or_never().expect("it ends within one chunk");
+        assert_eq!(read.unwrap().value.iter().map(|account| account.id.0).collect::<Vec<_>>(), expected);
+    }
+}
+
 /// Creates a wanted transfer, and takes all earlier ones out of memory.
 fn create_and_flush(replica: &mut Replica) {
     for id in 50_000..50_003 {

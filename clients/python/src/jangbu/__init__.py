@@ -6,9 +6,9 @@ Choose a transfer's id and store it before the first attempt. From then on, the 
 from ._client import Client
 from ._errors import Error, InvalidRequest, NotAllowed, OutcomeUnknown, Overloaded, Refused, Unavailable
 from ._ids import IdGenerator
-from ._records import Account, ChangeEvent, Created, Events, Hold, Transfer
+from ._records import Account, BalanceAt, ChangeEvent, Created, Events, Hold, Transfer
 
 __all__ = [
-    "Account", "ChangeEvent", "Client", "Created", "Error", "Events", "Hold", "IdGenerator", "InvalidRequest",
-    "NotAllowed", "OutcomeUnknown", "Overloaded", "Refused", "Transfer", "Unavailable",
+    "Account", "BalanceAt", "ChangeEvent", "Client", "Created", "Error", "Events", "Hold", "IdGenerator",
+    "InvalidRequest", "NotAllowed", "OutcomeUnknown", "Overloaded", "Refused", "Transfer", "Unavailable",
 ]  # fmt: skip

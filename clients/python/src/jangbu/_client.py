@@ -21,6 +21,7 @@ import re
 import ssl
 import time
 from collections.abc import Iterator, Mapping, Sequence
+from datetime import datetime
 from itertools import islice
 from typing import Any, Callable, TypeVar, Union
 from urllib.parse import urlencode
@@ -28,11 +29,11 @@ from urllib.parse import urlencode
 from ._errors import AT_LIMIT, InvalidRequest, NotAllowed, OutcomeUnknown, Overloaded, Refused, Unavailable
 from ._ids import IdGenerator
 from ._node import Node, NotSent
-from ._records import Account, Created, Events, Transfer, checked_int
+from ._records import Account, BalanceAt, Created, Events, Transfer, checked_int, nanoseconds
 
 T = TypeVar("T")
 R = TypeVar("R", Account, Transfer)
-Filter = Union[int, bool]
+Filter = Union[int, bool, datetime]
 
 #: The most attempts of a call that reach a node: one for each of a small cluster.
 _ATTEMPTS_MAX = 3
@@ -176,6 +177,17 @@ class Client:
         """The account with its balances, or `None`."""
         return self._get("account", Account, id)
 
+    def get_balance_at(self, id: int, at: datetime | int) -> BalanceAt | None:
+        """The account's posted balance as of a past time, inclusive, or `None` if it didn't exist then.
+
+        at: a `datetime` with a time zone, or nanoseconds since 1970.
+        """
+        path = f"/v1/accounts/{checked_int('id', id)}/balance?at={nanoseconds('at', at)}&read={self._read}"
+        try:
+            return self._call("GET", path, BalanceAt.from_json)
+        except _Absent:
+            return None
+
     def get_transfer(self, id: int) -> Transfer | None:
         """The transfer, or `None`. Of a pending one, `pending` says what became of it.
 
@@ -193,8 +205,8 @@ class Client:
         return self._lookup("transfers", Transfer, ids)
 
     def account_transfers(self, id: int, *, limit: int | None = None, **filters: Filter) -> Iterator[Transfer]:
-        """An account's statement: its transfers, each with `balance_after`. Filters: `since`, `until` (nanoseconds
-        since 1970), `reversed`.
+        """An account's statement: its transfers, each with `balance_after`. Filters: `since`, `until` (a `datetime`
+        with a time zone, or nanoseconds since 1970), `reversed`.
         """
         return self._list(f"/v1/accounts/{checked_int('id', id)}/transfers", "transfers", Transfer, limit, filters)
 
@@ -248,10 +260,10 @@ class Client:
     def _list(
         self, path: str, name: str, record: type[R], limit: int | None, filters: dict[str, Filter]
     ) -> Iterator[R]:
-        query: dict[str, Any] = {
-            key: str(value).lower() if isinstance(value, bool) else checked_int(key, value)
-            for key, value in filters.items()
-        }
+        query: dict[str, Any] = {}
+        for key, value in filters.items():
+            number = nanoseconds if key in ("since", "until") else checked_int
+            query[key] = str(value).lower() if isinstance(value, bool) else number(key, value)
         if limit is not None:
             query["limit"] = min(checked_int("limit", limit), _PAGE_MAX)
 

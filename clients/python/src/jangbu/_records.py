@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import MISSING, dataclass, fields
+from datetime import datetime, timedelta, timezone
 from typing import Any, TypeVar
 
 from ._errors import InvalidRequest
@@ -48,6 +49,15 @@ def checked_int(name: str, value: object) -> int:
     return value
 
 
+def nanoseconds(name: str, value: object) -> int:
+    """A time for a URL: a `datetime`, or nanoseconds since 1970."""
+    if not isinstance(value, datetime):
+        return checked_int(name, value)
+    if value.utcoffset() is None:
+        raise InvalidRequest(name, "must have a time zone")
+    return (value - datetime(1970, 1, 1, tzinfo=timezone.utc)) // timedelta(microseconds=1) * 1000
+
+
 def _value(name: str, value: Any) -> Any:
     if name == "flags":
         return tuple(value)
@@ -82,6 +92,19 @@ class Account(_Record):
     timestamp: int = 0
 
     _ANSWERED = ("debits_pending", "debits_posted", "credits_pending", "credits_posted", "balance", "timestamp")
+
+
+@dataclass(frozen=True)
+class BalanceAt(_Record):
+    """An account's posted sums as of a time."""
+
+    id: int
+    #: Nanoseconds since 1970.
+    at: int
+    debits_posted: int
+    credits_posted: int
+    #: Posted credits less posted debits; may be negative.
+    balance: int
 
 
 @dataclass(frozen=True)

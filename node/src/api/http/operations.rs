@@ -21,7 +21,7 @@ use jangbu_proto::{
     Malformed,
     batch::Operation as Creation,
     convert::{Consistency, PendingOutcome, Refusal, record_ids, unpack_transfers},
-    json::{self, AccountView, BalanceView, ChangeEventView, TransferView, difference},
+    json::{self, AccountView, BalanceAtView, BalanceView, ChangeEventView, TransferView, difference},
     request::PackedRequest,
 };
 use serde::Serialize;
@@ -107,6 +107,7 @@ pub async fn answer(service: &LedgerService, stop: &CancellationToken, call: Cal
         }
         Operation::GetAccountTransfers => get_statement(service, &context, parameters, id).await,
         Operation::GetAccountBalances => get_balances(service, &context, parameters, id).await,
+        Operation::GetBalanceAt => get_balance_at(service, &context, parameters, id).await,
         Operation::QueryAccounts => query_accounts(service, &context, parameters).await,
         Operation::QueryTransfers => query_transfers(service, &context, parameters).await,
         Operation::GetChangeEvents => get_change_events(service, context, parameters, stop).await,
@@ -408,6 +409,22 @@ async fn get_balances(service: &LedgerService, call: &CallContext, mut parameter
     Ok(ok(&Balances { balances: views(&page.items), next, read_at: at.into() }))
 }
 
+async fn get_balance_at(service: &LedgerService, call: &CallContext, mut parameters: Parameters, id: u128) -> Answer {
+    #[derive(Serialize)]
+    struct Found {
+        #[serde(flatten)]
+        balance: BalanceAtView,
+        read_at: ReadAtView,
+    }
+    let (consistency, time) = (parameters.consistency()?, parameters.time("at")?);
+    parameters.end()?;
+    let (at, posted) = service.get_balance_at(call, consistency, AccountId(id), time).await?;
+    Ok(match posted {
+        Some(posted) => ok(&Found { balance: BalanceAtView::new(AccountId(id), time, posted), read_at: at.into() }),
+        None => absent("account at that time with the id", id, at),
+    })
+}
+
 fn query_filter(parameters: &mut Parameters) -> Result<(Window, QueryFilter), Malformed> {
     let window = parameters.window()?;
     let filter = QueryFilter {
@@ -473,8 +490,8 @@ async fn get_change_events(
     stop: &CancellationToken,
 ) -> Answer {
     let consistency = parameters.consistency()?;
-    let mut after: u64 = parameters.number("after")?;
-    let (until, limit): (u64, u32) = (parameters.number("until")?, parameters.limit()?);
+    let mut after = parameters.time("after")?;
+    let (until, limit) = (parameters.time("until")?, parameters.limit()?);
     let wait = parameters.duration("wait")?.unwrap_or_default();
     parameters.end()?;
     if wait > WAIT_MAX {

@@ -10,6 +10,7 @@ use jangbu_proto::{
     convert::{Consistency, STALENESS_MAX},
     json::{parse_id, parse_number},
 };
+use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
 /// As many results as a page has if the caller doesn't say.
 const LIMIT_DEFAULT: u32 = 100;
@@ -74,6 +75,14 @@ impl Parameters {
         Ok(self.parse(name, parse_id)?.unwrap_or_default())
     }
 
+    /// In nanoseconds since 1970; 0 if it isn't given.
+    pub fn time(&mut self, name: &'static str) -> Result<u64, Malformed> {
+        let Some(time_ns) = self.parse(name, nanoseconds)? else { return Ok(0) };
+        // For `next`, which escapes nothing.
+        self.read.last_mut().expect("it was just read").1 = time_ns.to_string();
+        Ok(time_ns)
+    }
+
     pub fn duration(&mut self, name: &'static str) -> Result<Option<Duration>, Malformed> {
         self.parse(name, duration)
     }
@@ -105,7 +114,7 @@ impl Parameters {
 
     pub fn window(&mut self) -> Result<Window, Malformed> {
         let reversed = self.flag("reversed")?;
-        let (since, until) = (self.number("since")?, self.number("until")?);
+        let (since, until) = (self.time("since")?, self.time("until")?);
         Ok(Window { since, until, limit: self.limit()?, reversed })
     }
 
@@ -161,6 +170,24 @@ fn consistency(text: &str) -> Result<Consistency, String> {
     }
 }
 
+/// A time in RFC 3339, or as nanoseconds since 1970.
+fn nanoseconds(text: &str) -> Result<u64, String> {
+    if let Ok(time_ns) = parse_number(text) {
+        return Ok(time_ns);
+    }
+    // In a query, the unescaped `+` of an offset is decoded as a space.
+    let text = match text.rsplit_once(' ') {
+        Some((local, offset)) if offset.len() == "09:00".len() => format!("{local}+{offset}"),
+        _ => text.to_owned(),
+    };
+    let moment = OffsetDateTime::parse(&text, &Rfc3339).map_err(
+        |_| "must be an RFC 3339 time with its offset, such as 2026-02-01T00:00:00+09:00, or nanoseconds since 1970",
+    )?;
+    let time_ns = i64::try_from(moment.unix_timestamp_nanos()).ok().and_then(|time_ns| u64::try_from(time_ns).ok());
+    // 0 would mean that there is no bound.
+    time_ns.map(|time_ns| time_ns.max(1)).ok_or_else(|| "must be within the years 1970 to 2261".to_owned())
+}
+
 /// A whole number of up to nine digits with its unit: `500ms`, `2s`, `1m`.
 fn duration(text: &str) -> Result<Duration, String> {
     let (digits, unit) = text.split_at(text.find(|character: char| !character.is_ascii_digit()).unwrap_or(text.len()));
@@ -201,6 +228,27 @@ mod tests {
         assert_eq!(refused("limit="), "limit");
         assert_eq!(refused("reversed"), "reversed");
         assert_eq!(refused("since=2026-01-01"), "since");
+    }
+
+    #[test]
+    fn a_time_is_rfc_3339_or_nanoseconds() {
+        for text in [
+            "86400500000000",
+            "1970-01-02T00:00:00.5Z",
+            "1970-01-02T09:00:00.5%2B09:00",
+            "1970-01-02T09:00:00.5+09:00",
+            "1970-01-02%2000:00:00.5Z",
+            "1970-01-01T19:00:00.5-05:00",
+        ] {
+            let mut parameters = parameters(&format!("/v1/transfers?until={text}"));
+            let window = parameters.window().unwrap();
+            assert_eq!(window.until, 86_400_500_000_000, "{text}");
+            assert_eq!(parameters.next(&window, 9), "/v1/transfers?until=86400500000000&since=9");
+        }
+        assert_eq!(nanoseconds("1970-01-01T00:00:00Z"), Ok(1), "a bound, unlike 0");
+        for text in ["", "-1", "2026-01-01T00:00:00", "1969-12-31T23:59:59Z", "2300-01-01T00:00:00Z"] {
+            assert!(nanoseconds(text).is_err(), "{text}");
+        }
     }
 
     #[test]

@@ -12,6 +12,7 @@ pub enum Operation {
     LookupTransfers,
     GetAccountTransfers,
     GetAccountBalances,
+    GetBalanceAt,
     QueryAccounts,
     QueryTransfers,
     GetChangeEvents,
@@ -47,6 +48,7 @@ const LOOKUP_ACCOUNTS: &str = "/jangbu.v1.Ledger/LookupAccounts";
 const LOOKUP_TRANSFERS: &str = "/jangbu.v1.Ledger/LookupTransfers";
 const GET_ACCOUNT_TRANSFERS: &str = "/jangbu.v1.Ledger/GetAccountTransfers";
 const GET_ACCOUNT_BALANCES: &str = "/jangbu.v1.Ledger/GetAccountBalances";
+const GET_BALANCE_AT: &str = "/jangbu.v1.Ledger/GetBalanceAt";
 const QUERY_ACCOUNTS: &str = "/jangbu.v1.Ledger/QueryAccounts";
 const QUERY_TRANSFERS: &str = "/jangbu.v1.Ledger/QueryTransfers";
 const GET_CHANGE_EVENTS: &str = "/jangbu.v1.Ledger/GetChangeEvents";
@@ -76,6 +78,7 @@ pub const ROUTES: &[Route] = &[
         GET_ACCOUNT_BALANCES,
         "get_account_balances",
     ),
+    route("GET", "/v1/accounts/{id}/balance", Operation::GetBalanceAt, GET_BALANCE_AT, "get_balance_at"),
     route("GET", "/v1/accounts", Operation::QueryAccounts, QUERY_ACCOUNTS, "query_accounts"),
     route("GET", "/v1/transfers", Operation::QueryTransfers, QUERY_TRANSFERS, "query_transfers"),
     // A name of its own: most of its time is waiting.

@@ -59,6 +59,7 @@ const ASK_A_CLUSTER: &[&str] = &[
     "transfer post 1",
     "transfer void 1",
     "transfer list",
+    "balances",
     "events",
     "load --duration 1s",
     "top --once",

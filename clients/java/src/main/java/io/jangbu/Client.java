@@ -19,6 +19,7 @@ import java.net.http.HttpResponse.BodyHandlers;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Path;
 import java.time.Duration;
+import java.time.Instant;
 import java.util.Comparator;
 import java.util.HashMap;
 import java.util.Iterator;
@@ -250,6 +251,27 @@ public final class Client implements AutoCloseable {
         return get("account", Account.class, id);
     }
 
+    /** The account's posted balance as of a past time, inclusive. Empty: the account didn't exist then. */
+    public Optional<BalanceAt> getBalanceAt(BigInteger id, Instant at) {
+        BigInteger nanoseconds = BigInteger.valueOf(at.getEpochSecond())
+                .multiply(BigInteger.TEN.pow(9))
+                .add(BigInteger.valueOf(at.getNano()));
+        String path = "/v1/accounts/" + id + "/balance?at=" + nanoseconds + "&read=" + settings.read;
+        try {
+            return Optional.of(read(path, null, answer -> {
+                check(answer.get("balance") != null, "the balance is missing");
+                return Records.fromJson(BalanceAt.class, answer);
+            }));
+        } catch (Absent absent) {
+            return Optional.empty();
+        }
+    }
+
+    /** The same, for nanoseconds since 1970, such as a transfer's timestamp. */
+    public Optional<BalanceAt> getBalanceAt(BigInteger id, long at) {
+        return getBalanceAt(id, Instant.EPOCH.plusNanos(at));
+    }
+
     /**
      * The transfer; of a pending one, {@code pending} says what became of it. Its absence isn't final while a request
      * with this id may be in progress: only {@link #createTransfer} resolves an unknown outcome.
@@ -270,7 +292,7 @@ public final class Client implements AutoCloseable {
 
     /**
      * An account's statement: its transfers, each with {@code balanceAfter}. Filters: {@code since}, {@code until}
-     * (nanoseconds since 1970), {@code limit}, {@code reversed}.
+     * (an {@link Instant}, or nanoseconds since 1970), {@code limit}, {@code reversed}.
      */
     public Stream<Transfer> accountTransfers(BigInteger id, Map<String, ?> filter) {
         return list("/v1/accounts/" + id + "/transfers", "transfers", Transfer.class, filter);

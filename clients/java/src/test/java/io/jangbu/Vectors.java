@@ -7,6 +7,7 @@ import java.math.BigInteger;
 import java.nio.ByteBuffer;
 import java.nio.file.Path;
 import java.time.Duration;
+import java.time.Instant;
 import java.util.ArrayList;
 import java.util.HexFormat;
 import java.util.Iterator;
@@ -96,6 +97,12 @@ final class Vectors {
                 return found == null
                         ? "absent"
                         : Map.of("id", "" + found.id(), "amount", "" + found.amount(), "state", found.pending().state());
+            }
+            case "get_balance_at" -> {
+                Instant at = Instant.parse((String) call.get("at"));
+                return client.getBalanceAt(new BigInteger((String) call.get("id")), at)
+                        .<Object>map(found -> List.of("" + found.at(), "" + found.debitsPosted(), "" + found.balance()))
+                        .orElse("absent");
             }
             case "account_transfers" -> {
                 Map<String, Object> filter = new LinkedHashMap<>();

@@ -1,0 +1,196 @@
+//! Computes the posted debits and credits of all accounts as of a time, through the client API, while writes go on.
+//!
+//! ```text
+//!     the newest account     fixes the cut: which accounts and which transfers count
+//!     pages of accounts      each of another state, at or after the cut
+//!     change events          from the cut to the state of the last page: they rewind what was posted after the cut
+//! ```
+//!
+//! Posted sums only grow, and a change event holds them as they were right after it. So an account's sum at the cut is the
+//! minimum of the one in its page and those right before each posting after the cut.
+//!
+//! Invariants
+//! * The result is of one state of the ledger, that of the first read, also during an import.
+//! * Reads are linearizable: no page is of an older state than an earlier one, whichever node serves it.
+//! * Memory is 64 bytes per account, and one page.
+//!
+//! Not here: pending amounts; sums over accounts (`trial_balance.rs`).
+
+use std::time::Duration;
+
+use jangbu_client::{ChangeEvent, Client, Consistency};
+use jangbu_ledger::{
+    Account, AccountId, ChangeEventsFilter, EVENTS_MAX, EventKind, QueryFilter, QueryFilterFlags, TIMESTAMP_MAX,
+};
+
+use crate::{
+    clock,
+    error::{Failure, Kind},
+    retry::retry,
+    text,
+};
+
+/// The accounts that existed at a time, with their posted sums then.
+#[derive(Debug)]
+pub struct BalancesAsOf {
+    /// Transfers count up to this timestamp, inclusive.
+    pub at: u64,
+    /// Log time of the state that was read. If it is before `at`, a write in progress may yet get a timestamp up to `at`.
+    pub log_time: u64,
+    /// In order of creation, which is that of their timestamps.
+    pub accounts: Vec<PostedAccount>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PostedAccount {
+    pub id: AccountId,
+    pub debits: u128,
+    pub credits: u128,
+    pub timestamp: u64,
+    pub ledger: u32,
+    pub code: u16,
+}
+
+impl From<&Account> for PostedAccount {
+    fn from(account: &Account) -> PostedAccount {
+        let Account { id, debits_posted, credits_posted, timestamp, ledger, code, .. } = *account;
+        PostedAccount { id, debits: debits_posted.0, credits: credits_posted.0, timestamp, ledger, code }
+    }
+}
+
+impl BalancesAsOf {
+    /// Reads the accounts of a ledger (0: of all) as of `at` (`None`: the cluster's last event); blocks on a quorum.
+    ///
+    /// Retries each call for `patience`, and passes a line to `progress` for each page. Refuses a time that isn't past.
+    pub async fn read(
+        client: &Client,
+        at: Option<u64>,
+        ledger: u32,
+        patience: Duration,
+        progress: impl Fn(String),
+    ) -> Result<BalancesAsOf, Failure> {
+        let client = client.with_consistency(Consistency::Linearizable);
+        let timestamp_max = at.map_or(0, |at| at.clamp(1, TIMESTAMP_MAX));
+        let flags = QueryFilterFlags::REVERSED;
+        let filter = QueryFilter { ledger, timestamp_max, limit: 1, flags, ..QueryFilter::default() };
+        let newest = retry(patience, || client.query_accounts(&filter)).await?;
+        let log_time = newest.at.timestamp;
+        let mut balances = BalancesAsOf { at: at.unwrap_or(log_time), log_time, accounts: Vec::new() };
+        // An idle cluster's log time stands still, and no call of a reader returns its clock.
+        if balances.at > log_time.max(clock::now_ns()) {
+            return Err(balances.not_past());
+        }
+        let Some(newest) = newest.value.first().filter(|account| account.timestamp <= balances.at) else {
+            return Ok(balances);
+        };
+
+        let (timestamp_max, limit) = (newest.timestamp, EVENTS_MAX as u32);
+        let mut filter = QueryFilter { ledger, timestamp_max, limit, ..QueryFilter::default() };
+        let mut end = log_time;
+        while filter.timestamp_min <= timestamp_max {
+            let page = retry(patience, || client.query_accounts(&filter)).await?;
+            balances.accounts.extend(page.value.iter().map(PostedAccount::from));
+            end = end.max(page.at.timestamp);
+            filter.timestamp_min = page.value.last().map_or(timestamp_max, |last| last.timestamp) + 1;
+            progress(format!("reading accounts: {}", text::grouped(balances.accounts.len() as u64)));
+        }
+
+        // An imported transfer's timestamp precedes the last event of its request, but may follow its own event.
+        let start = balances.at.min(log_time).saturating_sub(EVENTS_MAX as u64);
+        let mut filter = ChangeEventsFilter { timestamp_min: start, timestamp_max: 0, limit };
+        while filter.timestamp_min <= end {
+            let percent = u128::from(filter.timestamp_min - start) * 100 / u128::from(end - start + 1);
+            progress(format!(
+                "reading change events: {percent}% of the time since {}",
+                text::timestamp_text(balances.at)
+            ));
+            let page = retry(patience, || client.get_change_events(&filter)).await?.value;
+            page.events.iter().try_for_each(|event| balances.rewind(event))?;
+            filter.timestamp_min = page.next_after + 1;
+        }
+        Ok(balances)
+    }
+
+    /// Takes a posting out of its accounts if it is after the cut. Fails if the event shows that `at` wasn't past.
+    fn rewind(&mut self, event: &ChangeEvent) -> Result<(), Failure> {
+        let is_after_first_read = event.timestamp > self.log_time;
+        if is_after_first_read && event.timestamp <= self.at {
+            return Err(self.not_past());
+        }
+        let is_posting = matches!(event.kind, EventKind::SinglePhase | EventKind::Posted);
+        if is_posting && (is_after_first_read || event.transfer.timestamp > self.at) {
+            let amount = event.transfer.amount;
+            if let Some(account) = self.find(&event.debit_account) {
+                account.debits = account.debits.min(event.debit_account.debits_posted.saturating_sub(amount).0);
+            }
+            if let Some(account) = self.find(&event.credit_account) {
+                account.credits = account.credits.min(event.credit_account.credits_posted.saturating_sub(amount).0);
+            }
+        }
+        Ok(())
+    }
+
+    /// `None`: the account is of another ledger, or was created after the cut.
+    fn find(&mut self, account: &Account) -> Option<&mut PostedAccount> {
+        let index = self.accounts.binary_search_by_key(&account.timestamp, |known| known.timestamp).ok()?;
+        self.accounts.get_mut(index)
+    }
+
+    fn not_past(&self) -> Failure {
+        let [at, log_time] = [self.at, self.log_time].map(text::timestamp_text);
+        Failure::new(Kind::Conflict, format!("{at} is not past yet: the cluster's last event was at {log_time}"))
+            .advise("repeat this after that time, or name an earlier one")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use jangbu_ledger::{Amount, Transfer};
+
+    use super::*;
+
+    fn account(timestamp: u64, debits: u128, credits: u128) -> Account {
+        Account { timestamp, debits_posted: Amount(debits), credits_posted: Amount(credits), ..Account::default() }
+    }
+
+    /// An event that debits account 1 and credits account 2 with 5, after which each has `posted`.
+    fn event(kind: EventKind, log_time: u64, timestamp: u64, posted: u128) -> ChangeEvent {
+        let transfer = Transfer { timestamp, amount: Amount(5), ..Transfer::default() };
+        let (debit_account, credit_account) = (account(1, posted, 0), account(2, 0, posted));
+        ChangeEvent { timestamp: log_time, kind, transfer, debit_account, credit_account }
+    }
+
+    /// Returns the sum of both accounts, whose pages show 30 and were read after log time 200.
+    fn rewound(at: u64, events: &[ChangeEvent]) -> Result<u128, Kind> {
+        let accounts = [account(1, 30, 0), account(2, 0, 30)].iter().map(PostedAccount::from).collect();
+        let mut balances = BalancesAsOf { at, log_time: 200, accounts };
+        events.iter().try_for_each(|event| balances.rewind(event)).map_err(|failure| failure.kind)?;
+        assert_eq!(balances.accounts[0].debits, balances.accounts[1].credits);
+        Ok(balances.accounts[0].debits)
+    }
+
+    #[test]
+    fn postings_count_up_to_the_time_inclusive() {
+        let events = [event(EventKind::SinglePhase, 100, 100, 25), event(EventKind::Posted, 101, 101, 30)];
+        assert_eq!([99, 100, 101].map(|at| rewound(at, &events)), [Ok(20), Ok(25), Ok(30)]);
+        assert_eq!(rewound(101, &[event(EventKind::SinglePhase, 300, 300, 40)]), Ok(30), "it is newer than the page");
+    }
+
+    #[test]
+    fn holds_voids_and_expiries_post_nothing() {
+        let events = [EventKind::Pending, EventKind::Voided, EventKind::Expired].map(|kind| event(kind, 300, 150, 30));
+        assert_eq!(rewound(100, &events), Ok(30));
+    }
+
+    #[test]
+    fn an_imported_transfer_counts_by_its_own_timestamp_if_it_precedes_the_first_read() {
+        let imported = |log_time, timestamp| rewound(100, &[event(EventKind::SinglePhase, log_time, timestamp, 30)]);
+        assert_eq!([imported(150, 50), imported(99, 101), imported(201, 50)], [Ok(30), Ok(25), Ok(25)]);
+    }
+
+    #[test]
+    fn a_new_event_up_to_the_time_shows_that_it_was_not_past() {
+        let events = [event(EventKind::SinglePhase, 250, 250, 30)];
+        assert_eq!([249, 250].map(|at| rewound(at, &events)), [Ok(25), Err(Kind::Conflict)]);
+    }
+}
