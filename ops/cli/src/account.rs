@@ -181,9 +181,11 @@ fn show(global: &Global, accounts: &[Account]) -> Result<(), Failure> {
 
 async fn show_at(ids: &[AccountId], at: u64, consistency: &ReadConsistency, global: &Global) -> Result<(), Failure> {
     let client = consistency.client(global)?;
-    let (mut views, mut missing) = (Vec::new(), None);
+    let (mut views, mut missing, mut log_time) = (Vec::new(), None, u64::MAX);
     for id in ids.iter().copied() {
-        match client.get_balance_at(id, at).await.map_err(connection::failure)?.value {
+        let read = client.get_balance_at(id, at).await.map_err(connection::failure)?;
+        log_time = log_time.min(read.at.timestamp);
+        match read.value {
             Some(posted) => views.push(BalanceAtView::new(id, at, posted)),
             None => missing = missing.or(Some(id)),
         }
@@ -195,6 +197,10 @@ async fn show_at(ids: &[AccountId], at: u64, consistency: &ReadConsistency, glob
             .map(|view| [&view.id, &view.debits_posted, &view.credits_posted, &view.balance, &time].map(String::clone));
         output::table(&["id", "debits", "credits", "balance", "as of"], rows)
     })?;
+    if log_time < at {
+        let last = text::timestamp_text(log_time);
+        output::note(format!("this may not be final: the node has recorded nothing after {last}"));
+    }
     missing.map_or(Ok(()), |id| Err(Failure::general(format!("there was no account {id} at {time}"))))
 }
 

@@ -71,9 +71,8 @@ impl Arguments {
             Output::Table if self.csv => report.write_csv(out),
             Output::Table => report.write_table(out),
         })?;
-        if balances.log_time < balances.at {
-            let last = text::timestamp_text(balances.log_time);
-            output::note(format!("the period isn't closed: the cluster has recorded nothing after {last}"));
+        if self.at.is_some() && !balances.is_closed {
+            output::note("the period isn't closed: until an account and a transfer are later, more can be added to it");
         }
         let Some(ledger) = trial.unbalanced_ledger() else { return Ok(()) };
         Err(Failure::new(Kind::Unhealthy, format!("the debits of ledger {ledger} differ from its credits"))
@@ -202,6 +201,7 @@ impl Report<'_> {
         struct Json<'a> {
             at: String,
             timestamp: String,
+            closed: bool,
             #[serde(serialize_with = "rows_without_totals")]
             rows: &'a Report<'a>,
             totals: Vec<Row>,
@@ -209,6 +209,7 @@ impl Report<'_> {
         let json = Json {
             at: text::timestamp_text(self.balances.at),
             timestamp: self.balances.at.to_string(),
+            closed: self.balances.is_closed,
             rows: self,
             totals: self.trial.ledgers.iter().map(|(ledger, totals)| Row::of_totals(*ledger, None, totals)).collect(),
         };

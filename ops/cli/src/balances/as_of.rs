@@ -10,7 +10,7 @@
 //! minimum of the one in its page and those right before each posting after the cut.
 //!
 //! Invariants
-//! * The result is of one state of the ledger, that of the first read, also during an import.
+//! * The result is of one state of the ledger, that of the cut, also during an import.
 //! * Reads are linearizable: no page is of an older state than an earlier one, whichever node serves it.
 //! * Memory is 64 bytes per account, and one page.
 //!
@@ -37,6 +37,8 @@ pub struct BalancesAsOf {
     pub at: u64,
     /// Log time of the state that was read. If it is before `at`, a write in progress may yet get a timestamp up to `at`.
     pub log_time: u64,
+    /// The state had an account and a transfer after `at`: nothing can be added up to it, not even by an import.
+    pub is_closed: bool,
     /// In order of creation, which is that of their timestamps.
     pub accounts: Vec<PostedAccount>,
 }
@@ -61,7 +63,8 @@ impl From<&Account> for PostedAccount {
 impl BalancesAsOf {
     /// Reads the accounts of a ledger (0: of all) as of `at` (`None`: the cluster's last event); blocks on a quorum.
     ///
-    /// Retries each call for `patience`, and passes a line to `progress` for each page. Refuses a time that isn't past.
+    /// Retries each call for `patience`, and passes a line to `progress` for each page. Refuses a time that isn't past, or that is
+    /// before the first account: it is probably mistyped.
     pub async fn read(
         client: &Client,
         at: Option<u64>,
@@ -70,19 +73,25 @@ impl BalancesAsOf {
         progress: impl Fn(String),
     ) -> Result<BalancesAsOf, Failure> {
         let client = client.with_consistency(Consistency::Linearizable);
-        let timestamp_max = at.map_or(0, |at| at.clamp(1, TIMESTAMP_MAX));
-        let flags = QueryFilterFlags::REVERSED;
-        let filter = QueryFilter { ledger, timestamp_max, limit: 1, flags, ..QueryFilter::default() };
+        let filter = QueryFilter { ledger, limit: 1, flags: QueryFilterFlags::REVERSED, ..QueryFilter::default() };
+        let latest = retry(patience, || client.query_accounts(&filter)).await?.value.first().map(|it| it.timestamp);
+        let filter = QueryFilter { timestamp_max: at.map_or(0, |at| at.clamp(1, TIMESTAMP_MAX)), ..filter };
         let newest = retry(patience, || client.query_accounts(&filter)).await?;
         let log_time = newest.at.timestamp;
-        let mut balances = BalancesAsOf { at: at.unwrap_or(log_time), log_time, accounts: Vec::new() };
+        let mut balances =
+            BalancesAsOf { at: at.unwrap_or(log_time), log_time, is_closed: false, accounts: Vec::new() };
         // An idle cluster's log time stands still, and no call of a reader returns its clock.
         if balances.at > log_time.max(clock::now_ns()) {
             return Err(balances.not_past());
         }
         let Some(newest) = newest.value.first().filter(|account| account.timestamp <= balances.at) else {
-            return Ok(balances);
+            let of_ledger = if ledger == 0 { String::new() } else { format!(" of ledger {ledger}") };
+            return Err(Failure::general(format!(
+                "there was no account{of_ledger} at {}",
+                text::timestamp_text(balances.at)
+            )));
         };
+        let has_later_account = latest > Some(balances.at);
 
         let (timestamp_max, limit) = (newest.timestamp, EVENTS_MAX as u32);
         let mut filter = QueryFilter { ledger, timestamp_max, limit, ..QueryFilter::default() };
@@ -106,6 +115,8 @@ impl BalancesAsOf {
             ));
             let page = retry(patience, || client.get_change_events(&filter)).await?.value;
             page.events.iter().try_for_each(|event| balances.rewind(event))?;
+            let is_later = |event: &ChangeEvent| event.timestamp <= log_time && event.transfer.timestamp > balances.at;
+            balances.is_closed |= has_later_account && page.events.iter().any(is_later);
             filter.timestamp_min = page.next_after + 1;
         }
         Ok(balances)
@@ -163,7 +174,7 @@ mod tests {
     /// Returns the sum of both accounts, whose pages show 30 and were read after log time 200.
     fn rewound(at: u64, events: &[ChangeEvent]) -> Result<u128, Kind> {
         let accounts = [account(1, 30, 0), account(2, 0, 30)].iter().map(PostedAccount::from).collect();
-        let mut balances = BalancesAsOf { at, log_time: 200, accounts };
+        let mut balances = BalancesAsOf { at, log_time: 200, is_closed: false, accounts };
         events.iter().try_for_each(|event| balances.rewind(event)).map_err(|failure| failure.kind)?;
         assert_eq!(balances.accounts[0].debits, balances.accounts[1].credits);
         Ok(balances.accounts[0].debits)
