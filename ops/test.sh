@@ -6,7 +6,7 @@
 #   ops/test.sh SUITE…     slower suites:
 #       lint       clippy, rustdoc and its examples, licences and duplicates of dependencies, alert rules
 #       cluster    end-to-end tests with real processes; as root also partitions, and full and hanging disks
-#       clients    the libraries for Python, TypeScript and Java, and the OpenAPI document
+#       clients    the libraries for Python, TypeScript and Java, the recipes, and the OpenAPI document
 #       web        the console and the voucher page, in a browser
 #       budget     instructions, allocations and bytes written for each transfer
 #       sim        every scenario of the simulation, and four minutes of seeds

@@ -1,16 +1,16 @@
 //! The account record: its fields, flags, balances and 128-byte encoding.
 //!
 //! Invariants
-//! * `decode` and `encode` are inverses over all 128-byte strings: no byte is lost or made up.
+//! * `decode` and `encode` are inverses over all 128-byte strings: no byte is lost or made up. Limit and text are stored beside them.
 //! * `Balances` are only changed by amounts that were checked to fit.
 //!
 //! Not here: when a balance changes (`rules.rs`).
 
 use core::fmt;
 
-use crate::Amount;
 use crate::bytes::{Reader, Writer};
 use crate::flags::flags;
+use crate::{Amount, Text};
 
 /// An account's id, chosen by the client. Neither 0 nor 2^128 - 1.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -44,17 +44,25 @@ flags! {
     AccountFlags(u16) {
         /// This event and the next succeed or fail together.
         LINKED = 0 "linked",
-        /// Pending and posted debits never exceed posted credits.
+        /// Pending and posted debits never exceed posted credits plus the overdraft limit.
         DEBITS_MUST_NOT_EXCEED_CREDITS = 1 "debits_must_not_exceed_credits",
-        /// Pending and posted credits never exceed posted debits.
+        /// Pending and posted credits never exceed posted debits plus the overdraft limit.
         CREDITS_MUST_NOT_EXCEED_DEBITS = 2 "credits_must_not_exceed_debits",
         /// The balances after each transfer can be queried.
         HISTORY = 3 "history",
         /// The timestamp is the client's.
         IMPORTED = 4 "imported",
-        /// Takes part in no transfer, except the void of a pending one.
+        /// Takes part in no transfer, except control transfers and the void of a pending one.
         CLOSED = 5 "closed",
+        /// No new transfer can debit it. Set and cleared by control transfers, never at creation.
+        FROZEN = 14 "frozen",
     }
+}
+
+impl AccountFlags {
+    /// An account with one of these has a limit. None has both.
+    pub const LIMITED: AccountFlags =
+        AccountFlags::DEBITS_MUST_NOT_EXCEED_CREDITS.with(AccountFlags::CREDITS_MUST_NOT_EXCEED_DEBITS);
 }
 
 /// The four balances of an account.
@@ -74,9 +82,8 @@ pub struct Side {
     pub balances: Balances,
 }
 
-/// An account, as it is stored and returned. As an event of `create_accounts` its fields are not checked yet.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[repr(C)]
+/// An account. As an event of `create_accounts` its fields are not checked yet.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Account {
     pub id: AccountId,
     pub debits_pending: Amount,
@@ -96,10 +103,91 @@ pub struct Account {
     pub flags: AccountFlags,
     /// Nanoseconds since the Unix epoch. Unique over all accounts and transfers.
     pub timestamp: u64,
+    /// The overdraft limit: how far the limited side may exceed the other. Zero at creation; a control transfer sets it.
+    pub limit: Amount,
+    pub text: Text,
+}
+
+/// The fields of an [`Account`] that every account has: 128 bytes, in memory as on disk. Limits and text are in tables beside them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[repr(C)]
+pub struct AccountRecord {
+    pub id: AccountId,
+    pub debits_pending: Amount,
+    pub debits_posted: Amount,
+    pub credits_pending: Amount,
+    pub credits_posted: Amount,
+    pub user_data_128: u128,
+    pub user_data_64: u64,
+    pub user_data_32: u32,
+    pub reserved: u32,
+    pub ledger: u32,
+    pub code: u16,
+    pub flags: AccountFlags,
+    pub timestamp: u64,
+}
+
+/// Builds an `Account` or an `AccountRecord` from the fields that both have, and from those that follow.
+macro_rules! from_shared_fields {
+    ($type:ident, $from:expr $(, $other:ident)*) => {
+        $type {
+            id: $from.id,
+            debits_pending: $from.debits_pending,
+            debits_posted: $from.debits_posted,
+            credits_pending: $from.credits_pending,
+            credits_posted: $from.credits_posted,
+            user_data_128: $from.user_data_128,
+            user_data_64: $from.user_data_64,
+            user_data_32: $from.user_data_32,
+            reserved: $from.reserved,
+            ledger: $from.ledger,
+            code: $from.code,
+            flags: $from.flags,
+            timestamp: $from.timestamp,
+            $($other,)*
+        }
+    };
 }
 
 impl Account {
     pub const BYTES: usize = 128;
+
+    #[inline]
+    pub fn record(&self) -> AccountRecord {
+        from_shared_fields!(AccountRecord, self)
+    }
+
+    /// Encodes the record: all but the limit and the text.
+    #[inline]
+    pub fn encode(&self, out: &mut [u8; Account::BYTES]) {
+        self.record().encode(out);
+    }
+
+    /// Returns an account without limit and text.
+    #[inline]
+    pub fn decode(bytes: &[u8; Account::BYTES]) -> Account {
+        AccountRecord::decode(bytes).with(Amount::ZERO, Text::NONE)
+    }
+
+    pub fn balances(&self) -> Balances {
+        self.record().balances()
+    }
+
+    pub fn set_balances(&mut self, balances: Balances) {
+        Balances {
+            debits_pending: self.debits_pending,
+            debits_posted: self.debits_posted,
+            credits_pending: self.credits_pending,
+            credits_posted: self.credits_posted,
+        } = balances;
+    }
+}
+
+impl AccountRecord {
+    #[inline]
+    pub fn with(&self, limit: Amount, text: Text) -> Account {
+        from_shared_fields!(Account, self, limit, text)
+    }
 
     #[inline]
     pub fn encode(&self, out: &mut [u8; Account::BYTES]) {
@@ -120,9 +208,9 @@ impl Account {
     }
 
     #[inline]
-    pub fn decode(bytes: &[u8; Account::BYTES]) -> Account {
+    pub fn decode(bytes: &[u8; Account::BYTES]) -> AccountRecord {
         let mut bytes = Reader(bytes);
-        Account {
+        AccountRecord {
             id: AccountId(bytes.u128()),
             debits_pending: Amount(bytes.u128()),
             debits_posted: Amount(bytes.u128()),
@@ -148,18 +236,14 @@ impl Account {
         }
     }
 
-    /// Sets all that a change event can change to what it was after that event.
+    /// Sets flags and balances to what it was after that event.
     #[inline]
     pub fn set_side(&mut self, side: &Side) {
         self.flags = side.flags;
-        self.set_balances(side.balances);
-    }
-
-    pub fn set_balances(&mut self, balances: Balances) {
-        self.debits_pending = balances.debits_pending;
-        self.debits_posted = balances.debits_posted;
-        self.credits_pending = balances.credits_pending;
-        self.credits_posted = balances.credits_posted;
+        self.debits_pending = side.balances.debits_pending;
+        self.debits_posted = side.balances.debits_posted;
+        self.credits_pending = side.balances.credits_pending;
+        self.credits_posted = side.balances.credits_posted;
     }
 }
 

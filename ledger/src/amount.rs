@@ -14,7 +14,7 @@ pub struct Amount(pub u128);
 
 impl Amount {
     pub const ZERO: Amount = Amount(0);
-    /// In a post it means the whole reserved amount.
+    /// In a post it means the whole reserved amount, in a refund all that is not refunded yet.
     pub const MAX: Amount = Amount(u128::MAX);
 
     pub fn is_zero(self) -> bool {
@@ -29,6 +29,11 @@ impl Amount {
     /// Returns `None` if the difference is below zero.
     pub fn checked_sub(self, other: Amount) -> Option<Amount> {
         self.0.checked_sub(other.0).map(Amount)
+    }
+
+    /// Returns [`Amount::MAX`] if the sum does not fit.
+    pub fn saturating_add(self, other: Amount) -> Amount {
+        Amount(self.0.saturating_add(other.0))
     }
 
     /// Returns zero if the difference is below zero.

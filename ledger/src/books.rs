@@ -21,18 +21,19 @@
 //! Not here: whether an event is accepted (`rules.rs`, with `create_accounts`, `create_transfers` and `expire`); anything that
 //! blocks.
 
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use core::{hint::black_box, mem};
+use core::{hint::black_box, mem, ops::Range};
 
 use hashbrown::{HashMap, HashSet};
 
 use crate::index::Index;
 use crate::recent::{Buffers, Link, Links, Mark, Recent};
 use crate::{
-    Account, AccountFlags, AccountId, EventKind, EventNumber, Frozen, HashKey, Head, IdHash, IdState, JournalEvent,
-    PendingState, Side, Slot, Transfer, TransferFlags, TransferId, Usage,
+    Account, AccountFlags, AccountId, AccountRecord, Amount, EventKind, EventNumber, Frozen, HashKey, Head, IdHash,
+    IdState, Indexes, JournalEvent, PendingState, RecordKind, Side, Slot, Text, Transfer, TransferFlags, TransferId,
+    Usage,
 };
 
 /// How many accounts are prefetched before the first of them is used: enough that their cache misses overlap, and few enough
@@ -46,7 +47,11 @@ pub const TIMESTAMP_MAX: u64 = (1 << 63) - 1;
 pub struct Books {
     key: HashKey,
     /// By slot, and so by timestamp as well.
-    accounts: Vec<Account>,
+    accounts: Vec<AccountRecord>,
+    /// The overdraft limits that aren't zero.
+    limits: BTreeMap<Slot, Amount>,
+    /// By slot, up to the last account that has text.
+    account_texts: Vec<Text>,
     /// By slot: the last event that changed the account, in memory or on disk.
     last_events: Vec<Link>,
     slots: Index,
@@ -64,8 +69,8 @@ pub struct Books {
     /// The accounts that the current request changed: the digest lacks their hashes until the request ends.
     request_touched: Vec<Slot>,
     /// The accounts that the open chain changed, as they were before; newest last.
-    undo_accounts: Vec<(Slot, Account)>,
-    undo_expiries: Vec<ExpiryChange>,
+    undo_accounts: Vec<(Slot, AccountRecord)>,
+    undo_changes: Vec<Change>,
     /// Whether a chain is open.
     undo_is_on: bool,
 }
@@ -75,6 +80,8 @@ struct Loaded {
     ids: HashMap<TransferId, IdState, HashKey>,
     transfers: HashMap<EventNumber, (Transfer, Option<PendingState>), HashKey>,
     transfer_timestamps: HashSet<u64, HashKey>,
+    /// By original: the sum of its refunds on disk.
+    refunded: BTreeMap<EventNumber, Amount>,
 }
 
 /// The state to return to when a chain fails.
@@ -85,10 +92,15 @@ pub(crate) struct Savepoint {
     request_touched: usize,
 }
 
-/// With the ledger of the pending transfer.
-enum ExpiryChange {
-    Added((u64, EventNumber), u32),
-    Removed((u64, EventNumber), u32),
+/// A change of a table that the open chain made.
+enum Change {
+    /// With the ledger of the pending transfer.
+    ExpiryAdded((u64, EventNumber), u32),
+    ExpiryRemoved((u64, EventNumber), u32),
+    /// With the limit before it.
+    Limit(Slot, Amount),
+    RefundAdded((EventNumber, EventNumber)),
+    ReferenceAdded((u64, u64)),
 }
 
 /// Restores the state at start-up.
@@ -98,6 +110,8 @@ impl Books {
         Books {
             key,
             accounts: Vec::new(),
+            limits: BTreeMap::new(),
+            account_texts: Vec::new(),
             last_events: Vec::new(),
             slots: Index::default(),
             head: Head::START,
@@ -108,13 +122,14 @@ impl Books {
                 ids: HashMap::with_hasher(key),
                 transfers: HashMap::with_hasher(key),
                 transfer_timestamps: HashSet::with_hasher(key),
+                refunded: BTreeMap::new(),
             },
             expiries: BTreeSet::new(),
             usage: Usage::default(),
             request_first: EventNumber(0),
             request_touched: Vec::new(),
             undo_accounts: Vec::new(),
-            undo_expiries: Vec::new(),
+            undo_changes: Vec::new(),
             undo_is_on: false,
         }
     }
@@ -132,12 +147,23 @@ impl Books {
     }
 
     /// Adds the accounts of those ids.
-    pub fn restore_accounts(&mut self, accounts: Vec<Account>) {
+    pub fn restore_accounts(&mut self, accounts: Vec<AccountRecord>) {
         assert_eq!(accounts.len(), self.last_events.len(), "the accounts restored are those that were indexed");
         for run in accounts.chunk_by(|one, next| one.ledger == next.ledger) {
             self.usage.change(run[0].ledger, |counts| counts.accounts += run.len() as u64);
         }
         self.accounts = accounts;
+    }
+
+    pub fn restore_limit(&mut self, slot: Slot, limit: Amount) {
+        self.store_limit(slot, limit);
+    }
+
+    /// Call it in the order of slots.
+    pub fn restore_account_text(&mut self, slot: Slot, text: Text) {
+        assert!(self.account_texts.len() <= slot.index(), "accounts get their text in the order of slots");
+        self.account_texts.resize(slot.index(), Text::NONE);
+        self.account_texts.push(text);
     }
 
     pub fn restore_expiry(&mut self, expires_at: u64, pending: EventNumber, ledger: u32) {
@@ -160,11 +186,11 @@ impl Books {
 
 /// Loads what a request needs and memory doesn't hold.
 impl Books {
-    /// Adds the transfer ids that memory doesn't hold, with their hashes: those of the events, and of the pending transfers that they name.
+    /// Adds the transfer ids that memory doesn't hold, with their hashes: those of the events, and of the transfers that they name.
     pub fn unresolved_ids(&self, events: &[Transfer], out: &mut Vec<(TransferId, IdHash)>) {
         for event in events {
             self.push_unresolved(event.id, out);
-            if event.flags.intersects(RESOLVING) {
+            if event.flags.intersects(TransferFlags::INHERITING) {
                 self.push_unresolved(event.pending_id, out);
             }
         }
@@ -208,6 +234,11 @@ impl Books {
         self.loaded.transfers.insert(number, (transfer, state));
     }
 
+    /// Adds the sum of the refunds on disk, zero too, of a loaded transfer that a refund of the request names.
+    pub fn load_refunded(&mut self, original: EventNumber, sum: Amount) {
+        self.loaded.refunded.insert(original, sum);
+    }
+
     pub fn load_burnt(&mut self, id: TransferId) {
         self.loaded.ids.insert(id, IdState::Burnt);
     }
@@ -221,6 +252,7 @@ impl Books {
         self.loaded.ids.clear();
         self.loaded.transfers.clear();
         self.loaded.transfer_timestamps.clear();
+        self.loaded.refunded.clear();
     }
 }
 
@@ -253,7 +285,7 @@ impl Books {
 
 /// Reads.
 impl Books {
-    pub fn account(&self, id: AccountId) -> Option<&Account> {
+    pub fn account(&self, id: AccountId) -> Option<Account> {
         self.slot(id).map(|slot| self.account_at(slot))
     }
 
@@ -263,8 +295,20 @@ impl Books {
         found.map(Slot)
     }
 
-    pub fn account_at(&self, slot: Slot) -> &Account {
+    pub fn account_at(&self, slot: Slot) -> Account {
+        self.record_at(slot).with(self.limit(slot), self.account_text(slot))
+    }
+
+    pub fn record_at(&self, slot: Slot) -> &AccountRecord {
         &self.accounts[slot.index()]
+    }
+
+    pub fn account_text(&self, slot: Slot) -> Text {
+        self.account_texts.get(slot.index()).cloned().unwrap_or_default()
+    }
+
+    pub(crate) fn limit(&self, slot: Slot) -> Amount {
+        self.limits.get(&slot).copied().unwrap_or_default()
     }
 
     pub fn accounts_count(&self) -> usize {
@@ -276,8 +320,17 @@ impl Books {
     }
 
     /// In the order of slots, which is that of timestamps.
-    pub fn accounts(&self) -> &[Account] {
+    pub fn records(&self) -> &[AccountRecord] {
         &self.accounts
+    }
+
+    /// In the order of slots.
+    pub fn accounts(&self) -> impl ExactSizeIterator<Item = Account> {
+        let mut limits = self.limits.iter().peekable();
+        (0..self.next_slot().0).map(Slot).map(move |slot| {
+            let limit = limits.next_if(|(limited, _)| **limited == slot).map_or(Amount::ZERO, |(_, limit)| *limit);
+            self.record_at(slot).with(limit, self.account_text(slot))
+        })
     }
 
     /// Looks an id up in memory.
@@ -329,6 +382,24 @@ impl Books {
         })
     }
 
+    /// Iterates over the refunds of an original since the last flush, newest first: each one's event, and the sum up to and with it.
+    pub fn recent_refunds(&self, original: EventNumber) -> impl Iterator<Item = (EventNumber, Amount)> {
+        let all = (original, EventNumber(0))..=(original, EventNumber(u64::MAX));
+        let refunds = self.recent_indexes().flat_map(move |indexes| indexes.refunds.range(all.clone()));
+        refunds.rev().map(|((_, refund), sum)| (*refund, *sum))
+    }
+
+    /// Iterates over the event numbers or slots within a range that were indexed under a reference's key since the last flush, ascending.
+    pub fn recent_references(&self, key: u64, within: Range<u64>) -> impl DoubleEndedIterator<Item = u64> {
+        let within = (key, within.start)..(key, within.end.max(within.start));
+        self.recent_indexes().flat_map(move |indexes| indexes.references.range(within.clone())).map(|(_, value)| *value)
+    }
+
+    /// The older first.
+    fn recent_indexes(&self) -> impl DoubleEndedIterator<Item = &Indexes> {
+        self.frozen.iter().map(|frozen| &frozen.indexes).chain([&self.recent.indexes])
+    }
+
     /// Returns the state of a pending transfer if memory holds it: the transfer was resolved since the last flush, or is itself
     /// in memory.
     pub fn recent_pending_state(&self, pending: EventNumber) -> Option<PendingState> {
@@ -369,13 +440,11 @@ impl Books {
     }
 }
 
-const RESOLVING: TransferFlags = TransferFlags::POST_PENDING_TRANSFER.with(TransferFlags::VOID_PENDING_TRANSFER);
-
 /// A balance change that a rule has decided on.
-pub(crate) struct Decision {
+pub(crate) struct Decision<'a> {
     pub(crate) timestamp: u64,
     pub(crate) kind: EventKind,
-    pub(crate) transfer: Transfer,
+    pub(crate) transfer: &'a Transfer,
     /// Of the transfer's id; `None` for an expiry, which records no transfer.
     pub(crate) id_hash: Option<IdHash>,
     pub(crate) pending: Option<EventNumber>,
@@ -395,7 +464,7 @@ impl Books {
 
     /// Reads an account's first and last field, as it takes two cache lines.
     fn prefetch_account(&self, slot: Slot) {
-        let account = self.account_at(slot);
+        let account = self.record_at(slot);
         black_box((account.id, account.timestamp));
     }
 
@@ -427,6 +496,15 @@ impl Books {
         let loaded = || self.loaded.transfers.get(&pending).and_then(|(_, state)| *state);
         let state = self.recent_pending_state(pending).or_else(loaded);
         state.expect("a pending transfer has a state, in memory or loaded")
+    }
+
+    /// Returns the sum of an original's refunds.
+    pub(crate) fn refunded(&self, original: EventNumber) -> Amount {
+        match self.recent_refunds(original).next() {
+            Some((_, sum)) => sum,
+            None if original >= self.recent_first() => Amount::ZERO,
+            None => *self.loaded.refunded.get(&original).expect("the store loads the sum of an original's refunds"),
+        }
     }
 
     pub(crate) fn has_transfer_with_timestamp(&self, timestamp: u64) -> bool {
@@ -471,7 +549,7 @@ impl Books {
         assert!(!self.undo_is_on, "each chain ends in its request");
         for slots in self.request_touched.chunks(PREFETCHED_AT_ONCE) {
             slots.iter().for_each(|slot| self.prefetch_account(*slot));
-            slots.iter().for_each(|slot| self.head.digest.add_account(&self.accounts[slot.index()]));
+            slots.iter().for_each(|slot| self.head.digest.add_record(&self.accounts[slot.index()]));
         }
         self.request_touched.clear();
         self.head.last_timestamp = time;
@@ -479,13 +557,54 @@ impl Books {
 
     pub(crate) fn create_account(&mut self, account: Account) {
         assert!(account.timestamp > self.head.last_account_timestamp, "accounts are in the order of their timestamps");
-        self.insert_account(account);
+        let slot = self.next_slot();
+        self.insert_account(slot, account.record());
         self.head.last_account_timestamp = account.timestamp;
         self.head.digest.add_account(&account);
+        if !account.text.is_empty() {
+            self.index_reference(RecordKind::Account, account.ledger, account.text.reference(), slot.0.into());
+            self.restore_account_text(slot, account.text);
+        }
     }
 
-    fn insert_account(&mut self, account: Account) {
-        let slot = self.next_slot();
+    /// Indexes a record for searches in its ledger and in all ledgers.
+    fn index_reference(&mut self, kind: RecordKind, ledger: u32, reference: &str, value: u64) {
+        if reference.is_empty() {
+            return;
+        }
+        for ledger in [ledger, 0] {
+            let entry = (self.key.reference_key(kind, ledger, reference), value);
+            self.recent.indexes.references.insert(entry);
+            self.note_change(Change::ReferenceAdded(entry));
+        }
+    }
+
+    pub(crate) fn set_limit(&mut self, slot: Slot, limit: Amount) {
+        let before = self.store_limit(slot, limit);
+        self.head.digest.change_limit(self.record_at(slot).id, before, limit);
+        self.note_change(Change::Limit(slot, before));
+    }
+
+    /// Returns the limit before.
+    fn store_limit(&mut self, slot: Slot, limit: Amount) -> Amount {
+        let before = if limit.is_zero() { self.limits.remove(&slot) } else { self.limits.insert(slot, limit) };
+        before.unwrap_or_default()
+    }
+
+    /// Notes that the last event refunds `original`, whose refunds now add up to `sum`.
+    pub(crate) fn note_refund(&mut self, original: EventNumber, sum: Amount) {
+        let events = (original, EventNumber(self.head.next_event.0 - 1));
+        self.recent.indexes.refunds.insert(events, sum);
+        self.note_change(Change::RefundAdded(events));
+    }
+
+    fn note_change(&mut self, change: Change) {
+        if self.undo_is_on {
+            self.undo_changes.push(change);
+        }
+    }
+
+    fn insert_account(&mut self, slot: Slot, account: AccountRecord) {
         self.accounts.push(account);
         self.last_events.push(Link::NONE);
         self.usage.change(account.ledger, |counts| counts.accounts += 1);
@@ -496,26 +615,40 @@ impl Books {
     #[inline]
     pub(crate) fn record(
         &mut self,
-        decision: Decision,
-        change_debit: impl FnOnce(&mut Account),
-        change_credit: impl FnOnce(&mut Account),
+        decision: Decision<'_>,
+        change_debit: impl FnOnce(&mut AccountRecord),
+        change_credit: impl FnOnce(&mut AccountRecord),
     ) {
         let number = self.head.next_event;
         let (debit, debit_link) = self.change_account(decision.debit, number, change_debit);
         let (credit, credit_link) = self.change_account(decision.credit, number, change_credit);
         let Decision { timestamp, kind, transfer, id_hash, pending, .. } = decision;
-        let event = JournalEvent { timestamp, kind, transfer, pending, debit, credit };
+        let event = JournalEvent { timestamp, kind, transfer: transfer.clone(), pending, debit, credit };
         self.update_head(&event);
         self.head.digest.add_event(number, &event);
+        if !event.transfer.text.is_empty() && kind.records_transfer() {
+            self.index_reference(
+                RecordKind::Transfer,
+                event.transfer.ledger,
+                event.transfer.text.reference(),
+                number.0,
+            );
+        }
         self.head.next_event = EventNumber(number.0 + 1);
         self.recent.push(event, id_hash, Links { debit_slot: debit.slot, debit: debit_link, credit: credit_link });
     }
 
-    fn change_account(&mut self, slot: Slot, number: EventNumber, change: impl FnOnce(&mut Account)) -> (Side, Link) {
+    #[inline(always)]
+    fn change_account(
+        &mut self,
+        slot: Slot,
+        number: EventNumber,
+        change: impl FnOnce(&mut AccountRecord),
+    ) -> (Side, Link) {
         let account = &mut self.accounts[slot.index()];
         let last = mem::replace(&mut self.last_events[slot.index()], Link::to(number));
         if last.is_before(self.request_first) {
-            self.head.digest.remove_account(account);
+            self.head.digest.remove_record(account);
             self.request_touched.push(slot);
         }
         if self.undo_is_on {
@@ -547,17 +680,13 @@ impl Books {
     fn add_expiry(&mut self, expiry: (u64, EventNumber), ledger: u32) {
         self.index_expiry(expiry, ledger);
         self.recent.expiries_added.push(expiry);
-        if self.undo_is_on {
-            self.undo_expiries.push(ExpiryChange::Added(expiry, ledger));
-        }
+        self.note_change(Change::ExpiryAdded(expiry, ledger));
     }
 
     fn remove_expiry(&mut self, expiry: (u64, EventNumber), ledger: u32) {
         self.unindex_expiry(expiry, ledger);
         self.recent.expiries_removed.push(expiry);
-        if self.undo_is_on {
-            self.undo_expiries.push(ExpiryChange::Removed(expiry, ledger));
-        }
+        self.note_change(Change::ExpiryRemoved(expiry, ledger));
     }
 
     fn index_expiry(&mut self, expiry: (u64, EventNumber), ledger: u32) {
@@ -596,7 +725,7 @@ impl Books {
     pub(crate) fn keep_chain(&mut self) {
         self.undo_is_on = false;
         self.undo_accounts.clear();
-        self.undo_expiries.clear();
+        self.undo_changes.clear();
     }
 
     /// Returns to the state at the savepoint.
@@ -604,10 +733,13 @@ impl Books {
         self.undo_is_on = false;
         self.undo_events(&savepoint);
         self.undo_account_creations(savepoint.accounts);
-        while let Some(change) = self.undo_expiries.pop() {
+        while let Some(change) = self.undo_changes.pop() {
             match change {
-                ExpiryChange::Added(expiry, ledger) => self.unindex_expiry(expiry, ledger),
-                ExpiryChange::Removed(expiry, ledger) => self.index_expiry(expiry, ledger),
+                Change::ExpiryAdded(expiry, ledger) => self.unindex_expiry(expiry, ledger),
+                Change::ExpiryRemoved(expiry, ledger) => self.index_expiry(expiry, ledger),
+                Change::Limit(slot, before) => _ = self.store_limit(slot, before),
+                Change::RefundAdded(events) => _ = self.recent.indexes.refunds.remove(&events),
+                Change::ReferenceAdded(entry) => _ = self.recent.indexes.references.remove(&entry),
             }
         }
         self.request_touched.truncate(savepoint.request_touched);
@@ -633,6 +765,7 @@ impl Books {
             self.slots.remove(self.key.hash(self.accounts[slot].id.0), slot as u32);
         }
         self.accounts.truncate(count);
+        self.account_texts.truncate(count);
         self.last_events.truncate(count);
     }
 }

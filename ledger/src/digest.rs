@@ -13,11 +13,14 @@
 use xxhash_rust::xxh3::{xxh3_128, xxh3_128_with_seed};
 
 use crate::bytes::{Reader, Writer};
-use crate::{Account, Balances, EventNumber, JournalEvent, Side, Transfer, TransferId};
+use crate::{
+    Account, AccountId, AccountRecord, Amount, Balances, EventNumber, JournalEvent, Side, Text, Transfer, TransferId,
+};
 
-/// The first field of the hashed bytes: it separates events from burnt ids.
+/// The first field of the hashed bytes: it separates the kinds of summands.
 const EVENT: u16 = 1;
 const BURNT: u16 = 2;
+const LIMIT: u16 = 3;
 
 /// The digest of all accounts and of the whole history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,7 +36,13 @@ impl Digest {
     /// The digest of an empty ledger.
     pub const EMPTY: Digest = Digest { accounts: 0, journal: 0 };
 
+    /// The sum over an account's record, limit and text. A limit of zero and an empty text add nothing.
     pub fn of_account(account: &Account) -> u128 {
+        let record = Digest::of_record(&account.record());
+        record.wrapping_add(of_limit(account.id, account.limit)).wrapping_add(of_text(&account.text, account.timestamp))
+    }
+
+    fn of_record(account: &AccountRecord) -> u128 {
         let mut bytes = [0; Account::BYTES];
         account.encode(&mut bytes);
         xxh3_128(&bytes)
@@ -53,7 +62,7 @@ impl Digest {
         put_side(&mut out, &event.debit);
         put_side(&mut out, &event.credit);
         out.u128(balances);
-        xxh3_128(&bytes)
+        xxh3_128(&bytes).wrapping_add(of_text(&event.transfer.text, number.0))
     }
 
     pub fn of_burnt(id: TransferId) -> u128 {
@@ -68,8 +77,16 @@ impl Digest {
         self.accounts = self.accounts.wrapping_add(Digest::of_account(account));
     }
 
-    pub fn remove_account(&mut self, account: &Account) {
-        self.accounts = self.accounts.wrapping_sub(Digest::of_account(account));
+    pub(crate) fn add_record(&mut self, account: &AccountRecord) {
+        self.accounts = self.accounts.wrapping_add(Digest::of_record(account));
+    }
+
+    pub(crate) fn remove_record(&mut self, account: &AccountRecord) {
+        self.accounts = self.accounts.wrapping_sub(Digest::of_record(account));
+    }
+
+    pub(crate) fn change_limit(&mut self, account: AccountId, old: Amount, new: Amount) {
+        self.accounts = self.accounts.wrapping_sub(of_limit(account, old)).wrapping_add(of_limit(account, new));
     }
 
     pub fn add_event(&mut self, number: EventNumber, event: &JournalEvent) {
@@ -97,6 +114,24 @@ impl Digest {
         self.encode(&mut bytes);
         xxh3_128(&bytes).to_be_bytes()
     }
+}
+
+fn of_limit(account: AccountId, limit: Amount) -> u128 {
+    if limit.is_zero() {
+        return 0;
+    }
+    let mut bytes = [0; 2 + 16 + 16];
+    let mut out = Writer(&mut bytes);
+    out.u16(LIMIT);
+    out.u128(account.0);
+    out.u128(limit.0);
+    xxh3_128(&bytes)
+}
+
+/// `owner` is unique to the account or event, so that two of them can't swap their text unnoticed.
+#[inline]
+fn of_text(text: &Text, owner: u64) -> u128 {
+    text.as_bytes().map_or(0, |bytes| xxh3_128_with_seed(bytes, owner))
 }
 
 fn of_balances(number: EventNumber, debit: &Balances, credit: &Balances) -> u128 {

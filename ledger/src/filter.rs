@@ -1,24 +1,39 @@
 //! The filters of queries: their fields, their validation, and which records they match.
 //!
-//! A field that is zero does not filter.
+//! A field that is zero or empty does not filter.
 //!
 //! Invariants
 //! * An invalid filter is refused with the name of its field; it never returns an empty result instead.
 //!
 //! Not here: how the matching records are found, ordered and limited (the store).
 
+use alloc::string::String;
+use core::fmt;
+
 use crate::flags::flags;
-use crate::{Account, AccountFlags, AccountId, Balances, JournalEvent, Slot, TIMESTAMP_MAX, Transfer};
+use crate::text::check_reference;
+use crate::{
+    Account, AccountFlags, AccountId, AccountRecord, Balances, JournalEvent, Slot, TIMESTAMP_MAX, Transfer,
+    TransferFlags,
+};
 
 /// The most events of one request, and the most results of one answer: what fits in 1 MiB of 128-byte records beside a header.
 pub const EVENTS_MAX: usize = 8_189;
 
-/// The reason why a filter is refused.
+/// The reason why a filter or a text is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Invalid {
     pub field: &'static str,
     pub reason: &'static str,
 }
+
+impl fmt::Display for Invalid {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.field, self.reason)
+    }
+}
+
+impl core::error::Error for Invalid {}
 
 flags! {
     /// The flags of an account filter. It selects debits, credits or both.
@@ -29,6 +44,8 @@ flags! {
         CREDITS = 1 "credits",
         /// Newest first.
         REVERSED = 2 "reversed",
+        /// Only control transfers. Those among the debits are the account's own freezes and limits.
+        CONTROL = 3 "control",
     }
 }
 
@@ -84,6 +101,7 @@ impl AccountFilter {
         let debits = self.flags.contains(AccountFilterFlags::DEBITS) && transfer.debit_account_id == self.account_id;
         let credits = self.flags.contains(AccountFilterFlags::CREDITS) && transfer.credit_account_id == self.account_id;
         (debits || credits)
+            && (!self.flags.contains(AccountFilterFlags::CONTROL) || transfer.flags.intersects(TransferFlags::CONTROL))
             && within(transfer.timestamp, self.timestamp_min, self.timestamp_max)
             && unset_or_equal(self.user_data_128, transfer.user_data_128)
             && unset_or_equal(self.user_data_64, transfer.user_data_64)
@@ -93,8 +111,10 @@ impl AccountFilter {
 }
 
 /// Selects accounts or transfers by their attributes.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct QueryFilter {
+    /// The whole reference, byte for byte. With it a query uses an index; without, it scans.
+    pub reference: String,
     pub user_data_128: u128,
     pub user_data_64: u64,
     pub user_data_32: u32,
@@ -111,6 +131,7 @@ pub struct QueryFilter {
 
 impl QueryFilter {
     pub fn validate(&self) -> Result<(), Invalid> {
+        check_reference(&self.reference)?;
         validate_range(self.timestamp_min, self.timestamp_max)?;
         validate_limit(self.limit)?;
         if self.flags.0 & !QueryFilterFlags::ALL.0 != 0 {
@@ -130,9 +151,16 @@ impl QueryFilter {
             && unset_or_equal(self.user_data_32, transfer.user_data_32)
             && unset_or_equal(self.ledger, transfer.ledger)
             && unset_or_equal(self.code, transfer.code)
+            && (self.reference.is_empty() || self.reference == transfer.text.reference())
     }
 
     pub fn matches_account(&self, account: &Account) -> bool {
+        self.matches_record(&account.record())
+            && (self.reference.is_empty() || self.reference == account.text.reference())
+    }
+
+    /// Compares all but the reference.
+    pub fn matches_record(&self, account: &AccountRecord) -> bool {
         within(account.timestamp, self.timestamp_min, self.timestamp_max)
             && unset_or_equal(self.user_data_128, account.user_data_128)
             && unset_or_equal(self.user_data_64, account.user_data_64)
@@ -240,14 +268,18 @@ mod tests {
         assert_eq!(field(AccountFilter { account_id: AccountId::MAX, ..filter }.validate()), "account_id");
         assert_eq!(field(AccountFilter { timestamp_min: TIMESTAMP_MAX + 1, ..filter }.validate()), "timestamp_min");
         assert_eq!(field(AccountFilter { limit: 0, ..filter }.validate()), "limit");
-        assert_eq!(field(AccountFilter { flags: BOTH.with(AccountFilterFlags(8)), ..filter }.validate()), "flags");
+        assert_eq!(field(AccountFilter { flags: BOTH.with(AccountFilterFlags(16)), ..filter }.validate()), "flags");
         assert_eq!(field(AccountFilter { flags: AccountFilterFlags::REVERSED, ..filter }.validate()), "flags");
         assert_eq!(AccountFilter { flags: AccountFilterFlags::CREDITS, ..filter }.validate(), Ok(()));
 
         let filter = QueryFilter { limit: 1, ..QueryFilter::default() };
         assert_eq!(filter.validate(), Ok(()));
-        assert_eq!(field(QueryFilter { timestamp_max: TIMESTAMP_MAX + 1, ..filter }.validate()), "timestamp_max");
-        assert_eq!(field(QueryFilter { limit: 0, ..filter }.validate()), "limit");
+        assert_eq!(
+            field(QueryFilter { timestamp_max: TIMESTAMP_MAX + 1, ..filter.clone() }.validate()),
+            "timestamp_max"
+        );
+        assert_eq!(field(QueryFilter { limit: 0, ..filter.clone() }.validate()), "limit");
+        assert_eq!(field(QueryFilter { reference: "r".repeat(65), ..filter.clone() }.validate()), "reference");
         assert_eq!(field(QueryFilter { flags: QueryFilterFlags(2), ..filter }.validate()), "flags");
 
         let filter = ChangeEventsFilter { limit: 1, ..ChangeEventsFilter::default() };
@@ -302,15 +334,26 @@ mod tests {
         assert!(AccountFilter { flags: AccountFilterFlags::DEBITS, ..filter }.matches(&transfer));
         assert!(!AccountFilter { flags: AccountFilterFlags::CREDITS, ..filter }.matches(&transfer));
         for other in [
-            Transfer { user_data_128: 9, ..transfer },
-            Transfer { user_data_64: 9, ..transfer },
-            Transfer { user_data_32: 9, ..transfer },
-            Transfer { code: 9, ..transfer },
+            Transfer { user_data_128: 9, ..transfer.clone() },
+            Transfer { user_data_64: 9, ..transfer.clone() },
+            Transfer { user_data_32: 9, ..transfer.clone() },
+            Transfer { code: 9, ..transfer.clone() },
         ] {
             assert!(!filter.matches(&other));
             assert!(of_account().matches(&other));
         }
         assert!(!AccountFilter { timestamp_min: 9, ..filter }.matches(&transfer));
+    }
+
+    #[test]
+    fn a_reference_matches_only_as_a_whole() {
+        let text = crate::Text::new("A-17", "apples").unwrap();
+        let account = Account { text: text.clone(), ..Account::default() };
+        let transfer = Transfer { text, ..Transfer::default() };
+        for (reference, matches) in [("A-17", true), ("", true), ("A-1", false), ("a-17", false), ("apples", false)] {
+            let query = QueryFilter { reference: reference.into(), ..QueryFilter::default() };
+            assert_eq!((query.matches(&transfer), query.matches_account(&account)), (matches, matches), "{reference}");
+        }
     }
 
     #[test]
@@ -343,11 +386,11 @@ mod tests {
         };
         assert!(query.matches(&transfer) && query.matches_account(&as_account(&transfer)));
         for other in [
-            Transfer { user_data_128: 9, ..transfer },
-            Transfer { user_data_64: 9, ..transfer },
-            Transfer { user_data_32: 9, ..transfer },
-            Transfer { ledger: 9, ..transfer },
-            Transfer { code: 9, ..transfer },
+            Transfer { user_data_128: 9, ..transfer.clone() },
+            Transfer { user_data_64: 9, ..transfer.clone() },
+            Transfer { user_data_32: 9, ..transfer.clone() },
+            Transfer { ledger: 9, ..transfer.clone() },
+            Transfer { code: 9, ..transfer.clone() },
         ] {
             assert!(!query.matches(&other) && !query.matches_account(&as_account(&other)));
             assert!(QueryFilter::default().matches(&other));

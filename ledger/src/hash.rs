@@ -21,6 +21,13 @@ pub struct HashKey(SipHasher13);
 #[derive(Clone, Copy, Debug)]
 pub struct IdHash(pub u64);
 
+/// What a reference belongs to. Each kind has keys of its own in the index of references.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RecordKind {
+    Account = 0,
+    Transfer = 1,
+}
+
 impl HashKey {
     /// Where clients choose ids, `secret` must be random.
     pub fn new(secret: [u8; 16]) -> HashKey {
@@ -35,6 +42,13 @@ impl HashKey {
     #[inline]
     pub fn hash(&self, id: u128) -> IdHash {
         IdHash(self.0.hash(&id.to_le_bytes()))
+    }
+
+    /// Returns the key under which the records of one ledger with this reference are indexed; for ledger 0, those of all ledgers. So
+    /// a search in one ledger never passes the records of another.
+    pub fn reference_key(&self, kind: RecordKind, ledger: u32, reference: &str) -> u64 {
+        let reference = self.0.hash(reference.as_bytes());
+        self.hash(u128::from(reference) << 64 | u128::from(ledger) << 32 | kind as u128).0
     }
 }
 

@@ -5,7 +5,7 @@
 use alloc::collections::BTreeMap;
 use core::fmt;
 
-use crate::{Account, AccountFlags, Amount, Books};
+use crate::{Account, AccountFlags, AccountRecord, Amount, Books};
 
 /// A sum of amounts, which may be larger than any amount: there are up to 2^32 accounts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -63,10 +63,16 @@ impl Totals {
 }
 
 impl Account {
-    /// Whether the account exceeds the limit that its flags set. Pending amounts count on the limited side only.
+    /// Whether the account exceeds the limit that its flags and its overdraft set. Pending amounts count on the limited side only.
     pub fn is_over_limit(&self) -> bool {
+        self.record().is_over(self.limit)
+    }
+}
+
+impl AccountRecord {
+    pub(crate) fn is_over(&self, overdraft: Amount) -> bool {
         let over = |pending: Amount, posted: Amount, limit: Amount| match pending.checked_add(posted) {
-            Some(sum) => sum > limit,
+            Some(sum) => sum > limit.saturating_add(overdraft),
             None => true,
         };
         (self.flags.contains(AccountFlags::DEBITS_MUST_NOT_EXCEED_CREDITS)
@@ -81,14 +87,14 @@ impl Books {
     pub fn totals(&self) -> BTreeMap<u32, Totals> {
         let mut totals = BTreeMap::<u32, Totals>::new();
         for account in self.accounts() {
-            totals.entry(account.ledger).or_default().add(account);
+            totals.entry(account.ledger).or_default().add(&account);
         }
         totals
     }
 
     /// Returns how many accounts exceed their limit. It must be 0.
     pub fn accounts_over_limit(&self) -> usize {
-        self.accounts().iter().filter(|account| account.is_over_limit()).count()
+        self.accounts().filter(Account::is_over_limit).count()
     }
 }
 
@@ -127,13 +133,13 @@ mod tests {
 
     #[test]
     fn each_ledger_has_its_own_totals_and_each_account_over_its_limit_is_counted() {
-        let account = |id, ledger| Account {
+        let account = |id, ledger| AccountRecord {
             id: crate::AccountId(id),
             ledger,
             timestamp: id as u64,
             debits_posted: Amount(id),
             flags: AccountFlags::DEBITS_MUST_NOT_EXCEED_CREDITS,
-            ..Account::default()
+            ..AccountRecord::default()
         };
         let accounts = [account(1, 7), account(2, 7), account(3, 8)];
         let key = crate::HashKey::new([1; 16]);
@@ -148,6 +154,20 @@ mod tests {
     }
 
     #[test]
+    fn an_overdraft_adds_to_the_other_side_without_overflow() {
+        let account = |debits, credits, limit| Account {
+            debits_posted: Amount(debits),
+            credits_posted: Amount(credits),
+            limit: Amount(limit),
+            flags: AccountFlags::DEBITS_MUST_NOT_EXCEED_CREDITS,
+            ..Account::default()
+        };
+        assert!(!account(12, 7, 5).is_over_limit());
+        assert!(account(13, 7, 5).is_over_limit());
+        assert!(!account(u128::MAX, 7, u128::MAX).is_over_limit());
+    }
+
+    #[test]
     fn pending_counts_only_on_the_limited_side() {
         let account = Account {
             debits_pending: Amount(3),
@@ -158,10 +178,10 @@ mod tests {
             ..Account::default()
         };
         assert!(!account.is_over_limit());
-        assert!(Account { debits_pending: Amount(4), ..account }.is_over_limit());
-        assert!(Account { debits_pending: Amount::MAX, ..account }.is_over_limit());
-        assert!(!Account { debits_pending: Amount(4), flags: AccountFlags::NONE, ..account }.is_over_limit());
-        let mirrored = Account { flags: AccountFlags::CREDITS_MUST_NOT_EXCEED_DEBITS, ..account };
+        assert!(Account { debits_pending: Amount(4), ..account.clone() }.is_over_limit());
+        assert!(Account { debits_pending: Amount::MAX, ..account.clone() }.is_over_limit());
+        assert!(!Account { debits_pending: Amount(4), flags: AccountFlags::NONE, ..account.clone() }.is_over_limit());
+        let mirrored = Account { flags: AccountFlags::CREDITS_MUST_NOT_EXCEED_DEBITS, ..account.clone() };
         assert!(mirrored.is_over_limit());
         assert!(!Account { credits_pending: Amount(0), debits_posted: Amount(7), ..mirrored }.is_over_limit());
     }

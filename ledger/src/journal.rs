@@ -85,7 +85,7 @@ impl PendingState {
 }
 
 /// A change event: one transfer's effect on the balances of its two accounts. Accounts are named by their slots.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JournalEvent {
     /// Log time. For an imported transfer it is later than the transfer's own timestamp.
     pub timestamp: u64,

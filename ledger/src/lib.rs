@@ -12,7 +12,9 @@
 //!
 //! Invariants
 //! * Debits equal credits: in every ledger, pending and posted, after every event (`invariants.rs`).
-//! * No account exceeds its limit, pending amounts included (`invariants.rs`).
+//! * No account exceeds its limit, pending amounts and its overdraft included (`invariants.rs`).
+//! * The debits of a frozen account, pending plus posted, never grow.
+//! * The refunds of a transfer never exceed its amount.
 //! * A transfer id has at most one effect, ever. The same id with the same body always gets the same result, once it has had an
 //!   effect or was burnt.
 //! * A refused event leaves no trace, except a burnt id.
@@ -42,10 +44,11 @@ mod journal;
 mod recent;
 mod rules;
 mod status;
+mod text;
 mod transfer;
 mod usage;
 
-pub use account::{Account, AccountFlags, AccountId, Balances, Side, Slot};
+pub use account::{Account, AccountFlags, AccountId, AccountRecord, Balances, Side, Slot};
 pub use amount::Amount;
 pub use books::{Books, TIMESTAMP_MAX};
 pub use digest::Digest;
@@ -53,11 +56,12 @@ pub use filter::{
     AccountBalance, AccountFilter, AccountFilterFlags, ChangeEventsFilter, EVENTS_MAX, Invalid, QueryFilter,
     QueryFilterFlags,
 };
-pub use hash::{HashKey, IdHash};
+pub use hash::{HashKey, IdHash, RecordKind};
 pub use head::Head;
 pub use invariants::{Sum, Totals};
 pub use journal::{EventKind, EventNumber, IdState, JournalEvent, PendingState};
-pub use recent::Frozen;
+pub use recent::{Frozen, Indexes};
 pub use status::{CreateAccountStatus, CreateResult, CreateTransferStatus};
+pub use text::Text;
 pub use transfer::{Transfer, TransferFlags, TransferId};
 pub use usage::{Counts, Usage};

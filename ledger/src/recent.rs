@@ -14,10 +14,11 @@
 //!
 //! Not here: whether an event is accepted (`rules.rs`); the format on disk (the store).
 
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 use crate::index::Index;
-use crate::{EventNumber, HashKey, Head, IdHash, IdState, JournalEvent, PendingState, Slot, TransferId};
+use crate::{Amount, EventNumber, HashKey, Head, IdHash, IdState, JournalEvent, PendingState, Slot, TransferId};
 
 /// The previous event of the same account: its number plus one, or 0 for none. So "before n" is one comparison.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,6 +71,15 @@ fn state_at(place: u32, first: EventNumber) -> IdState {
     }
 }
 
+/// The indexes of refunds and references between two freezes. The store appends them to its own.
+#[derive(Default)]
+pub struct Indexes {
+    /// By the events of an original and of one of its refunds: the sum of the original's refunds up to and with that one.
+    pub refunds: BTreeMap<(EventNumber, EventNumber), Amount>,
+    /// [`HashKey::reference_key`], and the transfer's event number or the account's slot.
+    pub references: BTreeSet<(u64, u64)>,
+}
+
 /// Everything since the last freeze.
 pub(crate) struct Recent {
     pub(crate) first: EventNumber,
@@ -86,6 +96,7 @@ pub(crate) struct Recent {
     resolved: hashbrown::HashMap<EventNumber, PendingState, HashKey>,
     pub(crate) expiries_added: Vec<(u64, EventNumber)>,
     pub(crate) expiries_removed: Vec<(u64, EventNumber)>,
+    pub(crate) indexes: Indexes,
 }
 
 /// The large lists and the table, emptied for reuse: growing new ones after each freeze would cost page faults.
@@ -124,6 +135,7 @@ impl Recent {
             resolved: hashbrown::HashMap::with_hasher(key),
             expiries_added: Vec::new(),
             expiries_removed: Vec::new(),
+            indexes: Indexes::default(),
         }
     }
 
@@ -149,6 +161,7 @@ impl Recent {
     }
 
     /// `id_hash` is that of the transfer, if the event records one.
+    #[inline]
     pub(crate) fn push(&mut self, event: JournalEvent, id_hash: Option<IdHash>, links: Links) {
         let place = self.events.len();
         assert!(place < BURNT as usize, "the store flushes long before two thousand million events");
@@ -220,6 +233,7 @@ impl Recent {
             burnt: self.burnt,
             expiries_added,
             expiries_removed,
+            indexes: self.indexes,
             links: self.links,
             ids: self.ids,
             transfer_timestamps: self.transfer_timestamps,
@@ -228,7 +242,7 @@ impl Recent {
 }
 
 /// Everything between two freezes, to be flushed. Together with what was flushed before it is the state at `head`. New accounts
-/// are in `Books::accounts`; the changes of all accounts are in the events.
+/// are in `Books::accounts`; the changes of all accounts, and of their limits, are in the events.
 pub struct Frozen {
     pub head: Head,
     /// The number of `events[0]`.
@@ -243,6 +257,7 @@ pub struct Frozen {
     /// In log order. What was both added and removed since the last freeze is in neither list.
     pub expiries_added: Vec<(u64, EventNumber)>,
     pub expiries_removed: Vec<(u64, EventNumber)>,
+    pub indexes: Indexes,
     links: Vec<Links>,
     ids: Index,
     transfer_timestamps: Vec<u64>,

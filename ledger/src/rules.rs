@@ -8,6 +8,8 @@
 //!   create_account
 //!   create_transfer   an ordinary or pending transfer
 //!     post_or_void      …or what becomes of a pending one
+//!     refund            …or the return of an earlier one
+//!     control           …or a freeze or an overdraft limit
 //! expire            pending transfers that timed out
 //! ```
 //!
@@ -21,12 +23,14 @@ use alloc::vec::Vec;
 
 use crate::{Account, Books, CreateAccountStatus, CreateResult, CreateTransferStatus, Transfer};
 
+mod control;
 mod create_account;
 mod create_transfer;
 mod event;
 mod expire;
 mod imported;
 mod post_or_void;
+mod refund;
 mod request;
 
 impl Books {

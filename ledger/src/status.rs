@@ -1,7 +1,7 @@
 //! The status codes of results, listed in order of precedence.
 //!
-//! If several apply, the first in the list is returned. Numbers and names are TigerBeetle's, so that its users know ours; the number
-//! is the wire value.
+//! If several apply, the first in the list is returned. Numbers and names are TigerBeetle's, so that its users know ours; those
+//! from 1,000 on are our own. The number is the wire value.
 //!
 //! Invariants
 //! * A number never changes its meaning and is never reused (18 of the transfers' is retired).
@@ -104,6 +104,7 @@ statuses! {
         ExistsWithDifferentUserData64 = 17 "exists_with_different_user_data_64",
         ExistsWithDifferentUserData32 = 18 "exists_with_different_user_data_32",
         ExistsWithDifferentCode = 20 "exists_with_different_code",
+        ExistsWithDifferentText = 1_011 "exists_with_different_text",
         Exists = 21 "exists",
         FlagsAreMutuallyExclusive = 8 "flags_are_mutually_exclusive",
         DebitsPendingMustBeZero = 9 "debits_pending_must_be_zero",
@@ -140,6 +141,7 @@ statuses! {
         ExistsWithDifferentUserData64 = 42 "exists_with_different_user_data_64",
         ExistsWithDifferentUserData32 = 43 "exists_with_different_user_data_32",
         ExistsWithDifferentCode = 45 "exists_with_different_code",
+        ExistsWithDifferentText = 1_011 "exists_with_different_text",
         Exists = 46 "exists",
         IdAlreadyFailed = 68 "id_already_failed",
         FlagsAreMutuallyExclusive = 7 "flags_are_mutually_exclusive",
@@ -156,10 +158,12 @@ statuses! {
         ClosingTransferMustBePending = 64 "closing_transfer_must_be_pending",
         LedgerMustNotBeZero = 19 "ledger_must_not_be_zero",
         CodeMustNotBeZero = 20 "code_must_not_be_zero",
+        AmountMustBeZero = 1_002 "amount_must_be_zero",
         DebitAccountNotFound = 21 "debit_account_not_found",
         CreditAccountNotFound = 22 "credit_account_not_found",
         TransferMustHaveTheSameLedgerAsAccounts = 24 "transfer_must_have_the_same_ledger_as_accounts",
         AccountsMustHaveTheSameLedger = 23 "accounts_must_have_the_same_ledger",
+        AccountHasNoLimit = 1_004 "account_has_no_limit",
         PendingTransferNotFound = 25 "pending_transfer_not_found",
         PendingTransferHasDifferentLedger = 29 "pending_transfer_has_different_ledger",
         PendingTransferNotPending = 26 "pending_transfer_not_pending",
@@ -171,12 +175,18 @@ statuses! {
         PendingTransferAlreadyPosted = 33 "pending_transfer_already_posted",
         PendingTransferAlreadyVoided = 34 "pending_transfer_already_voided",
         PendingTransferExpired = 35 "pending_transfer_expired",
+        OriginalNotFound = 1_005 "original_not_found",
+        OriginalDiffers = 1_006 "original_differs",
+        OriginalNotRefundable = 1_007 "original_not_refundable",
+        ExceedsRefundableAmount = 1_008 "exceeds_refundable_amount",
         ImportedEventTimestampMustNotRegress = 60 "imported_event_timestamp_must_not_regress",
         ImportedEventTimestampMustPostdateDebitAccount = 61 "imported_event_timestamp_must_postdate_debit_account",
         ImportedEventTimestampMustPostdateCreditAccount = 62 "imported_event_timestamp_must_postdate_credit_account",
         ImportedEventTimeoutMustBeZero = 63 "imported_event_timeout_must_be_zero",
         DebitAccountAlreadyClosed = 65 "debit_account_already_closed",
         CreditAccountAlreadyClosed = 66 "credit_account_already_closed",
+        DebitAccountFrozen = 1_009 "debit_account_frozen",
+        DebitAccountNotFrozen = 1_010 "debit_account_not_frozen",
         OverflowsDebitsPending = 47 "overflows_debits_pending",
         OverflowsCreditsPending = 48 "overflows_credits_pending",
         OverflowsDebitsPosted = 49 "overflows_debits_posted",
@@ -198,8 +208,11 @@ impl CreateTransferStatus {
             CreateTransferStatus::DebitAccountNotFound
                 | CreateTransferStatus::CreditAccountNotFound
                 | CreateTransferStatus::PendingTransferNotFound
+                | CreateTransferStatus::OriginalNotFound
                 | CreateTransferStatus::DebitAccountAlreadyClosed
                 | CreateTransferStatus::CreditAccountAlreadyClosed
+                | CreateTransferStatus::DebitAccountFrozen
+                | CreateTransferStatus::DebitAccountNotFrozen
                 | CreateTransferStatus::ExceedsCredits
                 | CreateTransferStatus::ExceedsDebits
         )
@@ -213,7 +226,7 @@ mod tests {
     #[test]
     fn each_number_names_one_account_status() {
         let all = CreateAccountStatus::ALL;
-        assert_eq!(all.len(), 26 + 1);
+        assert_eq!(all.len(), 26 + 1 + 1);
         for status in all {
             assert_eq!(CreateAccountStatus::from_code(status.code()), Some(*status));
         }
@@ -228,7 +241,7 @@ mod tests {
     #[test]
     fn each_number_names_one_transfer_status_and_18_is_retired() {
         let all = CreateTransferStatus::ALL;
-        assert_eq!(all.len(), 67 + 1);
+        assert_eq!(all.len(), 67 + 9 + 1);
         for status in all {
             assert_eq!(CreateTransferStatus::from_code(status.code()), Some(*status));
         }
@@ -243,7 +256,7 @@ mod tests {
     fn the_transient_statuses_are_those_that_time_may_heal() {
         let transient = CreateTransferStatus::ALL.iter().filter(|status| status.is_transient());
         let codes: alloc::vec::Vec<u32> = transient.map(|status| status.code()).collect();
-        assert_eq!(codes, [21, 22, 25, 65, 66, 54, 55]);
+        assert_eq!(codes, [21, 22, 25, 1_005, 65, 66, 1_009, 1_010, 54, 55]);
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! The transfer record: its fields, flags and 128-byte encoding.
 //!
 //! Invariants
-//! * `decode` and `encode` are inverses over all 128-byte strings.
+//! * `decode` and `encode` are inverses over all 128-byte strings. Text is stored beside them.
 //! * A recorded transfer never changes. The state of a pending one is stored beside it (`PendingState`).
 //!
 //! Not here: which combinations of flags are valid (`rules/create_transfer.rs`, `rules/post_or_void.rs`).
@@ -10,7 +10,7 @@ use core::fmt;
 
 use crate::bytes::{Reader, Writer};
 use crate::flags::flags;
-use crate::{AccountId, Amount};
+use crate::{AccountId, Amount, Text};
 
 /// A transfer's id and idempotency key, chosen by the client before the first attempt. Neither 0 nor 2^128 - 1.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -49,19 +49,39 @@ flags! {
         CLOSING_CREDIT = 7 "closing_credit",
         /// The timestamp is the client's.
         IMPORTED = 8 "imported",
+        /// A control transfer that unfreezes the debit account.
+        UNFREEZING = 11 "unfreezing",
+        /// A control transfer that freezes the debit account: no new transfer can debit it.
+        FREEZING = 12 "freezing",
+        /// A control transfer that sets the debit account's overdraft limit to `user_data_128`.
+        SETTING_LIMIT = 13 "setting_limit",
+        /// Returns all or part of the transfer that `pending_id` names.
+        REFUND = 14 "refund",
     }
 }
 
+impl TransferFlags {
+    /// A transfer with one of these is a control transfer: it has the amount 0, and acts on its debit account.
+    pub const CONTROL: TransferFlags =
+        TransferFlags::UNFREEZING.with(TransferFlags::FREEZING).with(TransferFlags::SETTING_LIMIT);
+    /// A transfer with one of these resolves a pending transfer.
+    pub const RESOLVING: TransferFlags =
+        TransferFlags::POST_PENDING_TRANSFER.with(TransferFlags::VOID_PENDING_TRANSFER);
+    /// A transfer with one of these names another in `pending_id`, and takes its zero fields from that one.
+    pub const INHERITING: TransferFlags = TransferFlags::RESOLVING.with(TransferFlags::REFUND);
+}
+
 /// A transfer, as it is stored and returned. As an event of `create_transfers` its fields are not checked yet.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[repr(C)]
 pub struct Transfer {
     pub id: TransferId,
     pub debit_account_id: AccountId,
     pub credit_account_id: AccountId,
     /// In a post, zero (as in `Transfer::default()`) transfers nothing and releases all; [`Amount::MAX`] transfers all.
+    /// In a refund, [`Amount::MAX`] is all that is not refunded yet.
     pub amount: Amount,
-    /// The pending transfer that this one posts or voids; otherwise zero.
+    /// The pending transfer that this one posts or voids, or the transfer that it refunds; otherwise zero.
     pub pending_id: TransferId,
     /// For the client's use; the ledger only compares and filters them.
     pub user_data_128: u128,
@@ -76,6 +96,7 @@ pub struct Transfer {
     pub flags: TransferFlags,
     /// Nanoseconds since the Unix epoch. Unique over all accounts and transfers.
     pub timestamp: u64,
+    pub text: Text,
 }
 
 const NANOSECONDS_PER_SECOND: u64 = 1_000_000_000;
@@ -83,6 +104,7 @@ const NANOSECONDS_PER_SECOND: u64 = 1_000_000_000;
 impl Transfer {
     pub const BYTES: usize = 128;
 
+    /// Encodes all but the text.
     #[inline]
     pub fn encode(&self, out: &mut [u8; Transfer::BYTES]) {
         let mut out = Writer(out);
@@ -101,6 +123,7 @@ impl Transfer {
         out.u64(self.timestamp);
     }
 
+    /// Returns a transfer without text.
     #[inline]
     pub fn decode(bytes: &[u8; Transfer::BYTES]) -> Transfer {
         let mut bytes = Reader(bytes);
@@ -118,6 +141,7 @@ impl Transfer {
             code: bytes.u16(),
             flags: TransferFlags(bytes.u16()),
             timestamp: bytes.u64(),
+            text: Text::NONE,
         }
     }
 
@@ -128,6 +152,17 @@ impl Transfer {
         }
         let expires_at = self.expires_at_if_recorded_at(self.timestamp);
         Some(expires_at.expect("a pending transfer whose expiry does not fit is refused"))
+    }
+
+    /// Whether a refund can name this recorded transfer: a single-phase transfer or a post, and no refund or control transfer.
+    pub fn is_refundable(&self) -> bool {
+        let reserving = TransferFlags::PENDING.with(TransferFlags::VOID_PENDING_TRANSFER);
+        !self.flags.intersects(reserving.with(TransferFlags::REFUND).with(TransferFlags::CONTROL))
+    }
+
+    /// Returns the overdraft limit that this transfer gives to its debit account, if it sets one.
+    pub fn new_limit(&self) -> Option<Amount> {
+        self.flags.contains(TransferFlags::SETTING_LIMIT).then_some(Amount(self.user_data_128))
     }
 
     /// Whether it takes memory for as long as it is open: the index of expiries holds it.

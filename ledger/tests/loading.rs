@@ -35,6 +35,10 @@ fn post(id: u128, pending: u128) -> Transfer {
     }
 }
 
+fn refund(id: u128, original: u128, amount: u128) -> Transfer {
+    Transfer { flags: TransferFlags::REFUND, amount: Amount(amount), ..post(id, original) }
+}
+
 /// Books with the accounts 1 and 2 at 100 and 200, and transfers 11 at 300, 12 at 400, all imported at 1,000 and 2,000.
 fn books() -> Books {
     let mut books = Books::new(HashKey::new([1; 16]));
@@ -76,11 +80,12 @@ fn an_id_in_memory_is_resolved_and_one_that_was_flushed_is_not() {
 }
 
 #[test]
-fn a_pending_id_is_loaded_only_for_a_post_or_void() {
+fn a_pending_id_is_loaded_only_for_a_post_void_or_refund() {
     let books = books();
     let void = Transfer { flags: TransferFlags::VOID_PENDING_TRANSFER, ..post(15, 8) };
     let neither = Transfer { pending_id: TransferId(9), ..transfer(16) };
     assert_eq!(ids(&books, &[post(14, 7), void, neither, post(17, 11)]), [14, 7, 15, 8, 16, 17]);
+    assert_eq!(ids(&books, &[refund(18, 6, 1), refund(19, 11, 1)]), [18, 6, 19]);
 }
 
 #[test]
@@ -124,7 +129,7 @@ fn memory_knows_recent_ids_events_and_pending_states() {
     let pending = Transfer { flags: TransferFlags::PENDING, ..transfer(21) };
     books.create_transfers(
         3_000,
-        &[pending, Transfer { credit_account_id: AccountId(9), ..transfer(22) }],
+        &[pending.clone(), Transfer { credit_account_id: AccountId(9), ..transfer(22) }],
         &mut Vec::new(),
     );
     assert_eq!(books.recent_id(TransferId(21)), Some(IdState::Event(EventNumber(2))));
@@ -207,4 +212,18 @@ fn an_imported_account_is_refused_the_timestamp_of_a_loaded_transfer() {
     books.create_accounts(5_000, &[imported(3, 300), imported(4, 301)], &mut accounts);
     let names: Vec<_> = accounts.iter().map(|result| result.status.name()).collect();
     assert_eq!(names, ["imported_event_timestamp_must_not_regress", "created"]);
+}
+
+#[test]
+fn refunds_on_disk_and_in_memory_count_together() {
+    let mut books = flushed(books());
+    books.load_transfer(EventNumber(0), Transfer { amount: Amount(10), timestamp: 300, ..transfer(11) }, None);
+    books.load_refunded(EventNumber(0), Amount(6));
+    let mut results = Vec::new();
+    let refunds = [refund(21, 11, 5), refund(22, 11, 3), refund(23, 11, 2), refund(24, 11, u128::MAX)];
+    books.create_transfers(3_000, &refunds, &mut results);
+    let names: Vec<_> = results.iter().map(|result| result.status.name()).collect();
+    assert_eq!(names, ["exceeds_refundable_amount", "created", "exceeds_refundable_amount", "created"]);
+    let sums: Vec<_> = books.recent_refunds(EventNumber(0)).collect();
+    assert_eq!(sums, [(EventNumber(3), Amount(10)), (EventNumber(2), Amount(9))]);
 }

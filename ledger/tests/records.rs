@@ -1,7 +1,9 @@
 //! Pins the encoding of records and digests, which are stored and compared between versions.
 
+use std::collections::BTreeSet;
+
 use jangbu_ledger::{
-    Account, AccountFlags, AccountId, Amount, Balances, Digest, EventKind, EventNumber, JournalEvent, Side, Slot,
+    Account, AccountFlags, AccountId, Amount, Balances, Digest, EventKind, EventNumber, JournalEvent, Side, Slot, Text,
     Transfer, TransferFlags, TransferId,
 };
 
@@ -20,6 +22,8 @@ fn account() -> Account {
         code: 0x0b,
         flags: AccountFlags(0x0c),
         timestamp: 0x0d,
+        limit: Amount::ZERO,
+        text: Text::NONE,
     }
 }
 
@@ -38,6 +42,7 @@ fn transfer() -> Transfer {
         code: 0x0b,
         flags: TransferFlags(0x0c),
         timestamp: 0x0d,
+        text: Text::NONE,
     }
 }
 
@@ -100,11 +105,11 @@ fn a_digest_comes_back_from_its_bytes() {
 fn each_field_of_an_event_counts_in_its_digest() {
     let event = event();
     let mut others = vec![
-        JournalEvent { timestamp: 1, ..event },
-        JournalEvent { kind: EventKind::Voided, ..event },
-        JournalEvent { pending: None, ..event },
-        JournalEvent { pending: Some(EventNumber(4)), ..event },
-        JournalEvent { transfer: Transfer { user_data_32: 0, ..transfer() }, ..event },
+        JournalEvent { timestamp: 1, ..event.clone() },
+        JournalEvent { kind: EventKind::Voided, ..event.clone() },
+        JournalEvent { pending: None, ..event.clone() },
+        JournalEvent { pending: Some(EventNumber(4)), ..event.clone() },
+        JournalEvent { transfer: Transfer { user_data_32: 0, ..transfer() }, ..event.clone() },
     ];
     for side in [
         Side { slot: Slot(9), ..event.debit },
@@ -114,8 +119,8 @@ fn each_field_of_an_event_counts_in_its_digest() {
         Side { balances: Balances { credits_pending: Amount(99), ..event.debit.balances }, ..event.debit },
         Side { balances: Balances { credits_posted: Amount(99), ..event.debit.balances }, ..event.debit },
     ] {
-        others.push(JournalEvent { debit: side, ..event });
-        others.push(JournalEvent { credit: side, ..event });
+        others.push(JournalEvent { debit: side, ..event.clone() });
+        others.push(JournalEvent { credit: side, ..event.clone() });
     }
     let mut digests: Vec<u128> = others.iter().map(|event| Digest::of_event(EventNumber(5), event)).collect();
     digests.push(Digest::of_event(EventNumber(5), &event));
@@ -123,4 +128,26 @@ fn each_field_of_an_event_counts_in_its_digest() {
     digests.sort_unstable();
     digests.dedup();
     assert_eq!(digests.len(), others.len() + 2);
+}
+
+#[test]
+fn limit_and_text_count_in_the_digest_of_their_own_record() {
+    let texts = [("", ""), ("a", ""), ("", "a"), ("a", "b"), ("ab", "")];
+    let mut digests = BTreeSet::new();
+    for text in texts.map(|(reference, memo)| Text::new(reference, memo).unwrap()) {
+        for limit in [0, 1, u128::MAX].map(Amount) {
+            assert!(digests.insert(Digest::of_account(&Account { limit, text: text.clone(), ..account() })));
+        }
+        let event = JournalEvent { transfer: Transfer { text, ..transfer() }, ..event() };
+        assert!(digests.insert(Digest::of_event(EventNumber(5), &event)));
+    }
+
+    // Digests are summed, so a limit or text on another account must change the sum.
+    let other = |account: Account| Account { id: AccountId(2), timestamp: 2, ..account };
+    let sum =
+        |one: Account, another: Account| Digest::of_account(&one).wrapping_add(Digest::of_account(&other(another)));
+    let text = Text::new("a", "").unwrap();
+    for marked in [Account { limit: Amount(1), ..account() }, Account { text, ..account() }] {
+        assert_ne!(sum(marked.clone(), account()), sum(account(), marked));
+    }
 }

@@ -19,13 +19,15 @@ use std::path::{Path, PathBuf};
 use goldenscript::{Argument, Command, Context};
 use jangbu_ledger::{
     Account, AccountBalance, AccountFilter, AccountFilterFlags, AccountFlags, AccountId, Amount, Books,
-    CreateAccountStatus, CreateTransferStatus, EventKind, EventNumber, HashKey, IdState, JournalEvent, Transfer,
-    TransferFlags, TransferId,
+    CreateAccountStatus, CreateTransferStatus, EventKind, EventNumber, HashKey, IdState, JournalEvent, RecordKind,
+    Slot, Text, Transfer, TransferFlags, TransferId,
 };
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
 const SECOND: u64 = 1_000_000_000;
+
+const SECRET: [u8; 16] = [1; 16];
 
 #[test]
 fn each_script_gives_what_is_written_below_it() {
@@ -120,7 +122,7 @@ impl goldenscript::Runner for Script {
 
 impl Script {
     fn new() -> Script {
-        let mut books = Books::new(HashKey::new([1; 16]));
+        let mut books = Books::new(HashKey::new(SECRET));
         books.advance(SECOND);
         Script { books, request: Request::None, next_time: None, events_shown: 0 }
     }
@@ -132,14 +134,21 @@ impl Script {
             // account A [FLAG..] [FIELD=VALUE..]: ledger and code are 1 by default.
             "account" => {
                 let (name, account) = words.account()?;
-                self.ask(name, AskedEvent::Account(account), account.flags.contains(AccountFlags::LINKED), timed)?
+                let linked = account.flags.contains(AccountFlags::LINKED);
+                self.ask(name, AskedEvent::Account(account), linked, timed)?
             }
             // transfer T1 A to B AMOUNT [FLAG..] [FIELD=VALUE..]: ledger and code are 1 by default.
             // post T2 of T1 [AMOUNT], void T2 of T1 [AMOUNT]: the whole amount by default; other fields are zero.
-            "transfer" | "post" | "void" => {
+            // refund R1 of T1 [AMOUNT]: the rest by default; other fields are zero.
+            // freeze F1 A against B, unfreeze F2 A against B, limit L1 A against B LIMIT: ledger and code are 1 by default.
+            "transfer" | "post" | "void" | "refund" | "freeze" | "unfreeze" | "limit" => {
                 let (name, transfer) = match command.name.as_str() {
                     "transfer" => words.transfer()?,
                     "post" => words.resolution(TransferFlags::POST_PENDING_TRANSFER, Amount::MAX)?,
+                    "refund" => words.resolution(TransferFlags::REFUND, Amount::MAX)?,
+                    "freeze" => words.control(TransferFlags::FREEZING)?,
+                    "unfreeze" => words.control(TransferFlags::UNFREEZING)?,
+                    "limit" => words.control(TransferFlags::SETTING_LIMIT)?,
                     _ => words.resolution(TransferFlags::VOID_PENDING_TRANSFER, Amount::ZERO)?,
                 };
                 let linked = transfer.flags.contains(TransferFlags::LINKED);
@@ -169,8 +178,12 @@ impl Script {
             "events" => self.events()?,
             // history A
             "history" => words.each(|name| self.history(name))?,
-            // transfers A [debits] [credits] [reversed] [limit=N]
+            // transfers A [debits] [credits] [reversed] [control] [limit=N]
             "transfers" => self.transfers(&mut words)?,
+            // refunds T1: their sum, and their names, newest first.
+            "refunds" => words.each(|name| self.refunds(name))?,
+            // find REFERENCE [ledger=N]: the accounts and transfers in the index of references.
+            "find" => self.find(&mut words)?,
             "next_expiry" => self.books.next_expiry().map_or("nothing expires".to_owned(), show_time),
             unknown => return Err(format!("no command {unknown}").into()),
         };
@@ -205,9 +218,9 @@ impl Script {
         let mut accounts = Vec::new();
         let mut transfers = Vec::new();
         for asked in &asked {
-            match asked.event {
-                AskedEvent::Account(account) => accounts.push(account),
-                AskedEvent::Transfer(transfer) => transfers.push(transfer),
+            match &asked.event {
+                AskedEvent::Account(account) => accounts.push(account.clone()),
+                AskedEvent::Transfer(transfer) => transfers.push(transfer.clone()),
             }
         }
         if !accounts.is_empty() && !transfers.is_empty() {
@@ -260,8 +273,11 @@ impl Script {
     fn balances(&self, word: &str) -> Result<String> {
         let account = self.books.account(AccountId(id(word)?)).ok_or(format!("there is no account {word}"))?;
         let closed = if account.flags.contains(AccountFlags::CLOSED) { ", closed" } else { "" };
+        let frozen = if account.flags.contains(AccountFlags::FROZEN) { ", frozen" } else { "" };
+        let limit =
+            if account.limit.is_zero() { String::new() } else { format!(", limit={}", amount_name(account.limit)) };
         Ok(format!(
-            "{word} debits posted={} pending={}, credits posted={} pending={}{closed}",
+            "{word} debits posted={} pending={}, credits posted={} pending={}{limit}{closed}{frozen}",
             amount_name(account.debits_posted),
             amount_name(account.debits_pending),
             amount_name(account.credits_posted),
@@ -271,7 +287,7 @@ impl Script {
 
     fn show(&self, word: &str) -> Result<String> {
         if let Some(account) = self.books.account(AccountId(id(word)?)) {
-            return Ok(show_account(word, account));
+            return Ok(show_account(word, &account));
         }
         match self.books.recent_id(TransferId(id(word)?)) {
             Some(IdState::Event(number)) => {
@@ -319,6 +335,32 @@ impl Script {
             )?;
         }
         if output.is_empty() { Ok(format!("{word} has no history")) } else { Ok(output) }
+    }
+
+    fn refunds(&self, word: &str) -> Result<String> {
+        let Some(IdState::Event(original)) = self.books.recent_id(TransferId(id(word)?)) else {
+            return Err(format!("there is no transfer {word}").into());
+        };
+        let Some((_, sum)) = self.books.recent_refunds(original).next() else {
+            return Ok(format!("{word} has no refunds"));
+        };
+        let names: Vec<String> = self.books.recent_refunds(original).map(|(refund, _)| self.name_at(refund)).collect();
+        Ok(format!("{word} refunded {} by {}", amount_name(sum), names.join(" ")))
+    }
+
+    fn find(&self, words: &mut Words<'_>) -> Result<String> {
+        let reference = words.word("a reference")?;
+        let ledger = words.0.take_key("ledger").map_or(Ok(0), str::parse::<u32>)?;
+        let key = |kind| HashKey::new(SECRET).reference_key(kind, ledger, reference);
+        let slots = self.books.recent_references(key(RecordKind::Account), 0..u64::MAX);
+        let numbers = self.books.recent_references(key(RecordKind::Transfer), 0..u64::MAX);
+        let accounts = slots.map(|slot| name(self.books.record_at(Slot(slot as u32)).id.0));
+        let names: Vec<String> = accounts.chain(numbers.map(|number| self.name_at(EventNumber(number)))).collect();
+        Ok(format!("{reference}: {}", if names.is_empty() { "nothing".to_owned() } else { names.join(" ") }))
+    }
+
+    fn name_at(&self, number: EventNumber) -> String {
+        name(self.books.recent_event(number).expect("scripts keep everything in memory").transfer.id.0)
     }
 
     fn transfers(&self, words: &mut Words<'_>) -> Result<String> {
@@ -407,10 +449,29 @@ impl<'a> Words<'a> {
         Ok((name.to_owned(), transfer))
     }
 
+    fn control(&mut self, flags: TransferFlags) -> Result<(String, Transfer)> {
+        let name = self.word("a transfer")?;
+        let debit = self.word("an account")?;
+        self.filler("against")?;
+        let credit = self.word("another account")?;
+        let mut transfer = Transfer {
+            id: TransferId(id(name)?),
+            debit_account_id: AccountId(id(debit)?),
+            credit_account_id: AccountId(id(credit)?),
+            user_data_128: if flags == TransferFlags::SETTING_LIMIT { amount(self.word("a limit")?)?.0 } else { 0 },
+            ledger: 1,
+            code: 1,
+            flags,
+            ..Transfer::default()
+        };
+        self.flags_and_fields(&mut transfer)?;
+        Ok((name.to_owned(), transfer))
+    }
+
     fn resolution(&mut self, flags: TransferFlags, all: Amount) -> Result<(String, Transfer)> {
         let name = self.word("a transfer")?;
         self.filler("of")?;
-        let pending = self.word("a pending transfer")?;
+        let pending = self.word("an earlier transfer")?;
         let mut transfer = Transfer {
             id: TransferId(id(name)?),
             pending_id: TransferId(id(pending)?),
@@ -454,6 +515,9 @@ fn set_account_field(account: &mut Account, field: &str, value: &str) -> Result<
         "code" => account.code = value.parse()?,
         "flag_bit" => account.flags = account.flags.with(AccountFlags(1 << value.parse::<u16>()?)),
         "timestamp" => account.timestamp = time(value)?,
+        "limit" => account.limit = amount(value)?,
+        "reference" => account.text = Text::new(value, account.text.memo())?,
+        "memo" => account.text = Text::new(account.text.reference(), value)?,
         unknown => return Err(format!("no field {unknown}").into()),
     }
     Ok(())
@@ -472,6 +536,8 @@ fn set_transfer_field(transfer: &mut Transfer, field: &str, value: &str) -> Resu
         "code" => transfer.code = value.parse()?,
         "flag_bit" => transfer.flags = transfer.flags.with(TransferFlags(1 << value.parse::<u16>()?)),
         "timestamp" => transfer.timestamp = time(value)?,
+        "reference" => transfer.text = Text::new(value, transfer.text.memo())?,
+        "memo" => transfer.text = Text::new(transfer.text.reference(), value)?,
         unknown => return Err(format!("no field {unknown}").into()),
     }
     Ok(())
@@ -484,6 +550,7 @@ fn show_account(word: &str, account: &Account) -> String {
     show_field(&mut line, "user_data_32", account.user_data_32);
     show_field(&mut line, "ledger", account.ledger);
     show_field(&mut line, "code", account.code);
+    show_text(&mut line, &account.text);
     for name in account.flags.names() {
         line = format!("{line} {name}");
     }
@@ -502,6 +569,7 @@ fn show_transfer(word: &str, transfer: &Transfer) -> String {
     show_field(&mut line, "timeout", transfer.timeout);
     show_field(&mut line, "ledger", transfer.ledger);
     show_field(&mut line, "code", transfer.code);
+    show_text(&mut line, &transfer.text);
     for name in transfer.flags.names() {
         line = format!("{line} {name}");
     }
@@ -512,6 +580,14 @@ fn show_field(line: &mut String, field: &str, value: impl Into<u128>) {
     let value = value.into();
     if value != 0 {
         *line = format!("{line} {field}={value}");
+    }
+}
+
+fn show_text(line: &mut String, text: &Text) {
+    for (field, value) in [("reference", text.reference()), ("memo", text.memo())] {
+        if !value.is_empty() {
+            *line = format!("{line} {field}=\"{value}\"");
+        }
     }
 }
 

@@ -165,22 +165,33 @@ impl Admission {
             return Ok(());
         }
         let (mut usage, now) = (self.usage(), Instant::now());
+        self.check_debt_in(&usage, priority, tenant)?;
         let paid_at = usage.lookups_paid_at.entry(tenant).or_insert(now);
-        let debt = paid_at.saturating_duration_since(now);
-        if debt > LOOKUPS_BURST {
-            self.metrics.shed(priority.name());
-            // An earlier retry would be refused again, so jitter only adds to the delay.
-            let retry_after = debt - LOOKUPS_BURST + self.retry_after(Duration::ZERO);
-            return Err(CallError::Overloaded { what: "lookups of stored ids for this ledger", retry_after });
-        }
-        *paid_at = now + debt + self.lookup_interval * count as u32;
+        *paid_at = now.max(*paid_at) + self.lookup_interval * count as u32;
         Ok(())
+    }
+
+    /// Refuses a tenant that may cause no more lookups on disk for now.
+    pub fn check_debt(&self, priority: Priority, tenant: Tenant) -> Result<(), CallError> {
+        self.check_debt_in(&self.usage(), priority, tenant)
+    }
+
+    fn check_debt_in(&self, usage: &Usage, priority: Priority, tenant: Tenant) -> Result<(), CallError> {
+        let paid_at = usage.lookups_paid_at.get(&tenant);
+        let debt = paid_at.map_or(Duration::ZERO, |paid_at| paid_at.saturating_duration_since(Instant::now()));
+        if debt <= LOOKUPS_BURST {
+            return Ok(());
+        }
+        self.metrics.shed(priority.name());
+        // An earlier retry would be refused again, so jitter only adds to the delay.
+        let retry_after = debt - LOOKUPS_BURST + self.retry_after(Duration::ZERO);
+        Err(CallError::Overloaded { what: "lookups of stored ids for this ledger", retry_after })
     }
 
     /// Capacity for requests that another node has admitted and forwards. They are never refused for overload: their callers would
     /// have waited in vain, and each node forwards a few entries at a time.
     pub fn admit_forwarded(self: &Arc<Self>, requests: &[PackedRequest]) -> Result<Permit, CallError> {
-        let bytes = requests.iter().map(|request| BatchBuilder::bytes_of(request.records.len())).sum();
+        let bytes = requests.iter().map(|request| BatchBuilder::bytes_of(request.packed.bytes())).sum();
         let mut usage = self.usage();
         if usage.closed {
             return Err(shutting_down());
@@ -242,10 +253,10 @@ pub fn shutting_down() -> CallError {
 
 #[cfg(test)]
 mod tests {
-    use jangbu_proto::batch::{EVENTS_MAX, RECORD_BYTES};
+    use jangbu_proto::batch::{EVENTS_MAX, RECORD_BYTES, REQUEST_BYTES_MAX};
 
     use super::*;
-    use crate::Environment;
+    use crate::{Environment, config::REQUESTS_BYTES_MIN};
 
     #[test]
     fn large_requests_of_one_tenant_leave_capacity_to_the_others() {
@@ -258,6 +269,15 @@ mod tests {
         assert_eq!((0..10).map_while(|_| full(None)).collect::<Vec<_>>().len(), 10, "callers of all ledgers");
         drop(admitted);
         assert!(admission.usage().tenant_bytes.is_empty());
+    }
+
+    #[test]
+    fn the_smallest_limits_admit_the_largest_request_of_each_priority() {
+        let limits = Limits { requests_bytes_max: REQUESTS_BYTES_MIN, tenant_bytes_max: 64 << 10, ..Limits::default() };
+        let admission = Arc::new(Admission::new(&limits, Environment::production().entropy, Metrics::new(1)));
+        for priority in Priority::ALL {
+            assert!(admission.admit(priority, Some(700), BatchBuilder::bytes_of(REQUEST_BYTES_MAX)).is_ok());
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -6,7 +6,8 @@
 //!
 //! Invariants
 //! * Deny by default: an RPC that isn't in the table is refused to every caller.
-//! * A call is refused before a byte of its message is read, and nothing was done.
+//! * A call is refused before a byte of its message is read, and nothing was done. The roles and ledgers that the events of
+//!   a write need are checked once it is decoded; nothing was done then either.
 //! * Without TLS no caller can be authenticated, and each may do everything: see `tls.mode` in `config.rs`.
 //!
 //! Not here: whether a certificate or a token is valid (`credentials.rs`), reading them from a call (`api/authentication.rs`).
@@ -43,8 +44,12 @@ pub enum RequiredRoles {
     OfAllLedgers(Roles),
 }
 
-const READ: RequiredRoles = RequiredRoles::AnyOf(Roles::of([Role::Reader, Role::Writer, Role::Auditor]));
+const READ: RequiredRoles =
+    RequiredRoles::AnyOf(Roles::of([Role::Reader, Role::Writer, Role::Freezer, Role::Controller, Role::Auditor]));
 const WRITE: RequiredRoles = RequiredRoles::AnyOf(Roles::of([Role::Writer]));
+/// Which of them a request needs depends on its events: see [`Authorization::check_roles`].
+const WRITE_OR_CONTROL: RequiredRoles =
+    RequiredRoles::AnyOf(Roles::of([Role::Writer, Role::Freezer, Role::Controller]));
 const INSPECT: RequiredRoles = RequiredRoles::AnyOf(Roles::of([Role::Operator, Role::Auditor, Role::Admin]));
 /// The audit trail names the tokens of all ledgers, and a hash chain with records left out can't be verified.
 const AUDIT: RequiredRoles = RequiredRoles::OfAllLedgers(Roles::of([Role::Operator, Role::Auditor, Role::Admin]));
@@ -81,7 +86,7 @@ const REQUIRED_ROLES: &[(&str, RequiredRoles)] = &[
     ("/grpc.health.v1.Health/Watch", RequiredRoles::None),
     ("/grpc.reflection.v1.ServerReflection/ServerReflectionInfo", AUTHENTICATED),
     ("/jangbu.v1.Ledger/CreateAccounts", WRITE),
-    ("/jangbu.v1.Ledger/CreateTransfers", WRITE),
+    ("/jangbu.v1.Ledger/CreateTransfers", WRITE_OR_CONTROL),
     ("/jangbu.v1.Ledger/GetAccountBalances", READ),
     ("/jangbu.v1.Ledger/GetAccountTransfers", READ),
     ("/jangbu.v1.Ledger/GetBalanceAt", READ),
@@ -91,7 +96,7 @@ const REQUIRED_ROLES: &[(&str, RequiredRoles)] = &[
     ("/jangbu.v1.Ledger/LookupTransfers", READ),
     ("/jangbu.v1.Ledger/QueryAccounts", READ),
     ("/jangbu.v1.Ledger/QueryTransfers", READ),
-    ("/jangbu.v1.Ledger/Submit", WRITE),
+    ("/jangbu.v1.Ledger/Submit", WRITE_OR_CONTROL),
 ];
 
 /// The roles of which a caller of this path needs one. No role is enough for a path that isn't in the table.
@@ -183,8 +188,24 @@ impl Authorization {
         }
     }
 
-    /// Refuses a request with events of ledgers that weren't granted. Ledger 0, of a post or void that leaves its ledger to the
-    /// pending transfer, is one of them: which ledger it is shows only when it is applied.
+    /// Refuses a request with an event that no role of the caller allows. `needed`: the weakest role for each of its events.
+    pub fn check_roles(&self, needed: Roles) -> Result<(), CallError> {
+        let Some(grant) = &self.grant else { return Ok(()) };
+        for role in needed.iter() {
+            let (action, sufficient) = match role {
+                Role::Freezer => ("freezing or unfreezing", Roles::of([Role::Freezer, Role::Controller])),
+                Role::Controller => ("setting a limit", Roles::of([role])),
+                _ => ("creating accounts or moving money", Roles::of([role])),
+            };
+            if !grant.roles.has_any_of(sufficient) {
+                return Err(role_missing(grant, action, sufficient));
+            }
+        }
+        Ok(())
+    }
+
+    /// Refuses a request with events of ledgers that weren't granted. Ledger 0, of a post, void or refund that leaves its ledger to
+    /// the transfer that it names, is one of them: which ledger it is shows only when it is applied.
     pub fn check_request(&self, ledgers: &RequestLedgers) -> Result<(), CallError> {
         match ledgers.first_outside(|ledger| self.includes(ledger)) {
             None => Ok(()),
@@ -306,7 +327,7 @@ impl ClientAuthorizer {
         };
         let (grant, credential) = credentials.authenticate(client, token)?;
         if !grant.roles.has_any_of(roles) {
-            return Err(role_missing(&grant, path, roles));
+            return Err(role_missing(&grant, path.rsplit('/').next().unwrap_or(path), roles));
         }
         client.set_identity(&grant.name);
         let rate_limit = self.rate_limit(&grant.name);
@@ -335,14 +356,13 @@ impl ClientAuthorizer {
     }
 }
 
-fn role_missing(grant: &Grant, path: &str, required: Roles) -> CallError {
-    let rpc = path.rsplit('/').next().unwrap_or(path);
+fn role_missing(grant: &Grant, action: &str, required: Roles) -> CallError {
     let message = if required == Roles::NONE {
-        format!("no role allows {rpc}")
+        format!("no role allows {action}")
     } else {
         let names = |roles: Roles| roles.iter().map(Role::name).collect::<Vec<_>>();
         let granted = if grant.roles == Roles::NONE { "none".into() } else { names(grant.roles).join(", ") };
-        format!("{rpc} needs the role {}; `{}` is granted {granted}", names(required).join(" or "), grant.name)
+        format!("{action} needs the role {}; `{}` is granted {granted}", names(required).join(" or "), grant.name)
     };
     CallError::denied(reason::ROLE_MISSING, message)
 }
@@ -350,7 +370,10 @@ fn role_missing(grant: &Grant, path: &str, required: Roles) -> CallError {
 #[cfg(test)]
 mod tests {
     use jangbu_ledger::Transfer;
-    use jangbu_proto::{batch::Operation, request::PackedRequest};
+    use jangbu_proto::{
+        batch::{Operation, Packed},
+        request::PackedRequest,
+    };
 
     use super::*;
 
@@ -376,13 +399,8 @@ mod tests {
 
     #[test]
     fn records_of_another_ledger_are_refused_by_index() {
-        let mut records = Vec::new();
-        for ledger in [700, 700, 710] {
-            let mut record = [0; Transfer::BYTES];
-            Transfer { ledger, ..Transfer::default() }.encode(&mut record);
-            records.extend_from_slice(&record);
-        }
-        let request = PackedRequest::new(Operation::CreateTransfers, records.into()).unwrap();
+        let transfers = [700, 700, 710].map(|ledger| Transfer { ledger, ..Transfer::default() });
+        let request = PackedRequest::new(Operation::CreateTransfers, Packed::of_transfers(&transfers)).unwrap();
         let check = |ledgers| granted(ledgers).check_request(&request.ledgers);
         assert!(check("all").is_ok());
         assert!(check("700+710").is_ok());
@@ -397,7 +415,7 @@ mod tests {
         let refused = granted("700").check_new_token(&token).unwrap_err().to_string();
         assert!(refused.contains("can't grant ledger 710"), "{refused}");
         let grant = Grant { name: "shop".into(), roles: Roles::NONE, ledgers: Ledgers::All };
-        let refused = role_missing(&grant, "/Status", Roles::of([Role::Operator, Role::Admin])).to_string();
+        let refused = role_missing(&grant, "Status", Roles::of([Role::Operator, Role::Admin])).to_string();
         assert!(refused.contains("needs the role operator or admin"), "{refused}");
     }
 

@@ -24,6 +24,9 @@ const ANONYMOUS_CONNECTIONS_MAX: usize = 1_000;
 /// File descriptors that no port may take: for tables of the state, segments of the log, and connections to other nodes.
 const RESERVED_DESCRIPTORS: usize = 1_500;
 
+/// Imports may use half of `limits.requests_bytes_max`, and a full request with full text takes 3.6 MiB.
+pub(crate) const REQUESTS_BYTES_MIN: usize = 8 << 20;
+
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct NodeConfig {
@@ -299,7 +302,7 @@ pub struct Limits {
     pub overload_control: bool,
     /// Requests waiting or in flight at once. 1 to 1,000,000.
     pub requests_max: usize,
-    /// Bytes of records waiting or in flight at once. At least one full request (2 MiB); up to 16 GiB.
+    /// Bytes of records and text waiting or in flight at once. 8 MiB to 16 GiB.
     pub requests_bytes_max: usize,
     /// Of those, the bytes from which callers of only some ledgers are refused, counted by their first ledger. 64 KiB to 16 GiB.
     pub tenant_bytes_max: usize,
@@ -312,11 +315,11 @@ pub struct Limits {
     pub gather_us_max: u64,
     /// Entries proposed or forwarded and not yet answered. 1 to 256.
     pub entries_in_flight_max: usize,
-    /// Reads answered at once; each may hold a few MiB. 1 to 100,000.
+    /// Reads answered at once; each may hold a few MiB, and three times as much with full text. 1 to 100,000.
     pub reads_max: usize,
     /// Requests in flight on one packed stream. 1 to 4,096.
     pub stream_window_max: usize,
-    /// Bytes of one message from a client. 2 MiB to 64 MiB.
+    /// Bytes of one message from a client. 4 MiB to 64 MiB.
     pub message_bytes_max: usize,
     /// Milliseconds to finish what is in flight when stopping. 0 to 600,000.
     pub drain_ms_max: u64,
@@ -352,7 +355,7 @@ impl Default for Limits {
             overload_control: true,
             requests_max: 20_000,
             requests_bytes_max: 256 << 20,
-            // Two full requests, so that those of three nodes leave some of the leader's entries in flight to other ledgers.
+            // Two full requests without text, so that those of three nodes leave some of the leader's entries in flight to other ledgers.
             tenant_bytes_max: 2_000_000,
             // At some 20 µs each, an eighth of the replicas' time if a tenant writes through three nodes.
             tenant_lookups_per_second: 2_000,
@@ -364,7 +367,7 @@ impl Default for Limits {
             entries_in_flight_max: 8,
             reads_max: 1_000,
             stream_window_max: 256,
-            // 8,189 typed transfers take up to 1.3 MiB.
+            // 8,189 typed transfers take up to 1.3 MiB, and under 4 MiB with full text.
             message_bytes_max: jangbu_proto::CLIENT_MESSAGE_BYTES_MAX,
             drain_ms_max: 10_000,
             worker_threads: None,
@@ -423,8 +426,9 @@ pub struct Storage {
     pub log_segment_bytes: Option<u64>,
     /// Bytes of the newest log entries that stay in memory; what lies further back is read from the disk when a replica lacks it. 4 KiB to 64 GiB.
     pub log_cache_bytes: Option<u64>,
-    /// Bytes of memory for the Bloom filters of transfer ids, two for each id; taken only when a filter is read, which ascending ids
-    /// never cause. Filters beyond it are read from the disk. 0 to 1 TiB; an eighth of the memory if it isn't set.
+    /// Bytes of memory for the Bloom filters of transfer ids, two for each id; taken only when a filter is read: for random ids,
+    /// and for lookups and retries of stored ids of any kind. Filters beyond it are read from the disk. 0 to 1 TiB; an eighth of
+    /// the memory if it isn't set.
     pub filter_bytes: Option<usize>,
     /// Bytes of RocksDB's block cache. 8 MiB to 1 TiB; 1/64 of the memory and at least 64 MiB if it isn't set.
     pub block_cache_bytes: Option<usize>,
@@ -576,7 +580,7 @@ impl NodeConfig {
         within("limits.deadline_ms_max", limits.deadline_ms_max, 1, 3_600_000)?;
         within("limits.deadline_ms_default", limits.deadline_ms_default, 1, limits.deadline_ms_max)?;
         within("limits.requests_max", limits.requests_max as u64, 1, 1_000_000)?;
-        within("limits.requests_bytes_max", limits.requests_bytes_max as u64, 2 << 20, 16 << 30)?;
+        within("limits.requests_bytes_max", limits.requests_bytes_max as u64, REQUESTS_BYTES_MIN as u64, 16 << 30)?;
         within("limits.tenant_bytes_max", limits.tenant_bytes_max as u64, 64 << 10, 16 << 30)?;
         within("limits.tenant_lookups_per_second", limits.tenant_lookups_per_second.into(), 1, 10_000_000)?;
         within("limits.queue_wait_ms_max", limits.queue_wait_ms_max, 1, 60_000)?;
@@ -591,7 +595,7 @@ impl NodeConfig {
         within("limits.unread_ms_max", limits.unread_ms_max, 100, 3_600_000)?;
         let per_second = limits.identity_calls_per_second;
         within("limits.identity_calls_per_second", per_second.into(), 0, 1_000_000)?;
-        within("limits.message_bytes_max", limits.message_bytes_max as u64, 2 << 20, 64 << 20)?;
+        within("limits.message_bytes_max", limits.message_bytes_max as u64, 4 << 20, 64 << 20)?;
         within("limits.drain_ms_max", limits.drain_ms_max, 0, 600_000)?;
         if let Some(threads) = limits.worker_threads {
             within("limits.worker_threads", threads as u64, 1, 1_024)?;

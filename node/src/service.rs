@@ -5,6 +5,7 @@
 //!
 //! Invariants
 //! * A caller changes nothing in a ledger that it wasn't granted, and sees its records as if they didn't exist.
+//! * Each event of a write is allowed by a role of its caller, whichever protocol brought it.
 //! * A write is queued only if its credential is still valid after its body has arrived and it was admitted.
 //! * Once a write is applied, its only error is "outcome unknown".
 //! * A read is answered only if its credential is still valid after the state was read.
@@ -18,16 +19,12 @@ use std::sync::Arc;
 use futures_util::future::try_join_all;
 use jangbu_ledger::{
     Account, AccountBalance, AccountFilter, AccountFilterFlags, AccountId, Balances, ChangeEventsFilter,
-    CreateAccountStatus, CreateTransferStatus, PendingState, QueryFilter, TIMESTAMP_MAX, Transfer, TransferFlags,
-    TransferId,
+    CreateAccountStatus, CreateTransferStatus, PendingState, QueryFilter, TIMESTAMP_MAX, Transfer, TransferId,
 };
 use jangbu_proto::{
     Malformed,
     batch::{BatchBuilder, Operation, ReplyView},
-    convert::{
-        ChangeEvents, Consistency, CreateStatus as _, PendingOutcome, PostedBalance, Refusal, record_ids,
-        unpack_accounts, unpack_transfers,
-    },
+    convert::{ChangeEvents, Consistency, CreateStatus as _, PostedBalance, Refusal, TransferDetails},
     reason,
     request::{PackedRequest, Priority},
 };
@@ -149,17 +146,16 @@ impl LedgerService {
 
     /// Creates accounts or transfers. Blocks on a quorum; for a linked chain that is sent again, twice.
     pub async fn create(&self, call: &CallContext, mut request: PackedRequest) -> Result<Created, CallError> {
+        call.caller.check_roles(request.roles)?;
         call.caller.check_request(&request.ledgers)?;
         let started = self.start(call, Demand::write(&request)).await?;
         let tenant = call.caller.tenant();
-        let permit = self.admission.admit(request.priority, tenant, BatchBuilder::bytes_of(request.records.len()))?;
+        let permit = self.admission.admit(request.priority, tenant, BatchBuilder::bytes_of(request.packed.bytes()))?;
         if let Some(tenant) = tenant {
-            let free = request.events_count as usize / EVENTS_PER_FREE_LOOKUP;
-            let count = self.disk_lookups(call, &request).await?.saturating_sub(free);
-            self.admission.admit_lookups(request.priority, tenant, count)?;
+            self.admit_lookups(call, tenant, &request).await?;
         }
-        let (operation, records) = (request.operation, request.records.clone());
-        let outcome_unknown = || CallError::OutcomeUnknown { ids: record_ids(&records).collect() };
+        let (operation, packed) = (request.operation, request.packed.clone());
+        let outcome_unknown = || CallError::OutcomeUnknown { ids: packed.ids().collect() };
         let refused = self.quotas.admit(&mut request, call.deadline).await?;
         call.caller.check_credential()?;
         let applied = self.batcher.submit(vec![request], permit, call.deadline, call.trace.clone()).await;
@@ -171,26 +167,33 @@ impl LedgerService {
         if repeated_chain::has_failed_chain(&reply) {
             // The lookup is admitted by itself. Boxed, so that the usual write doesn't carry its state.
             drop(started);
-            let corrected = Box::pin(self.correct_repeated_chains(call, operation, &records, reply)).await;
+            let corrected = Box::pin(self.correct_repeated_chains(call, operation, &packed, reply)).await;
             reply = corrected.map_err(|_| outcome_unknown())?;
         }
         Ok(Created { log_index: applied.log_index, term: applied.term, reply, operation })
     }
 
-    /// The stored ids and timestamps that a request names. Blocks on the disk where the filters of ids aren't in memory.
-    async fn disk_lookups(&self, call: &CallContext, request: &PackedRequest) -> Result<usize, CallError> {
-        let records = &request.records;
-        let (count, undecided) = match request.operation {
-            Operation::CreateAccounts => self.state.disk_lookups(&Vec::from_iter(unpack_accounts(records)), &[]),
-            Operation::CreateTransfers => self.state.disk_lookups(&[], &Vec::from_iter(unpack_transfers(records))),
+    /// Charges a tenant for the stored ids and timestamps that its request names. Blocks on the disk where the filters of ids
+    /// aren't in memory.
+    async fn admit_lookups(&self, call: &CallContext, tenant: u32, request: &PackedRequest) -> Result<(), CallError> {
+        let (mut count, undecided) = match request.operation {
+            Operation::CreateAccounts => self.state.disk_lookups(&Vec::from_iter(request.packed.accounts()), &[]),
+            Operation::CreateTransfers => self.state.disk_lookups(&[], &Vec::from_iter(request.packed.transfers())),
         };
-        if undecided.len() <= UNCHECKED_IDS_MAX {
-            return Ok(count);
+        let free = request.events_count as usize / EVENTS_PER_FREE_LOOKUP;
+        if undecided.len() > UNCHECKED_IDS_MAX {
+            // Only the filters can tell new ids, which pass in debt too; they can't save a request that is charged already.
+            if count > free {
+                self.admission.check_debt(request.priority, tenant)?;
+            }
+            // Boxed, so that the usual write doesn't carry its state.
+            let stored = Box::pin(timeout_at(
+                call.deadline,
+                self.queued(&call.caller, self.state.count_likely_stored(undecided)),
+            ));
+            count += stored.await.map_err(|_| slow())??;
         }
-        // Boxed, so that the usual write doesn't carry its state.
-        let stored =
-            Box::pin(timeout_at(call.deadline, self.queued(&call.caller, self.state.count_likely_stored(undecided))));
-        Ok(count + stored.await.map_err(|_| slow())??)
+        self.admission.admit_lookups(request.priority, tenant, count.saturating_sub(free))
     }
 
     pub async fn lookup_accounts(
@@ -234,7 +237,9 @@ impl LedgerService {
     ) -> Result<(ReadAt, Vec<Refusal>), CallError> {
         let count = ids.len();
         let (at, mut refusals) = self.read(call, consistency, count, self.state.lookup_refusals(ids)).await?;
-        refusals.retain(|refusal| call.caller.includes(refusal.transfer.ledger));
+        let is_granted = |refusal: &Refusal| call.caller.includes(refusal.transfer.ledger);
+        refusals.retain(is_granted);
+        refusals.iter_mut().for_each(|refusal| refusal.chain.retain(is_granted));
         Ok((at, refusals))
     }
 
@@ -301,49 +306,31 @@ impl LedgerService {
         account_id: AccountId,
         time: u64,
     ) -> Result<Read<Option<PostedBalance>>, StoreError> {
-        let Read { at, value: found } = self.state.lookup_accounts(vec![account_id]).await?;
-        if !found.first().is_some_and(|account| caller.includes(account.ledger) && account.timestamp <= time) {
+        let Read { at, value: found } = self.granted_account(caller, account_id).await?;
+        if found.is_none_or(|account| account.timestamp > time) {
             return Ok(Read { at, value: None });
         }
         let flags = AccountFilterFlags::DEBITS.with(AccountFilterFlags::CREDITS).with(AccountFilterFlags::REVERSED);
         let timestamp_max = time.min(TIMESTAMP_MAX);
-        let mut filter = AccountFilter { account_id, timestamp_max, limit: 1, flags, ..AccountFilter::default() };
-        loop {
-            let Read { at, value: page } = self.state.get_account_statement(filter).await?;
-            let Balances { debits_posted, credits_posted, .. } = match page.items.first() {
-                Some((_, after)) => *after,
-                None if page.scanned_to <= 1 => Balances::default(),
-                None => {
-                    filter.timestamp_max = page.scanned_to - 1;
-                    continue;
-                }
-            };
-            return Ok(Read { at, value: Some(PostedBalance { debits_posted, credits_posted }) });
-        }
+        let filter = AccountFilter { account_id, timestamp_max, limit: 1, flags, ..AccountFilter::default() };
+        // Every row matches, so an empty page is the end.
+        let Read { at, value: page } = self.state.get_account_statement(filter).await?;
+        let Balances { debits_posted, credits_posted, .. } =
+            page.items.first().map(|(_, after)| *after).unwrap_or_default();
+        Ok(Read { at, value: Some(PostedBalance { debits_posted, credits_posted }) })
     }
 
-    /// A transfer and, if it is a pending one, what became of it.
+    /// A transfer and what became of it: the outcome of a pending one, the refunds of a refundable one.
     pub async fn get_transfer(
         &self,
         call: &CallContext,
         consistency: Consistency,
         id: TransferId,
-    ) -> Result<(ReadAt, Option<(Transfer, Option<PendingOutcome>)>), CallError> {
-        let query = async {
-            let Read { at, value } = self.state.lookup_transfers(vec![id]).await?;
-            let Some(transfer) = value.into_iter().find(|transfer| call.caller.includes(transfer.ledger)) else {
-                return Ok(Read { at, value: None });
-            };
-            if !transfer.flags.contains(TransferFlags::PENDING) {
-                return Ok(Read { at, value: Some((transfer, None)) });
-            }
-            // A later state than that of the first lookup, which had the same transfer.
-            let Read { at, value: resolution } = self.state.resolution(id).await?;
-            Ok::<_, StoreError>(Read { at, value: Some((transfer, resolution)) })
-        };
-        let (at, mut found) = self.read(call, consistency, 1, query).await?;
+    ) -> Result<(ReadAt, Option<TransferDetails>), CallError> {
+        let (at, found) = self.read(call, consistency, 1, self.state.transfer_details(id)).await?;
+        let mut found = found.filter(|details| call.caller.includes(details.transfer.ledger));
         // What is due can't be posted any more, whether or not the ledger has released it yet.
-        if let Some((pending, Some(outcome))) = &mut found
+        if let Some(TransferDetails { transfer: pending, outcome: Some(outcome), .. }) = &mut found
             && outcome.state == PendingState::Open
             && pending.expires_at().is_some_and(|expires_at| expires_at <= at.timestamp)
         {
@@ -369,7 +356,10 @@ impl LedgerService {
         filter: QueryFilter,
     ) -> Result<(ReadAt, Vec<Account>), CallError> {
         call.caller.check_query(filter.ledger)?;
-        self.read_unqueued(call, consistency, QUERY_ITEMS, self.state.query_accounts(filter)).await
+        // The index by reference is on the disk.
+        let tenant = call.caller.tenant().filter(|_| !filter.reference.is_empty());
+        let query = self.tenant_reads.run(tenant, self.state.query_accounts(filter));
+        self.read_unqueued(call, consistency, QUERY_ITEMS, query).await
     }
 
     pub async fn query_transfers(
@@ -411,6 +401,16 @@ impl LedgerService {
         self.reader.applied_past(log_index).await;
     }
 
+    /// Returns an account, if it exists in a ledger that the caller was granted.
+    async fn granted_account(
+        &self,
+        caller: &Authorization,
+        id: AccountId,
+    ) -> Result<Read<Option<Account>>, StoreError> {
+        let Read { at, value: found } = self.state.lookup_accounts(vec![id]).await?;
+        Ok(Read { at, value: found.into_iter().find(|account| caller.includes(account.ledger)) })
+    }
+
     /// Runs a query of one account only if the caller was granted its ledger: even an empty page has a cursor.
     async fn of_granted_account<T>(
         &self,
@@ -419,8 +419,8 @@ impl LedgerService {
         query: impl Future<Output = Result<Read<Page<T>>, StoreError>>,
     ) -> Result<Read<Page<T>>, StoreError> {
         if caller.ledgers().is_some() {
-            let Read { at, value: found } = self.state.lookup_accounts(vec![id]).await?;
-            if !found.first().is_some_and(|account| caller.includes(account.ledger)) {
+            let Read { at, value: found } = self.granted_account(caller, id).await?;
+            if found.is_none() {
                 return Ok(Read { at, value: Page { items: Vec::new(), scanned_to: 0 } });
             }
         }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! body     header 16   { version u8 = 1, kind u8, zero u16, requests_count u32, time u64 }
-//!          request 16  { operation u8, zero [u8; 3], events_count u32, zero u64 }, then its records, 128 bytes each
+//!          request 16  { operation u8, zero [u8; 3], events_count u32, texts_bytes u64 }, then its records and texts (`Packed`)
 //!          request …
 //! or       header 16, then an administrative action, a protobuf message
 //! ```
@@ -17,11 +17,14 @@
 //!
 //! Not here: what a record means (`ledger`), typed messages (`convert`).
 
+mod packed;
 mod replies;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
 pub use jangbu_ledger::EVENTS_MAX;
+pub(crate) use packed::Packer;
+pub use packed::{Packed, REQUEST_BYTES_MAX};
 pub use replies::{EventResult, Exception, Replies, RepliesBuilder, ReplyView};
 
 use crate::{Malformed, reader::Reader};
@@ -81,22 +84,23 @@ impl BatchBuilder {
         Self { body: BytesMut::zeroed(HEADER_BYTES), requests_count: 0 }
     }
 
-    /// The bytes that [`push`](Self::push) adds for this many bytes of records.
-    pub const fn bytes_of(records_bytes: usize) -> usize {
-        HEADER_BYTES + records_bytes
+    /// The bytes that [`push`](Self::push) adds for this many bytes of records and texts.
+    pub const fn bytes_of(packed_bytes: usize) -> usize {
+        HEADER_BYTES + packed_bytes
     }
 
-    /// Adds one request. The caller has checked that `records` holds 1 to [`EVENTS_MAX`] whole records and that the body stays
+    /// Adds one request. The caller has checked that `packed` holds 1 to [`EVENTS_MAX`] events and that the body stays
     /// within [`BODY_BYTES_MAX`].
-    pub fn push(&mut self, operation: Operation, records: &[u8]) {
-        let events_count = events_count(records.len()).expect("the records were checked when they arrived");
-        assert!(self.bytes() + Self::bytes_of(records.len()) <= BODY_BYTES_MAX, "a body stays within its limit");
-        self.body.reserve(Self::bytes_of(records.len()));
+    pub fn push(&mut self, operation: Operation, packed: &Packed) {
+        let events_count = events_count(packed.records.len()).expect("the records were checked when they arrived");
+        assert!(self.bytes() + Self::bytes_of(packed.bytes()) <= BODY_BYTES_MAX, "a body stays within its limit");
+        self.body.reserve(Self::bytes_of(packed.bytes()));
         self.body.put_u8(operation as u8);
         self.body.put_bytes(0, 3);
         self.body.put_u32_le(events_count);
-        self.body.put_u64_le(0);
-        self.body.put_slice(records);
+        self.body.put_u64_le(packed.texts.len() as u64);
+        self.body.put_slice(&packed.records);
+        self.body.put_slice(&packed.texts);
         self.requests_count += 1;
     }
 
@@ -179,16 +183,7 @@ pub struct Batch {
 pub struct RequestView {
     pub operation: Operation,
     pub events_count: u32,
-    /// `events_count` records of [`RECORD_BYTES`] each.
-    pub records: Bytes,
-}
-
-impl RequestView {
-    pub fn events(&self) -> impl ExactSizeIterator<Item = &[u8; RECORD_BYTES]> {
-        let (records, rest) = self.records.as_chunks();
-        debug_assert!(rest.is_empty());
-        records.iter()
-    }
+    pub packed: Packed,
 }
 
 impl Batch {
@@ -280,12 +275,14 @@ fn read_request(reader: &mut Reader) -> Result<RequestView, Malformed> {
     };
     reader.expect(0, 3, "reserved")?;
     let events_count = reader.u32("events_count")?;
-    reader.expect(0, 8, "reserved")?;
+    let texts_bytes = usize::try_from(reader.u64("texts_bytes")?).unwrap_or(usize::MAX);
     if events_count == 0 || events_count as usize > EVENTS_MAX {
         return Err(reader.malformed("events_count", format!("{events_count} is not within 1 to {EVENTS_MAX}")));
     }
     let records = reader.take(events_count as usize * RECORD_BYTES, "records")?;
-    Ok(RequestView { operation, events_count, records })
+    let packed = Packed { records, texts: reader.take(texts_bytes, "texts")? };
+    packed.check().map_err(|malformed| malformed.within("body"))?;
+    Ok(RequestView { operation, events_count, packed })
 }
 
 /// The number of records in this many bytes. Fails, naming the field `records`, unless there are 1 to [`EVENTS_MAX`] whole ones.
@@ -318,7 +315,7 @@ mod tests {
     fn body(requests: &[(Operation, usize)], time: u64) -> Bytes {
         let mut builder = BatchBuilder::new();
         for (operation, events_count) in requests {
-            builder.push(*operation, &records(*events_count));
+            builder.push(*operation, &Packed { records: records(*events_count), ..Packed::default() });
         }
         builder.finish(time)
     }
@@ -333,7 +330,7 @@ mod tests {
             let body = body(&requests, time);
             let batch = Batch::parse(body).expect("it was built so");
             prop_assert_eq!((batch.kind(), batch.time()), (Kind::Batch, time));
-            let found: Vec<_> = batch.requests().map(|request| (request.operation, request.records.clone())).collect();
+            let found: Vec<_> = batch.requests().map(|request| (request.operation, request.packed.records.clone())).collect();
             let pushed: Vec<_> = requests.iter().map(|(operation, count)| (*operation, records(*count))).collect();
             prop_assert_eq!(found, pushed);
         }
@@ -448,7 +445,11 @@ mod tests {
         assert_eq!(refused(&with(21, 0x20)), "body.events_count", "8,194 events are too many");
         assert_eq!(refused(&with(20, 3)), "body.records");
         assert_eq!(refused(&with(20, 1)), "body", "there are extra bytes");
-        assert_eq!(refused(&with(24, 1)), "body.reserved");
+        assert_eq!(refused(&with(24, 1)), "body.texts");
+        let with_text = |memo: u8| [with(24, 5), vec![1, 0, 0, 1, memo]].concat();
+        assert_eq!(refused(&with_text(b'\n')), "body.texts[1].memo");
+        let batch = Batch::parse(with_text(b'm').into()).unwrap();
+        assert_eq!(batch.requests[0].packed.transfers().last().unwrap().text.memo(), "m");
         assert_eq!(refused(&vec![0; BODY_BYTES_MAX + 1]), "body");
     }
 

@@ -1,6 +1,6 @@
 //! The gRPC codec of all services: prost's, after a check of the lengths of a request's lists.
 //!
-//! An empty element takes two bytes in a message, and up to 200 when it is decoded. So the elements are counted first.
+//! An empty element takes two bytes in a message, and up to 250 when it is decoded. So the elements are counted first.
 //!
 //! Invariants
 //! * Every list in a request of `jangbu.v1.Ledger` is in [`list_of`]; a test compares that with the descriptors.

@@ -26,14 +26,13 @@ pub use read::{
 };
 pub use record::{account_from_wire, account_to_wire, transfer_from_wire, transfer_to_wire};
 pub use reply::{
-    ChangeEvent, ChangeEvents, CreateStatus, PendingOutcome, PostedBalance, Refusal, accounts, accounts_reply, applied,
-    applied_at, balance_at, balance_at_reply, balances, balances_reply, change_events, change_events_reply,
-    create_accounts_reply, create_transfers_reply, event_result, outcome_reply, packed_transfers, refusals,
-    refusals_reply, results, results_of, statement, statement_reply, transfer_with_outcome, transfers,
-    transfers_of_packed, transfers_reply, view_of_applied,
+    ChangeEvent, ChangeEvents, CreateStatus, PendingOutcome, PostedBalance, REFUNDS_LISTED_MAX, Refusal,
+    TransferDetails, accounts, accounts_reply, applied, applied_at, balance_at, balance_at_reply, balances,
+    balances_reply, change_events, change_events_reply, create_accounts_reply, create_transfers_reply, event_result,
+    outcome_reply, packed_transfers, refusals, refusals_reply, results, results_of, statement, statement_reply,
+    transfer_with_outcome, transfers, transfers_of_packed, transfers_reply, view_of_applied,
 };
-pub(crate) use request::AMOUNT_NOT_SET;
+pub(crate) use request::check_fields_set;
 pub use request::{
-    accounts_to_wire, pack_accounts, pack_transfers, packed, record_ids, submitted, transfers_to_wire, unpack_accounts,
-    unpack_transfers,
+    accounts_to_wire, check_no_limit, pack_accounts, pack_transfers, record_ids, submitted, transfers_to_wire,
 };

@@ -16,6 +16,8 @@
 
 use std::{fmt, str::FromStr, sync::Arc};
 
+use jangbu_ledger::TransferFlags;
+
 use crate::Malformed;
 
 const SCHEME: &str = "jangbu://";
@@ -29,7 +31,7 @@ pub const LEDGERS_MAX: usize = 100;
 pub enum Role {
     /// Reads accounts, transfers and balances.
     Reader,
-    /// Creates accounts and transfers; reads too, because resolving an unknown outcome requires it.
+    /// Creates accounts and transfers, but no control transfers; reads too, because resolving an unknown outcome requires it.
     Writer,
     /// Operates the cluster: its members, its leader, snapshots.
     Operator,
@@ -37,10 +39,25 @@ pub enum Role {
     Auditor,
     /// Creates and revokes tokens, and does what an operator does. Moves no money.
     Admin,
+    /// Freezes and unfreezes accounts, and reads. Moves no money.
+    Freezer,
+    /// Sets overdraft limits, and does what a freezer does. Moves no money.
+    Controller,
 }
 
 impl Role {
-    pub const ALL: [Role; 5] = [Role::Reader, Role::Writer, Role::Operator, Role::Auditor, Role::Admin];
+    pub const ALL: [Role; 7] =
+        [Role::Reader, Role::Writer, Role::Operator, Role::Auditor, Role::Admin, Role::Freezer, Role::Controller];
+
+    /// The weakest role that may send a transfer with these flags. The rules refuse a control transfer that would move money.
+    #[inline]
+    pub fn weakest_for(flags: TransferFlags) -> Role {
+        match flags {
+            _ if !flags.intersects(TransferFlags::CONTROL) => Role::Writer,
+            _ if flags.contains(TransferFlags::SETTING_LIMIT) => Role::Controller,
+            _ => Role::Freezer,
+        }
+    }
 
     pub fn name(self) -> &'static str {
         match self {
@@ -49,6 +66,8 @@ impl Role {
             Role::Operator => "operator",
             Role::Auditor => "auditor",
             Role::Admin => "admin",
+            Role::Freezer => "freezer",
+            Role::Controller => "controller",
         }
     }
 }
@@ -58,7 +77,10 @@ impl FromStr for Role {
 
     fn from_str(text: &str) -> Result<Self, Malformed> {
         Role::ALL.into_iter().find(|role| role.name() == text).ok_or_else(|| {
-            Malformed::new("roles", format!("unknown role `{text}`: use reader, writer, operator, auditor or admin"))
+            Malformed::new(
+                "roles",
+                format!("unknown role `{text}`: use reader, writer, freezer, controller, operator, auditor or admin"),
+            )
         })
     }
 }

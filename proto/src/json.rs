@@ -7,6 +7,7 @@
 //! * What a request says is never guessed: unknown and repeated fields, `null`, fractions, and numbers in the place of
 //!   strings are refused, with the path of the field as the client wrote it (`transfers[3].amount`).
 //! * A request takes memory for its records, however its JSON is nested.
+//! * No error repeats a reference or a memo.
 //!
 //! Not here: what the rules of the ledger check. An id of zero passes, and gets a status.
 
@@ -15,7 +16,7 @@ mod value;
 mod write;
 
 pub use read::{ACCOUNT_FIELDS, TRANSFER_FIELDS, read_account, read_accounts, read_ids, read_transfer, read_transfers};
-pub use value::{parse_id, parse_number};
+pub use value::{parse_id, parse_number, parse_time};
 pub use write::{
     AccountView, BalanceAtView, BalanceView, ChangeEventView, TransferView, difference, event_kind_name,
     pending_state_name,

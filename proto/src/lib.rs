@@ -41,10 +41,10 @@ use std::time::Duration;
 pub use malformed::Malformed;
 pub use secret::Secret;
 
-/// The largest request message: one of 8,189 typed events takes less than a third of it.
+/// The largest request message: one of 8,189 typed events takes less than a third of it without text, and fits with the longest.
 pub const CLIENT_MESSAGE_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// The largest reply message: 8,189 change events take up to 4,192,792 bytes, and 4 MiB would leave no space for another field.
+/// The largest reply message: 8,189 change events take up to 4 MiB without text, and 12 MiB with the longest.
 pub const CLIENT_REPLY_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// The largest message between nodes: several full entries in one append.

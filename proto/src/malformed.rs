@@ -20,3 +20,9 @@ impl Malformed {
         Self { field: format!("{outer}.{}", self.field), reason: self.reason }
     }
 }
+
+impl From<jangbu_ledger::Invalid> for Malformed {
+    fn from(invalid: jangbu_ledger::Invalid) -> Self {
+        Self::new(invalid.field, invalid.reason)
+    }
+}

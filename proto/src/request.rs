@@ -4,12 +4,12 @@
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
 use jangbu_ledger::{Account, AccountFlags, Transfer, TransferFlags};
 
 use crate::{
     Malformed,
-    batch::{self, Operation, RECORD_BYTES, RequestView},
+    batch::{self, Operation, Packed, RECORD_BYTES, RequestView},
+    identity::{Role, Roles},
 };
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -17,8 +17,9 @@ pub struct PackedRequest {
     pub operation: Operation,
     /// 1 to [`EVENTS_MAX`](batch::EVENTS_MAX).
     pub events_count: u32,
-    /// `events_count` records of [`RECORD_BYTES`] each.
-    pub records: Bytes,
+    pub packed: Packed,
+    /// For each of its events, the weakest role that may send it.
+    pub roles: Roles,
     /// The last of its events' priorities.
     pub priority: Priority,
     pub ledgers: RequestLedgers,
@@ -53,10 +54,9 @@ impl Priority {
     }
 
     fn of_transfer(transfer: &Transfer) -> Self {
-        let finishing = TransferFlags::POST_PENDING_TRANSFER.with(TransferFlags::VOID_PENDING_TRANSFER);
         match transfer.flags {
             flags if flags.contains(TransferFlags::IMPORTED) => Self::Import,
-            flags if flags.intersects(finishing) => Self::Finish,
+            flags if flags.intersects(TransferFlags::RESOLVING) => Self::Finish,
             _ => Self::Start,
         }
     }
@@ -90,42 +90,46 @@ impl RequestLedgers {
 }
 
 impl PackedRequest {
-    /// Fails unless `records` holds 1 to [`EVENTS_MAX`](batch::EVENTS_MAX) whole records.
-    pub fn new(operation: Operation, records: Bytes) -> Result<Self, Malformed> {
-        let events_count = batch::events_count(records.len())?;
-        Ok(RequestView { operation, events_count, records }.into())
+    /// Fails unless `packed` holds 1 to [`EVENTS_MAX`](batch::EVENTS_MAX) whole records, and valid texts.
+    pub fn new(operation: Operation, packed: Packed) -> Result<Self, Malformed> {
+        let events_count = batch::events_count(packed.records.len())?;
+        packed.check()?;
+        Ok(RequestView { operation, events_count, packed }.into())
     }
 }
 
 impl From<RequestView> for PackedRequest {
-    fn from(RequestView { operation, events_count, records }: RequestView) -> Self {
-        let events = records.as_chunks::<RECORD_BYTES>().0.iter();
+    fn from(RequestView { operation, events_count, packed }: RequestView) -> Self {
+        let events = packed.records.as_chunks::<RECORD_BYTES>().0.iter();
+        let mut roles = Roles::NONE;
         let (priority, ledgers, counted_count) = match operation {
             Operation::CreateAccounts => summarize(events.map(|record| {
                 let account = Account::decode(record);
+                roles = roles.with(Role::Writer);
                 (Priority::of_account(&account), account.ledger, true)
             })),
             Operation::CreateTransfers => summarize(events.map(|record| {
                 let transfer = Transfer::decode(record);
+                roles = roles.with(Role::weakest_for(transfer.flags));
                 (Priority::of_transfer(&transfer), transfer.ledger, transfer.is_pending_with_timeout())
             })),
         };
-        Self { operation, events_count, records, priority, ledgers, counted_count }
+        Self { operation, events_count, packed, roles, priority, ledgers, counted_count }
     }
 }
 
-fn summarize(mut events: impl Iterator<Item = (Priority, u32, bool)>) -> (Priority, RequestLedgers, u32) {
-    let (mut priority, first, is_counted) = events.next().expect("a request has at least one event");
-    let mut counted_count = u32::from(is_counted);
-    let mut others = BTreeMap::new();
-    for (index, (event_priority, ledger, is_counted)) in (1..).zip(events) {
+/// `events` is advanced in one place, so that it is inlined and decodes only the fields that are needed.
+fn summarize(events: impl Iterator<Item = (Priority, u32, bool)>) -> (Priority, RequestLedgers, u32) {
+    let (mut priority, mut counted_count) = (Priority::Finish, 0);
+    let (mut first, mut others) = (None, BTreeMap::new());
+    for (index, (event_priority, ledger, is_counted)) in events.enumerate() {
         counted_count += u32::from(is_counted);
         priority = priority.max(event_priority);
-        if ledger != first {
-            others.entry(ledger).or_insert(index);
+        if ledger != *first.get_or_insert(ledger) {
+            others.entry(ledger).or_insert(index as u32);
         }
     }
-    (priority, RequestLedgers { first, others }, counted_count)
+    (priority, RequestLedgers { first: first.expect("a request has at least one event"), others }, counted_count)
 }
 
 #[cfg(test)]
@@ -133,13 +137,18 @@ mod tests {
     use super::*;
 
     fn request(transfers: &[(TransferFlags, u32)]) -> PackedRequest {
-        let record = |(flags, ledger): &(TransferFlags, u32)| {
-            let mut record = [0; RECORD_BYTES];
-            Transfer { flags: *flags, ledger: *ledger, ..Transfer::default() }.encode(&mut record);
-            record
-        };
-        let records: Vec<u8> = transfers.iter().flat_map(record).collect();
-        PackedRequest::new(Operation::CreateTransfers, records.into()).expect("the records are whole")
+        let transfer = |&(flags, ledger)| Transfer { flags, ledger, ..Transfer::default() };
+        let packed = Packed::of_transfers(&Vec::from_iter(transfers.iter().map(transfer)));
+        PackedRequest::new(Operation::CreateTransfers, packed).expect("the records are whole")
+    }
+
+    #[test]
+    fn a_request_needs_a_role_for_each_of_its_events() {
+        use TransferFlags as Flags;
+        let roles = |flags: &[Flags]| request(&Vec::from_iter(flags.iter().map(|flags| (*flags, 1)))).roles.to_string();
+        assert_eq!(roles(&[Flags::NONE, Flags::REFUND]), "writer");
+        assert_eq!(roles(&[Flags::FREEZING, Flags::UNFREEZING.with(Flags::LINKED)]), "freezer");
+        assert_eq!(roles(&[Flags::FREEZING.with(Flags::SETTING_LIMIT), Flags::PENDING]), "writer+controller");
     }
 
     #[test]

@@ -1,12 +1,15 @@
-//! Measures how the store's costs change as history grows: applies plain transfers through the state machine, without Raft.
+//! Measures how the store's costs change as history grows: applies transfers through the state machine, without Raft.
 //!
 //! ```text
-//! cargo run --release -p jangbu-raft-store --example apply -- [transfers] [accounts] [time|random] [filter MiB] [cache MiB]
+//! cargo run --release -p jangbu-raft-store --example apply -- [transfers] [accounts] [time|random] [filter MiB] [cache MiB] [plain|distinct|same]
 //! ```
 //!
 //! For each ten million transfers: microseconds of CPU per transfer, background included, less what it takes to make the requests; the
 //! pauses; memory and disk. After the second ten million and at the end: what a restart, lookups and a repeated request take. The state is
 //! in a temporary directory under the current one, so that it lies on a real disk.
+//!
+//! With `distinct` or `same` each transfer has a reference of 20 bytes, its own or that of all, and a memo of 40. Searches by reference are
+//! then timed too.
 
 #![allow(clippy::disallowed_methods, reason = "a measurement reads the real clock")]
 
@@ -18,8 +21,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use jangbu_ledger::{Account, AccountFilter, AccountFilterFlags, AccountId, Amount, Transfer, TransferId};
-use jangbu_proto::batch::{BatchBuilder, Operation};
+use jangbu_ledger::{
+    Account, AccountFilter, AccountFilterFlags, AccountId, Amount, QueryFilter, Text, Transfer, TransferId,
+};
+use jangbu_proto::batch::{BatchBuilder, Operation, Packed};
 use jangbu_raft_store::{
     Command, Entry, Keys, StateConfig, Store, StoreConfig, StoreEnv, engine::rocks::RocksEngines, log_id,
 };
@@ -40,11 +45,21 @@ const QUERIES: u64 = 5_000;
 /// As in a node whose limit of file descriptors is 65,536.
 const OPEN_TABLES_MAX: usize = 14_000;
 
+const MEMO: &str = "Two kilograms of apples, delivered today";
+
+#[derive(Clone, Copy, PartialEq)]
+enum References {
+    None,
+    Distinct,
+    Same,
+}
+
 struct Setup {
     accounts: u64,
     random_ids: bool,
     filter_bytes: usize,
     cache_bytes: usize,
+    references: References,
 }
 
 #[tokio::main]
@@ -57,6 +72,12 @@ async fn main() -> Result<(), Box<dyn Error>> {
         random_ids: argument(3).as_deref() == Some("random"),
         filter_bytes: (number(4, 1_024)? as usize) << 20,
         cache_bytes: (number(5, 64)? as usize) << 20,
+        references: match argument(6).as_deref() {
+            None | Some("plain") => References::None,
+            Some("distinct") => References::Distinct,
+            Some("same") => References::Same,
+            Some(other) => return Err(format!("{other}: expected plain, distinct or same").into()),
+        },
     };
     allocate_like_a_node();
     let dir = tempfile::tempdir_in(".")?;
@@ -155,7 +176,15 @@ impl Setup {
             store.reader.get_account_transfers(filter).await.expect("nothing is damaged");
         };
         measure_queries("an account's newest ten", newest).await;
+        if self.references != References::None {
+            measure_searches(store, "hit", true, |query| self.reference(query % stored)).await;
+            measure_searches(store, "miss", false, |query| format!("other-{:014}", query % stored)).await;
+        }
         Ok(())
+    }
+
+    fn reference(&self, n: u64) -> String {
+        format!("order-{:014}", if self.references == References::Same { 0 } else { n })
     }
 
     fn transfers_body(&self, numbers: impl Iterator<Item = u64>) -> bytes::Bytes {
@@ -169,10 +198,14 @@ impl Setup {
                 amount: Amount(u128::from(1 + n % 1_000)),
                 ledger: 1,
                 code: 1,
+                text: match self.references {
+                    References::None => Text::NONE,
+                    _ => Text::new(&self.reference(n), MEMO).expect("both are short and printable"),
+                },
                 ..Transfer::default()
             }
         });
-        body(Operation::CreateTransfers, transfers, Transfer::encode)
+        body(Operation::CreateTransfers, &Packed::of_transfers(&Vec::from_iter(transfers)))
     }
 
     fn transfer_id(&self, n: u64) -> TransferId {
@@ -201,6 +234,22 @@ async fn measure_queries(what: &str, query: impl AsyncFn(u64)) {
     println!("  {what}: {us:.0} µs of CPU, {reads:.1} reads");
 }
 
+/// Times searches for the first ten transfers with a reference, without warming the caches. `reference` gets a random number.
+async fn measure_searches(store: &Store, what: &str, exists: bool, reference: impl Fn(u64) -> String) {
+    let mut times = Vec::new();
+    for n in 0..QUERIES {
+        let filter =
+            QueryFilter { reference: reference(mixed(n << 24)), ledger: 1, limit: 10, ..QueryFilter::default() };
+        let began = Instant::now();
+        let found = store.reader.query_transfers(filter).await.expect("nothing is damaged");
+        times.push(began.elapsed());
+        assert_ne!(found.value.items.is_empty(), exists);
+    }
+    times.sort();
+    let (median, max) = (ms(times[times.len() / 2]), ms(times[times.len() - 1]));
+    println!("  search by reference, {what}: median {median:.2} ms, max {max:.2} ms");
+}
+
 async fn apply(store: &mut Store, body: bytes::Bytes) -> std::io::Result<()> {
     let index = store.reader.applied().log_index + 1;
     let entry = Entry { log_id: log_id(1, 1, index), payload: EntryPayload::Normal(Command(body)) };
@@ -211,22 +260,12 @@ fn accounts_body(first: u64, last: u64) -> bytes::Bytes {
     let accounts = (first..=last).take(EVENTS as usize);
     let accounts =
         accounts.map(|id| Account { id: AccountId(account_id(id)), ledger: 1, code: 1, ..Account::default() });
-    body(Operation::CreateAccounts, accounts, Account::encode)
+    body(Operation::CreateAccounts, &Packed::of_accounts(&Vec::from_iter(accounts)))
 }
 
-fn body<T>(
-    operation: Operation,
-    records: impl Iterator<Item = T>,
-    encode: impl Fn(&T, &mut [u8; 128]),
-) -> bytes::Bytes {
-    let mut bytes = Vec::with_capacity(EVENTS as usize * 128);
-    for record in records {
-        let mut packed = [0; 128];
-        encode(&record, &mut packed);
-        bytes.extend_from_slice(&packed);
-    }
+fn body(operation: Operation, packed: &Packed) -> bytes::Bytes {
     let mut batch = BatchBuilder::new();
-    batch.push(operation, &bytes);
+    batch.push(operation, packed);
     batch.finish(1_700_000_000_000_000_000)
 }
 

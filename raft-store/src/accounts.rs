@@ -8,11 +8,11 @@
 //! * A page on disk is at least as new as its stripe's event number says, and every event from that number on is in the journal. The last event wins.
 //! * The oldest stripe is at most [`STRIPE_AGE_FLUSHES_MAX`] flushes old. Up to [`ACCOUNTS_PER_STRIPE`] accounts are one stripe, written by every flush.
 //!
-//! Not here: the accounts themselves (`ledger`'s Books).
+//! Not here: the accounts themselves (`ledger`'s Books), their limits and text (`flushed_state/rows.rs`).
 
 use std::ops::Range;
 
-use jangbu_ledger::{Account, EventNumber};
+use jangbu_ledger::{Account, AccountRecord, EventNumber};
 use jangbu_raft_log::error::StoreError;
 
 use crate::{
@@ -79,7 +79,7 @@ fn of_stripe(stripe: usize, count: usize, per_stripe: usize) -> Range<usize> {
 }
 
 /// The pages of consecutive accounts, each with its number; `first` begins a page.
-pub fn pages(first: usize, accounts: &[Account]) -> impl Iterator<Item = (u32, Vec<u8>)> {
+pub fn pages(first: usize, accounts: &[AccountRecord]) -> impl Iterator<Item = (u32, Vec<u8>)> {
     assert_eq!(first % ACCOUNTS_PER_PAGE, 0, "what is written begins with a page");
     accounts.chunks(ACCOUNTS_PER_PAGE).zip(first / ACCOUNTS_PER_PAGE..).map(|(accounts, number)| {
         let mut payload = Vec::with_capacity(accounts.len() * Account::BYTES + SEAL_BYTES);

@@ -9,6 +9,7 @@
 //!
 //! Not here: the log's records and the snapshot's manifest, which have checksums of their own (`raft-log`).
 
+use jangbu_ledger::Text;
 use jangbu_raft_log::error::StoreError;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
@@ -141,6 +142,10 @@ impl<'a> Take<'a> {
         let (taken, rest) = self.rest.split_at_checked(count)?;
         self.rest = rest;
         Some(taken)
+    }
+
+    pub fn text(&mut self) -> Option<Text> {
+        Text::decode(&mut self.rest).ok()
     }
 
     fn array<const N: usize>(&mut self) -> Option<[u8; N]> {

@@ -9,12 +9,12 @@
 
 use std::sync::Arc;
 
-use jangbu_ledger::{Account, Digest, EventNumber, JournalEvent};
+use jangbu_ledger::{Account, AccountRecord, Amount, Digest, EventNumber, JournalEvent, Text};
 use jangbu_raft_log::error::StoreError;
 
 use crate::{accounts, flushed_state::FlushedState, journal, schema::ACCOUNTS_PER_PAGE};
 
-/// Accounts in one piece: 128 MiB. Each costs a scan of the events since the oldest stripe was written.
+/// Accounts in one piece: 160 MiB, and their text. Each costs a scan of the events since the oldest stripe was written.
 const ACCOUNTS_AT_ONCE: usize = (1 << 20) / ACCOUNTS_PER_PAGE * ACCOUNTS_PER_PAGE;
 
 /// Events in one piece: 3 MiB.
@@ -66,7 +66,7 @@ impl ExportReader {
         Ok(count)
     }
 
-    /// The next accounts in the order of creation, with their balances; none at the end. `first`: how many were returned before.
+    /// The next accounts in the order of creation, with their balances, limits and text; none at the end. `first`: how many were returned before.
     pub fn accounts(&self, first: u64) -> Result<Vec<Account>, StoreError> {
         let header = &self.flushed.header;
         if first >= self.accounts_count() {
@@ -74,11 +74,15 @@ impl ExportReader {
         }
         let first = first as usize;
         let range = first..(first + ACCOUNTS_AT_ONCE).min(header.accounts_count as usize);
+        let slots = range.start as u32..range.end as u32;
         let mut found = Vec::with_capacity(range.len());
         accounts::read(self.flushed.engine.as_ref(), header, range, &mut |records| {
-            found.extend(records.iter().map(Account::decode))
+            found.extend(records.iter().map(AccountRecord::decode))
         })?;
         self.flushed.roll_forward(first, &mut found)?;
+        let mut found: Vec<Account> = found.iter().map(|record| record.with(Amount::ZERO, Text::NONE)).collect();
+        self.flushed.limits(slots.clone(), &mut |slot, limit| found[slot.0 as usize - first].limit = limit)?;
+        self.flushed.account_texts(slots, &mut |slot, text| found[slot.0 as usize - first].text = text)?;
         Ok(found)
     }
 

@@ -23,7 +23,7 @@ use std::{
 
 pub use flusher::Flusher;
 use futures_util::future::{BoxFuture, FutureExt, Shared};
-use jangbu_ledger::Frozen;
+use jangbu_ledger::{Frozen, Slot};
 use jangbu_proto::cluster::v1::AuditRecord;
 use jangbu_raft_log::{
     LogStore,
@@ -33,7 +33,7 @@ use jangbu_raft_log::{
 
 use crate::{
     accounts,
-    flushed_state::FlushedState,
+    flushed_state::{FlushedState, rows},
     state::{ReplicaState, SharedState, StateConfig},
     state_header::StateHeader,
 };
@@ -147,6 +147,8 @@ pub struct FlushInput {
     frozen: Arc<Frozen>,
     /// Pages of accounts, with their numbers.
     accounts: Vec<(u32, Vec<u8>)>,
+    /// The text of new accounts, by the first slot of each row.
+    account_texts: Vec<(Slot, Vec<u8>)>,
     header: StateHeader,
     /// The control state, once it has had a command, and its new records.
     control: Option<Vec<u8>>,
@@ -158,7 +160,7 @@ impl FlushInput {
     fn freeze(state: &mut ReplicaState) -> FlushInput {
         let frozen = state.books.freeze();
         let plan = accounts::plan(&state.flushed.header, state.books.accounts_count(), frozen.head.next_event);
-        let pages = |range: Range<usize>| accounts::pages(range.start, &state.books.accounts()[range]);
+        let pages = |range: Range<usize>| accounts::pages(range.start, &state.books.records()[range]);
         let accounts = plan.ranges.into_iter().flat_map(pages).collect();
         let header = StateHeader {
             applied: state.applied,
@@ -169,9 +171,11 @@ impl FlushInput {
             stripes: plan.stripes,
             version: state.control.version(),
         };
+        let new_slots = state.flushed.header.accounts_count..header.accounts_count;
+        let account_texts = rows::account_text_rows(&state.books, new_slots);
         let audit = state.control.freeze();
         // Not before there is something in it: binaries of version 1 know nothing of it.
         let control = (state.control.records_count() > 0).then(|| state.control.encode());
-        FlushInput { frozen, accounts, header, control, audit }
+        FlushInput { frozen, accounts, account_texts, header, control, audit }
     }
 }

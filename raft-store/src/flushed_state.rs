@@ -11,6 +11,7 @@
 mod books;
 mod ids;
 mod open_pendings;
+pub mod rows;
 
 use std::{
     ops::Range,
@@ -81,7 +82,7 @@ impl FlushedState {
     pub fn event(&self, number: EventNumber) -> Result<JournalEvent, StoreError> {
         assert!(number < self.header.head.next_event, "only flushed events are looked up here");
         if number >= self.tail_first() {
-            return Ok(self.tail[(number.0 - self.tail_first().0) as usize]);
+            return Ok(self.tail[(number.0 - self.tail_first().0) as usize].clone());
         }
         let (page, index) = journal::place(number);
         self.page(page)?.event(index).ok_or_else(|| not_a_page(page))
@@ -272,7 +273,8 @@ impl FlushedState {
                 }
                 if next.key < *pending {
                     cursor.skip_to(pair(*pending, 0));
-                    next = cursor.next(self.engine.as_ref())?.unwrap_or(last);
+                    let ends_early = || StoreError::DamagedState(format!("run {} lacks its last pair", run.info.id));
+                    next = cursor.next(self.engine.as_ref())?.ok_or_else(ends_early)?;
                 }
                 if next.key == *pending {
                     *state = u8::try_from(next.value).ok().and_then(PendingState::from_code).ok_or_else(|| {
@@ -282,6 +284,32 @@ impl FlushedState {
             }
         }
         Ok(states)
+    }
+
+    /// The first or, reversed, the last `count` values within a range under a key of the index of references. Reads a page or two of each run.
+    pub fn references(
+        &self,
+        key: u64,
+        within: Range<u64>,
+        is_reversed: bool,
+        count: usize,
+    ) -> Result<Vec<u64>, StoreError> {
+        let mut values = Vec::new();
+        let Some(last) = within.end.checked_sub(1) else { return Ok(values) };
+        let mut runs = Vec::from_iter(self.catalogue.of(RunKind::References));
+        if is_reversed {
+            runs.reverse();
+        }
+        let step = if is_reversed { Cursor::next_back } else { Cursor::next };
+        for run in runs {
+            let mut cursor = Cursor::new(run.info.clone(), pair(key, within.start), pair(key, last));
+            while values.len() < count
+                && let Some(found) = step(&mut cursor, self.engine.as_ref())?
+            {
+                values.push(found.value);
+            }
+        }
+        Ok(values)
     }
 
     /// Visits the pending transfers that expire, with their time and their ledger.

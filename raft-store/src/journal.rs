@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! page   first_timestamp u64 | transfer_floor u64 | ends u16 x count | events …
-//! event  marks u16 | varint fields, zero ones omitted (see `put_event`)
+//! event  marks u16 | varint fields, zero ones omitted (see `put_event`) | text, if any
 //! ```
 //!
 //! `first_timestamp` is the log time of the page's first event; `transfer_floor` is the highest timestamp of a transfer before it. Both ascend
@@ -17,7 +17,7 @@ use std::ops::Deref;
 
 use bytes::Bytes;
 use jangbu_ledger::{
-    AccountFlags, AccountId, Amount, Balances, EventKind, EventNumber, JournalEvent, Side, Slot, Transfer,
+    AccountFlags, AccountId, Amount, Balances, EventKind, EventNumber, JournalEvent, Side, Slot, Text, Transfer,
     TransferFlags, TransferId,
 };
 
@@ -48,7 +48,7 @@ pub fn encode_page(events: &[JournalEvent], transfer_floor: u64) -> Vec<u8> {
     let events_at = out.len();
     for (index, event) in events.iter().enumerate() {
         put_event(&mut out, event, first_timestamp);
-        let end = u16::try_from(out.len() - events_at).expect("32 events of at most 400 bytes stay below 64 KiB");
+        let end = u16::try_from(out.len() - events_at).expect("32 events of at most 730 bytes stay below 64 KiB");
         out[ends_at + index * 2..][..2].copy_from_slice(&end.to_le_bytes());
     }
     out
@@ -122,6 +122,7 @@ const USER_DATA_64: u16 = 1 << 7;
 const USER_DATA_32: u16 = 1 << 8;
 const TIMEOUT: u16 = 1 << 9;
 const FLAGS: u16 = 1 << 10;
+const TEXT: u16 = 1 << 11;
 
 fn put_event(out: &mut Vec<u8>, event: &JournalEvent, first_timestamp: u64) {
     let transfer = &event.transfer;
@@ -134,7 +135,8 @@ fn put_event(out: &mut Vec<u8>, event: &JournalEvent, first_timestamp: u64) {
         | mark(transfer.user_data_64 != 0, USER_DATA_64)
         | mark(transfer.user_data_32 != 0, USER_DATA_32)
         | mark(transfer.timeout != 0, TIMEOUT)
-        | mark(transfer.flags != TransferFlags::NONE, FLAGS);
+        | mark(transfer.flags != TransferFlags::NONE, FLAGS)
+        | mark(!transfer.text.is_empty(), TEXT);
     out.put_u16(marks);
     out.put_varint(u128::from(event.timestamp - first_timestamp));
     if let Some(pending) = event.pending {
@@ -169,6 +171,9 @@ fn put_event(out: &mut Vec<u8>, event: &JournalEvent, first_timestamp: u64) {
     }
     put_side(out, &event.debit);
     put_side(out, &event.credit);
+    if marks & TEXT != 0 {
+        transfer.text.encode(out);
+    }
 }
 
 fn put_side(out: &mut Vec<u8>, side: &Side) {
@@ -187,7 +192,7 @@ fn take_event(bytes: &[u8], first_timestamp: u64) -> Option<JournalEvent> {
     let kind = EventKind::from_code((marks & KIND) as u8)?;
     let timestamp = first_timestamp.checked_add(take.varint_u64()?)?;
     let pending = if has(PENDING) { Some(EventNumber(take.varint_u64()?)) } else { None };
-    let transfer = Transfer {
+    let mut transfer = Transfer {
         id: TransferId(take.u128()?),
         debit_account_id: AccountId(take.u128()?),
         credit_account_id: AccountId(take.u128()?),
@@ -201,8 +206,12 @@ fn take_event(bytes: &[u8], first_timestamp: u64) -> Option<JournalEvent> {
         user_data_32: if has(USER_DATA_32) { take.u32()? } else { 0 },
         timeout: if has(TIMEOUT) { take.varint_u32()? } else { 0 },
         flags: if has(FLAGS) { TransferFlags(take.u16()?) } else { TransferFlags::NONE },
+        text: Text::NONE,
     };
     let (debit, credit) = (take_side(&mut take)?, take_side(&mut take)?);
+    if has(TEXT) {
+        transfer.text = take.text()?;
+    }
     take.is_empty().then_some(JournalEvent { timestamp, kind, transfer, pending, debit, credit })
 }
 
@@ -240,8 +249,18 @@ mod tests {
     }
 
     fn event() -> impl Strategy<Value = JournalEvent> {
-        (any::<[u8; 128]>(), any::<u16>(), 0..5u8, any::<Option<u64>>(), any::<u32>(), side(), side()).prop_map(
-            |(mut bytes, blank, kind, pending, timestamp, debit, credit)| {
+        (
+            any::<[u8; 128]>(),
+            any::<u16>(),
+            0..5u8,
+            any::<Option<u64>>(),
+            any::<u32>(),
+            side(),
+            side(),
+            "[a-z]{0,2}",
+            "[ -~가-힣]{0,85}",
+        )
+            .prop_map(|(mut bytes, blank, kind, pending, timestamp, debit, credit, reference, memo)| {
                 // Leaves out a random choice of eight-byte words, as real transfers do.
                 for word in 0..16 {
                     if blank & (1 << word) != 0 {
@@ -251,13 +270,15 @@ mod tests {
                 JournalEvent {
                     timestamp: u64::from(timestamp),
                     kind: EventKind::from_code(kind).unwrap(),
-                    transfer: Transfer::decode(&bytes),
+                    transfer: Transfer {
+                        text: Text::new(&reference, if blank % 3 == 0 { "" } else { &memo }).unwrap(),
+                        ..Transfer::decode(&bytes)
+                    },
                     pending: pending.map(EventNumber),
                     debit,
                     credit,
                 }
-            },
-        )
+            })
     }
 
     proptest! {

@@ -4,7 +4,7 @@
 //! read lock { what is in memory, the applied point, the flushed state } -> (Read lane: the disk) -> one answer
 //! ```
 //!
-//! Accounts are all in memory. Transfers since the last flush are in memory, older ones in the journal, found by id, by account (index runs), or
+//! Accounts are all in memory. Transfers since the last flush are in memory, older ones in the journal, found by id, by account or reference (index runs), or
 //! by a scan.
 //!
 //! Invariants
@@ -17,14 +17,18 @@
 //!
 //! Not here: whether this replica is fresh enough to answer (`node`'s reader), and the encoding of responses (`proto`).
 
+mod references;
 mod scan;
 mod transfers;
 mod verify;
 
-use std::sync::{self, Arc, RwLockReadGuard};
+use std::{
+    ops::Range,
+    sync::{self, Arc, RwLockReadGuard},
+};
 
 use jangbu_control::Quotas;
-use jangbu_ledger::{Account, AccountId, EventNumber, Head, JournalEvent, QueryFilter, Transfer, TransferId};
+use jangbu_ledger::{Account, AccountId, EventNumber, Head, JournalEvent, QueryFilter, Slot, Transfer, TransferId};
 use jangbu_proto::cluster::v1::{AdminCommand, AuditRecord, Token};
 use jangbu_raft_log::{
     blocking::{Blocking, Lane, run_blocking},
@@ -48,6 +52,9 @@ use crate::{
 
 /// Accounts that a query examines each time it takes the lock: some hundreds of microseconds.
 const ACCOUNTS_CHUNK: usize = 16_384;
+
+/// Events that are read from the journal together. Their pages stay in the engine's cache meanwhile: up to three megabytes.
+const EVENTS_AT_ONCE: usize = 128;
 
 /// A response, and the point in the log at which it holds.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -259,44 +266,64 @@ impl StateReader {
     /// Those that exist, in the order of `ids`.
     pub async fn lookup_accounts(&self, ids: Vec<AccountId>) -> Result<Read<Vec<Account>>, StoreError> {
         let state = self.loaded_state();
-        let value = ids.iter().filter_map(|id| state.books.account(*id).copied()).collect();
+        let value = ids.iter().filter_map(|id| state.books.account(*id)).collect();
         Ok(Read { at: state.point(), value })
     }
 
-    /// Examines the accounts of the filter's time range, which a binary search finds in memory. The fields that a filter compares never change, so
-    /// matches are found in chunks and then read at one moment, together with those among the accounts that were created meanwhile.
+    /// Examines the accounts of the filter's time range, which a binary search finds in memory, or those with its reference. The fields that a filter
+    /// compares never change, so matches are found in chunks and then read at one moment, together with those among the accounts that were created meanwhile.
     pub async fn query_accounts(&self, filter: QueryFilter) -> Result<Read<Vec<Account>>, StoreError> {
-        let limit = filter.limit as usize;
         let (count, slots) = {
             let state = self.loaded_state();
-            let accounts = state.books.accounts();
+            let accounts = state.books.records();
             let max = if filter.timestamp_max == 0 { u64::MAX } else { filter.timestamp_max };
             let first = accounts.partition_point(|account| account.timestamp < filter.timestamp_min);
-            (accounts.len(), first..accounts.partition_point(|account| account.timestamp <= max))
+            (accounts.len() as u32, first as u32..accounts.partition_point(|account| account.timestamp <= max) as u32)
         };
-        let mut found: Vec<usize> = Vec::new();
-        let mut examined = 0;
-        while examined < slots.len() && found.len() < limit {
-            if examined > 0 {
-                yield_now().await;
-            }
-            let end = (examined + ACCOUNTS_CHUNK).min(slots.len());
-            let state = self.loaded_state();
-            let matching = (examined..end)
-                .map(|place| if filter.is_reversed() { slots.end - 1 - place } else { slots.start + place })
-                .filter(|slot| filter.matches_account(&state.books.accounts()[*slot]));
-            found.extend(matching.take(limit - found.len()));
-            examined = end;
-        }
+        let found = match filter.reference.is_empty() {
+            true => self.scan_accounts(&filter, slots).await,
+            false => self.slots_by_reference(&filter, slots).await?,
+        };
         let state = self.loaded_state();
-        let accounts = state.books.accounts();
-        let older = found.into_iter().map(|slot| &accounts[slot]);
-        let newer = accounts[count..].iter().filter(|account| filter.matches_account(account));
+        let newer = (count..state.books.accounts_count() as u32).map(Slot);
+        let newer = newer.filter(|slot| filter.matches_account(&state.books.account_at(*slot)));
+        let (limit, account) = (filter.limit as usize, |slot| state.books.account_at(slot));
         let value = match filter.is_reversed() {
-            true => newer.rev().chain(older).take(limit).copied().collect(),
-            false => older.chain(newer).take(limit).copied().collect(),
+            true => newer.rev().chain(found).take(limit).map(account).collect(),
+            false => found.into_iter().chain(newer).take(limit).map(account).collect(),
         };
         Ok(Read { at: state.point(), value })
+    }
+
+    /// The slots of the accounts among a range that match a filter without a reference, in its order.
+    async fn scan_accounts(&self, filter: &QueryFilter, mut slots: Range<u32>) -> Vec<Slot> {
+        let (mut found, limit) = (Vec::new(), filter.limit as usize);
+        loop {
+            {
+                let state = self.loaded_state();
+                let chunk = std::iter::from_fn(|| if filter.is_reversed() { slots.next_back() } else { slots.next() });
+                let matches = |slot: &Slot| filter.matches_record(state.books.record_at(*slot));
+                found.extend(chunk.take(ACCOUNTS_CHUNK).map(Slot).filter(matches).take(limit - found.len()));
+            }
+            if slots.is_empty() || found.len() == limit {
+                return found;
+            }
+            yield_now().await;
+        }
+    }
+
+    /// The transfers of these events, from memory or from the disk.
+    async fn transfers_at(&self, numbers: Vec<EventNumber>) -> Result<Vec<Transfer>, StoreError> {
+        let (recent, flushed) = {
+            let state = self.loaded_state();
+            let transfer = |number: &EventNumber| state.books.recent_event(*number).map(|event| event.transfer.clone());
+            (Vec::from_iter(numbers.iter().map(transfer)), state.flushed.clone())
+        };
+        let older = numbers.into_iter().zip(&recent).filter(|(_, found)| found.is_none());
+        let older = Vec::from_iter(older.map(|(number, _)| number));
+        let older = if older.is_empty() { Vec::new() } else { self.on_disk(move || flushed.events(&older)).await? };
+        let mut older = older.into_iter().map(|event| event.transfer);
+        Ok(recent.into_iter().filter_map(|found| found.or_else(|| older.next())).collect())
     }
 
     /// Reads the disk for a query. This future owns the work until it begins: a lane runs whatever was queued, and cancelled calls are

@@ -9,17 +9,23 @@
 //!
 //! Not here: whether the id has been used since (`reader/transfers.rs`).
 
-use std::collections::BTreeMap;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    iter,
+};
 
-use jangbu_ledger::{CreateResult, CreateTransferStatus as Status, Transfer, TransferId};
+use jangbu_ledger::{CreateResult, CreateTransferStatus as Status, Transfer, TransferFlags, TransferId};
 use jangbu_proto::convert::Refusal;
 
-/// About 200 bytes each.
+/// About 250 bytes each, and their text.
 const REFUSALS_MAX: usize = 100_000;
+
+/// Transfers of a chain that are returned on each side of one. The state is locked while they are collected.
+const CHAIN_REACH: usize = 200;
 
 #[derive(Default)]
 pub struct Refusals {
-    ring: Vec<Refusal>,
+    ring: Vec<Noted>,
     /// The index that is overwritten next, once the ring is full.
     oldest: usize,
     indexes: BTreeMap<TransferId, usize>,
@@ -27,24 +33,65 @@ pub struct Refusals {
     pub count: u64,
 }
 
+struct Noted {
+    transfer: Transfer,
+    status: Status,
+    /// Its neighbours in its chain. By id, not by time: a retry renews the times of all but the one that was burnt.
+    previous: Option<TransferId>,
+    next: Option<TransferId>,
+}
+
+impl Noted {
+    fn refusal(&self) -> Refusal {
+        Refusal { transfer: self.transfer.clone(), status: self.status, chain: Vec::new() }
+    }
+}
+
 impl Refusals {
     /// Notes the refusals among the results of one request.
     pub fn note(&mut self, transfers: &[Transfer], results: &[CreateResult<Status>]) {
-        for (transfer, &CreateResult { status, timestamp }) in transfers.iter().zip(results) {
-            if !matches!(status, Status::Created | Status::Exists | Status::IdAlreadyFailed) {
-                self.count += u64::from(status != Status::LinkedEventFailed);
-                self.insert(Refusal { transfer: Transfer { timestamp, ..*transfer }, status });
+        for (index, result) in results.iter().enumerate() {
+            if !matches!(result.status, Status::Created | Status::Exists | Status::IdAlreadyFailed) {
+                self.count += u64::from(result.status != Status::LinkedEventFailed);
+                self.insert(transfers, index, result);
             }
         }
     }
 
     pub fn get(&self, id: TransferId) -> Option<Refusal> {
-        self.indexes.get(&id).map(|index| self.ring[*index])
+        self.noted(id).map(Noted::refusal)
+    }
+
+    /// Returns the latest refusal of each transfer in the chain of `id`, in order; nothing if no other one is known.
+    pub fn chain(&self, id: TransferId) -> Vec<Refusal> {
+        // Clients may repeat ids, so the links may form a circle.
+        let mut seen = BTreeSet::from([id]);
+        let mut walk = |step: fn(&Noted) -> Option<TransferId>| -> Vec<Refusal> {
+            let neighbour = |noted: &&Noted| self.noted(step(noted).filter(|id| seen.insert(*id))?);
+            iter::successors(self.noted(id), neighbour).skip(1).take(CHAIN_REACH).map(Noted::refusal).collect()
+        };
+        let (before, after) = (walk(|noted| noted.previous), walk(|noted| noted.next));
+        if before.is_empty() && after.is_empty() {
+            return Vec::new();
+        }
+        before.into_iter().rev().chain(self.get(id)).chain(after).collect()
+    }
+
+    fn noted(&self, id: TransferId) -> Option<&Noted> {
+        self.indexes.get(&id).map(|index| &self.ring[*index])
     }
 
     #[cold]
-    fn insert(&mut self, refusal: Refusal) {
-        let id = refusal.transfer.id;
+    fn insert(&mut self, transfers: &[Transfer], index: usize, result: &CreateResult<Status>) {
+        let is_linked = |transfer: &Transfer| transfer.flags.contains(TransferFlags::LINKED);
+        let transfer = &transfers[index];
+        let refusal = Noted {
+            transfer: Transfer { timestamp: result.timestamp, ..transfer.clone() },
+            status: result.status,
+            previous: transfers[..index].last().filter(|previous| is_linked(previous)).map(|previous| previous.id),
+            next: transfers.get(index + 1).filter(|_| is_linked(transfer)).map(|next| next.id),
+        };
+        let id = transfer.id;
         match self.indexes.get(&id) {
             Some(&index) if self.ring[index].status.is_transient() => {}
             Some(&index) => self.ring[index] = refusal,
@@ -82,6 +129,23 @@ mod tests {
             assert_eq!(note(refusals, 2, status), Some(Status::ExceedsCredits));
         }
         assert_eq!(refusals.count, 1);
+    }
+
+    #[test]
+    fn a_chain_is_found_from_each_of_its_transfers_also_after_a_retry() {
+        let mut refusals = Refusals::default();
+        let (linked, last) = (TransferFlags::LINKED, TransferFlags::NONE);
+        let sent = [(1, linked), (2, linked), (3, last), (4, last), (5, linked), (5, last)];
+        let sent = sent.map(|(id, flags)| Transfer { id: TransferId(id), flags, ..Transfer::default() });
+        for (timestamp, cause) in [(1, Status::ExceedsCredits), (9, Status::IdAlreadyFailed)] {
+            let other = Status::LinkedEventFailed;
+            let statuses = [other, cause, other, cause, other, other];
+            refusals.note(&sent, &statuses.map(|status| CreateResult { status, timestamp }));
+            let ids = |id| refusals.chain(TransferId(id)).iter().map(|leg| leg.transfer.id.0).collect::<Vec<_>>();
+            assert_eq!([1, 2, 3].map(ids), [[1, 2, 3]; 3]);
+            assert!(ids(4).is_empty() && ids(5).is_empty());
+            assert_eq!(refusals.chain(TransferId(1))[1].status, Status::ExceedsCredits);
+        }
     }
 
     #[test]

@@ -5,11 +5,12 @@
 //! | ids         | keyed hash of the transfer id   | event number, or [`BURNT`] |
 //! | history     | account slot, 0 debit, 1 credit | event number               |
 //! | resolutions | event number of a pending       | its final state            |
+//! | references  | keyed hash of ledger, reference | event number, or slot      |
 //!
 //! Each flush writes one run of each kind; four runs of a level are merged into one of the next, a bounded step after each flush
 //! (`runs/merge.rs`). So there are few runs, and each covers consecutive events: those of an older run precede those of a newer one.
 //!
-//! Hashes are spread evenly, so each page of a run of ids, and of its filter, takes an equal range of them. The row of a hash is then
+//! The hashes of ids are spread evenly, so each page of a run of ids, and of its filter, takes an equal range of them. The row of a hash is then
 //! computed, not searched, and the rows of a whole request are read together. Pages of other kinds are full, and lie under their first pair.
 //!
 //! Invariants
@@ -51,16 +52,17 @@ pub enum RunKind {
     Ids = 0,
     History = 1,
     Resolutions = 2,
+    References = 3,
 }
 
 impl RunKind {
-    pub const ALL: [RunKind; 3] = [RunKind::Ids, RunKind::History, RunKind::Resolutions];
+    pub const ALL: [RunKind; 4] = [RunKind::Ids, RunKind::History, RunKind::Resolutions, RunKind::References];
 
     fn from_u8(byte: u8) -> Option<RunKind> {
         RunKind::ALL.into_iter().find(|kind| *kind as u8 == byte)
     }
 
-    /// Whether its keys are hashes. Only those have a filter: keys of other kinds exist, or are ruled out by the run's bounds.
+    /// Whether its pages are addressed by hash, and have a filter. Ids alone: each transfer looks one up, and no two share a key.
     fn is_hashed(self) -> bool {
         self == RunKind::Ids
     }

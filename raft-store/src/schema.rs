@@ -9,12 +9,15 @@
 //! | `meta`     | `tail`                                         | the last events, fewer than a page ([`crate::journal`])      |
 //! | `accounts` | page u32 = slot / 32                           | up to 32 accounts of 128 bytes, in slot order                |
 //! | `journal`  | page u64 = event number / 32                   | exactly 32 events                                            |
-//! | `runs`     | run u64, 0 u8, key u64, value u64 (first pair) | history, resolutions: up to 512 sorted pairs                 |
+//! | `runs`     | run u64, 0 u8, key u64, value u64 (first pair) | all kinds but ids: up to 512 sorted pairs                    |
 //! | `runs`     | run u64, 0 u8, page u64, 0 u64                 | ids: the pairs of a range of hashes, about 192               |
 //! | `runs`     | run u64, 1 u8, page u64, 0 u64                 | ids: the Bloom filter of a range of hashes, about 2,016      |
 //! | `rows`     | `e`, expires_at u64, event number u64          | ledger u32: an open pending transfer that expires            |
 //! | `rows`     | `b`, transfer id u128                          | applied log index u64 of its flush: an id that is burnt      |
 //! | `rows`     | `a`, number u64                                | a record of the audit trail                                  |
+//! | `rows`     | `l`, slot u32                                  | an overdraft limit u128, not zero                            |
+//! | `rows`     | `n`, first slot u32                            | the text of up to 256 consecutive accounts                   |
+//! | `rows`     | `r`, original's event u64, !refund's event u64 | the sum u128 of the original's refunds up to this one        |
 //!
 //! Invariants
 //! * Keys of `journal` and `runs` only ever ascend, and a value there is written once. Merged runs have ids in a range of their own, behind the
@@ -24,16 +27,19 @@
 //!
 //! Not here: what the bytes of a value mean (`state_header.rs`, `journal.rs`, `runs.rs`).
 
-use jangbu_ledger::{EventNumber, TransferId};
+use jangbu_ledger::{EventNumber, Slot, TransferId};
 
 /// The version of everything in this table. Values of another version are refused.
-pub const FORMAT: u8 = 3;
+pub const FORMAT: u8 = 4;
 
 /// Accounts in one page: 4 KiB.
 pub const ACCOUNTS_PER_PAGE: usize = 32;
 
 /// Events in one page: about 3 KiB as they are packed, so that fetching one event costs little more than its own page's checksum.
 pub const EVENTS_PER_PAGE: usize = 32;
+
+/// A row of accounts' text never crosses a multiple of this slot: some 4 KiB with short references.
+pub const TEXTS_PER_ROW: u32 = 256;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
@@ -113,6 +119,9 @@ pub fn is_run_part(key: &[u8], run: u64, part: RunPart) -> bool {
 const ROW_AUDIT: u8 = b'a';
 const ROW_EXPIRY: u8 = b'e';
 const ROW_BURNT: u8 = b'b';
+const ROW_LIMIT: u8 = b'l';
+const ROW_TEXT: u8 = b'n';
+const ROW_REFUND: u8 = b'r';
 
 pub fn expiry_row(expires_at: u64, pending: EventNumber) -> [u8; 17] {
     let mut out = [ROW_EXPIRY; 17];
@@ -160,6 +169,37 @@ pub fn parse_burnt_row(key: &[u8]) -> Option<TransferId> {
     Some(TransferId(u128::from_be_bytes(key[1..].try_into().ok()?)))
 }
 
+pub fn limit_row(slot: Slot) -> [u8; 5] {
+    slot_row(ROW_LIMIT, slot)
+}
+
+pub fn text_row(first: Slot) -> [u8; 5] {
+    slot_row(ROW_TEXT, first)
+}
+
+fn slot_row(table: u8, slot: Slot) -> [u8; 5] {
+    let mut out = [table; 5];
+    out[1..].copy_from_slice(&slot.0.to_be_bytes());
+    out
+}
+
+pub fn parse_slot_row(key: &[u8]) -> Option<Slot> {
+    Some(Slot(u32::from_be_bytes(key.get(1..)?.try_into().ok()?)))
+}
+
+/// An original's newest refund, whose row has the whole sum, sorts first.
+pub fn refund_row(original: EventNumber, refund: EventNumber) -> [u8; 17] {
+    let mut out = [ROW_REFUND; 17];
+    out[1..9].copy_from_slice(&original.0.to_be_bytes());
+    out[9..].copy_from_slice(&(!refund.0).to_be_bytes());
+    out
+}
+
+/// Returns the refund's event.
+pub fn parse_refund_row(key: &[u8]) -> Option<EventNumber> {
+    Some(EventNumber(!u64::from_be_bytes(key.get(9..)?.try_into().ok()?)))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -178,6 +218,9 @@ mod tests {
         assert_eq!(hex(&expiry_row(1, EventNumber(2))), "6500000000000000010000000000000002");
         assert_eq!(hex(&burnt_row(TransferId(5))), "6200000000000000000000000000000005");
         assert_eq!(hex(&audit_row(5)), "610000000000000005");
+        assert_eq!(hex(&limit_row(Slot(5))), "6c00000005");
+        assert_eq!(hex(&text_row(Slot(5))), "6e00000005");
+        assert_eq!(hex(&refund_row(EventNumber(1), EventNumber(2))), "720000000000000001fffffffffffffffd");
     }
 
     #[test]

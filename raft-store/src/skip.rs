@@ -140,7 +140,7 @@ async fn existing_transfers(store: &Store, entry: &Entry) -> Result<Vec<Transfer
 
 fn transfers_of(batch: &Batch) -> Vec<Transfer> {
     let requests = batch.requests().filter(|request| request.operation == Operation::CreateTransfers);
-    requests.flat_map(|request| request.events().map(Transfer::decode)).collect()
+    requests.flat_map(|request| request.packed.transfers()).collect()
 }
 
 fn message_of(panic: &(dyn Any + Send)) -> String {

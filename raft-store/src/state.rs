@@ -32,7 +32,7 @@ pub struct StateConfig {
     /// A flush is due after this many bytes of applied log, which a restart has to replay. It limits refused and repeated events, which
     /// gather nothing but may each read the disk: the default is twice the log of `flush_events` transfers.
     pub flush_log_bytes: u64,
-    /// Memory for Bloom filters over transfer ids: two bytes per id, unless ids grow with time. The filters beyond it are read from disk.
+    /// Memory for Bloom filters over transfer ids: two bytes per id. New ids that grow with time load none; lookups and retries do. The filters beyond it are read from disk.
     pub filter_bytes: usize,
     /// The newest cluster version that this replica takes part in; lower than [`VERSION_MAX`] only where an upgrade is rehearsed.
     pub version_max: u32,
@@ -158,7 +158,7 @@ impl ReplicaState {
     /// Recomputes the digests of the accounts and events in memory: a few tens of nanoseconds for each.
     fn recount_input(&self) -> Arc<RecountInput> {
         let head = self.books.head();
-        let accounts = self.books.accounts().iter().map(Digest::of_account);
+        let accounts = self.books.accounts().map(|account| Digest::of_account(&account));
         let recent = (self.books.recent_first().0..head.next_event.0).map(EventNumber);
         let recent = recent.map(|number| {
             let event = self.books.recent_event(number).expect("events since the last flush are in memory");

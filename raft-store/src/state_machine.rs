@@ -22,8 +22,8 @@ use bytes::Bytes;
 use futures_util::{Stream, TryStreamExt};
 use jangbu_control::{ControlError, VERSION_WITH_ADMIN};
 use jangbu_ledger::{
-    Account, CreateAccountStatus, CreateResult, CreateTransferStatus, EventNumber, IdHash, PendingState, Transfer,
-    TransferFlags, TransferId,
+    Account, Amount, CreateAccountStatus, CreateResult, CreateTransferStatus, EventNumber, IdHash, PendingState,
+    Transfer, TransferFlags, TransferId,
 };
 use jangbu_proto::{
     batch::{Batch, Kind, Operation, RepliesBuilder, RequestView},
@@ -84,6 +84,8 @@ pub(crate) struct DiskLookup {
     /// Open pending transfers that the cache had.
     cached: Vec<(EventNumber, Transfer)>,
     ids: Vec<(TransferId, IdHash)>,
+    /// The ids that refunds name.
+    originals: Vec<TransferId>,
     timestamps: Vec<u64>,
     due: Vec<EventNumber>,
 }
@@ -96,6 +98,8 @@ struct DiskLookupResults {
     found: BTreeMap<TransferId, FoundId>,
     /// Of the pending transfers among them.
     states: BTreeMap<EventNumber, PendingState>,
+    /// Of the originals among them: the sum of their refunds.
+    refunded: BTreeMap<EventNumber, Amount>,
     timestamps: Vec<u64>,
 }
 
@@ -328,8 +332,8 @@ impl Scratch {
         self.transfers.clear();
         for request in batch.requests() {
             match request.operation {
-                Operation::CreateAccounts => self.accounts.extend(request.events().map(Account::decode)),
-                Operation::CreateTransfers => self.transfers.extend(request.events().map(Transfer::decode)),
+                Operation::CreateAccounts => self.accounts.extend(request.packed.accounts()),
+                Operation::CreateTransfers => self.transfers.extend(request.packed.transfers()),
             }
         }
     }
@@ -382,9 +386,14 @@ impl DiskLookup {
         state.flushed.retain_suspects(&mut lookup.ids);
         lookup.ids.retain(|(id, _)| {
             let cached = state.flushed.open_pendings.get(*id);
+            let is_missing = cached.is_none();
             lookup.cached.extend(cached);
-            cached.is_none()
+            is_missing
         });
+        if !lookup.ids.is_empty() {
+            let refunds = transfers.iter().filter(|transfer| transfer.flags.contains(TransferFlags::REFUND));
+            lookup.originals.extend(refunds.map(|refund| refund.pending_id));
+        }
         lookup.timestamps.retain(|timestamp| *timestamp <= state.flushed.header.head.last_transfer_timestamp);
         lookup
     }
@@ -400,13 +409,21 @@ impl DiskLookup {
     fn run(mut self, flushed: &FlushedState) -> Result<DiskLookupResults, StoreError> {
         let found = flushed.find_ids(self.ids)?;
         let pendings = found.values().filter_map(|found| match found {
-            FoundId::Event(number, event) => event.transfer.flags.contains(TransferFlags::PENDING).then_some(*number),
+            FoundId::Event(number, transfer) => transfer.flags.contains(TransferFlags::PENDING).then_some(*number),
             FoundId::Burnt => None,
         });
         let mut pendings = Vec::from_iter(pendings);
         pendings.sort_unstable();
         let states = pendings.iter().copied().zip(flushed.pending_states(&pendings)?).collect();
-        let mut results = DiskLookupResults { open: self.cached, found, states, timestamps: Vec::new() };
+        let mut refunded = BTreeMap::new();
+        for original in &self.originals {
+            if let Some(FoundId::Event(number, _)) = found.get(original)
+                && !refunded.contains_key(number)
+            {
+                refunded.insert(*number, flushed.refunds(*number, 1)?.first().map_or(Amount::ZERO, |(_, sum)| *sum));
+            }
+        }
+        let mut results = DiskLookupResults { open: self.cached, found, states, refunded, timestamps: Vec::new() };
         // What is due is open.
         self.due.sort_unstable();
         let due = flushed.events(&self.due)?.into_iter().map(|event| event.transfer);
@@ -424,11 +441,14 @@ fn load(state: &mut ReplicaState, results: DiskLookupResults) {
     }
     for (id, found) in results.found {
         match found {
-            FoundId::Event(number, event) => {
-                state.books.load_transfer(number, event.transfer, results.states.get(&number).copied())
+            FoundId::Event(number, transfer) => {
+                state.books.load_transfer(number, transfer, results.states.get(&number).copied())
             }
             FoundId::Burnt => state.books.load_burnt(id),
         }
+    }
+    for (original, sum) in results.refunded {
+        state.books.load_refunded(original, sum);
     }
     for timestamp in results.timestamps {
         state.books.load_transfer_timestamp(timestamp);

@@ -32,9 +32,9 @@ mod unacknowledged;
 
 use std::collections::{BTreeMap, HashMap};
 
-use model::Model;
+use model::{Model, is_over_limit};
 use real_time::Told;
-use records::{Account, Answer, CREATED, Call, ChangeEvent, EXPIRED, Op, Outcome, Rows, Transfer, account_flags};
+use records::{Account, Answer, CREATED, Call, ChangeEvent, EXPIRED, Op, Outcome, Rows, Transfer};
 use unacknowledged::Effect;
 
 /// The final state of the replicas.
@@ -399,13 +399,6 @@ impl Judge<'_> {
     }
 }
 
-pub fn is_over_limit(account: &Account) -> bool {
-    let debits = account.debits_pending + account.debits_posted;
-    let credits = account.credits_pending + account.credits_posted;
-    account.flags & account_flags::DEBITS_MUST_NOT_EXCEED_CREDITS != 0 && debits > account.credits_posted
-        || account.flags & account_flags::CREDITS_MUST_NOT_EXCEED_DEBITS != 0 && credits > account.debits_posted
-}
-
 pub fn status_name(op: &Op, status: u32) -> &'static str {
     if matches!(op, Op::CreateAccounts(_)) { codes::account::name(status) } else { codes::transfer::name(status) }
 }
@@ -447,6 +440,7 @@ fn describe_difference(actual: &Rows, expected: &Rows) -> String {
     match (actual, expected) {
         (Rows::Accounts(actual), Rows::Accounts(expected)) => first(actual, expected),
         (Rows::Transfers(actual), Rows::Transfers(expected)) => first(actual, expected),
+        (Rows::Details(actual), Rows::Details(expected)) => first(actual, expected),
         (Rows::Balances(actual), Rows::Balances(expected)) => first(actual, expected),
         (Rows::Events(actual), Rows::Events(expected)) => first(actual, expected),
         _ => "rows of another kind".into(),

@@ -6,13 +6,16 @@
 
 use std::time::Duration;
 
-use jangbu_client::{AppliedAt, Client, ClientError, Consistency, Page, Read, StreamConfig};
+use jangbu_client::{
+    AppliedAt, Client, ClientError, Consistency, Page, PostedBalance, Read, StreamConfig, TransferDetails,
+};
 use jangbu_ledger as product;
 use jangbu_ledger::{CreateAccountStatus, CreateResult, CreateTransferStatus};
 use jangbu_proto::convert::CreateStatus;
 
 use crate::auditor::records::{
-    Account, AccountFilter, Answer, Balance, ChangeEvent, EventsFilter, Level, Op, Outcome, QueryFilter, Rows, Transfer,
+    Account, AccountFilter, Answer, Balance, ChangeEvent, Details, EventsFilter, Level, Op, Outcome, QueryFilter, Rows,
+    Text, Transfer,
 };
 
 /// Makes a call and returns its response.
@@ -43,6 +46,10 @@ pub async fn try_call(client: &Client, op: &Op, level: Level) -> Result<Answer, 
         Op::LookupTransfers(ids) => {
             let ids: Vec<_> = ids.iter().map(|&id| product::TransferId(id)).collect();
             client.lookup_transfers(&ids).await.map(|answer| read(answer, transfers))
+        }
+        Op::GetTransfer(id) => client.get_transfer(product::TransferId(*id)).await.map(|answer| one(answer, details)),
+        Op::BalanceAt { account_id, at } => {
+            client.get_balance_at(product::AccountId(*account_id), *at).await.map(|answer| one(answer, posted))
         }
         Op::AccountTransfers(filter) => {
             client.get_account_transfers(&account_filter(filter)).await.map(|answer| page(answer, transfers))
@@ -112,6 +119,10 @@ fn written<S: CreateStatus>(at: AppliedAt, results: &[CreateResult<S>]) -> Answe
     Answer::Written { log_index: at.log_index, term: at.term, timestamp: at.timestamp, results: results.collect() }
 }
 
+fn one<T>(Read { at, value }: Read<Option<T>>, rows: impl Fn(&[T]) -> Rows) -> Answer {
+    read(Read { at, value: Vec::from_iter(value) }, rows)
+}
+
 fn read<T>(Read { at, value }: Read<Vec<T>>, rows: impl Fn(&[T]) -> Rows) -> Answer {
     page(Read { at, value: Page { items: value, scanned_to: 0 } }, rows)
 }
@@ -132,6 +143,24 @@ fn accounts(rows: &[product::Account]) -> Rows {
 
 fn transfers(rows: &[product::Transfer]) -> Rows {
     Rows::Transfers(rows.iter().map(transfer_in).collect())
+}
+
+fn details(rows: &[TransferDetails]) -> Rows {
+    let row = |row: &TransferDetails| Details {
+        transfer: transfer_in(&row.transfer),
+        refunded: row.refunded.0,
+        refunds: row.refunds.iter().map(transfer_in).collect(),
+    };
+    Rows::Details(rows.iter().map(row).collect())
+}
+
+fn posted(rows: &[PostedBalance]) -> Rows {
+    let row = |row: &PostedBalance| Balance {
+        debits_posted: row.debits_posted.0,
+        credits_posted: row.credits_posted.0,
+        ..Balance::default()
+    };
+    Rows::Balances(rows.iter().map(row).collect())
 }
 
 fn balances(rows: &[product::AccountBalance]) -> Rows {
@@ -177,7 +206,11 @@ pub fn account_out(account: &Account) -> product::Account {
     out.put(&account.code.to_le_bytes());
     out.put(&account.flags.to_le_bytes());
     out.put(&account.timestamp.to_le_bytes());
-    product::Account::decode(&bytes)
+    product::Account {
+        limit: product::Amount(account.limit),
+        text: text_out(account.text),
+        ..product::Account::decode(&bytes)
+    }
 }
 
 pub fn account_in(account: &product::Account) -> Account {
@@ -198,6 +231,8 @@ pub fn account_in(account: &product::Account) -> Account {
         code: u16::from_le_bytes(from.take()),
         flags: u16::from_le_bytes(from.take()),
         timestamp: u64::from_le_bytes(from.take()),
+        limit: account.limit.0,
+        text: text_in(&account.text),
     }
 }
 
@@ -221,7 +256,7 @@ pub fn transfer_out(transfer: &Transfer) -> product::Transfer {
     out.put(&transfer.code.to_le_bytes());
     out.put(&transfer.flags.to_le_bytes());
     out.put(&transfer.timestamp.to_le_bytes());
-    product::Transfer::decode(&bytes)
+    product::Transfer { text: text_out(transfer.text), ..product::Transfer::decode(&bytes) }
 }
 
 pub fn transfer_in(transfer: &product::Transfer) -> Transfer {
@@ -242,7 +277,34 @@ pub fn transfer_in(transfer: &product::Transfer) -> Transfer {
         code: u16::from_le_bytes(from.take()),
         flags: u16::from_le_bytes(from.take()),
         timestamp: u64::from_le_bytes(from.take()),
+        text: text_in(&transfer.text),
     }
+}
+
+const REFERENCE_BYTES_MAX: usize = 64;
+const MEMO_BYTES_MAX: usize = 255;
+
+/// Spells the reference or memo of this number. Some are prefixes of others; all but the longest have characters that JSON
+/// escapes, and ones of several bytes.
+fn spell(number: u8, bytes_max: usize) -> String {
+    match number {
+        0 => String::new(),
+        Text::LONGEST => "x".repeat(bytes_max),
+        _ => format!("\"주문\" {number}"),
+    }
+}
+
+fn text_out(text: Text) -> product::Text {
+    let (reference, memo) = (spell(text.reference, REFERENCE_BYTES_MAX), spell(text.memo, MEMO_BYTES_MAX));
+    product::Text::new(&reference, &memo).expect("the text is valid")
+}
+
+/// Text that no client has sent gets a number that none uses.
+fn text_in(text: &product::Text) -> Text {
+    let number = |spelt: &str, bytes_max: usize| {
+        (0..=Text::LONGEST).find(|number| spell(*number, bytes_max) == spelt).unwrap_or(u8::MAX)
+    };
+    Text { reference: number(text.reference(), REFERENCE_BYTES_MAX), memo: number(text.memo(), MEMO_BYTES_MAX) }
 }
 
 struct Out<'a>(&'a mut [u8; 128], usize);
@@ -274,7 +336,9 @@ fn account_filter(filter: &AccountFilter) -> product::AccountFilter {
         timestamp_min: filter.timestamp_min,
         timestamp_max: filter.timestamp_max,
         limit: filter.limit,
-        flags: product::AccountFilterFlags(bit(filter.debits, 0) | bit(filter.credits, 1) | bit(filter.reversed, 2)),
+        flags: product::AccountFilterFlags(
+            bit(filter.debits, 0) | bit(filter.credits, 1) | bit(filter.reversed, 2) | bit(filter.control, 3),
+        ),
     }
 }
 
@@ -291,12 +355,14 @@ pub fn account_filter_in(filter: &product::AccountFilter) -> AccountFilter {
         limit: filter.limit,
         debits: is_set(product::AccountFilterFlags::DEBITS),
         credits: is_set(product::AccountFilterFlags::CREDITS),
+        control: is_set(product::AccountFilterFlags::CONTROL),
         reversed: is_set(product::AccountFilterFlags::REVERSED),
     }
 }
 
 fn query_filter(filter: &QueryFilter) -> product::QueryFilter {
     product::QueryFilter {
+        reference: spell(filter.reference, REFERENCE_BYTES_MAX),
         user_data_128: filter.user_data_128,
         user_data_64: filter.user_data_64,
         user_data_32: filter.user_data_32,

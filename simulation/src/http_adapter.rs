@@ -72,7 +72,8 @@ fn answer(op: &Op, body: &Value) -> Answer {
     let number = |value: &Value| value.as_str().and_then(|text| text.parse::<u64>().ok()).expect("a number as text");
     let outcome = |result: &Value| {
         let name = result["status"].as_str().expect("a status is a name");
-        let status = (0..100).chain([CREATED]).find(|code| status_name(op, *code).eq_ignore_ascii_case(name));
+        let mut codes = (0..100).chain(1_000..1_100).chain([CREATED]);
+        let status = codes.find(|code| status_name(op, *code).eq_ignore_ascii_case(name));
         Outcome { status: status.expect("the auditor knows every status"), timestamp: number(&result["timestamp"]) }
     };
     let results: Vec<Outcome> = results.iter().map(outcome).collect();

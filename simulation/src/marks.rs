@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 
 use crate::{
-    auditor::{Books, codes, records::*},
+    auditor::{Books, codes, model::is_over_limit, records::*},
     invariants::Observation,
 };
 
@@ -76,6 +76,13 @@ marks! {
     SILENT = "an attempt was applied without a response to its client" within 60;
     STALE_READ = "a stale read was answered" within 60;
     POOR = "a transfer was refused for insufficient balance" within 30;
+    OVERDRAWN = "an account drew on its overdraft limit" within 30;
+    FROZEN_REFUSED = "a frozen account refused a debit or another freeze" within 30;
+    POSTED_FROZEN = "a pending transfer of a frozen account was posted" within 60;
+    REFUND_EXCEEDED = "a refund exceeded what was left of its original" within 30;
+    REFUND_UNDONE = "a refund failed with its chain" within 30;
+    TEXT_DIFFERED = "a transfer was repeated with another text" within 30;
+    REFERENCE_FOUND = "a query found records by their reference" within 30;
     CHAIN_UNDONE = "a chain was rolled back" within 30;
     CHAIN_FOUND = "an event of a repeated chain was looked up and found" within 30;
     CHAIN_CHANGED = "a chain was repeated with another body" within 30;
@@ -162,6 +169,7 @@ pub fn look_back(history: &[Call], books: &Books, leaders: &[u64]) -> Vec<(&'sta
     let is_late = |call: &&Call| {
         matches!(call.answer, Answer::Written { .. }) && call.answered_ns > call.invoked_ns + 500_000_000
     };
+    let events = |is_so: fn(&ChangeEvent) -> bool| books.events.iter().filter(|event| is_so(event)).count() as u64;
     vec![
         (&OVERLOADED, refused("overloaded")),
         (&LIMITED, refused("more calls than this node")),
@@ -169,10 +177,33 @@ pub fn look_back(history: &[Call], books: &Books, leaders: &[u64]) -> Vec<(&'sta
         (&LEADER_DEPOSED, deposed),
         (&STALE_READ, history.iter().filter(is_stale).count() as u64),
         (&POOR, status(codes::transfer::EXCEEDS_CREDITS)),
+        (&OVERDRAWN, events(|event: &ChangeEvent| is_over_limit(&Account { limit: 0, ..event.debit_account }))),
+        (&FROZEN_REFUSED, status(codes::transfer::DEBIT_ACCOUNT_FROZEN)),
+        (&POSTED_FROZEN, events(is_post_while_frozen)),
+        (&REFUND_EXCEEDED, status(codes::transfer::EXCEEDS_REFUNDABLE_AMOUNT)),
+        (&REFUND_UNDONE, history.iter().filter(|call| has_refund_in_failed_chain(call)).count() as u64),
+        (&TEXT_DIFFERED, status(codes::transfer::EXISTS_WITH_DIFFERENT_TEXT)),
+        (&REFERENCE_FOUND, history.iter().filter(|call| found_by_reference(call)).count() as u64),
         (&CHAIN_UNDONE, status(codes::transfer::LINKED_EVENT_FAILED)),
         (&EXPIRY_LATE, status(codes::transfer::PENDING_TRANSFER_EXPIRED)),
         (&EXPIRY_CLOSE, posts_close_to_expiry(books)),
     ]
+}
+
+fn is_post_while_frozen(event: &ChangeEvent) -> bool {
+    event.transfer.flags & transfer_flags::POST != 0 && event.debit_account.flags & account_flags::FROZEN != 0
+}
+
+fn has_refund_in_failed_chain(call: &Call) -> bool {
+    let (Op::CreateTransfers(events), Answer::Written { results, .. }) = (&call.op, &call.answer) else { return false };
+    events.iter().zip(results).any(|(event, result)| {
+        event.flags & transfer_flags::REFUND != 0 && result.status == codes::transfer::LINKED_EVENT_FAILED
+    })
+}
+
+fn found_by_reference(call: &Call) -> bool {
+    matches!(&call.op, Op::QueryAccounts(filter) | Op::QueryTransfers(filter) if filter.reference != 0)
+        && matches!(&call.answer, Answer::Read { rows, .. } if rows.count() > 0)
 }
 
 fn posts_close_to_expiry(books: &Books) -> u64 {

@@ -120,6 +120,10 @@ pub enum Habit {
     Query,
     /// Reads with weaker consistency.
     Stale,
+    /// Freezes and unfreezes accounts and sets their limits, between payments and posts, also in chains.
+    Control,
+    /// Refunds parts of the same old transfers as other clients, also in chains.
+    Refund,
 }
 
 pub const HABITS: &[Habit] = &[
@@ -137,6 +141,8 @@ pub const HABITS: &[Habit] = &[
     Habit::Lookup,
     Habit::Query,
     Habit::Stale,
+    Habit::Control,
+    Habit::Refund,
 ];
 
 /// The node that a fault affects, resolved when the fault begins.

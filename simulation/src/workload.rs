@@ -1,7 +1,7 @@
 //! Generates the requests of simulated clients from a seed.
 //!
 //! Requests are drawn to collide: few accounts with small balances, ids used twice, pending transfers that several clients try
-//! to resolve, requests repeated whole. A [`Generator`] makes requests and learns from the responses. It needs no cluster, so the
+//! to resolve, originals that several refund, requests repeated whole. A [`Generator`] makes requests and learns from the responses. It needs no cluster, so the
 //! rules alone can be tested with the same requests.
 //!
 //! Not here: how requests are sent (`client_adapter.rs`), and when clients stop (`cluster.rs`).
@@ -17,7 +17,7 @@ use crate::{
 const BANK: u128 = 1;
 const MERCHANTS: &[u128] = &[1_000, 1_001, 1_002];
 /// Their credits never exceed their debits.
-const VAULTS: &[u128] = &[2_000, 2_001];
+pub(crate) const VAULTS: &[u128] = &[2_000, 2_001];
 /// In another ledger.
 const FOREIGN: &[u128] = &[3_000, 3_001];
 /// Imported, with a timestamp in the past.
@@ -27,6 +27,19 @@ const WALLETS: u128 = 100;
 /// How many requests are kept for repetition.
 const MEMORY: usize = 64;
 
+/// All clients refund the same original, and move on after so many refunds: more than most originals allow.
+const REFUNDS_PER_ORIGINAL: usize = 8;
+
+/// Draws a text, mostly none. A few references are frequent, and the others rare.
+pub(crate) fn text(rng: &mut Rng) -> Text {
+    if rng.percent(70) { Text::default() } else { Text { reference: text_number(rng), memo: text_number(rng) } }
+}
+
+fn text_number(rng: &mut Rng) -> u8 {
+    let max = if rng.percent(60) { 2 } else { Text::LONGEST };
+    rng.range(0, max.into()) as u8
+}
+
 /// What all clients of a run know together.
 #[derive(Default)]
 pub struct Workload {
@@ -34,6 +47,10 @@ pub struct Workload {
     opened: Vec<u128>,
     /// Pending transfers that may still be open.
     held: VecDeque<Transfer>,
+    /// Transfers that can be refunded, at most one of each request, oldest first.
+    originals: Vec<Transfer>,
+    /// How many refunds were drawn.
+    refunds_count: usize,
     /// Transfers of earlier requests.
     asked: VecDeque<Transfer>,
     requests: VecDeque<Op>,
@@ -60,11 +77,13 @@ impl Workload {
         let mut accounts = vec![account(BANK, 1, af::HISTORY)];
         accounts.extend((0..self.wallets).map(|index| {
             let history = if index % 3 == 0 { af::HISTORY } else { 0 };
-            account(WALLETS + u128::from(index), 1, af::DEBITS_MUST_NOT_EXCEED_CREDITS | history)
+            let text = Text { reference: (index % 4) as u8, memo: (index % 2) as u8 };
+            Account { text, ..account(WALLETS + u128::from(index), 1, af::DEBITS_MUST_NOT_EXCEED_CREDITS | history) }
         }));
         accounts.extend(MERCHANTS.iter().map(|&id| account(id, 1, 0)));
         accounts.extend(VAULTS.iter().map(|&id| account(id, 1, af::CREDITS_MUST_NOT_EXCEED_DEBITS | af::HISTORY)));
-        accounts.extend(FOREIGN.iter().map(|&id| account(id, 2, 0)));
+        let text = Text { reference: 1, memo: 0 };
+        accounts.extend(FOREIGN.iter().map(|&id| Account { text, ..account(id, 2, 0) }));
         let transfer = |id, debit_account_id, credit_account_id, amount| Transfer {
             id,
             debit_account_id,
@@ -107,8 +126,9 @@ impl Workload {
         let made = results.iter().enumerate().filter(|(_, result)| result.status == CREATED).map(|(index, _)| index);
         match op {
             Op::CreateTransfers(events) => {
-                let held = made.map(|index| events[index]).filter(|event| event.flags & tf::PENDING != 0);
-                self.held.extend(held);
+                let made = made.map(|index| events[index]);
+                self.originals.extend(made.clone().find(Transfer::is_refundable));
+                self.held.extend(made.filter(|event| event.flags & tf::PENDING != 0));
                 while self.held.len() > MEMORY {
                     self.held.pop_front();
                 }
@@ -155,7 +175,9 @@ impl Generator {
             Habit::Pay => self.many(Self::payment),
             Habit::TwoPhase => self.many(Self::two_phase),
             Habit::Expire => self.many(Self::expiring),
-            Habit::Chain => self.chains(),
+            Habit::Chain => self.chains(Self::chained),
+            Habit::Control => self.many_or_chains(Self::around_control),
+            Habit::Refund => self.many_or_chains(Self::refund),
             Habit::Balance => self.many(Self::balancing),
             Habit::Close => self.many(Self::closing),
             Habit::Import => self.imports(),
@@ -222,6 +244,10 @@ impl Generator {
         Op::CreateTransfers((0..count).map(|_| one(self)).collect())
     }
 
+    fn many_or_chains(&mut self, one: impl FnMut(&mut Self) -> Transfer) -> Op {
+        if self.rng.percent(30) { self.chains(one) } else { self.many(one) }
+    }
+
     fn wallet(&mut self) -> u128 {
         let wallets = self.workload.borrow().wallets;
         // Half of all use the first: an account that every client competes for.
@@ -268,6 +294,7 @@ impl Generator {
             user_data_32: self.rng.below(3) as u32,
             ledger: 1,
             code: self.rng.range(1, 3) as u16,
+            text: text(&mut self.rng),
             ..Transfer::default()
         }
     }
@@ -311,8 +338,77 @@ impl Generator {
             ledger: if named { held.ledger } else { 0 },
             code: if self.rng.percent(10) { 7 } else { 0 },
             flags: if void { tf::VOID } else { tf::POST },
+            text: text(&mut self.rng),
             ..Transfer::default()
         }
+    }
+
+    /// A transfer of an earlier request, whatever became of it.
+    fn asked(&mut self) -> Option<Transfer> {
+        let workload = self.workload.borrow();
+        match workload.asked.len() as u64 {
+            0 => None,
+            count => Some(workload.asked[self.rng.below(count) as usize]),
+        }
+    }
+
+    /// Mostly the original whose turn it is, else one whose refunds may have been flushed since, or the newest.
+    fn original(&mut self) -> Option<Transfer> {
+        let workload = self.workload.borrow();
+        let newest = workload.originals.len().checked_sub(1)?;
+        let turn = newest.min(workload.refunds_count / REFUNDS_PER_ORIGINAL);
+        let index = match self.rng.below(10) {
+            0 => newest,
+            1..4 => self.rng.range(0, turn as u64) as usize,
+            _ => turn,
+        };
+        Some(workload.originals[index])
+    }
+
+    fn refund(&mut self) -> Transfer {
+        self.workload.borrow_mut().refunds_count += 1;
+        let original = if self.rng.percent(10) { self.asked() } else { self.original() };
+        let Some(original) = original else { return self.payment() };
+        let (debit_account_id, credit_account_id, ledger) = match self.rng.below(20) {
+            0 => (original.debit_account_id, original.credit_account_id, 0),
+            1 => (0, 0, 2),
+            2..6 => (original.credit_account_id, original.debit_account_id, original.ledger),
+            _ => (0, 0, 0),
+        };
+        Transfer {
+            id: self.id(),
+            pending_id: original.id,
+            debit_account_id,
+            credit_account_id,
+            amount: *self.rng.pick(&[0, 1, 1, 1, 2, 2, 3, AMOUNT_MAX]),
+            user_data_64: self.rng.below(2),
+            ledger,
+            code: if self.rng.percent(10) { 7 } else { 0 },
+            flags: tf::REFUND,
+            text: text(&mut self.rng),
+            ..Transfer::default()
+        }
+    }
+
+    /// A control transfer, or one that it affects. A wallet is frozen for a fifth of the time.
+    fn around_control(&mut self) -> Transfer {
+        match self.rng.below(15) {
+            0 => self.control(tf::FREEZING),
+            1..5 => self.control(tf::UNFREEZING),
+            5..8 => self.control(tf::SETTING_LIMIT),
+            8..12 => self.two_phase(),
+            _ => self.payment(),
+        }
+    }
+
+    fn control(&mut self, flags: u16) -> Transfer {
+        // The limits of wallets are small, so that clients still compete for the last unit.
+        let (debit_account_id, limit) = match self.rng.below(10) {
+            0 => (*self.rng.pick(MERCHANTS), 5),
+            1 | 2 => (*self.rng.pick(VAULTS), *self.rng.pick(&[0, 30, (1 << 64) + 1, AMOUNT_MAX])),
+            _ => (self.wallet(), *self.rng.pick(&[0, 5, 20, 50])),
+        };
+        Transfer { flags, debit_account_id, amount: 0, user_data_128: limit, ..self.payment() }
     }
 
     fn expiring(&mut self) -> Transfer {
@@ -322,15 +418,19 @@ impl Generator {
         }
     }
 
-    fn chains(&mut self) -> Op {
+    fn chained(&mut self) -> Transfer {
+        match self.held() {
+            Some(held) if self.rng.percent(25) => self.resolve(&held),
+            _ => self.payment(),
+        }
+    }
+
+    fn chains(&mut self, mut one: impl FnMut(&mut Self) -> Transfer) -> Op {
         let mut events = Vec::new();
         for _ in 0..self.rng.range(1, 3) {
             let length = self.rng.range(1, 5);
             for place in 0..length {
-                let mut event = match self.held() {
-                    Some(held) if self.rng.percent(25) => self.resolve(&held),
-                    _ => self.payment(),
-                };
+                let mut event = one(self);
                 // The second half of a chain that moves money there and back.
                 if self.rng.percent(15) {
                     event.amount = 100_000;
@@ -382,7 +482,12 @@ impl Generator {
                 stamp
             };
             let flags = if self.rng.percent(4) { 0 } else { tf::IMPORTED };
-            events.push(Transfer { flags, timestamp, ..self.payment() });
+            let event = match self.rng.below(20) {
+                0 => self.refund(),
+                1 => self.control(tf::SETTING_LIMIT),
+                _ => self.payment(),
+            };
+            events.push(Transfer { flags: flags | event.flags, timestamp, ..event });
         }
         Op::CreateTransfers(events)
     }
@@ -402,34 +507,33 @@ impl Generator {
                 code: self.rng.range(10, 11) as u16,
                 user_data_64: self.rng.below(3),
                 flags: *self.rng.pick(&[0, af::HISTORY, af::DEBITS_MUST_NOT_EXCEED_CREDITS, af::CLOSED, 3 << 1]),
+                text: text(&mut self.rng),
                 ..Account::default()
             })
             .collect();
         if count > 1 && self.rng.percent(40) {
             accounts[0].flags |= af::LINKED;
+        } else if self.rng.percent(5) {
+            accounts[0].flags |= af::FROZEN;
         }
         Op::CreateAccounts(accounts)
     }
 
     fn conflict(&mut self) -> Transfer {
-        let asked = {
-            let workload = self.workload.borrow();
-            match workload.asked.len() as u64 {
-                0 => None,
-                count => Some(workload.asked[self.rng.below(count) as usize]),
-            }
-        };
+        // An open pending transfer is older, and after a flush it is found in a cache.
+        let asked = if self.rng.percent(15) { self.held() } else { self.asked() };
         let Some(mut transfer) = asked else { return self.payment() };
         transfer.flags &= !tf::LINKED;
-        match self.rng.below(9) {
+        match self.rng.below(11) {
             0 => transfer.amount = transfer.amount.wrapping_add(1),
             1 => transfer.debit_account_id = self.wallet(),
             2 => transfer.credit_account_id = self.anyone(),
-            3 => transfer.user_data_128 += 1,
+            3 => transfer.user_data_128 = transfer.user_data_128.wrapping_add(1),
             4 => transfer.user_data_64 += 1,
             5 => transfer.user_data_32 += 1,
             6 => transfer.code = transfer.code.wrapping_add(1),
             7 => transfer.flags ^= tf::PENDING,
+            8 | 9 => transfer.text = text(&mut self.rng),
             _ => {}
         }
         transfer
@@ -437,7 +541,7 @@ impl Generator {
 
     fn nonsense(&mut self) -> Transfer {
         let mut transfer = self.payment();
-        match self.rng.below(28) {
+        match self.rng.below(33) {
             0 => transfer.id = 0,
             1 => transfer.id = u128::MAX,
             2 => transfer.debit_account_id = 0,
@@ -448,7 +552,7 @@ impl Generator {
             7 => transfer.flags = tf::CLOSING_DEBIT,
             8 => transfer.ledger = 0,
             9 => transfer.code = 0,
-            10 => transfer.flags = 1 << 12,
+            10 => transfer.flags = 1 << 9,
             11 => transfer.flags = tf::POST | tf::VOID,
             12 => transfer.timestamp = 77,
             13 => transfer.credit_account_id = FOREIGN[0],
@@ -464,6 +568,11 @@ impl Generator {
             23 => (transfer.amount, transfer.debit_account_id) = (AMOUNT_MAX / 3, BANK),
             24 => (transfer.flags, transfer.amount, transfer.debit_account_id) = (tf::PENDING, AMOUNT_MAX / 3, BANK),
             25 => transfer.debit_account_id = 123_456,
+            26 => transfer.flags = *self.rng.pick(&[tf::FREEZING | tf::UNFREEZING, tf::SETTING_LIMIT | tf::PENDING]),
+            27 => transfer.flags = tf::REFUND | *self.rng.pick(&[tf::POST, tf::PENDING, tf::FREEZING]),
+            28 => (transfer.flags, transfer.amount) = (tf::FREEZING, 1),
+            29 => (transfer.flags, transfer.pending_id) = (tf::UNFREEZING, 1),
+            30 => (transfer.flags, transfer.pending_id) = (tf::REFUND, *self.rng.pick(&[0, transfer.id, 987_654_321])),
             _ => (transfer.debit_account_id, transfer.credit_account_id) = (FOREIGN[0], FOREIGN[1]),
         }
         transfer
@@ -472,6 +581,10 @@ impl Generator {
     fn lookup(&mut self) -> Op {
         if self.rng.percent(50) {
             return Op::LookupAccounts((0..self.rng.range(1, 6)).map(|_| self.anyone()).collect());
+        }
+        if self.rng.percent(25) {
+            let transfer = if self.rng.percent(25) { self.asked() } else { self.original() };
+            return Op::GetTransfer(transfer.map_or(1, |transfer| transfer.id));
         }
         let known: Vec<u128> = self.workload.borrow().asked.iter().map(|transfer| transfer.id).collect();
         let ids = (0..self.rng.range(1, 6)).map(|_| match known.len() as u64 {
@@ -504,9 +617,11 @@ impl Generator {
             limit,
             debits: sides & 1 != 0,
             credits: sides & 2 != 0,
+            control: self.rng.percent(10),
             reversed: self.rng.percent(50),
         };
         let query = QueryFilter {
+            reference: if self.rng.percent(60) { text_number(&mut self.rng) } else { 0 },
             user_data_128: account.user_data_128,
             user_data_64: account.user_data_64,
             user_data_32: account.user_data_32,
@@ -517,11 +632,12 @@ impl Generator {
             limit,
             reversed: account.reversed,
         };
-        match self.rng.below(6) {
+        match self.rng.below(8) {
             0 => Op::QueryAccounts(QueryFilter { code: if query.code == 0 { 0 } else { 10 }, ..query }),
-            1 => Op::QueryTransfers(query),
-            2 => Op::ChangeEvents(EventsFilter { timestamp_min, timestamp_max, limit }),
-            3 => Op::AccountBalances(account),
+            1 | 2 => Op::QueryTransfers(query),
+            3 => Op::ChangeEvents(EventsFilter { timestamp_min, timestamp_max, limit }),
+            4 => Op::AccountBalances(account),
+            5 => Op::BalanceAt { account_id: account.account_id, at: told.saturating_sub(window).max(1) },
             _ => Op::AccountTransfers(account),
         }
     }
@@ -536,7 +652,7 @@ mod tests {
     use super::*;
     use crate::{
         auditor::model::Model,
-        client_adapter::{account_out, transfer_out},
+        client_adapter::{account_in, account_out, transfer_out},
         plan::{HABITS, Plan},
     };
 
@@ -583,7 +699,7 @@ mod tests {
             let results = expected.iter().map(|&(status, timestamp)| Outcome { status, timestamp }).collect();
             workload.borrow_mut().learn(&op, &Answer::Written { log_index: 0, term: 0, timestamp: time, results });
         }
-        let actual: Vec<Account> = books.accounts().iter().map(crate::client_adapter::account_in).collect();
+        let actual: Vec<Account> = books.accounts().map(|account| account_in(&account)).collect();
         assert_eq!(actual, model.accounts(), "seed {seed}");
     }
 
@@ -602,7 +718,8 @@ mod tests {
         for seed in 0..60 {
             compare(seed, 400, &mut statuses);
         }
-        // Of the 69 that there are.
-        assert!(statuses.len() >= 55, "{} statuses were seen: {statuses:?}", statuses.len());
+        // Of the 77 that there are.
+        assert!(statuses.len() >= 62, "{} statuses were seen: {statuses:?}", statuses.len());
+        assert_eq!(statuses.range(1_000..CREATED).count(), 9, "all of freezes, limits, refunds and text: {statuses:?}");
     }
 }

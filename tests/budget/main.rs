@@ -52,7 +52,7 @@ fn run(stage: &str, times: &str) -> Result<()> {
 fn measure_all() -> Result<BTreeMap<String, Cost>> {
     let mut costs = BTreeMap::new();
     for stage in Stage::ALL {
-        eprint!("{:<12}", stage.name());
+        eprint!("{:<17}", stage.name());
         let cost = measure::per_transfer(stage)?;
         eprintln!("{cost}");
         costs.insert(stage.name().to_string(), cost);

@@ -9,16 +9,17 @@
 //!     state_write   applying and flushing through the store: the rules again, pages, runs, and RocksDB
 //!     random_ids    the same with random ids and no memory for filters: each request reads their pages from RocksDB
 //!     repeated_ids  requests that repeat flushed transfers with random ids, likewise without memory for filters
+//!     text_…        four of these stages, on transfers with a reference of 20 bytes and a memo of 40
 //! ```
 //!
 //! Calls shipped code in the way the node does. Not here: gRPC, Raft, the network.
 
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
-use jangbu_ledger::{Account, AccountId, Amount, Books, CreateTransferStatus, HashKey, Transfer, TransferId};
-use jangbu_proto::batch::{Batch, BatchBuilder, EventResult, Operation, Replies, RepliesBuilder};
+use jangbu_ledger::{Account, AccountId, Amount, Books, CreateTransferStatus, HashKey, Text, Transfer, TransferId};
+use jangbu_proto::batch::{Batch, BatchBuilder, EventResult, Operation, Packed, Replies, RepliesBuilder};
 use jangbu_proto::convert;
 use jangbu_proto::jangbu::v1;
 use jangbu_raft_store::{
@@ -37,6 +38,8 @@ const ACCOUNTS_COUNT: u64 = 10_000;
 const FLUSH_EVENTS: usize = 16 << 10;
 /// After so many rounds the second flush has begun, so the first has ended.
 const TWO_FLUSHES_ROUNDS: u64 = 2 * FLUSH_EVENTS as u64 / TRANSFERS_PER_ROUND;
+/// More than are in memory between two flushes, so that the index by reference meets few of them twice.
+const TEXTS_COUNT: u64 = 4 * FLUSH_EVENTS as u64;
 const TIME: u64 = 1_700_000_000_000_000_000;
 
 #[derive(Clone, Copy)]
@@ -48,10 +51,14 @@ pub(crate) enum Stage {
     StateWrite,
     RandomIds,
     RepeatedIds,
+    TextDecode,
+    TextApply,
+    TextLogRecord,
+    TextStateWrite,
 }
 
 impl Stage {
-    pub(crate) const ALL: [Stage; 7] = [
+    pub(crate) const ALL: [Stage; 11] = [
         Stage::Decode,
         Stage::Apply,
         Stage::Encode,
@@ -59,6 +66,10 @@ impl Stage {
         Stage::StateWrite,
         Stage::RandomIds,
         Stage::RepeatedIds,
+        Stage::TextDecode,
+        Stage::TextApply,
+        Stage::TextLogRecord,
+        Stage::TextStateWrite,
     ];
 
     pub(crate) const fn name(self) -> &'static str {
@@ -70,16 +81,20 @@ impl Stage {
             Stage::StateWrite => "state_write",
             Stage::RandomIds => "random_ids",
             Stage::RepeatedIds => "repeated_ids",
+            Stage::TextDecode => "text_decode",
+            Stage::TextApply => "text_apply",
+            Stage::TextLogRecord => "text_log_record",
+            Stage::TextStateWrite => "text_state_write",
         }
     }
 
     /// Enough to average out noise.
     pub(crate) const fn rounds(self) -> u64 {
         match self {
-            Stage::Decode | Stage::Encode | Stage::LogRecord => 64,
-            Stage::Apply => 128,
+            Stage::Decode | Stage::Encode | Stage::LogRecord | Stage::TextDecode | Stage::TextLogRecord => 64,
+            Stage::Apply | Stage::TextApply => 128,
             // Eight flushes, then sixteen.
-            Stage::StateWrite => 128,
+            Stage::StateWrite | Stage::TextStateWrite => 128,
             // Four flushes, then eight: the difference is taken on top of several runs.
             Stage::RandomIds => 64,
             Stage::RepeatedIds => TWO_FLUSHES_ROUNDS,
@@ -88,13 +103,17 @@ impl Stage {
 
     pub(crate) fn run(self, rounds: u64) {
         match self {
-            Stage::Decode => decode(rounds),
-            Stage::Apply => apply(rounds),
+            Stage::Decode => decode(rounds, transfers),
+            Stage::Apply => apply(rounds, transfers),
             Stage::Encode => encode(rounds),
-            Stage::LogRecord => block_on(log_record(rounds)),
-            Stage::StateWrite => block_on(state_write(rounds)),
+            Stage::LogRecord => block_on(log_record(rounds, plain_body)),
+            Stage::StateWrite => block_on(state_write(rounds, plain_body)),
             Stage::RandomIds => block_on(random_ids(rounds)),
             Stage::RepeatedIds => block_on(repeated_ids(rounds)),
+            Stage::TextDecode => decode(rounds, text_transfers),
+            Stage::TextApply => apply(rounds, text_transfers),
+            Stage::TextLogRecord => block_on(log_record(rounds, text_body)),
+            Stage::TextStateWrite => block_on(state_write(rounds, text_body)),
         }
     }
 }
@@ -104,7 +123,7 @@ fn block_on(work: impl Future<Output = ()>) {
     runtime.expect("a runtime of one thread").block_on(work);
 }
 
-fn decode(rounds: u64) {
+fn decode(rounds: u64, transfers: impl Fn(u64) -> Vec<Transfer>) {
     let message = Bytes::from(convert::transfers_to_wire(&transfers(0)).encode_to_vec());
     for _ in 0..rounds {
         let request = v1::CreateTransfersRequest::decode(message.clone()).expect("it was encoded just now");
@@ -113,7 +132,7 @@ fn decode(rounds: u64) {
     }
 }
 
-fn apply(rounds: u64) {
+fn apply(rounds: u64, transfers: impl Fn(u64) -> Vec<Transfer>) {
     let mut books = Books::new(HashKey::new([1; 16]));
     books.advance(TIME);
     let accounts: Vec<Account> = (0..ACCOUNTS_COUNT).map(account).collect();
@@ -153,7 +172,7 @@ fn encode(rounds: u64) {
     }
 }
 
-async fn log_record(rounds: u64) {
+async fn log_record(rounds: u64, body: impl Fn(u64) -> Bytes) {
     let directory = tempfile::tempdir().expect("a directory to write to");
     // Segments that a short run fills.
     let config = LogConfig { segment_bytes: 1 << 20, ..LogConfig::default() };
@@ -168,18 +187,18 @@ async fn log_record(rounds: u64) {
     let mut log = LogStore::open(setup, Arc::new(StdVfs), lanes, Fatal::default()).await.expect("a log");
     for round in 0..rounds {
         let (done, durable) = TypeConfig::oneshot();
-        log.append([entry(round, transfers_body(&transfers(round)))], IOFlushed::signal(done)).await.expect("appended");
+        log.append([entry(round, body(round))], IOFlushed::signal(done)).await.expect("appended");
         durable.await.expect("answered").expect("durable");
         // As behind a snapshot: segments are reused, not created.
         log.purge(log_id(1, 1, round)).await.expect("purged");
     }
 }
 
-async fn state_write(rounds: u64) {
+async fn state_write(rounds: u64, body: impl Fn(u64) -> Bytes) {
     let directory = tempfile::tempdir().expect("a directory to write to");
     let mut store = open(directory.path(), StateConfig::default().filter_bytes).await;
     for round in 0..rounds {
-        std::hint::black_box(apply_next(&mut store, transfers_body(&transfers(round))).await);
+        std::hint::black_box(apply_next(&mut store, body(round)).await);
     }
 }
 
@@ -242,9 +261,22 @@ fn entry(index: u64, body: Bytes) -> Entry {
     Entry { log_id: log_id(1, 1, index), payload: EntryPayload::Normal(Command(body)) }
 }
 
+fn plain_body(round: u64) -> Bytes {
+    transfers_body(&transfers(round))
+}
+
+fn text_body(round: u64) -> Bytes {
+    let mut batch = BatchBuilder::new();
+    batch.push(Operation::CreateTransfers, &Packed::of_transfers(&text_transfers(round)));
+    parsed(batch.finish(TIME))
+}
+
 fn transfers_body(transfers: &[Transfer]) -> Bytes {
-    let body = body(Operation::CreateTransfers, transfers, Transfer::encode);
-    // As the node reads it before applying it.
+    parsed(body(Operation::CreateTransfers, transfers, Transfer::encode))
+}
+
+/// Reads a body, as the node does before applying it.
+fn parsed(body: Bytes) -> Bytes {
     Batch::parse(body.clone()).expect("it was built just now");
     body
 }
@@ -255,7 +287,7 @@ fn body<T>(operation: Operation, records: &[T], encode: impl Fn(&T, &mut [u8; 12
         encode(record, place);
     }
     let mut batch = BatchBuilder::new();
-    batch.push(operation, &bytes);
+    batch.push(operation, &Packed { records: bytes.into(), texts: Bytes::new() });
     batch.finish(TIME)
 }
 
@@ -285,6 +317,19 @@ fn transfers(round: u64) -> Vec<Transfer> {
 fn random_transfers(round: u64) -> Vec<Transfer> {
     let mut transfers = transfers(round);
     transfers.iter_mut().for_each(|transfer| transfer.id.0 = transfer.id.0.rotate_left(64));
+    transfers
+}
+
+/// The same with text. It is made once: that is the client's cost.
+fn text_transfers(round: u64) -> Vec<Transfer> {
+    static TEXTS: LazyLock<Vec<Text>> = LazyLock::new(|| {
+        let text =
+            |number: u64| Text::new(&format!("order-{number:014}"), &format!("Payment for the order {number:018}"));
+        (0..TEXTS_COUNT).map(|number| text(number).expect("it is within the bounds")).collect()
+    });
+    let mut transfers = transfers(round);
+    let texts = &TEXTS[(round * TRANSFERS_PER_ROUND % TEXTS_COUNT) as usize..];
+    transfers.iter_mut().zip(texts).for_each(|(transfer, text)| transfer.text = text.clone());
     transfers
 }
 

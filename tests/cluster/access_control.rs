@@ -7,8 +7,9 @@ use std::{
 };
 
 use futures_util::{StreamExt, future::join_all, stream};
-use jangbu_ledger::{Account, AccountId, Transfer, TransferId};
+use jangbu_ledger::{Account, AccountId, Transfer, TransferFlags, TransferId};
 use jangbu_proto::{
+    batch::Packed,
     cluster::v1::{self as cluster, Envelope, RevokeTokenRequest, Vote, VoteRequest, peer_client::PeerClient},
     jangbu::v1 as wire,
     reason,
@@ -21,6 +22,7 @@ use jangbu_tests::{
 use jangbu_transport::{CertificateFiles, Channel, Http2Settings, Transport, channel};
 use prost::Message as _;
 use prost_types::FileDescriptorProto;
+use serde_json::json;
 use tonic::{Code, Request, Status, codegen::http::uri::PathAndQuery};
 use tonic_prost::ProstCodec;
 use tonic_reflection::pb::v1::{
@@ -33,14 +35,13 @@ use crate::cli::{CONFLICT, DENIED, USAGE, WELL, exits};
 const SECURED: Settings = Settings { nodes_count: 3, sizes: jangbu_tests::Sizes::Small, tls: true };
 const ONE: Settings = Settings { nodes_count: 1, ..SECURED };
 
-const ROLES: [&str; 5] = ["reader", "writer", "operator", "auditor", "admin"];
+const ROLES: [&str; 7] = ["reader", "writer", "freezer", "controller", "operator", "auditor", "admin"];
 
 /// The documented roles of each call, written down independently of the node's table.
 fn promised(call: &str) -> Option<&'static [&'static str]> {
     Some(match call {
-        "jangbu.v1.Ledger/CreateAccounts" | "jangbu.v1.Ledger/CreateTransfers" | "jangbu.v1.Ledger/Submit" => {
-            &["writer"]
-        }
+        "jangbu.v1.Ledger/CreateAccounts" => &["writer"],
+        "jangbu.v1.Ledger/CreateTransfers" | "jangbu.v1.Ledger/Submit" => &["writer", "freezer", "controller"],
         "jangbu.v1.Ledger/LookupAccounts"
         | "jangbu.v1.Ledger/LookupTransfers"
         | "jangbu.v1.Ledger/GetAccountTransfers"
@@ -49,7 +50,7 @@ fn promised(call: &str) -> Option<&'static [&'static str]> {
         | "jangbu.v1.Ledger/GetBalanceAt"
         | "jangbu.v1.Ledger/QueryAccounts"
         | "jangbu.v1.Ledger/QueryTransfers"
-        | "jangbu.v1.Ledger/GetChangeEvents" => &["reader", "writer", "auditor"],
+        | "jangbu.v1.Ledger/GetChangeEvents" => &["reader", "writer", "freezer", "controller", "auditor"],
         "cluster.v1.Operator/Status"
         | "cluster.v1.Operator/Identify"
         | "cluster.v1.Operator/Verify"
@@ -133,6 +134,65 @@ async fn every_call_is_refused_to_a_client_that_was_not_granted_it() {
     }
     tried += every_call_with_tokens(&cluster, &certs, &calls).await;
     println!("{} calls, {tried} times tried", calls.len());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_event_of_a_write_needs_its_role_over_every_protocol() {
+    let mut cluster = Cluster::start_with(ONE).await;
+    let certs = cluster.certs.clone().expect("it is secured");
+    open_accounts(&cluster, 1).await;
+    let [pay, freeze, unfreeze, limit] =
+        [TransferFlags::NONE, TransferFlags::FREEZING, TransferFlags::UNFREEZING, TransferFlags::SETTING_LIMIT];
+    // The roles of the caller, the flags of its transfers, and the roles that the refusal names.
+    let rows: [(&str, &[TransferFlags], Option<&str>); 10] = [
+        ("writer", &[pay, TransferFlags::REFUND], None),
+        ("writer", &[pay, freeze], Some("freezer or controller")),
+        ("writer", &[unfreeze], Some("freezer or controller")),
+        ("writer", &[limit], Some("controller")),
+        ("freezer", &[freeze, unfreeze], None),
+        ("freezer", &[freeze.with(limit)], Some("controller")),
+        ("freezer", &[freeze, pay], Some("writer")),
+        ("controller", &[freeze, unfreeze, limit], None),
+        ("controller", &[TransferFlags::REFUND], Some("writer")),
+        ("writer,freezer", &[unfreeze, pay, freeze], None),
+    ];
+    for (row, (roles, flags, missing)) in rows.into_iter().enumerate() {
+        let transport = certs.transport(Some(certs.client(&format!("row-{row}"), roles, "all")));
+        let client = NodeClient::new(transport.clone(), &cluster.node(1).addresses.client);
+        let transfers: Vec<Transfer> = flags.iter().map(|&flags| Transfer { flags, ..payment(0) }).collect();
+        let called = client.create_transfers(&transfers, Duration::from_secs(5)).await.err();
+        let streamed = submit(&client, wire::Operation::CreateTransfers, Packed::of_transfers(&transfers)).await;
+        let event = |flags: &TransferFlags| {
+            let flags = Vec::from_iter(flags.names());
+            json!({"id": "1", "amount": "0", "user_data_128": "0", "flags": flags})
+        };
+        let body = json!({"transfers": Vec::from_iter(flags.iter().map(event))}).to_string();
+        let posted =
+            crate::http::call(&transport, &cluster.node(1).addresses.api, "post", "/v1/transfers", &body).await;
+        let (status, posted) = posted.expect("a response");
+        assert_eq!(status, if missing.is_some() { 403 } else { 422 }, "row {row}: {posted}");
+        let Some(missing) = missing else {
+            assert!(called.is_none() && streamed.is_none(), "row {row}: {called:?} {streamed:?}");
+            continue;
+        };
+        let called = called.unwrap_or_else(|| panic!("row {row} is let in"));
+        assert!(called.message().contains(&format!("needs the role {missing};")), "row {row}: {called:?}");
+        assert_eq!(streamed.as_deref(), Some(reason::ROLE_MISSING), "row {row}");
+    }
+    let controller = client_of(&cluster, &certs, Some(certs.client("controller", "controller", "all")));
+    let streamed = submit(&controller, wire::Operation::CreateAccounts, Packed::of_accounts(&[Account::default()]));
+    assert_eq!(streamed.await.as_deref(), Some(reason::ROLE_MISSING));
+    cluster.kill_all();
+}
+
+/// Sends one request on a stream of its own; returns the reason of its failure.
+async fn submit(client: &NodeClient, operation: wire::Operation, Packed { records, texts }: Packed) -> Option<String> {
+    let request = wire::SubmitRequest { operation: operation as i32, records, texts, ..Default::default() };
+    let mut replies = client.ledger().submit(stream::iter([request])).await.expect("the stream opens").into_inner();
+    match replies.next().await.expect("a response").expect("a response").outcome.expect("an outcome") {
+        wire::submit_reply::Outcome::Failure(failure) => Some(failure.reason),
+        wire::submit_reply::Outcome::Applied(_) => None,
+    }
 }
 
 /// Valid tokens of each role, and invalid ones without a role; each with a description. Needs the certificate `admin`.
@@ -255,7 +315,7 @@ async fn a_token_made_by_command_pays_in_its_ledger_at_every_node_until_it_is_re
         let mut record = [0; Transfer::BYTES];
         payment(1).encode(&mut record);
         let operation = wire::Operation::CreateTransfers as i32;
-        let packed = wire::SubmitRequest { tag: 1, operation, records: record.to_vec().into(), deadline_ms: 0 };
+        let packed = wire::SubmitRequest { tag: 1, operation, records: record.to_vec().into(), ..Default::default() };
         asking.send(packed).await.expect("the stream is open");
         replies.next().await.expect("a response").expect("a response").outcome.expect("an outcome")
     };
@@ -419,7 +479,7 @@ async fn a_client_granted_one_ledger_neither_changes_nor_sees_another() {
         ledger: FOREIGN_LEDGER,
         ..payment(77)
     };
-    cluster.client(1).create_transfers(&[elsewhere], patience).await.unwrap();
+    cluster.client(1).create_transfers(std::slice::from_ref(&elsewhere), patience).await.unwrap();
 
     let certs = cluster.certs.clone().expect("it is secured");
     let own = certs.client("shop", "writer,reader,auditor", &LEDGER.to_string());
@@ -429,7 +489,7 @@ async fn a_client_granted_one_ledger_neither_changes_nor_sees_another() {
         assert_eq!(status.code(), Code::PermissionDenied, "{what}: {status:?}");
         assert_eq!(reason::details(&status).reason, reason::LEDGER_NOT_GRANTED, "{what}");
     };
-    let mixed = [payment(2), Transfer { id: TransferId(78), ..elsewhere }];
+    let mixed = [payment(2), Transfer { id: TransferId(78), ..elsewhere.clone() }];
     not_granted("a transfer", shop.create_transfers(&mixed, patience).await.unwrap_err());
     not_granted("an account", shop.create_accounts(&foreign, patience).await.unwrap_err());
     let unsaid = Transfer { ledger: 0, ..payment(3) };
@@ -443,7 +503,7 @@ async fn a_client_granted_one_ledger_neither_changes_nor_sees_another() {
         tag: 1,
         operation: wire::Operation::CreateTransfers as i32,
         records: record.to_vec().into(),
-        deadline_ms: 0,
+        ..Default::default()
     };
     let mut replies = shop.ledger().submit(stream::iter([packed])).await.unwrap().into_inner();
     let reply = replies.next().await.unwrap().unwrap();
@@ -476,14 +536,18 @@ async fn a_client_granted_one_ledger_neither_changes_nor_sees_another() {
     assert_eq!(shop.ledger().get_balance_at(request).await.unwrap().into_inner().balance, None);
     for (ledger, is_granted) in [(LEDGER, true), (FOREIGN_LEDGER, false), (0, false)] {
         let filter = Some(wire::QueryFilter { ledger, limit: 10, ..Default::default() });
-        let accounts = shop.ledger().query_accounts(wire::QueryAccountsRequest { filter, read: None }).await;
+        let accounts =
+            shop.ledger().query_accounts(wire::QueryAccountsRequest { filter: filter.clone(), read: None }).await;
         let transfers = shop.ledger().query_transfers(wire::QueryTransfersRequest { filter, read: None }).await;
         assert_eq!((accounts.is_ok(), transfers.is_ok()), (is_granted, is_granted), "ledger {ledger}");
     }
     let filter = Some(wire::ChangeEventsFilter { limit: 10, ..Default::default() });
     let events = shop.ledger().get_change_events(wire::GetChangeEventsRequest { filter, read: None }).await;
     let events = events.unwrap().into_inner().events;
-    assert!(!events.is_empty() && events.iter().all(|event| event.transfer.unwrap().ledger == LEDGER), "{events:?}");
+    assert!(
+        !events.is_empty() && events.iter().all(|event| event.transfer.as_ref().unwrap().ledger == LEDGER),
+        "{events:?}"
+    );
     let whole = cluster.client(1).verify(false).await.unwrap();
     assert_eq!(whole.accounts_count, ACCOUNTS.len() as u64 + 2);
     cluster.kill_all();

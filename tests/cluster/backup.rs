@@ -24,6 +24,7 @@ use tokio::net::TcpListener;
 
 use crate::access_control::{knows_tokens, metrics};
 use crate::cli::{CONFLICT, DENIED, GENERAL, UNAVAILABLE, UNHEALTHY, USAGE, WELL, exits};
+use crate::export::{assert_wallet_rules_hold, wallet, write_wallet};
 use crate::interrupted_commands::{INTERRUPTED, interrupted};
 
 /// A cluster, and a directory for its backups.
@@ -245,6 +246,21 @@ async fn a_backup_under_load_restores_to_its_end_an_index_or_a_time() {
     fs::rename(&used, format!("{used}.restoring")).expect("nobody runs there");
     let (_, refused) = code(CONFLICT, &restore(&place, &used, &[]));
     assert!(refused.contains("a node has started with it"), "{refused}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn text_limits_freezes_and_refunds_are_restored_from_the_snapshot_and_from_the_log() {
+    let bank = Bank::open(1).await;
+    write_wallet(&bank.cluster, 100).await;
+    let _archiver = bank.follow("archiver.log");
+    until("the full backup is there", async || bank.place.join("full").is_dir().then_some(())).await;
+    write_wallet(&bank.cluster, 200).await;
+    bank.archives(bank.status().await.applied_index).await;
+    let again = restored(&bank).await;
+    for base in [100, 200] {
+        assert_eq!(wallet(&again, base).await, wallet(&bank.cluster, base).await);
+        assert_wallet_rules_hold(&again, base).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

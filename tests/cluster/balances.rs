@@ -39,7 +39,7 @@ impl Model {
         for (transfer, result) in transfers.iter().zip(client.create_transfers(transfers).await.unwrap().results) {
             assert_eq!(result.status, CreateTransferStatus::Created);
             if !transfer.flags.intersects(TransferFlags::PENDING.with(TransferFlags::VOID_PENDING_TRANSFER)) {
-                self.transfers.push(Transfer { timestamp: result.timestamp, ..*transfer });
+                self.transfers.push(Transfer { timestamp: result.timestamp, ..transfer.clone() });
             }
         }
     }
@@ -78,11 +78,11 @@ async fn write(client: Client, mut model: Model, posted_at: watch::Sender<u64>) 
         model.open(&client, &[account(new)]).await;
         let (first, last) = (1 + new % 7, IMPORTED - new % 5);
         let holds = [50, 60].map(|amount| transfer(first, last, amount, TransferFlags::PENDING));
-        model.pay(&client, &[holds[0], holds[1], transfer(last, new, 3, TransferFlags::NONE)]).await;
+        model.pay(&client, &[&holds[..], &[transfer(last, new, 3, TransferFlags::NONE)]].concat()).await;
         let resolving =
-            |hold: Transfer, amount, flags| Transfer { pending_id: hold.id, ..transfer(first, last, amount, flags) };
-        let post = resolving(holds[0], 20, TransferFlags::POST_PENDING_TRANSFER);
-        model.pay(&client, &[post, resolving(holds[1], 60, TransferFlags::VOID_PENDING_TRANSFER)]).await;
+            |hold: &Transfer, amount, flags| Transfer { pending_id: hold.id, ..transfer(first, last, amount, flags) };
+        let post = resolving(&holds[0], 20, TransferFlags::POST_PENDING_TRANSFER);
+        model.pay(&client, &[post, resolving(&holds[1], 60, TransferFlags::VOID_PENDING_TRANSFER)]).await;
         if posted_at.send(model.transfers.last().unwrap().timestamp).is_err() {
             break;
         }

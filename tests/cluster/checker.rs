@@ -13,7 +13,7 @@ async fn the_checker_detects_a_lost_payment() {
     let mut cluster = one_node().await;
     let history = History::default();
     let lost = payment(7);
-    history.asked(lost);
+    history.asked(&lost);
     history.answered(lost.id, CreateTransferStatus::Created, 1);
     check_history(&mut cluster, &history).await;
 }
@@ -32,9 +32,9 @@ async fn the_checker_detects_an_altered_amount() {
     let mut cluster = one_node().await;
     let history = History::default();
     let asked = payment(7);
-    let done = jangbu_ledger::Transfer { amount: jangbu_ledger::Amount(8), ..asked };
+    let done = jangbu_ledger::Transfer { amount: jangbu_ledger::Amount(8), ..asked.clone() };
     let reply = cluster.client(1).create_transfers(&[done], DEADLINE).await.unwrap();
-    history.asked(asked);
+    history.asked(&asked);
     history.answered(asked.id, CreateTransferStatus::Created, reply.results[0].timestamp);
     check_history(&mut cluster, &history).await;
 }

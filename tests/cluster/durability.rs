@@ -100,8 +100,8 @@ async fn a_flipped_byte_in_a_snapshot_is_noticed_before_it_is_installed_and_a_la
 
     // A snapshot at the same index would be the same one: a payment more makes it a new one.
     let payment = payment(1);
-    history.asked(payment);
-    cluster.client(leader).create_transfers(&[payment], Duration::from_secs(5)).await.unwrap();
+    history.asked(&payment);
+    cluster.client(leader).create_transfers(std::slice::from_ref(&payment), Duration::from_secs(5)).await.unwrap();
     take_snapshot(&mut cluster).await;
     check_history(&mut cluster, &history).await;
 }

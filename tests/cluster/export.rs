@@ -3,14 +3,14 @@
 use std::{fs, path::Path, time::Duration};
 
 use jangbu_ledger::{
-    Account, AccountFlags, AccountId, Amount, CreateAccountStatus, CreateTransferStatus, Transfer, TransferFlags,
+    Account, AccountFlags, AccountId, Amount, CreateAccountStatus, CreateTransferStatus, Text, Transfer, TransferFlags,
     TransferId,
 };
-use jangbu_tests::{Cluster, Consistency, Settings, Signal, Workload, damage, until};
+use jangbu_tests::{Cluster, Consistency, NodeClient, Settings, Signal, Workload, damage, until};
 use serde_json::Value;
 
 use crate::backup::{code, json};
-use crate::cli::{CONFLICT, UNAVAILABLE, UNHEALTHY, USAGE, WELL, exits, told};
+use crate::cli::{CONFLICT, DENIED, UNAVAILABLE, UNHEALTHY, USAGE, WELL, exits, told};
 
 const ONE: Settings = Settings { nodes_count: 1, sizes: jangbu_tests::Sizes::Small, tls: true };
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -122,6 +122,11 @@ async fn an_incomplete_or_altered_export_is_refused() {
     }
     let (_, refused) = code(USAGE, &[&import[..], &["--scale", "2"]].concat());
     assert!(refused.contains("--scale doesn't apply to an export"), "{refused}");
+    let manifest = fs::read_to_string(out.join("manifest.json")).expect("it was written");
+    let older = manifest.replace(r#""format_version": 2"#, r#""format_version": 1"#);
+    fs::write(out.join("manifest.json"), older).expect("it was there");
+    let (_, refused) = code(CONFLICT, &import);
+    assert!(refused.contains("has format_version 1, and this binary reads 2"), "{refused}");
     fs::remove_file(out.join("manifest.json")).expect("it was written");
     let (_, refused) = code(USAGE, &import);
     assert!(refused.contains("manifest.json") && refused.contains("has completed"), "{refused}");
@@ -131,6 +136,84 @@ async fn an_incomplete_or_altered_export_is_refused() {
         &["export", &directory.join("b").display().to_string(), "--endpoints", &endpoints, "--timeout", "1s"],
     );
     assert_eq!(fs::read_dir(&directory).expect("a directory").count(), 1, "the one that was whole");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn text_limits_freezes_and_refunds_are_imported_exactly_and_only_by_a_controller() {
+    let bank = Cluster::start_with(ONE).await;
+    write_wallet(&bank, 100).await;
+    let directory = bank.node(1).data.with_file_name("out");
+    let out = directory.display().to_string();
+    export(&bank, &["export", &out]);
+    let transfers = fs::read_to_string(directory.join("transfers.csv")).expect("it was written");
+    assert!(transfers.contains(r#",'-HUSH-110,"'=HUSH(""사과""); '@a,b ""#), "{transfers}");
+
+    let copy = Cluster::start_with(ONE).await;
+    let import = ["import", &out, "--format", "export"];
+    let refused = String::from_utf8_lossy(&exits(DENIED, &copy, &import).stderr).into_owned();
+    assert!(refused.contains("nothing was imported") && refused.contains("controller"), "{refused}");
+    assert!(wallet(&copy, 100).await.0.is_empty());
+    let certs = copy.certs.as_ref().expect("it is secured");
+    let files = certs.client("importer", "writer,controller", "all");
+    let [ca, cert, key] =
+        [certs.dir.join("client-authority.crt"), files.certificate, files.key].map(|path| path.display().to_string());
+    let import = [&import[..], &["--ca", &ca, "--cert", &cert, "--key", &key]].concat();
+    exits(WELL, &copy, &import);
+    assert_eq!(told(&copy, &import)["transfers_created"], 0);
+
+    let (mut accounts, mut transfers) = wallet(&bank, 100).await;
+    accounts.iter_mut().for_each(|account| account.flags = account.flags.with(AccountFlags::IMPORTED));
+    transfers.iter_mut().for_each(|transfer| transfer.flags = transfer.flags.with(TransferFlags::IMPORTED));
+    assert_eq!(wallet(&copy, 100).await, (accounts, transfers));
+    assert_wallet_rules_hold(&copy, 100).await;
+}
+
+/// Creates accounts and transfers with ids from `base` on, all with text that contains `HUSH`. The first account ends overdrawn,
+/// partly refunded and frozen.
+pub(crate) async fn write_wallet(cluster: &Cluster, base: u128) {
+    let text = |id: u128| Text::new(&format!("-HUSH-{id}"), r#"=HUSH("사과"); @a,b "#).expect("it is valid");
+    let (buyer, shop) = (base, base + 1);
+    let mut accounts =
+        [account(buyer, AccountFlags::DEBITS_MUST_NOT_EXCEED_CREDITS), account(shop, AccountFlags::NONE)];
+    accounts.iter_mut().for_each(|account| account.text = text(account.id.0));
+    create_accounts(cluster, &accounts).await;
+    let mut transfers = [
+        Transfer { user_data_128: 500, ..transfer(base + 10, buyer, shop, 0, TransferFlags::SETTING_LIMIT) },
+        transfer(base + 11, buyer, shop, 300, TransferFlags::NONE),
+        refund(base + 12, base, 100),
+        transfer(base + 13, buyer, shop, 0, TransferFlags::FREEZING),
+    ];
+    transfers.iter_mut().for_each(|transfer| transfer.text = text(transfer.id.0));
+    let certs = cluster.certs.as_ref().expect("it is secured");
+    let transport = certs.transport(Some(certs.client(&format!("wallet-{base}"), "writer,controller", "all")));
+    let client = NodeClient::new(transport, &cluster.node(1).addresses.client);
+    let reply = client.create_transfers(&transfers, PATIENCE).await.expect("it serves");
+    assert!(reply.results.iter().all(|result| result.status == CreateTransferStatus::Created.code()), "{reply:?}");
+}
+
+fn refund(id: u128, base: u128, amount: u128) -> Transfer {
+    Transfer { pending_id: TransferId(base + 11), ..transfer(id, base + 1, base, amount, TransferFlags::REFUND) }
+}
+
+/// Reads what `write_wallet` has created.
+pub(crate) async fn wallet(cluster: &Cluster, base: u128) -> (Vec<Account>, Vec<Transfer>) {
+    let client = cluster.client(cluster.ids()[0]);
+    let accounts = client.accounts(&[base, base + 1].map(AccountId), Consistency::Linearizable).await;
+    let transfers =
+        client.transfers(&[10, 11, 12, 13].map(|id| TransferId(base + id)), Consistency::Linearizable).await;
+    (accounts.expect("it serves").1, transfers.expect("it serves").1)
+}
+
+/// Checks that the text, the limit, the freeze and the sum of refunds of `write_wallet` are in force.
+pub(crate) async fn assert_wallet_rules_hold(cluster: &Cluster, base: u128) {
+    use CreateTransferStatus::{Created, DebitAccountFrozen, ExceedsRefundableAmount};
+    let (accounts, transfers) = wallet(cluster, base).await;
+    assert_eq!(accounts[0].limit, Amount(500));
+    assert!(accounts[0].text.memo().contains("HUSH") && transfers[3].text.memo().contains("HUSH"));
+    let payment = transfer(base + 20, base, base + 1, 1, TransferFlags::NONE);
+    let found = statuses(cluster, &[payment, refund(base + 21, base, 201), refund(base + 22, base, 200)]).await;
+    assert_eq!(found, [DebitAccountFrozen.code(), ExceedsRefundableAmount.code(), Created.code()]);
+    exits(WELL, cluster, &["verify", "--audit"]);
 }
 
 fn export(cluster: &Cluster, arguments: &[&str]) -> Value {
@@ -174,7 +257,7 @@ async fn create(cluster: &Cluster, transfers: &[Transfer]) {
 }
 
 async fn statuses(cluster: &Cluster, transfers: &[Transfer]) -> Vec<u32> {
-    let reply = cluster.client(1).create_transfers(transfers, PATIENCE).await.expect("it serves");
+    let reply = cluster.client(cluster.ids()[0]).create_transfers(transfers, PATIENCE).await.expect("it serves");
     reply.results.iter().map(|result| result.status).collect()
 }
 
@@ -223,7 +306,7 @@ async fn write_all_kinds_of_books(bank: &Cluster) {
     )
     .await;
     let broke = transfer(23, 103, 104, 300, Is::NONE);
-    assert_eq!(statuses(bank, &[broke]).await, [CreateTransferStatus::ExceedsCredits.code()]);
+    assert_eq!(statuses(bank, std::slice::from_ref(&broke)).await, [CreateTransferStatus::ExceedsCredits.code()]);
     // What was held comes back by itself, and only then there is enough for this.
     until("the held money is released", async || {
         let (_, accounts) = bank.client(1).accounts(&[AccountId(103)], Consistency::Linearizable).await.ok()?;
@@ -242,7 +325,7 @@ async fn assert_same_state(bank: &Cluster, copy: &Cluster) {
     let (old, new) = (accounts(bank).await, accounts(copy).await);
     assert_eq!(old.len(), ids.len());
     for (old, new) in old.iter().zip(&new) {
-        assert_eq!(*new, Account { flags: old.flags.with(AccountFlags::IMPORTED), ..*old });
+        assert_eq!(*new, Account { flags: old.flags.with(AccountFlags::IMPORTED), ..old.clone() });
     }
     assert!(new[4].flags.contains(AccountFlags::CLOSED) && new[5].flags.contains(AccountFlags::CLOSED));
     assert!(!new[6].flags.contains(AccountFlags::CLOSED), "it was opened again");
@@ -253,7 +336,7 @@ async fn assert_same_state(bank: &Cluster, copy: &Cluster) {
     let (old, new) = (transfers(bank).await, transfers(copy).await);
     assert_eq!(old.len(), 16, "all that weren't refused or never asked for");
     for (old, new) in old.iter().zip(&new) {
-        assert_eq!(*new, Transfer { flags: old.flags.with(TransferFlags::IMPORTED), timeout: 0, ..*old });
+        assert_eq!(*new, Transfer { flags: old.flags.with(TransferFlags::IMPORTED), timeout: 0, ..old.clone() });
     }
     // A late duplicate moves nothing, also one of what has expired.
     let expired = Transfer { timeout: 1, ..transfer(11, 103, 104, 300, TransferFlags::PENDING) };

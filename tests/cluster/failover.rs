@@ -58,9 +58,10 @@ async fn without_a_quorum_only_stale_reads_succeed_until_it_returns() {
 
     // A write: a response within its deadline, and not a yes.
     let transfer = payment(1);
-    history.asked(transfer);
+    history.asked(&transfer);
     let deadline = Duration::from_secs(2);
-    let refused = cluster.client(survivor).create_transfers(&[transfer], deadline).await.unwrap_err();
+    let refused =
+        cluster.client(survivor).create_transfers(std::slice::from_ref(&transfer), deadline).await.unwrap_err();
     assert!(matches!(refused.code(), Code::Unavailable | Code::DeadlineExceeded), "{refused}");
 
     for line in ["a voter is unreachable", "no leader with a quorum is reachable"] {

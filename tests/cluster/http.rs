@@ -9,14 +9,15 @@ use serde_json::Value;
 use tonic::codegen::http::Request;
 
 const ONE: Settings = Settings { nodes_count: 1, sizes: Sizes::Small, tls: true };
-const ROLES: [&str; 5] = ["reader", "writer", "operator", "auditor", "admin"];
+const ROLES: [&str; 7] = ["reader", "writer", "freezer", "controller", "operator", "auditor", "admin"];
 
 /// The documented roles of each route, written down independently of the node's table. `None`: open to all.
 fn promised(method: &str, path: &str) -> Option<&'static [&'static str]> {
     match (method, path) {
         (_, "/v1/" | "/v1/openapi.json") => None,
-        ("put", _) | ("post", "/v1/accounts" | "/v1/transfers") => Some(&["writer"]),
-        _ => Some(&["reader", "writer", "auditor"]),
+        ("put", "/v1/accounts/{id}") | ("post", "/v1/accounts") => Some(&["writer"]),
+        ("put", _) | ("post", "/v1/transfers") => Some(&["writer", "freezer", "controller"]),
+        _ => Some(&["reader", "writer", "freezer", "controller", "auditor"]),
     }
 }
 

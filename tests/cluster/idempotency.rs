@@ -16,7 +16,7 @@ async fn the_same_id_sent_to_two_nodes_at_once_moves_money_once() {
     let history = History::default();
     for round in 0..100u64 {
         let transfer = payment(7);
-        history.asked(transfer);
+        history.asked(&transfer);
         let (one, other) = (1 + round % 3, 1 + (round + 1) % 3);
         let (a, b) = tokio::join!(
             cluster.client(one).create_transfers(std::slice::from_ref(&transfer), DEADLINE),
@@ -40,12 +40,12 @@ async fn an_unknown_outcome_names_its_ids_and_is_resolved_by_a_retry() {
     let followers: Vec<u64> = cluster.ids().into_iter().filter(|id| *id != leader).collect();
     let history = History::default();
     let transfer = payment(7);
-    history.asked(transfer);
+    history.asked(&transfer);
 
     // The leader proposes, and there is no quorum.
     followers.iter().for_each(|id| cluster.node(*id).signal(Signal::Pause));
     let short = Duration::from_millis(200);
-    let unknown = cluster.client(leader).create_transfers(&[transfer], short).await.unwrap_err();
+    let unknown = cluster.client(leader).create_transfers(std::slice::from_ref(&transfer), short).await.unwrap_err();
     followers.iter().for_each(|id| cluster.node(*id).signal(Signal::Resume));
 
     assert_eq!(unknown.code(), Code::DeadlineExceeded, "{unknown}");
@@ -63,15 +63,18 @@ async fn the_same_id_with_another_body_is_refused_at_every_node() {
     open_accounts(&cluster, 1).await;
     let history = History::default();
     let transfer = payment(7);
-    history.asked(transfer);
-    let created = cluster.client(1).create_transfers(&[transfer], DEADLINE).await.unwrap().results[0];
+    history.asked(&transfer);
+    let created =
+        cluster.client(1).create_transfers(std::slice::from_ref(&transfer), DEADLINE).await.unwrap().results[0];
     history.answered(transfer.id, Status::Created, created.timestamp);
 
-    let other = Transfer { amount: Amount(8), ..transfer };
+    let other = Transfer { amount: Amount(8), ..transfer.clone() };
     for id in cluster.ids() {
-        let result = cluster.client(id).create_transfers(&[other], DEADLINE).await.unwrap().results[0];
+        let result =
+            cluster.client(id).create_transfers(std::slice::from_ref(&other), DEADLINE).await.unwrap().results[0];
         assert_eq!(result.status, Status::ExistsWithDifferentAmount.code());
-        let result = cluster.client(id).create_transfers(&[transfer], DEADLINE).await.unwrap().results[0];
+        let result =
+            cluster.client(id).create_transfers(std::slice::from_ref(&transfer), DEADLINE).await.unwrap().results[0];
         assert_eq!((result.status, result.timestamp), (Status::Exists.code(), created.timestamp));
     }
     check_history(&mut cluster, &history).await;
@@ -82,14 +85,14 @@ async fn a_refused_id_stays_refused_after_every_node_has_restarted() {
     let mut cluster = Cluster::start().await;
     open_accounts(&cluster, 1).await;
     let nowhere = Transfer { debit_account_id: jangbu_ledger::AccountId(999), ..payment(7) };
-    let first = cluster.client(1).create_transfers(&[nowhere], DEADLINE).await.unwrap().results[0];
+    let first = cluster.client(1).create_transfers(std::slice::from_ref(&nowhere), DEADLINE).await.unwrap().results[0];
     assert_eq!(first.status, Status::DebitAccountNotFound.code());
 
     cluster.kill_all();
     cluster.start_all();
     cluster.until_serving().await;
     let again = until("the refused id is asked again", async || {
-        cluster.client(2).create_transfers(&[nowhere], DEADLINE).await.ok()
+        cluster.client(2).create_transfers(std::slice::from_ref(&nowhere), DEADLINE).await.ok()
     })
     .await;
     assert_eq!(again.results[0].status, Status::IdAlreadyFailed.code());

@@ -12,11 +12,12 @@ use std::{
     ptr,
 };
 
-use jangbu_proto::cluster::v1::TakeSnapshotRequest;
-use jangbu_tests::{Cluster, Payments, Workload, check_history, damage, jangbu, until};
+use jangbu_proto::{cluster::v1::TakeSnapshotRequest, jangbu::v1 as wire};
+use jangbu_tests::{Cluster, Payments, Workload, check_history, damage, jangbu, replicas_agree, until};
 use serde_json::Value;
 
 use crate::cli::{CONFLICT, USAGE, WELL, ask, exits};
+use crate::export::write_wallet;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stopped_nodes_log_vote_snapshots_and_state_are_shown_and_nothing_is_changed() {
@@ -170,6 +171,32 @@ async fn a_support_bundle_has_diagnostics_and_no_secret() {
     }
     // An existing file is not overwritten.
     exits(USAGE, &cluster, &asked);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_reference_or_memo_reaches_a_log_an_error_an_inspection_or_a_support_bundle() {
+    let mut cluster = Cluster::start().await;
+    write_wallet(&cluster, 100).await;
+    let invalid = wire::Account { ledger: 1, code: 1, memo: "HUSH\n".into(), ..Default::default() };
+    let request = wire::CreateAccountsRequest { accounts: vec![invalid] };
+    let refused = cluster.client(1).ledger().create_accounts(request).await.expect_err("it has a line break");
+    assert!(refused.message().contains("memo"), "{refused}");
+    replicas_agree(&cluster).await;
+    let mut outputs: Vec<String> = cluster.ids().into_iter().map(|id| cluster.node(id).output()).collect();
+    outputs.push(refused.to_string());
+
+    let leader = cluster.leader().await;
+    let stopped = cluster.other_than(&[leader]);
+    cluster.node_mut(stopped).kill();
+    let node = cluster.node(stopped);
+    let [dir, config, bundle] =
+        [&node.data, &node.config, &node.config.with_extension("tar")].map(|path| path.display().to_string());
+    outputs.extend(["log", "snapshot", "state"].map(|what| json(&[what, &dir]).to_string()));
+    exits(WELL, &cluster, &["support-bundle", "--file", &bundle, "--config", &config]);
+    outputs.push(String::from_utf8_lossy(&fs::read(&bundle).expect("it was written")).into_owned());
+    for output in outputs {
+        assert!(!output.contains("HUSH"), "{output}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -26,6 +26,7 @@
 //!     backup                 a restored backup has the digest that it had, or is refused by name
 //!     export                 an export is consistent as of one moment, and imports with the same balances
 //!     balances               balances as of a time are exact while writes go on
+//!     wallet                 text, limits, freezes and refunds by command, each with the least privilege
 //!     older_version          files that an older binary wrote are read as before
 //!     recover                after the loss of a majority, one survivor goes on with all that it has
 //!     skip_entry             requests that stop every node are skipped on all, and never executed
@@ -69,3 +70,4 @@ mod streams;
 mod tenants;
 mod time;
 mod traces;
+mod wallet;

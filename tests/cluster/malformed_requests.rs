@@ -164,9 +164,10 @@ async fn an_unknown_flag_gets_a_status_and_affects_no_other_event() {
     open_accounts(&cluster, 1).await;
     let history = History::default();
     let (good, strange) = (payment(7), Transfer { flags: jangbu_ledger::TransferFlags(1 << 9), ..payment(8) });
-    history.asked(good);
-    history.asked(strange);
-    let reply = cluster.client(1).create_transfers(&[strange, good], Duration::from_secs(5)).await.unwrap();
+    history.asked(&good);
+    history.asked(&strange);
+    let reply =
+        cluster.client(1).create_transfers(&[strange.clone(), good.clone()], Duration::from_secs(5)).await.unwrap();
     assert_eq!(reply.results[0].status, CreateTransferStatus::ReservedFlag.code());
     assert_eq!(reply.results[1].status, CreateTransferStatus::Created.code());
     history.answered(strange.id, CreateTransferStatus::ReservedFlag, 0);
@@ -190,7 +191,7 @@ async fn a_packed_stream_refuses_one_request_by_name_and_stays_open() {
     open_accounts(&cluster, 1).await;
     let history = History::default();
     let good = payment(7);
-    history.asked(good);
+    history.asked(&good);
     let mut record = [0; Transfer::BYTES];
     good.encode(&mut record);
 
@@ -199,7 +200,7 @@ async fn a_packed_stream_refuses_one_request_by_name_and_stays_open() {
         tag,
         operation,
         records: records.into(),
-        deadline_ms: 0,
+        ..Default::default()
     };
     let requests = vec![
         request(1, 0, record.to_vec()),

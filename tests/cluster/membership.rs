@@ -70,7 +70,7 @@ async fn a_dead_node_is_replaced_by_a_fresh_one_under_load() {
     cluster.node_mut(lost).kill();
     let transfer = payment(1);
     until_ok("two of the three pay", async || {
-        cluster.client(4).create_transfers(&[transfer], Duration::from_secs(5)).await
+        cluster.client(4).create_transfers(std::slice::from_ref(&transfer), Duration::from_secs(5)).await
     })
     .await;
 }

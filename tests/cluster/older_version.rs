@@ -72,7 +72,7 @@ async fn the_export_of_an_older_binary_is_imported() {
 
 fn unpacked() -> TempDir {
     let directory = tempfile::tempdir().expect("there is room");
-    let archive = PathBuf::from("fixtures/format-3.tar.gz");
+    let archive = PathBuf::from("fixtures/format-4.tar.gz");
     let status = Command::new("tar").arg("-xzf").arg(&archive).arg("-C").arg(directory.path()).status();
     assert!(status.expect("tar is there").success());
     directory

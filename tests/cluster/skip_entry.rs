@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, path::Path, sync::Arc};
 
 use jangbu_ledger::{CreateTransferStatus, Transfer};
-use jangbu_proto::batch::{BatchBuilder, Operation, TIME_MAX};
+use jangbu_proto::batch::{BatchBuilder, Operation, Packed, TIME_MAX};
 use jangbu_raft_store::{
     ChecksumKey, Command, Entry, Fatal, LogConfig, LogSetup, LogStore, TypeConfig, blocking::Lanes, log_id, vfs::StdVfs,
 };
@@ -28,8 +28,13 @@ async fn requests_that_stop_every_node_are_skipped_on_all_and_a_retry_learns_of_
     workload.until_progress(300, "before anything happens").await;
     let history = workload.stop().await;
     let paid = payment(3);
-    history.asked(paid);
-    let answer = bank.cluster.client(1).create_transfers(&[paid], DEADLINE).await.expect("the cluster serves");
+    history.asked(&paid);
+    let answer = bank
+        .cluster
+        .client(1)
+        .create_transfers(std::slice::from_ref(&paid), DEADLINE)
+        .await
+        .expect("the cluster serves");
     assert_eq!(answer.results[0].status, CreateTransferStatus::Created.code());
     let _archiver = bank.follow("archiver.log");
     // After that, the archiver adds nothing to the log.
@@ -50,9 +55,10 @@ async fn requests_that_stop_every_node_are_skipped_on_all_and_a_retry_learns_of_
     .await;
     cluster.kill_all();
     let poison = [payment(5), payment(7)];
+    let entry = [&poison[0], &poison[1], &paid, &poison[0]].map(Transfer::clone);
     let mut planted = BTreeSet::new();
     for id in cluster.ids() {
-        planted.insert(plant(&cluster.node(id).data, &[poison[0], poison[1], paid, poison[0]]).await);
+        planted.insert(plant(&cluster.node(id).data, &entry).await);
     }
     assert_eq!(planted.len(), 1, "the logs were equal");
     let index = planted.pop_first();
@@ -113,7 +119,7 @@ async fn requests_that_stop_every_node_are_skipped_on_all_and_a_retry_learns_of_
     cluster.new_node(4).start();
     cluster.add_member(4).await;
     // Their clients don't know what became of them, and try again.
-    poison.into_iter().for_each(|transfer| history.asked(transfer));
+    poison.iter().for_each(|transfer| history.asked(transfer));
     check_history(cluster, &history).await;
 }
 
@@ -130,14 +136,8 @@ async fn plant(data_dir: &Path, poison: &[Transfer]) -> u64 {
     let opened = LogStore::open(setup, Arc::new(StdVfs), lanes, Fatal::default()).await;
     let mut log = opened.expect("it is a node's log");
     let last = log.get_log_state().await.expect("it can be read").last_log_id.expect("it has entries");
-    let mut records = Vec::new();
-    for transfer in poison {
-        let mut record = [0; Transfer::BYTES];
-        transfer.encode(&mut record);
-        records.extend_from_slice(&record);
-    }
     let mut batch = BatchBuilder::new();
-    batch.push(Operation::CreateTransfers, &records);
+    batch.push(Operation::CreateTransfers, &Packed::of_transfers(poison));
     let entry = Entry {
         log_id: log_id(last.leader_id.term, last.leader_id.node_id, last.index + 1),
         payload: EntryPayload::Normal(Command(batch.finish(TIME_MAX))),

@@ -9,6 +9,7 @@ use futures_util::{StreamExt as _, stream};
 use jangbu_client::{Client, ClientConfig, PendingReply, StreamConfig};
 use jangbu_ledger::{CreateResult, CreateTransferStatus, Transfer};
 use jangbu_proto::{
+    batch::Packed,
     convert,
     jangbu::v1::{Applied, Operation, SubmitRequest, submit_reply::Outcome},
 };
@@ -123,15 +124,13 @@ async fn settle(history: &History, batch: &[Transfer], ticket: PendingReply) {
 
 fn new_batch(history: &History) -> Vec<Transfer> {
     let batch: Vec<Transfer> = (0..BATCH_COUNT).map(|_| payment(3)).collect();
-    batch.iter().for_each(|transfer| history.asked(*transfer));
+    batch.iter().for_each(|transfer| history.asked(transfer));
     batch
 }
 
 fn request(tag: u64, batch: &[Transfer]) -> SubmitRequest {
-    let mut records = vec![0; batch.len() * Transfer::BYTES];
-    let (slots, _) = records.as_chunks_mut();
-    batch.iter().zip(slots).for_each(|(transfer, slot)| transfer.encode(slot));
-    SubmitRequest { tag, operation: Operation::CreateTransfers.into(), records: records.into(), deadline_ms: 3_000 }
+    let Packed { records, texts } = Packed::of_transfers(batch);
+    SubmitRequest { tag, operation: Operation::CreateTransfers.into(), records, texts, deadline_ms: 3_000 }
 }
 
 fn record(history: &History, batch: &[Transfer], applied: &Applied) {

@@ -211,7 +211,7 @@ async fn repeats_stored_ids(bank: Bank) {
     bank.root.create_transfers(&stored, DEADLINE).await.expect("it serves");
     bank.root.operator().take_snapshot(TakeSnapshotRequest {}).await.expect("it flushes");
     let flags = TransferFlags::POST_PENDING_TRANSFER;
-    let posts: Vec<Transfer> = stored.iter().map(|old| Transfer { flags, pending_id: old.id, ..*old }).collect();
+    let posts: Vec<Transfer> = stored.iter().map(|old| Transfer { flags, pending_id: old.id, ..old.clone() }).collect();
     bank.pay(1).await;
 
     let mut refusal = None;

@@ -17,7 +17,7 @@ async fn pending_transfers_expire_on_every_replica_across_a_leader_change() {
     let mut cluster = Cluster::start().await;
     open_accounts(&cluster, 1).await;
     let held = Transfer { timeout: 1, flags: TransferFlags::PENDING, ..payment(7) };
-    let created = cluster.client(2).create_transfers(&[held], DEADLINE).await.unwrap().results[0];
+    let created = cluster.client(2).create_transfers(std::slice::from_ref(&held), DEADLINE).await.unwrap().results[0];
     assert_eq!(created.status, Status::Created.code());
     let leader = cluster.leader().await;
     cluster.node_mut(leader).kill();

@@ -106,7 +106,12 @@ fn assert_same_body(asked: &Transfer, stored: &Transfer, id: u64) {
         // A post inherits from the pending transfer what it leaves open.
         assert_eq!((asked.pending_id, asked.flags), (stored.pending_id, stored.flags), "node {id}, {}", asked.id);
     } else {
-        assert_eq!(*asked, Transfer { timestamp: 0, ..*stored }, "node {id} keeps {} with another body", asked.id);
+        assert_eq!(
+            *asked,
+            Transfer { timestamp: 0, ..stored.clone() },
+            "node {id} keeps {} with another body",
+            asked.id
+        );
     }
 }
 

@@ -35,8 +35,8 @@ struct Inner {
 
 impl History {
     /// Records a transfer before its first attempt.
-    pub fn asked(&self, transfer: Transfer) {
-        let before = self.inner().payments.insert(transfer.id, (transfer, TransferOutcome::Unknown));
+    pub fn asked(&self, transfer: &Transfer) {
+        let before = self.inner().payments.insert(transfer.id, (transfer.clone(), TransferOutcome::Unknown));
         assert!(before.is_none(), "a test asks each id once; asking again is the judge's");
     }
 
@@ -73,7 +73,7 @@ impl History {
     }
 
     pub fn payments(&self) -> Vec<(Transfer, TransferOutcome)> {
-        self.inner().payments.values().copied().collect()
+        self.inner().payments.values().cloned().collect()
     }
 
     /// Transfers with an unknown outcome, by id; the ids of one client are in the order in which it sent them.
@@ -82,7 +82,7 @@ impl History {
             .payments
             .values()
             .filter(|(_, outcome)| *outcome == TransferOutcome::Unknown)
-            .map(|(transfer, _)| *transfer)
+            .map(|(transfer, _)| transfer.clone())
             .collect()
     }
 

@@ -243,7 +243,7 @@ impl Caller {
 
     /// Sends one request and records the outcome; returns the transfers that were done.
     async fn ask(&self, batch: &[Transfer]) -> Vec<TransferId> {
-        batch.iter().for_each(|transfer| self.history.asked(*transfer));
+        batch.iter().for_each(|transfer| self.history.asked(transfer));
         let sent_at = Instant::now();
         let error = match self.client.create_transfers(batch).await {
             Ok(reply) => {

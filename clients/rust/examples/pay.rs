@@ -9,7 +9,7 @@ use std::{env, sync::Arc};
 
 use jangbu_client::{
     Account, AccountId, Amount, CertificateFiles, Client, ClientAuth, ClientConfig, CreateTransferStatus, TcpTransport,
-    TlsCredentials, TlsFiles, TlsTransport, Transfer, TransferId,
+    Text, TlsCredentials, TlsFiles, TlsTransport, Transfer, TransferId,
 };
 
 #[tokio::main]
@@ -31,6 +31,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         amount: Amount(50_000),
         ledger: 700,
         code: 1,
+        text: Text::new("order-1042", "Two coffees")?, // a reference to find it by, and a memo
         ..Transfer::default()
     };
     let created = client.create_transfers(&[payment]).await?;

@@ -31,7 +31,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
 async fn pay(client: &Client, payment: Transfer) -> Result<bool, ClientError> {
     let mut in_doubt = false;
     loop {
-        match client.create_transfers(&[payment]).await {
+        match client.create_transfers(std::slice::from_ref(&payment)).await {
             Ok(created) => {
                 let status = created.results[0].status;
                 return Ok(matches!(status, CreateTransferStatus::Created | CreateTransferStatus::Exists));

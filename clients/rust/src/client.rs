@@ -18,7 +18,7 @@ use jangbu_ledger::{
 };
 use jangbu_proto::{
     CLIENT_REPLY_BYTES_MAX, Malformed,
-    convert::{self, ChangeEvents, Consistency, CreateStatus, PendingOutcome, PostedBalance},
+    convert::{self, ChangeEvents, Consistency, CreateStatus, PostedBalance, TransferDetails},
     jangbu::v1::{self, AppliedAt, ReadAt, ledger_client::LedgerClient},
     reason,
 };
@@ -217,9 +217,8 @@ impl Client {
     /// Creates transfers; blocks on a quorum. An id that exists already gets `exists`, or the first field that differs; one
     /// that was refused before for a transient reason gets `id_already_failed`.
     pub async fn create_transfers(&self, transfers: &[Transfer]) -> Result<Created<CreateTransferStatus>, ClientError> {
-        let post_or_void = TransferFlags::POST_PENDING_TRANSFER.with(TransferFlags::VOID_PENDING_TRANSFER);
         let finishes = |transfer: &Transfer| {
-            transfer.flags.intersects(post_or_void) && !transfer.flags.contains(TransferFlags::IMPORTED)
+            transfer.flags.intersects(TransferFlags::RESOLVING) && !transfer.flags.contains(TransferFlags::IMPORTED)
         };
         let all_finish = !transfers.is_empty() && transfers.iter().all(finishes);
         let batcher = if all_finish { &self.shared.finishing_transfers } else { &self.shared.other_transfers };
@@ -298,11 +297,8 @@ impl Client {
         self.read(send, |reply| (reply.read_at, convert::transfers(&reply.transfers))).await
     }
 
-    /// A transfer and, if it is a pending one, what became of it. `None`: there is no such transfer.
-    pub async fn get_transfer(
-        &self,
-        id: TransferId,
-    ) -> Result<Read<Option<(Transfer, Option<PendingOutcome>)>>, ClientError> {
+    /// A transfer with its refunds and, if it is a pending one, its outcome. `None`: there is no such transfer.
+    pub async fn get_transfer(&self, id: TransferId) -> Result<Read<Option<TransferDetails>>, ClientError> {
         let send = |node: Arc<Endpoint>, limit: TimeLimit, read| {
             let ids = convert::ids_to_wire([id.0]);
             let request = limit.request(v1::LookupTransfersRequest { ids, read, refused: false, with_outcome: true });
@@ -390,7 +386,7 @@ impl Client {
     pub async fn query_accounts(&self, filter: &QueryFilter) -> Result<Read<Vec<Account>>, ClientError> {
         let filter = Some(convert::query_filter_to_wire(filter));
         let send = |node: Arc<Endpoint>, limit: TimeLimit, read| {
-            let request = limit.request(v1::QueryAccountsRequest { filter, read });
+            let request = limit.request(v1::QueryAccountsRequest { filter: filter.clone(), read });
             async move { stub(&node).query_accounts(request).await }
         };
         self.read(send, |reply| (reply.read_at, convert::accounts(&reply.accounts))).await
@@ -400,7 +396,7 @@ impl Client {
     pub async fn query_transfers(&self, filter: &QueryFilter) -> Result<Read<Page<Transfer>>, ClientError> {
         let filter = Some(convert::query_filter_to_wire(filter));
         let send = |node: Arc<Endpoint>, limit: TimeLimit, read| {
-            let request = limit.request(v1::QueryTransfersRequest { filter, read });
+            let request = limit.request(v1::QueryTransfersRequest { filter: filter.clone(), read });
             async move { stub(&node).query_transfers(request).await }
         };
         self.read(send, |reply| transfers_page(&reply)).await

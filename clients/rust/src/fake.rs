@@ -10,7 +10,6 @@ use std::{
     time::Duration,
 };
 
-use bytes::Bytes;
 use futures_util::{
     StreamExt,
     future::BoxFuture,
@@ -18,7 +17,7 @@ use futures_util::{
 };
 use jangbu_ledger::{Account, AccountId, Amount, Books, HashKey, Transfer, TransferId};
 use jangbu_proto::{
-    batch::{Operation, Replies, RepliesBuilder, ReplyView},
+    batch::{Operation, Packed, Replies, RepliesBuilder, ReplyView},
     convert,
     jangbu::v1::{
         self,
@@ -155,7 +154,7 @@ struct NodeState {
 /// A request to create, as it came in.
 #[derive(Debug, Clone)]
 pub(crate) struct Received {
-    pub(crate) records: Bytes,
+    pub(crate) packed: Packed,
     headers: MetadataMap,
 }
 
@@ -165,7 +164,7 @@ impl Received {
     }
 
     pub(crate) fn transfers(&self) -> Vec<Transfer> {
-        convert::unpack_transfers(&self.records).collect()
+        self.packed.transfers().collect()
     }
 }
 
@@ -278,7 +277,7 @@ impl Node {
     }
 
     async fn create(&self, operation: Operation, received: Received) -> Result<(v1::AppliedAt, ReplyView), Status> {
-        let records = received.records.clone();
+        let packed = received.packed.clone();
         if operation == Operation::CreateTransfers
             && received.transfers().iter().any(|it| it.ledger == LEDGER_NOT_GRANTED)
         {
@@ -291,20 +290,20 @@ impl Node {
         };
         self.until_not_silent().await;
         match act {
-            None => Ok(self.carry_out(operation, &records)),
+            None => Ok(self.carry_out(operation, &packed)),
             Some(Act::Fail(status) | Act::EndStream(status)) => Err(status),
             Some(Act::DoAndFail(status)) => {
-                self.carry_out(operation, &records);
+                self.carry_out(operation, &packed);
                 Err(status)
             }
             Some(Act::DoAndDie) => {
-                self.carry_out(operation, &records);
+                self.carry_out(operation, &packed);
                 self.die();
                 std::future::pending().await
             }
             Some(Act::Slow(delay)) => {
                 sleep(delay).await;
-                Ok(self.carry_out(operation, &records))
+                Ok(self.carry_out(operation, &packed))
             }
             Some(Act::FailLate(delay, status)) => {
                 sleep(delay).await;
@@ -315,14 +314,14 @@ impl Node {
                 let node = self.clone();
                 tokio::spawn(async move {
                     sleep(delay).await;
-                    node.carry_out(operation, &records)
+                    node.carry_out(operation, &packed)
                 });
                 std::future::pending().await
             }
         }
     }
 
-    fn carry_out(&self, operation: Operation, records: &Bytes) -> (v1::AppliedAt, ReplyView) {
+    fn carry_out(&self, operation: Operation, packed: &Packed) -> (v1::AppliedAt, ReplyView) {
         let mut guard = self.books.lock().unwrap();
         let Ledgerbook { books, log_index } = &mut *guard;
         *log_index += 1;
@@ -330,13 +329,13 @@ impl Node {
         let time = books.head().last_timestamp + 10_000;
         match operation {
             Operation::CreateAccounts => {
-                let events: Vec<_> = convert::unpack_accounts(records).collect();
+                let events: Vec<_> = packed.accounts().collect();
                 let mut results = Vec::new();
                 books.create_accounts(time, &events, &mut results);
                 replies.push(time, results.iter().map(convert::event_result));
             }
             Operation::CreateTransfers => {
-                let events: Vec<_> = convert::unpack_transfers(records).collect();
+                let events: Vec<_> = packed.transfers().collect();
                 let mut results = Vec::new();
                 books.create_transfers(time, &events, &mut results);
                 for (_, result) in events.iter().zip(&mut results).filter(|(it, _)| it.ledger == LEDGER_AT_ITS_QUOTA) {
@@ -358,8 +357,8 @@ impl Node {
     }
 }
 
-fn received<M>(request: &Request<M>, records: Bytes) -> Received {
-    Received { records, headers: request.metadata().clone() }
+fn received<M>(request: &Request<M>, packed: Packed) -> Received {
+    Received { packed, headers: request.metadata().clone() }
 }
 
 #[tonic::async_trait]
@@ -369,7 +368,7 @@ impl Ledger for Node {
         request: Request<v1::CreateAccountsRequest>,
     ) -> Result<Response<v1::CreateAccountsReply>, Status> {
         let packed = convert::pack_accounts(request.get_ref()).map_err(|malformed| reason::malformed(&malformed))?;
-        let (at, reply) = self.create(packed.operation, received(&request, packed.records)).await?;
+        let (at, reply) = self.create(packed.operation, received(&request, packed.packed)).await?;
         Ok(Response::new(convert::create_accounts_reply(at, &reply)))
     }
 
@@ -378,7 +377,7 @@ impl Ledger for Node {
         request: Request<v1::CreateTransfersRequest>,
     ) -> Result<Response<v1::CreateTransfersReply>, Status> {
         let packed = convert::pack_transfers(request.get_ref()).map_err(|malformed| reason::malformed(&malformed))?;
-        let (at, reply) = self.create(packed.operation, received(&request, packed.records)).await?;
+        let (at, reply) = self.create(packed.operation, received(&request, packed.packed)).await?;
         Ok(Response::new(convert::create_transfers_reply(at, &reply)))
     }
 
@@ -390,7 +389,7 @@ impl Ledger for Node {
         self.until_not_silent().await;
         let ids = convert::ids(&request.get_ref().ids).map_err(|refusal| reason::malformed(&refusal))?;
         let guard = self.books.lock().unwrap();
-        let found: Vec<Account> = ids.iter().filter_map(|id| guard.books.account(AccountId(*id)).copied()).collect();
+        let found: Vec<Account> = ids.iter().filter_map(|id| guard.books.account(AccountId(*id))).collect();
         drop(guard);
         Ok(Response::new(convert::accounts_reply(self.read_at(), &found)))
     }
@@ -491,7 +490,7 @@ impl Node {
     async fn submitted(&self, request: v1::SubmitRequest) -> Result<v1::SubmitReply, Status> {
         let tag = request.tag;
         let packed = convert::submitted(request).expect("the client checks first");
-        let received = Received { records: packed.records, headers: MetadataMap::new() };
+        let received = Received { packed: packed.packed, headers: MetadataMap::new() };
         let ends_stream = matches!(self.lock().acts.front(), Some(Act::EndStream(_)));
         let outcome = match self.create(packed.operation, received).await {
             Ok((at, reply)) => Outcome::Applied(convert::applied(at, &reply)),
@@ -504,7 +503,7 @@ impl Node {
 
 fn recorded(books: &Books, id: u128) -> Option<Transfer> {
     match books.recent_id(TransferId(id))? {
-        jangbu_ledger::IdState::Event(number) => books.recent_event(number).map(|event| event.transfer),
+        jangbu_ledger::IdState::Event(number) => books.recent_event(number).map(|event| event.transfer.clone()),
         jangbu_ledger::IdState::Burnt => None,
     }
 }

@@ -47,13 +47,13 @@ pub use error::ClientError;
 pub use id_generator::{IdGenerator, id};
 pub use jangbu_ledger::{
     Account, AccountBalance, AccountFilter, AccountFilterFlags, AccountFlags, AccountId, Amount, Balances,
-    ChangeEventsFilter, CreateAccountStatus, CreateResult, CreateTransferStatus, EventKind, PendingState, QueryFilter,
-    QueryFilterFlags, Transfer, TransferFlags, TransferId,
+    ChangeEventsFilter, CreateAccountStatus, CreateResult, CreateTransferStatus, EventKind, Invalid, PendingState,
+    QueryFilter, QueryFilterFlags, Text, Transfer, TransferFlags, TransferId,
 };
 pub use jangbu_proto::{
     Malformed, Secret,
-    batch::{EVENTS_MAX, Operation},
-    convert::{ChangeEvent, ChangeEvents, Consistency, PendingOutcome, PostedBalance, Refusal},
+    batch::{EVENTS_MAX, Operation, Packed},
+    convert::{ChangeEvent, ChangeEvents, Consistency, PendingOutcome, PostedBalance, Refusal, TransferDetails},
     jangbu::v1::{AppliedAt, ReadAt},
     reason,
 };

@@ -3,14 +3,12 @@
 //! Invariants
 //! * An account starts with empty balances, and its id is used once. Repeating the same event answers `exists`; another account
 //!   under the same id answers the first field that differs.
-//! * The flags are compared as they are now: an account that was closed since answers `exists_with_different_flags`.
+//! * The flags are compared as they are now: an account that was closed since answers `exists_with_different_flags`. A freeze
+//!   is not compared.
 
 use super::event::{Event, EventTime, event_basics};
 use super::{imported, refuse_if};
 use crate::{Account, AccountFlags, AccountId, Amount, Books, CreateAccountStatus as Status, CreateResult};
-
-const BOTH_LIMITS: AccountFlags =
-    AccountFlags::DEBITS_MUST_NOT_EXCEED_CREDITS.with(AccountFlags::CREDITS_MUST_NOT_EXCEED_DEBITS);
 
 impl Event for Account {
     event_basics!(Status, AccountFlags);
@@ -33,20 +31,23 @@ fn create(books: &mut Books, event: &Account, time: EventTime) -> CreateResult<S
         return CreateResult { timestamp: time.log, status };
     }
     if let Some(existing) = books.account(event.id) {
-        let status = event.status_of_repetition(existing);
+        let status = event.status_of_repetition(&existing);
         let timestamp = if status == Status::Exists { existing.timestamp } else { time.log };
         return CreateResult { timestamp, status };
     }
     if let Err(status) = check_new(books, event, time) {
         return CreateResult { timestamp: time.log, status };
     }
-    books.create_account(Account { timestamp: time.recorded, ..*event });
+    books.create_account(Account { timestamp: time.recorded, ..event.clone() });
     CreateResult { timestamp: time.recorded, status: Status::Created }
 }
 
 fn check_record(event: &Account) -> Result<(), Status> {
-    refuse_if!(event.reserved != 0, Status::ReservedField);
-    refuse_if!(event.flags.without(AccountFlags::ALL) != AccountFlags::NONE, Status::ReservedFlag);
+    refuse_if!(event.reserved != 0 || !event.limit.is_zero(), Status::ReservedField);
+    refuse_if!(
+        event.flags.without(AccountFlags::ALL.without(AccountFlags::FROZEN)) != AccountFlags::NONE,
+        Status::ReservedFlag
+    );
     refuse_if!(event.id == AccountId::ZERO, Status::IdMustNotBeZero);
     refuse_if!(event.id == AccountId::MAX, Status::IdMustNotBeIntMax);
     Ok(())
@@ -57,7 +58,7 @@ impl Account {
     pub fn status_of_repetition(&self, existing: &Account) -> Status {
         if self.ledger != existing.ledger {
             Status::ExistsWithDifferentLedger
-        } else if self.flags != existing.flags {
+        } else if self.flags != existing.flags.without(AccountFlags::FROZEN) {
             Status::ExistsWithDifferentFlags
         } else if self.user_data_128 != existing.user_data_128 {
             Status::ExistsWithDifferentUserData128
@@ -67,6 +68,8 @@ impl Account {
             Status::ExistsWithDifferentUserData32
         } else if self.code != existing.code {
             Status::ExistsWithDifferentCode
+        } else if self.text != existing.text {
+            Status::ExistsWithDifferentText
         } else {
             Status::Exists
         }
@@ -74,7 +77,7 @@ impl Account {
 }
 
 fn check_new(books: &Books, event: &Account, time: EventTime) -> Result<(), Status> {
-    refuse_if!(event.flags.contains(BOTH_LIMITS), Status::FlagsAreMutuallyExclusive);
+    refuse_if!(event.flags.contains(AccountFlags::LIMITED), Status::FlagsAreMutuallyExclusive);
     refuse_if!(event.debits_pending != Amount::ZERO, Status::DebitsPendingMustBeZero);
     refuse_if!(event.debits_posted != Amount::ZERO, Status::DebitsPostedMustBeZero);
     refuse_if!(event.credits_pending != Amount::ZERO, Status::CreditsPendingMustBeZero);

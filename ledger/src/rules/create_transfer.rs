@@ -1,29 +1,32 @@
 //! Creates a transfer: moves money between two accounts, or reserves it (pending).
 //!
-//! Every transfer starts here, with the checks of its record and its id. Posts and voids then continue in `post_or_void.rs`.
+//! Every transfer starts here, with the checks of its record and its id. Posts and voids then continue in `post_or_void.rs`,
+//! refunds in `refund.rs`, control transfers in `control.rs`.
 //!
 //! Invariants
 //! * An id is used once. Repeating the same event answers `exists`; another transfer under the same id answers the first field that
 //!   differs; a burnt id answers `id_already_failed`.
 //! * A sum that doesn't fit into a balance is refused before the limits are checked.
 //! * A limit compares with the amounts posted on the other side; money that is only pending there can't be spent.
+//! * An overdraft limit is read only where the transfer would be refused without it. A balancing transfer never draws on it.
 
 use super::event::{Event, EventTime, event_basics};
-use super::{imported, post_or_void, refuse_if};
+use super::{control, imported, post_or_void, refund, refuse_if};
 use crate::books::Decision;
 use crate::{
-    Account, AccountFlags, AccountId, Amount, Books, CreateResult, CreateTransferStatus as Status, EventKind, IdHash,
-    IdState, Slot, TIMESTAMP_MAX, Transfer, TransferFlags, TransferId,
+    AccountFlags, AccountId, AccountRecord, Amount, Books, CreateResult, CreateTransferStatus as Status, EventKind,
+    IdHash, IdState, Slot, TIMESTAMP_MAX, Transfer, TransferFlags, TransferId,
 };
 
-const RESOLVING: TransferFlags = TransferFlags::POST_PENDING_TRANSFER.with(TransferFlags::VOID_PENDING_TRANSFER);
+/// A transfer with one of these has no other flag but `linked` and `imported`.
+const EXCLUSIVE: TransferFlags = TransferFlags::CONTROL.with(TransferFlags::REFUND);
 const BALANCING: TransferFlags = TransferFlags::BALANCING_DEBIT.with(TransferFlags::BALANCING_CREDIT);
 const CLOSING: TransferFlags = TransferFlags::CLOSING_DEBIT.with(TransferFlags::CLOSING_CREDIT);
 
 /// What a transfer names: the hash of its id, and its accounts if they exist.
 #[derive(Clone, Copy)]
 pub(super) struct Named {
-    id_hash: IdHash,
+    pub(super) id_hash: IdHash,
     debit: Option<Slot>,
     credit: Option<Slot>,
 }
@@ -62,7 +65,7 @@ fn create(books: &mut Books, event: &Transfer, named: Named, time: EventTime) ->
             let existing = books.transfer_at(number);
             let status = event.status_of_repetition(existing, || match books.find_transfer_id(existing.pending_id) {
                 Some(IdState::Event(pending)) => books.transfer_at(pending),
-                _ => panic!("what was posted or voided exists, and is loaded"),
+                _ => panic!("what was posted, voided or refunded exists, and is loaded"),
             });
             let timestamp = if status == Status::Exists { existing.timestamp } else { time.log };
             return CreateResult { timestamp, status };
@@ -70,7 +73,9 @@ fn create(books: &mut Books, event: &Transfer, named: Named, time: EventTime) ->
         Some(IdState::Burnt) => return refused(Status::IdAlreadyFailed),
         None => {}
     }
-    let created = if event.flags.intersects(RESOLVING) {
+    let created = if event.flags.intersects(EXCLUSIVE) {
+        refund_or_control(books, event, named, time)
+    } else if event.flags.intersects(TransferFlags::RESOLVING) {
         post_or_void::post_or_void(books, event, named.id_hash, time)
     } else {
         transfer(books, event, named, time)
@@ -78,6 +83,16 @@ fn create(books: &mut Books, event: &Transfer, named: Named, time: EventTime) ->
     match created {
         Ok(()) => CreateResult { timestamp: time.recorded, status: Status::Created },
         Err(status) => refused(status),
+    }
+}
+
+fn refund_or_control(books: &mut Books, event: &Transfer, named: Named, time: EventTime) -> Result<(), Status> {
+    match event.flags.without(TransferFlags::LINKED.with(TransferFlags::IMPORTED)) {
+        TransferFlags::REFUND => refund::refund(books, event, named.id_hash, time),
+        TransferFlags::FREEZING | TransferFlags::UNFREEZING | TransferFlags::SETTING_LIMIT => {
+            control::control(books, event, named, time)
+        }
+        _ => Err(Status::FlagsAreMutuallyExclusive),
     }
 }
 
@@ -90,9 +105,9 @@ fn check_record(event: &Transfer) -> Result<(), Status> {
 
 impl Transfer {
     /// Returns the status of this event if `existing` has its id: `exists`, or the first field that differs. `pending`
-    /// returns the transfer that `existing` posts or voids, and is called only then.
+    /// returns the transfer that `existing` posts, voids or refunds, and is called only then.
     pub fn status_of_repetition<'a>(&self, existing: &Transfer, pending: impl FnOnce() -> &'a Transfer) -> Status {
-        let inherits_ledger = self.ledger == 0 && self.flags.intersects(RESOLVING);
+        let inherits_ledger = self.ledger == 0 && self.flags.intersects(TransferFlags::INHERITING);
         // The flags come right after the ledger: they change what the other fields mean.
         if self.ledger != existing.ledger && !inherits_ledger {
             Status::ExistsWithDifferentLedger
@@ -102,8 +117,10 @@ impl Transfer {
             Status::ExistsWithDifferentPendingId
         } else if self.timeout != existing.timeout {
             Status::ExistsWithDifferentTimeout
-        } else if self.flags.intersects(RESOLVING) {
+        } else if self.flags.intersects(TransferFlags::RESOLVING) {
             compare_fields(&post_or_void::inherit(self, pending()), existing)
+        } else if self.flags.contains(TransferFlags::REFUND) {
+            compare_fields(&refund::inherit(self, pending(), existing.amount), existing)
         } else {
             compare_fields(self, existing)
         }
@@ -125,6 +142,8 @@ fn compare_fields(event: &Transfer, existing: &Transfer) -> Status {
         Status::ExistsWithDifferentUserData32
     } else if event.code != existing.code {
         Status::ExistsWithDifferentCode
+    } else if event.text != existing.text {
+        Status::ExistsWithDifferentText
     } else {
         Status::Exists
     }
@@ -138,29 +157,48 @@ fn could_have_moved(event: &Transfer, moved: Amount) -> bool {
 /// Creates an ordinary or a pending transfer.
 fn transfer(books: &mut Books, event: &Transfer, named: Named, time: EventTime) -> Result<(), Status> {
     check_fields(event)?;
+    let (debit, credit) = find_accounts(books, event, named)?;
+    book(books, event, named.id_hash, debit, credit, time)
+}
+
+#[inline]
+pub(super) fn find_accounts(books: &Books, event: &Transfer, named: Named) -> Result<(Slot, Slot), Status> {
     let debit_slot = named.debit.ok_or(Status::DebitAccountNotFound)?;
     let credit_slot = named.credit.ok_or(Status::CreditAccountNotFound)?;
-    let debit = books.account_at(debit_slot);
-    let credit = books.account_at(credit_slot);
+    let (debit, credit) = (books.record_at(debit_slot), books.record_at(credit_slot));
     let are_both_elsewhere = debit.ledger != event.ledger && credit.ledger != event.ledger;
     refuse_if!(are_both_elsewhere, Status::TransferMustHaveTheSameLedgerAsAccounts);
     refuse_if!(debit.ledger != credit.ledger, Status::AccountsMustHaveTheSameLedger);
+    Ok((debit_slot, credit_slot))
+}
+
+/// Moves or reserves the amount of a transfer whose fields are valid, if the state of its accounts allows it.
+#[inline]
+pub(super) fn book(
+    books: &mut Books,
+    event: &Transfer,
+    id_hash: IdHash,
+    debit_slot: Slot,
+    credit_slot: Slot,
+    time: EventTime,
+) -> Result<(), Status> {
     if event.flags.contains(TransferFlags::IMPORTED) {
-        imported::check_transfer_order(books, time.recorded)?;
-        imported::check_transfer_postdates(debit, credit, time.recorded)?;
-        imported::check_no_timeout(event)?;
+        imported::check_transfer(books, event, debit_slot, credit_slot, time.recorded)?;
     }
+    let (debit, credit) = (books.record_at(debit_slot), books.record_at(credit_slot));
     refuse_if!(debit.flags.contains(AccountFlags::CLOSED), Status::DebitAccountAlreadyClosed);
     refuse_if!(credit.flags.contains(AccountFlags::CLOSED), Status::CreditAccountAlreadyClosed);
-    let transfer = Transfer { amount: clip(event, debit, credit), timestamp: time.recorded, ..*event };
+    refuse_if!(debit.flags.contains(AccountFlags::FROZEN), Status::DebitAccountFrozen);
+    let transfer = Transfer { amount: clip(event, debit, credit), timestamp: time.recorded, ..event.clone() };
     let after = add(&transfer, debit, credit)?;
     refuse_if!(expires_too_late(&transfer), Status::OverflowsTimeout);
-    check_limits(&after, debit, credit)?;
-    record(books, transfer, named.id_hash, after, time, debit_slot, credit_slot);
+    check_limits(books, &after, debit_slot, credit_slot)?;
+    record(books, &transfer, id_hash, after, time, debit_slot, credit_slot);
     Ok(())
 }
 
-fn check_fields(event: &Transfer) -> Result<(), Status> {
+#[inline]
+pub(super) fn check_fields(event: &Transfer) -> Result<(), Status> {
     refuse_if!(event.debit_account_id == AccountId::ZERO, Status::DebitAccountIdMustNotBeZero);
     refuse_if!(event.debit_account_id == AccountId::MAX, Status::DebitAccountIdMustNotBeIntMax);
     refuse_if!(event.credit_account_id == AccountId::ZERO, Status::CreditAccountIdMustNotBeZero);
@@ -178,7 +216,7 @@ fn check_fields(event: &Transfer) -> Result<(), Status> {
 
 /// Returns the amount that moves. For a balancing transfer that is at most what its account can give, with or without a limit
 /// flag.
-fn clip(event: &Transfer, debit: &Account, credit: &Account) -> Amount {
+fn clip(event: &Transfer, debit: &AccountRecord, credit: &AccountRecord) -> Amount {
     let mut amount = event.amount;
     if event.flags.contains(TransferFlags::BALANCING_DEBIT) {
         let spent = debit.debits_pending.checked_add(debit.debits_posted).expect("an account's debits fit together");
@@ -204,7 +242,7 @@ struct After {
     credits: Amount,
 }
 
-fn add(transfer: &Transfer, debit: &Account, credit: &Account) -> Result<After, Status> {
+fn add(transfer: &Transfer, debit: &AccountRecord, credit: &AccountRecord) -> Result<After, Status> {
     let amount = transfer.amount;
     let is_pending = transfer.flags.contains(TransferFlags::PENDING);
     let debits_pending = debit.debits_pending.checked_add(amount).ok_or(Status::OverflowsDebitsPending);
@@ -231,17 +269,21 @@ fn expires_too_late(transfer: &Transfer) -> bool {
     transfer.expires_at_if_recorded_at(transfer.timestamp).is_none_or(|expires_at| expires_at > TIMESTAMP_MAX)
 }
 
-fn check_limits(after: &After, debit: &Account, credit: &Account) -> Result<(), Status> {
+#[inline]
+fn check_limits(books: &Books, after: &After, debit_slot: Slot, credit_slot: Slot) -> Result<(), Status> {
+    let exceeds =
+        |sum: Amount, other_side: Amount, slot| sum > other_side && sum > other_side.saturating_add(books.limit(slot));
+    let (debit, credit) = (books.record_at(debit_slot), books.record_at(credit_slot));
     let debits_are_limited = debit.flags.contains(AccountFlags::DEBITS_MUST_NOT_EXCEED_CREDITS);
-    refuse_if!(debits_are_limited && after.debits > debit.credits_posted, Status::ExceedsCredits);
+    refuse_if!(debits_are_limited && exceeds(after.debits, debit.credits_posted, debit_slot), Status::ExceedsCredits);
     let credits_are_limited = credit.flags.contains(AccountFlags::CREDITS_MUST_NOT_EXCEED_DEBITS);
-    refuse_if!(credits_are_limited && after.credits > credit.debits_posted, Status::ExceedsDebits);
+    refuse_if!(credits_are_limited && exceeds(after.credits, credit.debits_posted, credit_slot), Status::ExceedsDebits);
     Ok(())
 }
 
 fn record(
     books: &mut Books,
-    transfer: Transfer,
+    transfer: &Transfer,
     id_hash: IdHash,
     after: After,
     time: EventTime,

@@ -10,13 +10,13 @@ use crate::{Amount, Books, EventKind, EventNumber};
 
 /// Expires the pending transfer `number` at log time `at`.
 pub(super) fn expire(books: &mut Books, number: EventNumber, at: u64) {
-    let pending = *books.transfer_at(number);
+    let pending = books.transfer_at(number).clone();
     let debit = books.slot(pending.debit_account_id).expect("a pending transfer's accounts exist");
     let credit = books.slot(pending.credit_account_id).expect("a pending transfer's accounts exist");
     let decision = Decision {
         timestamp: at,
         kind: EventKind::Expired,
-        transfer: pending,
+        transfer: &pending,
         id_hash: None,
         pending: Some(number),
         debit,

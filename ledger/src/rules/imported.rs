@@ -9,7 +9,7 @@
 
 use super::event::{Event, EventTime};
 use super::refuse_if;
-use crate::{Account, Books, CreateAccountStatus, CreateTransferStatus, TIMESTAMP_MAX, Transfer};
+use crate::{Books, CreateAccountStatus, CreateTransferStatus, Slot, TIMESTAMP_MAX, Transfer};
 
 /// Returns the times of `event`, which happens at log time `log` in a request at `request_time`.
 pub(super) fn event_time<E: Event>(
@@ -43,18 +43,19 @@ pub(super) fn check_transfer_order(books: &Books, recorded: u64) -> Result<(), C
     Ok(())
 }
 
-pub(super) fn check_transfer_postdates(
-    debit: &Account,
-    credit: &Account,
+/// Checks an imported transfer that resolves no pending one.
+pub(super) fn check_transfer(
+    books: &Books,
+    event: &Transfer,
+    debit: Slot,
+    credit: Slot,
     recorded: u64,
 ) -> Result<(), CreateTransferStatus> {
+    check_transfer_order(books, recorded)?;
+    let (debit, credit) = (books.record_at(debit), books.record_at(credit));
     refuse_if!(recorded <= debit.timestamp, CreateTransferStatus::ImportedEventTimestampMustPostdateDebitAccount);
     refuse_if!(recorded <= credit.timestamp, CreateTransferStatus::ImportedEventTimestampMustPostdateCreditAccount);
-    Ok(())
-}
-
-/// An imported transfer has no timeout: it isn't defined on which clock it would expire.
-pub(super) fn check_no_timeout(event: &Transfer) -> Result<(), CreateTransferStatus> {
+    // It isn't defined on which clock it would expire.
     refuse_if!(event.timeout != 0, CreateTransferStatus::ImportedEventTimeoutMustBeZero);
     Ok(())
 }

@@ -4,14 +4,15 @@
 //! * A pending transfer is resolved once: posted, voided or expired.
 //! * A post moves at most the reserved amount and releases the rest. A void releases all of it.
 //! * Nothing here can overflow or exceed a limit: the reserved amount was checked when the transfer was created.
-//! * A field that is zero is taken from the pending transfer, also when a retry is compared.
+//! * A field that is zero is taken from the pending transfer, also when a retry is compared. Text is not.
+//! * A freeze stops neither: the money was promised before it.
 
 use super::event::EventTime;
 use super::{imported, refuse_if};
 use crate::books::Decision;
 use crate::{
-    Account, AccountFlags, AccountId, Amount, Books, CreateTransferStatus as Status, EventKind, EventNumber, IdHash,
-    IdState, PendingState, Transfer, TransferFlags, TransferId,
+    AccountFlags, AccountId, AccountRecord, Amount, Books, CreateTransferStatus as Status, EventKind, EventNumber,
+    IdHash, IdState, PendingState, Transfer, TransferFlags, TransferId,
 };
 
 /// Flags that exclude a post or a void.
@@ -21,8 +22,6 @@ const EXCLUDED: TransferFlags = TransferFlags::PENDING
     .with(TransferFlags::CLOSING_DEBIT)
     .with(TransferFlags::CLOSING_CREDIT);
 
-const BOTH: TransferFlags = TransferFlags::POST_PENDING_TRANSFER.with(TransferFlags::VOID_PENDING_TRANSFER);
-
 pub(super) fn post_or_void(
     books: &mut Books,
     event: &Transfer,
@@ -31,10 +30,10 @@ pub(super) fn post_or_void(
 ) -> Result<(), Status> {
     check_fields(event)?;
     let number = find_pending(books, event.pending_id)?;
-    let pending = *books.transfer_at(number);
+    let pending = books.transfer_at(number).clone();
     check_against(event, &pending)?;
-    let transfer = Transfer { timestamp: time.recorded, ..inherit(event, &pending) };
-    check_amount(&transfer, &pending)?;
+    let transfer = &Transfer { timestamp: time.recorded, ..inherit(event, &pending) };
+    check_amount(transfer, &pending)?;
     check_open(books, number, &pending, time)?;
     if event.flags.contains(TransferFlags::IMPORTED) {
         imported::check_transfer_order(books, time.recorded)?;
@@ -42,8 +41,8 @@ pub(super) fn post_or_void(
     let debit = books.slot(pending.debit_account_id).expect("a pending transfer's accounts exist");
     let credit = books.slot(pending.credit_account_id).expect("a pending transfer's accounts exist");
     if posts(event) {
-        refuse_if!(is_closed(books.account_at(debit)), Status::DebitAccountAlreadyClosed);
-        refuse_if!(is_closed(books.account_at(credit)), Status::CreditAccountAlreadyClosed);
+        refuse_if!(is_closed(books.record_at(debit)), Status::DebitAccountAlreadyClosed);
+        refuse_if!(is_closed(books.record_at(credit)), Status::CreditAccountAlreadyClosed);
     }
     let (kind, posted) =
         if posts(event) { (EventKind::Posted, transfer.amount) } else { (EventKind::Voided, Amount::ZERO) };
@@ -57,12 +56,18 @@ fn posts(event: &Transfer) -> bool {
     event.flags.contains(TransferFlags::POST_PENDING_TRANSFER)
 }
 
-fn is_closed(account: &Account) -> bool {
+fn is_closed(account: &AccountRecord) -> bool {
     account.flags.contains(AccountFlags::CLOSED)
 }
 
 fn check_fields(event: &Transfer) -> Result<(), Status> {
-    refuse_if!(event.flags.contains(BOTH) || event.flags.intersects(EXCLUDED), Status::FlagsAreMutuallyExclusive);
+    let is_both = event.flags.contains(TransferFlags::RESOLVING);
+    refuse_if!(is_both || event.flags.intersects(EXCLUDED), Status::FlagsAreMutuallyExclusive);
+    check_pending_id(event)
+}
+
+/// Checks the fields of a transfer that names another.
+pub(super) fn check_pending_id(event: &Transfer) -> Result<(), Status> {
     refuse_if!(event.pending_id == TransferId::ZERO, Status::PendingIdMustNotBeZero);
     refuse_if!(event.pending_id == TransferId::MAX, Status::PendingIdMustNotBeIntMax);
     refuse_if!(event.pending_id == event.id, Status::PendingIdMustBeDifferent);
@@ -116,26 +121,31 @@ fn check_open(books: &Books, number: EventNumber, pending: &Transfer, time: Even
 /// Returns the post or void as it is recorded: fields that are zero come from the pending transfer. The whole amount is
 /// `Amount::MAX` in a post, and zero in a void.
 pub(super) fn inherit(event: &Transfer, pending: &Transfer) -> Transfer {
-    fn or<T: Default + PartialEq>(given: T, held: T) -> T {
-        if given == T::default() { held } else { given }
-    }
     let all = if posts(event) { Amount::MAX } else { Amount::ZERO };
+    inherit_fields(event, pending, if event.amount == all { pending.amount } else { event.amount })
+}
+
+/// Returns `event` with this amount, and with the fields of `named` where its own are zero.
+pub(super) fn inherit_fields(event: &Transfer, named: &Transfer, amount: Amount) -> Transfer {
+    fn or<T: Default + PartialEq>(given: T, inherited: T) -> T {
+        if given == T::default() { inherited } else { given }
+    }
     Transfer {
-        debit_account_id: or(event.debit_account_id, pending.debit_account_id),
-        credit_account_id: or(event.credit_account_id, pending.credit_account_id),
-        amount: if event.amount == all { pending.amount } else { event.amount },
-        user_data_128: or(event.user_data_128, pending.user_data_128),
-        user_data_64: or(event.user_data_64, pending.user_data_64),
-        user_data_32: or(event.user_data_32, pending.user_data_32),
-        ledger: or(event.ledger, pending.ledger),
-        code: or(event.code, pending.code),
-        ..*event
+        debit_account_id: or(event.debit_account_id, named.debit_account_id),
+        credit_account_id: or(event.credit_account_id, named.credit_account_id),
+        amount,
+        user_data_128: or(event.user_data_128, named.user_data_128),
+        user_data_64: or(event.user_data_64, named.user_data_64),
+        user_data_32: or(event.user_data_32, named.user_data_32),
+        ledger: or(event.ledger, named.ledger),
+        code: or(event.code, named.code),
+        ..event.clone()
     }
 }
 
 /// Releases the reserved amount of `pending` and posts `posted` of it. Reopens the accounts that `pending` closed; a post never
 /// gets here with a closed account.
-pub(super) fn resolve(books: &mut Books, decision: Decision, pending: &Transfer, posted: Amount) {
+pub(super) fn resolve(books: &mut Books, decision: Decision<'_>, pending: &Transfer, posted: Amount) {
     const HELD: &str = "what a pending transfer holds is in the balance until it is resolved";
     const FITS: &str = "what was held fits when it is posted";
     let opens_debit = pending.flags.contains(TransferFlags::CLOSING_DEBIT);

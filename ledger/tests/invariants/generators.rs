@@ -1,10 +1,13 @@
 //! Generates random requests that refer to what exists: accounts, pending transfers, earlier ids and timestamps.
 
-use jangbu_ledger::{Account, AccountFlags, AccountId, Amount, TIMESTAMP_MAX, Transfer, TransferFlags, TransferId};
+use jangbu_ledger::{
+    Account, AccountFlags, AccountId, Amount, TIMESTAMP_MAX, Text, Transfer, TransferFlags, TransferId,
+};
 use proptest::prelude::*;
 use proptest::sample::Index;
 
 use crate::SECOND;
+use crate::model::{FREEZING, FROZEN, REFUND, SETTING_LIMIT, UNFREEZING, is_refundable, reversed};
 use crate::world::World;
 
 #[derive(Clone, Debug)]
@@ -97,11 +100,14 @@ enum Kind {
     Ordinary,
     Post(Target),
     Void(Target),
+    Refund(Target),
+    /// With its flag and its `user_data_128`.
+    Control(u16, u128),
 }
 
 #[derive(Clone, Debug)]
 enum Target {
-    /// An open pending transfer, if there is one.
+    /// An open pending transfer, or for a refund a refundable one, if there is one.
     Open(Index),
     /// Any earlier transfer.
     Any(Index),
@@ -147,11 +153,12 @@ impl RandomAccount {
             ledger: self.ledger,
             code: self.code,
             flags: AccountFlags(self.flags),
+            text: text(self.id),
             ..Account::default()
         };
         if let Some(index) = &self.again {
             let existing = index.get(&world.model.accounts);
-            account = Account { timestamp: 0, flags: AccountFlags(existing.flags.0 & !16), ..*existing };
+            account = Account { timestamp: 0, flags: AccountFlags(existing.flags.0 & !16), ..existing.clone() };
         }
         match self.stain {
             1 => account.debits_pending = Amount(1),
@@ -166,6 +173,9 @@ impl RandomAccount {
             10 => account.user_data_32 = 9,
             11 => account.ledger = 9,
             12 => account.code = 9,
+            13 => account.text = text(self.id),
+            14 => account.flags.0 |= FROZEN,
+            15 => account.limit = Amount(1),
             _ => {}
         }
         if imported != (self.imported_differs && place > 0) {
@@ -189,17 +199,24 @@ impl RandomTransfer {
         let is_alike = |transfer: &&Transfer| transfer.flags.contains(TransferFlags::IMPORTED) == imported;
         // Mostly a recorded transfer, sometimes a refused one.
         let asked = if index.index(8) == 0 { &world.asked } else { &world.model.transfers };
-        let asked: Vec<Transfer> = asked.iter().filter(is_alike).copied().collect();
+        let asked: Vec<Transfer> = asked.iter().filter(is_alike).cloned().collect();
         if asked.is_empty() {
             return self.new.make(world, before, time, place, imported);
         }
-        let mut transfer = *index.get(&asked);
+        let mut transfer = index.get(&asked).clone();
         transfer.timestamp = if imported { transfer.timestamp } else { 0 };
         if let Some((field, value)) = change {
             change_field(&mut transfer, *field, *value);
         }
         transfer
     }
+}
+
+/// One of a few texts, so that records share their references.
+fn text(number: u128) -> Text {
+    let texts = [("", ""), ("", ""), ("", ""), ("a", ""), ("a", "m"), ("b", "m"), ("", "a")];
+    let (reference, memo) = texts[(number % 7) as usize];
+    Text::new(reference, memo).expect("these are valid")
 }
 
 fn change_field(transfer: &mut Transfer, field: u8, value: u128) {
@@ -214,10 +231,11 @@ fn change_field(transfer: &mut Transfer, field: u8, value: u128) {
         7 => transfer.timeout = value as u32,
         8 => transfer.ledger = value as u32,
         9 => transfer.code = value as u16,
-        10 => transfer.flags.0 ^= 1 << (value % 10),
+        10 => transfer.flags.0 ^= 1 << (value % 15),
         11 => transfer.amount = Amount(u128::MAX),
         12 => transfer.amount = Amount(0),
         13 => transfer.flags.0 &= !TransferFlags::LINKED.0,
+        14 => transfer.text = text(value),
         _ => transfer.timestamp = value as u64,
     }
 }
@@ -243,12 +261,15 @@ impl NewTransfer {
             ledger: self.ledger,
             code: self.code,
             flags: TransferFlags(self.flags),
+            text: text(id),
             ..Transfer::default()
         };
         match &self.kind {
             Kind::Ordinary => {}
             Kind::Post(target) => self.resolve(&mut transfer, 4, target, world, before),
             Kind::Void(target) => self.resolve(&mut transfer, 8, target, world, before),
+            Kind::Refund(target) => self.resolve(&mut transfer, REFUND, target, world, before),
+            Kind::Control(flag, limit) => self.control(&mut transfer, *flag, *limit, world),
         }
         if imported != (self.imported_differs && place > 0) {
             transfer.flags.0 |= TransferFlags::IMPORTED.0;
@@ -259,9 +280,25 @@ impl NewTransfer {
         transfer
     }
 
-    /// Turns the transfer into a post or void, mostly a valid one.
+    /// Turns the transfer into a control transfer, mostly a valid one.
+    fn control(&self, transfer: &mut Transfer, flag: u16, limit: u128, world: &World) {
+        transfer.flags.0 = flag | if self.amount == 1 { self.flags } else { self.flags & 1 };
+        transfer.amount = Amount(u128::from(self.amount == 2));
+        transfer.timeout = u32::from(self.amount == 3);
+        transfer.user_data_128 = limit;
+        let mut accounts = world.model.accounts.iter().map(|account| account.id);
+        if flag == UNFREEZING
+            && let Some(frozen) = accounts.find(|id| world.model.flags_of(id.0) & FROZEN != 0)
+        {
+            transfer.debit_account_id = frozen;
+        }
+    }
+
+    /// Turns the transfer into a post, void or refund, mostly a valid one.
     fn resolve(&self, transfer: &mut Transfer, flag: u16, target: &Target, world: &World, before: &[Transfer]) {
-        let open = world.model.open();
+        // Few originals, so that each has several refunds, on disk and in memory.
+        let originals = world.model.transfers.iter().filter(|transfer| is_refundable(transfer)).take(4);
+        let open: Vec<Transfer> = if flag == REFUND { originals.map(reversed).collect() } else { world.model.open() };
         let pending = match target {
             // Without a pending transfer it stays an ordinary one.
             Target::Open(_) if open.is_empty() => return,
@@ -282,7 +319,11 @@ impl NewTransfer {
             transfer.credit_account_id = AccountId(0);
             transfer.ledger = 0;
             transfer.code = 0;
-            transfer.amount = Amount(if flag == 4 { u128::MAX } else { 0 });
+            transfer.amount = Amount(match flag {
+                8 => 0,
+                REFUND if keep != 0 => self.amount / 4,
+                _ => u128::MAX,
+            });
         } else if let Some(pending) = open.iter().find(|open| open.id.0 == pending) {
             transfer.debit_account_id = pending.debit_account_id;
             transfer.credit_account_id = pending.credit_account_id;
@@ -347,7 +388,7 @@ fn account() -> impl Strategy<Value = RandomAccount> {
     let flags = bits(&[(1, 0.3), (2, 0.3), (4, 0.2), (8, 0.3), (32, 0.1)]);
     let ledger = prop_oneof![1 => Just(0u32), 20 => Just(1), 3 => Just(2)];
     let code = prop_oneof![1 => Just(0u16), 20 => Just(1), 2 => Just(2)];
-    let stain = prop_oneof![2 => Just(0u8), 1 => 1..13u8];
+    let stain = prop_oneof![2 => Just(0u8), 1 => 1..16u8];
     let again = prop::option::weighted(0.25, any::<Index>());
     (again, id, flags, ledger, code, user_data(), stain, prop::bool::weighted(0.03), timestamp()).prop_map(
         |(again, id, flags, ledger, code, user_data, stain, imported_differs, timestamp)| RandomAccount {
@@ -365,7 +406,7 @@ fn account() -> impl Strategy<Value = RandomAccount> {
 }
 
 fn transfer() -> impl Strategy<Value = RandomTransfer> {
-    let change = prop::option::weighted(0.8, (0..15u8, prop_oneof![0..5u128, 100..140u128]));
+    let change = prop::option::weighted(0.8, (0..16u8, prop_oneof![0..5u128, 100..140u128]));
     let again = prop::option::weighted(0.25, (any::<Index>(), change));
     (new_transfer(), again).prop_map(|(new, again)| RandomTransfer { new, again })
 }
@@ -376,10 +417,15 @@ fn new_transfer() -> impl Strategy<Value = NewTransfer> {
         2 => any::<Index>().prop_map(Id::Used),
         1 => prop_oneof![Just(0), Just(u128::MAX)].prop_map(Id::Given),
     ];
+    let limit = prop_oneof![2 => Just(0u128), 5 => 1..60u128, 1 => (0..10u128).prop_map(|less| u128::MAX - less)];
     let kind = prop_oneof![
-        5 => Just(Kind::Ordinary),
-        2 => target().prop_map(Kind::Post),
-        1 => target().prop_map(Kind::Void),
+        20 => Just(Kind::Ordinary),
+        8 => target().prop_map(Kind::Post),
+        4 => target().prop_map(Kind::Void),
+        5 => target().prop_map(Kind::Refund),
+        1 => Just(Kind::Control(FREEZING, 0)),
+        1 => Just(Kind::Control(UNFREEZING, 0)),
+        3 => limit.prop_map(|limit| Kind::Control(SETTING_LIMIT, limit)),
     ];
     let account = || {
         prop_oneof![

@@ -1,14 +1,14 @@
 //! A plain model of the ledger, against which the rules are tested.
 //!
 //! It is written from docs/reference/ledger.md, shares no code with the rules, and is as simple as possible: it stores what was created, the
-//! outcome of each pending transfer, and the burnt ids. It computes every balance anew from these, undoes a chain by returning to
+//! outcome of each pending transfer, and the burnt ids. It computes every balance, limit and freeze anew from these, undoes a chain by returning to
 //! a copy of itself, and finds due transfers by searching all.
 //!
 //! Of the crate under test it uses only the records, as plain fields; it reads the flags bit by bit.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use jangbu_ledger::{Account, Transfer};
+use jangbu_ledger::{Account, Amount, Transfer};
 
 const SECOND: u128 = 1_000_000_000;
 const TIME_MAX: u128 = (1 << 63) - 1;
@@ -19,6 +19,7 @@ const DEBITS_LIMITED: u16 = 2;
 const CREDITS_LIMITED: u16 = 4;
 const ACCOUNT_IMPORTED: u16 = 16;
 const CLOSED: u16 = 32;
+pub(crate) const FROZEN: u16 = 1 << 14;
 const PENDING: u16 = 2;
 const POST: u16 = 4;
 const VOID: u16 = 8;
@@ -27,6 +28,11 @@ const BALANCING_CREDIT: u16 = 32;
 const CLOSING_DEBIT: u16 = 64;
 const CLOSING_CREDIT: u16 = 128;
 const TRANSFER_IMPORTED: u16 = 256;
+pub(crate) const UNFREEZING: u16 = 1 << 11;
+pub(crate) const FREEZING: u16 = 1 << 12;
+pub(crate) const SETTING_LIMIT: u16 = 1 << 13;
+pub(crate) const REFUND: u16 = 1 << 14;
+const CONTROL: u16 = UNFREEZING | FREEZING | SETTING_LIMIT;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fate {
@@ -43,6 +49,7 @@ pub(crate) type Sums = [u128; 4];
 pub(crate) struct After {
     pub(crate) flags: u16,
     pub(crate) sums: Sums,
+    pub(crate) limit: u128,
 }
 
 /// A change event.
@@ -149,7 +156,7 @@ impl Model {
         let id = event.id.0;
         let flags = event.flags.0;
         let existing = self.accounts.iter().find(|account| account.id.0 == id);
-        let status = if event.reserved != 0 {
+        let status = if event.reserved != 0 || event.limit.0 != 0 {
             "reserved_field"
         } else if flags >= 64 {
             "reserved_flag"
@@ -160,7 +167,7 @@ impl Model {
         } else if let Some(existing) = existing {
             if event.ledger != existing.ledger {
                 "exists_with_different_ledger"
-            } else if flags != self.flags_of(id) {
+            } else if flags != self.flags_of(id) & !FROZEN {
                 "exists_with_different_flags"
             } else if event.user_data_128 != existing.user_data_128 {
                 "exists_with_different_user_data_128"
@@ -170,6 +177,8 @@ impl Model {
                 "exists_with_different_user_data_32"
             } else if event.code != existing.code {
                 "exists_with_different_code"
+            } else if event.text != existing.text {
+                "exists_with_different_text"
             } else {
                 return ("exists", existing.timestamp);
             }
@@ -193,7 +202,7 @@ impl Model {
         {
             "imported_event_timestamp_must_not_regress"
         } else {
-            self.accounts.push(Account { timestamp: recorded, ..*event });
+            self.accounts.push(Account { timestamp: recorded, ..event.clone() });
             return ("created", recorded);
         };
         (status, at)
@@ -202,7 +211,7 @@ impl Model {
     fn create_transfer(&mut self, event: &Transfer, recorded: u64, at: u64) -> Answer {
         let id = event.id.0;
         let flags = event.flags.0;
-        let status = if flags >= 512 {
+        let status = if flags & !(CONTROL | REFUND) >= 512 {
             "reserved_flag"
         } else if id == 0 {
             "id_must_not_be_zero"
@@ -216,7 +225,12 @@ impl Model {
         } else if self.burnt.contains(&id) {
             "id_already_failed"
         } else {
-            let decided = if flags & (POST | VOID) != 0 {
+            let has_several = (flags & !(LINKED | TRANSFER_IMPORTED)).count_ones() > 1;
+            let decided = if flags & (CONTROL | REFUND) != 0 && has_several {
+                Err("flags_are_mutually_exclusive")
+            } else if flags & REFUND != 0 {
+                self.refund(event, recorded, at)
+            } else if flags & (POST | VOID) != 0 {
                 self.post_or_void(event, recorded, at)
             } else {
                 self.move_or_reserve(event, recorded, at)
@@ -231,10 +245,10 @@ impl Model {
 
     /// Returns the first difference, if there is one.
     fn compare(&self, event: &Transfer, existing: &Transfer) -> Option<&'static str> {
-        let resolves = existing.flags.0 & (POST | VOID) != 0;
+        let refunds = existing.flags.0 & REFUND != 0;
         let posts = existing.flags.0 & POST != 0;
         let balances = existing.flags.0 & (BALANCING_DEBIT | BALANCING_CREDIT) != 0;
-        if event.ledger != existing.ledger && (event.ledger != 0 || event.flags.0 & (POST | VOID) == 0) {
+        if event.ledger != existing.ledger && (event.ledger != 0 || event.flags.0 & (POST | VOID | REFUND) == 0) {
             return Some("exists_with_different_ledger");
         }
         if event.flags != existing.flags {
@@ -246,8 +260,10 @@ impl Model {
         if event.timeout != existing.timeout {
             return Some("exists_with_different_timeout");
         }
-        let pending = if resolves { self.transfer(existing.pending_id.0) } else { None };
-        // A field that a post or void leaves out is that of the pending transfer.
+        let named = self.transfer(existing.pending_id.0);
+        let named = named.map(|named| if refunds { reversed(named) } else { named.clone() });
+        let pending = named.as_ref();
+        // A field that a post, void or refund leaves out is that of the transfer that it names.
         let differs = |asked: u128, recorded: u128, held: fn(&Transfer) -> u128| match pending {
             Some(pending) if asked == 0 => held(pending) != recorded,
             _ => asked != recorded,
@@ -259,6 +275,7 @@ impl Model {
             return Some("exists_with_different_credit_account_id");
         }
         let amount_fits = match pending {
+            Some(_) if refunds => event.amount.0 == u128::MAX || event.amount == existing.amount,
             Some(pending) if posts && event.amount.0 == u128::MAX => existing.amount == pending.amount,
             Some(pending) if !posts && event.amount.0 == 0 => existing.amount == pending.amount,
             Some(_) => event.amount == existing.amount,
@@ -280,42 +297,49 @@ impl Model {
         if differs(event.code.into(), existing.code.into(), |pending| pending.code.into()) {
             return Some("exists_with_different_code");
         }
-        None
+        (event.text != existing.text).then_some("exists_with_different_text")
     }
 
+    /// Also for control transfers, and for refunds once their own checks have passed.
     fn move_or_reserve(&mut self, event: &Transfer, recorded: u64, at: u64) -> Result<(), &'static str> {
         let flags = event.flags.0;
         let (debit_id, credit_id) = (event.debit_account_id.0, event.credit_account_id.0);
         let is_pending = flags & PENDING != 0;
+        let (is_control, sets_limit) = (flags & CONTROL != 0, flags & SETTING_LIMIT != 0);
         let refusals = [
             (debit_id == 0, "debit_account_id_must_not_be_zero"),
             (debit_id == u128::MAX, "debit_account_id_must_not_be_int_max"),
             (credit_id == 0, "credit_account_id_must_not_be_zero"),
             (credit_id == u128::MAX, "credit_account_id_must_not_be_int_max"),
             (debit_id == credit_id, "accounts_must_be_different"),
-            (event.pending_id.0 != 0, "pending_id_must_be_zero"),
+            (event.pending_id.0 != 0 && flags & REFUND == 0, "pending_id_must_be_zero"),
             (!is_pending && event.timeout != 0, "timeout_reserved_for_pending_transfer"),
             (!is_pending && flags & (CLOSING_DEBIT | CLOSING_CREDIT) != 0, "closing_transfer_must_be_pending"),
             (event.ledger == 0, "ledger_must_not_be_zero"),
             (event.code == 0, "code_must_not_be_zero"),
+            (is_control && event.amount.0 != 0, "amount_must_be_zero"),
         ];
         first_of(&refusals)?;
-        let debit = *self.account(debit_id).ok_or("debit_account_not_found")?;
-        let credit = *self.account(credit_id).ok_or("credit_account_not_found")?;
+        let debit = self.account(debit_id).ok_or("debit_account_not_found")?;
+        let credit = self.account(credit_id).ok_or("credit_account_not_found")?;
+        let is_frozen = self.flags_of(debit_id) & FROZEN != 0;
         let imported = flags & TRANSFER_IMPORTED != 0;
         let refusals = [
             (![debit.ledger, credit.ledger].contains(&event.ledger), "transfer_must_have_the_same_ledger_as_accounts"),
             (debit.ledger != credit.ledger, "accounts_must_have_the_same_ledger"),
+            (sets_limit && debit.flags.0 & (DEBITS_LIMITED | CREDITS_LIMITED) == 0, "account_has_no_limit"),
             (imported && self.regresses(recorded), "imported_event_timestamp_must_not_regress"),
             (imported && recorded <= debit.timestamp, "imported_event_timestamp_must_postdate_debit_account"),
             (imported && recorded <= credit.timestamp, "imported_event_timestamp_must_postdate_credit_account"),
             (imported && event.timeout != 0, "imported_event_timeout_must_be_zero"),
-            (self.flags_of(debit_id) & CLOSED != 0, "debit_account_already_closed"),
-            (self.flags_of(credit_id) & CLOSED != 0, "credit_account_already_closed"),
+            (!is_control && self.flags_of(debit_id) & CLOSED != 0, "debit_account_already_closed"),
+            (!is_control && self.flags_of(credit_id) & CLOSED != 0, "credit_account_already_closed"),
+            (is_frozen && flags & (UNFREEZING | SETTING_LIMIT) == 0, "debit_account_frozen"),
+            (!is_frozen && flags & UNFREEZING != 0, "debit_account_not_frozen"),
         ];
         first_of(&refusals)?;
 
-        let [debits_pending, debits_posted, _, spendable] = self.sums_of(debit_id);
+        let [debits_pending, debits_posted, promised, spendable] = self.sums_of(debit_id);
         let [_, receivable, credits_pending, credits_posted] = self.sums_of(credit_id);
         let mut amount = event.amount.0;
         if flags & BALANCING_DEBIT != 0 {
@@ -327,8 +351,12 @@ impl Model {
         let overflows =
             |sums: &[u128]| sums.iter().try_fold(amount, |sum: u128, next| sum.checked_add(*next)).is_none();
         let expires_at = u128::from(recorded) + u128::from(event.timeout) * SECOND;
-        let exceeds = |limited: bool, sums: &[u128], limit: u128| {
-            limited && sums.iter().fold(amount, |sum, next| sum.saturating_add(*next)) > limit
+        // Whether the account has this flag, and what it would have drawn is more than its overdraft.
+        let exceeds = |account: &Account, limited: u16, sums: [u128; 2], other_side: u128| {
+            let is_set = sets_limit && account.id.0 == debit_id;
+            let overdraft = if is_set { event.user_data_128 } else { self.limit_of(account.id.0) };
+            let drawn = sums.into_iter().fold(amount, u128::saturating_add).saturating_sub(other_side);
+            account.flags.0 & limited != 0 && drawn > overdraft
         };
         let refusals = [
             (is_pending && overflows(&[debits_pending]), "overflows_debits_pending"),
@@ -338,36 +366,40 @@ impl Model {
             (overflows(&[debits_pending, debits_posted]), "overflows_debits"),
             (overflows(&[credits_pending, credits_posted]), "overflows_credits"),
             (expires_at > TIME_MAX, "overflows_timeout"),
-            (
-                exceeds(debit.flags.0 & DEBITS_LIMITED != 0, &[debits_pending, debits_posted], spendable),
-                "exceeds_credits",
-            ),
-            (
-                exceeds(credit.flags.0 & CREDITS_LIMITED != 0, &[credits_pending, credits_posted], receivable),
-                "exceeds_debits",
-            ),
+            (exceeds(debit, DEBITS_LIMITED, [debits_pending, debits_posted], spendable), "exceeds_credits"),
+            (exceeds(credit, CREDITS_LIMITED, [credits_pending, credits_posted], receivable), "exceeds_debits"),
+            (sets_limit && exceeds(debit, CREDITS_LIMITED, [promised, spendable], debits_posted), "exceeds_debits"),
         ];
         first_of(&refusals)?;
-        let transfer = Transfer { amount: jangbu_ledger::Amount(amount), timestamp: recorded, ..*event };
-        self.transfers.push(transfer);
+        let transfer = Transfer { amount: Amount(amount), timestamp: recorded, ..event.clone() };
+        self.transfers.push(transfer.clone());
         self.happen(at, if is_pending { 1 } else { 0 }, transfer, None);
         Ok(())
+    }
+
+    fn refund(&mut self, event: &Transfer, recorded: u64, at: u64) -> Result<(), &'static str> {
+        check_naming(event)?;
+        let original = reversed(self.transfer(event.pending_id.0).ok_or("original_not_found")?);
+        let differs = is_other(event.debit_account_id.0, original.debit_account_id.0)
+            || is_other(event.credit_account_id.0, original.credit_account_id.0)
+            || is_other(event.ledger.into(), original.ledger.into());
+        first_of(&[(differs, "original_differs"), (!is_refundable(&original), "original_not_refundable")])?;
+        let refunds =
+            self.transfers.iter().filter(|other| other.flags.0 & REFUND != 0 && other.pending_id == original.id);
+        let rest = original.amount.0 - refunds.map(|refund| refund.amount.0).sum::<u128>();
+        let wants_rest = event.amount.0 == u128::MAX;
+        first_of(&[(if wants_rest { rest == 0 } else { event.amount.0 > rest }, "exceeds_refundable_amount")])?;
+        let refund = completed(event, &original, if wants_rest { rest } else { event.amount.0 }, recorded);
+        self.move_or_reserve(&refund, recorded, at)
     }
 
     fn post_or_void(&mut self, event: &Transfer, recorded: u64, at: u64) -> Result<(), &'static str> {
         let flags = event.flags.0;
         let posts = flags & POST != 0;
         let others = PENDING | BALANCING_DEBIT | BALANCING_CREDIT | CLOSING_DEBIT | CLOSING_CREDIT;
-        let refusals = [
-            (posts && flags & VOID != 0 || flags & others != 0, "flags_are_mutually_exclusive"),
-            (event.pending_id.0 == 0, "pending_id_must_not_be_zero"),
-            (event.pending_id.0 == u128::MAX, "pending_id_must_not_be_int_max"),
-            (event.pending_id == event.id, "pending_id_must_be_different"),
-            (event.timeout != 0, "timeout_reserved_for_pending_transfer"),
-        ];
-        first_of(&refusals)?;
-        let pending = *self.transfer(event.pending_id.0).ok_or("pending_transfer_not_found")?;
-        let is_other = |asked: u128, held: u128| asked != 0 && asked != held;
+        first_of(&[(posts && flags & VOID != 0 || flags & others != 0, "flags_are_mutually_exclusive")])?;
+        check_naming(event)?;
+        let pending = self.transfer(event.pending_id.0).ok_or("pending_transfer_not_found")?.clone();
         let amount = match event.amount.0 {
             u128::MAX if posts => pending.amount.0,
             0 if !posts => pending.amount.0,
@@ -394,24 +426,10 @@ impl Model {
             (is_closed(credit_id), "credit_account_already_closed"),
         ];
         first_of(&refusals)?;
-        let transfer = Transfer {
-            id: event.id,
-            debit_account_id: pending.debit_account_id,
-            credit_account_id: pending.credit_account_id,
-            amount: jangbu_ledger::Amount(amount),
-            pending_id: pending.id,
-            user_data_128: if event.user_data_128 == 0 { pending.user_data_128 } else { event.user_data_128 },
-            user_data_64: if event.user_data_64 == 0 { pending.user_data_64 } else { event.user_data_64 },
-            user_data_32: if event.user_data_32 == 0 { pending.user_data_32 } else { event.user_data_32 },
-            timeout: 0,
-            ledger: pending.ledger,
-            code: pending.code,
-            flags: event.flags,
-            timestamp: recorded,
-        };
-        self.transfers.push(transfer);
+        let transfer = completed(event, &pending, amount, recorded);
+        self.transfers.push(transfer.clone());
         self.fates.insert(pending.id.0, if posts { Fate::Posted(amount) } else { Fate::Voided });
-        self.happen(at, if posts { 2 } else { 3 }, transfer, Some(pending));
+        self.happen(at, if posts { 2 } else { 3 }, transfer, Some(&pending));
         Ok(())
     }
 
@@ -429,7 +447,7 @@ impl Model {
         due.truncate(limit);
         for (index, pending) in due.iter().enumerate() {
             self.fates.insert(pending.id.0, Fate::Expired);
-            self.happen(time - due.len() as u64 + index as u64 + 1, 4, *pending, Some(*pending));
+            self.happen(time - due.len() as u64 + index as u64 + 1, 4, pending.clone(), Some(pending));
         }
         due.len()
     }
@@ -441,13 +459,13 @@ impl Model {
     pub(crate) fn open(&self) -> Vec<Transfer> {
         let is_open =
             |transfer: &&Transfer| transfer.flags.0 & PENDING != 0 && !self.fates.contains_key(&transfer.id.0);
-        self.transfers.iter().filter(is_open).copied().collect()
+        self.transfers.iter().filter(is_open).cloned().collect()
     }
 
-    fn happen(&mut self, timestamp: u64, kind: u8, transfer: Transfer, pending: Option<Transfer>) {
+    fn happen(&mut self, timestamp: u64, kind: u8, transfer: Transfer, pending: Option<&Transfer>) {
         let is_pending = |happened: &Happened| Some(happened.transfer.id) == pending.map(|pending| pending.id);
         let pending = self.happened.iter().position(is_pending);
-        let after = |id: u128| After { flags: self.flags_of(id), sums: self.sums_of(id) };
+        let after = |id: u128| After { flags: self.flags_of(id), sums: self.sums_of(id), limit: self.limit_of(id) };
         let (debit, credit) = (after(transfer.debit_account_id.0), after(transfer.credit_account_id.0));
         self.happened.push(Happened { timestamp, kind, transfer, pending, debit, credit });
     }
@@ -465,14 +483,25 @@ impl Model {
         self.transfers.iter().find(|transfer| transfer.id.0 == id)
     }
 
-    /// Returns the current flags: an account is created closed, or closed by an open pending transfer.
+    /// Returns the current flags: an account is created closed, or closed by an open pending transfer; it is frozen until it is unfrozen.
     pub(crate) fn flags_of(&self, id: u128) -> u16 {
         let closes = |pending: &Transfer| {
             pending.debit_account_id.0 == id && pending.flags.0 & CLOSING_DEBIT != 0
                 || pending.credit_account_id.0 == id && pending.flags.0 & CLOSING_CREDIT != 0
         };
         let born = self.account(id).expect("the account exists").flags.0;
-        if self.open().iter().any(closes) { born | CLOSED } else { born }
+        let is_frozen = self.last_debit(id, FREEZING | UNFREEZING).is_some_and(|last| last.flags.0 & FREEZING != 0);
+        let flags = if is_frozen { born | FROZEN } else { born };
+        if self.open().iter().any(closes) { flags | CLOSED } else { flags }
+    }
+
+    pub(crate) fn limit_of(&self, id: u128) -> u128 {
+        self.last_debit(id, SETTING_LIMIT).map_or(0, |last| last.user_data_128)
+    }
+
+    /// Returns the newest transfer from an account that has one of these flags.
+    fn last_debit(&self, id: u128, flags: u16) -> Option<&Transfer> {
+        self.transfers.iter().rfind(|transfer| transfer.debit_account_id.0 == id && transfer.flags.0 & flags != 0)
     }
 
     /// Sums up the balances over all recorded transfers.
@@ -503,6 +532,49 @@ impl Model {
     }
 }
 
+/// Checks a post, void or refund by itself.
+fn check_naming(event: &Transfer) -> Result<(), &'static str> {
+    first_of(&[
+        (event.pending_id.0 == 0, "pending_id_must_not_be_zero"),
+        (event.pending_id.0 == u128::MAX, "pending_id_must_not_be_int_max"),
+        (event.pending_id == event.id, "pending_id_must_be_different"),
+        (event.timeout != 0, "timeout_reserved_for_pending_transfer"),
+    ])
+}
+
+/// Returns a post, void or refund as it is recorded.
+fn completed(event: &Transfer, named: &Transfer, amount: u128, recorded: u64) -> Transfer {
+    Transfer {
+        id: event.id,
+        debit_account_id: named.debit_account_id,
+        credit_account_id: named.credit_account_id,
+        amount: Amount(amount),
+        pending_id: named.id,
+        user_data_128: if event.user_data_128 == 0 { named.user_data_128 } else { event.user_data_128 },
+        user_data_64: if event.user_data_64 == 0 { named.user_data_64 } else { event.user_data_64 },
+        user_data_32: if event.user_data_32 == 0 { named.user_data_32 } else { event.user_data_32 },
+        timeout: 0,
+        ledger: named.ledger,
+        code: if event.code == 0 { named.code } else { event.code },
+        flags: event.flags,
+        timestamp: recorded,
+        text: event.text.clone(),
+    }
+}
+
+pub(crate) fn reversed(transfer: &Transfer) -> Transfer {
+    let (debit_account_id, credit_account_id) = (transfer.credit_account_id, transfer.debit_account_id);
+    Transfer { debit_account_id, credit_account_id, ..transfer.clone() }
+}
+
+pub(crate) fn is_refundable(transfer: &Transfer) -> bool {
+    transfer.flags.0 & (PENDING | VOID | CONTROL | REFUND) == 0
+}
+
+fn is_other(asked: u128, recorded: u128) -> bool {
+    asked != 0 && asked != recorded
+}
+
 fn first_of(refusals: &[(bool, &'static str)]) -> Result<(), &'static str> {
     refusals.iter().find(|(applies, _)| *applies).map_or(Ok(()), |(_, status)| Err(status))
 }
@@ -530,6 +602,9 @@ fn is_transient(status: &str) -> bool {
         "pending_transfer_not_found",
         "debit_account_already_closed",
         "credit_account_already_closed",
+        "original_not_found",
+        "debit_account_frozen",
+        "debit_account_not_frozen",
         "exceeds_credits",
         "exceeds_debits",
     ]

@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jangbu_ledger::{
     Account, AccountFlags, AccountId, Amount, Books, Counts, CreateResult, Digest, EventKind, EventNumber, Frozen,
-    HashKey, Head, IdState, JournalEvent, PendingState, Slot, TIMESTAMP_MAX, Transfer, TransferFlags, TransferId,
+    HashKey, Head, IdState, JournalEvent, PendingState, RecordKind, Side, Slot, TIMESTAMP_MAX, Transfer, TransferFlags,
+    TransferId,
 };
 
 use crate::generators::{Pause, Step};
-use crate::model::{Answer, Fate, Model};
+use crate::model::{Answer, FROZEN, Fate, Model, REFUND};
 
 #[derive(Clone, Debug)]
 pub(crate) enum Request {
@@ -28,6 +29,8 @@ struct Disk {
     ids: BTreeMap<TransferId, IdState>,
     resolutions: BTreeMap<EventNumber, PendingState>,
     expiries: BTreeSet<(u64, EventNumber)>,
+    /// By original: the sum of its refunds.
+    refunded: BTreeMap<EventNumber, Amount>,
 }
 
 impl Disk {
@@ -37,7 +40,7 @@ impl Disk {
             if event.kind != EventKind::Expired {
                 self.ids.insert(event.transfer.id, IdState::Event(EventNumber(self.events.len() as u64)));
             }
-            self.events.push(*event);
+            self.events.push(event.clone());
         }
         assert_eq!(frozen.head.next_event.0 as usize, self.events.len());
         for id in &frozen.burnt {
@@ -53,20 +56,29 @@ impl Disk {
         for expiry in &frozen.expiries_removed {
             assert!(self.expiries.remove(expiry), "an expiry that is removed exists");
         }
+        for ((original, _), sum) in &frozen.indexes.refunds {
+            self.refunded.insert(*original, *sum);
+        }
         self.accounts.extend_from_slice(&accounts[self.accounts.len()..]);
         self.head = Some(frozen.head.clone());
     }
 
-    fn restore(&self) -> Option<Books> {
-        let mut accounts = self.accounts.clone();
-        // Another key than before the restart: no result depends on it.
-        let key = HashKey::new((self.events.len() as u128).to_le_bytes());
+    fn restore(&self, key: HashKey) -> Option<Books> {
+        let mut accounts: Vec<_> = self.accounts.iter().map(Account::record).collect();
         let hashes: Vec<_> = accounts.iter().map(|account| key.hash(account.id.0)).collect();
         let mut books = Books::with_account_ids(key, &hashes);
         for side in self.events.iter().flat_map(|event| [&event.debit, &event.credit]) {
             accounts[side.slot.0 as usize].set_side(side);
         }
         books.restore_accounts(accounts);
+        for (slot, account) in (0..).map(Slot).zip(&self.accounts).filter(|(_, account)| !account.text.is_empty()) {
+            books.restore_account_text(slot, account.text.clone());
+        }
+        for event in &self.events {
+            if let Some(limit) = event.transfer.new_limit() {
+                books.restore_limit(event.debit.slot, limit);
+            }
+        }
         for (expires_at, pending) in &self.expiries {
             books.restore_expiry(*expires_at, *pending, self.events[pending.0 as usize].transfer.ledger);
         }
@@ -75,7 +87,7 @@ impl Disk {
     }
 
     fn load_event(&self, number: EventNumber, books: &mut Books) {
-        let transfer = self.events[number.0 as usize].transfer;
+        let transfer = self.events[number.0 as usize].transfer.clone();
         let is_pending = transfer.flags.contains(TransferFlags::PENDING);
         let state = self.resolutions.get(&number).copied().unwrap_or(PendingState::Open);
         books.load_transfer(number, transfer, is_pending.then_some(state));
@@ -84,6 +96,7 @@ impl Disk {
 
 pub(crate) struct World {
     pub(crate) books: Books,
+    key: HashKey,
     pub(crate) model: Model,
     disk: Disk,
     /// The requests since the last freeze that was flushed.
@@ -98,10 +111,12 @@ pub(crate) struct World {
 
 impl World {
     pub(crate) fn new(start: u64) -> World {
-        let mut books = Books::new(HashKey::new([1; 16]));
+        let key = HashKey::new([1; 16]);
+        let mut books = Books::new(key);
         books.advance(start);
         World {
             books,
+            key,
             model: Model::default(),
             disk: Disk::default(),
             log: vec![Request::Advance(start)],
@@ -231,8 +246,9 @@ impl World {
                 assert_eq!(side.balances.credits_posted.0, credits_posted);
                 let debits = debits_pending.checked_add(debits_posted).expect("an account's debits fit");
                 let credits = credits_pending.checked_add(credits_posted).expect("an account's credits fit");
-                assert!(expected.flags & 2 == 0 || debits <= credits_posted, "the limit on debits holds");
-                assert!(expected.flags & 4 == 0 || credits <= debits_posted, "the limit on credits holds");
+                let is_within = |sum: u128, other_side| sum.saturating_sub(other_side) <= expected.limit;
+                assert!(expected.flags & 2 == 0 || is_within(debits, credits_posted), "the limit on debits holds");
+                assert!(expected.flags & 4 == 0 || is_within(credits, debits_posted), "the limit on credits holds");
             }
         }
     }
@@ -244,9 +260,17 @@ impl World {
             let [debits_pending, debits_posted, credits_pending, credits_posted] =
                 self.model.sums_of(created.id.0).map(Amount);
             let flags = AccountFlags(self.model.flags_of(created.id.0));
-            let expected =
-                Account { debits_pending, debits_posted, credits_pending, credits_posted, flags, ..*created };
-            assert_eq!(self.books.account(created.id), Some(&expected));
+            let limit = Amount(self.model.limit_of(created.id.0));
+            let expected = Account {
+                debits_pending,
+                debits_posted,
+                credits_pending,
+                credits_posted,
+                flags,
+                limit,
+                ..created.clone()
+            };
+            assert_eq!(self.books.account(created.id), Some(expected));
             assert_eq!(self.books.slot(created.id), Some(Slot(place as u32)));
             self.check_account_events(Slot(place as u32), created.id);
         }
@@ -259,6 +283,58 @@ impl World {
         assert_eq!(head.digest, self.recount(), "the running digest equals the recomputed one");
         self.check_ids();
         self.check_usage();
+        self.check_refunds();
+        self.check_freezes();
+    }
+
+    /// The change events that the books have made, from memory or from the disk.
+    fn events(&self) -> impl Iterator<Item = (EventNumber, &JournalEvent)> {
+        (0..self.books.head().next_event.0).map(EventNumber).map(|number| {
+            (number, self.books.recent_event(number).unwrap_or_else(|| &self.disk.events[number.0 as usize]))
+        })
+    }
+
+    /// Refunds never exceed their original, and memory and disk together know their sum.
+    fn check_refunds(&self) {
+        let mut sums = BTreeMap::<TransferId, Amount>::new();
+        for (_, refund) in self.events().filter(|(_, event)| event.transfer.flags.0 & REFUND != 0) {
+            let sum = sums.entry(refund.transfer.pending_id).or_default();
+            *sum = sum.checked_add(refund.transfer.amount).expect("the refunds of a transfer fit together");
+        }
+        for (number, original) in self.events() {
+            let sum = sums.get(&original.transfer.id).copied();
+            assert!(sum.unwrap_or_default() <= original.transfer.amount, "refunds never exceed their original");
+            let recent = self.books.recent_refunds(number).next().map(|(_, sum)| sum);
+            assert_eq!(recent.or(self.disk.refunded.get(&number).copied()), sum);
+        }
+    }
+
+    fn check_freezes(&self) {
+        let debits = |side: Side| side.balances.debits_pending.checked_add(side.balances.debits_posted);
+        let mut last = BTreeMap::<Slot, Side>::new();
+        for side in self.events().flat_map(|(_, event)| [event.debit, event.credit]) {
+            if let Some(before) = last.insert(side.slot, side).filter(|before| before.flags.0 & FROZEN != 0) {
+                assert!(debits(side) <= debits(before), "a frozen account's debits never grow");
+            }
+        }
+    }
+
+    /// A freeze indexes each new record with a reference, for its ledger and for all ledgers, and nothing else.
+    fn check_references(&self, frozen: &Frozen) {
+        let accounts = (0u64..).zip(&self.model.accounts).skip(self.disk.accounts.len());
+        let accounts = accounts.map(|(slot, account)| (RecordKind::Account, account.ledger, &account.text, slot));
+        let events =
+            (0u64..).zip(&self.model.happened).skip(self.disk.events.len()).filter(|(_, event)| event.kind != 4);
+        let transfers =
+            events.map(|(number, event)| (RecordKind::Transfer, event.transfer.ledger, &event.transfer.text, number));
+        let mut expected = BTreeSet::new();
+        for (kind, ledger, text, value) in accounts.chain(transfers) {
+            if !text.reference().is_empty() {
+                expected
+                    .extend([ledger, 0].map(|ledger| (self.key.reference_key(kind, ledger, text.reference()), value)));
+            }
+        }
+        assert_eq!(frozen.indexes.references, expected);
     }
 
     fn check_usage(&self) {
@@ -320,12 +396,8 @@ impl World {
 
     fn recount(&self) -> Digest {
         let sum = |sum: u128, hash: u128| sum.wrapping_add(hash);
-        let accounts = self.books.accounts().iter().map(Digest::of_account).fold(0, sum);
-        let of_event = |number: usize| {
-            let event = self.books.recent_event(EventNumber(number as u64));
-            Digest::of_event(EventNumber(number as u64), event.unwrap_or_else(|| &self.disk.events[number]))
-        };
-        let events = (0..self.model.happened.len()).map(of_event).fold(0, sum);
+        let accounts = self.books.accounts().map(|account| Digest::of_account(&account)).fold(0, sum);
+        let events = self.events().map(|(number, event)| Digest::of_event(number, event)).fold(0, sum);
         let journal = self.model.burnt.iter().map(|id| Digest::of_burnt(TransferId(*id))).fold(events, sum);
         Digest { accounts, journal }
     }
@@ -338,7 +410,8 @@ impl World {
         let frozen = self.books.freeze();
         assert_eq!(frozen.events.len(), events);
         assert_eq!(self.books.recent_events_count(), 0);
-        self.frozen = Some((frozen, self.books.accounts().to_vec(), self.log.len()));
+        self.check_references(&frozen);
+        self.frozen = Some((frozen, self.books.accounts().collect(), self.log.len()));
         self.check();
     }
 
@@ -356,7 +429,10 @@ impl World {
 
     /// Restarts as after a crash: from what was flushed, and the log from there on.
     fn restart(&mut self) {
-        let Some(mut books) = self.disk.restore() else { return };
+        // Another key than before the restart: no result depends on it.
+        let key = HashKey::new((self.disk.events.len() as u128).to_le_bytes());
+        let Some(mut books) = self.disk.restore(key) else { return };
+        self.key = key;
         self.frozen = None;
         // A log entry holds several requests, and what they need is loaded before the first. A pulse is an entry of its own.
         let is_pulse = |request: &Request| matches!(request, Request::Pulse(_, _));
@@ -366,7 +442,7 @@ impl World {
             books.unload();
         }
         assert_eq!(books.head(), self.books.head());
-        assert_eq!(books.accounts(), self.books.accounts());
+        assert_eq!(Vec::from_iter(books.accounts()), Vec::from_iter(self.books.accounts()));
         self.books = books;
         self.check();
     }
@@ -399,7 +475,12 @@ fn load(books: &mut Books, disk: &Disk, request: &Request) {
             books.unresolved_ids(events, &mut unresolved);
             for (id, _) in unresolved {
                 match disk.ids.get(&id) {
-                    Some(IdState::Event(number)) => disk.load_event(*number, books),
+                    Some(IdState::Event(number)) => {
+                        disk.load_event(*number, books);
+                        if events.iter().any(|event| event.flags.0 & REFUND != 0 && event.pending_id == id) {
+                            books.load_refunded(*number, disk.refunded.get(number).copied().unwrap_or_default());
+                        }
+                    }
                     Some(IdState::Burnt) => books.load_burnt(id),
                     None => {}
                 }

@@ -14,7 +14,7 @@
 
 use std::sync::Arc;
 
-use jangbu_ledger::{Account, AccountId};
+use jangbu_ledger::{Account, AccountId, Amount, Text};
 use jangbu_proto::{
     Malformed,
     cluster::v1::{LookupReply, LookupRequest},
@@ -80,13 +80,13 @@ impl LeaderLookup {
         // Leaves the caller time for another node.
         let deadline = deadline.min(asked + self.peers.common.timings.read_index_max());
         let reply = timeout_at(deadline, self.ask(ids, deadline)).await.ok().flatten().ok_or_else(still_loading)?;
-        let (records, []) = reply.accounts.as_chunks() else { return Err(still_loading()) };
+        let accounts = decode_accounts(&reply.accounts).ok_or_else(still_loading)?;
         if let Consistency::BoundedStaleness(max) = consistency {
             check_staleness(Some(asked.elapsed()), max)?;
         }
         let staleness_ns = if consistency == Consistency::Linearizable { 0 } else { asked.elapsed().as_nanos() as u64 };
         let at = ReadAt { log_index: reply.log_index, term: reply.term, timestamp: reply.timestamp, staleness_ns };
-        Ok((at, records.iter().map(Account::decode).collect()))
+        Ok((at, accounts))
     }
 
     async fn ask(&self, ids: &[AccountId], deadline: Instant) -> Option<LookupReply> {
@@ -114,8 +114,45 @@ pub async fn answer(
     let _permit = reader.prepare(Consistency::Linearizable, deadline).await?;
     let ids = ids.iter().map(|id| AccountId(u128::from_le_bytes(*id))).collect();
     let Read { at, value } = state.lookup_accounts(ids).await?;
-    let mut records = vec![[0; Account::BYTES]; value.len()];
-    value.iter().zip(&mut records).for_each(|(account, record)| account.encode(record));
-    let accounts = records.into_flattened().into();
+    let accounts = encode_accounts(&value).into();
     Ok(LookupReply { accounts, log_index: at.log_index, term: at.term, timestamp: at.timestamp })
+}
+
+/// Each account as its record, its limit and its text.
+fn encode_accounts(accounts: &[Account]) -> Vec<u8> {
+    let (mut bytes, mut record) = (Vec::new(), [0; Account::BYTES]);
+    for account in accounts {
+        account.encode(&mut record);
+        bytes.extend_from_slice(&record);
+        bytes.extend_from_slice(&account.limit.0.to_le_bytes());
+        account.text.encode(&mut bytes);
+    }
+    bytes
+}
+
+fn decode_accounts(mut bytes: &[u8]) -> Option<Vec<Account>> {
+    let mut accounts = Vec::new();
+    while !bytes.is_empty() {
+        let (record, rest) = bytes.split_first_chunk()?;
+        let (limit, rest) = rest.split_first_chunk()?;
+        bytes = rest;
+        let (limit, text) = (Amount(u128::from_le_bytes(*limit)), Text::decode(&mut bytes).ok()?);
+        accounts.push(Account { limit, text, ..Account::decode(record) });
+    }
+    Some(accounts)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn accounts_from_the_leader_have_their_limit_and_text() {
+        let text = Text::new("wallet:7", "Fruit shop").unwrap();
+        let accounts =
+            [Account { id: AccountId(7), limit: Amount::MAX, text, ..Account::default() }, Account::default()];
+        let bytes = encode_accounts(&accounts);
+        assert_eq!(decode_accounts(&bytes).unwrap(), accounts);
+        assert_eq!(decode_accounts(&bytes[..bytes.len() - 1]), None);
+    }
 }

@@ -52,7 +52,7 @@ use crate::{
 };
 
 /// What a replica admits while it doesn't know the usage: the pending transfers of the seconds that loading takes, and at most some
-/// 16 MiB of accounts.
+/// 16 MiB of accounts, or 50 MiB with full text.
 const UNCHECKED_COUNT_MAX: u64 = 100_000;
 
 /// The resources that have a quota per ledger.
@@ -125,7 +125,7 @@ impl QuotaCheck {
                 return Err(CallError::precondition(limit.reason(), limit.to_string()));
             }
         }
-        refused.blank(request, &events);
+        refused.blank(request);
         Ok(refused)
     }
 

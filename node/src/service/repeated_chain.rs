@@ -16,8 +16,8 @@ use jangbu_ledger::{
     Account, AccountFlags, AccountId, CreateAccountStatus, CreateTransferStatus, Transfer, TransferFlags, TransferId,
 };
 use jangbu_proto::{
-    batch::{EventResult, Operation, Replies, RepliesBuilder, ReplyView},
-    convert::{Consistency, record_ids, unpack_accounts, unpack_transfers},
+    batch::{EventResult, Operation, Packed, Replies, RepliesBuilder, ReplyView},
+    convert::Consistency,
 };
 
 use super::{CallContext, LedgerService, status_name};
@@ -34,16 +34,16 @@ pub(super) fn has_failed_chain(reply: &ReplyView) -> bool {
 }
 
 impl LedgerService {
-    /// Returns the corrected reply to `records`. Blocks on a quorum if they repeat a chain.
+    /// Returns the corrected reply to `packed`. Blocks on a quorum if it repeats a chain.
     pub(super) async fn correct_repeated_chains(
         &self,
         call: &CallContext,
         operation: Operation,
-        records: &[u8],
+        packed: &Packed,
         reply: ReplyView,
     ) -> Result<ReplyView, CallError> {
         let mut results: Vec<EventResult> = reply.results().collect();
-        let Doubtful { unresolved, undone } = doubtful(operation, records, &results);
+        let Doubtful { unresolved, undone } = doubtful(operation, packed, &results);
         if unresolved.is_empty() && undone.is_empty() {
             return Ok(reply);
         }
@@ -54,8 +54,8 @@ impl LedgerService {
         }
         let repetitions = match operation {
             _ if unresolved.is_empty() => Vec::new(),
-            Operation::CreateAccounts => self.compare_accounts(call, records, &unresolved).await?,
-            Operation::CreateTransfers => self.compare_transfers(call, records, &unresolved).await?,
+            Operation::CreateAccounts => self.compare_accounts(call, packed, &unresolved).await?,
+            Operation::CreateTransfers => self.compare_transfers(call, packed, &unresolved).await?,
         };
         for (index, repetition) in unresolved.into_iter().zip(repetitions) {
             // The lookup reads a later state, which may have records that were created after this event.
@@ -74,10 +74,10 @@ impl LedgerService {
     async fn compare_accounts(
         &self,
         call: &CallContext,
-        records: &[u8],
+        packed: &Packed,
         indexes: &[usize],
     ) -> Result<Vec<Option<Repetition>>, CallError> {
-        let events: Vec<Account> = unpack_accounts(records).collect();
+        let events: Vec<Account> = packed.accounts().collect();
         let ids: Vec<AccountId> = indexes.iter().map(|index| events[*index].id).collect();
         let (_, found) = self.lookup_accounts(call, Consistency::Linearizable, ids).await?;
         let found: BTreeMap<AccountId, Account> = found.into_iter().map(|found| (found.id, found)).collect();
@@ -87,10 +87,10 @@ impl LedgerService {
     async fn compare_transfers(
         &self,
         call: &CallContext,
-        records: &[u8],
+        packed: &Packed,
         indexes: &[usize],
     ) -> Result<Vec<Option<Repetition>>, CallError> {
-        let events: Vec<Transfer> = unpack_transfers(records).collect();
+        let events: Vec<Transfer> = packed.transfers().collect();
         let ids = indexes.iter().flat_map(|index| [events[*index].id, events[*index].pending_id]);
         let ids: Vec<TransferId> = ids.filter(|id| *id != TransferId::ZERO).collect();
         let (_, found) = self.lookup_transfers(call, Consistency::Linearizable, ids).await?;
@@ -108,14 +108,14 @@ struct Doubtful {
     undone: Vec<usize>,
 }
 
-fn doubtful(operation: Operation, records: &[u8], results: &[EventResult]) -> Doubtful {
-    let ids: Vec<u128> = record_ids(records).collect();
+fn doubtful(operation: Operation, packed: &Packed, results: &[EventResult]) -> Doubtful {
+    let ids: Vec<u128> = packed.ids().collect();
     let linked: Vec<bool> = match operation {
         Operation::CreateAccounts => {
-            unpack_accounts(records).map(|event| event.flags.contains(AccountFlags::LINKED)).collect()
+            packed.accounts().map(|event| event.flags.contains(AccountFlags::LINKED)).collect()
         }
         Operation::CreateTransfers => {
-            unpack_transfers(records).map(|event| event.flags.contains(TransferFlags::LINKED)).collect()
+            packed.transfers().map(|event| event.flags.contains(TransferFlags::LINKED)).collect()
         }
     };
     let (mut doubtful, mut chain_start, mut is_repeated) = (Doubtful::default(), 0, false);
@@ -135,12 +135,12 @@ fn doubtful(operation: Operation, records: &[u8], results: &[EventResult]) -> Do
 fn compare_account(event: &Account, found: &BTreeMap<AccountId, Account>) -> Option<Repetition> {
     let existing = found.get(&event.id)?;
     // It may have been closed or reopened between the write and the lookup.
-    let open = |account: &Account| Account { flags: account.flags.without(AccountFlags::CLOSED), ..*account };
+    let open = |account: &Account| Account { flags: account.flags.without(AccountFlags::CLOSED), ..account.clone() };
     let status: CreateAccountStatus = open(event).status_of_repetition(&open(existing));
     Some((status.code(), existing.timestamp))
 }
 
-/// `found` also has the pending transfer of a post or void, from which that inherits its unset fields.
+/// `found` also has the transfer that a post, void or refund names, from which that inherits its unset fields.
 fn compare_transfer(event: &Transfer, found: &BTreeMap<TransferId, Transfer>) -> Option<Repetition> {
     let existing = found.get(&event.id)?;
     let has_pending = event.pending_id != TransferId::ZERO && event.pending_id == existing.pending_id;
@@ -151,9 +151,7 @@ fn compare_transfer(event: &Transfer, found: &BTreeMap<TransferId, Transfer>) ->
 
 #[cfg(test)]
 mod tests {
-
-    use jangbu_ledger::{Amount, CreateTransferStatus::*};
-    use jangbu_proto::batch::RECORD_BYTES;
+    use jangbu_ledger::{Amount, CreateTransferStatus::*, Text};
 
     use super::*;
 
@@ -167,20 +165,22 @@ mod tests {
             &[(linked, ExceedsCredits), (last, LinkedEventFailed)],
             &[(linked, ExistsWithDifferentAmount), (linked, LinkedEventFailed), (linked, LinkedEventChainOpen)],
         ];
-        let (mut records, mut results) = (Vec::new(), Vec::new());
+        let (mut transfers, mut results) = (Vec::new(), Vec::new());
         for (flags, status) in chains.concat() {
-            let mut record = [0; RECORD_BYTES];
-            Transfer { flags, ..Transfer::default() }.encode(&mut record);
-            records.extend(record);
+            transfers.push(Transfer { flags, ..Transfer::default() });
             results.push(EventResult { status: status.code(), timestamp: 1 });
         }
-        assert_eq!(doubtful(Operation::CreateTransfers, &records, &results).unresolved, [1, 2, 9]);
+        assert_eq!(
+            doubtful(Operation::CreateTransfers, &Packed::of_transfers(&transfers), &results).unresolved,
+            [1, 2, 9]
+        );
     }
 
     #[test]
-    fn an_account_that_was_closed_since_exists() {
+    fn an_account_that_was_closed_or_frozen_since_exists() {
         let event = Account { id: AccountId(1), ledger: 1, code: 1, ..Account::default() };
-        let found = BTreeMap::from([(event.id, Account { flags: AccountFlags::CLOSED, timestamp: 5, ..event })]);
+        let flags = AccountFlags::CLOSED.with(AccountFlags::FROZEN);
+        let found = BTreeMap::from([(event.id, Account { flags, timestamp: 5, limit: Amount(9), ..event.clone() })]);
         assert_eq!(compare_account(&event, &found), Some((CreateAccountStatus::Exists.code(), 5)));
         let changed = compare_account(&Account { code: 2, ..event }, &found);
         assert_eq!(changed, Some((CreateAccountStatus::ExistsWithDifferentCode.code(), 5)));
@@ -200,16 +200,41 @@ mod tests {
             ..Transfer::default()
         };
         let (id, pending_id, flags) = (TransferId(2), TransferId(1), TransferFlags::POST_PENDING_TRANSFER);
-        let posted = Transfer { id, pending_id, flags, timestamp: 6, ..held };
-        let found = BTreeMap::from([(held.id, held), (posted.id, posted)]);
+        let posted = Transfer { id, pending_id, flags, timestamp: 6, ..held.clone() };
+        let refund = Transfer {
+            id: TransferId(4),
+            pending_id: id,
+            flags: TransferFlags::REFUND,
+            amount: Amount::MAX,
+            ..Transfer::default()
+        };
+        let refunded = Transfer {
+            id: refund.id,
+            debit_account_id: held.credit_account_id,
+            credit_account_id: held.debit_account_id,
+            pending_id: id,
+            flags: refund.flags,
+            timestamp: 7,
+            ..held.clone()
+        };
+        let found = BTreeMap::from([(held.id, held.clone()), (posted.id, posted), (refund.id, refunded)]);
         let compare = |event: Transfer| compare_transfer(&event, &found);
-        assert_eq!(compare(Transfer { timestamp: 0, ..held }), Some((Exists.code(), 5)));
-        assert_eq!(compare(Transfer { amount: Amount(99), ..held }), Some((ExistsWithDifferentAmount.code(), 5)));
-        assert_eq!(compare(Transfer { id: TransferId(3), ..held }), None);
+        assert_eq!(compare(Transfer { timestamp: 0, ..held.clone() }), Some((Exists.code(), 5)));
+        assert_eq!(
+            compare(Transfer { amount: Amount(99), ..held.clone() }),
+            Some((ExistsWithDifferentAmount.code(), 5))
+        );
+        assert_eq!(compare(Transfer { id: TransferId(3), ..held.clone() }), None);
+        let text = Text::new("A-17", "").unwrap();
+        assert_eq!(compare(Transfer { text, ..held }), Some((ExistsWithDifferentText.code(), 5)));
+        assert_eq!(compare(refund), Some((Exists.code(), 7)));
         // What a post leaves out is that of the pending transfer.
         let post = Transfer { id, pending_id, flags, amount: Amount::MAX, ..Transfer::default() };
-        assert_eq!(compare(post), Some((Exists.code(), 6)));
-        assert_eq!(compare(Transfer { amount: Amount(1), ..post }), Some((ExistsWithDifferentAmount.code(), 6)));
+        assert_eq!(compare(post.clone()), Some((Exists.code(), 6)));
+        assert_eq!(
+            compare(Transfer { amount: Amount(1), ..post.clone() }),
+            Some((ExistsWithDifferentAmount.code(), 6))
+        );
         let of_another = Transfer { pending_id: TransferId(9), ..post };
         assert_eq!(compare(of_another), Some((ExistsWithDifferentPendingId.code(), 6)));
     }

@@ -123,10 +123,10 @@ fn in_kubernetes_the_default_quotas_fit_into_the_memory() {
     let limit = manifests.container()["resources"]["limits"]["memory"].as_str().and_then(|it| it.strip_suffix("Gi"));
     let limit_bytes = limit.expect("a limit in Gi").parse::<u64>().expect("a number") << 30;
     let max = |resource| Quotas::default().max(resource, None);
-    // As docs/operating/quotas.md says.
+    // As docs/operating/quotas.md says, with full text on every account.
     let (filter_bytes, block_cache_bytes) = manifests.config(1).storage.cache_sizes(limit_bytes as usize);
     let caches_bytes = (filter_bytes + block_cache_bytes) as u64;
-    let needed_bytes = 330 * max(Resource::Accounts) + 70 * max(Resource::Pendings) + (1 << 30) + caches_bytes;
+    let needed_bytes = (330 + 740) * max(Resource::Accounts) + 70 * max(Resource::Pendings) + (1 << 30) + caches_bytes;
     assert!(needed_bytes < limit_bytes / 10 * 8, "{needed_bytes} bytes would set off the alert at 80 %");
 }
 

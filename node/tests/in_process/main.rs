@@ -27,3 +27,4 @@ mod refusals;
 mod service;
 mod shutdown;
 mod snapshots;
+mod wallet;

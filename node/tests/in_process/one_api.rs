@@ -54,7 +54,8 @@ async fn grpc_and_http_give_the_same_responses() {
 
     let request = v1::LookupTransfersRequest { ids: vec![number(3)], with_outcome: true, ..Default::default() };
     let found = convert::transfer_with_outcome(&ok(grpc.lookup_transfers(request).await)).expect("well-formed");
-    let Some((hold, Some(convert::PendingOutcome { state, by: Some(by) }))) = found else { panic!("{found:?}") };
+    let convert::TransferDetails { transfer: hold, outcome, .. } = found.expect("it exists");
+    let Some(convert::PendingOutcome { state, by: Some(by) }) = outcome else { panic!("it was posted") };
     let pending =
         json!({"state": json::pending_state_name(state), "by": by.id.to_string(), "amount": by.amount.to_string()});
     assert_eq!(pending, json!({"state": "posted", "by": "4", "amount": "5"}));
@@ -100,7 +101,7 @@ async fn grpc_and_http_give_the_same_responses() {
     }
 
     let filter = Some(v1::QueryFilter { ledger: 700, limit: 100, ..Default::default() });
-    let reply = grpc.query_accounts(v1::QueryAccountsRequest { filter, read: None }).await;
+    let reply = grpc.query_accounts(v1::QueryAccountsRequest { filter: filter.clone(), read: None }).await;
     same("/v1/accounts?ledger=700", accounts(ok(reply))).await;
     let reply = grpc.query_transfers(v1::QueryTransfersRequest { filter, read: None }).await;
     same("/v1/transfers?ledger=700", transfers(ok(reply))).await;
@@ -119,12 +120,12 @@ fn writes() -> Vec<(&'static str, Value)> {
     let transfer = |id: &str, (from, to): (&str, &str), amount: &str, flags: &[&str]| {
         json!({
             "id": id, "debit_account_id": from, "credit_account_id": to, "amount": amount,
-            "ledger": 700, "code": 1, "flags": flags,
+            "ledger": 700, "code": 1, "flags": flags, "reference": format!("order-{id}"),
         })
     };
     let (there, back) = (("1", "2"), ("2", "1"));
     let accounts = json!({"accounts": [
-        {"id": "1", "ledger": 700, "code": 1, "flags": ["history"]},
+        {"id": "1", "ledger": 700, "code": 1, "flags": ["history"], "reference": "bank", "memo": "은행"},
         {"id": "2", "ledger": 700, "code": 1, "flags": ["debits_must_not_exceed_credits"]},
     ]});
     let chain = |amount: &str| vec![transfer("1", there, "10", &["linked"]), transfer("2", there, amount, &[])];
@@ -145,14 +146,12 @@ fn writes() -> Vec<(&'static str, Value)> {
 async fn write_by_grpc(cluster: &Cluster, path: &str, body: &Value) -> Vec<(String, String)> {
     let (mut grpc, body) = (cluster.ledger(1).await, body.to_string());
     if path == "/v1/accounts" {
-        let records = json::read_accounts(body.as_bytes()).expect("accounts").records;
-        let accounts: Vec<_> = convert::unpack_accounts(&records).collect();
+        let accounts: Vec<_> = json::read_accounts(body.as_bytes()).expect("accounts").packed.accounts().collect();
         let reply = ok(grpc.create_accounts(convert::accounts_to_wire(&accounts)).await);
         let name = |code| CreateAccountStatus::from_code(code).expect("a status").name().to_owned();
         return reply.results.iter().map(|result| (name(result.status), result.timestamp.to_string())).collect();
     }
-    let records = json::read_transfers(body.as_bytes()).expect("transfers").records;
-    let transfers: Vec<_> = convert::unpack_transfers(&records).collect();
+    let transfers: Vec<_> = json::read_transfers(body.as_bytes()).expect("transfers").packed.transfers().collect();
     let reply = ok(grpc.create_transfers(convert::transfers_to_wire(&transfers)).await);
     let name = |code| CreateTransferStatus::from_code(code).expect("a status").name().to_owned();
     reply.results.iter().map(|result| (name(result.status), result.timestamp.to_string())).collect()

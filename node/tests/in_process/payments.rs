@@ -102,10 +102,10 @@ async fn a_packed_stream_tags_each_response() {
     let follower = cluster.a_follower().await;
     let requests = (0..50_u64).map(|tag| {
         let transfers = (0..10).map(|n| payment(1 + u128::from(tag) * 10 + n, 1)).collect();
-        let records = pack_transfers(&CreateTransfersRequest { transfers }).expect("good transfers").records;
-        SubmitRequest { tag, operation: Operation::CreateTransfers as i32, records, deadline_ms: 0 }
+        let records = pack_transfers(&CreateTransfersRequest { transfers }).expect("good transfers").packed.records;
+        SubmitRequest { tag, operation: Operation::CreateTransfers as i32, records, ..Default::default() }
     });
-    let malformed = SubmitRequest { tag: 99, operation: 2, records: vec![0; 127].into(), deadline_ms: 0 };
+    let malformed = SubmitRequest { tag: 99, operation: 2, records: vec![0; 127].into(), ..Default::default() };
     let requests = stream::iter(requests.chain([malformed]));
     let replies = cluster.ledger(follower).await.submit(requests).await.unwrap().into_inner();
     let mut seen = Vec::new();
@@ -137,8 +137,9 @@ async fn a_repeated_chain_gets_the_same_results_from_a_call_and_a_stream() {
         assert_eq!(called.iter().map(|result| result.status).collect::<Vec<_>>(), [EXISTS, EXISTS, last]);
         assert_eq!(called[1].timestamp, created[1].timestamp);
 
-        let records = pack_transfers(&chain(last_amount)).unwrap().records;
-        let request = SubmitRequest { tag: 1, operation: Operation::CreateTransfers as i32, records, deadline_ms: 0 };
+        let records = pack_transfers(&chain(last_amount)).unwrap().packed.records;
+        let request =
+            SubmitRequest { tag: 1, operation: Operation::CreateTransfers as i32, records, ..Default::default() };
         let mut replies = ledger.submit(stream::iter([request])).await.unwrap().into_inner();
         let Some(Outcome::Applied(applied)) = replies.message().await.unwrap().unwrap().outcome else {
             panic!("the request wasn't applied");
@@ -172,8 +173,14 @@ async fn a_request_that_waits_for_a_leader_is_withdrawn_when_its_stream_is_dropp
         }
     };
     let accounts = vec![Account { id: uint(1), ledger: 1, code: 1, ..Account::default() }];
-    let records = pack_accounts(&CreateAccountsRequest { accounts }).expect("a good account").records;
-    let request = SubmitRequest { tag: 1, operation: Operation::CreateAccounts as i32, records, deadline_ms: 60_000 };
+    let records = pack_accounts(&CreateAccountsRequest { accounts }).expect("a good account").packed.records;
+    let request = SubmitRequest {
+        tag: 1,
+        operation: Operation::CreateAccounts as i32,
+        records,
+        deadline_ms: 60_000,
+        ..Default::default()
+    };
     let mut ledger = cluster.ledger(1).await;
     let replies = ledger.submit(stream::iter([request])).await.unwrap();
     until_queued(1).await;

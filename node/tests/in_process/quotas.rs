@@ -1,6 +1,7 @@
 //! Quotas and low disk space: which requests are refused, and which are still served.
 
 use std::{
+    slice,
     sync::{Arc, Mutex},
     time::Duration,
 };
@@ -94,7 +95,7 @@ async fn the_pending_quota_refuses_only_new_pending_transfers_also_after_a_resta
     let mut cluster = Cluster::with_accounts(1).await;
     cluster.set_quota(Resource::Pendings, Some(1), 2).await;
     let burnt = Transfer { debit_account_id: uint(9), ..hold(3) };
-    assert_eq!(cluster.transfers(1, &[burnt]).await.unwrap(), ["debit_account_not_found"]);
+    assert_eq!(cluster.transfers(1, slice::from_ref(&burnt)).await.unwrap(), ["debit_account_not_found"]);
     assert_eq!(cluster.transfers(1, &[hold(1), hold(2)]).await.unwrap(), ["created", "created"]);
     cluster.operator(1).await.take_snapshot(TakeSnapshotRequest {}).await.unwrap();
     cluster.stop(1).await;
@@ -113,7 +114,7 @@ async fn the_pending_quota_refuses_only_new_pending_transfers_also_after_a_resta
     let statuses = cluster.transfers(1, &[of_another_ledger, without_timeout]).await.unwrap();
     assert_eq!(statuses, ["transfer_must_have_the_same_ledger_as_accounts", "created"]);
     let linked = Transfer { flags: TransferFlags::LINKED.0.into(), ..payment(7, 1) };
-    let statuses = cluster.transfers(1, &[linked, hold(4), post(8, 1), payment(9, 1)]).await.unwrap();
+    let statuses = cluster.transfers(1, &[linked.clone(), hold(4), post(8, 1), payment(9, 1)]).await.unwrap();
     assert_eq!(statuses, ["linked_event_failed", "quota_exceeded", "created", "created"]);
     assert_eq!(
         cluster.transfers(1, &[linked, hold(4)]).await.unwrap(),

@@ -46,7 +46,10 @@ async fn a_malformed_request_names_its_field_on_every_call() {
     assert_eq!(field!(ledger.get_account_transfers(request)), "filter.limit");
     assert_eq!(field!(ledger.get_account_balances(GetAccountBalancesRequest { filter, read: None })), "filter.limit");
     let filter = Some(QueryFilter { limit: 8_190, ..QueryFilter::default() });
-    assert_eq!(field!(ledger.query_accounts(QueryAccountsRequest { filter, read: None })), "filter.limit");
+    assert_eq!(
+        field!(ledger.query_accounts(QueryAccountsRequest { filter: filter.clone(), read: None })),
+        "filter.limit"
+    );
     assert_eq!(field!(ledger.query_transfers(QueryTransfersRequest { filter, read: None })), "filter.limit");
     let filter = Some(ChangeEventsFilter { limit: 0, ..ChangeEventsFilter::default() });
     assert_eq!(field!(ledger.get_change_events(GetChangeEventsRequest { filter, read: None })), "filter.limit");

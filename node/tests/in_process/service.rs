@@ -16,7 +16,7 @@ use jangbu_node::{
     traces::TraceContext,
 };
 use jangbu_proto::{
-    batch::{Operation, RECORD_BYTES},
+    batch::{Operation, Packed, RECORD_BYTES},
     convert::{Consistency, CreateStatus, results_of},
     entry::NodeInfo,
     request::PackedRequest,
@@ -61,7 +61,8 @@ async fn service_in(directory: &TempDir) -> (Arc<Process>, LedgerService) {
 }
 
 async fn create<S: CreateStatus>(service: &LedgerService, operation: Operation, record: [u8; RECORD_BYTES]) -> S {
-    let request = PackedRequest::new(operation, record.to_vec().into()).expect("a whole record");
+    let packed = Packed { records: record.to_vec().into(), ..Packed::default() };
+    let request = PackedRequest::new(operation, packed).expect("a whole record");
     let created = service.create(&call(), request).await.expect("it is applied");
     results_of::<S>(&created.reply)[0].status
 }
@@ -111,7 +112,7 @@ async fn the_service_pays_holds_and_reads_without_a_server() {
     );
     service.get_account_balances(&call, fresh, of_account).await.expect("it is read");
     let of_ledger = QueryFilter { ledger: 700, limit: 10, ..QueryFilter::default() };
-    assert_eq!(service.query_accounts(&call, fresh, of_ledger).await.expect("it is read").1.len(), 2);
+    assert_eq!(service.query_accounts(&call, fresh, of_ledger.clone()).await.expect("it is read").1.len(), 2);
     assert_eq!(service.query_transfers(&call, fresh, of_ledger).await.expect("it is read").1.items.len(), 2);
     let all = ChangeEventsFilter { limit: 10, ..ChangeEventsFilter::default() };
     assert_eq!(service.get_change_events(&call, fresh, all).await.expect("it is read").1.events.len(), 2);

@@ -92,12 +92,7 @@ pub fn share(text: &str) -> Result<u32, String> {
 
 /// A timestamp: nanoseconds since the Unix epoch, or RFC 3339 such as `2026-11-22T19:00:00Z`.
 pub fn timestamp(text: &str) -> Result<u64, String> {
-    if let Ok(nanoseconds) = text.parse() {
-        return Ok(nanoseconds);
-    }
-    let moment = OffsetDateTime::parse(text, &Rfc3339)
-        .map_err(|_| format!("`{text}`: write a time as 2026-11-22T19:00:00Z or as nanoseconds since 1970"))?;
-    u64::try_from(moment.unix_timestamp_nanos()).map_err(|_| format!("`{text}` is out of range"))
+    jangbu_proto::json::parse_time(text).map_err(|reason| format!("`{text}` {reason}"))
 }
 
 /// A ledger's timestamp for people: UTC with nanoseconds, because they tell events apart.
@@ -124,6 +119,37 @@ pub fn printable(text: &str) -> String {
         }
     }
     printable
+}
+
+/// Returns text as a CSV cell that no spreadsheet evaluates. After the quotes are removed, [`from_csv_cell`] is its inverse.
+///
+/// An apostrophe is put before each `=`, `+`, `-`, `@` or apostrophe that could begin a cell: at the start, or after a comma or a
+/// semicolon (a spreadsheet splits at the separator of its locale), with only spaces and quotes between.
+pub fn csv_cell(text: &str) -> String {
+    let (mut cell, mut at_start) = (String::with_capacity(text.len()), true);
+    for character in text.chars() {
+        if at_start && matches!(character, '=' | '+' | '-' | '@' | '\'' | '＝' | '＋' | '－' | '＠') {
+            cell.push('\'');
+        }
+        cell.push(character);
+        at_start = is_cell_start_after(character, at_start);
+    }
+    if cell.contains([',', ';', '"']) { format!("\"{}\"", cell.replace('"', "\"\"")) } else { cell }
+}
+
+/// Removes the apostrophes that [`csv_cell`] added from a cell, as a CSV reader returns it.
+pub fn from_csv_cell(cell: &str) -> String {
+    let mut at_start = true;
+    let is_text = |character: &char| {
+        let is_escape = at_start && *character == '\'';
+        at_start = is_cell_start_after(*character, at_start);
+        !is_escape
+    };
+    cell.chars().filter(is_text).collect()
+}
+
+fn is_cell_start_after(character: char, at_start: bool) -> bool {
+    matches!(character, ',' | ';') || (at_start && (character.is_whitespace() || character == '"'))
 }
 
 pub fn hex(bytes: &[u8]) -> String {
@@ -246,6 +272,22 @@ mod tests {
         assert_eq!(transfer_flags("2"), Ok(TransferFlags::PENDING));
         assert_eq!(transfer_flags(""), Ok(TransferFlags::NONE));
         assert!(account_flags("locked").unwrap_err().contains("closed"));
+    }
+
+    #[test]
+    fn text_in_csv_is_no_formula_and_is_read_back_exactly() {
+        for (text, cell) in [
+            ("A-17 사과", "A-17 사과"),
+            ("=1+1", "'=1+1"),
+            (" @x", " '@x"),
+            ("'-1", "''-1"),
+            ("a;=1,b", r#""a;'=1,b""#),
+            (r#""+1""#, r#""""'+1""""#),
+        ] {
+            assert_eq!(csv_cell(text), cell);
+            let mut reader = csv::ReaderBuilder::new().has_headers(false).from_reader(cell.as_bytes());
+            assert_eq!(from_csv_cell(&reader.records().next().unwrap().unwrap()[0]), text);
+        }
     }
 
     #[test]

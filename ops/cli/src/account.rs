@@ -1,11 +1,12 @@
-//! `jangbu account`: creates, shows and lists accounts, and their history.
+//! `jangbu account`: creates, shows and lists accounts and their history; freezes them, and sets their limits.
 
 use clap::{Args, Subcommand};
+use jangbu_client::Client;
 use jangbu_ledger::{
     Account, AccountBalance, AccountFilter, AccountFilterFlags, AccountFlags, AccountId, CreateAccountStatus,
-    QueryFilter, QueryFilterFlags, Transfer,
+    EVENTS_MAX, QueryFilter, QueryFilterFlags, Transfer, TransferFlags, TransferId,
 };
-use jangbu_proto::json::{AccountView, BalanceAtView, BalanceView};
+use jangbu_proto::json::{AccountView, BalanceAtView, BalanceView, TransferView};
 use serde::Serialize;
 
 use crate::{
@@ -13,8 +14,10 @@ use crate::{
     connection::Global,
     error::{Failure, Kind},
     interruption, output,
-    query::{ReadConsistency, UserData, Window, account_id, accounts_text, transfers_text},
-    text,
+    query::{
+        ReadConsistency, TextArgs, UserData, Window, account_id, accounts_text, available, transfer_id, transfers_text,
+    },
+    text, transfer,
 };
 
 #[derive(Debug, Subcommand)]
@@ -22,9 +25,10 @@ pub enum Command {
     /// Create an account. Repeated with the same attributes, it succeeds and changes nothing.
     #[command(after_help = "Examples:
   jangbu account create --ledger 700 --code 1
-  jangbu account create --id 1001 --ledger 700 --code 1 --debits-must-not-exceed-credits --history")]
+  jangbu account create --id 1001 --ledger 700 --code 1 --debits-must-not-exceed-credits --history
+  jangbu account create --ledger 700 --code 1 --reference wallet:1042 --memo 'Main wallet'")]
     Create(CreateArgs),
-    /// Show accounts by id, with their balances.
+    /// Show accounts by id: balances, limit, the amount available within it, and the transfer that froze them.
     #[command(after_help = "Examples:
   jangbu account show 1001 1002
   jangbu account show 1001 --read local
@@ -43,11 +47,36 @@ pub enum Command {
     #[command(after_help = "Examples:
   jangbu account history 1001 --reversed --limit 10
   # for accounts with the flag `history`
-  jangbu account history 1001 --balances")]
+  jangbu account history 1001 --balances
+  # its freezes and limits
+  jangbu account history 1001 --debits --control")]
     History(HistoryArgs),
     /// List accounts by their attributes, in order of creation.
-    #[command(after_help = "Example:\n  jangbu account list --ledger 700 --limit 20")]
+    #[command(after_help = "Examples:
+  jangbu account list --ledger 700 --limit 20
+  jangbu account list --ledger 700 --reference wallet:1042")]
     List(ListArgs),
+    /// Freeze an account: new transfers can't debit it. Credits, and posts and voids of earlier holds, go on.
+    #[command(after_help = "Example:
+  jangbu account freeze 1001 --against 1 --reference case-88 --memo 'Reported as stolen'
+Needs the role freezer or controller.")]
+    Freeze(ControlArgs),
+    /// Unfreeze an account.
+    #[command(after_help = "Example:
+  jangbu account unfreeze 1001 --against 1 --reference case-88
+Needs the role freezer or controller.")]
+    Unfreeze(ControlArgs),
+    /// Set an account's overdraft limit: how far its limited side may exceed the other.
+    #[command(after_help = "Example:
+  jangbu account set-limit 1001 --limit 50000 --against 1
+Needs the role controller. The limit can't be set below what is drawn.")]
+    SetLimit {
+        /// The new limit, in the ledger's smallest unit. 0: no overdraft.
+        #[arg(long, value_name = "AMOUNT", value_parser = text::number)]
+        limit: u128,
+        #[command(flatten)]
+        control: ControlArgs,
+    },
 }
 
 #[derive(Debug, Args)]
@@ -61,7 +90,7 @@ pub struct CreateArgs {
     /// The kind of account, as your application numbers them.
     #[arg(long)]
     code: u16,
-    /// No overdraft: debits, pending ones included, must not exceed posted credits.
+    /// Debits, pending ones included, must not exceed posted credits; `account set-limit` allows an overdraft.
     #[arg(long, conflicts_with = "credits_must_not_exceed_debits")]
     debits_must_not_exceed_credits: bool,
     /// Credits, pending ones included, must not exceed posted debits.
@@ -75,6 +104,8 @@ pub struct CreateArgs {
     closed: bool,
     #[command(flatten)]
     user_data: UserData,
+    #[command(flatten)]
+    text: TextArgs,
 }
 
 impl CreateArgs {
@@ -86,6 +117,29 @@ impl CreateArgs {
             (self.closed, AccountFlags::CLOSED),
         ])
     }
+}
+
+/// A control transfer: it has the amount 0, and acts on its debit account.
+#[derive(Debug, Args)]
+pub struct ControlArgs {
+    /// The account's id.
+    #[arg(value_parser = account_id)]
+    account: AccountId,
+    /// Any other account of its ledger. The change is recorded as a transfer of 0 to that one.
+    #[arg(long, value_name = "ACCOUNT", value_parser = account_id)]
+    against: AccountId,
+    /// The transfer's id, which makes repetition safe. Default: a new, time-ordered one.
+    #[arg(long, value_parser = transfer_id)]
+    id: Option<TransferId>,
+    /// The ledger of both accounts. Default: the account's.
+    #[arg(long)]
+    ledger: Option<u32>,
+    /// The kind of transfer, as your application numbers them.
+    // The default is the code that an application is least likely to use for payments.
+    #[arg(long, default_value_t = u16::MAX)]
+    code: u16,
+    #[command(flatten)]
+    text: TextArgs,
 }
 
 #[derive(Debug, Args)]
@@ -102,6 +156,9 @@ pub struct HistoryArgs {
     /// Only transfers that credit the account.
     #[arg(long)]
     credits: bool,
+    /// Only control transfers: freezes, unfreezes and limits.
+    #[arg(long)]
+    control: bool,
     #[command(flatten)]
     window: Window,
     #[command(flatten)]
@@ -113,6 +170,9 @@ pub struct ListArgs {
     /// Only this ledger.
     #[arg(long, default_value_t = 0, hide_default_value = true)]
     ledger: u32,
+    /// Only this reference, exactly; found by an index.
+    #[arg(long, value_name = "TEXT", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    reference: Option<String>,
     /// Only this code.
     #[arg(long, default_value_t = 0, hide_default_value = true)]
     code: u16,
@@ -127,6 +187,7 @@ pub struct ListArgs {
 impl ListArgs {
     pub fn filter(&self, timestamp_min: u64, timestamp_max: u64, limit: u32) -> QueryFilter {
         QueryFilter {
+            reference: self.reference.clone().unwrap_or_default(),
             user_data_128: self.user_data.user_data_128,
             user_data_64: self.user_data.user_data_64,
             user_data_32: self.user_data.user_data_32,
@@ -147,17 +208,22 @@ struct CreateView {
     timestamp: String,
 }
 
+#[derive(Serialize)]
+struct ShowView {
+    #[serde(flatten)]
+    account: AccountView,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    available: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    frozen_by: Option<TransferView>,
+}
+
 impl Command {
     pub async fn run(self, global: &Global) -> Result<(), Failure> {
         match self {
             Command::Create(args) => create(args, global).await,
             Command::Show { ids, at: Some(at), consistency } => show_at(&ids, at, &consistency, global).await,
-            Command::Show { ids, at: None, consistency } => {
-                let accounts =
-                    consistency.client(global)?.lookup_accounts(&ids).await.map_err(connection::failure)?.value;
-                show(global, &accounts)?;
-                absent(&ids, &accounts)
-            }
+            Command::Show { ids, at: None, consistency } => show(&ids, &consistency.client(global)?, global).await,
             Command::History(args) if args.balances => balances(args, global).await,
             Command::History(args) => transfers(args, global).await,
             Command::List(args) => {
@@ -168,15 +234,53 @@ impl Command {
                     Ok((accounts.value, 0))
                 };
                 let accounts = args.window.collect(|account: &Account| account.timestamp, page).await?;
-                accounts.show(global.output, accounts_text)
+                accounts.show(global.output, |_: &[AccountView]| accounts_text(&accounts.items))
+            }
+            Command::Freeze(args) => create_control(args, TransferFlags::FREEZING, 0, global).await,
+            Command::Unfreeze(args) => create_control(args, TransferFlags::UNFREEZING, 0, global).await,
+            Command::SetLimit { limit, control } => {
+                create_control(control, TransferFlags::SETTING_LIMIT, limit, global).await
             }
         }
     }
 }
 
-fn show(global: &Global, accounts: &[Account]) -> Result<(), Failure> {
-    let views: Vec<AccountView> = accounts.iter().map(AccountView::from).collect();
-    output::show(global.output, &views, |views| accounts_text(views))
+async fn show(ids: &[AccountId], client: &Client, global: &Global) -> Result<(), Failure> {
+    let accounts = client.lookup_accounts(ids).await.map_err(connection::failure)?.value;
+    let mut views = Vec::new();
+    for account in &accounts {
+        let is_frozen = account.flags.contains(AccountFlags::FROZEN);
+        let frozen_by = if is_frozen { last_freeze(client, account.id).await? } else { None };
+        let available = available(account).map(|amount| amount.to_string());
+        views.push(ShowView { account: AccountView::from(account), available, frozen_by });
+    }
+    output::show(global.output, &views, |views| {
+        let freezes = views.iter().filter_map(|view| view.frozen_by.as_ref()).map(|freeze| {
+            let table = transfers_text(std::slice::from_ref(freeze));
+            format!("account {} was frozen by\n{table}", freeze.debit_account_id)
+        });
+        std::iter::once(accounts_text(&accounts)).chain(freezes).collect::<Vec<_>>().join("\n\n")
+    })?;
+    absent(ids, &accounts)
+}
+
+/// Returns the newest transfer that froze the account.
+async fn last_freeze(client: &Client, account_id: AccountId) -> Result<Option<TransferView>, Failure> {
+    let flags = AccountFilterFlags::DEBITS.with(AccountFilterFlags::CONTROL).with(AccountFilterFlags::REVERSED);
+    let mut filter = AccountFilter { account_id, limit: 1, flags, ..AccountFilter::default() };
+    loop {
+        let page = client.get_account_transfers(&filter).await.map_err(connection::failure)?.value;
+        if let Some(freeze) = page.items.iter().find(|control| control.flags.contains(TransferFlags::FREEZING)) {
+            return Ok(Some(TransferView::from(freeze)));
+        }
+        let oldest = page.items.last().map_or(0, |control| control.timestamp);
+        let reached = if page.scanned_to != 0 { page.scanned_to } else { oldest };
+        if reached <= 1 {
+            return Ok(None);
+        }
+        // The first pages are small, as the node scans the account's history until a page is full.
+        (filter.timestamp_max, filter.limit) = (reached - 1, (2 * filter.limit).min(EVENTS_MAX as u32));
+    }
 }
 
 async fn show_at(ids: &[AccountId], at: u64, consistency: &ReadConsistency, global: &Global) -> Result<(), Failure> {
@@ -221,10 +325,11 @@ async fn create(args: CreateArgs, global: &Global) -> Result<(), Failure> {
         ledger: args.ledger,
         code: args.code,
         flags: args.flags(),
+        text: args.text.checked()?,
         ..Account::default()
     };
     interruption::advise(format!("repeat the command with --id {}: the account is created only once", account.id));
-    let call = async { client.create_accounts(&[account]).await.map_err(connection::failure) };
+    let call = async { client.create_accounts(std::slice::from_ref(&account)).await.map_err(connection::failure) };
     let created = interruption::track(format!("account {}", account.id), call).await?;
     let result = created.results.first().ok_or_else(|| Failure::general("the reply holds no result"))?;
     let view = CreateView {
@@ -236,8 +341,35 @@ async fn create(args: CreateArgs, global: &Global) -> Result<(), Failure> {
     match result.status {
         CreateAccountStatus::Created | CreateAccountStatus::Exists => Ok(()),
         refused => Err(Failure::new(Kind::Conflict, format!("refused by the ledger's rules: {}", refused.name()))
-            .advise("see the status in docs/reference/ledger.md")),
+            .advise(match refused {
+                CreateAccountStatus::ExistsWithDifferentText => transfer::DIFFERENT_TEXT,
+                _ => transfer::SEE_REFERENCE,
+            })),
     }
+}
+
+async fn create_control(args: ControlArgs, flags: TransferFlags, limit: u128, global: &Global) -> Result<(), Failure> {
+    let (text, client) = (args.text.checked()?, global.client()?);
+    let ledger = match args.ledger {
+        Some(ledger) => ledger,
+        None => {
+            let accounts = client.lookup_accounts(&[args.account]).await.map_err(connection::failure)?.value;
+            absent(&[args.account], &accounts)?;
+            accounts[0].ledger
+        }
+    };
+    let control = Transfer {
+        id: args.id.unwrap_or_else(|| TransferId(client.next_id())),
+        debit_account_id: args.account,
+        credit_account_id: args.against,
+        user_data_128: limit,
+        ledger,
+        code: args.code,
+        flags,
+        text,
+        ..Transfer::default()
+    };
+    transfer::create(&client, control, global).await
 }
 
 fn account_filter(args: &HistoryArgs, timestamp_min: u64, timestamp_max: u64, limit: u32) -> AccountFilter {
@@ -246,7 +378,8 @@ fn account_filter(args: &HistoryArgs, timestamp_min: u64, timestamp_max: u64, li
         (_, true) => AccountFilterFlags::CREDITS,
         _ => AccountFilterFlags::DEBITS.with(AccountFilterFlags::CREDITS),
     };
-    let flags = if args.window.reversed { sides.with(AccountFilterFlags::REVERSED) } else { sides };
+    let options = [(args.window.reversed, AccountFilterFlags::REVERSED), (args.control, AccountFilterFlags::CONTROL)];
+    let flags = sides.with(text::chosen(options));
     AccountFilter { account_id: args.id, timestamp_min, timestamp_max, limit, flags, ..AccountFilter::default() }
 }
 

@@ -105,6 +105,8 @@ struct Row {
     debits_posted: String,
     credits_posted: String,
     balance: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reference: Option<String>,
 }
 
 impl Row {
@@ -117,6 +119,7 @@ impl Row {
             debits_posted: account.debits.to_string(),
             credits_posted: account.credits.to_string(),
             balance: difference(account.credits, account.debits),
+            reference: Some(account.reference.to_string()),
         }
     }
 
@@ -129,6 +132,7 @@ impl Row {
             debits_posted: totals.debits.to_string(),
             credits_posted: totals.credits.to_string(),
             balance: totals.balance(),
+            reference: None,
         }
     }
 
@@ -137,7 +141,7 @@ impl Row {
         let code = self.code.map_or_else(|| "total".to_owned(), |code| code.to_string());
         let cells = self.id.into_iter().chain([self.ledger.to_string(), code]);
         let cells = cells.chain(self.accounts.map(|count| count.to_string()));
-        cells.chain([self.debits_posted, self.credits_posted, self.balance]).collect()
+        cells.chain([self.debits_posted, self.credits_posted, self.balance]).chain(self.reference).collect()
     }
 }
 
@@ -148,10 +152,10 @@ struct Report<'a> {
 }
 
 impl Report<'_> {
-    fn columns(&self) -> [&'static str; 6] {
+    fn columns(&self) -> &'static [&'static str] {
         match self.by {
-            None => ["id", "ledger", "code", "debits_posted", "credits_posted", "balance"],
-            Some(Grouping::Code) => ["ledger", "code", "accounts", "debits_posted", "credits_posted", "balance"],
+            None => &["id", "ledger", "code", "debits_posted", "credits_posted", "balance", "reference"],
+            Some(Grouping::Code) => &["ledger", "code", "accounts", "debits_posted", "credits_posted", "balance"],
         }
     }
 
@@ -169,29 +173,27 @@ impl Report<'_> {
 
     /// Aligns the columns in two passes: `output::table` would hold every cell in memory.
     fn write_table(&self, out: &mut dyn Write) -> io::Result<()> {
-        let heading = self.columns().map(|name| name.trim_end_matches("_posted").to_uppercase());
-        let lines = || std::iter::once(heading.to_vec()).chain(self.rows().map(Row::cells));
+        let heading: Vec<String> =
+            self.columns().iter().map(|name| name.trim_end_matches("_posted").to_uppercase()).collect();
+        let lines = || std::iter::once(heading.clone()).chain(self.rows().map(Row::cells));
         let mut widths = [0usize; 6];
         for cells in lines() {
             widths.iter_mut().zip(cells).for_each(|(width, cell)| *width = cell.len().max(*width));
         }
         writeln!(out, "as of {}\n", text::timestamp_text(self.balances.at))?;
         for cells in lines() {
-            let cells: Vec<String> = cells.iter().zip(widths).map(|(cell, width)| format!("{cell:>width$}")).collect();
-            writeln!(out, "{}", cells.join("  "))?;
+            let numbers = cells.iter().zip(widths).map(|(cell, width)| format!("{cell:>width$}"));
+            let reference = cells.get(widths.len()).filter(|cell| !cell.is_empty()).map(|cell| text::printable(cell));
+            writeln!(out, "{}", numbers.chain(reference).collect::<Vec<_>>().join("  "))?;
         }
         Ok(())
     }
 
     fn write_csv(&self, out: &mut dyn Write) -> io::Result<()> {
         let at = text::timestamp_text(self.balances.at);
-        let exact = |cell: String| match cell.trim_start_matches('-').len() > SPREADSHEET_DIGITS_MAX {
-            true => format!(r#""=""{cell}""""#),
-            false => cell,
-        };
         writeln!(out, "at,{}", self.columns().join(","))?;
         for row in self.rows() {
-            writeln!(out, "{at},{}", row.cells().into_iter().map(exact).collect::<Vec<_>>().join(","))?;
+            writeln!(out, "{at},{}", row.cells().into_iter().map(csv_cell).collect::<Vec<_>>().join(","))?;
         }
         Ok(())
     }
@@ -215,6 +217,18 @@ impl Report<'_> {
         };
         serde_json::to_writer_pretty(&mut *out, &json)?;
         writeln!(out)
+    }
+}
+
+/// A number that a spreadsheet doesn't round, or text that it doesn't evaluate.
+fn csv_cell(cell: String) -> String {
+    let digits = cell.strip_prefix('-').unwrap_or(&cell);
+    if digits.is_empty() || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
+        text::csv_cell(&cell)
+    } else if digits.len() > SPREADSHEET_DIGITS_MAX {
+        format!(r#""=""{cell}""""#)
+    } else {
+        cell
     }
 }
 

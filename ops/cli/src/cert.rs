@@ -54,11 +54,13 @@ Keep the two .key files away from the nodes: they can issue any identity.")]
   jangbu cert client anna --roles operator,auditor --ledgers all
 
 Roles:
-  reader     reads accounts, transfers and balances of its ledgers
-  writer     creates accounts and transfers in its ledgers, and reads them
-  operator   operates the cluster: members, leader, snapshots, verification
-  auditor    reads everything, administration included; changes nothing
-  admin      manages tokens, and everything an operator does; creates no transfers")]
+  reader      reads accounts, transfers and balances of its ledgers
+  writer      creates accounts and transfers in its ledgers, and reads them
+  freezer     freezes and unfreezes accounts of its ledgers, and reads them; moves no money
+  controller  sets overdraft limits, and everything a freezer does
+  operator    operates the cluster: members, leader, snapshots, verification
+  auditor     reads everything, administration included; changes nothing
+  admin       manages tokens, and everything an operator does; creates no transfers")]
     Client(ClientArgs),
     /// Show identity, authority and expiry of certificates.
     #[command(after_help = "Example:\n  jangbu cert show certs/*.crt")]
@@ -112,7 +114,7 @@ pub struct NodeArgs {
 pub struct ClientArgs {
     /// The client's name: letters, digits, dots, hyphens and underscores.
     pub name: String,
-    /// Separated by commas: reader, writer, operator, auditor, admin.
+    /// Separated by commas: reader, writer, freezer, controller, operator, auditor, admin.
     #[arg(long, value_name = "ROLES", value_parser = roles)]
     pub roles: Roles,
     /// The ledgers that they apply to, separated by commas; or `all`.

@@ -83,10 +83,10 @@ pub enum Command {
     /// Show the leader, or transfer leadership: show, move, balance.
     #[command(subcommand)]
     Leader(leader::Command),
-    /// Create and read accounts: create, show, history, list.
+    /// Create, read and control accounts: create, show, history, list, freeze, unfreeze, set-limit.
     #[command(subcommand)]
     Account(account::Command),
-    /// Create and read transfers: create, show, post, void, list.
+    /// Create and read transfers: create, show, post, void, refund, list.
     #[command(subcommand)]
     Transfer(transfer::Command),
     /// Show all balances as of a time, or the trial balance.

@@ -18,6 +18,7 @@
 pub mod assets;
 pub mod cluster;
 pub mod ledger;
+pub mod lists;
 pub mod names;
 pub mod routes;
 pub mod viewers;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use clap::Args;
 use jangbu_client::{ChangeEvent, Client};
-use jangbu_ledger::{ChangeEventsFilter, EVENTS_MAX};
+use jangbu_ledger::{ChangeEventsFilter, EVENTS_MAX, Transfer, TransferFlags};
 use jangbu_proto::json::{ChangeEventView, event_kind_name};
 
 use crate::{
@@ -102,13 +102,21 @@ fn print(format: Output, event: &ChangeEvent) -> Result<(), Failure> {
     match format {
         Output::Json => output::json_line(&ChangeEventView::from(event)),
         Output::Table => output::line(&format!(
-            "{}  {:<17}  {}  {} -> {}  {}",
+            "{}  {:<17}  {}  {} -> {}  {}{}",
             text::timestamp_text(event.timestamp),
             event_kind_name(event.kind),
             event.transfer.id,
             event.transfer.debit_account_id,
             event.transfer.credit_account_id,
             event.transfer.amount,
+            remarks(&event.transfer),
         )),
     }
+}
+
+/// The flag that tells a refund or a control transfer from a payment, then reference and memo.
+fn remarks(transfer: &Transfer) -> String {
+    let flag = TransferFlags(transfer.flags.0 & TransferFlags::CONTROL.with(TransferFlags::REFUND).0).names().next();
+    let remarks = [flag.unwrap_or_default(), transfer.text.reference(), transfer.text.memo()];
+    remarks.into_iter().filter(|remark| !remark.is_empty()).flat_map(|remark| ["  ", remark]).collect()
 }

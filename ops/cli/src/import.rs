@@ -39,9 +39,9 @@ use crate::{
   jangbu import books --format export
 
 CSV columns of transfers: id debit_account_id credit_account_id amount ledger code
-  optional:               pending_id user_data_128 user_data_64 user_data_32 timeout flags
+  optional:               pending_id user_data_128 user_data_64 user_data_32 timeout flags reference memo
 CSV columns of accounts:  id ledger code
-  optional:               user_data_128 user_data_64 user_data_32 flags balance
+  optional:               user_data_128 user_data_64 user_data_32 flags balance reference memo
 Text is UTF-8; cells are separated by commas, semicolons, tabs or |.
 
 A bank's statement has no ids, and the view of one account. Of account 41, whose payments come

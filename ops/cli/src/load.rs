@@ -250,7 +250,7 @@ impl Run {
             match result.status {
                 // Ids are unique, so `exists` means that an earlier attempt succeeded.
                 CreateTransferStatus::Created | CreateTransferStatus::Exists => {
-                    acknowledged.push(Transfer { timestamp: result.timestamp, ..*transfer });
+                    acknowledged.push(Transfer { timestamp: result.timestamp, ..transfer.clone() });
                 }
                 status => *self.counts().refused.entry(status.name()).or_default() += 1,
             }

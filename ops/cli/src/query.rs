@@ -1,11 +1,11 @@
-//! Options that queries share (consistency, time range, limit), and how accounts and transfers are shown.
+//! Options that queries share (consistency, time range, limit, text), and how accounts and transfers are shown.
 
 use std::time::Duration;
 
 use clap::Args;
 use jangbu_client::{Client, Consistency};
-use jangbu_ledger::{AccountId, EVENTS_MAX, TransferId};
-use jangbu_proto::json::{AccountView, TransferView};
+use jangbu_ledger::{Account, AccountFlags, AccountId, Amount, EVENTS_MAX, Text, TransferId};
+use jangbu_proto::json::{TransferView, difference};
 use serde::Serialize;
 
 use crate::{
@@ -56,6 +56,24 @@ pub struct UserData {
     /// 32 bits of application data.
     #[arg(long, default_value_t = 0, hide_default_value = true)]
     pub user_data_32: u32,
+}
+
+/// The text of a new record.
+#[derive(Clone, Debug, Args)]
+pub struct TextArgs {
+    /// Your name for it, such as an order number, by which lists find it. At most 64 bytes.
+    #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
+    reference: String,
+    /// A description for people. At most 255 bytes. Text can never be erased: write no personal data.
+    #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
+    memo: String,
+}
+
+impl TextArgs {
+    /// Checked here, because clap's errors quote the value.
+    pub fn checked(&self) -> Result<Text, Failure> {
+        Text::new(&self.reference, &self.memo).map_err(|invalid| Failure::usage(format!("--{invalid}")))
+    }
 }
 
 /// A time range and a maximum number of results.
@@ -149,40 +167,55 @@ pub fn transfer_id(text: &str) -> Result<TransferId, String> {
     text::id(text).map(TransferId)
 }
 
-pub fn accounts_text(accounts: &[AccountView]) -> String {
+/// Returns how much more the account's limited side can take, its overdraft included. `None`: no side is limited.
+pub fn available(account: &Account) -> Option<Amount> {
+    let (cover, posted, pending) = if account.flags.contains(AccountFlags::DEBITS_MUST_NOT_EXCEED_CREDITS) {
+        (account.credits_posted, account.debits_posted, account.debits_pending)
+    } else if account.flags.contains(AccountFlags::CREDITS_MUST_NOT_EXCEED_DEBITS) {
+        (account.debits_posted, account.credits_posted, account.credits_pending)
+    } else {
+        return None;
+    };
+    Some(cover.saturating_add(account.limit).saturating_sub(posted).saturating_sub(pending))
+}
+
+pub fn accounts_text(accounts: &[Account]) -> String {
     let rows = accounts.iter().map(|account| {
         [
-            account.id.clone(),
+            account.id.to_string(),
             account.ledger.to_string(),
             account.code.to_string(),
-            account.debits_posted.clone(),
-            account.credits_posted.clone(),
-            account.balance.clone(),
-            account.debits_pending.clone(),
-            account.credits_pending.clone(),
-            account.flags.join("|"),
-            text::timestamp_text(account.timestamp.parse().unwrap_or(0)),
+            account.debits_posted.to_string(),
+            account.credits_posted.to_string(),
+            difference(account.credits_posted.0, account.debits_posted.0),
+            account.debits_pending.to_string(),
+            account.credits_pending.to_string(),
+            account.flags.names().collect::<Vec<_>>().join("|"),
+            text::timestamp_text(account.timestamp),
+            available(account).map_or_else(String::new, |_| account.limit.to_string()),
+            available(account).map_or_else(String::new, |amount| amount.to_string()),
+            account.text.reference().to_owned(),
+            account.text.memo().to_owned(),
         ]
     });
-    output::table(
-        &[
-            "id",
-            "ledger",
-            "code",
-            "debits",
-            "credits",
-            "balance",
-            "debits pending",
-            "credits pending",
-            "flags",
-            "created",
-        ],
-        rows,
-    )
+    let always = [
+        "id",
+        "ledger",
+        "code",
+        "debits",
+        "credits",
+        "balance",
+        "debits pending",
+        "credits pending",
+        "flags",
+        "created",
+    ];
+    sparse_table(&always, &["limit", "available", "reference", "memo"], rows.collect())
 }
 
 pub fn transfers_text(transfers: &[TransferView]) -> String {
     let rows = transfers.iter().map(|transfer| {
+        let with = |flag, value: &str| if transfer.flags.contains(&flag) { value.to_owned() } else { String::new() };
         [
             transfer.id.clone(),
             transfer.debit_account_id.clone(),
@@ -192,9 +225,23 @@ pub fn transfers_text(transfers: &[TransferView]) -> String {
             transfer.code.to_string(),
             transfer.flags.join("|"),
             text::timestamp_text(transfer.timestamp.parse().unwrap_or(0)),
+            with("refund", &transfer.pending_id),
+            with("setting_limit", &transfer.user_data_128),
+            transfer.reference.clone(),
+            transfer.memo.clone(),
         ]
     });
-    output::table(&["id", "debit", "credit", "amount", "ledger", "code", "flags", "time"], rows)
+    let always = ["id", "debit", "credit", "amount", "ledger", "code", "flags", "time"];
+    sparse_table(&always, &["original", "new limit", "reference", "memo"], rows.collect())
+}
+
+/// A table with the columns `always`, then those of `optional` in which some row has a value.
+fn sparse_table<const N: usize>(always: &[&str], optional: &[&str], rows: Vec<[String; N]>) -> String {
+    let names = [always, optional].concat();
+    let is_shown = |column: &usize| *column < always.len() || rows.iter().any(|row| !row[*column].is_empty());
+    let shown: Vec<usize> = (0..N).filter(is_shown).collect();
+    let heading: Vec<&str> = shown.iter().map(|column| names[*column]).collect();
+    output::table(&heading, rows.iter().map(|row| shown.iter().map(move |column| row[*column].clone())))
 }
 
 #[cfg(test)]

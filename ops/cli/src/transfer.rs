@@ -1,7 +1,7 @@
-//! `jangbu transfer`: creates, posts, voids, shows and lists transfers.
+//! `jangbu transfer`: creates, posts, voids, refunds, shows and lists transfers.
 
 use clap::{Args, Subcommand};
-use jangbu_client::Client;
+use jangbu_client::{Client, TransferDetails};
 use jangbu_ledger::{AccountId, Amount, CreateTransferStatus, Transfer, TransferFlags, TransferId};
 use jangbu_proto::json::TransferView;
 use serde::Serialize;
@@ -12,21 +12,26 @@ use crate::{
     connection::Global,
     error::{Failure, Kind},
     interruption, output,
-    query::{ReadConsistency, UserData, account_id, transfer_id, transfers_text},
+    query::{ReadConsistency, TextArgs, UserData, account_id, transfer_id, transfers_text},
     text,
 };
+
+pub(crate) const SEE_REFERENCE: &str = "see the status in docs/reference/ledger.md";
+pub(crate) const DIFFERENT_TEXT: &str =
+    "the id was used with another --reference or --memo: repeat them exactly, or use a new --id";
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Transfer an amount from one account to another, or reserve it with --pending.
     #[command(after_help = "Examples:
   jangbu transfer create --from 1001 --to 1002 --amount 5000 --ledger 700 --code 1
-  jangbu transfer create --id 77 --from 1001 --to 1002 --amount 5000 --ledger 700 --code 1
+  jangbu transfer create --id 77 --from 1001 --to 1002 --amount 5000 --ledger 700 --code 1 \\
+    --reference A-17 --memo '3 kg of apples'
   jangbu transfer create --from 1001 --to 1002 --amount 5000 --ledger 700 --code 1 \\
     --pending --expires-after 60
 Repeated with the same --id, it transfers the amount only once.")]
     Create(CreateArgs),
-    /// Show transfers by id.
+    /// Show transfers by id, with their refunds.
     Show {
         /// Transfer ids.
         #[arg(required = true, value_parser = transfer_id)]
@@ -39,8 +44,16 @@ Repeated with the same --id, it transfers the amount only once.")]
     Post(PostArgs),
     /// Void a pending transfer, which releases its amount.
     Void(ResolveArgs),
+    /// Return all or part of a transfer. Its refunds together never exceed its amount.
+    #[command(after_help = "Examples:
+  jangbu transfer refund 77 --amount 2000 --reference A-17 --memo 'One box was damaged'
+  jangbu transfer refund 77 --all --id 78
+Repeated with the same --id, it refunds the amount only once.")]
+    Refund(RefundArgs),
     /// List transfers by their attributes, in order of creation.
-    #[command(after_help = "Example:\n  jangbu transfer list --ledger 700 --reversed --limit 10")]
+    #[command(after_help = "Examples:
+  jangbu transfer list --ledger 700 --reversed --limit 10
+  jangbu transfer list --ledger 700 --reference A-17")]
     List(ListArgs),
 }
 
@@ -84,6 +97,8 @@ pub struct CreateArgs {
     closing_credit: bool,
     #[command(flatten)]
     user_data: UserData,
+    #[command(flatten)]
+    text: TextArgs,
 }
 
 impl CreateArgs {
@@ -115,6 +130,29 @@ pub struct ResolveArgs {
     /// The id of this transfer. Default: a new one.
     #[arg(long, value_parser = transfer_id)]
     id: Option<TransferId>,
+    #[command(flatten)]
+    text: TextArgs,
+}
+
+#[derive(Debug, Args)]
+pub struct RefundArgs {
+    /// The transfer to refund. Of a pending transfer, name its post.
+    #[arg(value_parser = transfer_id)]
+    original: TransferId,
+    /// The amount to return.
+    #[arg(long, value_parser = text::number, required_unless_present = "all")]
+    amount: Option<u128>,
+    /// Return all that isn't refunded yet.
+    #[arg(long, conflicts_with = "amount")]
+    all: bool,
+    /// The refund's id, which makes repetition safe. Default: a new, time-ordered one.
+    #[arg(long, value_parser = transfer_id)]
+    id: Option<TransferId>,
+    /// The kind of transfer, as your application numbers them. Default: the original's.
+    #[arg(long, default_value_t = 0, hide_default_value = true)]
+    code: u16,
+    #[command(flatten)]
+    text: TextArgs,
 }
 
 #[derive(Serialize)]
@@ -124,6 +162,17 @@ struct CreateView {
     timestamp: String,
     /// Transferred, reserved or, by a void, released. Null: nothing was recorded, or it can't be read.
     amount: Option<String>,
+}
+
+#[derive(Serialize)]
+struct ShowView<'a> {
+    #[serde(flatten)]
+    transfer: &'a TransferView,
+    /// Both only for a transfer that can be refunded.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    refunded: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    refunds: Option<Vec<TransferView>>,
 }
 
 impl Command {
@@ -143,6 +192,7 @@ impl Command {
                     ledger: args.ledger,
                     code: args.code,
                     flags: args.flags(),
+                    text: args.text.checked()?,
                     ..Transfer::default()
                 };
                 create(&client, transfer, global).await
@@ -151,22 +201,21 @@ impl Command {
                 let client = global.client()?;
                 let amount = args.amount.map_or(Amount::MAX, Amount);
                 let flags = TransferFlags::POST_PENDING_TRANSFER;
-                create(&client, resolving(&client, args.ids, amount, flags), global).await
+                create(&client, resolving(&client, args.ids, amount, flags)?, global).await
             }
             Command::Void(args) => {
                 let client = global.client()?;
                 let flags = TransferFlags::VOID_PENDING_TRANSFER;
-                create(&client, resolving(&client, args, Amount::ZERO, flags), global).await
+                create(&client, resolving(&client, args, Amount::ZERO, flags)?, global).await
             }
-            Command::Show { ids, consistency } => {
-                let transfers =
-                    consistency.client(global)?.lookup_transfers(&ids).await.map_err(connection::failure)?.value;
-                show(global, &transfers)?;
-                match ids.iter().find(|id| !transfers.iter().any(|transfer| transfer.id == **id)) {
-                    Some(id) => Err(Failure::general(format!("there is no transfer {id}"))),
-                    None => Ok(()),
-                }
+            Command::Refund(args) => {
+                let client = global.client()?;
+                let amount = if args.all { Amount::MAX } else { Amount(args.amount.expect("required without --all")) };
+                let named = ResolveArgs { pending: args.original, id: args.id, text: args.text };
+                let refund = resolving(&client, named, amount, TransferFlags::REFUND)?;
+                create(&client, Transfer { code: args.code, ..refund }, global).await
             }
+            Command::Show { ids, consistency } => show(&ids, &consistency.client(global)?, global).await,
             Command::List(args) => {
                 let client = args.consistency.client(global)?;
                 let page = async |min, max, limit| {
@@ -181,21 +230,52 @@ impl Command {
     }
 }
 
-/// Fields that are zero are taken from the pending transfer.
-fn resolving(client: &Client, ids: ResolveArgs, amount: Amount, flags: TransferFlags) -> Transfer {
-    let id = ids.id.unwrap_or_else(|| TransferId(client.next_id()));
-    Transfer { id, pending_id: ids.pending, amount, flags, ..Transfer::default() }
+/// Fields that are zero are taken from the pending transfer, or from a refund's original.
+fn resolving(client: &Client, args: ResolveArgs, amount: Amount, flags: TransferFlags) -> Result<Transfer, Failure> {
+    let id = args.id.unwrap_or_else(|| TransferId(client.next_id()));
+    Ok(Transfer { id, pending_id: args.pending, amount, flags, text: args.text.checked()?, ..Transfer::default() })
 }
 
-fn show(global: &Global, transfers: &[Transfer]) -> Result<(), Failure> {
-    let views: Vec<TransferView> = transfers.iter().map(TransferView::from).collect();
-    output::show(global.output, &views, |views| transfers_text(views))
+async fn show(ids: &[TransferId], client: &Client, global: &Global) -> Result<(), Failure> {
+    let mut found: Vec<TransferDetails> = Vec::new();
+    for id in ids {
+        found.extend(client.get_transfer(*id).await.map_err(connection::failure)?.value);
+    }
+    let transfers: Vec<TransferView> = found.iter().map(|details| TransferView::from(&details.transfer)).collect();
+    let views = transfers.iter().zip(&found).map(|(transfer, details)| {
+        let is_refundable = details.transfer.is_refundable();
+        ShowView {
+            transfer,
+            refunded: is_refundable.then(|| details.refunded.to_string()),
+            refunds: is_refundable.then(|| details.refunds.iter().map(TransferView::from).collect()),
+        }
+    });
+    output::show(global.output, &views.collect::<Vec<_>>(), |_| {
+        let refunds = found.iter().filter(|details| !details.refunds.is_empty()).map(refunds_text);
+        std::iter::once(transfers_text(&transfers)).chain(refunds).collect::<Vec<_>>().join("\n\n")
+    })?;
+    match ids.iter().find(|id| !found.iter().any(|details| details.transfer.id == **id)) {
+        Some(id) => Err(Failure::general(format!("there is no transfer {id}"))),
+        None => Ok(()),
+    }
 }
 
-async fn create(client: &Client, transfer: Transfer, global: &Global) -> Result<(), Failure> {
-    let again = format!("repeat the command with --id {}: the amount is transferred only once", transfer.id);
+fn refunds_text(details: &TransferDetails) -> String {
+    let TransferDetails { transfer, refunded, refunds, .. } = details;
+    let listed: u128 = refunds.iter().map(|refund| refund.amount.0).sum();
+    let which = if listed < refunded.0 { format!("; the newest {} refunds", refunds.len()) } else { String::new() };
+    let table = transfers_text(&refunds.iter().map(TransferView::from).collect::<Vec<_>>());
+    format!("transfer {}: {refunded} of {} refunded{which}\n{table}", transfer.id, transfer.amount)
+}
+
+/// Creates a transfer and reports its result.
+pub(crate) async fn create(client: &Client, transfer: Transfer, global: &Global) -> Result<(), Failure> {
+    let again = format!("repeat the command with --id {}: it takes effect only once", transfer.id);
     interruption::advise(&again);
-    let call = async { client.create_transfers(&[transfer]).await.map_err(connection::failure) };
+    let call = async {
+        let sent = Transfer { ledger: ledger_of(client, &transfer).await?, ..transfer.clone() };
+        client.create_transfers(&[sent]).await.map_err(connection::failure)
+    };
     let created = interruption::track(format!("transfer {}", transfer.id), call).await;
     let created = created.map_err(|failure| match failure.kind {
         Kind::OutcomeUnknown => failure.advise(again),
@@ -215,11 +295,45 @@ async fn create(client: &Client, transfer: Transfer, global: &Global) -> Result<
         return Ok(());
     }
     Err(Failure::new(Kind::Conflict, format!("refused by the ledger's rules: {}", view.status))
-        .advise("see the status in docs/reference/ledger.md"))
+        .advise(advice(result.status)))
 }
 
-/// The transfer as it was recorded, and the pending one that it resolves, if any. In a void, a post of all and a balancing
-/// transfer the ledger finds the amount. Empty if it can't be read: the transfer is done nevertheless.
+/// A post, void or refund could inherit its ledger, but a credential for some ledgers must state it.
+async fn ledger_of(client: &Client, transfer: &Transfer) -> Result<u32, Failure> {
+    if !transfer.flags.intersects(TransferFlags::INHERITING) {
+        return Ok(transfer.ledger);
+    }
+    let named = client.lookup_transfers(&[transfer.pending_id]).await.map_err(connection::failure)?.value;
+    Ok(named.first().map_or(0, |named| named.ledger))
+}
+
+fn advice(status: CreateTransferStatus) -> &'static str {
+    use CreateTransferStatus as Status;
+    match status {
+        Status::ExistsWithDifferentText => DIFFERENT_TEXT,
+        Status::AmountMustBeZero => "a control transfer moves no money: send the amount in a transfer of its own",
+        Status::AccountHasNoLimit => {
+            "only an account with --debits-must-not-exceed-credits or --credits-must-not-exceed-debits has a limit"
+        }
+        Status::OriginalNotFound => "find the original with jangbu transfer list --reference; then use a new --id",
+        Status::OriginalDiffers => "a refund has its original's ledger, and its accounts swapped",
+        Status::OriginalNotRefundable => {
+            "name a single-phase transfer or a post; release an open pending transfer with jangbu transfer void"
+        }
+        Status::ExceedsRefundableAmount => "see what is refunded already: jangbu transfer show ORIGINAL",
+        Status::DebitAccountFrozen => {
+            "see which transfer froze it: jangbu account show ACCOUNT; after jangbu account unfreeze, use a new --id"
+        }
+        Status::DebitAccountNotFrozen => "see its freezes: jangbu account history ACCOUNT --debits --control",
+        Status::ExceedsCredits | Status::ExceedsDebits => {
+            "see the limit and what is available: jangbu account show ACCOUNT; to try again, use a new --id"
+        }
+        _ => SEE_REFERENCE,
+    }
+}
+
+/// The transfer as it was recorded, and the one that it resolves or refunds, if any. In a void, a post or refund of all
+/// and a balancing transfer the ledger finds the amount. Empty if it can't be read: the transfer is done nevertheless.
 async fn as_recorded(client: &Client, transfer: &Transfer) -> Vec<Transfer> {
     match client.lookup_transfers(&[transfer.id, transfer.pending_id]).await {
         Ok(found) => found.value,
@@ -236,6 +350,15 @@ fn effect(recorded: &[Transfer]) -> String {
         [post, pending] if post.flags.contains(TransferFlags::POST_PENDING_TRANSFER) => {
             format!("  {} posted, {} released", post.amount, pending.amount.saturating_sub(post.amount))
         }
+        [refund, _] if refund.flags.contains(TransferFlags::REFUND) => format!("  {} refunded", refund.amount),
+        [control] if control.flags.intersects(TransferFlags::CONTROL) => {
+            let account = control.debit_account_id;
+            match control.new_limit() {
+                Some(limit) => format!("  set the limit of account {account} to {limit}"),
+                None if control.flags.contains(TransferFlags::FREEZING) => format!("  froze account {account}"),
+                None => format!("  unfroze account {account}"),
+            }
+        }
         [void, _] => format!("  {} released", void.amount),
         [transfer] if transfer.flags.contains(TransferFlags::PENDING) => format!("  {} reserved", transfer.amount),
         [transfer] => format!("  {} transferred", transfer.amount),
@@ -250,12 +373,12 @@ mod tests {
     #[test]
     fn the_output_reports_the_effect_on_the_amount() {
         let of = |amount, flags| Transfer { amount: Amount(amount), flags, ..Transfer::default() };
-        let (pending, post) = (of(50, TransferFlags::PENDING), TransferFlags::POST_PENDING_TRANSFER);
+        let (pending, post) = (|| of(50, TransferFlags::PENDING), TransferFlags::POST_PENDING_TRANSFER);
         assert_eq!(effect(&[of(50, TransferFlags::NONE)]), "  50 transferred");
-        assert_eq!(effect(&[pending]), "  50 reserved");
-        assert_eq!(effect(&[of(0, post), pending]), "  0 posted, 50 released");
-        assert_eq!(effect(&[of(50, post), pending]), "  50 posted, 0 released");
-        assert_eq!(effect(&[of(50, TransferFlags::VOID_PENDING_TRANSFER), pending]), "  50 released");
+        assert_eq!(effect(&[pending()]), "  50 reserved");
+        assert_eq!(effect(&[of(0, post), pending()]), "  0 posted, 50 released");
+        assert_eq!(effect(&[of(50, post), pending()]), "  50 posted, 0 released");
+        assert_eq!(effect(&[of(50, TransferFlags::VOID_PENDING_TRANSFER), pending()]), "  50 released");
         assert_eq!(effect(&[]), "", "it was refused, or can't be read");
     }
 }

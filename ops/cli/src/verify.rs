@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!     replicas      every node recomputes its digest at one log index: digests equal, debits equal credits, limits kept
-//!     replay        with --acknowledged or --audit: all events, against the balances and a load's ack log
+//!     replay        with --acknowledged or --audit: all events, against the balances, limits, freezes, refunds and a load's ack log
 //!     stored_data   with --deep: every node reads everything that it has stored
 //! ```
 //!
@@ -75,6 +75,12 @@ pub struct AuditReport {
     pub altered: u64,
     /// Accounts whose balances don't follow from their events.
     pub balances_unexplained: u64,
+    /// Events after which an account exceeded its limit.
+    pub over_limit: u64,
+    /// Events that debited a frozen account, or changed a freeze without a control transfer.
+    pub freeze_broken: u64,
+    /// Refunds of more than was left of their original.
+    pub over_refunded: u64,
     pub out_of_order: u64,
     /// Some of these ids, lost transfers first.
     pub examples: Vec<String>,
@@ -114,6 +120,7 @@ impl Arguments {
 async fn audited(client: &Client, acknowledged: Vec<Transfer>, events: u64) -> Result<AuditReport, Failure> {
     let acknowledged_count = acknowledged.len() as u64;
     let mut audit = Replay::new(acknowledged, true, events.div_ceil(replay::IDS_AT_ONCE).max(1));
+    audit.reserve(events);
     let bar = progress::spinner("checking all events");
     loop {
         let mut since = 0;
@@ -130,8 +137,10 @@ async fn audited(client: &Client, acknowledged: Vec<Transfer>, events: u64) -> R
         }
     }
     bar.finish_and_clear();
-    let examples = audit.lost.iter().chain(&audit.doubled).chain(&audit.altered).map(|id| format!("transfer {id}"));
-    let accounts = audit.unexplained.iter().map(|id| format!("account {id}"));
+    let examples = audit.lost.iter().chain(&audit.doubled).chain(&audit.altered).chain(&audit.over_refunded);
+    let examples = examples.map(|id| format!("transfer {id}"));
+    let accounts = audit.unexplained.iter().chain(&audit.over_limit).chain(&audit.freeze_broken);
+    let accounts = accounts.map(|id| format!("account {id}"));
     Ok(AuditReport {
         events: audit.events_count,
         acknowledged: acknowledged_count,
@@ -139,6 +148,9 @@ async fn audited(client: &Client, acknowledged: Vec<Transfer>, events: u64) -> R
         doubled: audit.doubled.len() as u64,
         altered: audit.altered.len() as u64,
         balances_unexplained: audit.unexplained.len() as u64,
+        over_limit: audit.over_limit.len() as u64,
+        freeze_broken: audit.freeze_broken.len() as u64,
+        over_refunded: audit.over_refunded.len() as u64,
         out_of_order: audit.out_of_order_count,
         examples: examples.chain(accounts).take(EXAMPLES_MAX).collect(),
     })
@@ -153,6 +165,9 @@ impl AuditReport {
             (self.doubled, "transfer(s) moved money twice"),
             (self.altered, "transfer(s) differ from what was acknowledged"),
             (self.balances_unexplained, "balance(s) don't follow from their events"),
+            (self.over_limit, "event(s) left an account over its limit"),
+            (self.freeze_broken, "event(s) broke a freeze"),
+            (self.over_refunded, "refund(s) exceed their original"),
             (self.out_of_order, "event(s) out of order"),
         ];
         let mut problems: Vec<String> =

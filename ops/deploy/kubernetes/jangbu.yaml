@@ -178,10 +178,10 @@ spec:
             timeoutSeconds: 3
             failureThreshold: 2
           resources:
-            # Enough for the default quotas: 10 million accounts and as many pending transfers (docs/operating/quotas.md).
-            # With less memory, lower them. No CPU limit: a throttled leader misses heartbeats.
-            requests: { cpu: "2", memory: 8Gi }
-            limits: { memory: 8Gi }
+            # Enough for the default quotas: 10 million accounts with full text, and as many pending transfers
+            # (docs/operating/quotas.md). With less memory, lower them. No CPU limit: a throttled leader misses heartbeats.
+            requests: { cpu: "2", memory: 18Gi }
+            limits: { memory: 18Gi }
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

@@ -18,8 +18,14 @@ pub(super) fn uint128(number: u128) -> v1::Uint128 {
 }
 
 /// For fields that are 32 bits wide only because protobuf has no narrower type.
+#[inline]
 pub(super) fn u16_from_wire(field: &str, number: u32) -> Result<u16, Malformed> {
-    u16::try_from(number).map_err(|_| Malformed::new(field, format!("{number} is above 65,535")))
+    u16::try_from(number).map_err(|_| above_16_bits(field, number))
+}
+
+#[cold]
+fn above_16_bits(field: &str, number: u32) -> Malformed {
+    Malformed::new(field, format!("{number} is above 65,535"))
 }
 
 #[cfg(test)]

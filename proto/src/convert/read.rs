@@ -149,6 +149,7 @@ pub fn account_filter_to_wire(filter: &AccountFilter) -> v1::AccountFilter {
 pub fn query_filter(filter: Option<&v1::QueryFilter>) -> Result<QueryFilter, Malformed> {
     let wire = present(filter)?;
     let filter = QueryFilter {
+        reference: wire.reference.clone(),
         user_data_128: u128_from_wire(&wire.user_data_128),
         user_data_64: wire.user_data_64,
         user_data_32: wire.user_data_32,
@@ -165,6 +166,7 @@ pub fn query_filter(filter: Option<&v1::QueryFilter>) -> Result<QueryFilter, Mal
 
 pub fn query_filter_to_wire(filter: &QueryFilter) -> v1::QueryFilter {
     v1::QueryFilter {
+        reference: filter.reference.clone(),
         user_data_128: u128_to_wire(filter.user_data_128),
         user_data_64: filter.user_data_64,
         user_data_32: filter.user_data_32,
@@ -199,5 +201,5 @@ fn present<T>(filter: Option<&T>) -> Result<&T, Malformed> {
 }
 
 fn in_filter(invalid: Invalid) -> Malformed {
-    Malformed::new(format!("filter.{}", invalid.field), invalid.reason)
+    Malformed::from(invalid).within("filter")
 }

@@ -1,6 +1,6 @@
 //! Accounts and transfers.
 
-use jangbu_ledger::{Account, AccountFlags, AccountId, Amount, Transfer, TransferFlags, TransferId};
+use jangbu_ledger::{Account, AccountFlags, AccountId, Amount, Text, Transfer, TransferFlags, TransferId};
 
 use super::number::{u16_from_wire, u128_from_wire, u128_to_wire, uint128};
 use crate::{Malformed, jangbu::v1};
@@ -20,6 +20,8 @@ pub fn account_from_wire(account: &v1::Account) -> Result<Account, Malformed> {
         code: u16_from_wire("code", account.code)?,
         flags: AccountFlags(u16_from_wire("flags", account.flags)?),
         timestamp: account.timestamp,
+        limit: Amount(u128_from_wire(&account.limit)),
+        text: Text::new(&account.reference, &account.memo)?,
     })
 }
 
@@ -38,9 +40,14 @@ pub fn account_to_wire(account: &Account) -> v1::Account {
         code: account.code as u32,
         flags: account.flags.0 as u32,
         timestamp: account.timestamp,
+        limit: u128_to_wire(account.limit.0),
+        reference: account.text.reference().to_owned(),
+        memo: account.text.memo().to_owned(),
     }
 }
 
+// Inlined, packing a request copies each field once: from the message to its record.
+#[inline(always)]
 pub fn transfer_from_wire(transfer: &v1::Transfer) -> Result<Transfer, Malformed> {
     Ok(Transfer {
         id: TransferId(u128_from_wire(&transfer.id)),
@@ -56,6 +63,7 @@ pub fn transfer_from_wire(transfer: &v1::Transfer) -> Result<Transfer, Malformed
         code: u16_from_wire("code", transfer.code)?,
         flags: TransferFlags(u16_from_wire("flags", transfer.flags)?),
         timestamp: transfer.timestamp,
+        text: Text::new(&transfer.reference, &transfer.memo)?,
     })
 }
 
@@ -67,7 +75,7 @@ pub fn transfer_to_wire(transfer: &Transfer) -> v1::Transfer {
         // A request in which it isn't set is refused.
         amount: Some(uint128(transfer.amount.0)),
         pending_id: u128_to_wire(transfer.pending_id.0),
-        user_data_128: u128_to_wire(transfer.user_data_128),
+        user_data_128: transfer.new_limit().map(|limit| uint128(limit.0)).or(u128_to_wire(transfer.user_data_128)),
         user_data_64: transfer.user_data_64,
         user_data_32: transfer.user_data_32,
         timeout: transfer.timeout,
@@ -75,5 +83,7 @@ pub fn transfer_to_wire(transfer: &Transfer) -> v1::Transfer {
         code: transfer.code as u32,
         flags: transfer.flags.0 as u32,
         timestamp: transfer.timestamp,
+        reference: transfer.text.reference().to_owned(),
+        memo: transfer.text.memo().to_owned(),
     }
 }

@@ -8,11 +8,10 @@ use jangbu_ledger::{
 use super::{
     number::{u128_from_wire, u128_to_wire},
     record::{account_from_wire, account_to_wire, transfer_from_wire, transfer_to_wire},
-    request::{packed, unpack_transfers},
 };
 use crate::{
     Malformed,
-    batch::{EventResult, RECORD_BYTES, ReplyView},
+    batch::{EventResult, Packed, ReplyView},
     jangbu::v1,
 };
 
@@ -62,8 +61,23 @@ pub struct ChangeEvents {
     pub next_after: u64,
 }
 
+/// The most refunds that [`TransferDetails`] lists. The others are in the statements of the two accounts.
+pub const REFUNDS_LISTED_MAX: usize = 100;
+
+/// A transfer, and what became of it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TransferDetails {
+    pub transfer: Transfer,
+    /// `None` unless it is a pending transfer.
+    pub outcome: Option<PendingOutcome>,
+    /// The sum of all its refunds.
+    pub refunded: Amount,
+    /// The newest of them first; at most [`REFUNDS_LISTED_MAX`].
+    pub refunds: Vec<Transfer>,
+}
+
 /// The outcome of a pending transfer.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PendingOutcome {
     pub state: PendingState,
     /// The transfer that posted or voided it. `None`: there is none, or too much happened on the account in between.
@@ -71,17 +85,20 @@ pub struct PendingOutcome {
 }
 
 /// A transfer that the rules refused.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Refusal {
     /// As it was sent; its timestamp is when it was refused.
     pub transfer: Transfer,
     pub status: CreateTransferStatus,
+    /// Its linked chain in order, itself included, as far as the caller may read it. Only if one id was looked up.
+    pub chain: Vec<Refusal>,
 }
 
 impl Refusal {
     /// A refusal of which only the burnt id is left.
     pub fn of_burnt(id: TransferId) -> Refusal {
-        Refusal { transfer: Transfer { id, ..Transfer::default() }, status: CreateTransferStatus::IdAlreadyFailed }
+        let transfer = Transfer { id, ..Transfer::default() };
+        Refusal { transfer, status: CreateTransferStatus::IdAlreadyFailed, chain: Vec::new() }
     }
 }
 
@@ -146,20 +163,23 @@ pub fn statement(reply: &v1::TransfersReply) -> Result<Vec<(Transfer, Balances)>
     Ok(transfers(&reply.transfers)?.into_iter().zip(balances).collect())
 }
 
-pub fn outcome_reply(read_at: v1::ReadAt, found: Option<(Transfer, Option<PendingOutcome>)>) -> v1::TransfersReply {
-    let (transfer, outcome) = found.unzip();
-    let outcome = outcome.flatten().map(|PendingOutcome { state, by }| v1::PendingOutcome {
+pub fn outcome_reply(read_at: v1::ReadAt, found: Option<TransferDetails>) -> v1::TransfersReply {
+    let Some(TransferDetails { transfer, outcome, refunded, refunds }) = found else {
+        return transfers_reply(read_at, &[], 0);
+    };
+    let outcome = outcome.map(|PendingOutcome { state, by }| v1::PendingOutcome {
         state: state.code().into(),
         by: by.as_ref().map(transfer_to_wire),
     });
-    v1::TransfersReply { outcome, ..transfers_reply(read_at, transfer.as_slice(), 0) }
+    let (refunded, refunds) = (u128_to_wire(refunded.0), refunds.iter().map(transfer_to_wire).collect());
+    v1::TransfersReply { outcome, refunded, refunds, ..transfers_reply(read_at, &[transfer], 0) }
 }
 
-pub fn transfer_with_outcome(
-    reply: &v1::TransfersReply,
-) -> Result<Option<(Transfer, Option<PendingOutcome>)>, Malformed> {
+pub fn transfer_with_outcome(reply: &v1::TransfersReply) -> Result<Option<TransferDetails>, Malformed> {
     let outcome = reply.outcome.as_ref().map(read_outcome).transpose()?;
-    Ok(transfers(&reply.transfers)?.pop().map(|transfer| (transfer, outcome)))
+    let refunded = Amount(u128_from_wire(&reply.refunded));
+    let refunds = read_list("refunds", &reply.refunds, transfer_from_wire)?;
+    Ok(transfers(&reply.transfers)?.pop().map(|transfer| TransferDetails { transfer, outcome, refunded, refunds }))
 }
 
 fn read_outcome(wire: &v1::PendingOutcome) -> Result<PendingOutcome, Malformed> {
@@ -169,28 +189,33 @@ fn read_outcome(wire: &v1::PendingOutcome) -> Result<PendingOutcome, Malformed> 
 }
 
 pub fn packed_transfers(read_at: v1::ReadAt, transfers: &[Transfer], scanned_to: u64) -> v1::PackedTransfers {
-    v1::PackedTransfers { read_at: Some(read_at), records: packed(transfers, Transfer::encode), scanned_to }
+    let Packed { records, texts } = Packed::of_transfers(transfers);
+    v1::PackedTransfers { read_at: Some(read_at), records, scanned_to, texts }
 }
 
 pub fn transfers_of_packed(page: &v1::PackedTransfers) -> Result<Vec<Transfer>, Malformed> {
-    match page.records.len() % RECORD_BYTES {
-        0 => Ok(unpack_transfers(&page.records).collect()),
-        _ => Err(Malformed::new("records", format!("{} bytes are no multiple of {RECORD_BYTES}", page.records.len()))),
-    }
+    let packed = Packed { records: page.records.clone(), texts: page.texts.clone() };
+    packed.check()?;
+    Ok(packed.transfers().collect())
 }
 
 pub fn refusals_reply(read_at: v1::ReadAt, refusals: &[Refusal]) -> v1::TransfersReply {
-    let to_wire = |refusal: &Refusal| v1::Refusal {
+    v1::TransfersReply { refusals: refusals.iter().map(refusal_to_wire).collect(), ..transfers_reply(read_at, &[], 0) }
+}
+
+fn refusal_to_wire(refusal: &Refusal) -> v1::Refusal {
+    v1::Refusal {
         transfer: Some(transfer_to_wire(&refusal.transfer)),
         status: refusal.status.code(),
-    };
-    v1::TransfersReply { refusals: refusals.iter().map(to_wire).collect(), ..transfers_reply(read_at, &[], 0) }
+        chain: refusal.chain.iter().map(refusal_to_wire).collect(),
+    }
 }
 
 pub fn refusals(wire: &[v1::Refusal]) -> Result<Vec<Refusal>, Malformed> {
     read_list("refusals", wire, |refusal| {
         let transfer = read_part("transfer", &refusal.transfer, transfer_from_wire)?;
-        Ok(Refusal { transfer, status: CreateTransferStatus::from_wire(refusal.status) })
+        let status = CreateTransferStatus::from_wire(refusal.status);
+        Ok(Refusal { transfer, status, chain: refusals(&refusal.chain)? })
     })
 }
 

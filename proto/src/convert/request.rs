@@ -2,54 +2,78 @@
 //!
 //! A typed request is packed when it arrives, without a list of structs in between; from then on it is bytes.
 
-use bytes::{BufMut, Bytes, BytesMut};
 use jangbu_ledger::{Account, Transfer, TransferFlags};
 
 use super::record::{account_from_wire, account_to_wire, transfer_from_wire, transfer_to_wire};
 use crate::{
     Malformed,
-    batch::{EVENTS_MAX, Operation, RECORD_BYTES},
+    batch::{EVENTS_MAX, Operation, Packed, Packer, RECORD_BYTES, RequestView},
     jangbu::v1,
     request::PackedRequest,
 };
 
-pub(crate) const AMOUNT_NOT_SET: &str =
-    "is not set; set it even if it is 0 (in a post, 2^128 - 1 means all that is pending)";
-
 /// Packs 1 to [`EVENTS_MAX`] accounts.
 pub fn pack_accounts(request: &v1::CreateAccountsRequest) -> Result<PackedRequest, Malformed> {
-    pack(Operation::CreateAccounts, "accounts", &request.accounts, |account, record| {
-        account_from_wire(account)?.encode(record);
+    pack(Operation::CreateAccounts, "accounts", &request.accounts, |wire, packer| {
+        let account = account_from_wire(wire)?;
+        check_no_limit(&account)?;
+        account.encode(packer.push(&account.text));
         Ok(())
     })
 }
 
-/// Packs 1 to [`EVENTS_MAX`] transfers. Only a void may leave the amount out: a post could mean all by that, or nothing.
+/// Packs 1 to [`EVENTS_MAX`] transfers.
 pub fn pack_transfers(request: &v1::CreateTransfersRequest) -> Result<PackedRequest, Malformed> {
-    pack(Operation::CreateTransfers, "transfers", &request.transfers, |transfer, record| {
-        let typed = transfer_from_wire(transfer)?;
-        if transfer.amount.is_none() && !typed.flags.contains(TransferFlags::VOID_PENDING_TRANSFER) {
-            return Err(Malformed::new("amount", AMOUNT_NOT_SET));
-        }
-        typed.encode(record);
+    pack(Operation::CreateTransfers, "transfers", &request.transfers, |wire, packer| {
+        let transfer = transfer_from_wire(wire)?;
+        check_fields_set(transfer.flags, wire.amount.is_some(), wire.user_data_128.is_some())?;
+        transfer.encode(packer.push(&transfer.text));
         Ok(())
     })
+}
+
+/// Refuses an account to be created with a limit, for which its record has no place.
+pub fn check_no_limit(account: &Account) -> Result<(), Malformed> {
+    match account.limit.is_zero() {
+        true => Ok(()),
+        false => Err(Malformed::new("limit", "must be 0 in a new account; a transfer with `setting_limit` sets it")),
+    }
+}
+
+/// Refuses a transfer that leaves out a field whose 0 would be a guess: a post without an amount could mean all, or nothing.
+#[inline]
+pub(crate) fn check_fields_set(
+    flags: TransferFlags,
+    has_amount: bool,
+    has_user_data_128: bool,
+) -> Result<(), Malformed> {
+    if !has_amount && !flags.intersects(TransferFlags::VOID_PENDING_TRANSFER.with(TransferFlags::CONTROL)) {
+        return Err(Malformed::new(
+            "amount",
+            "is not set; set it even if it is 0 (in a post or a refund, 2^128 - 1 means all)",
+        ));
+    }
+    if flags.contains(TransferFlags::SETTING_LIMIT) && !has_user_data_128 {
+        return Err(Malformed::new(
+            "user_data_128",
+            "is not set; with `setting_limit` it is the new limit, even if that is 0",
+        ));
+    }
+    Ok(())
 }
 
 fn pack<T>(
     operation: Operation,
     list: &str,
     events: &[T],
-    encode: impl Fn(&T, &mut [u8; RECORD_BYTES]) -> Result<(), Malformed>,
+    push: impl Fn(&T, &mut Packer) -> Result<(), Malformed>,
 ) -> Result<PackedRequest, Malformed> {
     check_count(list, events.len())?;
-    let mut records = BytesMut::with_capacity(events.len() * RECORD_BYTES);
-    let mut record = [0; RECORD_BYTES];
+    let mut packer = Packer::with_capacity(events.len());
     for (index, event) in events.iter().enumerate() {
-        encode(event, &mut record).map_err(|refusal| refusal.within(&format!("{list}[{index}]")))?;
-        records.put_slice(&record);
+        push(event, &mut packer).map_err(|refusal| refusal.within(&format!("{list}[{index}]")))?;
     }
-    PackedRequest::new(operation, records.freeze())
+    Ok(RequestView { operation, events_count: events.len() as u32, packed: packer.finish() }.into())
 }
 
 /// Checks that a list has 1 to [`EVENTS_MAX`] elements.
@@ -69,16 +93,7 @@ pub fn submitted(request: v1::SubmitRequest) -> Result<PackedRequest, Malformed>
             return Err(Malformed::new("operation", format!("unknown operation {}", request.operation)));
         }
     };
-    PackedRequest::new(operation, request.records)
-}
-
-/// Packs accounts or transfers.
-pub fn packed<R>(records: &[R], encode: impl Fn(&R, &mut [u8; RECORD_BYTES])) -> Bytes {
-    let mut bytes = BytesMut::zeroed(records.len() * RECORD_BYTES);
-    for (record, place) in records.iter().zip(bytes.as_chunks_mut().0) {
-        encode(record, place);
-    }
-    bytes.freeze()
+    PackedRequest::new(operation, Packed { records: request.records, texts: request.texts })
 }
 
 /// The ids in packed records.
@@ -96,14 +111,4 @@ pub fn accounts_to_wire(accounts: &[Account]) -> v1::CreateAccountsRequest {
 
 pub fn transfers_to_wire(transfers: &[Transfer]) -> v1::CreateTransfersRequest {
     v1::CreateTransfersRequest { transfers: transfers.iter().map(transfer_to_wire).collect() }
-}
-
-/// The accounts in packed records.
-pub fn unpack_accounts(records: &[u8]) -> impl ExactSizeIterator<Item = Account> + '_ {
-    records.as_chunks::<RECORD_BYTES>().0.iter().map(Account::decode)
-}
-
-/// The transfers in packed records.
-pub fn unpack_transfers(records: &[u8]) -> impl ExactSizeIterator<Item = Transfer> + '_ {
-    records.as_chunks::<RECORD_BYTES>().0.iter().map(Transfer::decode)
 }

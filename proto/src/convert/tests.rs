@@ -5,13 +5,13 @@ use std::time::Duration;
 use jangbu_ledger::{
     Account, AccountBalance, AccountFilter, AccountFilterFlags, AccountFlags, AccountId, Amount, Balances,
     ChangeEventsFilter, CreateAccountStatus, CreateResult, CreateTransferStatus, EventKind, QueryFilter,
-    QueryFilterFlags, Transfer, TransferFlags, TransferId,
+    QueryFilterFlags, Text, Transfer, TransferFlags, TransferId,
 };
 use proptest::{collection::vec, prelude::*};
 
 use super::*;
 use crate::{
-    batch::{Operation, Replies, RepliesBuilder},
+    batch::{Operation, Packed, Replies, RepliesBuilder},
     entry::NodeInfo,
     jangbu::v1,
     request::PackedRequest,
@@ -24,9 +24,14 @@ fn number() -> impl Strategy<Value = u128> {
     prop_oneof![Just(0), Just(1), Just(u64::MAX as u128), Just(1 << 64), Just(u128::MAX), any::<u128>()]
 }
 
+fn text() -> impl Strategy<Value = Text> {
+    let texts = ("[ -~]{0,64}", "[가-힣]{0,85}").prop_map(|(reference, memo)| Text::new(&reference, &memo).unwrap());
+    prop_oneof![Just(Text::NONE), texts]
+}
+
 fn account() -> impl Strategy<Value = Account> {
     let numbers = [number(), number(), number(), number(), number(), number()];
-    (numbers, any::<(u64, u32, u32, u32, u16, u16, u64)>()).prop_map(|(numbers, rest)| {
+    (numbers, any::<(u64, u32, u32, u32, u16, u16, u64)>(), text()).prop_map(|(numbers, rest, text)| {
         let (user_data_64, user_data_32, reserved, ledger, code, flags, timestamp) = rest;
         Account {
             id: AccountId(numbers[0]),
@@ -42,13 +47,15 @@ fn account() -> impl Strategy<Value = Account> {
             code,
             flags: AccountFlags(flags),
             timestamp,
+            limit: Amount::ZERO,
+            text,
         }
     })
 }
 
 fn transfer() -> impl Strategy<Value = Transfer> {
     let numbers = [number(), number(), number(), number(), number(), number()];
-    (numbers, any::<(u64, u32, u32, u32, u16, u16, u64)>()).prop_map(|(numbers, rest)| {
+    (numbers, any::<(u64, u32, u32, u32, u16, u16, u64)>(), text()).prop_map(|(numbers, rest, text)| {
         let (user_data_64, user_data_32, timeout, ledger, code, flags, timestamp) = rest;
         Transfer {
             id: TransferId(numbers[0]),
@@ -64,6 +71,7 @@ fn transfer() -> impl Strategy<Value = Transfer> {
             code,
             flags: TransferFlags(flags),
             timestamp,
+            text,
         }
     })
 }
@@ -93,9 +101,11 @@ proptest! {
     #[test]
     fn accounts_convert_to_their_records(accounts in vec(account(), 1..20)) {
         let request = over_the_wire(accounts_to_wire(&accounts));
-        let records = pack_accounts(&request).expect("any account can be packed").records;
-        prop_assert_eq!(unpack_accounts(&records).collect::<Vec<_>>(), accounts.clone());
-        prop_assert_eq!(record_ids(&records).collect::<Vec<_>>(), accounts.iter().map(|a| a.id.0).collect::<Vec<_>>());
+        let packed = pack_accounts(&request).expect("any account can be packed").packed;
+        prop_assert_eq!(packed.accounts().collect::<Vec<_>>(), accounts.clone());
+        prop_assert_eq!(packed.ids().collect::<Vec<_>>(), accounts.iter().map(|a| a.id.0).collect::<Vec<_>>());
+        let accounts = Vec::from_iter(accounts.into_iter().map(|account| Account { limit: Amount::MAX, ..account }));
+        prop_assert_eq!(refused(pack_accounts(&accounts_to_wire(&accounts))), "accounts[0].limit");
         let reply = over_the_wire(accounts_reply(READ_AT, &accounts));
         prop_assert_eq!(super::accounts(&reply.accounts), Ok(accounts));
     }
@@ -103,12 +113,25 @@ proptest! {
     #[test]
     fn transfers_convert_to_their_records(transfers in vec(transfer(), 1..20), scanned_to: u64) {
         let request = over_the_wire(transfers_to_wire(&transfers));
-        let records = pack_transfers(&request).expect("any transfer can be packed").records;
-        prop_assert_eq!(unpack_transfers(&records).collect::<Vec<_>>(), transfers.clone());
-        prop_assert_eq!(record_ids(&records).collect::<Vec<_>>(), transfers.iter().map(|t| t.id.0).collect::<Vec<_>>());
+        let packed = pack_transfers(&request).expect("any transfer can be packed").packed;
+        prop_assert_eq!(packed.transfers().collect::<Vec<_>>(), transfers.clone());
+        prop_assert_eq!(packed.ids().collect::<Vec<_>>(), transfers.iter().map(|t| t.id.0).collect::<Vec<_>>());
         let reply = over_the_wire(transfers_reply(READ_AT, &transfers, scanned_to));
         prop_assert_eq!((reply.read_at, reply.scanned_to), (Some(READ_AT), scanned_to));
         prop_assert_eq!(super::transfers(&reply.transfers), Ok(transfers));
+    }
+
+    #[test]
+    fn a_packed_page_round_trips(transfers in vec(transfer(), 0..8)) {
+        let page = over_the_wire(packed_transfers(READ_AT, &transfers, 0));
+        prop_assert_eq!(transfers_of_packed(&page), Ok(transfers));
+    }
+
+    #[test]
+    fn the_details_of_a_transfer_round_trip(transfer in transfer(), refunded in number(), refunds in vec(transfer(), 0..3)) {
+        for found in [None, Some(TransferDetails { transfer, outcome: None, refunded: Amount(refunded), refunds })] {
+            prop_assert_eq!(transfer_with_outcome(&over_the_wire(outcome_reply(READ_AT, found.clone()))), Ok(found));
+        }
     }
 
     #[test]
@@ -173,6 +196,7 @@ fn filters_round_trip() {
     assert_eq!(super::account_filter(Some(&wire)), Ok(account_filter));
 
     let query_filter = QueryFilter {
+        reference: "A-17".into(),
         user_data_128: 1,
         user_data_64: 2,
         user_data_32: 3,
@@ -218,18 +242,19 @@ fn a_node_round_trips() {
 
 #[test]
 fn a_submitted_request_keeps_its_records() {
-    let records = bytes::Bytes::from(vec![5; 256]);
+    let packed = Packed { records: vec![5; 256].into(), texts: vec![1, 0, 1, 0, b'a'].into() };
     let request = |operation: v1::Operation| v1::SubmitRequest {
         tag: 1,
         operation: operation.into(),
-        records: records.clone(),
+        records: packed.records.clone(),
+        texts: packed.texts.clone(),
         deadline_ms: 0,
     };
     for (requested, operation) in [
         (v1::Operation::CreateAccounts, Operation::CreateAccounts),
         (v1::Operation::CreateTransfers, Operation::CreateTransfers),
     ] {
-        assert_eq!(submitted(request(requested)), PackedRequest::new(operation, records.clone()));
+        assert_eq!(submitted(request(requested)), PackedRequest::new(operation, packed.clone()));
     }
 }
 
@@ -237,22 +262,32 @@ fn a_submitted_request_keeps_its_records() {
 fn the_largest_messages_stay_within_their_bounds() {
     use prost::Message;
 
-    use crate::{CLIENT_MESSAGE_BYTES_MAX, CLIENT_REPLY_BYTES_MAX, batch::EVENTS_MAX};
-    let transfer = Transfer::decode(&[0xff; 128]);
-    let account = Account::decode(&[0xff; 128]);
-    let request = transfers_to_wire(&vec![transfer; EVENTS_MAX]);
-    assert!(request.encoded_len() * 3 < CLIENT_MESSAGE_BYTES_MAX, "{}", request.encoded_len());
-    let request = accounts_to_wire(&vec![account; EVENTS_MAX]);
-    assert!(request.encoded_len() * 3 < CLIENT_MESSAGE_BYTES_MAX, "{}", request.encoded_len());
+    use crate::{
+        CLIENT_MESSAGE_BYTES_MAX, CLIENT_REPLY_BYTES_MAX,
+        batch::{EVENTS_MAX, REQUEST_BYTES_MAX},
+    };
+    let text = Text::new(&"r".repeat(Text::REFERENCE_BYTES_MAX), &"m".repeat(Text::MEMO_BYTES_MAX)).unwrap();
+    let transfer = Transfer { text: text.clone(), ..Transfer::decode(&[0xff; 128]) };
+    let account = Account { text, limit: Amount::MAX, ..Account::decode(&[0xff; 128]) };
+    let transfers = vec![transfer.clone(); EVENTS_MAX];
+    assert_eq!(Packed::of_transfers(&transfers).bytes(), REQUEST_BYTES_MAX);
+    let request = transfers_to_wire(&transfers);
+    assert!(
+        (REQUEST_BYTES_MAX..CLIENT_MESSAGE_BYTES_MAX).contains(&request.encoded_len()),
+        "{}",
+        request.encoded_len()
+    );
+    let request = accounts_to_wire(&vec![account.clone(); EVENTS_MAX]);
+    assert!(request.encoded_len() < CLIENT_MESSAGE_BYTES_MAX, "{}", request.encoded_len());
     let event = ChangeEvent {
         timestamp: u64::MAX,
         kind: EventKind::Expired,
         transfer,
-        debit_account: account,
+        debit_account: account.clone(),
         credit_account: account,
     };
     let reply = change_events_reply(READ_AT, &vec![event; EVENTS_MAX], u64::MAX);
-    assert!(reply.encoded_len() * 3 < CLIENT_REPLY_BYTES_MAX, "{}", reply.encoded_len());
+    assert!(reply.encoded_len() < CLIENT_REPLY_BYTES_MAX, "{}", reply.encoded_len());
 }
 
 // --- each refusal
@@ -305,13 +340,28 @@ fn a_code_or_flags_above_16_bits_are_refused() {
 }
 
 #[test]
-fn an_amount_that_is_not_set_is_refused_in_all_but_voids() {
+fn invalid_text_is_refused_by_its_field() {
+    let long = three_transfers(|transfer| transfer.reference = "r".repeat(65));
+    assert_eq!(refused(pack_transfers(&long)), "transfers[2].reference");
+    let accounts = vec![v1::Account { memo: "a\n".into(), ..Default::default() }];
+    assert_eq!(refused(pack_accounts(&v1::CreateAccountsRequest { accounts })), "accounts[0].memo");
+    let filter = v1::QueryFilter { reference: "r".repeat(65), limit: 1, ..Default::default() };
+    assert_eq!(refused(query_filter(Some(&filter))), "filter.reference");
+    let page = v1::PackedTransfers { texts: vec![0, 0, 1, 0, b'a'].into(), ..Default::default() };
+    assert_eq!(refused(transfers_of_packed(&page)), "texts");
+}
+
+#[test]
+fn an_amount_that_is_not_set_is_refused_in_all_but_voids_and_control_transfers() {
     for flags in (0..=TransferFlags::ALL.0).map(TransferFlags) {
-        let unset = |transfer: &mut v1::Transfer| (transfer.amount, transfer.flags) = (None, flags.0.into());
+        let unset = |transfer: &mut v1::Transfer| {
+            (transfer.amount, transfer.user_data_128, transfer.flags) =
+                (None, Some(v1::Uint128::default()), flags.0.into());
+        };
         let packed = pack_transfers(&three_transfers(unset));
-        if flags.contains(TransferFlags::VOID_PENDING_TRANSFER) {
-            let records = packed.expect("a void").records;
-            assert!(unpack_transfers(&records).all(|transfer| transfer.amount == Amount::ZERO), "{flags:?}");
+        if flags.intersects(TransferFlags::VOID_PENDING_TRANSFER.with(TransferFlags::CONTROL)) {
+            let packed = packed.expect("a void").packed;
+            assert!(packed.transfers().all(|transfer| transfer.amount == Amount::ZERO), "{flags:?}");
         } else {
             assert_eq!(refused(packed), "transfers[2].amount", "{flags:?}");
         }
@@ -353,7 +403,7 @@ fn each_field_of_an_account_filter_is_checked() {
     assert_eq!(check(|filter| (filter.timestamp_min, filter.timestamp_max) = (3, 2)), "filter.timestamp_max");
     assert_eq!(check(|filter| filter.limit = 0), "filter.limit");
     assert_eq!(check(|filter| filter.limit = 8_190), "filter.limit");
-    assert_eq!(check(|filter| filter.flags = 0b1011), "filter.flags");
+    assert_eq!(check(|filter| filter.flags = 0b1_0011), "filter.flags");
     assert_eq!(check(|filter| filter.flags = 0b100), "filter.flags", "neither debits nor credits");
 }
 
@@ -399,7 +449,12 @@ fn read_options_of(bound: v1::BoundedStaleness) -> v1::ReadOptions {
 #[test]
 fn a_malformed_submitted_request_is_refused() {
     let submit = |operation: i32, bytes: usize| {
-        refused(submitted(v1::SubmitRequest { tag: 1, operation, records: vec![0; bytes].into(), deadline_ms: 0 }))
+        refused(submitted(v1::SubmitRequest {
+            tag: 1,
+            operation,
+            records: vec![0; bytes].into(),
+            ..Default::default()
+        }))
     };
     assert_eq!(submit(0, 128), "operation");
     assert_eq!(submit(3, 128), "operation");
@@ -433,7 +488,8 @@ fn an_unknown_status_is_passed_on_with_its_code() {
     let view = Replies::parse(replies.finish()).expect("it was built so").into_views().remove(0);
     assert_eq!(results_of::<CreateAccountStatus>(&view), sent);
 
-    let sent = [Refusal { transfer: Transfer::default(), status: CreateTransferStatus::Unknown(99) }];
+    let chain = vec![Refusal::of_burnt(jangbu_ledger::TransferId(1))];
+    let sent = [Refusal { transfer: Transfer::default(), status: CreateTransferStatus::Unknown(99), chain }];
     assert_eq!(refusals(&refusals_reply(v1::ReadAt::default(), &sent).refusals).unwrap(), sent);
 }
 
@@ -465,8 +521,8 @@ fn an_incomplete_change_event_is_refused() {
         ..Default::default()
     };
     let check = |alter: fn(&mut v1::ChangeEvent)| {
-        let mut event = whole;
-        assert!(change_events(&[event]).is_ok());
+        let mut event = whole.clone();
+        assert!(change_events(std::slice::from_ref(&event)).is_ok());
         alter(&mut event);
         refused(change_events(&[event]))
     };

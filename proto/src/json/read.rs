@@ -2,8 +2,7 @@
 
 use std::{cell::Cell, fmt, marker::PhantomData};
 
-use bytes::{BufMut, BytesMut};
-use jangbu_ledger::{Account, AccountFlags, AccountId, Amount, Transfer, TransferFlags, TransferId};
+use jangbu_ledger::{Account, AccountFlags, AccountId, Amount, Text, Transfer, TransferFlags, TransferId};
 use serde::{
     Deserialize, Deserializer,
     de::{self, DeserializeSeed, MapAccess, SeqAccess, Visitor},
@@ -12,14 +11,24 @@ use serde::{
 use super::value::{Value, shortened};
 use crate::{
     Malformed,
-    batch::{EVENTS_MAX, Operation, RECORD_BYTES},
-    convert::AMOUNT_NOT_SET,
+    batch::{EVENTS_MAX, Operation, Packer},
+    convert::check_fields_set,
     request::PackedRequest,
 };
 
 /// The fields of an account in a request. The ledger maintains the others.
-pub const ACCOUNT_FIELDS: &[&str] =
-    &["id", "user_data_128", "user_data_64", "user_data_32", "ledger", "code", "flags", "timestamp"];
+pub const ACCOUNT_FIELDS: &[&str] = &[
+    "id",
+    "user_data_128",
+    "user_data_64",
+    "user_data_32",
+    "ledger",
+    "code",
+    "flags",
+    "timestamp",
+    "reference",
+    "memo",
+];
 
 /// The fields of a transfer in a request.
 pub const TRANSFER_FIELDS: &[&str] = &[
@@ -36,6 +45,8 @@ pub const TRANSFER_FIELDS: &[&str] = &[
     "code",
     "flags",
     "timestamp",
+    "reference",
+    "memo",
 ];
 
 /// Reads `{"accounts": […]}`, with 1 to [`EVENTS_MAX`] accounts.
@@ -77,13 +88,9 @@ fn check_id(in_body: u128, id: u128) -> Result<(), Malformed> {
 }
 
 fn pack<R: Record>(operation: Operation, events: &[R]) -> Result<PackedRequest, Malformed> {
-    let mut records = BytesMut::with_capacity(events.len() * RECORD_BYTES);
-    let mut record = [0; RECORD_BYTES];
-    for event in events {
-        event.encode(&mut record);
-        records.put_slice(&record);
-    }
-    PackedRequest::new(operation, records.freeze())
+    let mut packer = Packer::with_capacity(events.len());
+    events.iter().for_each(|event| event.pack(&mut packer));
+    PackedRequest::new(operation, packer.finish())
 }
 
 /// An event that is read field by field.
@@ -92,7 +99,7 @@ trait Record: Default {
     fn set(&mut self, field: &str, value: &Value<'_>) -> Result<(), String>;
     /// Checks what can't be left out.
     fn check(&self) -> Result<(), Malformed>;
-    fn encode(&self, record: &mut [u8; RECORD_BYTES]);
+    fn pack(&self, packer: &mut Packer);
 }
 
 impl Record for Account {
@@ -106,6 +113,7 @@ impl Record for Account {
             "code" => self.code = value.narrow()?,
             "flags" => self.flags = value.flags(&AccountFlags::NAMES)?,
             "timestamp" => self.timestamp = value.wide()?,
+            "reference" | "memo" => set_text(&mut self.text, field, value)?,
             _ => return Err(unknown(ACCOUNT_FIELDS)),
         }
         Ok(())
@@ -115,8 +123,8 @@ impl Record for Account {
         Ok(())
     }
 
-    fn encode(&self, record: &mut [u8; RECORD_BYTES]) {
-        Account::encode(self, record);
+    fn pack(&self, packer: &mut Packer) {
+        self.encode(packer.push(&self.text));
     }
 }
 
@@ -124,6 +132,7 @@ impl Record for Account {
 struct TransferEvent {
     transfer: Transfer,
     has_amount: bool,
+    has_user_data_128: bool,
 }
 
 impl Record for TransferEvent {
@@ -135,7 +144,7 @@ impl Record for TransferEvent {
             "credit_account_id" => transfer.credit_account_id = AccountId(value.id()?),
             "amount" => (transfer.amount, self.has_amount) = (Amount(value.wide()?), true),
             "pending_id" => transfer.pending_id = TransferId(value.id()?),
-            "user_data_128" => transfer.user_data_128 = value.id()?,
+            "user_data_128" => (transfer.user_data_128, self.has_user_data_128) = (value.id()?, true),
             "user_data_64" => transfer.user_data_64 = value.wide()?,
             "user_data_32" => transfer.user_data_32 = value.narrow()?,
             "timeout" => transfer.timeout = value.narrow()?,
@@ -143,21 +152,26 @@ impl Record for TransferEvent {
             "code" => transfer.code = value.narrow()?,
             "flags" => transfer.flags = value.flags(&TransferFlags::NAMES)?,
             "timestamp" => transfer.timestamp = value.wide()?,
+            "reference" | "memo" => set_text(&mut transfer.text, field, value)?,
             _ => return Err(unknown(TRANSFER_FIELDS)),
         }
         Ok(())
     }
 
     fn check(&self) -> Result<(), Malformed> {
-        match self.has_amount || self.transfer.flags.contains(TransferFlags::VOID_PENDING_TRANSFER) {
-            true => Ok(()),
-            false => Err(Malformed::new("amount", AMOUNT_NOT_SET)),
-        }
+        check_fields_set(self.transfer.flags, self.has_amount, self.has_user_data_128)
     }
 
-    fn encode(&self, record: &mut [u8; RECORD_BYTES]) {
-        self.transfer.encode(record);
+    fn pack(&self, packer: &mut Packer) {
+        self.transfer.encode(packer.push(&self.transfer.text));
     }
+}
+
+fn set_text(text: &mut Text, field: &str, value: &Value<'_>) -> Result<(), String> {
+    let (reference, memo) =
+        if field == "memo" { (text.reference(), value.text()?) } else { (value.text()?, text.memo()) };
+    *text = Text::new(reference, memo).map_err(|invalid| invalid.reason)?;
+    Ok(())
 }
 
 fn unknown(fields: &[&str]) -> String {
@@ -347,17 +361,14 @@ fn read<'de, T>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
-        convert::{unpack_accounts, unpack_transfers},
-        json::{AccountView, TransferView},
-    };
+    use crate::json::{AccountView, TransferView};
 
     const PAYMENT: &str =
         r#""debit_account_id": "1", "credit_account_id": "0x2", "amount": "100", "ledger": 700, "code": 1"#;
 
     fn one(fields: &str) -> Result<Transfer, Malformed> {
         let request = read_transfer(format!("{{{fields}}}").as_bytes(), 7)?;
-        Ok(unpack_transfers(&request.records).next().expect("there is one"))
+        Ok(Vec::from_iter(request.packed.transfers()).remove(0))
     }
 
     /// The field that a refusal names.
@@ -381,10 +392,11 @@ mod tests {
             code: u16::MAX,
             flags: TransferFlags::ALL,
             timestamp: 11,
+            text: Text::new("A-17", "\"사과\" \\").unwrap(),
         };
         let json = serde_json::to_string(&TransferView::from(&transfer)).unwrap();
         let request = read_transfer(json.as_bytes(), 7).unwrap();
-        assert_eq!(unpack_transfers(&request.records).next(), Some(transfer));
+        assert_eq!(request.packed.transfers().next(), Some(transfer));
         let written: serde_json::Map<String, serde_json::Value> = serde_json::from_str(&json).unwrap();
         assert!(written.keys().all(|field| TRANSFER_FIELDS.contains(&field.as_str())));
         assert_eq!(written.len(), TRANSFER_FIELDS.len());
@@ -397,9 +409,10 @@ mod tests {
         let flags = AccountFlags::HISTORY.with(AccountFlags::CLOSED);
         let account = Account { id: AccountId(1), ledger: 700, code: 3, flags, ..Account::default() };
         let account = Account { user_data_128: 4, user_data_64: 5, user_data_32: 6, ..account };
-        assert!(unpack_accounts(&read_accounts(body).unwrap().records).eq([account]));
+        assert!(read_accounts(body).unwrap().packed.accounts().eq([account.clone()]));
         for field in serde_json::to_value(AccountView::from(&account)).unwrap().as_object().unwrap().keys() {
-            let is_maintained = field == "balance" || field.starts_with("debits_") || field.starts_with("credits_");
+            let is_maintained =
+                field == "balance" || field == "limit" || field.starts_with("debits_") || field.starts_with("credits_");
             assert_ne!(ACCOUNT_FIELDS.contains(&field.as_str()), is_maintained, "{field}");
         }
         assert_eq!(refused(read_accounts(br#"{"accounts": [{"id": "1", "balance": "5"}]}"#)), "accounts[0].balance");
@@ -420,10 +433,32 @@ mod tests {
         assert_eq!(more(r#""flags": "pending""#), "flags");
         assert_eq!(more(r#""flags": ["held"]"#), "flags");
         assert_eq!(more(r#""flags": [["pending"]]"#), "flags");
+        assert_eq!(more(r#""memo": "a\nb""#), "memo");
+        assert_eq!(more(r#""reference": 17"#), "reference");
+        assert_eq!(more(r#""flags": ["setting_limit"]"#), "user_data_128");
         assert_eq!(more(r#""timeout": "5""#), "timeout");
         assert_eq!(more(r#""timeout": 4294967296"#), "timeout");
         assert_eq!(more(r#""id": "8""#), "id", "another than that of the URL");
         assert!(one(&format!(r#"{PAYMENT}, "id": "7""#)).is_ok());
+    }
+
+    #[test]
+    fn invalid_text_is_refused_and_not_repeated() {
+        let too_long = format!("\"{}\"", "secret".repeat(43));
+        for value in [too_long.as_str(), r#""secret\n""#, r#""secret\u202e""#, r#"["secret"]"#, "null"] {
+            for field in ["reference", "memo"] {
+                let error = one(&format!(r#"{PAYMENT}, "{field}": {value}"#)).unwrap_err();
+                assert!(error.field == field && !error.reason.contains("secret"), "{error}");
+            }
+        }
+        assert_eq!(refused(one(&format!(r#"{PAYMENT}, "memo": "\ud83c""#))), "body", "half a surrogate pair");
+    }
+
+    #[test]
+    fn a_new_account_has_text_but_no_limit() {
+        let request = read_account(br#"{"memo": "caf\u00e9", "reference": "wallet:1"}"#, 1).unwrap();
+        assert_eq!(request.packed.accounts().next().unwrap().text, Text::new("wallet:1", "café").unwrap());
+        assert_eq!(refused(read_account(br#"{"limit": "5"}"#, 1)), "limit");
     }
 
     #[test]
@@ -432,9 +467,11 @@ mod tests {
     }
 
     #[test]
-    fn only_a_void_may_leave_the_amount_out() {
+    fn only_a_void_or_a_control_transfer_may_leave_the_amount_out() {
         assert_eq!(refused(one(r#""pending_id": "1", "flags": ["post_pending_transfer"]"#)), "amount");
         assert!(one(r#""pending_id": "1", "flags": ["void_pending_transfer"]"#).is_ok());
+        assert_eq!(refused(one(r#""pending_id": "1", "flags": ["refund"]"#)), "amount");
+        assert!(one(r#""flags": ["freezing"]"#).is_ok());
     }
 
     #[test]

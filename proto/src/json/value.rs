@@ -6,6 +6,7 @@ use serde::{
     Deserialize, Deserializer,
     de::{IgnoredAny, MapAccess, SeqAccess, Visitor},
 };
+use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
 /// More than any field has flags.
 const TEXTS_MAX: usize = 16;
@@ -89,8 +90,12 @@ impl Value<'_> {
     }
 
     pub(super) fn id(&self) -> Result<u128, String> {
+        parse_id(self.text()?)
+    }
+
+    pub(super) fn text(&self) -> Result<&str, String> {
         match self {
-            Self::Text(text) => parse_id(text),
+            Self::Text(text) => Ok(text),
             other => Err(format!("must be a string, and is {}", other.kind())),
         }
     }
@@ -153,6 +158,18 @@ pub fn parse_id(text: &str) -> Result<u128, String> {
     })
 }
 
+/// A time in RFC 3339, or as nanoseconds since 1970. Returns the nanoseconds. The error is to be read after the name of a field.
+pub fn parse_time(text: &str) -> Result<u64, String> {
+    if let Ok(time_ns) = parse_number(text) {
+        return Ok(time_ns);
+    }
+    let moment = OffsetDateTime::parse(text, &Rfc3339).map_err(
+        |_| "must be an RFC 3339 time with its offset, such as 2026-02-01T00:00:00+09:00, or nanoseconds since 1970",
+    )?;
+    let time_ns = i64::try_from(moment.unix_timestamp_nanos()).ok().and_then(|time_ns| u64::try_from(time_ns).ok());
+    time_ns.ok_or_else(|| "must be within the years 1970 to 2261".to_owned())
+}
+
 /// An error repeats only the start of a long text.
 pub(super) fn shortened(text: &str) -> String {
     const CHARS_MAX: usize = 60;
@@ -187,6 +204,16 @@ mod tests {
         assert_eq!(parse_number("18446744073709551615"), Ok(u64::MAX));
         for text in ["", "00", "01", "+1", "-1", "1.0", "1e3", " 1", "1 ", "0x1", "١", "18446744073709551616"] {
             assert!(parse_number::<u64>(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_time_has_two_notations() {
+        for text in ["1500000000", "1970-01-01T00:00:01.5Z", "1970-01-01T09:00:01.5+09:00"] {
+            assert_eq!(parse_time(text), Ok(1_500_000_000), "{text}");
+        }
+        for text in ["", "-1", "2026-02-01", "2026-02-01T00:00:00", "1969-12-31T23:59:59Z", "2263-01-01T00:00:00Z"] {
+            assert!(parse_time(text).is_err(), "{text}");
         }
     }
 

@@ -21,6 +21,11 @@ pub struct AccountView {
     pub code: u16,
     pub flags: Vec<&'static str>,
     pub timestamp: String,
+    /// The overdraft limit. A change event doesn't know it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub limit: Option<String>,
+    pub reference: String,
+    pub memo: String,
 }
 
 impl From<&Account> for AccountView {
@@ -39,6 +44,9 @@ impl From<&Account> for AccountView {
             code: account.code,
             flags: account.flags.names().collect(),
             timestamp: account.timestamp.to_string(),
+            limit: Some(account.limit.to_string()),
+            reference: account.text.reference().to_owned(),
+            memo: account.text.memo().to_owned(),
         }
     }
 }
@@ -106,6 +114,8 @@ pub struct TransferView {
     pub code: u16,
     pub flags: Vec<&'static str>,
     pub timestamp: String,
+    pub reference: String,
+    pub memo: String,
 }
 
 impl From<&Transfer> for TransferView {
@@ -124,6 +134,8 @@ impl From<&Transfer> for TransferView {
             code: transfer.code,
             flags: transfer.flags.names().collect(),
             timestamp: transfer.timestamp.to_string(),
+            reference: transfer.text.reference().to_owned(),
+            memo: transfer.text.memo().to_owned(),
         }
     }
 }
@@ -144,8 +156,8 @@ impl From<&ChangeEvent> for ChangeEventView {
             timestamp: event.timestamp.to_string(),
             kind: event_kind_name(event.kind),
             transfer: TransferView::from(&event.transfer),
-            debit_account: AccountView::from(&event.debit_account),
-            credit_account: AccountView::from(&event.credit_account),
+            debit_account: AccountView { limit: None, ..AccountView::from(&event.debit_account) },
+            credit_account: AccountView { limit: None, ..AccountView::from(&event.credit_account) },
         }
     }
 }
@@ -172,6 +184,15 @@ pub fn event_kind_name(kind: EventKind) -> &'static str {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_account_has_its_limit_except_in_a_change_event() {
+        let account = Account::default();
+        assert_eq!(serde_json::to_value(AccountView::from(&account)).unwrap()["limit"], "0");
+        let (transfer, debit_account, credit_account) = (Transfer::default(), account.clone(), account);
+        let event = ChangeEvent { timestamp: 1, kind: EventKind::SinglePhase, transfer, debit_account, credit_account };
+        assert!(!serde_json::to_string(&ChangeEventView::from(&event)).unwrap().contains("limit"));
+    }
 
     #[test]
     fn a_balance_may_be_negative_and_wider_than_128_bits_signed() {

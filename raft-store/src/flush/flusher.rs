@@ -12,7 +12,7 @@ use super::FlushInput;
 use crate::{
     codec,
     engine::WriteBatch,
-    flushed_state::FlushedState,
+    flushed_state::{FlushedState, rows},
     journal::{self, raise_floor},
     runs::{
         BURNT, Catalogue, Pair, RunKind, RunWriter, SideKey, history_key,
@@ -52,6 +52,9 @@ impl Flusher {
         write_rows(&input, &mut batch);
         for (number, payload) in input.accounts {
             batch.put_sealed(Family::Accounts, &schema::accounts_page(number), payload);
+        }
+        for (first, payload) in input.account_texts {
+            batch.put_sealed(Family::Rows, &schema::text_row(first), payload);
         }
         if let Some(control) = input.control {
             batch.put_sealed(Family::Meta, ADMIN, control);
@@ -116,7 +119,12 @@ fn write_page(page: u64, events: &[JournalEvent], floor: &mut u64, batch: &mut W
 }
 
 /// Writes one run of each kind that has pairs; returns the number of pairs of each.
-fn write_runs(frozen: &Frozen, key: HashKey, catalogue: &mut Catalogue, batch: &mut WriteBatch) -> [u64; 3] {
+fn write_runs(
+    frozen: &Frozen,
+    key: HashKey,
+    catalogue: &mut Catalogue,
+    batch: &mut WriteBatch,
+) -> [u64; RunKind::ALL.len()] {
     let transfers = || frozen.events.iter().zip(frozen.first.0..).filter(|(event, _)| event.kind.records_transfer());
 
     let mut ids = Vec::with_capacity(frozen.events.len() + frozen.burnt.len());
@@ -132,10 +140,17 @@ fn write_runs(frozen: &Frozen, key: HashKey, catalogue: &mut Catalogue, batch: &
     let resolutions =
         frozen.resolutions.iter().map(|(pending, state)| pair(pending.0, u64::from(state.code()))).collect();
 
+    let references = frozen.indexes.references.iter().map(|(key, value)| pair(*key, *value)).collect();
+
     let all_ids = || transfers().map(|(event, _)| event.transfer.id).chain(frozen.burnt.iter().copied());
     let bounds = bounds(all_ids());
-    [(RunKind::Ids, ids, bounds), (RunKind::History, history, (0, 0)), (RunKind::Resolutions, resolutions, (0, 0))]
-        .map(|(kind, pairs, ids)| write_run(kind, pairs, ids, catalogue, batch))
+    [
+        (RunKind::Ids, ids, bounds),
+        (RunKind::History, history, (0, 0)),
+        (RunKind::Resolutions, resolutions, (0, 0)),
+        (RunKind::References, references, (0, 0)),
+    ]
+    .map(|(kind, pairs, ids)| write_run(kind, pairs, ids, catalogue, batch))
 }
 
 fn bounds(ids: impl Iterator<Item = TransferId>) -> (u128, u128) {
@@ -161,6 +176,7 @@ fn write_run(
 
 fn write_rows(input: &FlushInput, batch: &mut WriteBatch) {
     let frozen = &input.frozen;
+    rows::write_limits_and_refunds(frozen, batch);
     for (at, pending) in &frozen.expiries_removed {
         batch.delete(Family::Rows, &schema::expiry_row(*at, *pending));
     }

@@ -13,7 +13,7 @@
 
 use std::{hint::black_box, mem::MaybeUninit, panic, thread};
 
-use jangbu_ledger::{Account, Books, IdHash, Side};
+use jangbu_ledger::{AccountRecord, Books, IdHash, Side};
 use jangbu_raft_log::error::StoreError;
 
 use super::FlushedState;
@@ -26,7 +26,7 @@ use crate::{
 const HUGE_PAGES_BYTES_MIN: usize = 32 << 20;
 
 impl FlushedState {
-    /// The books as of the flush: accounts brought up to date, open expiries, the head. Reads the accounts and at most
+    /// The books as of the flush: accounts brought up to date, their limits and text, open expiries, the head. Reads the accounts and at most
     /// [`accounts::STRIPE_AGE_FLUSHES_MAX`] intervals of events.
     pub fn restore_books(&self) -> Result<Books, StoreError> {
         let (mut accounts, ids) = self.stored_accounts()?;
@@ -34,13 +34,16 @@ impl FlushedState {
             self.join(|| self.roll_forward(0, &mut accounts), move || Books::with_account_ids(self.hash_key, &ids));
         rolled?;
         books.restore_accounts(accounts);
+        let slots = 0..self.header.accounts_count;
+        self.limits(slots.clone(), &mut |slot, limit| books.restore_limit(slot, limit))?;
+        self.account_texts(slots, &mut |slot, text| books.restore_account_text(slot, text))?;
         self.expiries(&mut |at, pending, ledger| books.restore_expiry(at, pending, ledger))?;
         books.restore_head(self.header.head.clone());
         Ok(books)
     }
 
     /// Brings consecutive accounts, as their pages hold them, up to date. `first`: the slot of the first.
-    pub(crate) fn roll_forward(&self, first: usize, accounts: &mut [Account]) -> Result<(), StoreError> {
+    pub(crate) fn roll_forward(&self, first: usize, accounts: &mut [AccountRecord]) -> Result<(), StoreError> {
         // Beyond the end for a slot that isn't among them.
         let place = |side: &Side| (side.slot.0 as usize).wrapping_sub(first);
         self.each_page(accounts::carry_from(&self.header)..self.header.head.next_event, &mut |events| {
@@ -59,13 +62,15 @@ impl FlushedState {
     }
 
     /// All accounts as their pages hold them, and the hashes of their ids: taken later, each would wait for main memory.
-    fn stored_accounts(&self) -> Result<(Vec<Account>, Vec<IdHash>), StoreError> {
+    fn stored_accounts(&self) -> Result<(Vec<AccountRecord>, Vec<IdHash>), StoreError> {
         let count = self.header.accounts_count as usize;
-        let fill = |first: usize, places: &mut [MaybeUninit<Account>]| {
+        let fill = |first: usize, places: &mut [MaybeUninit<AccountRecord>]| {
             let mut ids = Vec::with_capacity(count - first);
             accounts::read(self.engine.as_ref(), &self.header, first..first + places.len(), &mut |records| {
                 let places = places[ids.len()..][..records.len()].iter_mut().zip(records);
-                ids.extend(places.map(|(place, record)| self.hash_key.hash(place.write(Account::decode(record)).id.0)));
+                ids.extend(
+                    places.map(|(place, record)| self.hash_key.hash(place.write(AccountRecord::decode(record)).id.0)),
+                );
             })?;
             assert_eq!(ids.len(), places.len(), "all accounts are read, or it is an error");
             Ok::<_, StoreError>(ids)

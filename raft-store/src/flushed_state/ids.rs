@@ -13,7 +13,7 @@
 
 use std::{collections::BTreeMap, sync::atomic::Ordering};
 
-use jangbu_ledger::{EventNumber, IdHash, JournalEvent, TransferId};
+use jangbu_ledger::{EventNumber, IdHash, Transfer, TransferId};
 use jangbu_raft_log::error::StoreError;
 
 use super::FlushedState;
@@ -26,7 +26,7 @@ use crate::{
 /// What a transfer id was used for.
 #[derive(Clone, Debug)]
 pub enum FoundId {
-    Event(EventNumber, Box<JournalEvent>),
+    Event(EventNumber, Transfer),
     Burnt,
 }
 
@@ -48,14 +48,15 @@ impl FlushedState {
         ids.retain(|(id, hash)| self.probes(*id, *hash).fold(false, |any, found| any | (found != Some(false))));
     }
 
-    /// Whether a filter in memory has the id: then it is stored, but for one in some tens.
+    /// Whether a filter in memory has the id: then it is stored, or a false positive.
     pub fn is_likely_stored(&self, id: TransferId, hash: IdHash) -> bool {
         self.probes(id, hash).any(|found| found == Some(true))
     }
 
-    /// How often the filters have one of these ids, those on disk too. Reads the disk.
+    /// Counts the hits of these ids in all filters, false positives included. Reads the disk.
     pub fn count_likely_stored(&self, mut ids: Vec<(TransferId, IdHash)>) -> Result<usize, StoreError> {
         ids.sort_unstable_by_key(|(_, IdHash(key))| *key);
+        ids.dedup_by_key(|(id, _)| *id);
         self.catalogue.of(RunKind::Ids).iter().map(|run| Ok(self.filtered(run, &ids)?.len())).sum()
     }
 
@@ -65,7 +66,7 @@ impl FlushedState {
         runs.filter(move |run| run.spans(id)).map(move |run| run.filter.probe(&probe))
     }
 
-    /// What those of the ids were used for that were used. Reads the disk.
+    /// Finds the ids that are used: by a transfer, or burnt. Reads the disk.
     pub fn find_ids(&self, mut ids: Vec<(TransferId, IdHash)>) -> Result<BTreeMap<TransferId, FoundId>, StoreError> {
         ids.sort_unstable_by_key(|(id, IdHash(key))| (*key, *id));
         ids.dedup_by_key(|(id, _)| *id);
@@ -80,7 +81,7 @@ impl FlushedState {
         let mut found = BTreeMap::new();
         for (pair, event) in stored.iter().zip(self.events(&numbers)?) {
             if ids_of(pair.key).any(|id| id == event.transfer.id) {
-                found.insert(event.transfer.id, FoundId::Event(EventNumber(pair.value), Box::new(event)));
+                found.insert(event.transfer.id, FoundId::Event(EventNumber(pair.value), event.transfer));
             }
         }
         for id in burnt.iter().flat_map(|pair| ids_of(pair.key)) {

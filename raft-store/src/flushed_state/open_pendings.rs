@@ -8,7 +8,7 @@
 
 use jangbu_ledger::{EventKind, EventNumber, Frozen, Transfer, TransferId};
 
-/// 22 MiB, and twice that during a flush.
+/// 24 MiB without text, and twice that during a flush.
 const COUNT_MAX: usize = 128 << 10;
 
 #[derive(Default)]
@@ -22,7 +22,7 @@ pub struct OpenPendings {
 impl OpenPendings {
     pub fn get(&self, id: TransferId) -> Option<(EventNumber, Transfer)> {
         let found = self.places.binary_search_by_key(&id, |(id, _)| *id).ok()?;
-        Some(self.transfers[self.places[found].1 as usize])
+        Some(self.transfers[self.places[found].1 as usize].clone())
     }
 
     /// The cache after the next flush.
@@ -30,14 +30,14 @@ impl OpenPendings {
         let events = (frozen.first.0..).map(EventNumber).zip(&frozen.events);
         let new = events
             .filter(|(_, event)| event.kind == EventKind::Pending)
-            .map(|(number, event)| (number, event.transfer));
+            .map(|(number, event)| (number, event.transfer.clone()));
         // Both ascend.
         let mut resolved = frozen.resolutions.iter().map(|(pending, _)| *pending).peekable();
         let is_open = |(number, _): &(EventNumber, Transfer)| {
             while resolved.next_if(|pending| pending < number).is_some() {}
             resolved.peek() != Some(number)
         };
-        let mut transfers: Vec<_> = self.transfers.iter().copied().chain(new).filter(is_open).collect();
+        let mut transfers: Vec<_> = self.transfers.iter().cloned().chain(new).filter(is_open).collect();
         transfers.drain(..transfers.len().saturating_sub(COUNT_MAX));
         transfers.shrink_to_fit();
         let mut places: Vec<_> = transfers.iter().map(|(_, transfer)| transfer.id).zip(0..).collect();

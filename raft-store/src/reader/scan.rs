@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use jangbu_ledger::{ChangeEventsFilter, EventNumber, JournalEvent, QueryFilter, Side, Transfer};
+use jangbu_ledger::{Amount, ChangeEventsFilter, EventNumber, JournalEvent, QueryFilter, Side, Transfer};
 use jangbu_proto::convert::ChangeEvent;
 use jangbu_raft_log::error::StoreError;
 
@@ -28,9 +28,13 @@ impl StateReader {
         // The scan begins at a transfer of the range, so it has a cursor however many expiries follow.
         let first = if min == 0 { EventNumber(0) } else { self.first_transfer_at(min, end).await? };
         let last = if max == 0 { end } else { self.first_transfer_at(max + 1, end).await? };
+        if !filter.reference.is_empty() {
+            return Ok(Read { at, value: self.transfers_by_reference(&filter, first.0..last.0).await? });
+        }
         let last = self.end_of_transfers(last).await?;
+        let (is_reversed, limit) = (filter.is_reversed(), filter.limit as usize);
         let matches = move |event: &JournalEvent| event.kind.records_transfer() && filter.matches(&event.transfer);
-        let page = self.scan(first, last, filter.is_reversed(), filter.limit as usize, matches).await?;
+        let page = self.scan(first, last, is_reversed, limit, matches).await?;
         Ok(Read { at, value: page.map(|event| event.transfer) })
     }
 
@@ -199,7 +203,7 @@ impl Scan {
 
     fn look(&mut self, event: &JournalEvent, matches: &impl Fn(&JournalEvent) -> bool) {
         if matches(event) {
-            self.items.push(*event);
+            self.items.push(event.clone());
         }
         // An expiry's transfer is older, and its timestamp says nothing about how far the scan got.
         if event.kind.records_transfer() {
@@ -248,9 +252,10 @@ impl Scan {
 
 fn change_event(state: &ReplicaState, event: JournalEvent) -> ChangeEvent {
     let account_after = |side: &Side| {
-        let mut account = *state.books.account_at(side.slot);
+        let mut account = *state.books.record_at(side.slot);
         account.set_side(side);
-        account
+        // The journal doesn't hold the limit of that moment.
+        account.with(Amount::ZERO, state.books.account_text(side.slot))
     };
     ChangeEvent {
         timestamp: event.timestamp,

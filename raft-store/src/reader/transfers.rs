@@ -8,15 +8,15 @@ use std::{
 };
 
 use jangbu_ledger::{
-    AccountBalance, AccountFilter, AccountFilterFlags, AccountFlags, Balances, EventKind, EventNumber, IdState,
-    JournalEvent, PendingState, Slot, Transfer, TransferId,
+    AccountBalance, AccountFilter, AccountFilterFlags, AccountFlags, AccountId, Amount, Balances, EventNumber, IdState,
+    JournalEvent, PendingState, Slot, Transfer, TransferFlags, TransferId,
 };
-use jangbu_proto::convert::{PendingOutcome, Refusal};
+use jangbu_proto::convert::{PendingOutcome, REFUNDS_LISTED_MAX, Refusal, TransferDetails};
 use jangbu_raft_log::error::StoreError;
 use tokio::task::yield_now;
 
 use super::{
-    Page, Read, StateReader, event_in_memory,
+    EVENTS_AT_ONCE, Page, Read, StateReader, event_in_memory,
     scan::{EXAMINED_MAX, MEMORY_CHUNK},
 };
 use crate::{
@@ -29,15 +29,12 @@ use crate::{
 /// no index by pending transfer, and most are resolved soon.
 const RESOLVING_EXAMINED_MAX: usize = 4_096;
 
-/// Events that are read from the journal together. Their pages stay in the engine's cache meanwhile: up to a megabyte.
-const EVENTS_AT_ONCE: usize = 128;
-
 impl StateReader {
     /// Those that exist, in the order of `ids`.
     pub async fn lookup_transfers(&self, ids: Vec<TransferId>) -> Result<Read<Vec<Transfer>>, StoreError> {
         let Read { at, value: found } = self.find_ids(&ids).await?;
         let transfer = |id| match found.get(id)? {
-            FoundId::Event(_, event) => Some(event.transfer),
+            FoundId::Event(_, transfer) => Some(transfer.clone()),
             FoundId::Burnt => None,
         };
         Ok(Read { at, value: ids.iter().filter_map(transfer).collect() })
@@ -52,12 +49,14 @@ impl StateReader {
         Ok(self.find_ids(ids).await?.value.into_iter().map(state).collect())
     }
 
-    /// What is known of those that were refused and haven't been created since, in the order of `ids`.
+    /// What is known of those that were refused and haven't been created since, in the order of `ids`. A single id gets
+    /// its chain too.
     pub async fn lookup_refusals(&self, ids: Vec<TransferId>) -> Result<Read<Vec<Refusal>>, StoreError> {
         // Before the ids are looked up, so that what is created in between is seen to be.
         let noted: Vec<_> = {
             let state = self.loaded_state();
-            ids.iter().map(|id| state.refusals.get(*id)).collect()
+            let chain = |id| if ids.len() == 1 { state.refusals.chain(id) } else { Vec::new() };
+            ids.iter().map(|id| state.refusals.get(*id).map(|noted| Refusal { chain: chain(*id), ..noted })).collect()
         };
         let Read { at, value: found } = self.find_ids(&ids).await?;
         let refusal = |(id, noted): (TransferId, Option<Refusal>)| match found.get(&id) {
@@ -68,7 +67,7 @@ impl StateReader {
         Ok(Read { at, value: ids.into_iter().zip(noted).filter_map(refusal).collect() })
     }
 
-    /// What those of `ids` were used for that were used.
+    /// Finds the ids that are used: by a transfer, or burnt.
     async fn find_ids(&self, ids: &[TransferId]) -> Result<Read<BTreeMap<TransferId, FoundId>>, StoreError> {
         let (mut found, mut unknown) = (BTreeMap::new(), Vec::new());
         let (at, flushed) = {
@@ -76,7 +75,7 @@ impl StateReader {
             for id in ids.iter().copied() {
                 match state.books.recent_id(id) {
                     Some(IdState::Event(number)) => {
-                        found.insert(id, FoundId::Event(number, Box::new(*event_in_memory(&state, number))));
+                        found.insert(id, FoundId::Event(number, event_in_memory(&state, number).transfer.clone()));
                     }
                     Some(IdState::Burnt) => drop(found.insert(id, FoundId::Burnt)),
                     None => unknown.push((id, state.flushed.hash_key.hash(id.0))),
@@ -92,7 +91,7 @@ impl StateReader {
     }
 
     pub async fn get_account_transfers(&self, filter: AccountFilter) -> Result<Read<Page<Transfer>>, StoreError> {
-        self.account_events(filter, AccountFlags::NONE, |_, event| event.transfer).await
+        self.account_events(filter, AccountFlags::NONE, |_, event| event.transfer.clone()).await
     }
 
     /// The transfers of an account, each with the account's balances right after it, whatever its flags.
@@ -102,28 +101,48 @@ impl StateReader {
     ) -> Result<Read<Page<(Transfer, Balances)>>, StoreError> {
         let row = |slot, event: &JournalEvent| {
             let side = if event.debit.slot == slot { event.debit } else { event.credit };
-            (event.transfer, side.balances)
+            (event.transfer.clone(), side.balances)
         };
         self.account_events(filter, AccountFlags::NONE, row).await
     }
 
-    /// The outcome of a pending transfer. `None`: the id is not that of one.
-    pub async fn resolution(&self, id: TransferId) -> Result<Read<Option<PendingOutcome>>, StoreError> {
-        let Read { at, value: found } = self.find_ids(&[id]).await?;
-        match found.get(&id) {
-            Some(FoundId::Event(number, event)) if event.kind == EventKind::Pending => {
-                self.resolution_of(*number, event.debit.slot).await
-            }
-            _ => Ok(Read { at, value: None }),
+    /// A transfer and what became of it: the outcome of a pending one, the refunds of a refundable one. `None`: there is no such transfer.
+    pub async fn transfer_details(&self, id: TransferId) -> Result<Read<Option<TransferDetails>>, StoreError> {
+        let Read { mut at, value: mut found } = self.find_ids(&[id]).await?;
+        let Some(FoundId::Event(number, transfer)) = found.remove(&id) else { return Ok(Read { at, value: None }) };
+        let (mut outcome, mut refunded, mut refunds) = (None, Amount::ZERO, Vec::new());
+        // Both read a later state, which has the same transfer.
+        if transfer.flags.contains(TransferFlags::PENDING) {
+            Read { at, value: outcome } = self.resolution_of(number, transfer.debit_account_id).await?;
+        } else if transfer.is_refundable() {
+            Read { at, value: (refunded, refunds) } = self.refunds_of(number).await?;
         }
+        Ok(Read { at, value: Some(TransferDetails { transfer, outcome, refunded, refunds }) })
+    }
+
+    /// The sum of an original's refunds, and the newest of them.
+    async fn refunds_of(&self, original: EventNumber) -> Result<Read<(Amount, Vec<Transfer>)>, StoreError> {
+        let (at, mut refunds, flushed) = {
+            let state = self.loaded_state();
+            let recent = state.books.recent_refunds(original).take(REFUNDS_LISTED_MAX);
+            (state.point(), Vec::from_iter(recent), state.flushed.clone())
+        };
+        if original < flushed.header.head.next_event {
+            let missing = REFUNDS_LISTED_MAX - refunds.len();
+            refunds.extend(self.on_disk(move || flushed.refunds(original, missing)).await?);
+        }
+        let sum = refunds.first().map_or(Amount::ZERO, |(_, sum)| *sum);
+        let transfers = self.transfers_at(refunds.into_iter().map(|(refund, _)| refund).collect()).await?;
+        Ok(Read { at, value: (sum, transfers) })
     }
 
     /// `debit`: the account that `pending` debits.
     async fn resolution_of(
         &self,
         pending: EventNumber,
-        debit: Slot,
+        debit: AccountId,
     ) -> Result<Read<Option<PendingOutcome>>, StoreError> {
+        let debit = self.loaded_state().books.slot(debit).expect("a transfer's accounts exist");
         let (at, recent, walk, mut flushed) = {
             let state = self.loaded_state();
             (state.point(), state.books.recent_pending_state(pending), Walk::new(&state, debit), state.flushed.clone())
@@ -132,7 +151,7 @@ impl StateReader {
         let mut by = None;
         if by_transfer {
             let visit = |event: &JournalEvent| {
-                by = (event.pending == Some(pending)).then_some(event.transfer);
+                by = (event.pending == Some(pending)).then(|| event.transfer.clone());
                 by.is_none()
             };
             flushed = self.walk_history(walk, visit).await.1;
@@ -164,7 +183,7 @@ impl StateReader {
             let account = state
                 .books
                 .slot(filter.account_id)
-                .filter(|slot| state.books.account_at(*slot).flags.contains(required));
+                .filter(|slot| state.books.record_at(*slot).flags.contains(required));
             let Some(slot) = account else {
                 return Ok(Read { at: state.point(), value: Page::whole(Vec::new()) });
             };
@@ -336,7 +355,7 @@ fn account_events_on_disk(
             break;
         }
         let events = flushed.events(&wanted)?;
-        page.items.extend(events.iter().filter(|event| filter.matches(&event.transfer)));
+        page.items.extend(events.iter().filter(|event| filter.matches(&event.transfer)).cloned());
         examined += events.len();
         if examined == EXAMINED_MAX && page.items.len() < limit {
             page.scanned_to = events[events.len() - 1].transfer.timestamp;

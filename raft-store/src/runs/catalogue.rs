@@ -12,7 +12,7 @@ const MERGED: u64 = 1 << 63;
 #[derive(Clone, Debug, Default)]
 pub struct Catalogue {
     pub next_run: u64,
-    pub runs: [Vec<Arc<Run>>; 3],
+    pub runs: [Vec<Arc<Run>>; RunKind::ALL.len()],
 }
 
 impl Catalogue {

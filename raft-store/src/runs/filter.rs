@@ -5,8 +5,8 @@
 //! in memory       ■■■■■■■■ □□□□□□□□                         the first chunks, as far as the budget goes; each read at its first probe
 //! ```
 //!
-//! So a start reads no filter, and ids that grow with time, which the runs' bounds rule out, take no memory. Probes beyond the budget read
-//! their pages through the engine's cache, together.
+//! So a start reads no filter, and new ids that grow with time, which the runs' bounds rule out, load none; lookups and retries of stored
+//! ids do. Probes beyond the budget read their pages through the engine's cache, together.
 //!
 //! Invariants
 //! * A page is the same in memory and on disk: what is in memory changes the cost of a probe, never its result.

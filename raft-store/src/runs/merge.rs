@@ -66,7 +66,7 @@ impl Merges {
         &mut self,
         engine: &dyn Engine,
         catalogue: &mut Catalogue,
-        flushed: [u64; 3],
+        flushed: [u64; RunKind::ALL.len()],
     ) -> Result<(), StoreError> {
         for kind in RunKind::ALL {
             for level in 0..LEVEL_MAX {
@@ -274,7 +274,7 @@ mod tests {
         engine.write(batch).unwrap();
         engine.flush().unwrap();
         merges.delete_retired(engine, catalogue).unwrap();
-        merges.step(engine, catalogue, [0, FLUSHED, 0]).unwrap();
+        merges.step(engine, catalogue, [0, FLUSHED, 0, 0]).unwrap();
     }
 
     #[test]

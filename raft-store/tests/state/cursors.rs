@@ -35,15 +35,20 @@ fn create(replica: &mut Replica, time: u64, ids: Range<u128>, transfer: impl Fn(
     }
 }
 
-/// The ids of the wanted transfers in a range of time (0: open), which must be the same in both directions.
 fn list(replica: &mut Replica, since: u64, until: u64) -> Vec<u128> {
+    search(replica, "", since, until)
+}
+
+/// The ids of the wanted transfers in a range of time (0: open), which must be the same in both directions.
+fn search(replica: &mut Replica, reference: &str, since: u64, until: u64) -> Vec<u128> {
     let [forward, mut backward] = [QueryFilterFlags::NONE, QueryFilterFlags::REVERSED].map(|flags| {
         let (timestamp_min, timestamp_max) = (since, until);
         let mut filter =
             QueryFilter { code: WANTED, timestamp_min, timestamp_max, limit: 100, flags, ..Default::default() };
+        filter.reference = reference.into();
         let mut ids = Vec::new();
         loop {
-            let page = now(replica.store().reader.query_transfers(filter)).unwrap().value;
+            let page = now(replica.store().reader.query_transfers(filter.clone())).unwrap().value;
             ids.extend(page.items.iter().map(|transfer| transfer.id.0));
             if page.scanned_to == 0 {
                 return ids;
@@ -76,6 +81,20 @@ fn a_list_continues_over_any_number_of_expiries() {
         assert_eq!(list(replica, 5 * SECOND, 0), [2], "{place}");
         assert_eq!(list(replica, 0, 15 * SECOND), [1], "{place}");
         assert!(list(replica, 5 * SECOND, 15 * SECOND).is_empty(), "{place}");
+        replica.snapshot();
+    }
+}
+
+#[test]
+fn a_search_continues_over_any_number_of_transfers_with_its_reference() {
+    let replica = &mut replica(&[account(1), account(2)]);
+    let (last, shared) = (10 + MANY, text("shared", ""));
+    create(replica, 2 * SECOND, 10..last + 1, |id| {
+        let transfer = if id == 10 || id == last { wanted(id) } else { transfer(id, 1, 2, 1) };
+        Transfer { text: shared.clone(), ..transfer }
+    });
+    for place in ["in memory", "on disk"] {
+        assert_eq!(search(replica, "shared", 0, 0), [10, last], "{place}");
         replica.snapshot();
     }
 }
@@ -174,6 +193,6 @@ fn the_search_for_a_post_yields_and_finds_it_if_it_was_flushed_meanwhile() {
         _ => transfer(id, 1, 2, 1),
     });
     let reader = replica.store().reader.clone();
-    let resolution = interrupted(reader.resolution(pending_id), || create_and_flush(replica)).unwrap().value;
-    assert_eq!(resolution.unwrap().by.unwrap().id, TransferId(2));
+    let details = interrupted(reader.transfer_details(pending_id), || create_and_flush(replica)).unwrap().value;
+    assert_eq!(details.unwrap().outcome.unwrap().by.unwrap().id, TransferId(2));
 }

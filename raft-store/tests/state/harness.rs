@@ -10,10 +10,9 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::{FutureExt, future::BoxFuture};
-use jangbu_ledger::{Account, AccountFlags, AccountId, Amount, Transfer, TransferFlags, TransferId};
+use jangbu_ledger::{Account, AccountFlags, AccountId, Amount, Text, Transfer, TransferFlags, TransferId};
 use jangbu_proto::{
-    batch::{BatchBuilder, Operation, pulse},
-    convert::packed,
+    batch::{BatchBuilder, Operation, Packed, pulse},
     entry::NodeInfo,
 };
 use jangbu_raft_store::{
@@ -176,13 +175,13 @@ pub(crate) fn membership(ids: &[u64]) -> EntryPayload<Command, u64, NodeInfo> {
 
 pub(crate) fn accounts_body(time: u64, accounts: &[Account]) -> Bytes {
     let mut batch = BatchBuilder::new();
-    batch.push(Operation::CreateAccounts, &packed(accounts, Account::encode));
+    batch.push(Operation::CreateAccounts, &Packed::of_accounts(accounts));
     batch.finish(time)
 }
 
 pub(crate) fn transfers_body(time: u64, transfers: &[Transfer]) -> Bytes {
     let mut batch = BatchBuilder::new();
-    batch.push(Operation::CreateTransfers, &packed(transfers, Transfer::encode));
+    batch.push(Operation::CreateTransfers, &Packed::of_transfers(transfers));
     batch.finish(time)
 }
 
@@ -215,4 +214,18 @@ pub(crate) fn transfer(id: u128, debit: u128, credit: u128, amount: u128) -> Tra
         flags: TransferFlags::NONE,
         ..Transfer::default()
     }
+}
+
+pub(crate) fn refund(id: u128, original: u128, amount: u128) -> Transfer {
+    Transfer {
+        id: TransferId(id),
+        pending_id: TransferId(original),
+        amount: Amount(amount),
+        flags: TransferFlags::REFUND,
+        ..Transfer::default()
+    }
+}
+
+pub(crate) fn text(reference: &str, memo: &str) -> Text {
+    Text::new(reference, memo).unwrap()
 }

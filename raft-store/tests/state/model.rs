@@ -6,7 +6,7 @@ use bytes::Bytes;
 use jangbu_ledger::*;
 use jangbu_proto::{
     batch::{Batch, Kind as BodyKind, Operation, RepliesBuilder},
-    convert::event_result,
+    convert::{PendingOutcome, REFUNDS_LISTED_MAX, event_result},
 };
 use jangbu_raft_store::{
     testing::Dice,
@@ -14,7 +14,7 @@ use jangbu_raft_store::{
 };
 use openraft::{EntryPayload, storage::RaftStateMachine};
 
-use crate::harness::*;
+use crate::{harness::*, snapshots::transfer_and_install};
 
 /// The same requests on books that keep everything in memory.
 struct Model {
@@ -32,14 +32,12 @@ impl Model {
         for (time, request) in batch.stamped(self.books.head().last_timestamp) {
             match request.operation {
                 Operation::CreateAccounts => {
-                    let (events, mut results): (Vec<Account>, _) =
-                        (request.events().map(Account::decode).collect(), Vec::new());
+                    let (events, mut results): (Vec<Account>, _) = (request.packed.accounts().collect(), Vec::new());
                     self.books.create_accounts(time, &events, &mut results);
                     replies.push(time, results.iter().map(event_result));
                 }
                 Operation::CreateTransfers => {
-                    let (events, mut results): (Vec<Transfer>, _) =
-                        (request.events().map(Transfer::decode).collect(), Vec::new());
+                    let (events, mut results): (Vec<Transfer>, _) = (request.packed.transfers().collect(), Vec::new());
                     self.books.create_transfers(time, &events, &mut results);
                     replies.push(time, results.iter().map(event_result));
                 }
@@ -71,6 +69,9 @@ impl Model {
     }
 }
 
+/// The reference of many records: more than a search reads at once.
+const SHARED: &str = "shared";
+
 /// Seeded requests, valid and not.
 struct Workload {
     dice: Dice,
@@ -79,11 +80,21 @@ struct Workload {
     accounts: u128,
     ids: Vec<u128>,
     pendings: Vec<u128>,
+    /// For retries.
+    sent: Vec<Transfer>,
 }
 
 impl Workload {
     fn new(seed: u64) -> Workload {
-        Workload { dice: Dice(seed), time: SECOND, next_id: 1, accounts: 0, ids: Vec::new(), pendings: Vec::new() }
+        Workload {
+            dice: Dice(seed),
+            time: SECOND,
+            next_id: 1,
+            accounts: 0,
+            ids: Vec::new(),
+            pendings: Vec::new(),
+            sent: Vec::new(),
+        }
     }
 
     fn body(&mut self) -> Bytes {
@@ -98,6 +109,7 @@ impl Workload {
                 let count = 1 + self.dice.below(60);
                 let mut transfers: Vec<Transfer> = (0..count).map(|_| self.transfer()).collect();
                 transfers.last_mut().unwrap().flags.0 &= !TransferFlags::LINKED.0;
+                self.sent.extend_from_slice(&transfers);
                 transfers_body(time, &transfers)
             }
         }
@@ -112,9 +124,20 @@ impl Workload {
             .map(|id| Account {
                 flags: flags[self.dice.below(3) as usize],
                 code: 1 + self.dice.below(3) as u16,
+                ledger: ledger_of(id),
+                text: self.text(),
                 ..account(id)
             })
             .collect()
+    }
+
+    fn reference(&mut self) -> String {
+        if self.dice.one_in(3) { SHARED.to_owned() } else { format!("주문-{}", self.dice.below(100)) }
+    }
+
+    fn text(&mut self) -> Text {
+        let reference = if self.dice.one_in(2) { self.reference() } else { String::new() };
+        text(&reference, &"가".repeat([0, 0, 3, 85][self.dice.below(4) as usize]))
     }
 
     fn imported(&mut self, time: u64) -> Bytes {
@@ -127,11 +150,15 @@ impl Workload {
     fn plain(&mut self) -> Transfer {
         let id = self.new_id();
         let accounts = self.accounts as u64 + 1;
-        let (debit, credit) = (1 + self.dice.below(accounts) as u128, 1 + self.dice.below(accounts) as u128);
+        let (debit, near) = (1 + self.dice.below(accounts) as u128, 1 + self.dice.below(accounts) as u128);
+        let ledger = ledger_of(debit);
+        let credit = (1..=near).rfind(|id| ledger_of(*id) == ledger).unwrap_or(near);
         let amount = self.dice.below(1_000) as u128;
         Transfer {
             user_data_64: self.dice.below(4),
             code: 1 + self.dice.below(2) as u16,
+            ledger,
+            text: self.text(),
             ..transfer(id, debit, credit, amount)
         }
     }
@@ -152,6 +179,7 @@ impl Workload {
                     pending_id: TransferId(pending),
                     amount: if self.dice.one_in(2) { Amount::MAX } else { Amount(0) },
                     flags: flags[self.dice.below(2) as usize],
+                    text: self.text(),
                     ..Transfer::default()
                 };
             }
@@ -159,6 +187,28 @@ impl Workload {
             4 => transfer.id = TransferId(self.choose(Choice::Any)),
             5 => transfer.flags = TransferFlags::LINKED,
             6 => transfer.flags = TransferFlags::BALANCING_DEBIT,
+            7 => {
+                let amount = if self.dice.one_in(8) { u128::MAX } else { self.dice.below(60).into() };
+                transfer =
+                    Transfer { text: self.text(), ..refund(transfer.id.0, self.choose(Choice::Original), amount) };
+            }
+            8 if self.dice.one_in(2) => {
+                transfer.flags = TransferFlags::SETTING_LIMIT;
+                transfer.amount = Amount::ZERO;
+                transfer.user_data_128 = [0, 500, 2_000, u128::MAX][self.dice.below(4) as usize];
+            }
+            // Of a few accounts, so that they are unfrozen again.
+            8 => {
+                transfer.flags = [TransferFlags::FREEZING, TransferFlags::UNFREEZING][self.dice.below(2) as usize];
+                transfer.debit_account_id = AccountId(1 + self.dice.below(3) as u128);
+                (transfer.credit_account_id, transfer.ledger, transfer.amount) = (AccountId(4), 1, Amount::ZERO);
+            }
+            9 if !self.sent.is_empty() => {
+                transfer = self.sent[self.dice.below(self.sent.len() as u64) as usize].clone();
+                if self.dice.one_in(3) {
+                    transfer.text = self.text();
+                }
+            }
             _ => {}
         }
         transfer
@@ -166,8 +216,10 @@ impl Workload {
 
     fn choose(&mut self, choice: Choice) -> u128 {
         let from = match choice {
-            Choice::Pending => &self.pendings,
-            Choice::Any => &self.ids,
+            Choice::Pending => &self.pendings[..],
+            // Few, so that each has refunds in several flushes.
+            Choice::Original if self.dice.one_in(2) => &self.ids[..self.ids.len().min(40)],
+            Choice::Original | Choice::Any => &self.ids[..],
         };
         if from.is_empty() { 7 } else { from[self.dice.below(from.len() as u64) as usize] }
     }
@@ -183,7 +235,30 @@ impl Workload {
 
 enum Choice {
     Pending,
+    Original,
     Any,
+}
+
+fn ledger_of(account: u128) -> u32 {
+    if account.is_multiple_of(5) { 2 } else { 1 }
+}
+
+/// Follows a query from page to page, to its end.
+fn all_pages<T>(mut filter: QueryFilter, timestamp: fn(&T) -> u64, page: impl Fn(QueryFilter) -> Vec<T>) -> Vec<T> {
+    let mut all = Vec::new();
+    // A range that is used up is invalid.
+    while filter.validate().is_ok() {
+        let items = page(filter.clone());
+        assert!(items.len() <= filter.limit as usize);
+        let last = items.get(filter.limit as usize - 1).map(timestamp);
+        all.extend(items);
+        match last {
+            None => break,
+            Some(last) if filter.is_reversed() => filter.timestamp_max = last - 1,
+            Some(last) => filter.timestamp_min = last + 1,
+        }
+    }
+    all
 }
 
 struct Trial {
@@ -238,11 +313,27 @@ impl Trial {
         assert!(report.totals.values().all(Totals::balance));
     }
 
+    /// Continues on a new replica, which gets the state as a snapshot.
+    fn replace_replica(&mut self, kind: Kind) {
+        let mut fresh = Replica::new(kind, self.replica.config.clone());
+        self.replica.apply(membership(&[1, 2, 3]));
+        transfer_and_install(&self.replica.snapshot(), fresh.store()).unwrap();
+        (fresh.log, fresh.replies) = (self.replica.log.clone(), self.replica.replies.clone());
+        // The old store ends before its directory is removed.
+        self.replica.store = None;
+        self.replica = fresh;
+    }
+
     /// A workload that is refused wherever it goes proves nothing.
     fn has_seen_life(&self) {
         let mut kinds = [0; 5];
         self.model.events().for_each(|event| kinds[event.kind.code() as usize] += 1);
         assert!(kinds[0] > 500 && kinds[1..].iter().all(|count| *count > 20), "{kinds:?} events of each kind");
+        for name in ["refund", "freezing", "unfreezing", "setting_limit"] {
+            let flag = TransferFlags::named(name).unwrap();
+            let count = self.model.events().filter(|event| event.transfer.flags.contains(flag)).count();
+            assert!(count > 5, "{count} transfers with {name}");
+        }
     }
 
     fn compare_answers(&mut self) {
@@ -250,6 +341,8 @@ impl Trial {
             self.compare_lookups();
             self.compare_account_queries();
             self.compare_queries();
+            self.compare_searches();
+            self.compare_details();
             self.compare_change_events();
         }
     }
@@ -261,7 +354,7 @@ impl Trial {
         let expected: Vec<Transfer> = ids
             .iter()
             .filter_map(|id| match self.model.books.recent_id(*id) {
-                Some(IdState::Event(number)) => Some(self.model.books.recent_event(number).unwrap().transfer),
+                Some(IdState::Event(number)) => Some(self.model.books.recent_event(number).unwrap().transfer.clone()),
                 _ => None,
             })
             .collect();
@@ -270,7 +363,7 @@ impl Trial {
         let ids: Vec<AccountId> =
             (0..20).map(|_| AccountId(1 + self.work.dice.below(self.work.accounts as u64 + 3) as u128)).collect();
         let answer = now(self.replica.store().reader.lookup_accounts(ids.clone())).unwrap();
-        let expected: Vec<Account> = ids.iter().filter_map(|id| self.model.books.account(*id).copied()).collect();
+        let expected: Vec<Account> = ids.iter().filter_map(|id| self.model.books.account(*id)).collect();
         assert_eq!(answer.value, expected);
     }
 
@@ -296,6 +389,9 @@ impl Trial {
         if self.work.dice.one_in(2) {
             flags = flags.with(AccountFilterFlags::REVERSED);
         }
+        if self.work.dice.one_in(6) {
+            flags = flags.with(AccountFilterFlags::CONTROL);
+        }
         let (timestamp_min, timestamp_max) = self.some_range();
         let filter = AccountFilter {
             account_id: AccountId(1 + self.work.dice.below(self.work.accounts as u64 + 1) as u128),
@@ -314,7 +410,7 @@ impl Trial {
             .filter(|event| filter.matches(&event.transfer))
             .take(filter.limit as usize)
             .collect();
-        let expected: Vec<Transfer> = events.iter().map(|event| event.transfer).collect();
+        let expected: Vec<Transfer> = events.iter().map(|event| event.transfer.clone()).collect();
         let reader = self.replica.store().reader.clone();
         let answer = now(reader.get_account_transfers(filter)).unwrap();
         assert_eq!((answer.value.scanned_to, &answer.value.items), (0, &expected), "{filter:?}");
@@ -344,12 +440,12 @@ impl Trial {
             .model
             .transfers(filter.is_reversed())
             .into_iter()
-            .map(|event| event.transfer)
+            .map(|event| &event.transfer)
             .filter(|transfer| filter.matches(transfer));
-        let expected: Vec<Transfer> = matching.take(filter.limit as usize).collect();
-        assert_eq!(now(reader.query_transfers(filter)).unwrap().value.items, expected, "{filter:?}");
+        let expected: Vec<Transfer> = matching.take(filter.limit as usize).cloned().collect();
+        assert_eq!(now(reader.query_transfers(filter.clone())).unwrap().value.items, expected, "{filter:?}");
 
-        let mut accounts = self.model.books.accounts().to_vec();
+        let mut accounts: Vec<Account> = self.model.books.accounts().collect();
         if filter.is_reversed() {
             accounts.reverse();
         }
@@ -361,6 +457,56 @@ impl Trial {
         assert_eq!(now(reader.query_accounts(filter)).unwrap().value, expected);
     }
 
+    fn compare_searches(&mut self) {
+        let (timestamp_min, timestamp_max) = self.some_range();
+        let reference = self.work.reference();
+        let filter = QueryFilter {
+            limit: 1 + self.work.dice.below(if reference == SHARED { 300 } else { 4 }) as u32,
+            reference,
+            ledger: self.work.dice.below(3) as u32,
+            code: self.work.dice.below(2) as u16,
+            timestamp_min,
+            timestamp_max,
+            flags: QueryFilterFlags(self.work.dice.below(2) as u32),
+            ..QueryFilter::default()
+        };
+        let reader = self.replica.store().reader.clone();
+        let transfers = self.model.transfers(filter.is_reversed()).into_iter().map(|event| &event.transfer);
+        let expected: Vec<Transfer> = transfers.filter(|transfer| filter.matches(transfer)).cloned().collect();
+        let page = |filter: QueryFilter| now(reader.query_transfers(filter)).unwrap().value.items;
+        assert_eq!(all_pages::<Transfer>(filter.clone(), |transfer| transfer.timestamp, page), expected, "{filter:?}");
+
+        let mut expected: Vec<Account> =
+            self.model.books.accounts().filter(|account| filter.matches_account(account)).collect();
+        if filter.is_reversed() {
+            expected.reverse();
+        }
+        let page = |filter: QueryFilter| now(reader.query_accounts(filter)).unwrap().value;
+        assert_eq!(all_pages::<Account>(filter.clone(), |account| account.timestamp, page), expected, "{filter:?}");
+    }
+
+    fn compare_details(&mut self) {
+        for choice in [Choice::Pending, Choice::Original, Choice::Original, Choice::Any] {
+            let id = TransferId(self.work.choose(choice));
+            let details = now(self.replica.store().reader.transfer_details(id)).unwrap().value;
+            let Some(IdState::Event(number)) = self.model.books.recent_id(id) else {
+                assert!(details.is_none(), "{id} was refused");
+                continue;
+            };
+            let details = details.expect("it was created");
+            assert_eq!(details.transfer, self.model.books.recent_event(number).unwrap().transfer);
+            let newest_first = self.model.transfers(true).into_iter().map(|event| &event.transfer);
+            let naming = newest_first.filter(|transfer| transfer.pending_id == id).cloned();
+            let (mut refunds, mut resolving): (Vec<Transfer>, Vec<Transfer>) =
+                naming.partition(|transfer| transfer.flags.contains(TransferFlags::REFUND));
+            let state = self.model.books.recent_pending_state(number);
+            assert_eq!(details.outcome, state.map(|state| PendingOutcome { state, by: resolving.pop() }));
+            assert_eq!(details.refunded.0, refunds.iter().map(|refund| refund.amount.0).sum::<u128>());
+            refunds.truncate(REFUNDS_LISTED_MAX);
+            assert_eq!(details.refunds, refunds);
+        }
+    }
+
     fn compare_change_events(&mut self) {
         let (timestamp_min, timestamp_max) = self.some_range();
         let filter = ChangeEventsFilter { timestamp_min, timestamp_max, limit: 1 + self.work.dice.below(300) as u32 };
@@ -370,13 +516,15 @@ impl Trial {
         assert_eq!(answer.value.items.len(), expected.len(), "{filter:?}");
         for (event, expected) in answer.value.items.iter().zip(expected) {
             assert_eq!(
-                (event.timestamp, event.kind, event.transfer),
-                (expected.timestamp, expected.kind, expected.transfer)
+                (event.timestamp, event.kind, &event.transfer),
+                (expected.timestamp, expected.kind, &expected.transfer)
             );
             assert_eq!(event.debit_account.balances(), expected.debit.balances);
             assert_eq!(event.credit_account.balances(), expected.credit.balances);
             assert_eq!(event.debit_account.flags, expected.debit.flags);
             assert_eq!(event.debit_account.id, expected.transfer.debit_account_id);
+            assert_eq!(event.debit_account.text, self.model.books.account_text(expected.debit.slot));
+            assert_eq!(event.debit_account.limit, Amount::ZERO);
         }
     }
 }
@@ -393,6 +541,8 @@ fn random_requests_match_the_in_memory_model() {
             let mut trial = Trial::new(kind, config, seed);
             trial.run(if kind == Kind::Memory { 300 } else { 150 });
             trial.has_seen_life();
+            trial.replace_replica(kind);
+            trial.run(10);
         }
     }
 }

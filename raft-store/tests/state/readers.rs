@@ -117,8 +117,8 @@ async fn queries_that_keep_all_readers_busy_delay_no_payment() {
     let body = |index: u64, body| Entry { log_id: log_id(1, 1, index), payload: EntryPayload::Normal(Command(body)) };
     let accounts = [account(1), account(2)];
     store.state.apply_alone(body(1, accounts_body(SECOND, &accounts))).await.unwrap();
-    let payment = transfer(77, 1, 2, 5);
-    store.state.apply_alone(body(2, transfers_body(SECOND, &[payment]))).await.unwrap();
+    let payment = [transfer(77, 1, 2, 5)];
+    store.state.apply_alone(body(2, transfers_body(SECOND, &payment))).await.unwrap();
     // Flushed: memory doesn't know it any more.
     store.state.get_snapshot_builder().await.build_snapshot().await.unwrap();
 
@@ -130,7 +130,7 @@ async fn queries_that_keep_all_readers_busy_delay_no_payment() {
             move || assert!(held.lock().unwrap().recv().is_err(), "nothing is sent, dropping the sender releases it");
         drop(lanes.run(Lane::Read, Box::new(stand_still)));
     }
-    let again = store.state.apply_alone(body(3, transfers_body(SECOND, &[payment])));
+    let again = store.state.apply_alone(body(3, transfers_body(SECOND, &payment)));
     let applied = tokio::time::timeout(std::time::Duration::from_secs(30), again).await;
     drop(release);
     assert_eq!(lanes.asked.load(Ordering::Relaxed), 1, "memory didn't know the id any more");

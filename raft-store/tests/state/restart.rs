@@ -11,9 +11,10 @@ use std::{
 use bytes::Bytes;
 use futures_util::FutureExt;
 use jangbu_ledger::{
-    Account, AccountFilter, AccountFilterFlags, AccountFlags, AccountId, EVENTS_MAX, Transfer, TransferFlags,
-    TransferId,
+    Account, AccountFilter, AccountFilterFlags, AccountFlags, AccountId, Amount, CreateTransferStatus, EVENTS_MAX,
+    Transfer, TransferFlags, TransferId,
 };
+use jangbu_proto::{batch::Replies, convert::REFUNDS_LISTED_MAX};
 use jangbu_raft_store::{
     Command, Entry, StateConfig, StoreEnv, StoreError,
     accounts::ACCOUNTS_PER_STRIPE,
@@ -163,7 +164,7 @@ fn an_id_that_is_repeated_within_an_entry_is_read_once() {
     replica.snapshot();
     replica.crash_and_replay();
     rows.store(0, Ordering::Relaxed);
-    replica.apply_body(transfers_body(SECOND, &[transfer(1, 1, 2, 1); 90]));
+    replica.apply_body(transfers_body(SECOND, &vec![transfer(1, 1, 2, 1); 90]));
     assert_eq!(rows.load(Ordering::Relaxed), 3, "a page of the filter, one of the run and one of the journal");
 }
 
@@ -207,8 +208,56 @@ fn a_flushed_pending_transfer_is_posted_without_the_disk_and_only_once() {
     };
     assert_eq!(rows_to_post(2), 0);
     assert_ne!(rows_to_post(3), 0, "it has left the cache");
-    let payee = now(replica.store().reader.lookup_accounts(vec![AccountId(2)])).unwrap().value[0];
+    let payee = now(replica.store().reader.lookup_accounts(vec![AccountId(2)])).unwrap().value.remove(0);
     assert_eq!(payee.credits_posted.0, 5);
+}
+
+fn statuses(replica: &mut Replica, transfers: &[Transfer]) -> Vec<CreateTransferStatus> {
+    let replies = Replies::parse(replica.apply_body(transfers_body(SECOND, transfers))).unwrap();
+    let codes = replies.iter().flat_map(|reply| reply.results().map(|result| result.status));
+    codes.map(|code| CreateTransferStatus::from_code(code).unwrap()).collect()
+}
+
+/// The cache of open pending transfers is empty after a restart: replicas with and without it must agree.
+#[test]
+fn the_text_of_a_flushed_hold_is_compared_with_and_without_a_restart() {
+    use CreateTransferStatus::{Created, Exists, ExistsWithDifferentText};
+    let hold = |text| Transfer { flags: TransferFlags::PENDING, timeout: 1, text, ..transfer(1, 1, 2, 5) };
+    let digests = [false, true].map(|restarts| {
+        let (mut replica, _) = counting_replica();
+        let attempts = [text("A-17", "apples"), text("A-17", "pears"), text("", "")].map(hold);
+        assert_eq!(statuses(&mut replica, &attempts[..1]), [Created]);
+        replica.snapshot();
+        if restarts {
+            replica.crash_and_replay();
+        }
+        assert_eq!(statuses(&mut replica, &attempts), [Exists, ExistsWithDifferentText, ExistsWithDifferentText]);
+        // The expiry's change event repeats the text, and the digest covers that.
+        replica.apply_body(pulse_body(3 * SECOND));
+        assert_eq!(replica.store().reader.next_expiry(), None);
+        replica.digest()
+    });
+    assert_eq!(digests[0], digests[1]);
+}
+
+#[test]
+fn all_refunds_count_across_flushes_and_restarts_and_the_newest_are_listed() {
+    let (mut replica, _) = counting_replica();
+    replica.apply_body(transfers_body(SECOND, &[transfer(1, 1, 2, 150)]));
+    for first in [100, 150, 200] {
+        replica.snapshot();
+        replica.crash_and_replay();
+        let refunds: Vec<_> = (first..first + 50).map(|id| refund(id, 1, 1)).collect();
+        assert_eq!(statuses(&mut replica, &refunds), [CreateTransferStatus::Created; 50]);
+    }
+    for place in ["partly in memory", "on disk"] {
+        assert_eq!(statuses(&mut replica, &[refund(300, 1, 1)]), [CreateTransferStatus::ExceedsRefundableAmount]);
+        let details = now(replica.store().reader.transfer_details(TransferId(1))).unwrap().value.unwrap();
+        let listed: Vec<u128> = details.refunds.iter().map(|refund| refund.id.0).collect();
+        let newest: Vec<u128> = (100..250).rev().take(REFUNDS_LISTED_MAX).collect();
+        assert_eq!((details.refunded, listed), (Amount(150), newest), "{place}");
+        replica.snapshot();
+    }
 }
 
 #[test]
@@ -232,7 +281,7 @@ fn pending_transfers_beyond_the_cache_are_posted_from_the_disk_and_expire_after_
     assert_eq!(rows_to_post(COUNT), 0);
     replica.crash_and_replay();
     replica.apply_body(pulse_body(20 * SECOND));
-    let payee = now(replica.store().reader.lookup_accounts(vec![AccountId(2)])).unwrap().value[0];
+    let payee = now(replica.store().reader.lookup_accounts(vec![AccountId(2)])).unwrap().value.remove(0);
     assert_eq!(payee.credits_posted.0, 2);
     assert!((1..COUNT - 2).contains(&payee.credits_pending.0), "one entry expires a part of them: {payee:?}");
 }
@@ -256,10 +305,15 @@ fn a_missing_page_is_damage_and_not_a_shorter_history() {
 
 /// So many are restored by two threads, and each flush leaves the pages of one stripe out of date.
 #[test]
-fn accounts_of_several_stripes_are_found_with_their_balances_after_a_crash() {
+fn accounts_of_several_stripes_are_found_with_their_balances_limits_and_text_after_a_crash() {
     let count = ACCOUNTS_PER_STRIPE as u128 + 9_001;
     let mut replica = Replica::new(Kind::Rocks, tiny());
-    let accounts: Vec<_> = (1..=count).map(account).collect();
+    let mut accounts: Vec<_> = (1..=count).map(account).collect();
+    let wallets = || (1_000..count).step_by(1_000);
+    for id in wallets() {
+        let (flags, text) = (AccountFlags::DEBITS_MUST_NOT_EXCEED_CREDITS, text(&format!("wallet:{id}"), ""));
+        accounts[id as usize - 1] = Account { flags, text, ..account(id) };
+    }
     for accounts in accounts.chunks(EVENTS_MAX) {
         replica.apply_body(accounts_body(SECOND, accounts));
     }
@@ -268,10 +322,17 @@ fn accounts_of_several_stripes_are_found_with_their_balances_after_a_crash() {
     };
     for entry in 0..3 {
         let ids = (1..=1_001).map(|n| entry * 1_001 + n);
-        let transfers: Vec<_> = ids.map(|id| transfer(id, 1 + id * 7_919 % count, count - id % 3, id)).collect();
+        let mut transfers: Vec<_> = ids.map(|id| transfer(id, 1 + id * 7_919 % count, count - id % 3, id)).collect();
+        // Each entry changes all limits, a third of them to zero.
+        transfers.extend(wallets().map(|id| Transfer {
+            flags: TransferFlags::SETTING_LIMIT,
+            user_data_128: (id + entry) % 3,
+            ..transfer(1_000_000 + id + entry, id, 1, 0)
+        }));
         replica.apply_body(transfers_body(SECOND, &transfers));
         let before = all(&mut replica);
         assert_eq!(before.len(), accounts.len());
+        assert_eq!((before[999].limit.0, before[999].text.reference()), ((1_000 + entry) % 3, "wallet:1000"));
         replica.crash_and_replay();
         assert!(all(&mut replica) == before, "after entry {entry}");
     }

@@ -74,7 +74,7 @@ fn begin(to: &mut Store, manifest: Bytes) -> Result<Incoming, ReceiveError> {
     }
 }
 
-fn transfer_and_install(snapshot: &Snapshot, to: &mut Store) -> Result<(), ReceiveError> {
+pub(crate) fn transfer_and_install(snapshot: &Snapshot, to: &mut Store) -> Result<(), ReceiveError> {
     let mut incoming = begin(to, snapshot.snapshot.manifest())?;
     assert!(send(snapshot, &mut incoming, usize::MAX)?);
     let received = now(incoming.finish())?;

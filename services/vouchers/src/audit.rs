@@ -65,6 +65,8 @@ struct Past {
     marks: u32,
     /// Oldest first; also those that are spent, as a return fills them again.
     lots: Vec<Lot>,
+    /// What was paid beyond the lots, under an overdraft limit. While there is any, no lot has a rest.
+    debt: u128,
     /// Purchases that wait for the bank.
     reserved: Vec<Transfer>,
     /// Posted purchases, by month.
@@ -106,7 +108,14 @@ impl<'a> Audit<'a> {
             return;
         }
         self.report.transfers += 1;
-        let known = rule(self.is_in_chart(transfer), "the service makes no transfer with this id, code and accounts");
+        // It moves no money. If a limit is drawn on, the payment is the breach.
+        if transfer.flags.intersects(TransferFlags::CONTROL) {
+            return;
+        }
+        let known = match transfer.flags.contains(TransferFlags::REFUND) {
+            true => Err("a transfer was refunded past the service"),
+            false => rule(self.is_in_chart(transfer), "the service makes no transfer with this id, code and accounts"),
+        };
         // No sum could hold larger amounts.
         let applied =
             if u64::try_from(transfer.amount.0).is_ok() { self.apply(transfer) } else { Err("it is too large") };
@@ -148,8 +157,16 @@ impl<'a> Audit<'a> {
         if is_posted {
             *self.balances.entry(from).or_default() -= amount as i128;
             *self.balances.entry(to).or_default() += amount as i128;
-            self.paid_in += if matches!(transfer.code, code::BUDGET | code::OPENING) { amount } else { 0 };
         }
+        // The lots follow its money, so that it is reported once. Its code and user data are inherited, and mean nothing.
+        if transfer.flags.contains(TransferFlags::REFUND) {
+            return match (is_wallet(from), is_wallet(to)) {
+                (true, _) => self.wallets.entry(from).or_default().pay(transfer),
+                (_, true) => self.wallets.entry(to).or_default().take_back(transfer),
+                _ => Ok(()),
+            };
+        }
+        self.paid_in += if is_posted && matches!(transfer.code, code::BUDGET | code::OPENING) { amount } else { 0 };
         if is_wallet(to) {
             let past = self.wallets.entry(to).or_default();
             return if from == self.chart.marks { past.mark(transfer) } else { past.credit(transfer, self.scheme) };
@@ -181,11 +198,11 @@ impl<'a> Audit<'a> {
         };
         let owed = [sum(Kind::Wallet), sum(Kind::Merchant), balance(self.chart.payable), balance(self.chart.subsidy)];
         let in_trust = -balance(self.chart.trust);
-        let lots: u128 = self.wallets.values().map(Past::balance).sum();
+        let lots: i128 = self.wallets.values().map(|past| past.balance() as i128 - past.debt as i128).sum();
         if owed.iter().any(|owed| *owed < 0) || owed.iter().sum::<i128>() != in_trust {
             self.breach(format!("the trust account holds {in_trust}, and {owed:?} is owed"));
         }
-        if lots as i128 != owed[0] {
+        if lots != owed[0] {
             self.breach(format!("the lots in all wallets add up to {lots}, and the balances to {}", owed[0]));
         }
         if let Some(bank) = bank {
@@ -230,17 +247,19 @@ impl Past {
         match phase {
             Phase::Void => Ok(()),
             Phase::Pending => {
-                self.reserved.push(*transfer);
+                self.reserved.push(transfer.clone());
                 self.check_purchase(transfer, scheme).and(self.check_cap(transfer.timestamp, scheme))
             }
             Phase::Post => {
                 *self.bought.entry(day.month()).or_default() += amount;
-                self.lots.push(Lot { purchase: Some(transfer.user_data_128), day, amount, rest: amount });
+                let rest = self.repay(amount);
+                self.lots.push(Lot { purchase: Some(transfer.user_data_128), day, amount, rest });
                 Ok(())
             }
             Phase::Single if transfer.code == code::RETURN => self.take_back(transfer),
             Phase::Single => {
-                self.lots.push(Lot { purchase: None, day, amount, rest: amount });
+                let rest = self.repay(amount);
+                self.lots.push(Lot { purchase: None, day, amount, rest });
                 self.check_cap(transfer.timestamp, scheme)
             }
         }
@@ -258,6 +277,7 @@ impl Past {
 
     fn check_cap(&self, now: u64, scheme: &Scheme) -> Checked {
         let holding = self.balance() + self.reserved.iter().map(|purchase| purchase.amount.0).sum::<u128>();
+        let holding = holding.saturating_sub(self.debt);
         let cap = |at| scheme.on(Day::at(at)).holding_cap;
         rule(holding <= cap(now).max(cap(now.saturating_sub(DECISION_MAX_NS))).into(), "the holding cap is exceeded")
     }
@@ -271,7 +291,15 @@ impl Past {
             lot.rest -= used;
             amount -= used;
         }
+        self.debt += amount;
         rule(amount == 0, "more is paid than came in")
+    }
+
+    /// Pays the debt from an amount that comes in, and returns the rest.
+    fn repay(&mut self, amount: u128) -> u128 {
+        let repaid = amount.min(self.debt);
+        self.debt -= repaid;
+        amount - repaid
     }
 
     /// Restores the money that was spent last.
@@ -279,6 +307,7 @@ impl Past {
         let mut amount = returned.amount.0;
         let paid = self.paid.entry(returned.debit_account_id).or_default();
         *paid = paid.checked_sub(amount).ok_or("a merchant returns more than the wallet has paid it")?;
+        amount = self.repay(amount);
         for lot in self.lots.iter_mut().rev() {
             let restored = amount.min(lot.amount - lot.rest);
             lot.rest += restored;

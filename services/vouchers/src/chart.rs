@@ -212,7 +212,7 @@ impl Chart {
             credit_account_id: self.trust,
             amount: Amount(purchase.user_data_64.into()),
             code: code::DISCOUNT,
-            ..*purchase
+            ..purchase.clone()
         }
     }
 
@@ -247,6 +247,12 @@ impl Chart {
     }
 }
 
+/// Whether a transfer is a control transfer or a refund of the ledger's own kind. The service makes neither: their codes, user data
+/// and `pending_id` mean nothing here.
+pub(crate) fn is_foreign(transfer: &Transfer) -> bool {
+    transfer.flags.intersects(TransferFlags::CONTROL.with(TransferFlags::REFUND))
+}
+
 /// Links transfers so that all of them are made or none.
 pub(crate) fn chain<const N: usize>(mut transfers: [Transfer; N]) -> Vec<Transfer> {
     for transfer in &mut transfers[..N - 1] {
@@ -256,7 +262,7 @@ pub(crate) fn chain<const N: usize>(mut transfers: [Transfer; N]) -> Vec<Transfe
 }
 
 fn resolution(id: TransferId, pending: &Transfer, flags: TransferFlags) -> Transfer {
-    Transfer { id, pending_id: pending.id, flags, timeout: 0, timestamp: 0, ..*pending }
+    Transfer { id, pending_id: pending.id, flags, timeout: 0, timestamp: 0, ..pending.clone() }
 }
 
 fn account_id(secret: &Secret, ledger: u32, kind: Kind, number: u128) -> AccountId {

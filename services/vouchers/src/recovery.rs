@@ -7,12 +7,14 @@
 //! Invariants
 //! * The cursor never passes anything that isn't settled.
 
+use std::slice;
+
 use futures_util::future::join_all;
 use jangbu_client::{AccountFilter, AccountFilterFlags, Transfer};
 
 use crate::{
     bank::{Bank, NoResponse},
-    chart::code,
+    chart::{code, is_foreign},
     ledger::Ledger,
     service::{Failure, Vouchers},
 };
@@ -69,7 +71,9 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
     async fn cursor(&self) -> Result<u64, Failure> {
         let flags = AccountFilterFlags::DEBITS.with(AccountFilterFlags::REVERSED);
         let newest = AccountFilter { account_id: self.chart.cursor, limit: 1, flags, ..AccountFilter::default() };
-        Ok(self.ledger.account_transfers(&newest).await?.value.items.first().map_or(0, |note| note.user_data_64))
+        let newest = self.ledger.account_transfers(&newest).await?.value.items.pop();
+        // After a foreign transfer, one pass starts from the beginning.
+        Ok(newest.filter(|note| !is_foreign(note)).map_or(0, |note| note.user_data_64))
     }
 
     /// Returns the time of the first mark whose operation must wait.
@@ -106,13 +110,14 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         let is_open = |proofs: &[Transfer]| {
             !proofs.is_empty() && !proofs.iter().any(|proof| matches!(found.get(proof), Ok(Some(_))))
         };
-        Ok(marks.iter().zip(&proofs).filter(|(_, proofs)| is_open(proofs)).map(|(mark, _)| *mark).collect())
+        Ok(marks.iter().zip(&proofs).filter(|(_, proofs)| is_open(proofs)).map(|(mark, _)| mark.clone()).collect())
     }
 
     /// The transfers of which one ends the operation of a mark; none, if it ends with its chain.
     fn proofs(&self, mark: &Transfer) -> Vec<Transfer> {
         let (chart, wallet, id) = (&self.chart, mark.credit_account_id, mark.user_data_128);
         match mark.code {
+            _ if is_foreign(mark) => Vec::new(),
             code::PURCHASE => {
                 let purchase = chart.purchase(wallet, id, 0);
                 vec![chart.post(&purchase), chart.pay_out(&purchase, 0)]
@@ -128,11 +133,11 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         let number = self.checked_wallet(account)?.user_data_128;
         if mark.code == code::PURCHASE {
             let purchase = self.chart.purchase(wallet, id, 0);
-            let purchase = self.look_up(&[purchase]).await?.require(&purchase)?;
+            let purchase = self.look_up(slice::from_ref(&purchase)).await?.require(&purchase)?;
             return self.give_up_purchase(&purchase, number).await;
         }
         let refund = self.chart.refund(wallet, id, 0);
-        let refund = self.look_up(&[refund]).await?.require(&refund)?;
+        let refund = self.look_up(slice::from_ref(&refund)).await?.require(&refund)?;
         if self.pay_out(&refund, number).await?.is_paid_out { Ok(()) } else { Err(NoResponse.into()) }
     }
 }

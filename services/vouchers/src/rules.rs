@@ -2,7 +2,8 @@
 //!
 //! Nothing about a wallet is stored beside the ledger. Money comes in as *lots*, which are spent oldest first: so the lots in a
 //! wallet are the newest ones that add up to its balance. A payment needs no decision. A payment that is returned is no lot: it
-//! raises the balance, and so the lots are as if it had never been made.
+//! raises the balance, and so the lots are as if it had never been made. Neither is a refund that was made past the service. An
+//! overdrawn wallet has no lots, and the next ones pay its debt first.
 //!
 //! Every chain that changes lots ends with a *mark*: a transfer of nothing whose id is derived from the wallet and a number
 //! that counts up. Of two chains that were decided on the same past only one is made, because the other's mark exists. So a
@@ -21,7 +22,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use jangbu_client::{Account, AccountId, Transfer, TransferFlags, TransferId};
 
 use crate::{
-    chart::{Chart, chain, code},
+    chart::{Chart, chain, code, is_foreign},
     terms::{Day, Scheme, Terms},
 };
 
@@ -47,6 +48,8 @@ pub const PURCHASE_MINIMUM: Refusal = refusal("purchase_minimum", "the amount is
 pub const PURCHASE_LIMIT: Refusal = refusal("purchase_limit", "the person would buy more than is allowed in a month");
 pub const IN_PROGRESS: Refusal =
     refusal("in_progress", "a purchase or a card payment of this wallet is in progress: try again when it is over");
+pub const OVERDRAFT_LIMIT: Refusal =
+    refusal("overdraft_limit", "nothing is refunded while the wallet has an overdraft limit");
 pub const NOT_REFUNDABLE: Refusal =
     refusal("not_refundable", "it is neither unused and new enough nor used far enough, or nothing of it is left");
 
@@ -77,6 +80,7 @@ pub struct Wallet<'a> {
     is_purchase_open: bool,
     /// For card payments that are open.
     held: u128,
+    may_overdraw: bool,
 }
 
 /// The newest credits of a wallet, newest first. They must have been read *before* the account: a chain in between then takes the
@@ -97,14 +101,15 @@ impl<'a> Wallet<'a> {
             id: account.id,
             marks: 0,
             lots: Vec::new(),
-            holding: account.credits_posted.0 + account.credits_pending.0 - account.debits_posted.0,
+            holding: (account.credits_posted.0 + account.credits_pending.0).saturating_sub(account.debits_posted.0),
             bought_this_month: 0,
             is_purchase_open: false,
             held: account.debits_pending.0,
+            may_overdraw: !account.limit.is_zero(),
         };
-        let mut unexplained = account.credits_posted.0 - account.debits_posted.0;
+        let mut unexplained = account.credits_posted.0.saturating_sub(account.debits_posted.0);
         let (mut posted, mut voided, mut refunded) = (BTreeSet::new(), BTreeSet::new(), BTreeMap::new());
-        for credit in credits.transfers {
+        for credit in credits.transfers.iter().filter(|credit| !is_foreign(credit)) {
             if credit.debit_account_id == chart.marks {
                 wallet.marks = wallet.marks.max(credit.user_data_32);
                 if credit.code == code::REFUND {
@@ -162,6 +167,10 @@ impl<'a> Wallet<'a> {
     /// Gives back what is left of a purchase: all that was paid if it is new and unused, else its share of the rest once enough is
     /// used. `new_id`: was never used. The chain: check, its void, refund, discount, mark.
     pub fn refund(&self, id: u128, scheme: &Scheme, today: Day, new_id: TransferId) -> Result<Vec<Transfer>, Refusal> {
+        // The chain's check would draw on the limit, and miss a concurrent payment.
+        if self.may_overdraw {
+            return Err(OVERDRAFT_LIMIT);
+        }
         if self.is_purchase_open {
             return Err(IN_PROGRESS);
         }
@@ -185,9 +194,10 @@ impl<'a> Wallet<'a> {
         // newer lots are still there.
         let untouched: u128 = self.lots[..=index].iter().map(|lot| lot.rest).sum();
         let check = chart.transfer(new_id, self.id, chart.payable, untouched, code::CHECK);
+        let void = chart.void(&check);
         Ok(chain([
             Transfer { flags: TransferFlags::PENDING, ..check },
-            chart.void(&check),
+            void,
             refund,
             Transfer { user_data_128: id, ..discount },
             Transfer { user_data_64: lot.rest as u64, ..self.next_mark(code::REFUND, id) },
@@ -209,7 +219,7 @@ impl<'a> Wallet<'a> {
         let id = credit.claim.user_data_128;
         let money = self.chart.transfer(new_id, credit.from, self.id, credit.amount, credit.code);
         Ok(chain([
-            credit.claim,
+            credit.claim.clone(),
             Transfer { user_data_128: id, user_data_32: today.0, ..money },
             self.next_mark(credit.code, id),
         ]))

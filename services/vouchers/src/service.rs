@@ -22,7 +22,7 @@ mod payments;
 mod purchases;
 mod setup;
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, slice};
 
 pub use payments::{Payment, PaymentKey, PaymentState, Receipt};
 pub use purchases::{Purchase, Refunded};
@@ -51,6 +51,8 @@ const CREDITS_PAGE: u32 = 30;
 
 const BUDGET_USED_UP: Refusal = Refusal { reason: "budget_used_up", detail: "the public money for this is used up" };
 const CLOSED: Refusal = Refusal { reason: "account_closed", detail: "the wallet or the merchant's account is closed" };
+const FROZEN: Refusal =
+    Refusal { reason: "account_frozen", detail: "the paying wallet or merchant's account is frozen" };
 
 /// Why an operation has no result.
 #[derive(Debug, thiserror::Error)]
@@ -104,6 +106,7 @@ impl Failure {
     fn of_status(transfer: &Transfer, status: Status) -> Failure {
         match status {
             Status::IdAlreadyFailed => Failure::Conflict(status.name()),
+            Status::DebitAccountFrozen => FROZEN.into(),
             _ if is_closed(status) => CLOSED.into(),
             _ => Failure::unexpected(transfer, status),
         }
@@ -152,7 +155,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
             Some(found) => self.checked_wallet(found)?,
             None => {
                 let new = self.chart.account(Kind::Wallet, number);
-                self.open_accounts(&[new]).await?;
+                self.open_accounts(slice::from_ref(&new)).await?;
                 new
             }
         };
@@ -187,7 +190,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         };
         let are_all = page.value.scanned_to == 0 && page.value.items.len() < CREDITS_PAGE as usize;
         let credits = Credits { transfers: &page.value.items, are_all, log_time: page.at.timestamp };
-        Ok(Wallet::read(&self.chart, &self.checked_wallet(*account)?, &credits, self.today()))
+        Ok(Wallet::read(&self.chart, &self.checked_wallet(account.clone())?, &credits, self.today()))
     }
 
     /// Checks that an account is a wallet as the service opens it: an import may have created it.
@@ -211,7 +214,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
     /// Makes an id unusable, unless a transfer has it.
     async fn burn(&self, id: TransferId) -> Result<Burnt, Failure> {
         let refused = self.chart.transfer(id, self.chart.nonexistent, self.chart.marks, 0, code::CLAIM);
-        match self.create(refused).await? {
+        match self.create(&refused).await? {
             Status::DebitAccountNotFound => Ok(Burnt::Now),
             Status::IdAlreadyFailed => Ok(Burnt::Before),
             status if is_taken(status) => Ok(Burnt::No),
@@ -230,13 +233,13 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         Ok(())
     }
 
-    async fn create(&self, transfer: Transfer) -> Result<Status, ClientError> {
-        Ok(self.ledger.create_transfers(&[transfer]).await?[0])
+    async fn create(&self, transfer: &Transfer) -> Result<Status, ClientError> {
+        Ok(self.ledger.create_transfers(slice::from_ref(transfer)).await?[0])
     }
 
     /// Creates a transfer that the ledger has no reason to refuse, unless it exists.
     pub(crate) async fn record(&self, transfer: Transfer) -> Result<(), Failure> {
-        match self.create(transfer).await? {
+        match self.create(&transfer).await? {
             Status::Created | Status::Exists => Ok(()),
             status => Err(Failure::unexpected(&transfer, status)),
         }
@@ -275,7 +278,7 @@ impl Found {
             Some(found) if identity(found) != identity(expected) => {
                 Err(Failure::Unexpected(format!("transfer {} isn't what its id was derived for", found.id)))
             }
-            found => Ok(found.copied()),
+            found => Ok(found.cloned()),
         }
     }
 

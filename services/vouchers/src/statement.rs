@@ -7,7 +7,7 @@ use jangbu_client::{AccountFilter, AccountFilterFlags, AccountId, EVENTS_MAX, Tr
 use crate::{
     actor::Actor,
     bank::Bank,
-    chart::code,
+    chart::{code, is_foreign},
     ledger::Ledger,
     service::{Failure, Vouchers, authorize},
 };
@@ -18,6 +18,7 @@ const TRANSFERS_PER_MOVEMENT: u32 = 3;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Balance {
+    /// The wallet's own money: 0 if it is overdrawn.
     pub available: u128,
     /// For card payments.
     pub held: u128,
@@ -56,9 +57,9 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
     pub async fn balance(&self, actor: Actor, wallet: u128) -> Result<Aged<Option<Balance>>, Failure> {
         authorize_reader(actor, wallet)?;
         let read = self.ledger.balances(&[self.chart.wallet(wallet)]).await?;
-        let account = read.value.first().map(|found| self.checked_wallet(*found)).transpose()?;
+        let account = read.value.first().map(|found| self.checked_wallet(found.clone())).transpose()?;
         let balance = account.map(|account| Balance {
-            available: account.credits_posted.0 - account.debits_posted.0 - account.debits_pending.0,
+            available: account.credits_posted.0.saturating_sub(account.debits_posted.0 + account.debits_pending.0),
             held: account.debits_pending.0,
             arriving: account.credits_pending.0,
         });
@@ -106,7 +107,9 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
             let is_void = transfer.flags.contains(TransferFlags::VOID_PENDING_TRANSFER);
             let has_expired = transfer.expires_at().is_some_and(|at| at <= log_time);
             let is_resolved = is_pending && (has_expired || resolved.contains(&transfer.id));
-            resolved.insert(transfer.pending_id);
+            if transfer.flags.intersects(TransferFlags::RESOLVING) {
+                resolved.insert(transfer.pending_id);
+            }
             let Some(kind) = kind(transfer, is_pending) else { continue };
             if is_void || is_resolved || transfer.debit_account_id == self.chart.marks {
                 continue;
@@ -130,6 +133,8 @@ fn authorize_reader(actor: Actor, wallet: u128) -> Result<(), Failure> {
 
 fn kind(transfer: &Transfer, is_pending: bool) -> Option<&'static str> {
     Some(match transfer.code {
+        _ if is_foreign(transfer) && transfer.amount.is_zero() => return None,
+        _ if is_foreign(transfer) => "correction",
         // An open one is not the person's money yet.
         code::PURCHASE if is_pending => return None,
         code::PURCHASE => "purchase",

@@ -18,6 +18,7 @@ use crate::{
     random::Rng,
     recorder::{Phase, Recorder},
     time::now_ns,
+    workload::{VAULTS, text},
 };
 
 /// Runs both callers, numbered from `config.number`, until the load ends.
@@ -123,12 +124,24 @@ impl Caller<'_> {
             user_data_128: self.rng.below(3).into(),
             user_data_64: self.rng.below(3),
             user_data_32: self.rng.below(3) as u32,
+            text: text(&mut self.rng),
             ..small_payment(self.id())
         }
     }
 
+    fn control(&mut self) -> Transfer {
+        let flags = *self.rng.pick(&[tf::FREEZING, tf::UNFREEZING, tf::SETTING_LIMIT]);
+        Transfer { flags, debit_account_id: VAULTS[1], amount: 0, ..self.payment() }
+    }
+
+    fn refund(&mut self, original: &Transfer) -> Transfer {
+        let (amount, text) = (*self.rng.pick(&[1, AMOUNT_MAX]), text(&mut self.rng));
+        Transfer { id: self.id(), pending_id: original.id, flags: tf::REFUND, amount, text, ..Transfer::default() }
+    }
+
     fn account(&mut self) -> Account {
-        Account { id: self.id(), ledger: 1, code: 12, user_data_64: self.rng.below(3), ..Account::default() }
+        let (user_data_64, text) = (self.rng.below(3), text(&mut self.rng));
+        Account { id: self.id(), ledger: 1, code: 12, user_data_64, text, ..Account::default() }
     }
 
     fn accounts(&mut self) -> Op {
@@ -137,14 +150,15 @@ impl Caller<'_> {
         Op::CreateAccounts(events)
     }
 
-    /// One chain or two. They may post or void a pending transfer of their own, or one that is sent here first.
+    /// One chain or two. They may post or void a pending transfer of their own, or one that is sent here first, and refund
+    /// a transfer of their own.
     async fn transfers(&mut self) -> Op {
         let mut pending = None;
         if self.rng.percent(40) {
             let earlier = *pending.insert(Transfer { flags: tf::PENDING, ..self.payment() });
             self.send(vec![Op::CreateTransfers(vec![earlier])]).await;
         }
-        let mut events = Vec::new();
+        let mut events: Vec<Transfer> = Vec::new();
         for _ in 0..*self.rng.pick(&[1, 1, 2]) {
             for behind in (0..self.rng.range(2, 4)).rev() {
                 let event = match (self.rng.below(6), pending) {
@@ -154,6 +168,13 @@ impl Caller<'_> {
                     }
                     (0 | 1, None) => *pending.insert(Transfer { flags: tf::PENDING, timeout: 60, ..self.payment() }),
                     (3, _) => Transfer { flags: tf::BALANCING_DEBIT, ..self.payment() },
+                    (4, _) if self.rng.percent(25) => self.control(),
+                    (4 | 5, _) if self.rng.percent(50) => {
+                        match events.iter().rfind(|earlier| earlier.is_refundable()) {
+                            Some(original) => self.refund(original),
+                            None => self.payment(),
+                        }
+                    }
                     _ => self.payment(),
                 };
                 events.push(Transfer { flags: event.flags | if behind > 0 { tf::LINKED } else { 0 }, ..event });
@@ -185,13 +206,13 @@ impl Caller<'_> {
     }
 
     fn change_transfer(&mut self, event: &mut Transfer) {
-        match self.rng.below(14) {
+        match self.rng.below(16) {
             0 => event.id = self.id(),
             1 => event.debit_account_id = MERCHANT + 1,
             2 => event.credit_account_id = MERCHANT + 2,
             3 => event.amount = event.amount.wrapping_add(1),
             4 => event.amount = event.amount.wrapping_sub(1),
-            // For a post or void these two mean "that of the pending transfer".
+            // For a post, void or refund these two mean "that of the transfer that it names".
             5 => event.amount = AMOUNT_MAX,
             6 => event.user_data_64 = if event.user_data_64 == 0 { 1 } else { 0 },
             7 => event.user_data_128 += 1,
@@ -200,18 +221,20 @@ impl Caller<'_> {
             10 => event.timeout += 1,
             11 => event.ledger += 1,
             12 => event.code += 1,
+            13 | 14 => event.text = text(&mut self.rng),
             _ => event.flags ^= tf::PENDING,
         }
     }
 
     fn change_account(&mut self, event: &mut Account) {
-        match self.rng.below(7) {
+        match self.rng.below(9) {
             0 => event.id = self.id(),
             1 => event.user_data_128 += 1,
             2 => event.user_data_64 += 1,
             3 => event.user_data_32 += 1,
             4 => event.ledger += 1,
             5 => event.code += 1,
+            6 | 7 => event.text = text(&mut self.rng),
             _ => event.flags ^= af::HISTORY,
         }
     }

@@ -42,6 +42,8 @@ const HABITS: &[Habit] = &[
     Habit::Import,
     Habit::Conflict,
     Habit::Nonsense,
+    Habit::Control,
+    Habit::Refund,
 ];
 
 struct Callers {

@@ -16,6 +16,8 @@ use super::{
 
 const SECOND_NS: u64 = 1_000_000_000;
 const TIMESTAMP_MAX: u64 = (1 << 63) - 1;
+const REFUNDS_LISTED_MAX: usize = 100;
+const LIMITED: u16 = af::DEBITS_MUST_NOT_EXCEED_CREDITS | af::CREDITS_MUST_NOT_EXCEED_DEBITS;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum PendingState {
@@ -61,6 +63,8 @@ pub struct Model {
     transfer_index: HashMap<u128, usize>,
     /// Per account: its transfers, ascending.
     history: HashMap<u128, Vec<usize>>,
+    /// Per original: its refunds, ascending. Their sum is counted anew each time.
+    refunds: HashMap<u128, Vec<usize>>,
     pendings: HashMap<u128, PendingState>,
     /// Open pending transfers with a timeout: (expires at, index in `entries`).
     expiries: BTreeSet<(u64, usize)>,
@@ -272,6 +276,9 @@ impl Model {
                 for account in [entry.debit.id, entry.credit.id] {
                     self.history.get_mut(&account).map(Vec::pop);
                 }
+                if entry.transfer.flags & tf::REFUND != 0 {
+                    self.refunds.get_mut(&entry.transfer.pending_id).map(Vec::pop);
+                }
                 self.pendings.remove(&id);
                 self.expiries.retain_last(place);
                 self.accounts[debit.0] = debit.1;
@@ -309,10 +316,9 @@ impl Model {
     }
 
     fn judge_account(&self, event: &Account) -> u32 {
-        let limits = af::DEBITS_MUST_NOT_EXCEED_CREDITS | af::CREDITS_MUST_NOT_EXCEED_DEBITS;
         if event.reserved != 0 {
             ac::RESERVED_FIELD
-        } else if event.flags & !af::ALL != 0 {
+        } else if event.flags & !af::CREATABLE != 0 {
             ac::RESERVED_FLAG
         } else if event.id == 0 {
             ac::ID_MUST_NOT_BE_ZERO
@@ -322,7 +328,7 @@ impl Model {
             let existing = &self.accounts[index];
             if event.ledger != existing.ledger {
                 ac::EXISTS_WITH_DIFFERENT_LEDGER
-            } else if event.flags != existing.flags {
+            } else if event.flags != existing.flags & !af::FROZEN {
                 ac::EXISTS_WITH_DIFFERENT_FLAGS
             } else if event.user_data_128 != existing.user_data_128 {
                 ac::EXISTS_WITH_DIFFERENT_USER_DATA_128
@@ -332,10 +338,12 @@ impl Model {
                 ac::EXISTS_WITH_DIFFERENT_USER_DATA_32
             } else if event.code != existing.code {
                 ac::EXISTS_WITH_DIFFERENT_CODE
+            } else if event.text != existing.text {
+                ac::EXISTS_WITH_DIFFERENT_TEXT
             } else {
                 ac::EXISTS
             }
-        } else if event.flags & limits == limits {
+        } else if event.flags & LIMITED == LIMITED {
             ac::FLAGS_ARE_MUTUALLY_EXCLUSIVE
         } else if event.debits_pending != 0 {
             ac::DEBITS_PENDING_MUST_BE_ZERO
@@ -377,10 +385,12 @@ impl Model {
         if self.burnt.contains(&event.id) {
             return refuse(tc::ID_ALREADY_FAILED);
         }
-        let made = if event.flags & (tf::POST | tf::VOID) != 0 {
-            self.post_or_void(now, event)
-        } else {
-            self.move_or_reserve(now, event)
+        let made = match event.flags & !(tf::LINKED | tf::IMPORTED) {
+            tf::REFUND => self.refund(now, event),
+            tf::FREEZING | tf::UNFREEZING | tf::SETTING_LIMIT => self.control(now, event),
+            flags if flags & (tf::REFUND | tf::CONTROL) != 0 => Err(tc::FLAGS_ARE_MUTUALLY_EXCLUSIVE),
+            flags if flags & (tf::POST | tf::VOID) != 0 => self.post_or_void(now, event),
+            _ => self.move_or_reserve(now, event),
         };
         match made {
             Ok(timestamp) => Outcome { status: CREATED, timestamp },
@@ -389,8 +399,8 @@ impl Model {
     }
 
     fn compare_with_existing(&self, event: &Transfer, existing: &Transfer) -> u32 {
-        let resolves = event.flags & (tf::POST | tf::VOID) != 0;
-        if event.ledger != existing.ledger && (event.ledger != 0 || !resolves) {
+        let inherits = event.flags & (tf::POST | tf::VOID | tf::REFUND) != 0;
+        if event.ledger != existing.ledger && (event.ledger != 0 || !inherits) {
             return tc::EXISTS_WITH_DIFFERENT_LEDGER;
         }
         if event.flags != existing.flags {
@@ -402,13 +412,9 @@ impl Model {
         if event.timeout != existing.timeout {
             return tc::EXISTS_WITH_DIFFERENT_TIMEOUT;
         }
-        // What a post or void leaves out is inherited from its pending transfer.
-        let held = if resolves {
-            self.entries[self.transfer_index[&existing.pending_id]].transfer
-        } else {
-            Transfer::default()
-        };
-        let or = |given: u128, inherited: u128| if resolves && given == 0 { inherited } else { given };
+        // What a post, void or refund leaves out is inherited from the transfer that it names.
+        let named = self.transfer(existing.pending_id).copied().unwrap_or_default();
+        let held = if event.flags & tf::REFUND != 0 { swapped(named) } else { named };
         if or(event.debit_account_id, held.debit_account_id) != existing.debit_account_id {
             return tc::EXISTS_WITH_DIFFERENT_DEBIT_ACCOUNT_ID;
         }
@@ -419,6 +425,8 @@ impl Model {
             event.amount == existing.amount || (event.amount == 0 && existing.amount == held.amount)
         } else if event.flags & tf::POST != 0 {
             if event.amount == AMOUNT_MAX { existing.amount == held.amount } else { event.amount == existing.amount }
+        } else if event.flags & tf::REFUND != 0 {
+            event.amount == AMOUNT_MAX || event.amount == existing.amount
         } else if event.flags & (tf::BALANCING_DEBIT | tf::BALANCING_CREDIT) != 0 {
             event.amount >= existing.amount
         } else {
@@ -439,10 +447,14 @@ impl Model {
         if or(event.code.into(), held.code.into()) != u128::from(existing.code) {
             return tc::EXISTS_WITH_DIFFERENT_CODE;
         }
+        if event.text != existing.text {
+            return tc::EXISTS_WITH_DIFFERENT_TEXT;
+        }
         tc::EXISTS
     }
 
-    fn move_or_reserve(&mut self, now: u64, event: &Transfer) -> Result<u64, u32> {
+    /// Checks the fields of a transfer that names no other, and returns the indexes of its debit and credit account.
+    fn accounts_of(&self, event: &Transfer) -> Result<(usize, usize), u32> {
         let pending = event.flags & tf::PENDING != 0;
         let closing = event.flags & (tf::CLOSING_DEBIT | tf::CLOSING_CREDIT) != 0;
         refuse_if(event.debit_account_id == 0, tc::DEBIT_ACCOUNT_ID_MUST_NOT_BE_ZERO)?;
@@ -455,17 +467,70 @@ impl Model {
         refuse_if(!pending && closing, tc::CLOSING_TRANSFER_MUST_BE_PENDING)?;
         refuse_if(event.ledger == 0, tc::LEDGER_MUST_NOT_BE_ZERO)?;
         refuse_if(event.code == 0, tc::CODE_MUST_NOT_BE_ZERO)?;
+        refuse_if(event.flags & tf::CONTROL != 0 && event.amount != 0, tc::AMOUNT_MUST_BE_ZERO)?;
         let debit_index = *self.account_index.get(&event.debit_account_id).ok_or(tc::DEBIT_ACCOUNT_NOT_FOUND)?;
         let credit_index = *self.account_index.get(&event.credit_account_id).ok_or(tc::CREDIT_ACCOUNT_NOT_FOUND)?;
-        let mut debit = self.accounts[debit_index];
-        let mut credit = self.accounts[credit_index];
+        let (debit, credit) = (&self.accounts[debit_index], &self.accounts[credit_index]);
         let has_account_here = [debit.ledger, credit.ledger].contains(&event.ledger);
         refuse_if(!has_account_here, tc::TRANSFER_MUST_HAVE_THE_SAME_LEDGER_AS_ACCOUNTS)?;
         refuse_if(debit.ledger != credit.ledger, tc::ACCOUNTS_MUST_HAVE_THE_SAME_LEDGER)?;
+        Ok((debit_index, credit_index))
+    }
+
+    /// Freezes or unfreezes the debit account, or sets its limit. Either account may be closed.
+    fn control(&mut self, now: u64, event: &Transfer) -> Result<u64, u32> {
+        let (debit_index, credit_index) = self.accounts_of(event)?;
+        let (mut debit, credit) = (self.accounts[debit_index], self.accounts[credit_index]);
+        let before = ((debit_index, debit), (credit_index, credit));
+        let sets_limit = event.flags & tf::SETTING_LIMIT != 0;
+        refuse_if(sets_limit && debit.flags & LIMITED == 0, tc::ACCOUNT_HAS_NO_LIMIT)?;
+        let timestamp = self.import_stamp(now, event, &debit, &credit)?;
+        let frozen = debit.flags & af::FROZEN != 0;
+        refuse_if(event.flags & tf::FREEZING != 0 && frozen, tc::DEBIT_ACCOUNT_FROZEN)?;
+        refuse_if(event.flags & tf::UNFREEZING != 0 && !frozen, tc::DEBIT_ACCOUNT_NOT_FROZEN)?;
+        if sets_limit {
+            debit.limit = event.user_data_128;
+            let limits_debits = debit.flags & af::DEBITS_MUST_NOT_EXCEED_CREDITS != 0;
+            refuse_if(is_over_limit(&debit), if limits_debits { tc::EXCEEDS_CREDITS } else { tc::EXCEEDS_DEBITS })?;
+        } else {
+            debit.flags ^= af::FROZEN;
+        }
+        self.accounts[debit_index] = debit;
+        self.record(now, 0, Transfer { timestamp, ..*event }, before, (debit, credit), None);
+        Ok(timestamp)
+    }
+
+    fn refund(&mut self, now: u64, event: &Transfer) -> Result<u64, u32> {
+        check_pending_id(event)?;
+        let original = swapped(*self.transfer(event.pending_id).ok_or(tc::ORIGINAL_NOT_FOUND)?);
+        let is_other = differs(event.debit_account_id, original.debit_account_id)
+            || differs(event.credit_account_id, original.credit_account_id)
+            || differs(event.ledger.into(), original.ledger.into());
+        refuse_if(is_other, tc::ORIGINAL_DIFFERS)?;
+        refuse_if(!original.is_refundable(), tc::ORIGINAL_NOT_REFUNDABLE)?;
+        let rest = original.amount - self.refunded(original.id);
+        let all = event.amount == AMOUNT_MAX;
+        refuse_if(if all { rest == 0 } else { event.amount > rest }, tc::EXCEEDS_REFUNDABLE_AMOUNT)?;
+        let refund = Transfer { amount: if all { rest } else { event.amount }, ..inherit(event, &original) };
+        let accounts = (self.account_index[&refund.debit_account_id], self.account_index[&refund.credit_account_id]);
+        let timestamp = self.book(now, &refund, accounts)?;
+        self.refunds.entry(original.id).or_default().push(self.entries.len() - 1);
+        Ok(timestamp)
+    }
+
+    fn move_or_reserve(&mut self, now: u64, event: &Transfer) -> Result<u64, u32> {
+        let accounts = self.accounts_of(event)?;
+        self.book(now, event, accounts)
+    }
+
+    fn book(&mut self, now: u64, event: &Transfer, (debit_index, credit_index): (usize, usize)) -> Result<u64, u32> {
+        let pending = event.flags & tf::PENDING != 0;
+        let (mut debit, mut credit) = (self.accounts[debit_index], self.accounts[credit_index]);
         let timestamp = self.import_stamp(now, event, &debit, &credit)?;
         refuse_if(event.flags & tf::IMPORTED != 0 && event.timeout != 0, tc::IMPORTED_EVENT_TIMEOUT_MUST_BE_ZERO)?;
         refuse_if(debit.flags & af::CLOSED != 0, tc::DEBIT_ACCOUNT_ALREADY_CLOSED)?;
         refuse_if(credit.flags & af::CLOSED != 0, tc::CREDIT_ACCOUNT_ALREADY_CLOSED)?;
+        refuse_if(debit.flags & af::FROZEN != 0, tc::DEBIT_ACCOUNT_FROZEN)?;
 
         let mut amount = event.amount;
         if event.flags & tf::BALANCING_DEBIT != 0 {
@@ -487,16 +552,6 @@ impl Model {
         refuse_if(over(&[amount, credit.credits_pending, credit.credits_posted]), tc::OVERFLOWS_CREDITS)?;
         let timeout_ns = u64::from(event.timeout) * SECOND_NS;
         refuse_if(timestamp.checked_add(timeout_ns).is_none_or(|at| at > TIMESTAMP_MAX), tc::OVERFLOWS_TIMEOUT)?;
-        let debits = debit.debits_pending + debit.debits_posted + amount;
-        let credits = credit.credits_pending + credit.credits_posted + amount;
-        refuse_if(
-            debit.flags & af::DEBITS_MUST_NOT_EXCEED_CREDITS != 0 && debits > debit.credits_posted,
-            tc::EXCEEDS_CREDITS,
-        )?;
-        refuse_if(
-            credit.flags & af::CREDITS_MUST_NOT_EXCEED_DEBITS != 0 && credits > credit.debits_posted,
-            tc::EXCEEDS_DEBITS,
-        )?;
 
         let before = ((debit_index, debit), (credit_index, credit));
         if pending {
@@ -506,6 +561,8 @@ impl Model {
             debit.debits_posted += amount;
             credit.credits_posted += amount;
         }
+        refuse_if(is_over_limit(&debit), tc::EXCEEDS_CREDITS)?;
+        refuse_if(is_over_limit(&credit), tc::EXCEEDS_DEBITS)?;
         if event.flags & tf::CLOSING_DEBIT != 0 {
             debit.flags |= af::CLOSED;
         }
@@ -529,13 +586,9 @@ impl Model {
         let post = event.flags & tf::POST != 0;
         let others = tf::PENDING | tf::BALANCING_DEBIT | tf::BALANCING_CREDIT | tf::CLOSING_DEBIT | tf::CLOSING_CREDIT;
         refuse_if(post && event.flags & tf::VOID != 0 || event.flags & others != 0, tc::FLAGS_ARE_MUTUALLY_EXCLUSIVE)?;
-        refuse_if(event.pending_id == 0, tc::PENDING_ID_MUST_NOT_BE_ZERO)?;
-        refuse_if(event.pending_id == u128::MAX, tc::PENDING_ID_MUST_NOT_BE_INT_MAX)?;
-        refuse_if(event.pending_id == event.id, tc::PENDING_ID_MUST_BE_DIFFERENT)?;
-        refuse_if(event.timeout != 0, tc::TIMEOUT_RESERVED_FOR_PENDING_TRANSFER)?;
+        check_pending_id(event)?;
         let held_place = *self.transfer_index.get(&event.pending_id).ok_or(tc::PENDING_TRANSFER_NOT_FOUND)?;
         let held = self.entries[held_place].transfer;
-        let differs = |given: u128, held: u128| given != 0 && given != held;
         refuse_if(differs(event.ledger.into(), held.ledger.into()), tc::PENDING_TRANSFER_HAS_DIFFERENT_LEDGER)?;
         refuse_if(held.flags & tf::PENDING == 0, tc::PENDING_TRANSFER_NOT_PENDING)?;
         refuse_if(
@@ -564,22 +617,7 @@ impl Model {
         refuse_if(post && debit.flags & af::CLOSED != 0, tc::DEBIT_ACCOUNT_ALREADY_CLOSED)?;
         refuse_if(post && credit.flags & af::CLOSED != 0, tc::CREDIT_ACCOUNT_ALREADY_CLOSED)?;
 
-        let or = |given: u128, inherited: u128| if given == 0 { inherited } else { given };
-        let transfer = Transfer {
-            id: event.id,
-            debit_account_id: held.debit_account_id,
-            credit_account_id: held.credit_account_id,
-            amount,
-            pending_id: held.id,
-            user_data_128: or(event.user_data_128, held.user_data_128),
-            user_data_64: or(event.user_data_64.into(), held.user_data_64.into()) as u64,
-            user_data_32: or(event.user_data_32.into(), held.user_data_32.into()) as u32,
-            timeout: 0,
-            ledger: held.ledger,
-            code: held.code,
-            flags: event.flags,
-            timestamp,
-        };
+        let transfer = Transfer { amount, timestamp, ..inherit(event, &held) };
         let (kind, state) = if post { (2, PendingState::Posted) } else { (3, PendingState::Voided) };
         self.release(&held, if post { amount } else { 0 }, now, kind, transfer, state);
         Ok(timestamp)
@@ -663,6 +701,35 @@ impl Model {
         self.transfer_index.get(&id).map(|&place| &self.entries[place].transfer)
     }
 
+    /// Oldest first.
+    fn refunds_of(&self, original: u128) -> impl DoubleEndedIterator<Item = &Transfer> {
+        self.refunds.get(&original).into_iter().flatten().map(|&place| &self.entries[place].transfer)
+    }
+
+    fn refunded(&self, original: u128) -> u128 {
+        self.refunds_of(original).map(|refund| refund.amount).sum()
+    }
+
+    fn details(&self, id: u128) -> Option<Details> {
+        let refunds = self.refunds_of(id).rev().take(REFUNDS_LISTED_MAX).copied().collect();
+        Some(Details { transfer: *self.transfer(id)?, refunded: self.refunded(id), refunds })
+    }
+
+    /// The posted sums of an account's transfers up to `at`, if it existed then.
+    fn balance_at(&self, account_id: u128, at: u64) -> Option<Balance> {
+        self.account(account_id).filter(|account| account.timestamp <= at)?;
+        let mut balance = Balance::default();
+        let transfers = self.history.get(&account_id).into_iter().flatten().map(|&place| &self.entries[place].transfer);
+        for transfer in transfers.filter(|it| it.timestamp <= at && it.flags & (tf::PENDING | tf::VOID) == 0) {
+            if transfer.debit_account_id == account_id {
+                balance.debits_posted += transfer.amount;
+            } else {
+                balance.credits_posted += transfer.amount;
+            }
+        }
+        Some(balance)
+    }
+
     /// If the id of event `index` of a write exists: `exists` or the field that differs, and the existing record's timestamp.
     pub fn repetition(&self, op: &Op, index: usize) -> Option<Outcome> {
         match op {
@@ -688,7 +755,8 @@ impl Model {
 
     pub fn event(&self, index: usize) -> ChangeEvent {
         let Entry { timestamp, kind, transfer, debit, credit } = self.entries[index];
-        ChangeEvent { timestamp, kind, transfer, debit_account: debit, credit_account: credit }
+        let [debit_account, credit_account] = [debit, credit].map(|account| Account { limit: 0, ..account });
+        ChangeEvent { timestamp, kind, transfer, debit_account, credit_account }
     }
 
     /// The rows of a complete response. `scanned_to`: how far the response says that it looked; 0: all the way.
@@ -699,6 +767,8 @@ impl Model {
             Op::LookupTransfers(ids) => {
                 Rows::Transfers(ids.iter().filter_map(|&id| self.transfer(id).copied()).collect())
             }
+            Op::GetTransfer(id) => Rows::Details(Vec::from_iter(self.details(*id))),
+            Op::BalanceAt { account_id, at } => Rows::Balances(Vec::from_iter(self.balance_at(*account_id, *at))),
             Op::AccountTransfers(filter) => {
                 Rows::Transfers(self.account_entries(filter, scanned_to).map(|entry| entry.transfer).collect())
             }
@@ -790,6 +860,49 @@ fn refuse_if(condition: bool, status: u32) -> Result<(), u32> {
     if condition { Err(status) } else { Ok(()) }
 }
 
+/// Whether the limited side, pending amounts included, exceeds the other side's posted sum by more than the overdraft limit.
+pub fn is_over_limit(account: &Account) -> bool {
+    let debits_drawn = (account.debits_pending + account.debits_posted).saturating_sub(account.credits_posted);
+    let credits_drawn = (account.credits_pending + account.credits_posted).saturating_sub(account.debits_posted);
+    account.flags & af::DEBITS_MUST_NOT_EXCEED_CREDITS != 0 && debits_drawn > account.limit
+        || account.flags & af::CREDITS_MUST_NOT_EXCEED_DEBITS != 0 && credits_drawn > account.limit
+}
+
+/// Checks the fields of a post, void or refund.
+fn check_pending_id(event: &Transfer) -> Result<(), u32> {
+    refuse_if(event.pending_id == 0, tc::PENDING_ID_MUST_NOT_BE_ZERO)?;
+    refuse_if(event.pending_id == u128::MAX, tc::PENDING_ID_MUST_NOT_BE_INT_MAX)?;
+    refuse_if(event.pending_id == event.id, tc::PENDING_ID_MUST_BE_DIFFERENT)?;
+    refuse_if(event.timeout != 0, tc::TIMEOUT_RESERVED_FOR_PENDING_TRANSFER)
+}
+
+/// `event` with the accounts and the ledger of the transfer that it names, and with the other fields that it leaves out. Not its text.
+fn inherit(event: &Transfer, named: &Transfer) -> Transfer {
+    Transfer {
+        debit_account_id: named.debit_account_id,
+        credit_account_id: named.credit_account_id,
+        user_data_128: or(event.user_data_128, named.user_data_128),
+        user_data_64: or(event.user_data_64.into(), named.user_data_64.into()) as u64,
+        user_data_32: or(event.user_data_32.into(), named.user_data_32.into()) as u32,
+        ledger: named.ledger,
+        code: or(event.code.into(), named.code.into()) as u16,
+        ..*event
+    }
+}
+
+fn or(given: u128, inherited: u128) -> u128 {
+    if given == 0 { inherited } else { given }
+}
+
+fn differs(given: u128, named: u128) -> bool {
+    given != 0 && given != named
+}
+
+/// With its accounts as a refund has them.
+fn swapped(transfer: Transfer) -> Transfer {
+    Transfer { debit_account_id: transfer.credit_account_id, credit_account_id: transfer.debit_account_id, ..transfer }
+}
+
 fn expires_at(transfer: &Transfer) -> u64 {
     transfer.timestamp + u64::from(transfer.timeout) * SECOND_NS
 }
@@ -819,7 +932,8 @@ fn in_range(timestamp: u64, min: u64, max: u64) -> bool {
 fn matches_account_filter(filter: &AccountFilter, transfer: &Transfer) -> bool {
     let side = filter.debits && transfer.debit_account_id == filter.account_id
         || filter.credits && transfer.credit_account_id == filter.account_id;
-    side && (filter.user_data_128 == 0 || filter.user_data_128 == transfer.user_data_128)
+    side && (!filter.control || transfer.flags & tf::CONTROL != 0)
+        && (filter.user_data_128 == 0 || filter.user_data_128 == transfer.user_data_128)
         && (filter.user_data_64 == 0 || filter.user_data_64 == transfer.user_data_64)
         && (filter.user_data_32 == 0 || filter.user_data_32 == transfer.user_data_32)
         && (filter.code == 0 || filter.code == transfer.code)
@@ -831,6 +945,7 @@ fn matches_query(filter: &QueryFilter, transfer: &Transfer) -> bool {
         && (filter.user_data_64 == 0 || filter.user_data_64 == transfer.user_data_64)
         && (filter.user_data_32 == 0 || filter.user_data_32 == transfer.user_data_32)
         && (filter.ledger == 0 || filter.ledger == transfer.ledger)
+        && (filter.reference == 0 || filter.reference == transfer.text.reference)
         && (filter.code == 0 || filter.code == transfer.code)
         && in_range(transfer.timestamp, filter.timestamp_min, filter.timestamp_max)
 }
@@ -840,6 +955,7 @@ fn matches_account(filter: &QueryFilter, account: &Account) -> bool {
         && (filter.user_data_64 == 0 || filter.user_data_64 == account.user_data_64)
         && (filter.user_data_32 == 0 || filter.user_data_32 == account.user_data_32)
         && (filter.ledger == 0 || filter.ledger == account.ledger)
+        && (filter.reference == 0 || filter.reference == account.text.reference)
         && (filter.code == 0 || filter.code == account.code)
         && in_range(account.timestamp, filter.timestamp_min, filter.timestamp_max)
 }

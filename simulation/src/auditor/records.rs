@@ -8,6 +8,18 @@ pub const CREATED: u32 = u32::MAX;
 /// The largest amount.
 pub const AMOUNT_MAX: u128 = u128::MAX;
 
+/// A reference and a memo, each by its number; 0 is none. The rules only compare text, and `client_adapter.rs` spells it.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Text {
+    pub reference: u8,
+    pub memo: u8,
+}
+
+impl Text {
+    /// The highest number. It stands for the longest text that is allowed.
+    pub const LONGEST: u8 = 16;
+}
+
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Account {
     pub id: u128,
@@ -23,6 +35,9 @@ pub struct Account {
     pub code: u16,
     pub flags: u16,
     pub timestamp: u64,
+    /// The overdraft limit.
+    pub limit: u128,
+    pub text: Text,
 }
 
 pub mod account_flags {
@@ -32,7 +47,9 @@ pub mod account_flags {
     pub const HISTORY: u16 = 1 << 3;
     pub const IMPORTED: u16 = 1 << 4;
     pub const CLOSED: u16 = 1 << 5;
-    pub const ALL: u16 = (1 << 6) - 1;
+    pub const FROZEN: u16 = 1 << 14;
+    /// Those that a new account may have.
+    pub const CREATABLE: u16 = (1 << 6) - 1;
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -51,6 +68,15 @@ pub struct Transfer {
     pub code: u16,
     pub flags: u16,
     pub timestamp: u64,
+    pub text: Text,
+}
+
+impl Transfer {
+    /// Whether it is a single-phase transfer or a post, and no refund or control transfer.
+    pub fn is_refundable(&self) -> bool {
+        use transfer_flags::{CONTROL, PENDING, REFUND, VOID};
+        self.flags & (PENDING | VOID | CONTROL | REFUND) == 0
+    }
 }
 
 pub mod transfer_flags {
@@ -63,7 +89,22 @@ pub mod transfer_flags {
     pub const CLOSING_DEBIT: u16 = 1 << 6;
     pub const CLOSING_CREDIT: u16 = 1 << 7;
     pub const IMPORTED: u16 = 1 << 8;
-    pub const ALL: u16 = (1 << 9) - 1;
+    pub const UNFREEZING: u16 = 1 << 11;
+    pub const FREEZING: u16 = 1 << 12;
+    pub const SETTING_LIMIT: u16 = 1 << 13;
+    pub const REFUND: u16 = 1 << 14;
+    pub const CONTROL: u16 = UNFREEZING | FREEZING | SETTING_LIMIT;
+    pub const ALL: u16 = ((1 << 9) - 1) | CONTROL | REFUND;
+}
+
+/// A transfer and its refunds.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Details {
+    pub transfer: Transfer,
+    /// The sum of all.
+    pub refunded: u128,
+    /// The newest, newest first.
+    pub refunds: Vec<Transfer>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -83,7 +124,7 @@ pub struct ChangeEvent {
     pub timestamp: u64,
     pub kind: u8,
     pub transfer: Transfer,
-    /// Right after the event.
+    /// Right after the event, without its limit.
     pub debit_account: Account,
     pub credit_account: Account,
 }
@@ -100,11 +141,15 @@ pub struct AccountFilter {
     pub limit: u32,
     pub debits: bool,
     pub credits: bool,
+    /// Only control transfers.
+    pub control: bool,
     pub reversed: bool,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct QueryFilter {
+    /// As in [`Text`].
+    pub reference: u8,
     pub user_data_128: u128,
     pub user_data_64: u64,
     pub user_data_32: u32,
@@ -136,6 +181,8 @@ pub enum Op {
     CreateTransfers(Vec<Transfer>),
     LookupAccounts(Vec<u128>),
     LookupTransfers(Vec<u128>),
+    GetTransfer(u128),
+    BalanceAt { account_id: u128, at: u64 },
     AccountTransfers(AccountFilter),
     AccountBalances(AccountFilter),
     QueryAccounts(QueryFilter),
@@ -150,6 +197,8 @@ impl Op {
             Op::CreateTransfers(_) => "create_transfers",
             Op::LookupAccounts(_) => "lookup_accounts",
             Op::LookupTransfers(_) => "lookup_transfers",
+            Op::GetTransfer(_) => "get_transfer",
+            Op::BalanceAt { .. } => "get_balance_at",
             Op::AccountTransfers(_) => "get_account_transfers",
             Op::AccountBalances(_) => "get_account_balances",
             Op::QueryAccounts(_) => "query_accounts",
@@ -203,6 +252,7 @@ pub enum Level {
 pub enum Rows {
     Accounts(Vec<Account>),
     Transfers(Vec<Transfer>),
+    Details(Vec<Details>),
     Balances(Vec<Balance>),
     Events(Vec<ChangeEvent>),
 }
@@ -212,6 +262,7 @@ impl Rows {
         match self {
             Rows::Accounts(rows) => rows.len(),
             Rows::Transfers(rows) => rows.len(),
+            Rows::Details(rows) => rows.len(),
             Rows::Balances(rows) => rows.len(),
             Rows::Events(rows) => rows.len(),
         }

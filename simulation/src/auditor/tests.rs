@@ -147,6 +147,69 @@ fn history_answers_with_the_balance_after_each_transfer() {
     assert_eq!(model.answer(&Op::AccountBalances(other), 0), Rows::Balances(vec![]));
 }
 
+fn control(id: u128, account: u128, flags: u16, limit: u128) -> Transfer {
+    Transfer { flags, user_data_128: limit, ..pay(id, account, 1, 0) }
+}
+
+fn refund(id: u128, pending_id: u128, amount: u128) -> Transfer {
+    Transfer { id, pending_id, amount, flags: tf::REFUND, ..Transfer::default() }
+}
+
+#[test]
+fn a_freeze_burns_debits_and_allows_credits_and_posts() {
+    let mut model = model();
+    model.create_transfers(20, &[pay(1, 1, 2, 9), flagged(pay(2, 2, 3, 4), tf::PENDING)]);
+    let (freeze, unfreeze) = (control(3, 2, tf::FREEZING, 0), control(7, 2, tf::UNFREEZING, 0));
+    let debit = pay(4, 2, 3, 1);
+    assert_eq!(
+        statuses(&model.create_transfers(30, &[freeze, debit, pay(5, 1, 2, 1), post(6, 2, 4), unfreeze, debit])),
+        [CREATED, tc::DEBIT_ACCOUNT_FROZEN, CREATED, CREATED, CREATED, tc::ID_ALREADY_FAILED]
+    );
+    let filter = AccountFilter { account_id: 2, limit: 9, debits: true, control: true, ..AccountFilter::default() };
+    assert_eq!(model.answer(&Op::AccountTransfers(filter), 0).count(), 2);
+}
+
+#[test]
+fn a_limit_bounds_the_overdraft_and_is_not_lowered_below_it() {
+    let mut model = model();
+    let limit = |id, limit| control(id, 2, tf::SETTING_LIMIT, limit);
+    assert_eq!(
+        statuses(&model.create_transfers(20, &[limit(1, 5), pay(2, 2, 3, 5), pay(3, 2, 3, 1), limit(4, 4)])),
+        [CREATED, CREATED, tc::EXCEEDS_CREDITS, tc::EXCEEDS_CREDITS]
+    );
+    model.create_transfers(30, &[flagged(limit(5, 9), tf::SETTING_LIMIT | tf::LINKED), pay(6, 2, 3, 5)]);
+    assert_eq!(model.account(2).unwrap().limit, 5);
+}
+
+#[test]
+fn refunds_add_up_to_their_original_without_those_of_failed_chains() {
+    let mut model = model();
+    model.create_transfers(20, &[pay(1, 1, 2, 9), refund(2, 1, 4)]);
+    model.create_transfers(30, &[flagged(refund(3, 1, 2), tf::REFUND | tf::LINKED), refund(4, 1, 4)]);
+    let rest = |id| refund(id, 1, AMOUNT_MAX);
+    assert_eq!(
+        statuses(&model.create_transfers(40, &[rest(5), rest(5), rest(6), refund(7, 2, 1)])),
+        [CREATED, tc::EXISTS, tc::EXCEEDS_REFUNDABLE_AMOUNT, tc::ORIGINAL_NOT_REFUNDABLE]
+    );
+    let Rows::Details(rows) = model.answer(&Op::GetTransfer(1), 0) else { panic!() };
+    assert_eq!((rows[0].refunded, Vec::from_iter(rows[0].refunds.iter().map(|it| it.amount))), (9, vec![5, 4]));
+    let before = Balance { debits_posted: 4, credits_posted: 9, ..Balance::default() };
+    assert_eq!(model.answer(&Op::BalanceAt { account_id: 2, at: 30 }, 0), Rows::Balances(vec![before]));
+}
+
+#[test]
+fn text_is_compared_and_found_but_not_inherited() {
+    let mut model = model();
+    let plain = flagged(pay(1, 1, 2, 9), tf::PENDING);
+    let held = Transfer { text: Text { reference: 1, memo: 2 }, ..plain };
+    assert_eq!(
+        statuses(&model.create_transfers(20, &[held, held, plain, post(2, 1, 9)])),
+        [CREATED, tc::EXISTS, tc::EXISTS_WITH_DIFFERENT_TEXT, CREATED]
+    );
+    let filter = QueryFilter { reference: 1, limit: 9, ..QueryFilter::default() };
+    assert_eq!(model.answer(&Op::QueryTransfers(filter), 0), Rows::Transfers(vec![Transfer { timestamp: 17, ..held }]));
+}
+
 /// A run in which calls follow one another, ten simulated nanoseconds apart.
 struct Run {
     history: Vec<Call>,

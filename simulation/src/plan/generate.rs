@@ -29,7 +29,7 @@ impl Plan {
             wallets: *rng.pick(&[3, 12, 60]),
             loads_in_background: Rng::new(seed, "loading").percent(40),
         };
-        let clients = clients(&mut rng);
+        let clients = clients(seed, &mut rng);
         let mut faults = faults(nodes, duration_ms, &mut rng);
         faults.extend(frequent_faults(seed, duration_ms));
         faults.sort_by_key(|fault| fault.at_ms);
@@ -86,8 +86,11 @@ pub(super) fn older(nodes: usize, rng: &mut Rng) -> u32 {
     if rng.percent(60) { all } else { rng.range(0, u64::from(all)) as u32 }
 }
 
-fn clients(rng: &mut Rng) -> Vec<ClientPlan> {
-    let mut on: Vec<Habit> = HABITS.iter().copied().filter(|_| rng.percent(60)).collect();
+fn clients(seed: u64, rng: &mut Rng) -> Vec<ClientPlan> {
+    // These make the transfers of other habits fail, so fewer seeds and clients have them.
+    let (rare, mut rare_rng) = ([Habit::Control, Habit::Refund], Rng::new(seed, "rare habits"));
+    let rare_on: Vec<Habit> = rare.into_iter().filter(|_| rare_rng.percent(50)).collect();
+    let mut on: Vec<Habit> = HABITS.iter().copied().filter(|habit| !rare.contains(habit) && rng.percent(60)).collect();
     // Without transfers there is nothing to lose.
     for needed in [Habit::Pay, Habit::Lookup] {
         if !on.contains(&needed) {
@@ -99,6 +102,7 @@ fn clients(rng: &mut Rng) -> Vec<ClientPlan> {
         .map(|index| {
             let mut habits: Vec<Habit> = on.iter().copied().filter(|_| rng.percent(60)).collect();
             habits.push(if index % 2 == 0 { Habit::Pay } else { *rng.pick(&on) });
+            habits.extend(rare_on.iter().filter(|_| rare_rng.percent(50)));
             ClientPlan {
                 habits,
                 think_ms: *rng.pick(&[5, 20, 50, 200]),

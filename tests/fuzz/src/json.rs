@@ -3,7 +3,6 @@
 use jangbu_proto::{
     Malformed,
     batch::EVENTS_MAX,
-    convert::{unpack_accounts, unpack_transfers},
     json::{self, ACCOUNT_FIELDS, AccountView, TransferView},
     request::PackedRequest,
 };
@@ -12,7 +11,7 @@ use serde_json::json;
 /// Each reader gets the body. What is accepted is the same when it is written and read again; a refusal is short.
 pub fn http_json(body: &[u8]) {
     for transfers in [json::read_transfers(body), json::read_transfer(body, 7)].into_iter().filter_map(accepted) {
-        let views: Vec<_> = unpack_transfers(&transfers.records).map(|it| TransferView::from(&it)).collect();
+        let views: Vec<_> = transfers.packed.transfers().map(|it| TransferView::from(&it)).collect();
         assert_eq!(json::read_transfers(json!({ "transfers": views }).to_string().as_bytes()), Ok(transfers));
     }
     for accounts in [json::read_accounts(body), json::read_account(body, 7)].into_iter().filter_map(accepted) {
@@ -31,7 +30,7 @@ fn accepted<T>(read: Result<T, Malformed>) -> Option<T> {
 
 /// Without the fields that the ledger maintains.
 fn accounts_body(accounts: &PackedRequest) -> String {
-    let views = unpack_accounts(&accounts.records).map(|account| {
+    let views = accounts.packed.accounts().map(|account| {
         let mut view = json!(AccountView::from(&account));
         view.as_object_mut().expect("it is one").retain(|field, _| ACCOUNT_FIELDS.contains(&field.as_str()));
         view

@@ -31,12 +31,12 @@ pub fn client_message(bytes: &[u8]) {
     match choice % 8 {
         0 => decoded(bytes, |request: v1::CreateAccountsRequest| {
             let Ok(packed) = convert::pack_accounts(&request) else { return };
-            let accounts: Vec<_> = convert::unpack_accounts(&packed.records).collect();
+            let accounts: Vec<_> = packed.packed.accounts().collect();
             assert_eq!(convert::pack_accounts(&convert::accounts_to_wire(&accounts)), Ok(packed));
         }),
         1 => decoded(bytes, |request: v1::CreateTransfersRequest| {
             let Ok(packed) = convert::pack_transfers(&request) else { return };
-            let transfers: Vec<_> = convert::unpack_transfers(&packed.records).collect();
+            let transfers: Vec<_> = packed.packed.transfers().collect();
             assert_eq!(convert::pack_transfers(&convert::transfers_to_wire(&transfers)), Ok(packed));
         }),
         2 => decoded(bytes, |request: v1::LookupAccountsRequest| {
@@ -72,14 +72,14 @@ pub fn packed_stream(bytes: &[u8]) {
     let Some((choice, bytes)) = bytes.split_first() else { return };
     match choice % 4 {
         0 => decoded(bytes, |request: v1::SubmitRequest| {
-            let Ok(PackedRequest { operation, events_count, records, .. }) = convert::submitted(request) else {
+            let Ok(PackedRequest { operation, events_count, packed, .. }) = convert::submitted(request) else {
                 return;
             };
             let mut builder = BatchBuilder::new();
-            builder.push(operation, &records);
+            builder.push(operation, &packed);
             let batch = Batch::parse(builder.finish(1)).expect("what was let in makes a body");
             assert_eq!(batch.events_count(), events_count as usize);
-            assert_eq!(convert::record_ids(&records).len(), batch.events_count());
+            assert_eq!(packed.transfers().count(), batch.events_count());
         }),
         1 => decoded(bytes, |reply: v1::SubmitReply| {
             let Some(v1::submit_reply::Outcome::Applied(applied)) = reply.outcome else { return };
@@ -125,7 +125,7 @@ pub fn peer_message(bytes: &[u8]) {
 
 fn body(body: Bytes) {
     let Ok(batch) = Batch::parse(body) else { return };
-    assert_eq!(batch.requests().map(|request| request.events().len()).sum::<usize>(), batch.events_count());
+    assert_eq!(batch.requests().map(|request| request.packed.transfers().count()).sum::<usize>(), batch.events_count());
     let stamps: Vec<u64> = batch.stamped(batch.time()).map(|(time, _)| time).collect();
     assert!(stamps.is_sorted());
 }

@@ -78,7 +78,7 @@ const TURNS_MAX: usize = 8;
 type Outcome<R> = Result<R, ClientError>;
 
 /// A transfer to create, the id of an account to look up, or a query for its transfers.
-pub(crate) trait Item: Copy + Send + Sync + 'static {
+pub(crate) trait Item: Clone + Send + Sync + 'static {
     /// The reply to a request.
     type Reply: Send + 'static;
 
@@ -105,8 +105,11 @@ impl Item for Transfer {
 
     fn are_independent(transfers: &[Self]) -> bool {
         // An open chain would go on in the next call. The first transfer of a request decides whether all are imported.
+        // A control transfer needs another role than a payment, and a request is refused as a whole.
         transfers.last().is_some_and(|last| !last.flags.contains(TransferFlags::LINKED))
-            && !transfers.iter().any(|transfer| transfer.flags.contains(TransferFlags::IMPORTED))
+            && !transfers
+                .iter()
+                .any(|transfer| transfer.flags.intersects(TransferFlags::IMPORTED.with(TransferFlags::CONTROL)))
     }
 
     fn send(client: &Client, kind: Kind, transfers: &[Self]) -> impl Future<Output = Outcome<Self::Reply>> + Send {
@@ -288,7 +291,7 @@ impl<T: Item> Batcher<T> {
             self.attend(client, if is_late { SLOTS } else { 1 });
         }
         let Some(deadline) = calls.iter().map(|call| call.deadline).min() else { return };
-        let items: Vec<T> = calls.iter().flat_map(|call| &call.items).copied().collect();
+        let items: Vec<T> = calls.iter().flat_map(|call| &call.items).cloned().collect();
         let sent_at = Instant::now();
         let mut outcome = T::send(&calls[0].client.until(deadline), self.kind, &items).await;
         let took = sent_at.elapsed();

@@ -26,7 +26,7 @@ use std::{
 use bytes::Bytes;
 use jangbu_ledger::{Account, CreateResult, Transfer};
 use jangbu_proto::{
-    batch::{self, Operation, ReplyView},
+    batch::{self, Operation, Packed, ReplyView},
     convert::{self, CreateStatus},
     jangbu::v1::{self, AppliedAt, submit_reply::Outcome},
     reason,
@@ -100,13 +100,16 @@ impl PackedStream {
         Self { submissions, slots: Arc::new(Semaphore::new(config.window)), deadline: config.deadline }
     }
 
-    /// Submits 1 to 8,189 records of 128 bytes. Waits for a slot in the window.
-    pub async fn submit(&self, operation: Operation, records: Bytes) -> Result<PendingReply, ClientError> {
-        batch::events_count(records.len()).map_err(ClientError::InvalidRequest)?;
+    /// Submits 1 to 8,189 packed events. Waits for a slot in the window.
+    pub async fn submit(&self, operation: Operation, packed: Packed) -> Result<PendingReply, ClientError> {
+        batch::events_count(packed.records.len()).map_err(ClientError::InvalidRequest)?;
+        packed.check().map_err(ClientError::InvalidRequest)?;
+        let Packed { records, texts } = packed;
         let slot = self.slots.clone().acquire_owned().await.expect("the semaphore is never closed");
         let (sender, reply) = oneshot::channel();
         let deadline = Instant::now() + self.deadline;
-        let submission = Submission { operation, records: records.clone(), deadline, reply: sender, _slot: slot };
+        let submission =
+            Submission { operation, records: records.clone(), texts, deadline, reply: sender, _slot: slot };
         let sent = self.submissions.send(submission).await;
         assert!(sent.is_ok(), "the driver runs as long as the stream exists");
         Ok(PendingReply { reply, records })
@@ -114,12 +117,13 @@ impl PackedStream {
 
     /// Submits 1 to 8,189 accounts. Waits for a slot in the window.
     pub async fn submit_accounts(&self, accounts: &[Account]) -> Result<PendingReply, ClientError> {
-        self.submit(Operation::CreateAccounts, convert::packed(accounts, Account::encode)).await
+        accounts.iter().try_for_each(convert::check_no_limit).map_err(ClientError::InvalidRequest)?;
+        self.submit(Operation::CreateAccounts, Packed::of_accounts(accounts)).await
     }
 
     /// Submits 1 to 8,189 transfers. Waits for a slot in the window.
     pub async fn submit_transfers(&self, transfers: &[Transfer]) -> Result<PendingReply, ClientError> {
-        self.submit(Operation::CreateTransfers, convert::packed(transfers, Transfer::encode)).await
+        self.submit(Operation::CreateTransfers, Packed::of_transfers(transfers)).await
     }
 }
 
@@ -140,6 +144,7 @@ fn unknown(records: &[u8], message: impl Into<String>) -> ClientError {
 struct Submission {
     operation: Operation,
     records: Bytes,
+    texts: Bytes,
     deadline: Instant,
     reply: oneshot::Sender<Result<PackedReply, ClientError>>,
     _slot: OwnedSemaphorePermit,
@@ -531,6 +536,7 @@ impl Submission {
             tag,
             operation: operation.into(),
             records: self.records.clone(),
+            texts: self.texts.clone(),
             deadline_ms: u32::try_from(limit.as_millis()).unwrap_or(u32::MAX).max(1),
         }
     }

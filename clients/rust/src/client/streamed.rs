@@ -18,7 +18,7 @@ use jangbu_proto::{
 use tonic::{Response, Status};
 
 use super::{Page, stub, transfers_page};
-use crate::{attempts::TimeLimit, endpoints::Endpoint};
+use crate::{Packed, attempts::TimeLimit, endpoints::Endpoint};
 
 /// A page as a node has sent it, and the state that it was read from.
 pub(super) type ReceivedPage = (Option<ReadAt>, Result<Page<Transfer>, Malformed>);
@@ -35,9 +35,9 @@ pub(super) async fn create_transfers(
     // Only the error of a unary call names the field.
     let reply = match call.stream.as_mut().filter(|_| (1..=EVENTS_MAX).contains(&transfers.len())) {
         Some(stream) => {
-            let (operation, records) =
-                (v1::Operation::CreateTransfers.into(), convert::packed(transfers, Transfer::encode));
-            let request = v1::SubmitRequest { tag: 0, operation, records, deadline_ms: limit.deadline_ms() };
+            let (operation, deadline_ms) = (v1::Operation::CreateTransfers.into(), limit.deadline_ms());
+            let Packed { records, texts } = Packed::of_transfers(transfers);
+            let request = v1::SubmitRequest { tag: 0, operation, records, texts, deadline_ms };
             Response::new(created(stream.call(request).await?, transfers.len())?)
         }
         None => Box::pin(stub(&node).create_transfers(limit.request(convert::transfers_to_wire(transfers)))).await?,

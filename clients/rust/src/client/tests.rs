@@ -177,7 +177,7 @@ async fn a_payment_across_a_one_way_partition_moves_money_once() {
     assert!(longest < Duration::from_millis(110), "{longest:?}");
     assert_eq!(cluster.moved(), Amount(40));
     let (first, second) = (&cluster.nodes[0].received()[20], &cluster.nodes[1].received()[0]);
-    assert_eq!(first.records, second.records, "byte for byte the same");
+    assert_eq!(first.packed, second.packed, "byte for byte the same");
 }
 
 #[tokio::test(start_paused = true)]
@@ -303,7 +303,7 @@ async fn a_payment_whose_reply_was_lost_moves_money_once() {
     assert_eq!(statuses(&created), [CreateTransferStatus::Exists; 2]);
     assert_eq!(cluster.moved(), Amount(16));
     let (first, second) = (&cluster.nodes[0].received()[0], &cluster.nodes[1].received()[0]);
-    assert_eq!(first.records, second.records, "byte for byte the same");
+    assert_eq!(first.packed, second.packed, "byte for byte the same");
 }
 
 #[tokio::test(start_paused = true)]

@@ -20,7 +20,7 @@ use jangbu_ledger::{
 use jangbu_proto::{
     Malformed,
     batch::Operation as Creation,
-    convert::{Consistency, PendingOutcome, Refusal, record_ids, unpack_transfers},
+    convert::{Consistency, PendingOutcome, Refusal, TransferDetails},
     json::{self, AccountView, BalanceAtView, BalanceView, ChangeEventView, TransferView, difference},
     request::PackedRequest,
 };
@@ -177,7 +177,7 @@ struct CreatedOne {
 async fn create_one(service: &LedgerService, call: &CallContext, request: PackedRequest) -> Answer {
     let transfer = match request.operation {
         Creation::CreateAccounts => None,
-        Creation::CreateTransfers => unpack_transfers(&request.records).next(),
+        Creation::CreateTransfers => request.packed.transfers().next(),
     };
     let created = service.create(call, request).await?;
     let outcomes = created.outcomes();
@@ -204,7 +204,8 @@ async fn create_one(service: &LedgerService, call: &CallContext, request: Packed
 async fn moved(service: &LedgerService, call: &CallContext, transfer: &Transfer) -> Option<Amount> {
     let Transfer { flags, amount, .. } = transfer;
     let is_found_by_ledger = flags.intersects(TransferFlags::BALANCING_DEBIT.with(TransferFlags::BALANCING_CREDIT))
-        || (flags.contains(TransferFlags::POST_PENDING_TRANSFER) && *amount == Amount::MAX)
+        || (flags.intersects(TransferFlags::POST_PENDING_TRANSFER.with(TransferFlags::REFUND))
+            && *amount == Amount::MAX)
         || (flags.contains(TransferFlags::VOID_PENDING_TRANSFER) && amount.is_zero());
     if !is_found_by_ledger {
         return Some(*amount);
@@ -228,7 +229,7 @@ struct CreatedMany {
 }
 
 async fn create_many(service: &LedgerService, call: &CallContext, request: PackedRequest) -> Answer {
-    let records = request.records.clone();
+    let packed = request.packed.clone();
     let created = service.create(call, request).await?;
     let outcomes = created.outcomes();
     let result = |(id, outcome): (u128, &EventOutcome)| ResultView {
@@ -237,7 +238,7 @@ async fn create_many(service: &LedgerService, call: &CallContext, request: Packe
         timestamp: outcome.timestamp.to_string(),
     };
     let created = CreatedMany {
-        results: record_ids(&records).zip(&outcomes).map(result).collect(),
+        results: packed.ids().zip(&outcomes).map(result).collect(),
         refused_count: outcomes.iter().filter(|outcome| !outcome.stands()).count(),
         log_index: created.log_index.to_string(),
     };
@@ -283,7 +284,7 @@ impl PendingView {
     fn new(pending: &Transfer, PendingOutcome { state, by }: PendingOutcome) -> Self {
         Self {
             state: json::pending_state_name(state),
-            by: by.map(|by| by.id.to_string()),
+            by: by.as_ref().map(|by| by.id.to_string()),
             amount: by.map(|by| by.amount.to_string()),
             expires_at: pending.expires_at().map(|expires_at| expires_at.to_string()),
         }
@@ -296,15 +297,22 @@ async fn get_transfer(service: &LedgerService, call: &CallContext, mut parameter
         transfer: TransferView,
         #[serde(skip_serializing_if = "Option::is_none")]
         pending: Option<PendingView>,
+        /// Of a refundable transfer: the sum of all its refunds, …
+        #[serde(skip_serializing_if = "Option::is_none")]
+        refunded: Option<String>,
+        /// … and the newest of them.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        refunds: Option<Vec<TransferView>>,
         read_at: ReadAtView,
     }
     let consistency = parameters.consistency()?;
     parameters.end()?;
     let (at, found) = service.get_transfer(call, consistency, TransferId(id)).await?;
     Ok(match found {
-        Some((transfer, outcome)) => {
+        Some(TransferDetails { transfer, outcome, refunded, refunds }) => {
             let pending = outcome.map(|outcome| PendingView::new(&transfer, outcome));
-            ok(&Found { transfer: (&transfer).into(), pending, read_at: at.into() })
+            let (refunded, refunds) = transfer.is_refundable().then(|| (refunded.to_string(), views(&refunds))).unzip();
+            ok(&Found { transfer: (&transfer).into(), pending, refunded, refunds, read_at: at.into() })
         }
         None => absent("transfer", id, at),
     })
@@ -358,6 +366,8 @@ struct StatementLine {
 
 fn account_filter(parameters: &mut Parameters, id: u128) -> Result<(Window, AccountFilter), Malformed> {
     let window = parameters.window()?;
+    let reversed = if window.reversed { AccountFilterFlags::REVERSED } else { AccountFilterFlags::NONE };
+    let control = if parameters.flag("control")? { AccountFilterFlags::CONTROL } else { AccountFilterFlags::NONE };
     let filter = AccountFilter {
         account_id: AccountId(id),
         user_data_128: parameters.id("user_data_128")?,
@@ -367,11 +377,7 @@ fn account_filter(parameters: &mut Parameters, id: u128) -> Result<(Window, Acco
         timestamp_min: window.since,
         timestamp_max: window.until,
         limit: window.limit,
-        flags: parameters.sides()?.with(if window.reversed {
-            AccountFilterFlags::REVERSED
-        } else {
-            AccountFilterFlags::NONE
-        }),
+        flags: parameters.sides()?.with(reversed).with(control),
     };
     parameters.end()?;
     filter.validate().map_err(of_parameter)?;
@@ -428,6 +434,7 @@ async fn get_balance_at(service: &LedgerService, call: &CallContext, mut paramet
 fn query_filter(parameters: &mut Parameters) -> Result<(Window, QueryFilter), Malformed> {
     let window = parameters.window()?;
     let filter = QueryFilter {
+        reference: parameters.text("reference")?,
         user_data_128: parameters.id("user_data_128")?,
         user_data_64: parameters.number("user_data_64")?,
         user_data_32: parameters.number("user_data_32")?,

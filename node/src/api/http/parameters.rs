@@ -8,9 +8,8 @@ use jangbu_ledger::AccountFilterFlags;
 use jangbu_proto::{
     Malformed,
     convert::{Consistency, STALENESS_MAX},
-    json::{parse_id, parse_number},
+    json::{parse_id, parse_number, parse_time},
 };
-use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
 /// As many results as a page has if the caller doesn't say.
 const LIMIT_DEFAULT: u32 = 100;
@@ -78,9 +77,17 @@ impl Parameters {
     /// In nanoseconds since 1970; 0 if it isn't given.
     pub fn time(&mut self, name: &'static str) -> Result<u64, Malformed> {
         let Some(time_ns) = self.parse(name, nanoseconds)? else { return Ok(0) };
-        // For `next`, which escapes nothing.
+        // For `next`, which has all times in nanoseconds.
         self.read.last_mut().expect("it was just read").1 = time_ns.to_string();
         Ok(time_ns)
+    }
+
+    /// Empty if it isn't given. An empty value is refused: it would select everything. No error repeats the value.
+    pub fn text(&mut self, name: &'static str) -> Result<String, Malformed> {
+        match self.take(name) {
+            Some(text) if text.is_empty() => Err(Malformed::new(name, "must not be empty")),
+            text => Ok(text.unwrap_or_default()),
+        }
     }
 
     pub fn duration(&mut self, name: &'static str) -> Result<Option<Duration>, Malformed> {
@@ -127,15 +134,20 @@ impl Parameters {
             true => "is given more than once".to_owned(),
             false => format!("is unknown here; the parameters are {}", known.join(", ")),
         };
+        // After an unescaped `&`, the rest of a reference is taken for a name.
+        let may_be_text = !known.contains(&name.as_str()) && self.read.iter().any(|(name, _)| name == "reference");
+        if may_be_text {
+            return Err(Malformed::new("query", format!("has a parameter that {reason}")));
+        }
         Err(Malformed::new(name.chars().take(60).collect::<String>(), reason))
     }
 
-    /// The URL of the next page: this one, from `timestamp` on. The values were all read, so none needs an escape.
+    /// The URL of the next page: this one, from `timestamp` on.
     pub fn next(&self, window: &Window, timestamp: u64) -> String {
         let moved = if window.reversed { "until" } else { "since" };
         // A time limit is that of one attempt: clients add a new one.
         let others = self.read.iter().filter(|(name, _)| name != moved && name != "timeout");
-        let others: String = others.map(|(name, value)| format!("{name}={value}&")).collect();
+        let others: String = others.map(|(name, value)| format!("{name}={}&", percent_encoded(value))).collect();
         format!("{}?{others}{moved}={timestamp}", self.path)
     }
 }
@@ -155,6 +167,14 @@ impl Window {
     }
 }
 
+fn percent_encoded(text: &str) -> String {
+    let encoded = |byte: u8| match byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
+        true => char::from(byte).to_string(),
+        false => format!("%{byte:02X}"),
+    };
+    text.bytes().map(encoded).collect()
+}
+
 fn consistency(text: &str) -> Result<Consistency, String> {
     match text {
         "linearizable" => Ok(Consistency::Linearizable),
@@ -172,20 +192,13 @@ fn consistency(text: &str) -> Result<Consistency, String> {
 
 /// A time in RFC 3339, or as nanoseconds since 1970.
 fn nanoseconds(text: &str) -> Result<u64, String> {
-    if let Ok(time_ns) = parse_number(text) {
-        return Ok(time_ns);
-    }
     // In a query, the unescaped `+` of an offset is decoded as a space.
     let text = match text.rsplit_once(' ') {
         Some((local, offset)) if offset.len() == "09:00".len() => format!("{local}+{offset}"),
         _ => text.to_owned(),
     };
-    let moment = OffsetDateTime::parse(&text, &Rfc3339).map_err(
-        |_| "must be an RFC 3339 time with its offset, such as 2026-02-01T00:00:00+09:00, or nanoseconds since 1970",
-    )?;
-    let time_ns = i64::try_from(moment.unix_timestamp_nanos()).ok().and_then(|time_ns| u64::try_from(time_ns).ok());
-    // 0 would mean that there is no bound.
-    time_ns.map(|time_ns| time_ns.max(1)).ok_or_else(|| "must be within the years 1970 to 2261".to_owned())
+    // Only the number 0 means that there is no bound.
+    parse_time(&text).map(|time_ns| time_ns.max(u64::from(text != "0")))
 }
 
 /// A whole number of up to nine digits with its unit: `500ms`, `2s`, `1m`.
@@ -273,6 +286,15 @@ mod tests {
         let next = parameters.next(&window, 9);
         assert_eq!(next, "/v1/transfers?ledger=7&read=local&limit=2&since=9");
         assert_eq!(self::parameters(&next).window().unwrap(), Window { since: 9, ..window });
+    }
+
+    #[test]
+    fn the_next_page_escapes_a_reference() {
+        let mut parameters = parameters("/v1/transfers?reference=a%26b+%2B%C3%A9-1");
+        assert_eq!(parameters.text("reference").unwrap(), "a&b +é-1");
+        let window = parameters.window().unwrap();
+        assert_eq!(parameters.next(&window, 9), "/v1/transfers?reference=a%26b%20%2B%C3%A9-1&since=9");
+        assert!(self::parameters("/v1/transfers?reference=").text("reference").is_err());
     }
 
     #[test]

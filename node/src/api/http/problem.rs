@@ -66,6 +66,20 @@ fn as_number<S: serde::Serializer>(status: &StatusCode, serializer: S) -> Result
     serializer.serialize_u16(status.as_u16())
 }
 
+/// What the name of a status leaves unsaid, to be appended to it.
+fn explanation(status: &str) -> &'static str {
+    match status {
+        "amount_must_be_zero" => "; a control transfer moves no money, and a limit is given as `user_data_128`",
+        "account_has_no_limit" => "; only an account with a flag `…_must_not_exceed_…` can have an overdraft limit",
+        "original_not_found" => "; `pending_id` names no transfer",
+        "original_differs" => "; a refund has its original's ledger, and its accounts swapped",
+        "original_not_refundable" => "; name a single-phase transfer, or the post of a pending one",
+        "exceeds_refundable_amount" => "; GET the original for what is `refunded` already",
+        "debit_account_frozen" => "; after it is unfrozen, try with a new id",
+        _ => "",
+    }
+}
+
 impl Problem {
     fn new(status: StatusCode, reason: &'static str, detail: impl Into<String>, done: Done) -> Self {
         Self {
@@ -97,6 +111,7 @@ impl Problem {
     pub fn refused(outcome: &EventOutcome) -> Self {
         let status = outcome.status;
         let (code, detail) = if let Some(field) = status.strip_prefix("exists_with_different_") {
+            let field = if field == "text" { "reference` or `memo" } else { field };
             let detail = format!("the id exists with another `{field}`: for something new, choose a new id");
             (StatusCode::CONFLICT, detail)
         } else if status == "id_already_failed" {
@@ -104,14 +119,17 @@ impl Problem {
                 "an earlier attempt with this id was refused, and the id can't be used again: try with a new one";
             (StatusCode::CONFLICT, detail.to_owned())
         } else {
-            (StatusCode::UNPROCESSABLE_ENTITY, format!("the rules of the ledger refuse it: {status}"))
+            (
+                StatusCode::UNPROCESSABLE_ENTITY,
+                format!("the rules of the ledger refuse it: {status}{}", explanation(status)),
+            )
         };
         Self::new(code, status, detail, Done::NotByThisCall)
     }
 
     /// The rules of the ledger refuse each event of a request, the first one for `cause`.
     pub fn all_refused(cause: &EventOutcome) -> Self {
-        let detail = format!("the rules of the ledger refuse all of it: {}", cause.status);
+        let detail = format!("the rules of the ledger refuse all of it: {}{}", cause.status, explanation(cause.status));
         Self::new(StatusCode::UNPROCESSABLE_ENTITY, cause.status, detail, Done::NotByThisCall)
     }
 

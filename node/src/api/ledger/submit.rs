@@ -70,8 +70,9 @@ async fn run(
 }
 
 async fn answer(api: &LedgerApi, caller: &StreamCaller, mut request: v1::SubmitRequest) -> v1::SubmitReply {
-    // Admission counts the records, and a slice would keep all of a message that is padded with unknown fields.
+    // Admission counts records and text, and a slice would keep all of a message that is padded with unknown fields.
     request.records = Bytes::copy_from_slice(&request.records);
+    request.texts = Bytes::copy_from_slice(&request.texts);
     let (tag, deadline_ms) = (request.tag, request.deadline_ms);
     let work = async |call: CallContext| api.service.create(&call, convert::submitted(request)?).await;
     let created = api.answer_message("submit", caller, deadline_ms, work).await;

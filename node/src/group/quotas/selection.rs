@@ -8,6 +8,7 @@
 //! * A chain is refused as a whole. One with a used id creates nothing anyway: only its events before that id are blanked.
 //! * A post or void is refused only with its chain, or if it would burn its id: its pending transfer was refused in this request,
 //!   or disk space is low and the pending transfer doesn't exist, or is to be posted on a closed account.
+//! * A refund is refused if its original was refused in this request: it would burn its id.
 //! * After a refused import no new event is admitted: its later timestamp would lock the refused one out for good.
 //!
 //! An event counts in the ledger that it names. If that isn't the ledger of its accounts, the rules refuse it.
@@ -19,9 +20,8 @@ use std::{
 
 use jangbu_ledger::{Account, AccountFlags, CreateTransferStatus as Status, Transfer, TransferFlags, Usage};
 use jangbu_proto::{
-    batch::{EventResult, Operation, RECORD_BYTES, Replies, RepliesBuilder, ReplyView},
+    batch::{EventResult, Operation, Packed, Replies, RepliesBuilder, ReplyView},
     cluster::v1::Resource,
-    convert::{unpack_accounts, unpack_transfers},
     reason,
     request::PackedRequest,
 };
@@ -37,6 +37,8 @@ pub(super) struct Event {
     pub(super) id: u128,
     /// Of a post or void.
     pub(super) pending_id: Option<u128>,
+    /// Of a refund.
+    original_id: Option<u128>,
     is_post: bool,
     ledger: u32,
     is_counted: bool,
@@ -47,8 +49,8 @@ pub(super) struct Event {
 impl Event {
     pub(super) fn all_of(request: &PackedRequest) -> Vec<Event> {
         match request.operation {
-            Operation::CreateAccounts => unpack_accounts(&request.records).map(Event::of_account).collect(),
-            Operation::CreateTransfers => unpack_transfers(&request.records).map(Event::of_transfer).collect(),
+            Operation::CreateAccounts => request.packed.accounts().map(Event::of_account).collect(),
+            Operation::CreateTransfers => request.packed.transfers().map(Event::of_transfer).collect(),
         }
     }
 
@@ -56,6 +58,7 @@ impl Event {
         Event {
             id: account.id.0,
             pending_id: None,
+            original_id: None,
             is_post: false,
             ledger: account.ledger,
             is_counted: true,
@@ -65,10 +68,10 @@ impl Event {
     }
 
     fn of_transfer(transfer: Transfer) -> Event {
-        let resolving = TransferFlags::POST_PENDING_TRANSFER.with(TransferFlags::VOID_PENDING_TRANSFER);
         Event {
             id: transfer.id.0,
-            pending_id: transfer.flags.intersects(resolving).then_some(transfer.pending_id.0),
+            pending_id: transfer.flags.intersects(TransferFlags::RESOLVING).then_some(transfer.pending_id.0),
+            original_id: transfer.flags.contains(TransferFlags::REFUND).then_some(transfer.pending_id.0),
             is_post: transfer.flags.contains(TransferFlags::POST_PENDING_TRANSFER),
             ledger: transfer.ledger,
             is_counted: transfer.is_pending_with_timeout(),
@@ -182,8 +185,8 @@ pub(super) fn select(events: &[Event], used: &UsedIds, mut room: Room) -> Refuse
     for chain in events.chunk_by(|event, _| event.is_linked) {
         let new_count = chain.iter().take_while(|event| !used.contains_key(&event.id)).count();
         let cause = chain[..new_count].iter().enumerate().find_map(|(place, event)| {
-            let of_pending = event.pending_id.and_then(|pending_id| refused_ids.get(&pending_id).copied());
-            let limit = refused_import.or(of_pending).or_else(|| room.take(event, used).err());
+            let of_named = event.pending_id.or(event.original_id).and_then(|id| refused_ids.get(&id).copied());
+            let limit = refused_import.or(of_named).or_else(|| room.take(event, used).err());
             limit.map(|limit| (place, limit))
         });
         if let Some((cause, limit)) = cause {
@@ -216,23 +219,27 @@ impl Refused {
         self.0.values().find_map(|limit| *limit)
     }
 
-    /// Replaces these events by records without an id. The flag `imported` stays: the first event has it for the whole request.
-    pub(super) fn blank(&self, request: &mut PackedRequest, events: &[Event]) {
-        let mut records = request.records.to_vec();
-        let places = records.as_chunks_mut::<RECORD_BYTES>().0;
-        for &index in self.0.keys() {
-            let place = &mut places[index];
-            match (request.operation, events[index].is_imported) {
-                (_, false) => place.fill(0),
-                (Operation::CreateAccounts, true) => {
-                    Account { flags: AccountFlags::IMPORTED, ..Account::default() }.encode(place);
-                }
-                (Operation::CreateTransfers, true) => {
-                    Transfer { flags: TransferFlags::IMPORTED, ..Transfer::default() }.encode(place);
-                }
+    /// Replaces these events by records without an id and without text. The flag `imported` stays: the first event has it for the
+    /// whole request.
+    pub(super) fn blank(&self, request: &mut PackedRequest) {
+        request.packed = match request.operation {
+            Operation::CreateAccounts => Packed::of_accounts(&self.replaced(request.packed.accounts(), |account| {
+                Account { flags: AccountFlags(account.flags.0 & AccountFlags::IMPORTED.0), ..Account::default() }
+            })),
+            Operation::CreateTransfers => {
+                Packed::of_transfers(&self.replaced(request.packed.transfers(), |transfer| Transfer {
+                    flags: TransferFlags(transfer.flags.0 & TransferFlags::IMPORTED.0),
+                    ..Transfer::default()
+                }))
             }
-        }
-        request.records = records.into();
+        };
+    }
+
+    fn replaced<T>(&self, events: impl Iterator<Item = T>, blank: impl Fn(T) -> T) -> Vec<T> {
+        events
+            .enumerate()
+            .map(|(index, event)| if self.0.contains_key(&index) { blank(event) } else { event })
+            .collect()
     }
 
     /// Puts the statuses of these events into the reply to the blanked request. Their codes are the same for accounts and transfers.
@@ -254,6 +261,8 @@ impl Refused {
 
 #[cfg(test)]
 mod tests {
+    use jangbu_ledger::Text;
+
     use super::*;
 
     const FULL: Option<Limit> = Some(Limit::Quota(Resource::Pendings, Some(1)));
@@ -278,6 +287,7 @@ mod tests {
         Event {
             id,
             pending_id: None,
+            original_id: None,
             is_post: false,
             ledger: 1,
             is_counted: false,
@@ -321,6 +331,24 @@ mod tests {
     #[test]
     fn the_post_of_a_refused_hold_does_not_burn_its_id() {
         assert_eq!(refused(&[hold(1), post(2, 1), post(3, 99)], 0, false), [(0, FULL), (1, FULL)]);
+    }
+
+    #[test]
+    fn a_refund_is_refused_with_its_original_and_at_low_disk_space() {
+        let refund = |id, original_id| Event { original_id: Some(original_id), ..payment(id) };
+        let events = [hold(1), post(2, 1), refund(3, 2), refund(4, 100)];
+        assert_eq!(refused(&events, 0, false), [(0, FULL), (1, FULL), (2, FULL)]);
+        assert_eq!(refused(&[refund(4, 100)], 0, true), [(0, DISK)]);
+    }
+
+    #[test]
+    fn a_blanked_event_loses_its_text_and_the_others_keep_theirs() {
+        let transfers =
+            ["a", "b", "c"].map(|memo| Transfer { text: Text::new("", memo).unwrap(), ..Transfer::default() });
+        let mut request = PackedRequest::new(Operation::CreateTransfers, Packed::of_transfers(&transfers)).unwrap();
+        Refused(BTreeMap::from([(1, FULL)])).blank(&mut request);
+        let [first, _, last] = transfers;
+        assert_eq!(Vec::from_iter(request.packed.transfers()), [first, Transfer::default(), last]);
     }
 
     #[test]

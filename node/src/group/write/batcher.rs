@@ -73,7 +73,8 @@ use crate::{
     traces::TraceContext,
 };
 
-/// The size of one entry, its headers included: a full request of 8,189 events fits.
+/// The size up to which requests share an entry, their headers included: 8,189 events without text fit. A request that its text
+/// makes larger has an entry of its own.
 const ENTRY_BYTES_MAX: usize = 1 << 20;
 
 /// How often submissions whose callers gave up are removed while nothing can be sent: they must not use up the capacity.
@@ -215,7 +216,7 @@ impl Size {
         Self {
             requests: requests.len(),
             events: requests.iter().map(|request| request.events_count as usize).sum(),
-            bytes: requests.iter().map(|request| BatchBuilder::bytes_of(request.records.len())).sum(),
+            bytes: requests.iter().map(|request| BatchBuilder::bytes_of(request.packed.bytes())).sum(),
         }
     }
 
@@ -671,7 +672,7 @@ async fn settle(dispatcher: &Dispatcher, route: Route, mut entry: Vec<Submission
     let deadline = deadline.max(Instant::now() + AWAITED_PER_EVENT * events_count as u32);
     let mut builder = BatchBuilder::new();
     for request in entry.iter().flat_map(|work| &work.requests) {
-        builder.push(request.operation, &request.records);
+        builder.push(request.operation, &request.packed);
     }
     let outcome = dispatcher.send(route, builder, &observer, deadline).await;
     observer.ended(&outcome, entry.iter_mut().map(|work| &mut work.trace));

@@ -27,7 +27,7 @@ use super::{
 use crate::failure::{Failure, Kind};
 
 const MARKER: &str = "jangbu-backup";
-const FORMAT: u32 = 3;
+const FORMAT: u32 = 4;
 
 /// A short outage of the storage must not end a backup of hours. (The S3 client also retries within each attempt.)
 const ATTEMPTS: u32 = 4;

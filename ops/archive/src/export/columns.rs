@@ -2,14 +2,24 @@
 //!
 //! Not here: how a file format writes them (`table/csv.rs`, `table/parquet.rs`).
 
-use jangbu_ledger::{Account, AccountFlags, AccountId, Amount, Transfer, TransferFlags, TransferId};
+use jangbu_ledger::{Account, AccountFlags, AccountId, Amount, Text, Transfer, TransferFlags, TransferId};
 
 use crate::text;
 
 /// A row of a table.
-pub trait Record: Copy + Default + Send + Sync + 'static {
+pub trait Record: Clone + Default + Send + Sync + 'static {
     const TABLE: &'static str;
     const COLUMNS: &'static [Column<Self>];
+    /// They follow the other columns.
+    const TEXT_COLUMNS: &'static [&'static str] = &["reference", "memo"];
+
+    /// In the order of `TEXT_COLUMNS`.
+    fn texts(&self) -> [&str; 2];
+    fn set_text(&mut self, text: Text);
+
+    fn column_names() -> Vec<&'static str> {
+        Self::COLUMNS.iter().map(|column| column.name).chain(Self::TEXT_COLUMNS.iter().copied()).collect()
+    }
 }
 
 /// A field of a record, as a number of up to 128 bits.
@@ -105,7 +115,16 @@ impl Record for Account {
         column!(code, Kind::Number(16)),
         column!(flags, ACCOUNT_FLAGS, AccountFlags),
         column!(timestamp, Kind::Number(64)),
+        column!(limit, Kind::Amount, Amount),
     ];
+
+    fn texts(&self) -> [&str; 2] {
+        [self.text.reference(), self.text.memo()]
+    }
+
+    fn set_text(&mut self, text: Text) {
+        self.text = text;
+    }
 }
 
 impl Record for Transfer {
@@ -125,12 +144,27 @@ impl Record for Transfer {
         column!(flags, TRANSFER_FLAGS, TransferFlags),
         column!(timestamp, Kind::Number(64)),
     ];
+
+    fn texts(&self) -> [&str; 2] {
+        [self.text.reference(), self.text.memo()]
+    }
+
+    fn set_text(&mut self, text: Text) {
+        self.text = text;
+    }
 }
 
 impl Record for Expiry {
     const TABLE: &'static str = "expiries";
     const COLUMNS: &'static [Column<Expiry>] =
         &[column!(pending_id, Kind::Id, TransferId), column!(timestamp, Kind::Number(64))];
+    const TEXT_COLUMNS: &'static [&'static str] = &[];
+
+    fn texts(&self) -> [&str; 2] {
+        ["", ""]
+    }
+
+    fn set_text(&mut self, _: Text) {}
 }
 
 #[cfg(test)]
@@ -149,6 +183,8 @@ pub mod tests {
             };
             (column.set)(&mut record, number);
         }
+        let memo = ["", " 사과; \"3\", =1 ", "'"][seed as usize % 3];
+        record.set_text(Text::new(&format!("-{seed}"), memo).unwrap());
         record
     }
 
@@ -162,7 +198,7 @@ pub mod tests {
             assert!(empty.is_empty(), "{}: {empty:?} in {text}", R::TABLE);
             assert_eq!(R::COLUMNS.len(), fields_count);
         }
-        covered::<Account>(12);
+        covered::<Account>(13);
         covered::<Transfer>(13);
         covered::<Expiry>(2);
     }

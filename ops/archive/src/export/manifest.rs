@@ -24,7 +24,7 @@ use crate::{
 
 pub const FILE_NAME: &str = "manifest.json";
 
-pub const FORMAT_VERSION: u32 = 1;
+pub const FORMAT_VERSION: u32 = 2;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Manifest {
@@ -93,8 +93,14 @@ impl Manifest {
                 .advise("the manifest was changed or damaged: export again")
         })?;
         if manifest.format_version != FORMAT_VERSION {
-            let message = format!("{}: unknown format_version {}", path.display(), manifest.format_version);
-            return Err(Failure::new(Kind::Conflict, message).advise("import it with the newer binary that wrote it"));
+            let message = format!(
+                "{} has format_version {}, and this binary reads {FORMAT_VERSION}",
+                path.display(),
+                manifest.format_version
+            );
+            return Err(
+                Failure::new(Kind::Conflict, message).advise("import it with the version of jangbu that wrote it")
+            );
         }
         Ok(manifest)
     }

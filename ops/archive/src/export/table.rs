@@ -155,7 +155,7 @@ mod tests {
         file::reader::{FileReader as _, SerializedFileReader},
         record::Field,
     };
-    use jangbu_ledger::{Account, Amount, Transfer};
+    use jangbu_ledger::{Account, Amount, Text, Transfer};
 
     use super::*;
     use crate::export::columns::{Expiry, Kind as ColumnKind, tests::filled};
@@ -207,6 +207,11 @@ mod tests {
                     (_, field) => panic!("{name}: {field:?}"),
                 };
                 (column.set)(&mut record, number);
+            }
+            assert!(row.get_column_iter().map(|(name, _)| name.as_str()).eq(R::column_names()));
+            let texts: Vec<&Field> = row.get_column_iter().skip(R::COLUMNS.len()).map(|(_, field)| field).collect();
+            if let [Field::Str(reference), Field::Str(memo)] = texts[..] {
+                record.set_text(Text::new(reference, memo).unwrap());
             }
             record
         };
@@ -262,7 +267,7 @@ mod tests {
     #[test]
     fn a_row_that_cannot_be_read_is_named_with_its_field() {
         let directory = Directory::new("bad");
-        let good = "7,1,2,30,0,0,0,0,0,700,1,pending|linked,5";
+        let good = "7,1,2,30,0,0,0,0,0,700,1,pending|linked,5,A-x,apples";
         write::<Transfer>(Format::Csv, &directory.0, &[]).unwrap();
         let path = directory.0.join("transfers.csv");
         let header = std::fs::read_to_string(&path).unwrap();
@@ -275,6 +280,7 @@ mod tests {
                 good.replacen('7', "340282366920938463463374607431768211456", 1),
                 "id: `340282366920938463463374607431768211456`",
             ),
+            (good.replace("apples", "a\tb"), "memo: must not have control characters"),
             ("7,1,2".into(), "line:"),
         ] {
             std::fs::write(&path, format!("{header}{good}\n{row}\n")).unwrap();

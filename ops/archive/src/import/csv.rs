@@ -2,8 +2,8 @@
 //!
 //! | file | required columns | optional columns |
 //! |---|---|---|
-//! | transfers | `id` `debit_account_id` `credit_account_id` `amount` `ledger` `code` | `pending_id` `user_data_128` `user_data_64` `user_data_32` `timeout` `flags` |
-//! | accounts | `id` `ledger` `code` | `user_data_128` `user_data_64` `user_data_32` `flags` `balance` |
+//! | transfers | `id` `debit_account_id` `credit_account_id` `amount` `ledger` `code` | `pending_id` `user_data_128` `user_data_64` `user_data_32` `timeout` `flags` `reference` `memo` |
+//! | accounts | `id` `ledger` `code` | `user_data_128` `user_data_64` `user_data_32` `flags` `balance` `reference` `memo` |
 //!
 //! Ids are numbers from 1 to 2^128 - 2, in decimal or after `0x`, or UUIDs. Amounts are described in `amount.rs`. Flags are
 //! names joined by `|`, or a number. `balance` is the expected balance after the import: credits less debits. Cells are
@@ -22,7 +22,7 @@ mod quoting;
 
 use std::collections::BTreeMap;
 
-use jangbu_ledger::{Account, AccountFlags, AccountId, Amount, Transfer, TransferFlags, TransferId};
+use jangbu_ledger::{Account, AccountFlags, AccountId, Amount, Text, Transfer, TransferFlags, TransferId};
 use ring::digest::{Context, SHA256};
 
 use super::{
@@ -62,9 +62,11 @@ pub const TRANSFER_FIELDS: &[&str] = &[
     "user_data_32",
     "timeout",
     "flags",
+    "reference",
+    "memo",
 ];
 const ACCOUNT_FIELDS: &[&str] =
-    &["id", "ledger", "code", "user_data_128", "user_data_64", "user_data_32", "flags", "balance"];
+    &["id", "ledger", "code", "user_data_128", "user_data_64", "user_data_32", "flags", "balance", "reference", "memo"];
 /// One of them is required.
 const AMOUNTS: [&str; 3] = ["amount", "reverse_amount", "signed_amount"];
 
@@ -86,7 +88,7 @@ pub fn plan(transfers: &str, accounts: Option<&str>, reading: &Reading) -> Plan 
             if let Some(first) = lines.insert(account.id, line) {
                 return Err(format!("id {} is already on line {first}", account.id));
             }
-            plan.accounts.push((line, account));
+            plan.accounts.push((line, account.clone()));
             plan.recorded.extend(recorded.map(|balance| RecordedBalance { account_id: account.id, balance }));
             Ok(())
         });
@@ -200,6 +202,11 @@ impl Row<'_> {
 
     fn money(&self, field: &str) -> Result<Option<i128>, String> {
         self.parsed(field, |text| amount::read(text, self.reading.notation, self.reading.scale))
+    }
+
+    fn reference_and_memo(&self) -> Result<Text, String> {
+        let text = Text::new(self.text("reference"), self.text("memo"));
+        text.map_err(|invalid| format!("{}: {}", invalid.field, invalid.reason))
     }
 
     /// The amount, and whether it moves from the credit to the debit account.
@@ -326,7 +333,12 @@ impl Columns {
             }
         }
         let is_set = |field: &str| reading.set.contains_key(field) || (field == "id" && !reading.id_from.is_empty());
+        let is_made_for_import = reading.map.is_empty() && reading.set.is_empty() && reading.id_from.is_empty();
         for field in known.iter().filter(|field| !reading.map.contains_key(**field)) {
+            // A bank's text may be personal data, which can't be erased from the ledger: it is loaded only by --map.
+            if !is_made_for_import && matches!(*field, "reference" | "memo") {
+                continue;
+            }
             // A column that --map or --id-from names is not also the field of its name.
             let is_taken = |column: &usize| {
                 fields.values().any(|taken| taken == column) || (*field == "id" && id_from.contains(&Some(*column)))
@@ -364,8 +376,8 @@ impl Columns {
         let unused: Vec<String> =
             (0..header.len()).filter(|column| !is_used(column)).map(|column| header[column].to_string()).collect();
         match unused.first() {
-            // Without any of them the file was made for this import, and the name is misspelt.
-            Some(name) if reading.map.is_empty() && reading.set.is_empty() && id_from.is_empty() => {
+            // The name is misspelt.
+            Some(name) if is_made_for_import => {
                 Err(format!("column `{name}` is unknown; there are: {}", known.join(", ")))
             }
             _ => Ok(Columns { fields, id_from, unused, count: header.len() }),
@@ -393,6 +405,10 @@ fn transfer(row: &Row) -> Result<Transfer, String> {
     let (amount, is_reverse) = row.amount()?;
     let (debit, credit) = (AccountId(row.id("debit_account_id")?), AccountId(row.id("credit_account_id")?));
     let (debit_account_id, credit_account_id) = if is_reverse { (credit, debit) } else { (debit, credit) };
+    let flags = row.parsed("flags", text::transfer_flags)?.unwrap_or_default();
+    if flags.contains(TransferFlags::SETTING_LIMIT) && row.text("user_data_128").is_empty() {
+        return Err("user_data_128: `setting_limit` needs the new limit here, in the ledger's unit".into());
+    }
     Ok(Transfer {
         id: TransferId(row.transfer_id()?),
         debit_account_id,
@@ -405,8 +421,9 @@ fn transfer(row: &Row) -> Result<Transfer, String> {
         timeout: row.number("timeout")?,
         ledger: row.not_zero("ledger")?,
         code: row.not_zero("code")?,
-        flags: row.parsed("flags", text::transfer_flags)?.unwrap_or_default(),
+        flags,
         timestamp: 0,
+        text: row.reference_and_memo()?,
     })
 }
 
@@ -419,8 +436,12 @@ fn account(row: &Row) -> Result<(Account, Option<i128>), String> {
         ledger: row.not_zero("ledger")?,
         code: row.not_zero("code")?,
         flags: row.parsed("flags", text::account_flags)?.unwrap_or_default(),
+        text: row.reference_and_memo()?,
         ..Account::default()
     };
+    if account.flags.contains(AccountFlags::FROZEN) {
+        return Err("flags: an account can't be created `frozen`; add a transfer with the flag `freezing`".into());
+    }
     Ok((account, row.money("balance")?))
 }
 
@@ -444,8 +465,8 @@ mod tests {
         assert_eq!(reasons(&plan), []);
         assert_eq!((plan.accounts.len(), plan.accounts[0].1.flags), (2, AccountFlags::HISTORY));
         assert_eq!(plan.recorded[0], RecordedBalance { account_id: AccountId(10), balance: -250 });
-        let (line, transfer) = plan.transfers[0];
-        assert_eq!((line, transfer.id, transfer.amount, transfer.code), (2, TransferId(31), Amount(250), 9));
+        let (line, transfer) = &plan.transfers[0];
+        assert_eq!((*line, transfer.id, transfer.amount, transfer.code), (2, TransferId(31), Amount(250), 9));
         assert_eq!(transfer.flags, TransferFlags::PENDING);
     }
 
@@ -561,6 +582,29 @@ mod tests {
         assert_eq!(reasons(&both), [(2, "amount: this row has more than one")]);
         let twice = plan_of(&STATEMENT.replace(";;;;", "2026-12-01;fee;10;;\"12,500\""));
         assert_eq!(reasons(&twice), [(4, "the columns of --id-from are as on line 3: name one more that differs")]);
+    }
+
+    #[test]
+    fn text_is_read_by_name_but_from_a_statement_only_by_a_map() {
+        let text = |file: &str, reading: Reading| plan(file, None, &reading).transfers.remove(0).1.text;
+        let file = HEADER.replace("code", "code,reference,memo") + "1,2,3,4,1,1,A-17,\"a, b\"\n";
+        assert_eq!(text(&file, Reading::default()), Text::new("A-17", "a, b").unwrap());
+        let long = plan(&file.replace("A-17", &"r".repeat(65)), None, &Reading::default());
+        assert_eq!(reasons(&long), [(2, "reference: must not be longer than 64 bytes of UTF-8")]);
+        let (statement, mut reading) = (STATEMENT.replace("적요", "Memo"), statement_reading());
+        assert_eq!(text(&statement, reading.clone()), Text::NONE);
+        reading.map.insert("memo".into(), "Memo".into());
+        assert_eq!(text(&statement, reading).memo(), "coffee");
+    }
+
+    #[test]
+    fn a_freeze_or_a_limit_that_would_be_lost_is_refused() {
+        let refused =
+            |transfers: &str, accounts| plan(transfers, accounts, &Reading::default()).refused.remove(0).reason;
+        assert!(refused(HEADER, Some("id,ledger,code,flags\n1,1,1,frozen\n")).contains("`freezing`"));
+        assert!(refused(HEADER, Some("id,ledger,code,limit\n1,1,1,5\n")).contains("`limit` is unknown"));
+        let unset = HEADER.replace("code", "code,flags") + "1,2,3,0,1,1,setting_limit\n";
+        assert!(refused(&unset, None).starts_with("user_data_128"));
     }
 
     #[test]

@@ -183,7 +183,7 @@ mod tests {
     fn large_sums_neither_wrap_nor_saturate() {
         let transfer = Transfer { amount: Amount::MAX, ..Transfer::default() };
         let recorded = vec![RecordedBalance { account_id: AccountId(1), balance: -1 }];
-        let plan = Plan { transfers: vec![(2, transfer), (3, transfer)], recorded, ..Plan::default() };
+        let plan = Plan { transfers: vec![(2, transfer.clone()), (3, transfer)], recorded, ..Plan::default() };
         let sums = BTreeMap::from([(AccountId(1), Sums { debits: 0, credits: u128::MAX })]);
         assert_eq!(plan.end_balances_that_differ(&sums)[0].balance, "out of range");
         assert_eq!(plan.control_totals().ledgers[0].amount, format!("1 x 2^128 + {}", u128::MAX - 1));

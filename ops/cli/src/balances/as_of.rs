@@ -12,7 +12,7 @@
 //! Invariants
 //! * The result is of one state of the ledger, that of the cut, also during an import.
 //! * Reads are linearizable: no page is of an older state than an earlier one, whichever node serves it.
-//! * Memory is 64 bytes per account, and one page.
+//! * Memory is 80 bytes and the reference per account, and one page.
 //!
 //! Not here: pending amounts; sums over accounts (`trial_balance.rs`).
 
@@ -43,7 +43,7 @@ pub struct BalancesAsOf {
     pub accounts: Vec<PostedAccount>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PostedAccount {
     pub id: AccountId,
     pub debits: u128,
@@ -51,12 +51,14 @@ pub struct PostedAccount {
     pub timestamp: u64,
     pub ledger: u32,
     pub code: u16,
+    pub reference: Box<str>,
 }
 
 impl From<&Account> for PostedAccount {
     fn from(account: &Account) -> PostedAccount {
         let Account { id, debits_posted, credits_posted, timestamp, ledger, code, .. } = *account;
-        PostedAccount { id, debits: debits_posted.0, credits: credits_posted.0, timestamp, ledger, code }
+        let reference = account.text.reference().into();
+        PostedAccount { id, debits: debits_posted.0, credits: credits_posted.0, timestamp, ledger, code, reference }
     }
 }
 

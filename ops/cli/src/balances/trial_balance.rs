@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     fn account(ledger: u32, code: u16, debits: u128, credits: u128) -> PostedAccount {
-        PostedAccount { id: AccountId(1), debits, credits, timestamp: 1, ledger, code }
+        PostedAccount { id: AccountId(1), debits, credits, timestamp: 1, ledger, code, reference: Box::default() }
     }
 
     #[test]

@@ -38,6 +38,8 @@ const WEB: &[(&str, &str, &[u8])] = web! {
     SCRIPT "status.js"
     SCRIPT "find.js"
     SCRIPT "account.js"
+    SCRIPT "accounts.js"
+    SCRIPT "trial-balance.js"
     SCRIPT "statement.js"
     SCRIPT "transfer.js"
     SCRIPT "books.js"

@@ -5,14 +5,14 @@
 //!   could show in a part of it.
 //! * The search for open holds ends after a bounded number of transfers, and says so if it has found nothing by then.
 //!
-//! Not here: which node is asked (`viewers.rs`), names and currencies (`names.rs`).
+//! Not here: which node is asked (`viewers.rs`), names and currencies (`names.rs`), lists and the trial balance (`lists.rs`).
 
 use std::collections::BTreeSet;
 
 use jangbu_client::{Client, ClientError, PendingOutcome, ReadAt, Refusal};
 use jangbu_ledger::{
-    Account, AccountFilter, AccountFilterFlags, AccountId, Balances, ChangeEventsFilter, CreateTransferStatus,
-    EVENTS_MAX, QueryFilter, QueryFilterFlags, Transfer, TransferFlags, TransferId,
+    Account, AccountFilter, AccountFilterFlags, AccountFlags, AccountId, Balances, ChangeEventsFilter,
+    CreateTransferStatus, EVENTS_MAX, QueryFilter, QueryFilterFlags, Transfer, TransferFlags, TransferId,
 };
 use jangbu_proto::json::{AccountView, ChangeEventView, TransferView, difference, pending_state_name};
 use serde::Serialize;
@@ -69,7 +69,7 @@ pub async fn find(client: &Client, id: u128) -> Result<Found, ClientError> {
     Ok(Found {
         id: id.to_string(),
         account: accounts?.value.first().map(AccountView::from),
-        transfer: transfer.or(refusal.map(|refusal| refusal.transfer)).as_ref().map(TransferView::from),
+        transfer: transfer.as_ref().or(refusal.as_ref().map(|refusal| &refusal.transfer)).map(TransferView::from),
         refused: refusal.map(|refusal| refusal.status.name()),
     })
 }
@@ -88,11 +88,14 @@ pub struct Period {
 #[derive(Serialize)]
 pub struct Statement {
     account: AccountView,
+    /// The transfer that froze the account, if it is frozen.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    frozen_by: Option<TransferView>,
     /// Newest first.
     rows: Vec<StatementRow>,
     /// The balance after the newest row, or of all the period if it has none. Absent: it isn't known.
     closing: Option<String>,
-    /// The balance before the oldest row.
+    /// The balance before the period, whichever page this is.
     opening: Option<String>,
     /// The period's `until` of the next, older page. Absent: there is none.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -151,19 +154,36 @@ pub async fn statement(client: &Client, id: AccountId, period: Period) -> Result
         Some((_, balances)) => Some(Posted::of(*balances)),
         None => balances_at(client, id, until).await?.map(Posted::of),
     };
-    let opening = page.last().map(|(transfer, balances)| Posted::of(*balances).before(id, transfer)).or(closing);
+    let opening = match period.since.saturating_sub(1).min(until) {
+        0 => Some(Balances::default()),
+        before => balances_at(client, id, before).await?,
+    };
+    let frozen_by = freeze(client, account, now).await?;
     let rows = page.iter().filter(|(transfer, _)| moves_money(transfer)).map(|(transfer, balances)| StatementRow {
         transfer: transfer.into(),
         balance_after: Posted::of(*balances).balance(),
     });
     Ok(Some(Statement {
         account: account.into(),
+        frozen_by: frozen_by.as_ref().map(TransferView::from),
         rows: rows.collect(),
         closing: closing.map(Posted::balance),
-        opening: opening.map(Posted::balance),
+        opening: opening.map(|balances| Posted::of(balances).balance()),
         next_until: (!scan.is_done).then(|| scan.filter.timestamp_max.to_string()),
         read_at: found.at.into(),
     }))
+}
+
+/// The latest freeze of a frozen account. `None` also if the node's scan ended before it.
+async fn freeze(client: &Client, account: &Account, now: u64) -> Result<Option<Transfer>, ClientError> {
+    if !account.flags.contains(AccountFlags::FROZEN) {
+        return Ok(None);
+    }
+    let flags = AccountFilterFlags::DEBITS.with(AccountFilterFlags::CONTROL).with(AccountFilterFlags::REVERSED);
+    let filter =
+        AccountFilter { account_id: account.id, timestamp_max: now, limit: PAGE, flags, ..AccountFilter::default() };
+    let controls = client.get_account_transfers(&filter).await?.value.items;
+    Ok(controls.into_iter().find(|transfer| transfer.flags.contains(TransferFlags::FREEZING)))
 }
 
 /// An account's balances after its last transfer up to a time. `None`: the node's scan ended before it found one.
@@ -286,7 +306,7 @@ impl HoldSearch {
 
     /// Transfers come newest first, so a post or void comes before its hold.
     fn see(&mut self, transfer: &Transfer) {
-        if transfer.pending_id != TransferId::ZERO {
+        if transfer.flags.intersects(TransferFlags::RESOLVING) {
             self.resolved.insert(transfer.pending_id);
         }
         let is_due = transfer.expires_at().is_some_and(|expires_at| expires_at <= self.now);
@@ -296,7 +316,7 @@ impl HoldSearch {
         let is_debit = transfer.debit_account_id == self.account;
         let left = if is_debit { &mut self.debits_left } else { &mut self.credits_left };
         *left = left.saturating_sub(transfer.amount.0);
-        self.open.push(*transfer);
+        self.open.push(transfer.clone());
     }
 }
 
@@ -309,6 +329,13 @@ pub struct TransferDetails {
     /// The hold that this transfer posts or voids.
     #[serde(skip_serializing_if = "Option::is_none")]
     resolves: Option<TransferView>,
+    /// The transfer of which this one is a refund.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    original: Option<TransferView>,
+    /// The sum of all refunds of this transfer, or of the one that posted it.
+    refunded: String,
+    /// The newest of those refunds, newest first.
+    refunds: Vec<TransferView>,
     /// Transfers that stand or fall together, this one among them; empty: it stands alone.
     chain: Vec<TransferView>,
     /// Debit and credit account.
@@ -323,19 +350,31 @@ pub struct RefusalDetails {
     refused: &'static str,
     /// Whether the id is burnt; otherwise a corrected request may still use it.
     is_final: bool,
-    /// The balances of debit and credit account at that time, as far as they are known.
-    balances: Vec<Option<String>>,
+    /// Debit and credit account at that time.
+    sides: Vec<Side>,
+    /// The transfers that were refused together, this one among them, as far as the viewer may see them.
+    chain: Vec<RefusedTransfer>,
     read_at: ReadAtView,
+}
+
+#[derive(Serialize)]
+struct RefusedTransfer {
+    #[serde(flatten)]
+    transfer: TransferView,
+    refused: &'static str,
 }
 
 pub async fn refusal(client: &Client, id: TransferId) -> Result<Option<RefusalDetails>, ClientError> {
     let found = client.lookup_refusals(&[id]).await?;
-    let Some(Refusal { transfer, status }) = found.value.first() else { return Ok(None) };
+    let Some(Refusal { transfer, status, chain }) = found.value.first() else { return Ok(None) };
+    let sides = sides(client, transfer, None).await?;
+    let refused = |leg: &Refusal| RefusedTransfer { transfer: (&leg.transfer).into(), refused: leg.status.name() };
     Ok(Some(RefusalDetails {
         transfer: transfer.into(),
         refused: status.name(),
         is_final: status.is_transient() || *status == CreateTransferStatus::IdAlreadyFailed,
-        balances: sides(client, transfer, None).await?.into_iter().map(|side| side.balance_after).collect(),
+        sides,
+        chain: chain.iter().map(refused).collect(),
         read_at: found.at.into(),
     }))
 }
@@ -353,6 +392,8 @@ struct Fate {
 /// An account right before and right after a transfer, as far as that is known.
 #[derive(Default, Serialize)]
 struct Side {
+    /// The account's code, which says on which side its balance is positive.
+    code: u16,
     balance_before: Option<String>,
     balance_after: Option<String>,
     held_before: Option<String>,
@@ -361,20 +402,36 @@ struct Side {
 
 pub async fn transfer(client: &Client, id: TransferId) -> Result<Option<TransferDetails>, ClientError> {
     let found = client.get_transfer(id).await?;
-    let Some((transfer, outcome)) = &found.value else { return Ok(None) };
-    let resolved = match transfer.pending_id {
+    let Some(details) = &found.value else { return Ok(None) };
+    let transfer = &details.transfer;
+    let named = match transfer.pending_id {
         TransferId::ZERO => None,
-        pending_id => client.lookup_transfers(&[pending_id]).await?.value.first().copied(),
+        pending_id => client.lookup_transfers(&[pending_id]).await?.value.pop(),
     };
+    let (resolves, original) = match transfer.flags.contains(TransferFlags::REFUND) {
+        true => (None, named),
+        false => (named, None),
+    };
+    // A refund names the post, not the hold, but people look for it at both.
+    let post = match &details.outcome {
+        Some(PendingOutcome { by: Some(by), .. }) if by.is_refundable() => client.get_transfer(by.id).await?.value,
+        _ => None,
+    };
+    let payment = post.as_ref().unwrap_or(details);
+    let chain = chain(client, transfer).await?;
+    let sides = sides(client, transfer, resolves.as_ref()).await?;
     Ok(Some(TransferDetails {
-        hold: outcome.map(|PendingOutcome { state, by }| Fate {
-            state: pending_state_name(state),
-            by: by.as_ref().map(TransferView::from),
+        hold: details.outcome.as_ref().map(|outcome| Fate {
+            state: pending_state_name(outcome.state),
+            by: outcome.by.as_ref().map(TransferView::from),
             expires_at: transfer.expires_at().map(|expires_at| expires_at.to_string()),
         }),
-        chain: chain(client, transfer).await?.iter().map(TransferView::from).collect(),
-        sides: sides(client, transfer, resolved.as_ref()).await?,
-        resolves: resolved.as_ref().map(TransferView::from),
+        chain: chain.iter().map(TransferView::from).collect(),
+        sides,
+        resolves: resolves.as_ref().map(TransferView::from),
+        original: original.as_ref().map(TransferView::from),
+        refunded: payment.refunded.to_string(),
+        refunds: payment.refunds.iter().map(TransferView::from).collect(),
         transfer: transfer.into(),
         read_at: found.at.into(),
     }))
@@ -409,7 +466,7 @@ fn chain_of(transfers: &[Transfer], id: TransferId) -> Vec<Transfer> {
 
 /// The debit and the credit account at the time of a transfer. `resolves`: the hold that it posts or voids.
 async fn sides(client: &Client, transfer: &Transfer, resolves: Option<&Transfer>) -> Result<Vec<Side>, ClientError> {
-    let side = |id: AccountId, balances: Balances| {
+    let side = |id: AccountId, code: u16, balances: Balances| {
         let posted = Posted::of(balances);
         let held = if id == transfer.debit_account_id { balances.debits_pending.0 } else { balances.credits_pending.0 };
         let held_before = match resolves {
@@ -418,6 +475,7 @@ async fn sides(client: &Client, transfer: &Transfer, resolves: Option<&Transfer>
             None => held,
         };
         Side {
+            code,
             balance_before: Some(posted.before(id, transfer).balance()),
             balance_after: Some(posted.balance()),
             held_before: Some(held_before.to_string()),
@@ -429,9 +487,11 @@ async fn sides(client: &Client, transfer: &Transfer, resolves: Option<&Transfer>
     let mut sides = Vec::new();
     for id in ids {
         // A refused transfer may name an account that didn't exist.
-        let existed = accounts.iter().any(|account| account.id == id && account.timestamp < transfer.timestamp);
-        let balances = if existed { balances_at(client, id, transfer.timestamp).await? } else { None };
-        sides.push(balances.map(|balances| side(id, balances)).unwrap_or_default());
+        let account = accounts.iter().find(|account| account.id == id && account.timestamp < transfer.timestamp);
+        let balances = if account.is_some() { balances_at(client, id, transfer.timestamp).await? } else { None };
+        sides.push(
+            account.zip(balances).map(|(account, balances)| side(id, account.code, balances)).unwrap_or_default(),
+        );
     }
     Ok(sides)
 }

@@ -16,6 +16,8 @@ use crate::{error::Failure, text};
 pub struct Names {
     /// Whose days the books have, such as `Asia/Seoul`. Empty: UTC.
     pub time_zone: String,
+    /// Codes of accounts whose balance is shown as debits less credits: assets and expenses.
+    pub debit_side_codes: Vec<u16>,
     /// By number.
     pub ledgers: BTreeMap<String, Ledger>,
     /// Kinds of accounts and of transfers, by code.

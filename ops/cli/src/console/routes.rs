@@ -30,6 +30,7 @@ use tokio::task::JoinSet;
 use super::{
     assets,
     ledger::{self, EventFilter, Period, STATEMENT_ROWS_MAX},
+    lists,
     names::Names,
     viewers::{Viewer, Viewers},
 };
@@ -46,11 +47,16 @@ const OWN_ONLY: &str = "default-src 'none'; script-src 'self'; style-src 'self';
 /// A recount reads the whole journal on every node.
 const VERIFY_TIMEOUT: Duration = Duration::from_secs(120);
 
+/// A trial balance reads all accounts, and all change events since its day. For longer ones there is `jangbu balances`.
+const TRIAL_BALANCE_TIMEOUT: Duration = Duration::from_secs(60);
+
 pub struct Console {
     viewers: Viewers,
     names: Names,
     /// One recount at a time, however many people ask for it.
     verifying: tokio::sync::Mutex<()>,
+    /// Likewise one trial balance, which has all accounts in memory.
+    summing: tokio::sync::Mutex<()>,
 }
 
 /// Why there is no response, for a person.
@@ -58,7 +64,7 @@ pub struct Console {
 struct Problem {
     #[serde(skip)]
     status: StatusCode,
-    /// `sign_in`, `denied`, `absent`, `unavailable` or `error`.
+    /// `sign_in`, `denied`, `absent`, `unavailable`, `too_long` or `error`.
     kind: &'static str,
     message: String,
 }
@@ -167,7 +173,7 @@ struct Permissions {
 
 impl Console {
     pub fn new(viewers: Viewers, names: Names) -> Console {
-        Console { viewers, names, verifying: tokio::sync::Mutex::default() }
+        Console { viewers, names, verifying: tokio::sync::Mutex::default(), summing: tokio::sync::Mutex::default() }
     }
 
     /// A browser says from which site a request comes, and by which name it has found this one.
@@ -210,6 +216,20 @@ impl Console {
                 ok(&watch.look(&viewer.global).await?)
             }
             ("GET", ["find", id]) => ok(&ledger::find(&viewer.reader().await?, parse(id)?).await?),
+            ("GET", ["references"]) => {
+                let named: Vec<u32> = self.names.ledgers.keys().filter_map(|number| number.parse().ok()).collect();
+                let reference = query.text("reference")?;
+                ok(&lists::by_reference(&viewer.reader().await?, reference, named).await?)
+            }
+            ("GET", ["accounts"]) => {
+                let (ledger, code) = (query.number("ledger")?.unwrap_or(0), query.number("code")?.unwrap_or(0));
+                let after = query.time("after")?.unwrap_or(0);
+                ok(&lists::accounts(&viewer.reader().await?, ledger, code, after).await?)
+            }
+            ("GET", ["trial-balance"]) => {
+                let (ledger, at) = (query.number("ledger")?.unwrap_or(0), query.time("at")?);
+                self.trial_balance(&viewer, ledger, at).await
+            }
             ("GET", ["accounts", id, "statement"]) => {
                 let limit = query.number("limit")?.unwrap_or(STATEMENT_ROWS_MAX).clamp(1, STATEMENT_ROWS_MAX);
                 let (since, until) = (query.time("since")?.unwrap_or(0), query.time("until")?.unwrap_or(0));
@@ -263,6 +283,18 @@ impl Console {
                 Ok(Names { time_zone: self.names.time_zone.clone(), ledgers, ..Names::default() })
             }
             Err(error) => Err(error.into()),
+        }
+    }
+
+    async fn trial_balance(&self, viewer: &Viewer, ledger: u32, at: Option<u64>) -> Answer {
+        let client = viewer.reader().await?;
+        let sum = async {
+            let _alone = self.summing.lock().await;
+            lists::trial_balance(&client, ledger, at).await
+        };
+        match tokio::time::timeout(TRIAL_BALANCE_TIMEOUT, sum).await {
+            Ok(trial) => ok(&trial?),
+            Err(_) => Err(Problem::new(StatusCode::GATEWAY_TIMEOUT, "too_long", "use `jangbu balances --by code`")),
         }
     }
 
@@ -327,7 +359,7 @@ fn parse<T: FromStr>(text: &str) -> Result<T, Problem> {
     text.parse().map_err(|_| Problem::malformed("an id is a decimal number below 2^128"))
 }
 
-/// The parameters of a call, all of which are numbers.
+/// The parameters of a call.
 struct Query<'a>(HashMap<&'a str, &'a str>);
 
 impl<'a> Query<'a> {
@@ -338,6 +370,19 @@ impl<'a> Query<'a> {
     fn number<T: FromStr>(&self, name: &str) -> Result<Option<T>, Problem> {
         let number = self.0.get(name).map(|text| text.parse());
         number.transpose().map_err(|_| Problem::malformed(format!("`{name}` is no such number")))
+    }
+
+    /// Percent-encoded UTF-8; empty if it is absent.
+    fn text(&self, name: &str) -> Result<String, Problem> {
+        let malformed = || Problem::malformed(format!("`{name}` is no percent-encoded UTF-8"));
+        let mut parts = self.0.get(name).copied().unwrap_or_default().split('%');
+        let mut bytes = parts.next().unwrap_or_default().as_bytes().to_vec();
+        for part in parts {
+            let (digits, rest) = part.split_at_checked(2).ok_or_else(malformed)?;
+            bytes.push(u8::from_str_radix(digits, 16).map_err(|_| malformed())?);
+            bytes.extend_from_slice(rest.as_bytes());
+        }
+        String::from_utf8(bytes).map_err(|_| malformed())
     }
 
     /// Nanoseconds since 1970.
@@ -380,6 +425,13 @@ mod tests {
         assert!(!check(&[("host", "127.0.0.1:7480"), ("origin", "http://127.0.0.1:80")]));
         assert!(!check(&[("host", "127.0.0.1:7480"), ("origin", "null")]));
         assert!(!check(&[("host", "127.0.0.1:7480"), ("sec-fetch-site", "cross-site")]));
+    }
+
+    #[test]
+    fn a_text_parameter_is_percent_decoded() {
+        let text = |query: &str| Query::of(query).text("reference").ok();
+        assert_eq!(text("reference=%EC%A3%BC%2F1%26a%25").as_deref(), Some("주/1&a%"));
+        assert_eq!(["reference=%E", "reference=%zz", "reference=%FF"].map(text), [None, None, None]);
     }
 
     #[test]

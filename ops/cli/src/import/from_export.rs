@@ -6,9 +6,9 @@
 //!     compare    every account with the file's; the digest of all balances with the manifest's
 //! ```
 //!
-//! The import keeps ids, amounts, user data, flags, order and timestamps. A pending transfer loses its timeout, as there is no clock
+//! The import keeps ids, amounts, user data, text, flags, order and timestamps. A pending transfer loses its timeout, as there is no clock
 //! that it could refer to; an expired one is voided by a transfer whose id is derived from the time. An account that a transfer
-//! closed is created open, and closed by that transfer.
+//! closed is created open, and closed by that transfer. Likewise, control transfers restore its limit and its freeze.
 //!
 //! Invariants
 //! * An interrupted import can be repeated: what exists stays, and what differs is reported.
@@ -35,7 +35,7 @@ use jangbu_ledger::{
 use serde::Serialize;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::run::{Outcome, create_transfers, record_progress, request_length};
+use super::run::{Controls, Outcome, create_transfers, record_progress, request_length};
 use crate::{
     error::{Failure, Kind},
     output::{self, Output},
@@ -79,7 +79,7 @@ pub async fn run(options: &Options<'_>, client: Option<&Client>, output: Output)
         let message = format!("{} is an export as Parquet, which can't be imported", options.directory.display());
         return Err(Failure::usage(message).advise("export again as CSV: jangbu export OUT --format csv"));
     }
-    let closed_later =
+    let (closed_later, controls) =
         tokio::task::block_in_place(|| check_files(options.directory, &manifest)).map_err(|mut failure| {
             failure.message.push_str("; nothing was imported");
             failure
@@ -101,6 +101,7 @@ pub async fn run(options: &Options<'_>, client: Option<&Client>, output: Output)
     if let Some(client) = client {
         let import = Import { options, client, manifest: &manifest, closed_later: &closed_later };
         import.check_empty().await?;
+        controls.check_role(client, options.patience).await?;
         let accounts = import.accounts().await?;
         let transfers = import.transfers().await?;
         (report.accounts_created, report.accounts_already_there) = (accounts.created, accounts.exists);
@@ -138,19 +139,20 @@ fn text_of(report: &Report) -> String {
     }
 }
 
-/// Reads all files and compares their sums with the manifest. Returns the accounts that a transfer of the export closed. Blocks on
-/// the disk.
-fn check_files(directory: &Path, manifest: &Manifest) -> Result<BTreeSet<AccountId>, Failure> {
+/// Reads all files and compares their sums with the manifest. Returns the accounts that a transfer of the export closed, and
+/// its control transfers. Blocks on the disk.
+fn check_files(directory: &Path, manifest: &Manifest) -> Result<(BTreeSet<AccountId>, Controls), Failure> {
     for file in &manifest.files {
         table::check(directory, file)?;
     }
-    let (mut tally, mut closed_later) = (Tally::default(), BTreeSet::new());
+    let (mut tally, mut closed_later, mut controls) = (Tally::default(), BTreeSet::new(), Controls::default());
     for account in csv::Reader::<Account>::open(directory)? {
         tally.account(&account?);
     }
     for transfer in csv::Reader::<Transfer>::open(directory)? {
         let transfer = transfer?;
         tally.transfer(&transfer);
+        controls.note(&transfer);
         if transfer.flags.contains(TransferFlags::CLOSING_DEBIT) {
             closed_later.insert(transfer.debit_account_id);
         }
@@ -163,7 +165,7 @@ fn check_files(directory: &Path, manifest: &Manifest) -> Result<BTreeSet<Account
     }
     let found = tally.finish();
     if found == manifest.sums {
-        return Ok(closed_later);
+        return Ok((closed_later, controls));
     }
     let message = format!("the tables don't match the manifest: {}", difference(&found, &manifest.sums));
     Err(Failure::new(Kind::Unhealthy, message).advise("export again"))
@@ -230,7 +232,7 @@ impl Import<'_> {
             CreateAccountStatus::ExistsWithDifferentFlags => self.closed_later.contains(&account.id),
             status => status == CreateAccountStatus::Exists,
         };
-        let rows = self.rows::<Account>()?.map(|account| account.map(|account| self.as_created(&account)));
+        let rows = self.rows::<Account>()?.map(|account| account.map(|account| self.as_created(account)));
         let mut requests = Requests::new(rows, self.options.batch);
         while let Some(accounts) = requests.next(is_linked)? {
             let created = retry(self.options.patience, || self.client.create_accounts(&accounts)).await?;
@@ -281,7 +283,7 @@ impl Import<'_> {
             let found = retry(self.options.patience, || self.client.lookup_accounts(&ids)).await?.value;
             let mut found = found.iter().peekable();
             for row in &rows {
-                let account = found.next_if(|account| account.id == row.id).copied().unwrap_or_default();
+                let account = found.next_if(|account| account.id == row.id).cloned().unwrap_or_default();
                 check_account(row, &account)?;
                 tally.account(&account);
             }
@@ -291,13 +293,13 @@ impl Import<'_> {
         Ok(tally.finish().balances_digest)
     }
 
-    /// The event that creates an account: without balances, and open if a transfer closes it later.
-    fn as_created(&self, account: &Account) -> Account {
-        let mut flags = account.flags.with(AccountFlags::IMPORTED);
+    /// The event that creates an account: without balances, limit and freeze, and open if a transfer closes it later.
+    fn as_created(&self, account: Account) -> Account {
+        let mut flags = account.flags.with(AccountFlags::IMPORTED).without(AccountFlags::FROZEN);
         if self.closed_later.contains(&account.id) {
             flags = flags.without(AccountFlags::CLOSED);
         }
-        let mut created = Account { flags, ..*account };
+        let mut created = Account { flags, limit: Amount::ZERO, ..account };
         created.set_balances(Balances::default());
         created
     }
@@ -305,15 +307,18 @@ impl Import<'_> {
 
 /// Compares an account in the ledger with the exported one, apart from the flag `imported`.
 fn check_account(row: &Account, found: &Account) -> Result<(), Failure> {
-    if *found == (Account { flags: row.flags.with(AccountFlags::IMPORTED), ..*row }) {
+    if *found == (Account { flags: row.flags.with(AccountFlags::IMPORTED), ..row.clone() }) {
         return Ok(());
     }
     let differs = Account::COLUMNS.iter().find(|column| {
         let imported = u128::from(AccountFlags::IMPORTED.0) * u128::from(column.name == "flags");
         (column.get)(row) | imported != (column.get)(found)
     });
-    let (name, there) = differs.map_or(("reserved", 0), |column| (column.name, (column.get)(found)));
-    let message = format!("account {} differs from the export: its {name} is {there} in the ledger", row.id);
+    let what = differs.map_or_else(
+        || "it has another reference or memo".into(),
+        |column| format!("its {} is {}", column.name, (column.get)(found)),
+    );
+    let message = format!("account {} differs from the export: {what} in the ledger", row.id);
     Err(Failure::new(Kind::Conflict, message)
         .advise("was anything else written to this cluster? Start again with an empty one"))
 }
@@ -342,13 +347,13 @@ fn history(
         };
         match expiry_is_next {
             true => expiries.next().map(|expiry| expiry.map(|expiry| void(&expiry, salt))),
-            false => transfers.next().map(|transfer| transfer.map(|transfer| imported(&transfer))),
+            false => transfers.next().map(|transfer| transfer.map(imported)),
         }
     })
 }
 
-fn imported(transfer: &Transfer) -> Transfer {
-    Transfer { flags: transfer.flags.with(TransferFlags::IMPORTED), timeout: 0, ..*transfer }
+fn imported(transfer: Transfer) -> Transfer {
+    Transfer { flags: transfer.flags.with(TransferFlags::IMPORTED), timeout: 0, ..transfer }
 }
 
 /// The high half of the voids' ids. It follows from the files' SHA-256, so a writer can't have chosen an id with it for one of their rows.

@@ -20,12 +20,18 @@ use indicatif::ProgressBar;
 use jangbu_archive::import::plan::{self, EndBalance, File, Plan, Sums};
 use jangbu_client::{Client, ClientError, reason};
 use jangbu_ledger::{
-    Account, AccountFilter, AccountFilterFlags, AccountFlags, AccountId, Balances, CreateAccountStatus, CreateResult,
-    CreateTransferStatus, EVENTS_MAX, Transfer, TransferFlags,
+    Account, AccountFilter, AccountFilterFlags, AccountFlags, AccountId, Amount, Balances, CreateAccountStatus,
+    CreateResult, CreateTransferStatus, EVENTS_MAX, Transfer, TransferFlags,
 };
 
 use super::report::{DifferentBalance, Loaded, RefusedEvent};
-use crate::{connection, error::Failure, interruption, progress, retry::retry, text};
+use crate::{
+    connection,
+    error::{Failure, Kind},
+    interruption, progress,
+    retry::retry,
+    text,
+};
 
 /// Returns what was created, and the recorded balances that differ from the ledger's.
 pub async fn run(
@@ -38,6 +44,9 @@ pub async fn run(
     // Both before anything is created, as a chain can be too long.
     let accounts = requests(&plan.accounts, batch, |account| account.flags.contains(AccountFlags::LINKED))?;
     let transfers = requests(&plan.transfers, batch, |transfer| transfer.flags.contains(TransferFlags::LINKED))?;
+    let mut controls = Controls::default();
+    plan.transfers.iter().for_each(|(_, transfer)| controls.note(transfer));
+    controls.check_role(client, patience).await?;
 
     let created =
         send("accounts", &accounts, async |rows: &[Account]| create_accounts(client, rows, patience).await).await?;
@@ -65,6 +74,33 @@ pub async fn run(
     let sums = sums_at(client, plan, &after, newest(&created), patience).await?;
     loaded.seconds = began.elapsed().as_secs_f64();
     Ok((loaded, plan.end_balances_that_differ(&sums)))
+}
+
+/// The kinds of control transfers of an import, as one transfer. Its id is 0, so the ledger refuses it without a trace.
+#[derive(Default)]
+pub struct Controls(Transfer);
+
+impl Controls {
+    pub fn note(&mut self, transfer: &Transfer) {
+        if transfer.flags.intersects(TransferFlags::CONTROL) {
+            self.0.flags.0 |= transfer.flags.0 & TransferFlags::CONTROL.0;
+            self.0.ledger = transfer.ledger;
+        }
+    }
+
+    /// Fails if the credential may not send them, so that an import doesn't stop halfway. Blocks on a quorum.
+    pub async fn check_role(&self, client: &Client, patience: Duration) -> Result<(), Failure> {
+        if self.0.flags == TransferFlags::NONE {
+            return Ok(());
+        }
+        match retry(patience, || client.create_transfers(std::slice::from_ref(&self.0))).await {
+            Err(failure) if failure.kind == Kind::Denied => {
+                let message = format!("nothing was imported: the files have freezes or limits; {}", failure.message);
+                Err(Failure::new(Kind::Denied, message).advise("use a credential with the roles writer and controller"))
+            }
+            sent => sent.map(drop),
+        }
+    }
 }
 
 /// What became of an event; where it is in the ledger, with its timestamp there.
@@ -100,7 +136,7 @@ impl Loaded {
 }
 
 /// Sends one request after the other. Returns the outcome of each event.
-async fn send<E: Copy>(
+async fn send<E: Clone>(
     what: &'static str,
     requests: &[&[(u64, E)]],
     create: impl AsyncFn(&[E]) -> Result<Vec<Outcome>, Failure>,
@@ -109,7 +145,7 @@ async fn send<E: Copy>(
     record_progress(&bar);
     let mut outcomes = Vec::new();
     for rows in requests {
-        let events: Vec<E> = rows.iter().map(|(_, event)| *event).collect();
+        let events: Vec<E> = rows.iter().map(|(_, event)| event.clone()).collect();
         outcomes.extend(create(&events).await?);
         bar.inc(rows.len() as u64);
         record_progress(&bar);
@@ -170,9 +206,14 @@ fn stop_at_limit(mut statuses: impl Iterator<Item = u32>) -> Result<(), Failure>
 
 /// Whether `found` is the account of the file, apart from what happened to it since.
 fn is_same_account(account: &Account, found: &Account) -> bool {
-    let mut created = Account { timestamp: 0, ..*found };
+    let mut created = Account {
+        flags: found.flags.without(AccountFlags::FROZEN),
+        timestamp: 0,
+        limit: Amount::ZERO,
+        ..found.clone()
+    };
     created.set_balances(Balances::default());
-    created == *account || created == Account { flags: account.flags.with(AccountFlags::CLOSED), ..*account }
+    created == *account || created == Account { flags: account.flags.with(AccountFlags::CLOSED), ..account.clone() }
 }
 
 /// What was posted to accounts by the log time of the read.
@@ -298,8 +339,6 @@ pub fn request_length<E>(events: &[E], batch: usize, is_linked: impl Fn(&E) -> b
 
 #[cfg(test)]
 mod tests {
-    use jangbu_ledger::Amount;
-
     use super::*;
 
     #[test]
@@ -335,11 +374,12 @@ mod tests {
     #[test]
     fn an_account_exists_only_as_the_file_has_it() {
         let account = Account { id: AccountId(1), ledger: 1, code: 1, ..Account::default() };
-        let mut found = Account { flags: AccountFlags::CLOSED, timestamp: 5, ..account };
+        let mut found = Account { timestamp: 5, limit: Amount(9), ..account.clone() };
+        found.flags = AccountFlags::CLOSED.with(AccountFlags::FROZEN);
         found.set_balances(Balances { debits_posted: Amount(9), ..Balances::default() });
-        assert!(is_same_account(&account, &found), "it was used and closed since");
-        assert!(!is_same_account(&Account { code: 2, ..account }, &found));
-        let closed = Account { flags: AccountFlags::CLOSED, ..account };
+        assert!(is_same_account(&account, &found), "it was used, given a limit, frozen and closed since");
+        assert!(!is_same_account(&Account { code: 2, ..account.clone() }, &found));
+        let closed = Account { flags: AccountFlags::CLOSED, ..account.clone() };
         assert!(is_same_account(&closed, &found) && !is_same_account(&closed, &account));
     }
 }

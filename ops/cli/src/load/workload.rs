@@ -84,7 +84,7 @@ impl Workload {
     /// From now on, a pending transfer can be posted or voided.
     pub fn acknowledged(&mut self, transfer: &Transfer) {
         if transfer.flags.contains(TransferFlags::PENDING) {
-            self.holds.push(*transfer);
+            self.holds.push(transfer.clone());
         }
     }
 

@@ -9,14 +9,17 @@
 //! * events are in strictly increasing time;
 //! * each transfer id moves money once;
 //! * an account's balances after an event are those after its last event, changed by this event only;
+//! * no account exceeds the limit that its last control transfer set;
+//! * an account is frozen from a freeze to its unfreeze, and its debits don't grow meanwhile;
+//! * the refunds of a transfer never exceed it;
 //! * every acknowledged transfer exists once, as acknowledged.
 //!
 //! Not here: reading the events (`verify.rs`).
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{HashMap, HashSet, hash_map::Entry};
 
 use jangbu_client::ChangeEvent;
-use jangbu_ledger::{Account, AccountId, EventKind, Transfer, TransferId};
+use jangbu_ledger::{Account, AccountFlags, AccountId, EventKind, Transfer, TransferFlags, TransferId};
 
 /// An account's four sums, or changes to them. All arithmetic is modulo 2^128, as an amount may take all 128 bits.
 type Sums = [u128; 4];
@@ -24,8 +27,8 @@ type Sums = [u128; 4];
 #[derive(Default)]
 pub struct Replay {
     acknowledged: HashMap<TransferId, Transfer>,
-    /// Ids of the current share.
-    seen: HashSet<TransferId>,
+    /// Ids of the current share, each with the amount that can still be refunded of it.
+    seen: HashMap<TransferId, u128>,
     /// Which share of the ids is in memory, of how many.
     share: u64,
     shares: u64,
@@ -34,6 +37,9 @@ pub struct Replay {
     from_the_start: bool,
     /// Amounts of open pending transfers.
     holds: HashMap<TransferId, u128>,
+    /// Overdraft limits and freezes, as the control transfers so far have left them.
+    limits: HashMap<AccountId, u128>,
+    frozen: HashSet<AccountId>,
     last_timestamp: u64,
     pub events_count: u64,
     /// Acknowledged transfers without an event.
@@ -43,6 +49,12 @@ pub struct Replay {
     pub altered: Vec<TransferId>,
     /// Accounts whose balances don't follow from their events.
     pub unexplained: Vec<AccountId>,
+    /// Accounts that exceeded their limit.
+    pub over_limit: Vec<AccountId>,
+    /// Accounts whose debits grew while they were frozen, or whose flag doesn't follow from their control transfers.
+    pub freeze_broken: Vec<AccountId>,
+    /// Refunds of more than was left of their original.
+    pub over_refunded: Vec<TransferId>,
     pub out_of_order_count: u64,
 }
 
@@ -57,21 +69,38 @@ impl Replay {
         Replay { acknowledged, from_the_start, shares, ..Replay::default() }
     }
 
+    /// Allocates the table of ids for about so many events: a table that grows needs half as much memory again.
+    pub fn reserve(&mut self, events_count: u64) {
+        let ids_count = events_count / self.shares;
+        self.seen.reserve((ids_count + ids_count / 8) as usize);
+    }
+
     pub fn event(&mut self, event: &ChangeEvent) {
-        if event.kind != EventKind::Expired && self.is_of_share(event.transfer.id) {
-            self.transfer(&event.transfer);
+        let transfer = &event.transfer;
+        if event.kind != EventKind::Expired && self.is_of_share(transfer.id) {
+            self.transfer(transfer, event.kind);
+        }
+        if self.from_the_start
+            && transfer.flags.contains(TransferFlags::REFUND)
+            && self.is_of_share(transfer.pending_id)
+        {
+            self.refund(transfer);
         }
         if self.share == 0 {
             self.events_count += 1;
             self.out_of_order_count += u64::from(event.timestamp <= self.last_timestamp);
             self.last_timestamp = event.timestamp;
+            if self.from_the_start {
+                self.freezes(event);
+                self.limits(event);
+            }
             self.balances(event);
         }
     }
 
     /// After all events were passed. True if another pass is needed.
     pub fn finish_pass(&mut self) -> bool {
-        let lost = self.acknowledged.keys().filter(|id| self.is_of_share(**id) && !self.seen.contains(id));
+        let lost = self.acknowledged.keys().filter(|id| self.is_of_share(**id) && !self.seen.contains_key(id));
         let lost: Vec<TransferId> = lost.copied().collect();
         self.lost.extend(lost);
         self.lost.sort_unstable();
@@ -84,13 +113,58 @@ impl Replay {
         id.0 % u128::from(self.shares) == u128::from(self.share)
     }
 
-    fn transfer(&mut self, transfer: &Transfer) {
-        if !self.seen.insert(transfer.id) {
+    fn transfer(&mut self, transfer: &Transfer, kind: EventKind) {
+        let Entry::Vacant(entry) = self.seen.entry(transfer.id) else {
             self.doubled.push(transfer.id);
             return;
-        }
+        };
+        let is_original = matches!(kind, EventKind::SinglePhase | EventKind::Posted)
+            && !transfer.flags.contains(TransferFlags::REFUND);
+        entry.insert(if is_original { transfer.amount.0 } else { 0 });
         if self.acknowledged.get(&transfer.id).is_some_and(|acknowledged| acknowledged != transfer) {
             self.altered.push(transfer.id);
+        }
+    }
+
+    fn refund(&mut self, refund: &Transfer) {
+        match self.seen.get_mut(&refund.pending_id) {
+            Some(rest) if *rest >= refund.amount.0 => *rest -= refund.amount.0,
+            _ => self.over_refunded.push(refund.id),
+        }
+    }
+
+    /// Call it before `balances`, which replaces the sums that this compares with.
+    fn freezes(&mut self, event: &ChangeEvent) {
+        if event.transfer.flags.contains(TransferFlags::FREEZING) {
+            self.frozen.insert(event.debit_account.id);
+        } else if event.transfer.flags.contains(TransferFlags::UNFREEZING) {
+            self.frozen.remove(&event.debit_account.id);
+        }
+        let debits = |sums: &Sums| sums[0].saturating_add(sums[1]);
+        for account in [&event.debit_account, &event.credit_account] {
+            let is_frozen = self.frozen.contains(&account.id);
+            let has_paid = is_frozen && debits(&sums(account)) > self.balances.get(&account.id).map_or(0, debits);
+            if has_paid || is_frozen != account.flags.contains(AccountFlags::FROZEN) {
+                self.freeze_broken.push(account.id);
+            }
+        }
+    }
+
+    fn limits(&mut self, event: &ChangeEvent) {
+        if event.transfer.flags.contains(TransferFlags::SETTING_LIMIT) {
+            self.limits.insert(event.debit_account.id, event.transfer.user_data_128);
+        }
+        for account in [&event.debit_account, &event.credit_account] {
+            let limit = self.limits.get(&account.id).copied().unwrap_or(0);
+            let exceeds = |flag, pending: u128, posted: u128, other_side: u128| {
+                account.flags.contains(flag) && pending.saturating_add(posted).saturating_sub(other_side) > limit
+            };
+            let [debits_pending, debits_posted, credits_pending, credits_posted] = sums(account);
+            if exceeds(AccountFlags::DEBITS_MUST_NOT_EXCEED_CREDITS, debits_pending, debits_posted, credits_posted)
+                || exceeds(AccountFlags::CREDITS_MUST_NOT_EXCEED_DEBITS, credits_pending, credits_posted, debits_posted)
+            {
+                self.over_limit.push(account.id);
+            }
         }
     }
 
@@ -182,6 +256,7 @@ mod tests {
         let findings = |audit: &Replay| (audit.lost.clone(), audit.doubled.clone(), audit.altered.clone());
         assert_eq!(findings(&at_once), findings(&in_shares), "several passes find the same");
         assert_eq!((&at_once.unexplained, at_once.events_count), (&in_shares.unexplained, in_shares.events_count));
+        assert_eq!(at_once.over_refunded, in_shares.over_refunded);
         at_once
     }
 
@@ -245,11 +320,11 @@ mod tests {
             let held = event(EventKind::Pending, transfer(1, amount), [amount, 0, 0, 0], [0, 0, amount, 0]);
             let resolve = Transfer { pending_id: TransferId(1), ..transfer(2, amount) };
             for end in [
-                event(EventKind::Posted, resolve, [0, amount, 0, 0], [0, 0, 0, amount]),
+                event(EventKind::Posted, resolve.clone(), [0, amount, 0, 0], [0, 0, 0, amount]),
                 event(EventKind::Voided, resolve, [0; 4], [0; 4]),
                 event(EventKind::Expired, transfer(1, amount), [0; 4], [0; 4]),
             ] {
-                assert!(audited(&[], &[ChangeEvent { timestamp: 1, ..held }, end]).unexplained.is_empty());
+                assert!(audited(&[], &[ChangeEvent { timestamp: 1, ..held.clone() }, end]).unexplained.is_empty());
             }
         }
     }
@@ -263,6 +338,48 @@ mod tests {
             event(EventKind::Voided, resolve(3), [0, 9, 0, 0], [0, 0, 0, 9]),
         ];
         assert_eq!(audited(&[], &events).unexplained, [AccountId(1)]);
+    }
+
+    /// An event after which account 1 has these flags, and has paid this much to account 2.
+    fn paid(transfer: Transfer, flags: AccountFlags, sum: u128) -> ChangeEvent {
+        let mut event = event(EventKind::SinglePhase, transfer, [0, sum, 0, 0], [0, 0, 0, sum]);
+        event.debit_account.flags = flags;
+        event
+    }
+
+    #[test]
+    fn an_account_may_draw_its_limit_and_no_more() {
+        let limited = AccountFlags::DEBITS_MUST_NOT_EXCEED_CREDITS;
+        let limit = Transfer { flags: TransferFlags::SETTING_LIMIT, user_data_128: 5, ..transfer(1, 0) };
+        let events = [paid(limit, limited, 0), paid(transfer(2, 5), limited, 5), paid(transfer(3, 1), limited, 6)];
+        assert!(audited(&[], &events[..2]).over_limit.is_empty());
+        assert_eq!(audited(&[], &events).over_limit, [AccountId(1)]);
+        assert_eq!(audited(&[], &events[1..2]).over_limit, [AccountId(1)]);
+    }
+
+    #[test]
+    fn a_frozen_account_pays_only_after_its_unfreeze() {
+        let control = |id, flags| Transfer { flags, ..transfer(id, 0) };
+        let freeze = || paid(control(1, TransferFlags::FREEZING), AccountFlags::FROZEN, 0);
+        let unfreeze = paid(control(2, TransferFlags::UNFREEZING), AccountFlags::NONE, 0);
+        assert!(audited(&[], &[freeze(), unfreeze, payment()]).freeze_broken.is_empty());
+        for after in [paid(transfer(3, 5), AccountFlags::FROZEN, 5), paid(transfer(3, 0), AccountFlags::NONE, 0)] {
+            assert_eq!(audited(&[], &[freeze(), after]).freeze_broken, [AccountId(1)]);
+        }
+    }
+
+    #[test]
+    fn a_refund_beyond_its_original_is_reported() {
+        let refund = |id, original, amount| {
+            let refund =
+                Transfer { flags: TransferFlags::REFUND, pending_id: TransferId(original), ..transfer(id, amount) };
+            ChangeEvent { transfer: refund, ..payment() }
+        };
+        let refunded = |last| audited(&[], &[payment(), refund(11, 10, 3), last]).over_refunded;
+        assert!(refunded(refund(12, 10, 2)).is_empty());
+        for (original, amount) in [(10, 3), (11, 1), (99, 1)] {
+            assert_eq!(refunded(refund(12, original, amount)), [TransferId(12)]);
+        }
     }
 
     #[test]

@@ -15,11 +15,19 @@ export const SUBSIDY = "2";
 export const MERCHANT = "1001";
 /** An account of the other ledger. */
 export const POINTS = "501";
+/** A wallet that is overdrawn and frozen, and a shop that has refunded to it. */
+export const FROZEN = "601";
+export const SHOP = "602";
+/** Text that would be markup, a formula, or part of an address if it weren't escaped. */
+export const MARKUP = '<img src=x onerror="alert(1)">';
+export const FORMULA = '=HYPERLINK("x");@A1';
+export const ORDER = "주문/2026?a=1&b=%";
 /** Ids of 39 digits, as UUIDs are. */
 export const wallet = (index) => String((0xf47ac10bn << 96n) | (0x58ccn << 64n) | BigInt(index + 1));
 
 export const NAMES = `
 time_zone = "Asia/Seoul"
+debit_side_codes = [2]
 
 [ledgers.410]
 name = "Onnuri vouchers"
@@ -51,15 +59,15 @@ decimals = 2
 ${wallet(0)} = "Kim Minji"
 `;
 
-/** A client of one node's HTTP API, with the cluster's own certificate. */
-export function api(cluster) {
+/** A client of one node's HTTP API, with the cluster's own certificate or that of another client. */
+export function api(cluster, client = "dev") {
   const certificates = join(cluster.directory, "certs");
   const read = (name) => readFileSync(join(certificates, name));
   const agent = new Agent({
     keepAlive: true,
     ca: read("client-authority.crt"),
-    cert: read("client-dev.crt"),
-    key: read("client-dev.key"),
+    cert: read(`client-${client}.crt`),
+    key: read(`client-${client}.key`),
   });
   const [host, port] = cluster.nodes[0].api.split(":");
   return (method, path, body) =>
@@ -159,6 +167,22 @@ export async function fill(cluster) {
     now(77, { amount: "4300", code: 3 }),
     { id: "78", debit_account_id: POINTS, credit_account_id: "502", amount: "123456", ledger: 900, code: 3 },
   ]);
+  await create(call, "accounts", [
+    { id: FROZEN, ledger: 410, code: 10, flags: [limited], reference: "wallet:601", memo: MARKUP },
+    { id: SHOP, ledger: 410, code: 20, flags: [limited], reference: "shop:602" },
+  ]);
+  const controller = api(cluster, "controller");
+  const control = (id, transfer) => now(id, { debit_account_id: FROZEN, credit_account_id: CASH, ...transfer });
+  const order = (id, transfer) => now(id, { debit_account_id: FROZEN, credit_account_id: SHOP, code: 3, ...transfer });
+  await create(controller, "transfers", [control(90, { flags: ["setting_limit"], user_data_128: "50000" })]);
+  await create(call, "transfers", [
+    order(91, { amount: "20000", reference: ORDER, memo: MARKUP }),
+    { id: "92", pending_id: "91", amount: "5000", flags: ["refund"], reference: ORDER, memo: FORMULA },
+    order(93, { amount: "1000", flags: ["pending"] }),
+    order(94, { debit_account_id: SHOP, credit_account_id: CASH, amount: "1000", flags: ["pending"], reference: "4711" }),
+  ]);
+  await create(controller, "transfers", [control(95, { flags: ["freezing"], memo: "Reported stolen" })]);
+  const payout = (id, amount, flags) => order(id, { debit_account_id: SHOP, credit_account_id: CASH, amount, flags });
   // Nodes remember the reasons of 100,000 refusals, so that of the first one is forgotten.
   const tooMuch = { amount: "99000000", code: 3 };
   const refusals = [
@@ -168,6 +192,10 @@ export async function fill(cluster) {
     { id: "80", pending_id: "73", amount: "1", flags: ["post_pending_transfer"] },
     { id: "81", debit_account_id: POINTS, credit_account_id: POINTS, amount: "1", ledger: 900, code: 3 },
     now(77, tooMuch),
+    // The shop can pay either of the last two, but not both.
+    { id: "96", debit_account_id: POINTS, credit_account_id: "502", amount: "1", ledger: 900, code: 3, flags: ["linked"] },
+    payout(97, "13000", ["linked"]),
+    payout(98, "3360", []),
   ];
   for (let from = 0; from < refusals.length; from += BATCH) {
     const answer = await call("POST", "/v1/transfers", { transfers: refusals.slice(from, from + BATCH) });
@@ -187,6 +215,12 @@ export async function fill(cluster) {
     refusedPoints: "81",
     refusedLongAgo: "1000000",
     neverSent: "82",
+    refunded: "91",
+    refund: "92",
+    numberedOrder: "94",
+    freeze: "95",
+    refusedLeg: "97",
+    refusedCause: "98",
   };
 }
 

@@ -11,7 +11,22 @@ import { createRequire } from "node:module";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
 
-import { api, balanceOf, CASH, fill, MERCHANT, NAMES, POINTS, wallet } from "./books.js";
+import {
+  api,
+  balanceOf,
+  CASH,
+  fill,
+  FORMULA,
+  FROZEN,
+  MARKUP,
+  MERCHANT,
+  NAMES,
+  ORDER,
+  POINTS,
+  SHOP,
+  SUBSIDY,
+  wallet,
+} from "./books.js";
 
 const { BINARIES, WORK, CHROMIUM, PICTURES } = process.env;
 const installed = createRequire(join(WORK, "package.json"));
@@ -120,7 +135,7 @@ before(
     mkdirSync(PICTURES, { recursive: true });
     writeFileSync(join(WORK, "names.toml"), NAMES);
     cluster = JSON.parse(jangbu("dev", "start", "--dir", directory, "--timeout", "60s", "-o", "json"));
-    for (const role of ["auditor", "writer", "admin"]) {
+    for (const role of ["auditor", "writer", "controller", "admin"]) {
       jangbu("cert", "client", role, "--roles", role, "--ledgers", "all", "--dir", join(directory, "certs"));
     }
     known = await fill(cluster);
@@ -144,6 +159,12 @@ function screens() {
     ["transfer-posted", `transfers/${known.posted}`, "fate.posted"],
     ["transfer-voided", `transfers/${known.voided}`, "fate.voided"],
     ["transfer-refused", `find/${known.refused}`, "refusal.exceeds_credits"],
+    ["account-frozen", `accounts/${FROZEN}`, "frozen.effect"],
+    ["transfer-refunded", `transfers/${known.refunded}`, "fate.refunded_part"],
+    ["transfer-freeze", `transfers/${known.freeze}`, "details"],
+    ["chain-refused", `transfers/${known.refusedLeg}`, "chain.refused"],
+    ["reference", `find/${encodeURIComponent(ORDER)}`, "refund"],
+    ["accounts", "accounts", "more"],
     ["nothing", `find/${known.neverSent}`, "find.nothing"],
     ["find", "find/", "find.how"],
     ["runbook", "runbook/JangbuNoLeader", null],
@@ -181,6 +202,11 @@ test("each screen in both languages, while payments are made", { timeout: 5 * DE
     await page.getByRole("button", { name: words["books.count"] }).click();
     await see(words["books.well"]);
     await inspect(page, `books-${language}`);
+
+    await visit("trial-balance");
+    await page.getByRole("button", { name: words["trial.sum"] }).click();
+    await see(words["trial.well"]);
+    await inspect(page, `trial-balance-${language}`);
 
     await visit("events");
     await page.getByRole("button", { name: words.watch }).click();
@@ -223,24 +249,41 @@ function credentialsOf(role) {
 
 const digits = (text) => text.replace("−", "-").replace(/[^\d-]/g, "");
 
-test("a statement's balances lead from the ledger's balance to the beginning, in the file as on the page", async () => {
+/** The digits of the value that stands under a name. */
+async function fact(page, name) {
+  const pair = page.locator(".facts > div", { has: page.getByText(name, { exact: true }) });
+  return digits(await pair.locator("dd").innerText());
+}
+
+/** Saves the statement, and returns the file's text and its rows without the header. */
+async function saved(page, words) {
+  const download = page.waitForEvent("download");
+  await page.getByRole("button", { name: words.save_csv }).click();
+  const text = readFileSync(await (await download).path(), "utf8");
+  return { text, rows: text.slice(1).trimEnd().split("\r\n").slice(1).map(cells) };
+}
+
+async function search(page, text) {
+  await page.getByRole("searchbox").fill(text);
+  await page.keyboard.press("Enter");
+}
+
+test("a statement's balances lead from the beginning to the ledger's balance, in the file as on the page", async () => {
   const { page, words, visit, see, end } = await open(await serve("--port", "0"));
   for (const id of [MERCHANT, wallet(0), wallet(7)]) {
     await visit(`accounts/${id}`);
     await see(words.closing);
     const balance = await balanceOf(cluster, id);
-    assert.equal(digits(await page.locator("tr.edge td").first().innerText()), balance);
-    const download = page.waitForEvent("download");
-    await page.getByRole("button", { name: words.save_csv }).click();
-    const text = readFileSync(await (await download).path(), "utf8");
+    assert.deepEqual([await fact(page, words.opening), await fact(page, words.closing)], ["0", balance]);
+    const { text, rows } = await saved(page, words);
     assert.ok(text.startsWith("\ufeffDate,Time,Kind,"), text.slice(0, 60));
-    const rows = text.slice(1).trimEnd().split("\r\n").slice(1).map(cells);
-    let running = BigInt(balance);
+    assert.deepEqual([rows[0][2], rows.at(-1)[2]], [words.opening, words.closing]);
+    let running = 0n;
     for (const [, , , , , out, into, after_] of rows) {
+      running += BigInt(into || 0) - BigInt(out || 0);
       assert.equal(after_, String(running));
-      running += BigInt(out || 0) - BigInt(into || 0);
     }
-    assert.equal(running, 0n, "before the first transfer there was nothing");
+    assert.equal(String(running), balance);
     assert.match(text, /,"=""\d{37,39}"""/, "a spreadsheet would round a long id");
     if (id === wallet(0))
       assert.ok(
@@ -270,7 +313,7 @@ test("a period is that of the books, and has the balance of its time", async () 
   await page.getByRole("button", { name: words["period.last_month"] }).click();
   await page.waitForURL(/from=\d{4}-\d\d-01&to=/);
   await see(words.closing);
-  const closing = BigInt(digits(await page.locator("tr.edge td").first().innerText()));
+  const closing = BigInt(await fact(page, words.closing));
   const now = BigInt(await balanceOf(cluster, CASH));
   assert.ok(now < closing && closing < 0n, `${now} ${closing}`);
   // Each purchase is 45,000, so the balance at the end says how many there were.
@@ -284,6 +327,143 @@ test("a period is that of the books, and has the balance of its time", async () 
     timeZone: "UTC",
   });
   await see(shown.format(Date.parse(lastDay)));
+  await end();
+});
+
+test("a day without movements has its balances, in the file too", async () => {
+  const { page, words, visit, see, end } = await open(await serve("--port", "0"));
+  // Nothing is dated in the future.
+  await visit(`accounts/${MERCHANT}?from=2200-01-01&to=2200-01-01`);
+  await see(words["statement.empty"]);
+  const balance = await balanceOf(cluster, MERCHANT);
+  assert.deepEqual([await fact(page, words.opening), await fact(page, words.closing)], [balance, balance]);
+  const { rows } = await saved(page, words);
+  assert.deepEqual(
+    rows.map((row) => [row[0], row[7]]),
+    Array(2).fill(["2200-01-01", balance]),
+  );
+  await page.getByRole("button", { name: words["period.yesterday"] }).click();
+  await page.waitForURL(/from=([\d-]{10})&to=\1$/);
+  await end();
+});
+
+test("a day begins when its date is first shown, also where the clocks change at midnight", async () => {
+  const { page, words, visit, see, end } = await open(await serve("--port", "0"));
+  await visit("find/");
+  await see(words["find.how"]);
+  for (const [zone, date, begins] of [
+    ["America/Santiago", "2024-09-08", "2024-09-08T04:00Z"],
+    ["America/Santiago", "2024-04-07", "2024-04-07T04:00Z"],
+    ["America/Havana", "2024-03-10", "2024-03-10T05:00Z"],
+    ["America/Havana", "2024-11-03", "2024-11-03T04:00Z"],
+    ["Atlantic/Azores", "2024-03-31", "2024-03-31T01:00Z"],
+    ["Asia/Beirut", "2024-03-31", "2024-03-30T22:00Z"],
+    ["Asia/Seoul", "2024-03-31", "2024-03-30T15:00Z"],
+  ]) {
+    const found = await page.evaluate(
+      async ([time_zone, day]) => {
+        const { dayBegins, milliseconds, setNames } = await import("/assets/format.js");
+        setNames({ time_zone });
+        return milliseconds(dayBegins(day));
+      },
+      [zone, date],
+    );
+    assert.equal(found, Date.parse(begins), `${zone} ${date}`);
+  }
+  await end();
+});
+
+test("an account shows its limit, what is available, and the transfer that froze it", async () => {
+  const { page, words, visit, see, end } = await open(await serve("--port", "0"));
+  await visit(`accounts/${FROZEN}`);
+  await see("Reported stolen");
+  assert.equal(await page.locator("h1 .badge").innerText(), words["flag.frozen"]);
+  assert.equal(await page.locator(`.problem a[href="/transfers/${known.freeze}"]`).count(), 1);
+  const values = await Promise.all(["closing", "limit", "available"].map((key) => fact(page, words[key])));
+  assert.deepEqual(values, ["-15000", "50000", "0"]);
+  assert.equal(await page.getByText(words["flag.debits_must_not_exceed_credits"]).count(), 0);
+  await visit(`accounts/${SHOP}`);
+  assert.equal(await fact(page, words.available), "14000", "what is held isn't available");
+  await visit(`accounts/${SUBSIDY}`);
+  assert.equal(`-${await fact(page, words.closing)}`, await balanceOf(cluster, SUBSIDY), "it is on the debit side");
+  await end();
+});
+
+test("references and memos are text, on the page and in the file", async () => {
+  const { page, words, visit, see, end } = await open(await serve("--port", "0"));
+  for (const path of [`find/${encodeURIComponent(ORDER)}`, `transfers/${known.refunded}`, `accounts/${FROZEN}`]) {
+    await visit(path);
+    await see(MARKUP);
+    await see(FORMULA);
+    assert.equal(await page.locator("main img").count(), 0);
+  }
+  const { rows } = await saved(page, words);
+  assert.deepEqual(
+    rows.filter((row) => row[10] === ORDER).map((row) => row[11]),
+    [MARKUP, `'=HYPERLINK("x");'@A1`],
+  );
+  await end();
+});
+
+test("a reference finds its accounts and transfers, and a refund leads to its payment and back", async () => {
+  const { page, words, visit, see, end } = await open(await serve("--port", "0"));
+  await visit("find/");
+  await search(page, "shop:602");
+  await page.waitForURL(`**/accounts/${SHOP}`);
+  await search(page, "4711");
+  await page.waitForURL(`**/transfers/${known.numberedOrder}`);
+  assert.equal(await page.locator("main").evaluate((main) => getComputedStyle(main).outlineStyle), "none");
+  await search(page, "시장");
+  await see("통인시장");
+  assert.equal(await page.locator("main li").count(), 2, "each name that has this part");
+  await search(page, ORDER);
+  await page.locator("table.transfers").waitFor();
+  assert.equal(await page.locator("table.transfers tbody tr").count(), 2);
+  await page.locator(`a[href="/transfers/${known.refund}"]`).click();
+  await see(words["fate.refund"]);
+  assert.equal(await page.getByText(words.held_before).count(), 0, "its original is no hold");
+  await page.locator(`a[href="/transfers/${known.refunded}"]`).click();
+  await see(words["refunds.sum"].replace("{sum}", "5,000").replace("{rest}", "15,000"));
+  assert.equal(await page.locator(`table.refunds a[href="/transfers/${known.refund}"]`).count(), 1);
+  await end();
+});
+
+test("each transfer of a refused chain shows all of it, and the cause", async () => {
+  const { page, words, visit, see, end } = await open(await serve("--port", "0"));
+  for (const id of [known.refusedLeg, known.refusedCause]) {
+    await visit(`transfers/${id}`);
+    await see(words["chain.taken"].replace("{sum}", "13,000"));
+    const legs = await page.locator("table.chain tbody tr").allInnerTexts();
+    assert.deepEqual(
+      legs.map((leg) => leg.includes(words["refusal.exceeds_credits"])),
+      [false, false, true],
+    );
+  }
+  await end();
+});
+
+test("the trial balance of a day balances, and leads to the accounts of each kind", async () => {
+  const { page, words, visit, see, end } = await open(await serve("--port", "0"));
+  await visit(`accounts/${CASH}`);
+  await page.getByRole("button", { name: words["period.last_month"] }).click();
+  await page.waitForURL(/to=/);
+  const cash = await fact(page, words.closing);
+  await visit(`trial-balance?day=${new URL(page.url()).searchParams.get("to")}`);
+  await page.getByRole("button", { name: words["trial.sum"] }).click();
+  await see(words["trial.well"]);
+  const sides = async (name) =>
+    (await page.locator("table.trial tbody tr", { hasText: name }).locator("td").allInnerTexts()).slice(-2).map(digits);
+  assert.deepEqual(await sides("trust"), [cash.replace("-", ""), ""]);
+  const [debits, credits] = await sides(words.total);
+  assert.equal(debits, credits);
+
+  await page.getByRole("link", { name: "wallet", exact: true }).click();
+  await see("Kim Minji");
+  const rows = page.locator("table.accounts tbody tr");
+  assert.equal(await rows.count(), 100);
+  await page.getByRole("button", { name: words.more }).click();
+  await rows.nth(199).waitFor();
+  assert.equal(await page.getByText("Kim Minji").count(), 1, "the next page repeats nothing");
   await end();
 });
 
@@ -367,6 +547,7 @@ test("a phone shows all of it", async () => {
   for (const [name, path, key] of [
     ["status", "", "verdict.well"],
     ...screens(),
+    ["trial-balance", "trial-balance", "trial.how"],
     ["books", "books", "books.how"],
     ["events", "events", "events.how"],
   ]) {
@@ -417,29 +598,37 @@ test("a token decides what a team's browser sees", async () => {
   await clerk.see(clerk.words["token.refused"]);
   await enter(clerk, token("clerk", "reader", "410"));
   await clerk.see(clerk.words.closing);
-  assert.equal(digits(await clerk.page.locator("tr.edge td").first().innerText()), await balanceOf(cluster, wallet(0)));
-  assert.equal(await clerk.page.locator("nav a").count(), 1, "its events, but neither nodes nor books");
+  assert.equal(await fact(clerk.page, clerk.words.closing), await balanceOf(cluster, wallet(0)));
+  assert.equal(await clerk.page.locator("nav a").count(), 3, "its ledger, but neither nodes nor verification");
   await inspect(clerk.page, "clerk");
-  const search = async (text) => {
-    await clerk.page.getByRole("searchbox").fill(text);
-    await clerk.page.keyboard.press("Enter");
-  };
-  await search(known.paid);
+  await search(clerk.page, known.paid);
   await clerk.see(clerk.words["fate.paid"]);
-  await search(known.refusedPoints);
+  await search(clerk.page, known.refusedPoints);
   await clerk.see(clerk.words["find.hidden"]);
-  await search(known.refused);
+  await search(clerk.page, known.refused);
   await clerk.see(clerk.words["refusal.exceeds_credits"]);
-  await search(POINTS);
+  await search(clerk.page, POINTS);
   await clerk.see(clerk.words["find.hidden"]);
   assert.equal(await clerk.page.locator(".note.bad").count(), 0);
+  await search(clerk.page, "shop:602");
+  await clerk.page.waitForURL(`**/accounts/${SHOP}`);
+  await search(clerk.page, known.refusedLeg);
+  await clerk.see(clerk.words["chain.refused"]);
+  assert.equal(await clerk.page.locator("table.chain tbody tr").count(), 2, "the first is of another ledger");
+  await clerk.page.locator("nav").getByRole("link", { name: clerk.words.trial }).click();
+  const calculate = clerk.page.getByRole("button", { name: clerk.words["trial.sum"] });
+  await calculate.click();
+  await clerk.see(clerk.words["trial.well"]);
+  await clerk.page.getByRole("button", { name: clerk.words["ledger.all"] }).click();
+  await calculate.click();
+  await clerk.see(clerk.words["why.denied"]);
   await clerk.end();
 
   const auditor = await open(address);
   await auditor.visit("");
   await enter(auditor, token("auditor", "auditor", "all"));
   await auditor.see(auditor.words["verdict.well"]);
-  assert.equal(await auditor.page.locator("nav a").count(), 3);
+  assert.equal(await auditor.page.locator("nav a").count(), 5);
   await auditor.end();
 });
 
@@ -472,7 +661,8 @@ test(
     dev("kill", "leader");
     await status.see(status.words["margin.none"]);
     await seeAll(address, "margin.none");
-    await status.see(status.words["verdict.well"]);
+    await status.page.locator(".verdict.held", { hasText: status.words["verdict.at_risk"] }).waitFor();
+    assert.equal(await status.page.locator(".tiles ~ .problem").count(), 0, "the warnings come before the tiles");
     await status.see(status.words["state.silent"]);
     await inspect(status.page, "one-killed");
     await books.visit(`accounts/${MERCHANT}`);

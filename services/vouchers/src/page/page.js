@@ -14,13 +14,16 @@ const TEXTS = {
     history: '이용 내역', language: 'English', held: '카드 결제 대기', arriving: '구매 처리 중', now: '최신 잔액',
     ago: (seconds) => `${seconds}초 전 잔액`, old: '잔액이 최신이 아닐 수 있습니다', wait: '확인 중입니다. 다시 누르지 않아도 됩니다.',
     no_wallet: '아직 구매한 상품권이 없습니다', offline: '연결할 수 없습니다', more: '이전 내역은 표시되지 않습니다',
+    any: '개발 모드입니다. 아무 번호나 입력하세요. 첫 구매 때 지갑이 만들어집니다.',
     signed_out: '다시 로그인한 뒤 페이지를 새로 고쳐 주세요',
     done: { pay: '결제했습니다', buy: '구매했습니다' },
     kinds: {
+      correction: '정정',
       purchase: '구매', payment: '결제', held: '카드 결제 대기', refund: '환불', discount_returned: '할인 반환', return: '결제 취소',
       compensation: '지원금', opening_balance: '이전 잔액',
     },
     reasons: {
+      account_frozen: '지갑이 동결되었습니다',
       insufficient_balance: '잔액이 부족합니다', no_such_merchant: '없는 가맹점입니다', no_such_wallet: '아직 구매한 상품권이 없습니다',
       holding_cap: '보유 한도를 넘습니다', purchase_limit: '이번 달 구매 한도를 넘습니다', budget_used_up: '할인 예산이 모두 소진되었습니다',
       purchase_minimum: '최소 구매 금액보다 적습니다',
@@ -32,13 +35,16 @@ const TEXTS = {
     history: 'History', language: '한국어', held: 'Held for card payments', arriving: 'Purchases in progress', now: 'Up to date',
     ago: (seconds) => `As of ${seconds} s ago`, old: 'This balance may be out of date', wait: 'Waiting for the outcome. No need to try again.',
     no_wallet: 'No vouchers bought yet', offline: 'No connection', more: 'Older transactions aren’t shown',
+    any: 'Development mode: any number will do. The first purchase opens the wallet.',
     signed_out: 'Sign in again, then reload this page',
     done: { pay: 'Paid', buy: 'Bought' },
     kinds: {
+      correction: 'Correction',
       purchase: 'Purchase', payment: 'Payment', held: 'Held for a card payment', refund: 'Refund', discount_returned: 'Discount returned',
       return: 'Payment returned', compensation: 'Compensation', opening_balance: 'Opening balance',
     },
     reasons: {
+      account_frozen: 'Your wallet is frozen',
       insufficient_balance: 'Your balance is too low', no_such_merchant: 'There is no such merchant', no_such_wallet: 'No vouchers bought yet',
       holding_cap: 'You would hold more than is allowed', purchase_limit: 'You would buy more than is allowed this month',
       budget_used_up: 'The budget for discounts is used up', bank_refused: 'Your bank hasn’t paid', purchase_minimum: 'The amount is below the smallest purchase',
@@ -101,6 +107,7 @@ async function signIn() {
 async function refresh() {
   if (!wallet && !isDev) await signIn()
   if (!wallet) return
+  find('number').textContent = `${text().wallet} ${wallet}`
   const askedAt = Date.now()
   const overdue = setTimeout(() => (find('age').textContent = text().old), FRESH_MS)
   try {
@@ -158,6 +165,7 @@ async function settle() {
   }
   if (operation.inDoubt === 0 && Date.now() > giveUpAt) return finish(operation, {})
   find('outcome').textContent = text().wait
+  find('outcome').classList.remove('refused')
   const { path, body } = operation
   countInDoubt(path, 1)
   const answer = await call('PUT', path, body).catch(() => ({}))
@@ -174,6 +182,9 @@ async function finish({ what, path, body }, answer) {
   const reasons = text().reasons
   const outcome = isDone ? `${text().done[what]}: ${won(body.amount)}` : (reasons[answer.reason ?? answer.status] ?? reasons.other)
   find('outcome').textContent = body.merchant ? `${outcome} · ${text().merchant} ${body.merchant}` : outcome
+  find('outcome').classList.toggle('refused', !isDone)
+  // A refused operation can be corrected without typing all of it again.
+  if (answer.reason) for (const input of find(what).querySelectorAll('input')) input.value ||= body[input.name]
   await Promise.all([settle(), refresh()])
 }
 

@@ -48,7 +48,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
     /// Binds the id of a compensation to its amount and its set of wallets.
     async fn claim_campaign(&self, id: u128, wallets: &[u128], amount: u128) -> Result<(), Failure> {
         let claim = self.chart.claim(self.chart.campaign_id(id), self.chart.digest("body", &body(wallets, amount)?));
-        match self.create(claim).await? {
+        match self.create(&claim).await? {
             Status::Created | Status::Exists => Ok(()),
             Status::ExistsWithDifferentUserData128 => Err(Failure::Conflict("exists_with_different_fields")),
             status => Err(Failure::unexpected(&claim, status)),
@@ -64,7 +64,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
                 Ok(transfers) => transfers,
                 Err(refusal) => {
                     // Perhaps because it was made already.
-                    let made = self.look_up(&[credit.claim]).await?.get(&credit.claim)?;
+                    let made = self.look_up(std::slice::from_ref(&credit.claim)).await?.get(&credit.claim)?;
                     return made.map(drop).ok_or(refusal.into());
                 }
             };

@@ -89,7 +89,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
             true => (Transfer { flags: TransferFlags::PENDING, timeout: CARD_TIMEOUT, ..money }, PaymentState::Held),
             false => (money, PaymentState::Paid),
         };
-        match self.create_chain(&chain([claim, money])).await? {
+        match self.create_chain(&chain([claim.clone(), money.clone()])).await? {
             Ok(()) => Ok((Made::Now, state)),
             Err((0, Status::IdAlreadyFailed)) => Ok((Made::Before, PaymentState::Cancelled)),
             Err((0, Status::Exists)) => self.repeat_payment(payment, &money).await,
@@ -132,7 +132,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
 
     async fn post_hold(&self, key: PaymentKey, money: &Transfer) -> Result<PaymentState, Failure> {
         let post = self.chart.post(money);
-        match self.create(post).await? {
+        match self.create(&post).await? {
             Status::Created => Ok(PaymentState::Paid),
             Status::PendingTransferAlreadyVoided | Status::PendingTransferExpired => Ok(PaymentState::Cancelled),
             // Another call was faster, and a cancel may have followed it.
@@ -157,7 +157,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         }
         if state == PaymentState::Held {
             let void = self.chart.void(&money);
-            match self.create(void).await? {
+            match self.create(&void).await? {
                 Status::Created | Status::Exists | Status::PendingTransferExpired => return Ok(()),
                 Status::PendingTransferAlreadyPosted => {}
                 status => return Err(Failure::unexpected(&void, status)),
@@ -171,7 +171,9 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
     async fn find_payment(&self, key: PaymentKey) -> Result<Option<(Transfer, PaymentState)>, Failure> {
         let [claim, money] = self.payment_transfers(key, 0);
         let (post, void, returned) = (self.chart.post(&money), self.chart.void(&money), self.return_claim(&money));
-        let found = self.look_up(&[claim, money, post, void, returned]).await?;
+        let expected = [claim, money, post, void, returned];
+        let found = self.look_up(&expected).await?;
+        let [claim, money, post, void, returned] = expected;
         if found.get(&claim)?.is_none() {
             return Ok(None);
         }

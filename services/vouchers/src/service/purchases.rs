@@ -116,7 +116,9 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
     async fn repeat_purchase(&self, asked: &Transfer, wallet: u128) -> Result<(Made, Purchase), Failure> {
         let (post, refund) =
             (self.chart.post(asked), self.chart.refund(asked.credit_account_id, asked.user_data_128, 0));
-        let found = self.look_up(&[*asked, post, refund]).await.map_err(|error| Failure::from(error).partly_done())?;
+        let expected = [asked.clone(), post, refund];
+        let found = self.look_up(&expected).await.map_err(|error| Failure::from(error).partly_done())?;
+        let [_, post, refund] = expected;
         let purchase = found.require(asked)?;
         if purchase.amount != asked.amount {
             return Err(Failure::Conflict("exists_with_different_fields"));
@@ -164,10 +166,12 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         let account = self.chart.wallet(wallet);
         let (purchase, refund) = (self.chart.purchase(account, id, 0), self.chart.refund(account, id, 0));
         let paid_out = self.chart.pay_out(&refund, 0);
+        let expected = [purchase, refund, paid_out];
+        let [purchase, refund, paid_out] = &expected;
         for _ in 0..ATTEMPTS_MAX {
-            let found = self.look_up(&[purchase, refund, paid_out]).await?;
-            found.get(&purchase)?.ok_or(Failure::NotFound)?;
-            match (found.get(&refund)?, found.get(&paid_out)?) {
+            let found = self.look_up(&expected).await?;
+            found.get(purchase)?.ok_or(Failure::NotFound)?;
+            match (found.get(refund)?, found.get(paid_out)?) {
                 (Some(refund), Some(_)) => return Ok(Refunded { amount: refund.amount.0, is_paid_out: true }),
                 (Some(refund), None) => return self.pay_out(&refund, wallet).await.map_err(Failure::partly_done),
                 (None, _) => {}

@@ -32,7 +32,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         for budget in &self.scheme.budgets {
             let id = chart.budget_id(&budget.name);
             let transfer = chart.transfer(id, chart.trust, chart.subsidy, budget.amount.into(), code::BUDGET);
-            match self.create(transfer).await? {
+            match self.create(&transfer).await? {
                 Status::Created | Status::Exists => {}
                 status if is_taken(status) => return Err(Failure::Conflict("a budget's amount can't be changed")),
                 status => return Err(Failure::unexpected(&transfer, status)),

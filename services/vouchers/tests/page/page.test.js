@@ -156,6 +156,8 @@ for (const [locale, bought, paid, refused] of [
     await shows("history", "3,000");
     await submit("pay", { merchant: "12", amount: "47001" });
     await shows("outcome", refused);
+    assert.equal(await page.locator("#outcome.refused").count(), 1);
+    assert.notEqual(await page.locator("#pay [name=amount]").inputValue(), "", "a refusal keeps the fields");
     assert.ok(await page.locator("#enter").isHidden(), "the page chooses no wallet");
     await inspect(page, locale);
     await end();

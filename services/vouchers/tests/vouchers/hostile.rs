@@ -1,6 +1,9 @@
 //! Hostile callers: chosen ids, unauthorized access, writers of other ledgers, and a ledger that was tampered with.
 
-use jangbu_client::{Account, AccountFlags, CreateAccountStatus, CreateTransferStatus, Transfer, TransferId};
+use jangbu_client::{
+    Account, AccountFlags, AccountId, Amount, CreateAccountStatus, CreateTransferStatus, Transfer, TransferFlags,
+    TransferId,
+};
 use jangbu_vouchers::{
     actor::Actor,
     chart::{Chart, Kind, code},
@@ -30,6 +33,21 @@ async fn world() -> (World, Service) {
 /// Writes to the ledger past the service.
 async fn plant(world: &World, transfer: Transfer) {
     assert_eq!(world.create_transfers(&[transfer]).await.expect("it answers"), [CreateTransferStatus::Created]);
+}
+
+/// A control transfer that has the code of a purchase.
+fn control(chart: &Chart, id: u128, account: AccountId, against: AccountId, flags: TransferFlags) -> Transfer {
+    Transfer { flags, ..chart.transfer(TransferId(id), account, against, 0, code::PURCHASE) }
+}
+
+fn refusal<T>(outcome: Result<T, Failure>) -> Option<&'static str> {
+    if let Err(Failure::Refused(refusal)) = outcome { Some(refusal.reason) } else { None }
+}
+
+/// The kinds and amounts in Ann's history, newest first.
+async fn history(service: &Service) -> Vec<(&'static str, u128)> {
+    let history = service.history(ANN, 7, 20).await.expect("it answers").value;
+    history.movements.iter().map(|movement| (movement.kind, movement.amount)).collect()
 }
 
 async fn available(service: &Service, wallet: u128) -> u128 {
@@ -219,4 +237,68 @@ async fn the_audit_finds_a_forged_refund_without_the_bank() {
     plant(&world, chart.transfer(chart.pay_out_id(forged), chart.payable, chart.trust, 1_000, code::PAY_OUT)).await;
     let breaches = world.audit(&service, false).breaches;
     assert!(breaches.len() == 2 && breaches[1].contains("what no refund owes"), "{breaches:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_frozen_wallet_refuses_new_payments_and_refunds_until_it_is_unfrozen() {
+    let (world, service) = world().await;
+    let (chart, wallet) = (&service.chart, service.chart.wallet(7));
+    let held = Payment { id: 99, is_by_card: true, ..PAYMENT };
+    service.pay(ANN, &held).await.expect("she has the money");
+    plant(&world, control(chart, 1, wallet, chart.trust, TransferFlags::FREEZING)).await;
+    assert_eq!(refusal(service.pay(ANN, &PAYMENT).await), Some("account_frozen"));
+    assert_eq!(service.capture(SHOP, held.key()).await.expect("the hold is older").state, PaymentState::Paid);
+    service.cancel_payment(SHOP, held.key()).await.expect("money may come in");
+    assert_eq!(refusal(service.refund(ANN, 1).await), Some("account_frozen"));
+    assert_eq!(history(&service).await, [("return", 3_000), ("payment", 3_000), ("purchase", 50_000)]);
+
+    plant(&world, control(chart, 2, wallet, chart.trust, TransferFlags::UNFREEZING)).await;
+    assert_eq!(service.refund(ANN, 1).await.ok().map(|refunded| refunded.amount), Some(45_000));
+    assert_eq!(world.audit(&service, true).breaches, [""; 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_control_transfer_is_neither_a_mark_nor_a_cursor() {
+    let (world, service) = world().await;
+    let (chart, wallet) = (&service.chart, service.chart.wallet(7));
+    for (id, account) in [(1, chart.marks), (2, chart.cursor)] {
+        let limit = control(chart, id, account, wallet, TransferFlags::SETTING_LIMIT);
+        plant(&world, Transfer { user_data_64: u64::MAX, user_data_32: 9, ..limit }).await;
+    }
+    world.behave(Manners { bank_is_silent: true, ..Manners::default() });
+    service.refund(ANN, 1).await.expect("it is owed");
+    world.behave(Manners::default());
+    world.wait(std::time::Duration::from_secs(1));
+    let recovered = service.recover(0).await.expect("it answers");
+    assert_eq!((recovered.paid_out, recovered.waiting), (1, 0));
+    assert_eq!(world.audit(&service, true).breaches, [""; 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_overdrawn_wallet_is_empty_and_its_next_purchase_pays_the_debt() {
+    let (world, service) = world().await;
+    let (chart, wallet) = (&service.chart, service.chart.wallet(7));
+    let limit = control(chart, 1, wallet, chart.trust, TransferFlags::SETTING_LIMIT);
+    plant(&world, Transfer { user_data_128: 5_000, ..limit }).await;
+    assert_eq!(refusal(service.refund(ANN, 1).await), Some("overdraft_limit"));
+    service.pay(ANN, &Payment { amount: 53_000, ..PAYMENT }).await.expect("the ledger allows it");
+    assert_eq!(available(&service, 7).await, 0);
+    service.purchase(ANN, 2, 7, 10_000).await.expect("nothing disturbs it");
+    let lots = service.read(7).await.expect("it answers").lots;
+    assert_eq!(lots.iter().map(|lot| (lot.purchase, lot.rest)).collect::<Vec<_>>(), [(Some(2), 7_000)]);
+    let breaches = world.audit(&service, true).breaches;
+    assert!(breaches.len() == 1 && breaches[0].contains("more is paid than came in"), "{breaches:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refund_past_the_service_is_no_lot_and_is_reported_once() {
+    let (world, service) = world().await;
+    service.pay(ANN, &PAYMENT).await.expect("she has the money");
+    let pending_id = service.chart.payment_id(service.chart.wallet(7), PAYMENT.id);
+    let (id, amount, flags) = (TransferId(1), Amount::MAX, TransferFlags::REFUND);
+    plant(&world, Transfer { id, pending_id, amount, flags, ..Transfer::default() }).await;
+    assert_eq!(history(&service).await, [("correction", 3_000), ("payment", 3_000), ("purchase", 50_000)]);
+    assert_eq!(service.refund(ANN, 1).await.ok().map(|refunded| refunded.amount), Some(45_000), "it is unused");
+    let breaches = world.audit(&service, true).breaches;
+    assert!(breaches.len() == 1 && breaches[0].contains("refunded past the service"), "{breaches:?}");
 }

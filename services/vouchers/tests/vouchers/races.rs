@@ -97,7 +97,7 @@ fn a_thousand_purchases_at_once_end_exactly_at_the_cap() {
         let wallet = service.chart.wallet(WALLET);
         let purchases = (1..=1_000).map(|id| service.purchase(HOLDER, id, WALLET, 50_000));
         let made = join_all(purchases).await.iter().filter(|made| made.is_ok()).count();
-        let account = jangbu_vouchers::ledger::Ledger::accounts(&world, &[wallet]).await.expect("it answers")[0];
+        let account = jangbu_vouchers::ledger::Ledger::accounts(&world, &[wallet]).await.expect("it answers").remove(0);
         assert_eq!((made, balance(&account)), (40, 2_000_000));
         assert!(world.audit(&service, true).breaches.is_empty());
     });

@@ -225,23 +225,23 @@ impl Ledger for World {
     }
 
     async fn accounts(&self, ids: &[AccountId]) -> Result<Vec<Account>, ClientError> {
-        Ok(self.read(|books| ids.iter().filter_map(|id| books.account(*id)).copied().collect()).await?.value)
+        Ok(self.read(|books| ids.iter().filter_map(|id| books.account(*id)).collect()).await?.value)
     }
 
     async fn balances(&self, ids: &[AccountId]) -> Result<Read<Vec<Account>>, ClientError> {
         let stale = self.0.manners.lock().unwrap().stale_purchase;
-        let outdated = |now: &Account| Account { credits_pending: Amount(now.credits_pending.0 + stale), ..*now };
+        let outdated = |now: Account| Account { credits_pending: Amount(now.credits_pending.0 + stale), ..now };
         self.read(|books| ids.iter().filter_map(|id| books.account(*id)).map(outdated).collect()).await
     }
 
     async fn oldest_account(&self, ledger: u32, code: u16) -> Result<Option<Account>, ClientError> {
-        let is_it = |account: &&Account| (account.ledger, account.code) == (ledger, code);
-        Ok(self.read(|books| books.accounts().iter().find(is_it).copied()).await?.value)
+        let is_it = |account: &Account| (account.ledger, account.code) == (ledger, code);
+        Ok(self.read(|books| books.accounts().find(is_it)).await?.value)
     }
 
     async fn transfers(&self, ids: &[TransferId]) -> Result<Read<Vec<Transfer>>, ClientError> {
         let transfer = |books: &Books, id: &TransferId| match books.recent_id(*id)? {
-            IdState::Event(number) => Some(books.recent_event(number)?.transfer),
+            IdState::Event(number) => Some(books.recent_event(number)?.transfer.clone()),
             IdState::Burnt => None,
         };
         self.read(|books| ids.iter().filter_map(|id| transfer(books, id)).collect()).await
@@ -256,8 +256,8 @@ impl Ledger for World {
                 numbers.reverse();
             }
             let events = numbers.iter().filter_map(|number| books.recent_event(*number));
-            let transfers = events.filter(|event| event.kind.records_transfer()).map(|event| event.transfer);
-            Some(transfers.filter(|transfer| filter.matches(transfer)).take(filter.limit as usize).collect())
+            let transfers = events.filter(|event| event.kind.records_transfer()).map(|event| &event.transfer);
+            Some(transfers.filter(|transfer| filter.matches(transfer)).take(filter.limit as usize).cloned().collect())
         };
         self.read(|books| Page { items: matching(books).unwrap_or_default(), scanned_to: 0 }).await
     }

@@ -168,7 +168,7 @@ async fn until_it_serves(node: &Node, began: Instant) -> Result<Duration> {
         code: CODE,
         ..Transfer::default()
     };
-    while let Err(error) = pay_and_look_up(node, transfer).await {
+    while let Err(error) = pay_and_look_up(node, &transfer).await {
         if began.elapsed() > TIMEOUT {
             return Err(error).with_context(|| format!("node {} does not serve", node.id));
         }
@@ -178,9 +178,9 @@ async fn until_it_serves(node: &Node, began: Instant) -> Result<Duration> {
 }
 
 /// On a new connection and without the library, whose backoff and failover would distort the time.
-async fn pay_and_look_up(node: &Node, transfer: Transfer) -> Result<()> {
+async fn pay_and_look_up(node: &Node, transfer: &Transfer) -> Result<()> {
     let mut client = unbatched::connect_grpc(node).await?;
-    let reply = client.create_transfers(convert::transfers_to_wire(&[transfer])).await?.into_inner();
+    let reply = client.create_transfers(convert::transfers_to_wire(std::slice::from_ref(transfer))).await?.into_inner();
     let status = convert::results::<CreateTransferStatus>(&reply.results, 1)?[0].status;
     let stands = matches!(status, CreateTransferStatus::Created | CreateTransferStatus::Exists);
     ensure!(stands, "a transfer is refused: {}", status.name());
@@ -276,7 +276,7 @@ impl Caller for JangbuCaller {
                         id: self.next_id(),
                         pending_id: hold.id,
                         flags: TransferFlags::POST_PENDING_TRANSFER,
-                        ..*hold
+                        ..hold.clone()
                     };
                     self.create(&self.held.iter().map(post).collect::<Vec<_>>()).await
                 }

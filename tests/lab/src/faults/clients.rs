@@ -75,9 +75,9 @@ impl Shared {
     /// Whatever the error is, the outcome counts as unknown.
     async fn pay_once(self, client: NodeClient, answer_times: Arc<AnswerTimes>) -> Outcome {
         let transfer = payment(1);
-        self.history.asked(transfer);
+        self.history.asked(&transfer);
         let sent_at = Instant::now();
-        let Ok(reply) = client.create_transfers(&[transfer], DEADLINE).await else {
+        let Ok(reply) = client.create_transfers(std::slice::from_ref(&transfer), DEADLINE).await else {
             return Outcome::failed("outcome_unknown");
         };
         answer_times.add(sent_at);

@@ -54,10 +54,10 @@ async fn pay(clients: &[Client], history: &History, since: Instant) -> Vec<Durat
     let mut payments = JoinSet::new();
     for client in clients {
         let (client, transfer) = (client.clone(), payment(1));
-        history.asked(transfer);
+        history.asked(&transfer);
         payments.spawn(async move {
             loop {
-                match client.create_transfers(&[transfer]).await {
+                match client.create_transfers(std::slice::from_ref(&transfer)).await {
                     Ok(created) => return (transfer.id, created.results[0], since.elapsed()),
                     Err(error) => assert!(since.elapsed() < WAIT_MAX, "a client isn't served: {error}"),
                 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::{future::join_all, poll};
-use jangbu_ledger::{AccountFilterFlags, Amount, TransferId};
+use jangbu_ledger::{AccountFilterFlags, Amount, Text, TransferId};
 use jangbu_proto::{convert::Consistency, reason};
 use tokio::time::{sleep, timeout};
 
@@ -78,6 +78,21 @@ async fn each_call_gets_its_own_results() {
         assert_eq!(at.timestamp, results.last().unwrap().timestamp);
     }
     assert_eq!(cluster.nodes[0].received().len(), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn payments_are_batched_with_their_text_and_control_transfers_are_not() {
+    let cluster = Cluster::start(1).await;
+    let client = cluster.client();
+    let freeze = Transfer { flags: TransferFlags::FREEZING, ..payment(1, 0) };
+    let order = Transfer { text: Text::new("A-17", "사과").unwrap(), ..payment(3, 1) };
+    let calls = [[payment(2, 1)], [freeze.clone()], [order.clone()]];
+    for created in join_all(calls.iter().map(|transfers| client.create_transfers(transfers))).await {
+        created.unwrap();
+    }
+    let mut received: Vec<_> = cluster.nodes[0].received().iter().map(|request| request.transfers()).collect();
+    received.sort_by_key(Vec::len);
+    assert_eq!(received, [vec![freeze], vec![payment(2, 1), order]]);
 }
 
 #[tokio::test(start_paused = true)]

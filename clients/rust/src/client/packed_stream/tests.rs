@@ -1,7 +1,7 @@
 //! A packed stream against in-memory nodes with scripted faults.
 
 use futures_util::{FutureExt, future::join_all};
-use jangbu_ledger::{Amount, CreateTransferStatus};
+use jangbu_ledger::{Amount, CreateTransferStatus, Text};
 
 use super::*;
 use crate::fake::{Act, Cluster, drawn_acts, no_leader, payment, unknown};
@@ -61,8 +61,8 @@ async fn requests_without_a_reply_when_a_node_dies_are_submitted_to_another() {
     assert_eq!(statuses(&replies[1]), [CreateTransferStatus::Exists]);
     assert!(replies.iter().all(|reply| reply.resubmitted));
     assert_eq!(cluster.moved(), Amount(4), "each payment moved money once");
-    let resubmitted: Vec<_> = cluster.nodes[1].received().iter().map(|received| received.records.clone()).collect();
-    let in_order: Vec<_> = (1..=4).map(|id| convert::packed(&[payment(id, 1)], Transfer::encode)).collect();
+    let resubmitted: Vec<_> = cluster.nodes[1].received().iter().map(|received| received.packed.clone()).collect();
+    let in_order: Vec<_> = (1..=4).map(|id| Packed::of_transfers(&[payment(id, 1)])).collect();
     assert_eq!(resubmitted, in_order, "byte for byte, in the same order");
 }
 
@@ -229,10 +229,26 @@ async fn incomplete_records_are_refused_before_they_are_sent() {
     let cluster = Cluster::start(1).await;
     let stream = stream(&cluster);
     for bytes in [0, 127, 8_190 * 128] {
-        let outcome = stream.submit(Operation::CreateTransfers, Bytes::from(vec![0; bytes])).await;
+        let outcome = stream
+            .submit(Operation::CreateTransfers, Packed { records: vec![0; bytes].into(), ..Packed::default() })
+            .await;
         assert!(matches!(outcome, Err(ClientError::InvalidRequest(refusal)) if refusal.field == "records"));
     }
     assert_eq!(cluster.nodes[0].received().len(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn text_is_submitted_and_a_limit_or_invalid_text_is_refused_before() {
+    let cluster = Cluster::start(1).await;
+    let stream = stream(&cluster);
+    let transfers = [Transfer { text: Text::new("A-17", "사과").unwrap(), ..payment(1, 1) }];
+    stream.submit_transfers(&transfers).await.unwrap().await.unwrap();
+    let outcome = stream.submit_accounts(&[Account { limit: Amount(1), ..Account::default() }]).await;
+    assert!(matches!(outcome, Err(ClientError::InvalidRequest(refusal)) if refusal.field == "limit"));
+    let truncated = Packed { texts: vec![0].into(), ..Packed::of_transfers(&transfers) };
+    let outcome = stream.submit(Operation::CreateTransfers, truncated).await;
+    assert!(matches!(outcome, Err(ClientError::InvalidRequest(refusal)) if refusal.field == "texts"));
+    assert_eq!(cluster.nodes[0].received().pop().unwrap().transfers(), transfers);
 }
 
 #[tokio::test(start_paused = true)]

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use jangbu_ledger::{AccountFilterFlags, AccountId, Amount, CreateTransferStatus};
+use jangbu_ledger::{AccountFilterFlags, AccountId, Amount, CreateTransferStatus, Text};
 use tokio::time::{sleep, timeout};
 
 use super::*;
@@ -44,6 +44,15 @@ async fn a_busy_client_makes_one_unary_call_a_second_and_an_idle_one_opens_no_st
         assert!(!is_streamed(&cluster, &client).await);
         sleep(Duration::from_millis(100)).await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_busy_client_sends_text_on_its_stream() {
+    let cluster = Cluster::start(1).await;
+    let transfers = [payment(1, 1), Transfer { text: Text::new("A-17", "사과").unwrap(), ..payment(2, 1) }];
+    busy_client(&cluster, 1).await.create_transfers(&transfers).await.unwrap();
+    let received = cluster.nodes[0].received().pop().unwrap();
+    assert_eq!((received.header("grpc-timeout"), received.transfers()), (None, transfers.to_vec()));
 }
 
 #[tokio::test(start_paused = true)]

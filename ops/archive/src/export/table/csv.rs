@@ -1,4 +1,5 @@
-//! Writes and reads exported tables as CSV: a header line, numbers in decimal, flags by name joined by `|`; no field needs quotes.
+//! Writes and reads exported tables as CSV: a header line, numbers in decimal, flags by name joined by `|`,
+//! text as `text::csv_cell` escapes it.
 
 use std::{
     fmt::Write as _,
@@ -9,11 +10,13 @@ use std::{
 };
 
 use csv::{ByteRecord, ReaderBuilder};
+use jangbu_ledger::Text;
 
 use super::{Format, Output, Sink, Written, malformed};
 use crate::{
     export::columns::{Kind, Record},
     failure::Failure,
+    text,
 };
 
 pub struct Writer {
@@ -25,8 +28,7 @@ pub struct Writer {
 impl Writer {
     pub fn new<R: Record>(output: Output) -> Result<Writer, Failure> {
         let mut writer = Writer { output, line: String::new(), rows_count: 0 };
-        let names: Vec<&str> = R::COLUMNS.iter().map(|column| column.name).collect();
-        writer.line = names.join(",");
+        writer.line = R::column_names().join(",");
         writer.put()?;
         Ok(writer)
     }
@@ -54,6 +56,10 @@ impl<R: Record> Sink<R> for Writer {
                 (_, Err(_)) => write!(self.line, "{number}"),
             };
         }
+        for value in &row.texts()[..R::TEXT_COLUMNS.len()] {
+            self.line.push(',');
+            self.line.push_str(&text::csv_cell(value));
+        }
         self.rows_count += 1;
         self.put()
     }
@@ -78,8 +84,8 @@ impl<R: Record> Reader<R> {
         let file = File::open(&path).map_err(|error| Failure::unreadable(&path, &error))?;
         let mut records = ReaderBuilder::new().buffer_capacity(1 << 20).from_reader(file);
         let header = records.byte_headers().map_err(|error| malformed(&path, 0, "header", &error.to_string()))?;
-        if !header.iter().eq(R::COLUMNS.iter().map(|column| column.name.as_bytes())) {
-            let expected: Vec<&str> = R::COLUMNS.iter().map(|column| column.name).collect();
+        let expected = R::column_names();
+        if !header.iter().eq(expected.iter().map(|name| name.as_bytes())) {
             return Err(malformed(&path, 0, "header", &format!("the columns are not {}", expected.join(","))));
         }
         Ok(Reader { path, records, record: ByteRecord::new(), row: 0, of: PhantomData })
@@ -96,7 +102,17 @@ impl<R: Record> Reader<R> {
             let number = parse(column.kind, field).map_err(|why| malformed(&self.path, self.row, column.name, &why))?;
             (column.set)(&mut row, number);
         }
+        if let [reference, memo] = R::TEXT_COLUMNS {
+            let (reference, memo) = (self.text(0, reference)?, self.text(1, memo)?);
+            let text = Text::new(&reference, &memo);
+            row.set_text(text.map_err(|invalid| malformed(&self.path, self.row, invalid.field, invalid.reason))?);
+        }
         Ok(Some(row))
+    }
+
+    fn text(&self, place: usize, name: &str) -> Result<String, Failure> {
+        let cell = std::str::from_utf8(&self.record[R::COLUMNS.len() + place]);
+        cell.map(text::from_csv_cell).map_err(|_| malformed(&self.path, self.row, name, "is not UTF-8"))
     }
 }
 

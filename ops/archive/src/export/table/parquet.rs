@@ -6,6 +6,7 @@
 //! | amount | FIXED_LEN_BYTE_ARRAY(16), big-endian | DECIMAL(38, 0) |
 //! | number | INT64, INT32 | INTEGER(64, 32 or 16 bits, unsigned) |
 //! | flags | BYTE_ARRAY | STRING: the names, joined by a bar |
+//! | reference, memo | BYTE_ARRAY | STRING, not escaped; empty if there is none |
 //!
 //! Timestamps are numbers (nanoseconds since 1970): readers that keep microseconds would merge two events of one moment.
 //!
@@ -33,7 +34,7 @@ use crate::{
     failure::Failure,
 };
 
-/// Rows of one row group: some 20 MiB while they are gathered, and enough for readers to skip by.
+/// Rows of one row group: some 20 MiB and their text while they are gathered, and enough for readers to skip by.
 const ROWS_PER_GROUP: usize = 131_072;
 
 /// The largest amount that a decimal of 38 digits holds.
@@ -50,7 +51,8 @@ fn schema<R: Record>() -> Result<Arc<Type>, ParquetError> {
         };
         format!("required {physical} {}{logical};", column.name)
     };
-    let columns: Vec<String> = R::COLUMNS.iter().map(column).collect();
+    let texts = R::TEXT_COLUMNS.iter().map(|name| format!("required binary {name} (STRING);"));
+    let columns: Vec<String> = R::COLUMNS.iter().map(column).chain(texts).collect();
     parse_message_type(&format!("message {} {{ {} }}", R::TABLE, columns.join(" "))).map(Arc::new)
 }
 
@@ -74,10 +76,10 @@ impl<R: Record> Writer<R> {
     fn write_group(&mut self) -> Result<(), Failure> {
         let written = (|| {
             let mut group = self.file.next_row_group()?;
-            for column in R::COLUMNS {
+            for place in 0..R::COLUMNS.len() + R::TEXT_COLUMNS.len() {
                 let mut writer =
                     group.next_column()?.ok_or_else(|| ParquetError::General("a column is missing".into()))?;
-                write_column(&mut writer, column, &self.group)?;
+                write_column(&mut writer, place, &self.group)?;
                 writer.close()?;
             }
             group.close().map(drop)
@@ -101,7 +103,7 @@ impl<R: Record> Sink<R> for Writer<R> {
             ))
             .advise("export as CSV: --format csv"));
         }
-        self.group.push(*row);
+        self.group.push(row.clone());
         if self.group.len() == ROWS_PER_GROUP { self.write_group() } else { Ok(()) }
     }
 
@@ -118,9 +120,13 @@ impl<R: Record> Sink<R> for Writer<R> {
 
 fn write_column<R: Record>(
     writer: &mut SerializedColumnWriter<'_>,
-    column: &Column<R>,
+    place: usize,
     rows: &[R],
 ) -> Result<(), ParquetError> {
+    let Some(column) = R::COLUMNS.get(place) else {
+        let texts = rows.iter().map(|row| ByteArray::from(row.texts()[place - R::COLUMNS.len()]));
+        return write_values::<ByteArrayType>(writer, texts);
+    };
     let numbers = rows.iter().map(column.get);
     match column.kind {
         Kind::Id | Kind::Amount => {

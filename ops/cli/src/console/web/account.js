@@ -4,22 +4,43 @@ import { html, nothing } from "./lit-html.js";
 import {
   accountKind,
   accountName,
-  bookTime,
+  addDays,
+  controlOf,
   currency,
   dateTime,
   day,
   dayBegins,
+  isDebitSide,
+  isOutgoing,
   ledgerName,
   milliseconds,
   money,
   parseId,
+  purpose,
   shortTime,
+  shownBalance,
   t,
   time,
-  transferKind,
+  today,
+  validDate,
   zones,
 } from "./format.js";
-import { accountLink, amount, facts, idFacts, problemText, reading, shown, staleness, transferLink } from "./parts.js";
+import {
+  accountLink,
+  address,
+  amount,
+  badges,
+  facts,
+  idFacts,
+  problemText,
+  reading,
+  rich,
+  shown,
+  staleness,
+  textFacts,
+  texts,
+  transferLink,
+} from "./parts.js";
 import { fileName, rowsMax, save, sheet } from "./statement.js";
 
 const ROWS = 100;
@@ -36,7 +57,7 @@ export function accountPage(page) {
 
   const statement = reading(page, async () => {
     const first = await read();
-    page.title(title(id));
+    page.title(title(first.account));
     if (first.account.debits_pending !== "0" || first.account.credits_pending !== "0") holds.load();
     return first;
   });
@@ -44,26 +65,24 @@ export function accountPage(page) {
   const older = reading(page, async () => {
     const known = statement.value;
     const next = await read(known.next_until);
-    statement.value = {
-      ...known,
-      rows: [...known.rows, ...next.rows],
-      opening: next.opening,
-      next_until: next.next_until,
-    };
+    statement.value = { ...known, rows: [...known.rows, ...next.rows], next_until: next.next_until };
   });
   const saving = reading(page, async () => {
-    const rows = [];
-    let part;
-    do {
-      part = await read(part?.next_until, 8189);
-      rows.push(...part.rows);
-    } while (part.next_until && rows.length < rowsMax);
-    save(fileName(id, from, to), sheet(id, part.account.ledger, rows));
-    return { isCut: Boolean(part.next_until) };
+    const all = await read(undefined, 8189);
+    let until = all.next_until;
+    while (until && all.rows.length < rowsMax) {
+      const part = await read(until, 8189);
+      all.rows.push(...part.rows);
+      until = part.next_until;
+    }
+    // A file that is cut opens with the balance before its own first row.
+    if (until) all.opening = (await read(until, 1)).closing;
+    save(fileName(id, from, to), sheet(all, until ? "" : from, to || today()));
+    return { isCut: Boolean(until) };
   });
   if (id) statement.load();
 
-  const choose = (first, last) => page.go(address(id, first, last));
+  const choose = (first, last) => page.go(address(`/accounts/${id}`, { from: first, to: last }));
   return () => html`
     ${id ? nothing : html`<p class="note">${t("find.no_id", { text: page.parameter })}</p>`}
     ${statement.problem?.kind === "absent" ? html`<h1>${t("find.nothing")}</h1>` : nothing}
@@ -72,82 +91,91 @@ export function accountPage(page) {
         ? shown(
             statement,
             (value) => html`
-          ${head(id, value)}
+          ${head(value)}
           ${staleness(value.read_at, dateTime(value.read_at.at_ms))}
           ${openHolds(holds, value.account)}
           <h2>${t("statement")}</h2>
           ${periods(from, to, choose)}
-          ${value.rows.length ? table(id, value) : html`<p class="note">${t("statement.empty")}</p>`}
-          ${problemText(older.problem)} ${problemText(saving.problem)}
-          <p class="actions">
-            ${
-              value.next_until
-                ? html`<button ?disabled=${older.isBusy} @click=${() => older.load()}>${t("older")}</button>`
-                : nothing
-            }
-            ${
-              value.rows.length
-                ? html`<button ?disabled=${saving.isBusy} @click=${() => saving.load()}>
-                    ${t(saving.isBusy ? "reading" : "save_csv")}
-                  </button>`
-                : nothing
-            }
-          </p>
-          ${saving.value?.isCut ? html`<p class="note">${t("csv_cut", { count: rowsMax })}</p>` : nothing}
+          ${summary(value, saving)}
+          ${value.rows.length ? table(value) : html`<p class="quiet">${t("statement.empty")}</p>`}
+          ${problemText(older.problem)}
+          ${
+            value.next_until
+              ? html`<p class="actions">
+                  <button ?disabled=${older.isBusy} @click=${() => older.load()}>${t("older")}</button>
+                </p>`
+              : nothing
+          }
           <p class="quiet">${zones()}</p>`,
           )
         : nothing
     }`;
 }
 
-function validDate(text) {
-  return /^\d{4}-\d\d-\d\d$/.test(text ?? "") && !Number.isNaN(Date.parse(text)) ? text : "";
+function title({ id, reference }) {
+  return accountName(id) ?? (reference || `${t("account")} ${id}`);
 }
 
-function address(id, from, to) {
-  const query = new URLSearchParams(
-    [
-      ["from", from],
-      ["to", to],
-    ].filter(([, value]) => value),
-  );
-  return `/accounts/${id}${query.size ? `?${query}` : ""}`;
+/** What the account's rule still admits, with the message that names it. Empty for an account without such a rule. */
+function available(account) {
+  const { flags, ledger, limit } = account;
+  const rest = (cover, posted, pending, stops) => {
+    const sum = BigInt(cover) + BigInt(limit) - BigInt(posted) - BigInt(pending);
+    return amount(stops.some((flag) => flags.includes(flag)) ? 0n : sum, ledger);
+  };
+  if (flags.includes("debits_must_not_exceed_credits")) {
+    return [t("available"), rest(account.credits_posted, account.debits_posted, account.debits_pending, ["frozen", "closed"])];
+  }
+  if (flags.includes("credits_must_not_exceed_debits")) {
+    const name = t(isDebitSide(account.code) ? "available" : "receivable");
+    return [name, rest(account.debits_posted, account.credits_posted, account.credits_pending, ["closed"])];
+  }
+  return [];
 }
 
-function title(id) {
-  return accountName(id) ?? `${t("account")} ${id}`;
-}
-
-function head(id, { account }) {
-  const { ledger } = account;
-  const limits = account.flags
-    .filter((flag) => !["linked", "imported"].includes(flag))
-    .map((flag) => t(`flag.${flag}`));
-  const held = (number) => (number === "0" ? "" : amount(number, ledger));
+function head({ account, frozen_by: freeze }) {
+  const { id, ledger, code, limit } = account;
+  // With a limit, "can't be overdrawn" would be wrong.
+  const rules = ["history", ...(limit === "0" ? ["debits_must_not_exceed_credits", "credits_must_not_exceed_debits"] : [])];
+  const unlessZero = (number) => (number === "0" ? "" : amount(number, ledger));
+  const held = [account.debits_pending, account.credits_pending];
+  const [heldOut, heldIn] = isDebitSide(code) ? held.reverse() : held;
   return html`
     <div class="head">
-      <h1 class=${accountName(id) ? "" : "id"}>${title(id)}</h1>
-      <p class="balance"><span class="quiet">${t("balance")}</span> <strong>${amount(account.balance, ledger)}</strong></p>
+      <h1>${title(account)}${badges(account)}</h1>
+      <p class="balance"><span class="quiet">${t(isDebitSide(code) ? "balance.debit" : "balance")}</span>
+        <strong>${amount(shownBalance(account.balance, code), ledger)}</strong></p>
     </div>
+    ${account.flags.includes("frozen") ? frozen(freeze) : nothing}
     ${facts([
-      [t("held_out"), held(account.debits_pending)],
-      [t("held_in"), held(account.credits_pending)],
+      available(account),
+      [t("limit"), unlessZero(limit)],
+      [t("held_out"), unlessZero(heldOut)],
+      [t("held_in"), unlessZero(heldIn)],
+      ...textFacts(account),
       [t("ledger"), ledgerName(ledger)],
-      [t("kind"), accountKind(account.code)],
-      [t("rules"), limits.join(" · ")],
+      [t("kind"), accountKind(code)],
+      [t("rules"), account.flags.filter((flag) => rules.includes(flag)).map((flag) => t(`flag.${flag}`)).join(" · ")],
       [t("opened"), dateTime(milliseconds(account.timestamp))],
       ...idFacts(id),
     ])}`;
 }
 
+function frozen(freeze) {
+  const cause = () => html`<p>${t("frozen.by", { when: dateTime(milliseconds(freeze.timestamp)) })}
+    ${transferLink(freeze.id)} (${accountLink(freeze.credit_account_id)})</p>${texts(freeze)}`;
+  return html`<div class="problem"><p>${t("frozen.effect")}</p>${freeze ? cause() : nothing}</div>`;
+}
+
 function periods(from, to, choose) {
-  const today = bookTime(Date.now())[0];
-  const month = today.slice(0, 8);
-  const lastDay = bookTime(milliseconds(dayBegins(`${month}01`)) - 1)[0];
+  const [now, yesterday] = [today(), today(-1)];
+  const month = now.slice(0, 8);
+  const lastDay = addDays(`${month}01`, -1);
   const ready = [
     ["period.all", "", ""],
-    ["period.today", today, today],
-    ["period.month", `${month}01`, today],
+    ["period.today", now, now],
+    ["period.yesterday", yesterday, yesterday],
+    ["period.month", `${month}01`, now],
     ["period.last_month", `${lastDay.slice(0, 8)}01`, lastDay],
   ];
   const changed = (event) => {
@@ -159,12 +187,25 @@ function periods(from, to, choose) {
       ([key, first, last]) => html`<button type="button" aria-pressed=${first === from && last === to}
       @click=${() => choose(first, last)}>${t(key)}</button>`,
     )}
-    <label>${t("from")} <input type="date" name="from" .value=${from} max=${to || today} @change=${changed}></label>
-    <label>${t("to")} <input type="date" name="to" .value=${to} min=${from} max=${today} @change=${changed}></label>
+    <label>${t("from")} <input type="date" name="from" .value=${from} max=${to || now} @change=${changed}></label>
+    <label>${t("to")} <input type="date" name="to" .value=${to} min=${from} max=${now} @change=${changed}></label>
   </form>`;
 }
 
-function table(id, { account, rows, closing, opening, next_until: isMore }) {
+function summary({ account, opening, closing }, saving) {
+  const balance = (sum) => (sum === null ? "–" : amount(shownBalance(sum, account.code), account.ledger));
+  return html`<div class="summary">
+      ${facts([
+        [t("opening"), balance(opening)],
+        [t("closing"), balance(closing)],
+      ])}
+      <button ?disabled=${saving.isBusy} @click=${() => saving.load()}>${t(saving.isBusy ? "reading" : "save_csv")}</button>
+    </div>
+    ${problemText(saving.problem)}
+    ${saving.value?.isCut ? html`<p class="note">${rich(t("csv_cut", { count: rowsMax }))}</p>` : nothing}`;
+}
+
+function table({ account, rows }) {
   const { ledger } = account;
   const days = [];
   for (const row of rows) {
@@ -172,22 +213,17 @@ function table(id, { account, rows, closing, opening, next_until: isMore }) {
     if (days.at(-1)?.name !== name) days.push({ name, rows: [] });
     days.at(-1).rows.push(row);
   }
-  const edge = (key, balance) => html`<tbody><tr class="edge">
-    <th scope="row" colspan="3">${t(key)}</th><td class="number">${balance === null ? "–" : money(balance, ledger)}</td>
-  </tr></tbody>`;
   return html`<table class="statement">
     <thead><tr>
       <th scope="col">${t("time")}</th><th scope="col">${t("what")}</th>
       <th scope="col" class="number">${t("amount")} ${currency(ledger)}</th><th scope="col" class="number">${t("balance")}</th>
     </tr></thead>
-    ${edge("closing", closing)}
     ${days.map(
       ({ name, rows: movements }) => html`<tbody>
       <tr class="day"><th scope="rowgroup" colspan="4">${name}</th></tr>
-      ${movements.map((row) => movement(id, row))}
+      ${movements.map((row) => movement(account, row))}
     </tbody>`,
     )}
-    ${isMore ? nothing : edge("opening", opening)}
   </table>`;
 }
 
@@ -195,17 +231,18 @@ function table(id, { account, rows, closing, opening, next_until: isMore }) {
 function what(id, transfer) {
   const isOut = transfer.debit_account_id === id;
   const other = isOut ? transfer.credit_account_id : transfer.debit_account_id;
-  const party = html`<span class="party">${t(isOut ? "party.to" : "party.from")} ${accountLink(other)}</span>`;
-  return html`${transferKind(transfer.code)} ${party}`;
+  const side = controlOf(transfer) ? "" : t(isOut ? "party.to" : "party.from");
+  return html`${purpose(transfer)} <span class="party">${side} ${accountLink(other)}</span>${texts(transfer)}`;
 }
 
-function movement(id, { transfer, balance_after: balance }) {
-  const isOut = transfer.debit_account_id === id;
+function movement(account, { transfer, balance_after: balance }) {
+  const isOut = isOutgoing(account, transfer);
+  const sum = controlOf(transfer) ? "" : `${isOut ? "−" : "+"}${money(transfer.amount, transfer.ledger)}`;
   return html`<tr>
     <td>${transferLink(transfer.id, time(transfer.timestamp))}</td>
-    <td>${what(id, transfer)}</td>
-    <td class="number ${isOut ? "out" : "in"}">${isOut ? "−" : "+"}${money(transfer.amount, transfer.ledger)}</td>
-    <td class="number">${balance === null ? "–" : money(balance, transfer.ledger)}</td>
+    <td>${what(account.id, transfer)}</td>
+    <td class="number ${isOut ? "out" : "in"}">${sum}</td>
+    <td class="number">${money(shownBalance(balance, account.code), transfer.ledger)}</td>
   </tr>`;
 }
 
@@ -223,7 +260,7 @@ function openHolds(holds, account) {
           <th scope="col">${t("since")}</th><th scope="col">${t("what")}</th><th scope="col">${t("until")}</th>
           <th scope="col" class="number">${t("amount")} ${currency(account.ledger)}</th>
         </tr></thead>
-        <tbody>${found.holds.map((hold) => openHold(account.id, hold))}</tbody>
+        <tbody>${found.holds.map((hold) => openHold(account, hold))}</tbody>
       </table>`
           : nothing
       }
@@ -231,11 +268,11 @@ function openHolds(holds, account) {
     )}`;
 }
 
-function openHold(id, { transfer, expires_at: expiresAt }) {
-  const isOut = transfer.debit_account_id === id;
+function openHold(account, { transfer, expires_at: expiresAt }) {
+  const isOut = isOutgoing(account, transfer);
   return html`<tr>
     <td>${transferLink(transfer.id, shortTime(transfer.timestamp))}</td>
-    <td>${what(id, transfer)}</td>
+    <td>${what(account.id, transfer)}</td>
     <td>${expiresAt ? shortTime(expiresAt) : t("no_end")}</td>
     <td class="number">${isOut ? "−" : "+"}${money(transfer.amount, transfer.ledger)}</td>
   </tr>`;

@@ -6,7 +6,7 @@ export function signIn(text) {
   token = text.trim();
 }
 
-/** Why there is no response: `sign_in`, `denied`, `absent`, `unavailable`, `error`, or `gone`: the console itself is. */
+/** Why there is no response: `sign_in`, `denied`, `absent`, `unavailable`, `too_long`, `error`, or `gone`: the console itself is. */
 export class Problem extends Error {
   constructor(kind, message) {
     super(message);

@@ -2,22 +2,26 @@
 
 import { html, nothing, render } from "./lit-html.js";
 import { call, signIn } from "./api.js";
-import { accountNamed, language, parseId, setLanguage, setNames, t } from "./format.js";
+import { language, setLanguage, setNames, t } from "./format.js";
 import { problemText } from "./parts.js";
 import { accountPage } from "./account.js";
+import { accountsPage } from "./accounts.js";
 import { booksPage } from "./books.js";
 import { eventsPage } from "./events.js";
 import { findPage } from "./find.js";
 import { runbookPage } from "./runbook.js";
 import { statusPage } from "./status.js";
 import { transferPage } from "./transfer.js";
+import { trialBalancePage } from "./trial-balance.js";
 
 /** Each page with what its reader must be allowed to see, and its place in the menu. */
 const PAGES = [
   { path: /^\/$/, open: statusPage, may: "see_cluster", menu: "/", title: "menu.status" },
-  { path: /^\/find\/?([^/]*)$/, open: findPage, title: "menu.find" },
+  { path: /^\/find\/?(.*)$/, open: findPage, title: "menu.find" },
   { path: /^\/accounts\/([^/]+)$/, open: accountPage, title: "account" },
   { path: /^\/transfers\/([^/]+)$/, open: transferPage, title: "transfer" },
+  { path: /^\/accounts$/, open: accountsPage, may: "see_ledger", menu: "/accounts", title: "accounts" },
+  { path: /^\/trial-balance$/, open: trialBalancePage, may: "see_ledger", menu: "/trial-balance", title: "trial" },
   { path: /^\/books$/, open: booksPage, may: "see_cluster", menu: "/books", title: "menu.books" },
   { path: /^\/events$/, open: eventsPage, may: "see_ledger", menu: "/events", title: "menu.events" },
   { path: /^\/runbook\/([\w-]+)$/, open: runbookPage, title: "runbook" },
@@ -113,15 +117,14 @@ function search() {
   const submit = (event) => {
     event.preventDefault();
     const field = event.target.elements.id;
-    const text = field.value;
-    const account = parseId(text) ? undefined : accountNamed(text);
-    if (!text.trim()) return;
+    const text = field.value.trim();
+    if (!text) return;
     field.value = "";
-    go(account ? `/accounts/${account}` : `/find/${encodeURIComponent(parseId(text) ?? text.trim().slice(0, 80))}`);
+    go(`/find/${encodeURIComponent(text)}`);
   };
   return html`<form role="search" @submit=${submit}>
     <input name="id" type="search" aria-label=${t("find.label")} placeholder=${t("find.label")}
-      autocomplete="off" spellcheck="false">
+      autocomplete="off" spellcheck="false" maxlength="200">
   </form>`;
 }
 

@@ -1,11 +1,11 @@
 /** Verification: every node counts all accounts and all transfers again, when somebody asks. */
 
 import { html, nothing } from "./lit-html.js";
-import { currency, duration, group, ledgerName, money, t } from "./format.js";
+import { currency, dateTime, duration, group, ledgerName, money, t } from "./format.js";
 import { reading, shown } from "./parts.js";
 
 export function booksPage(page) {
-  const count = reading(page, () => page.call("verify", { method: "POST" }));
+  const count = reading(page, async () => ({ ...(await page.call("verify", { method: "POST" })), at: Date.now() }));
   return () => html`
     <h1>${t("books.title")}</h1>
     <p>${t("books.how")}</p>
@@ -34,6 +34,7 @@ function view(result) {
       <p>${t("books.compared", {
         nodes: result.replicas.length,
         voters: result.voters,
+        when: dateTime(result.at),
         index: group(result.log_index),
         took: duration(result.took_ms / 1000),
       })}</p>
@@ -49,6 +50,7 @@ function view(result) {
       </tr></thead>
       <tbody>${one.ledgers.map((sums) => ledger(sums, credits))}</tbody>
     </table>
+    <p class="quiet">${t("books.lifetime")} <a href="/trial-balance">${t("trial")}</a></p>
     <h2>${t("books.replicas")}</h2>
     <table>
       <thead><tr>

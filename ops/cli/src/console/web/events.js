@@ -1,8 +1,8 @@
 /** The live stream of change events, while somebody watches. */
 
 import { html, nothing } from "./lit-html.js";
-import { accountNamed, currency, decimals, money, parseId, t, time, transferKind, zones } from "./format.js";
-import { accountLink, problemText, transferLink } from "./parts.js";
+import { accountsNamed, controlOf, currency, decimals, money, parseId, purpose, t, time, zones } from "./format.js";
+import { accountLink, problemText, texts, transferLink } from "./parts.js";
 
 const PAUSE_MS = 1000;
 const ROWS_MAX = 200;
@@ -18,7 +18,7 @@ export function eventsPage(page) {
   let wanted = { account: "", ledger: "", code: "", amount: "" };
 
   const filter = () => {
-    const account = parseId(wanted.account) ?? accountNamed(wanted.account) ?? "";
+    const account = parseId(wanted.account) ?? accountsNamed(wanted.account)[0] ?? "";
     const amount = wanted.amount && BigInt(wanted.amount) * 10n ** BigInt(decimals(wanted.ledger));
     const values = { ...wanted, account, amount, after: after ?? "" };
     return Object.entries(values)
@@ -86,7 +86,11 @@ function table(rows) {
     <tbody>${rows.map(
       ({ timestamp, type, transfer }) => html`<tr>
       <td>${transferLink(transfer.id, time(timestamp))}</td>
-      <td>${t(`event.${type}`)} <span class="quiet wide">${transferKind(transfer.code)}</span></td>
+      <td>${
+        controlOf(transfer) || transfer.flags.includes("refund")
+          ? purpose(transfer)
+          : html`${t(`event.${type}`)} <span class="quiet wide">${purpose(transfer)}</span>`
+      }${texts(transfer)}</td>
       <td>${accountLink(transfer.debit_account_id)} → ${accountLink(transfer.credit_account_id)}</td>
       <td class="number">${money(transfer.amount, transfer.ledger)}
         <span class="unit wide">${currency(transfer.ledger)}</span></td>

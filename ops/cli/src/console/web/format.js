@@ -12,7 +12,7 @@ const LANGUAGES = { en, ko };
 const STORED = "jangbu.language";
 
 /** What the names file says; set once at the start. */
-let names = { time_zone: "", ledgers: {}, account_codes: {}, transfer_codes: {}, accounts: {} };
+let names = { time_zone: "", debit_side_codes: [], ledgers: {}, account_codes: {}, transfer_codes: {}, accounts: {} };
 
 export function setNames(read) {
   names = read;
@@ -66,10 +66,10 @@ export function accountName(id) {
   return names.accounts[id];
 }
 
-/** The id of the account whose name has this text. */
-export function accountNamed(text) {
+/** The ids of the accounts whose names have this text. */
+export function accountsNamed(text) {
   const wanted = text.trim().toLowerCase();
-  return wanted && Object.keys(names.accounts).find((id) => names.accounts[id].toLowerCase().includes(wanted));
+  return wanted ? Object.keys(names.accounts).filter((id) => names.accounts[id].toLowerCase().includes(wanted)) : [];
 }
 
 export function accountKind(code) {
@@ -80,7 +80,38 @@ export function transferKind(code) {
   return names.transfer_codes[code] ?? t("code", { code });
 }
 
+/** The flag of a control transfer; undefined for others. */
+export function controlOf({ flags }) {
+  return ["freezing", "unfreezing", "setting_limit"].find((flag) => flags.includes(flag));
+}
+
+/** What a transfer is: its kind, unless its flags say more. */
+export function purpose(transfer) {
+  const control = controlOf(transfer);
+  if (control) return t(`control.${control}`, { limit: money(transfer.user_data_128, transfer.ledger) });
+  return transfer.flags.includes("refund") ? t("refund") : transferKind(transfer.code);
+}
+
 // --- numbers
+
+/** Whether accounts of this code grow with debits, as assets do. */
+export function isDebitSide(code) {
+  return names.debit_side_codes.includes(code);
+}
+
+/** A balance of the ledger, credits less debits, as it is shown for an account of this code. */
+export function shownBalance(balance, code) {
+  return balance !== null && isDebitSide(code) ? String(-BigInt(balance)) : balance;
+}
+
+/** Whether a transfer lowers the balance that is shown for one of its accounts. */
+export function isOutgoing(account, transfer) {
+  return (transfer.debit_account_id === account.id) !== isDebitSide(account.code);
+}
+
+export function namedLedgers() {
+  return Object.keys(names.ledgers);
+}
 
 export function ledgerName(ledger) {
   return names.ledgers[ledger]?.name || t("ledger_number", { ledger });
@@ -127,6 +158,8 @@ export function duration(seconds) {
 }
 
 // --- times
+
+const DAY_MS = 86_400_000;
 
 const readerZone = Intl.DateTimeFormat().resolvedOptions().timeZone || "UTC";
 
@@ -193,7 +226,21 @@ export function dayBegins(date, days = 0) {
   const [year, month, dayOfMonth] = date.split("-").map(Number);
   const wanted = Date.UTC(year, month - 1, dayOfMonth + days);
   const offset = (ms) => Date.parse(`${bookTime(ms).join("T")}Z`) - ms;
-  // The clocks may change between midnight in UTC and midnight there.
-  const near = wanted - offset(wanted);
-  return BigInt(wanted - offset(near)) * 1_000_000n;
+  // When the clocks change, midnight may be skipped or come twice: the day begins when its date is first shown.
+  const midnights = [wanted - DAY_MS, wanted + DAY_MS].map((ms) => wanted - offset(ms));
+  return BigInt(Math.min(...midnights.filter((ms) => ms + offset(ms) >= wanted))) * 1_000_000n;
+}
+
+/** Today in the books' zone, or so many days later: `2026-12-24`. */
+export function today(days = 0) {
+  return addDays(bookTime(Date.now())[0], days);
+}
+
+export function addDays(date, days) {
+  return new Date(Date.parse(date) + days * DAY_MS).toISOString().slice(0, 10);
+}
+
+/** A date from an address; empty if it is none, or before the ledger's time begins. */
+export function validDate(text) {
+  return /^\d{4}-\d\d-\d\d$/.test(text ?? "") && Date.parse(text) > DAY_MS ? text : "";
 }

@@ -1,7 +1,7 @@
 /** Parts that several pages share. */
 
 import { html, nothing } from "./lit-html.js";
-import { accountName, currency, money, shortId, t, uuid } from "./format.js";
+import { accountName, currency, ledgerName, money, namedLedgers, shortId, t, uuid } from "./format.js";
 
 /** What a page reads: `value` once it is there, else `problem`. Keeps the last value while it reads again. */
 export function reading(page, read) {
@@ -34,10 +34,10 @@ function waiting() {
 
 export function problemText(problem) {
   if (!problem) return nothing;
-  const known = ["denied", "unavailable", "gone"].includes(problem.kind);
+  const known = ["denied", "unavailable", "too_long", "gone"].includes(problem.kind);
   // A role that sees less is no failure.
   const style = problem.kind === "denied" ? "note" : "note bad";
-  return html`<p class=${style} role="status">${known ? t(`why.${problem.kind}`) : problem.message}</p>`;
+  return html`<p class=${style} role="status">${known ? rich(t(`why.${problem.kind}`)) : problem.message}</p>`;
 }
 
 /** Text with `code` in it. */
@@ -45,9 +45,51 @@ export function rich(text) {
   return text.split("`").map((part, index) => (index % 2 ? html`<code>${part}</code>` : part));
 }
 
-export function accountLink(id) {
-  const name = accountName(id);
-  return html`<a href="/accounts/${id}" title=${id} class=${name ? "" : "id"}>${name ?? shortId(id)}</a>`;
+/** `reference` stands in for a missing name. */
+export function accountLink(id, reference) {
+  const name = accountName(id) ?? reference;
+  return html`<a href="/accounts/${id}" title=${id} class=${name ? "text" : "id"}>${name || shortId(id)}</a>`;
+}
+
+/** The reference and the memo of a row, on a line of their own. Clients write them: they are only ever text nodes. */
+export function texts({ reference, memo }) {
+  if (!reference && !memo) return nothing;
+  return html`<div class="quiet text"><bdi>${reference}</bdi>${reference && memo ? " · " : ""}<bdi>${memo}</bdi></div>`;
+}
+
+export function textFacts({ reference, memo }) {
+  const search = `/find/${encodeURIComponent(reference)}`;
+  return [
+    [t("reference"), reference && html`<a class="text" href=${search}>${reference}</a>`],
+    [t("memo"), memo && html`<span class="text">${memo}</span>`],
+  ];
+}
+
+/** Marks an account that is frozen or closed. */
+export function badges({ flags }) {
+  const states = ["frozen", "closed"].filter((flag) => flags.includes(flag));
+  return states.map((flag) => html` <span class="badge">${t(`flag.${flag}`)}</span>`);
+}
+
+/** An address with those of its parameters that aren't empty. */
+export function address(path, parameters) {
+  const query = String(new URLSearchParams(Object.entries(parameters).filter(([, value]) => value)));
+  return query ? `${path}?${query}` : path;
+}
+
+/** The ledger of a page's address, else the first with a name: a viewer may not be allowed to read all ("0"). */
+export function chosenLedger(page) {
+  return page.query.get("ledger") ?? namedLedgers()[0] ?? "0";
+}
+
+export function ledgerChoice(ledger, choose) {
+  const button = (number) => html`<button type="button" aria-pressed=${number === ledger}
+    @click=${() => choose(number)}>${number === "0" ? t("ledger.all") : ledgerName(number)}</button>`;
+  return html`<div class="periods">
+    ${[...namedLedgers(), "0"].map(button)}
+    <label>${t("ledger")} <input type="number" min="1" max="4294967295" .value=${ledger === "0" ? "" : ledger}
+      @change=${(event) => choose(event.target.value || "0")}></label>
+  </div>`;
 }
 
 export function transferLink(id, text) {

@@ -1,6 +1,16 @@
 /** A statement as CSV that spreadsheets open as it is meant: Hangul, long ids, exact amounts. */
 
-import { accountName, bookTime, currency, milliseconds, plainAmount, t, transferKind } from "./format.js";
+import {
+  accountName,
+  bookTime,
+  currency,
+  isOutgoing,
+  milliseconds,
+  plainAmount,
+  purpose,
+  shownBalance,
+  t,
+} from "./format.js";
 
 /** A spreadsheet takes a million rows; for more there is `jangbu export`. */
 export const rowsMax = 500_000;
@@ -13,34 +23,47 @@ function exact(number) {
   return number.replace(/[-.]/g, "").length > DIGITS_MAX ? `="${number}"` : number;
 }
 
-/** Text that can't be taken for a formula. */
+/** Text that can't be taken for a formula, also where a semicolon separates cells; nor, if it is digits, for a number. */
 function plain(text) {
-  return /^[=+\-@\t]/.test(text) ? `'${text}` : text;
+  return /^\d+$/.test(text) ? `="${text}"` : text.replace(/(^|[;\t])(?=[\s"]*[=+\-@＝＋－＠])/g, "$1'");
 }
 
 function line(cells) {
   return cells.map((cell) => (/[",\r\n]/.test(cell) ? `"${cell.replaceAll('"', '""')}"` : cell)).join(",");
 }
 
-export function sheet(id, ledger, rows) {
-  const names = ["date", "time", "kind", "party", "party_name", "out", "in", "balance", "currency", "transfer"];
-  const cells = ({ transfer, balance_after: balance }) => {
-    const isOut = transfer.debit_account_id === id;
-    const other = isOut ? transfer.credit_account_id : transfer.debit_account_id;
-    const amount = exact(plainAmount(transfer.amount, ledger));
-    return [
-      ...bookTime(milliseconds(transfer.timestamp)),
-      plain(transferKind(transfer.code)),
-      exact(other),
-      plain(accountName(other) ?? ""),
-      isOut ? amount : "",
-      isOut ? "" : amount,
-      balance === null ? "" : exact(plainAmount(balance, ledger)),
-      plain(currency(ledger)),
-      exact(transfer.id),
-    ];
+const COLUMNS = "date time kind party party_name out in balance currency transfer reference memo".split(" ");
+
+/** Oldest first, between the opening and the closing balance. `rows` are newest first; `from` and `to` may be empty. */
+export function sheet({ account, rows, opening, closing }, from, to) {
+  const { ledger, code } = account;
+  const balance = (sum) => ({
+    balance: sum === null ? "" : exact(plainAmount(shownBalance(sum, code), ledger)),
+    currency: plain(currency(ledger)),
+  });
+  const movement = ({ transfer, balance_after: after }) => {
+    const other = transfer.debit_account_id === account.id ? transfer.credit_account_id : transfer.debit_account_id;
+    const [date, time] = bookTime(milliseconds(transfer.timestamp));
+    return {
+      date,
+      time,
+      kind: plain(purpose(transfer)),
+      party: exact(other),
+      party_name: plain(accountName(other) ?? ""),
+      [isOutgoing(account, transfer) ? "out" : "in"]: exact(plainAmount(transfer.amount, ledger)),
+      ...balance(after),
+      transfer: exact(transfer.id),
+      reference: plain(transfer.reference),
+      memo: plain(transfer.memo),
+    };
   };
-  return [names.map((name) => t(`csv.${name}`)), ...rows.map(cells)].map((row) => `${line(row)}\r\n`).join("");
+  const records = [
+    Object.fromEntries(COLUMNS.map((name) => [name, t(`csv.${name}`)])),
+    { date: from, kind: t("opening"), ...balance(opening) },
+    ...rows.map(movement).reverse(),
+    { date: to, kind: t("closing"), ...balance(closing) },
+  ];
+  return records.map((record) => `${line(COLUMNS.map((name) => record[name] ?? ""))}\r\n`).join("");
 }
 
 export function fileName(id, from, to) {

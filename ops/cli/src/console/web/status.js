@@ -19,15 +19,15 @@ export function statusPage(page) {
 
 function view(status) {
   const [style, sentence] = verdict(status);
-  const critical = status.wrong.filter((problem) => problem.critical);
   const isTurnedAway = status.points.some((point) => point.turned_away_per_second > 0);
-  const others = status.wrong.filter((problem) => !problem.critical);
+  // What explains the headline comes right below it.
+  const [above, below] = style === "well" ? [[], status.wrong] : [status.wrong, []];
   return html`
     <div class="verdict ${style}">
       <h1 aria-live="polite">${sentence}</h1>
       <p>${margin(status)}</p>
     </div>
-    ${critical.map(problem)}
+    ${above.map(problem)}
     <div class="tiles">
       ${tile(
         t("paid"),
@@ -55,7 +55,7 @@ function view(status) {
       )}
     </div>
     <p class="quiet under">${t("ten_minutes")}</p>
-    ${others.map(problem)}
+    ${below.map(problem)}
     <h2>${t("nodes")}</h2>
     ${nodes(status)}
     <p class="quiet">${t("totals", {
@@ -70,8 +70,8 @@ function verdict(status) {
   if (status.quorum_margin === null) return ["bad", t("verdict.unknown")];
   if (!status.leader_id) return ["bad", t("verdict.no_leader")];
   if (status.nodes_paying === 0) return ["bad", t("verdict.stalled")];
-  const isWell = status.wrong.every((problem) => !problem.critical);
-  return isWell ? ["well", t("verdict.well")] : ["bad", t("verdict.partly")];
+  if (status.wrong.some((problem) => problem.critical)) return ["bad", t("verdict.partly")];
+  return status.quorum_margin > 0 ? ["well", t("verdict.well")] : ["held", t("verdict.at_risk")];
 }
 
 function margin({ quorum_margin: margin, leader_id: leader, voters, nodes: all }) {
@@ -115,7 +115,7 @@ function nodeRow(node, leader) {
   const state = node.error ? "silent" : node.not_ready_because ? "not_ready" : isLeader ? "leads" : "follows";
   return html`<tr>
     <td>${node.data_center || "–"}</td>
-    <td title=${node.endpoint}>${node.node_id ?? node.endpoint}</td>
+    <td>${node.node_id ?? "–"}<div class="quiet id">${node.endpoint}</div></td>
     <td class="state ${state}" title=${node.error ?? node.not_ready_because}>${t(`state.${state}`)}</td>
     <td class="number">${node.error ? "–" : group(node.lag_entries)}</td>
     <td class="number wide">${percent(node.load)}</td>

@@ -1,8 +1,34 @@
 /** A transfer: what became of it, between which accounts, and with which others it stands or falls. */
 
 import { html, nothing } from "./lit-html.js";
-import { dateTime, hasMessage, ledgerName, milliseconds, money, parseId, t, transferKind } from "./format.js";
-import { accountLink, amount, facts, idFacts, reading, shown, staleness, transferLink } from "./parts.js";
+import {
+  controlOf,
+  dateTime,
+  hasMessage,
+  ledgerName,
+  milliseconds,
+  money,
+  parseId,
+  purpose,
+  shownBalance,
+  t,
+  transferKind,
+} from "./format.js";
+import {
+  accountLink,
+  amount,
+  facts,
+  idFacts,
+  reading,
+  shown,
+  staleness,
+  textFacts,
+  texts,
+  transferLink,
+} from "./parts.js";
+
+/** As an amount: all that is held, or all that is left to refund. */
+const ALL = String((1n << 128n) - 1n);
 
 export function transferPage(page) {
   const id = parseId(page.parameter);
@@ -19,7 +45,9 @@ export function transferPage(page) {
   return () => (id ? shown(details, view) : html`<h1>${t("find.no_id", { text: page.parameter })}</h1>`);
 }
 
-function fate({ transfer, hold, resolves }) {
+function fate({ transfer, hold, resolves, refunded }) {
+  if (transfer.flags.includes("refund")) return ["well", "fate.refund"];
+  if (refunded !== "0") return ["", refunded === (hold?.by ?? transfer).amount ? "fate.refunded" : "fate.refunded_part"];
   if (!hold)
     return transfer.flags.includes("void_pending_transfer")
       ? ["", "fate.void"]
@@ -31,55 +59,112 @@ function fate({ transfer, hold, resolves }) {
 
 function view(details) {
   if (details.refused) return refusal(details);
-  const { transfer, hold, resolves, chain, sides, read_at: readAt } = details;
+  const { transfer, hold, resolves, original, chain, sides, read_at: readAt } = details;
   const { id, ledger } = transfer;
+  const isControl = Boolean(controlOf(transfer));
   const [style, key] = fate(details);
   const until = hold?.expires_at ? dateTime(milliseconds(hold.expires_at)) : "";
   const data = ["user_data_128", "user_data_64", "user_data_32"].filter((name) => String(transfer[name]) !== "0");
   return html`
-    <div class="verdict ${style}">
-      <h1>${t(key, { until })}</h1>
-      <p class="sum">${amount((hold?.by ?? transfer).amount, ledger)}</p>
+    <div class="verdict ${isControl ? "" : style}">
+      <h1>${isControl ? purpose(transfer) : t(key, { until })}</h1>
+      <p class="sum">${isControl ? accountLink(transfer.debit_account_id) : amount((hold?.by ?? transfer).amount, ledger)}</p>
     </div>
+    ${textsOf(transfer)}
     ${staleness(readAt, dateTime(readAt.at_ms))}
     ${hold?.by ? resolution(transfer, hold) : nothing}
     ${resolves
       ? html`<p>${t("resolves", { sum: money(resolves.amount, ledger) })} ${transferLink(resolves.id)}</p>`
       : nothing}
-    ${accounts(transfer, sides, beforeAndAfter(sides))}
-    ${chain.length ? together(id, chain) : nothing}
+    ${original
+      ? html`<p>${t("refund.of", { sum: money(original.amount, ledger) })} ${transferLink(original.id)}</p>${texts(original)}`
+      : nothing}
+    ${isControl ? nothing : accounts(transfer, sides, beforeAndAfter(sides))}
+    ${details.refunds.length ? refunds(hold?.by ?? transfer, details) : nothing}
+    ${chain.length ? together(id, chain, "chain.why") : nothing}
     <h2>${t("details")}</h2>
     ${facts([
       [t("time"), dateTime(milliseconds(transfer.timestamp))],
       [t("kind"), transferKind(transfer.code)],
       [t("ledger"), ledgerName(ledger)],
+      [t("csv.party"), isControl ? accountLink(transfer.credit_account_id) : ""],
       ...idFacts(id),
       ...data.map((name) => [name, html`<span class="id">${transfer[name]}</span>`]),
       [t("flags"), transfer.flags.join(" · ")],
     ])}`;
 }
 
-function refusal({ transfer, refused, is_final: isFinal, balances, read_at: readAt }) {
+function textsOf(transfer) {
+  return transfer.reference || transfer.memo ? facts(textFacts(transfer)) : nothing;
+}
+
+function refunds({ amount: paid, ledger }, { refunded, refunds: listed }) {
+  const rest = BigInt(paid) - BigInt(refunded);
+  const older = listed.reduce((sum, refund) => sum - BigInt(refund.amount), BigInt(refunded));
+  const row = (refund) => html`<tr>
+    <td>${transferLink(refund.id, dateTime(milliseconds(refund.timestamp)))}${texts(refund)}</td>
+    <td class="number">${amount(refund.amount, ledger)}</td>
+  </tr>`;
+  return html`<h2>${t("refunds")}</h2>
+    <p>${t("refunds.sum", { sum: money(refunded, ledger), rest: money(rest, ledger) })}</p>
+    <table class="chain refunds">
+      <thead><tr><th scope="col">${t("time")}</th><th scope="col" class="number">${t("amount")}</th></tr></thead>
+      <tbody>${listed.map(row)}</tbody>
+    </table>
+    ${older ? html`<p class="quiet">${t("refunds.older", { sum: money(older, ledger) })}</p>` : nothing}`;
+}
+
+function reason(status) {
+  return t(hasMessage(`refusal.${status}`) ? `refusal.${status}` : "refusal.other");
+}
+
+function isCause({ refused }) {
+  return Boolean(refused) && refused !== "linked_event_failed";
+}
+
+/** What a refusal's own status leaves out: which transfer made its chain fail, and what those before that one took. */
+function chainCause({ transfer, refused, chain }) {
+  const cause = isCause({ refused }) ? chain.find((leg) => leg.id === transfer.id) : chain.find(isCause);
+  if (!cause) return isCause({ refused }) ? nothing : html`<p>${t("chain.cause_unknown")}</p>`;
+  const earlier = chain.slice(0, chain.indexOf(cause)).filter((leg) => leg.debit_account_id === cause.debit_account_id);
+  const taken = earlier.filter(hasOwnAmount).reduce((sum, leg) => sum + BigInt(leg.amount), 0n);
+  return html`
+    ${cause.id === transfer.id
+      ? nothing
+      : html`<p>${t("chain.cause")} ${transferLink(cause.id)}. <strong>${reason(cause.refused)}</strong></p>`}
+    ${cause.refused === "exceeds_credits" && taken
+      ? html`<p>${t("chain.taken", { sum: money(taken, cause.ledger) })}</p>`
+      : nothing}`;
+}
+
+/** A post, void or refund may leave accounts, ledger and amount to the transfer that it names. */
+function hasOwnAmount(transfer) {
+  return transfer.pending_id === "0" && transfer.amount !== ALL && !controlOf(transfer);
+}
+
+function refusal(details) {
+  const { transfer, refused, is_final: isFinal, sides, chain, read_at: readAt } = details;
   const { id, ledger, pending_id: hold } = transfer;
   const isKnown = refused !== "id_already_failed";
-  // A post or void may leave accounts, ledger and amount to its hold.
-  const isWhole = isKnown && hold === "0";
-  const sides = balances.map((balance) => ({ balance }));
+  const isWhole = isKnown && hasOwnAmount(transfer);
   return html`
     <div class="verdict bad">
       <h1>${t("fate.refused")}</h1>
       ${isWhole ? html`<p class="sum">${amount(transfer.amount, ledger)}</p>` : nothing}
     </div>
     ${staleness(readAt, dateTime(readAt.at_ms))}
-    <p><strong>${t(hasMessage(`refusal.${refused}`) ? `refusal.${refused}` : "refusal.other")}</strong></p>
+    ${textsOf(transfer)}
+    <p><strong>${reason(refused)}</strong></p>
+    ${chainCause(details)}
     <p>${t(isFinal ? "refusal.final" : "refusal.not_final")}</p>
-    ${isWhole ? accounts(transfer, sides, [["refusal.balance", "balance"]]) : nothing}
+    ${isWhole ? accounts(transfer, sides, [["refusal.balance", "balance_after"]]) : nothing}
+    ${chain.length > 1 ? together(id, chain, "chain.refused") : nothing}
     <h2>${t("details")}</h2>
     ${facts([
       [t("time"), isKnown ? dateTime(milliseconds(transfer.timestamp)) : ""],
-      [t("kind"), transfer.code ? transferKind(transfer.code) : ""],
+      [t("kind"), transfer.code ? purpose(transfer) : ""],
       [t("ledger"), ledger ? ledgerName(ledger) : ""],
-      [t("refusal.hold"), hold === "0" ? "" : transferLink(hold)],
+      [t(transfer.flags.includes("refund") ? "refusal.original" : "refusal.hold"), hold === "0" ? "" : transferLink(hold)],
       [t("refusal.status"), html`<code>${refused}</code>`],
       ...idFacts(id),
     ])}`;
@@ -93,15 +178,21 @@ function resolution(transfer, { state, by }) {
   return html`<p>${t(state === "posted" ? posted : "resolved.voided", values)} ${transferLink(by.id)}</p>`;
 }
 
-function together(id, chain) {
+function together(id, chain, why) {
+  // A transfer that was refused is as it was sent.
+  const parties = (other) =>
+    other.refused && other.pending_id !== "0"
+      ? html`${t(other.flags.includes("refund") ? "refusal.original" : "refusal.hold")} ${transferLink(other.pending_id)}`
+      : html`${accountLink(other.debit_account_id)} → ${accountLink(other.credit_account_id)}`;
+  const hasAmount = (other) => other.ledger && other.amount !== ALL && !controlOf(other);
   const row = (other) => html`<tr aria-current=${other.id === id ? "true" : nothing}>
     <td>${other.id === id ? t("chain.this") : transferLink(other.id)}</td>
-    <td class="wide">${transferKind(other.code)}</td>
-    <td>${accountLink(other.debit_account_id)} → ${accountLink(other.credit_account_id)}</td>
-    <td class="number">${amount(other.amount, other.ledger)}</td>
+    <td class="wide">${other.code ? purpose(other) : ""}</td>
+    <td>${parties(other)}${texts(other)}${isCause(other) ? html`<div class="cause">${reason(other.refused)}</div>` : nothing}</td>
+    <td class="number">${hasAmount(other) ? amount(other.amount, other.ledger) : "–"}</td>
   </tr>`;
   return html`<h2>${t("chain")}</h2>
-    <p class="quiet">${t("chain.why")}</p>
+    <p class="quiet">${t(why)}</p>
     <table class="chain">
       <thead><tr>
         <th scope="col">${t("transfer")}</th><th scope="col" class="wide">${t("kind")}</th>
@@ -128,7 +219,10 @@ function accounts(transfer, sides, columns) {
     ["party.to", transfer.credit_account_id],
   ];
   const style = (name) => (name.startsWith("held") ? "number wide" : "number");
-  const sum = (number) => (number === null ? "–" : money(number, transfer.ledger));
+  const sum = (side, name) => {
+    const number = name.startsWith("held") ? side[name] : shownBalance(side[name], side.code);
+    return number === null ? "–" : money(number, transfer.ledger);
+  };
   return html`<table class="sides">
     <thead><tr>
       <th scope="col">${t("account")}</th>
@@ -137,7 +231,7 @@ function accounts(transfer, sides, columns) {
     <tbody>${parties.map(
       ([key, id], index) => html`<tr>
       <th scope="row"><span class="quiet">${t(key)}</span> ${accountLink(id)}</th>
-      ${columns.map(([, name]) => html`<td class=${style(name)}>${sum(sides[index][name])}</td>`)}
+      ${columns.map(([, name]) => html`<td class=${style(name)}>${sum(sides[index], name)}</td>`)}
     </tr>`,
     )}</tbody>
   </table>`;

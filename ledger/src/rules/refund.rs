@@ -1,0 +1,44 @@
+//! Creates a refund: a single-phase transfer that returns all or part of an earlier one, its original.
+//!
+//! Invariants
+//! * The refunds of an original never add up to more than its amount.
+//! * A refund has its original's accounts, swapped.
+//! * A field that is zero is taken from the original, also when a retry is compared. Text is not.
+
+use super::create_transfer::book;
+use super::event::EventTime;
+use super::post_or_void::{check_pending_id, inherit_fields};
+use super::refuse_if;
+use crate::{Amount, Books, CreateTransferStatus as Status, IdHash, IdState, Transfer};
+
+pub(super) fn refund(books: &mut Books, event: &Transfer, id_hash: IdHash, time: EventTime) -> Result<(), Status> {
+    check_pending_id(event)?;
+    let Some(IdState::Event(number)) = books.find_transfer_id(event.pending_id) else {
+        return Err(Status::OriginalNotFound);
+    };
+    let original = books.transfer_at(number);
+    let mut refund = inherit(event, original, event.amount);
+    let is_reverse = refund.debit_account_id == original.credit_account_id
+        && refund.credit_account_id == original.debit_account_id
+        && refund.ledger == original.ledger;
+    refuse_if!(!is_reverse, Status::OriginalDiffers);
+    refuse_if!(!original.is_refundable(), Status::OriginalNotRefundable);
+    let refunded = books.refunded(number);
+    let rest = original.amount.checked_sub(refunded).expect("refunds never exceed their original");
+    if event.amount == Amount::MAX && !rest.is_zero() {
+        refund.amount = rest;
+    }
+    refuse_if!(refund.amount > rest, Status::ExceedsRefundableAmount);
+    let debit = books.slot(refund.debit_account_id).expect("an original's accounts exist");
+    let credit = books.slot(refund.credit_account_id).expect("an original's accounts exist");
+    book(books, &refund, id_hash, debit, credit, time)?;
+    books.note_refund(number, refunded.checked_add(refund.amount).expect("the sum is at most the original's amount"));
+    Ok(())
+}
+
+/// Returns the refund as it is recorded. `rest` is what `Amount::MAX` stands for.
+pub(super) fn inherit(event: &Transfer, original: &Transfer, rest: Amount) -> Transfer {
+    let (debit_account_id, credit_account_id) = (original.credit_account_id, original.debit_account_id);
+    let reversed = Transfer { debit_account_id, credit_account_id, ..original.clone() };
+    inherit_fields(event, &reversed, if event.amount == Amount::MAX { rest } else { event.amount })
+}

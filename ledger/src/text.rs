@@ -1,0 +1,159 @@
+//! The text of an account or a transfer: a reference to find it by, and a memo for people.
+//!
+//! Invariants
+//! * A `Text` is within its bounds and has no control character: it can't be made otherwise.
+//! * Which characters are refused is listed here, not taken from a Unicode table: replicas of different builds agree.
+//! * `Debug` prints lengths only, so that no log line or panic message holds text.
+//!
+//! Not here: escaping for HTML or CSV (where those are written), the index by reference (`recent.rs`, then the store).
+
+use alloc::{sync::Arc, vec::Vec};
+use core::fmt;
+
+use crate::Invalid;
+
+/// A reference and a memo, each of which may be empty. Immutable, and cheap to clone.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct Text(
+    /// The reference's length as one ASCII character, the reference, the memo. `None`: both are empty.
+    Option<Arc<str>>,
+);
+
+impl Text {
+    pub const NONE: Text = Text(None);
+    /// Enough for a UUID with a prefix, or a SHA-256 in hexadecimal.
+    pub const REFERENCE_BYTES_MAX: usize = 64;
+    /// The length fits in a byte: 85 Korean characters.
+    pub const MEMO_BYTES_MAX: usize = 255;
+    /// The most that [`encode`](Self::encode) adds.
+    pub const ENCODED_BYTES_MAX: usize = 2 + Text::REFERENCE_BYTES_MAX + Text::MEMO_BYTES_MAX;
+
+    /// Fails, naming the field, if one is too long in UTF-8 or has a control character. An empty string is no text.
+    #[inline]
+    pub fn new(reference: &str, memo: &str) -> Result<Text, Invalid> {
+        if reference.is_empty() && memo.is_empty() { Ok(Text::NONE) } else { Text::non_empty(reference, memo) }
+    }
+
+    fn non_empty(reference: &str, memo: &str) -> Result<Text, Invalid> {
+        check_reference(reference)?;
+        check(memo, "memo", Text::MEMO_BYTES_MAX, "must not be longer than 255 bytes of UTF-8")?;
+        let mut length = [0];
+        let length = char::from(reference.len() as u8).encode_utf8(&mut length);
+        Ok(Text(Some([length, reference, memo].concat().into())))
+    }
+
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.0.is_none()
+    }
+
+    /// The client's own name of the record, such as an order number. Indexed, not unique.
+    pub fn reference(&self) -> &str {
+        self.parts().0
+    }
+
+    /// A description for people, such as the line of a statement.
+    pub fn memo(&self) -> &str {
+        self.parts().1
+    }
+
+    #[inline]
+    fn parts(&self) -> (&str, &str) {
+        self.0.as_deref().map_or(("", ""), |both| both[1..].split_at(both.as_bytes()[0].into()))
+    }
+
+    /// Appends the two lengths, a byte each, then the reference and the memo.
+    pub fn encode(&self, out: &mut Vec<u8>) {
+        let (reference, memo) = self.parts();
+        out.extend_from_slice(&[reference.len() as u8, memo.len() as u8]);
+        out.extend_from_slice(reference.as_bytes());
+        out.extend_from_slice(memo.as_bytes());
+    }
+
+    /// Takes what `encode` wrote from the front of `bytes`.
+    pub fn decode(bytes: &mut &[u8]) -> Result<Text, Invalid> {
+        let truncated = |field| Invalid { field, reason: "is truncated" };
+        let [reference_bytes, memo_bytes] = *bytes.first_chunk().ok_or(truncated("reference"))?;
+        *bytes = &bytes[2..];
+        let mut take = |count: u8, field| {
+            let part = bytes.split_off(..usize::from(count)).ok_or(truncated(field))?;
+            str::from_utf8(part).map_err(|_| Invalid { field, reason: "is not UTF-8" })
+        };
+        Text::new(take(reference_bytes, "reference")?, take(memo_bytes, "memo")?)
+    }
+
+    /// The bytes that the digest covers.
+    #[inline]
+    pub(crate) fn as_bytes(&self) -> Option<&[u8]> {
+        self.0.as_deref().map(str::as_bytes)
+    }
+}
+
+impl fmt::Debug for Text {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Text({} + {} bytes)", self.reference().len(), self.memo().len())
+    }
+}
+
+pub(crate) fn check_reference(reference: &str) -> Result<(), Invalid> {
+    check(reference, "reference", Text::REFERENCE_BYTES_MAX, "must not be longer than 64 bytes of UTF-8")
+}
+
+fn check(value: &str, field: &'static str, bytes_max: usize, too_long: &'static str) -> Result<(), Invalid> {
+    if value.len() > bytes_max {
+        return Err(Invalid { field, reason: too_long });
+    }
+    let is_printable_ascii = value.bytes().fold(true, |all, byte| all & matches!(byte, b' '..=b'~'));
+    if !is_printable_ascii && value.chars().any(is_control) {
+        return Err(Invalid {
+            field,
+            reason: "must not have control characters, line breaks or bidirectional controls",
+        });
+    }
+    Ok(())
+}
+
+/// The C0 and C1 controls; the line and paragraph separators; and the bidirectional embeddings, overrides and isolates, which
+/// reorder what is printed after them.
+fn is_control(character: char) -> bool {
+    matches!(character, '\0'..='\u{1f}' | '\u{7f}'..='\u{9f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::format;
+
+    use super::*;
+
+    #[test]
+    fn a_text_decodes_as_it_was_encoded_and_not_when_it_is_cut_off() {
+        for (reference, memo) in [("", ""), ("A-17", ""), ("", "사과 3개"), (&"r".repeat(64), &"가".repeat(85))] {
+            let text = Text::new(reference, memo).unwrap();
+            assert_eq!((text.reference(), text.memo()), (reference, memo));
+            let mut bytes = Vec::new();
+            text.encode(&mut bytes);
+            assert!((0..bytes.len()).all(|cut| Text::decode(&mut &bytes[..cut]).is_err()));
+            bytes.push(7);
+            let mut rest = &bytes[..];
+            assert_eq!((Text::decode(&mut rest), rest), (Ok(text), &[7][..]));
+        }
+        assert_ne!(Text::new("ab", "c"), Text::new("a", "bc"));
+    }
+
+    #[test]
+    fn long_text_and_control_characters_are_refused_by_the_name_of_their_field() {
+        let field = |reference: &str, memo: &str| Text::new(reference, memo).unwrap_err().field;
+        assert_eq!(field(&"r".repeat(65), ""), "reference");
+        assert_eq!(field("", &"가".repeat(86)), "memo");
+        for control in ["\0", "a\n", "\u{1b}[2J", "\u{7f}", "\u{9b}", "\u{2028}", "\u{202e}", "\u{2066}"] {
+            assert_eq!((field(control, ""), field("", control)), ("reference", "memo"));
+        }
+        let split_character = [1, 1, 0xc3, 0xa9];
+        assert_eq!(Text::decode(&mut &split_character[..]).unwrap_err().reason, "is not UTF-8");
+    }
+
+    #[test]
+    fn text_is_not_printed() {
+        assert_eq!(format!("{:?}", Text::new("A-17", "apples").unwrap()), "Text(4 + 6 bytes)");
+    }
+}

@@ -1,0 +1,122 @@
+//! Text, overdraft limits, freezes and refunds through the operator's command, with tokens of one role and one ledger.
+
+use jangbu_tests::{Cluster, Settings, Sizes};
+use serde_json::Value;
+
+use crate::{
+    access_control::knows_tokens,
+    cli::{CONFLICT, DENIED, GENERAL, USAGE, WELL, exits},
+};
+
+/// Runs commands with one token.
+struct Caller<'a> {
+    cluster: &'a Cluster,
+    authority: String,
+    token_file: String,
+}
+
+impl<'a> Caller<'a> {
+    fn new(cluster: &'a Cluster, role: &str) -> Caller<'a> {
+        let directory = &cluster.certs.as_ref().expect("it is secured").dir;
+        let path = |name: &str| directory.join(name).display().to_string();
+        let (authority, token_file) = (path("client-authority.crt"), path(&format!("{role}.token")));
+        exits(WELL, cluster, &["token", "create", role, "--role", role, "--ledgers", "7", "--out", &token_file]);
+        Caller { cluster, authority, token_file }
+    }
+
+    /// Returns standard output, then standard error.
+    fn run(&self, code: i32, line: &str) -> String {
+        let credentials = ["--ca", self.authority.as_str(), "--token-file", self.token_file.as_str()];
+        let output = exits(code, self.cluster, &line.split(' ').chain(credentials).collect::<Vec<_>>());
+        String::from_utf8([output.stdout, output.stderr].concat()).expect("it is text")
+    }
+
+    fn shows(&self, code: i32, line: &str, parts: &[&str]) {
+        let output = self.run(code, line);
+        assert!(parts.iter().all(|part| output.contains(part)), "jangbu {line} lacks one of {parts:?}:\n{output}");
+    }
+
+    fn json(&self, line: &str) -> Value {
+        serde_json::from_str(&self.run(WELL, &format!("{line} -o json"))).expect("JSON was asked for")
+    }
+}
+
+/// Account 1 is the bank, 2 a wallet that holds 100, and 3 a shop.
+async fn start() -> Cluster {
+    let cluster = Cluster::start_with(Settings { nodes_count: 1, sizes: Sizes::Small, tls: true }).await;
+    knows_tokens(&cluster).await;
+    for line in [
+        "account create --id 1 --ledger 7 --code 1 --reference =1+1",
+        "account create --id 2 --ledger 7 --code 2 --debits-must-not-exceed-credits --reference wallet:2 --memo 지갑",
+        "account create --id 3 --ledger 7 --code 3",
+        "transfer create --id 10 --from 1 --to 2 --amount 100 --ledger 7 --code 1",
+    ] {
+        exits(WELL, &cluster, &line.split(' ').collect::<Vec<_>>());
+    }
+    cluster
+}
+
+fn payment(id: u32, amount: u32) -> String {
+    format!("transfer create --id {id} --from 2 --to 3 --amount {amount} --ledger 7 --code 1")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_controller_sets_limits_and_a_frozen_account_names_its_freeze() {
+    let cluster = start().await;
+    let [writer, freezer, controller] = ["writer", "freezer", "controller"].map(|role| Caller::new(&cluster, role));
+    let (limit, freeze) = ("account set-limit 2 --limit 50 --against 1", "account freeze 2 --against 1");
+    writer.run(DENIED, limit);
+    writer.run(DENIED, freeze);
+    freezer.run(DENIED, limit);
+    controller.run(DENIED, &payment(11, 1));
+    controller.shows(WELL, limit, &["set the limit of account 2 to 50"]);
+    controller.shows(CONFLICT, "account set-limit 3 --limit 50 --against 1", &["account_has_no_limit"]);
+    freezer.shows(GENERAL, "account freeze 9 --against 1", &["there is no account 9"]);
+    writer.run(WELL, &payment(11, 120));
+
+    for status in ["created", "exists"] {
+        freezer.shows(WELL, &format!("{freeze} --id 20 --memo stolen"), &[&format!("20  {status}  froze account 2")]);
+    }
+    writer.shows(CONFLICT, &payment(12, 1), &["debit_account_frozen", "jangbu account show"]);
+    // The freeze is no longer the newest control transfer.
+    controller.run(WELL, "account set-limit 2 --limit 60 --against 1");
+    let shown = freezer.json("account show 2");
+    let wallet = &shown[0];
+    assert_eq!([&wallet["balance"], &wallet["limit"], &wallet["available"]], ["-20", "60", "40"]);
+    assert_eq!([&wallet["frozen_by"]["id"], &wallet["frozen_by"]["memo"]], ["20", "stolen"]);
+    freezer.shows(WELL, "account show 2", &["AVAILABLE", "wallet:2", "지갑", "account 2 was frozen by", "stolen"]);
+    assert_eq!(freezer.json("account history 2 --debits --control").as_array().map(Vec::len), Some(3));
+
+    freezer.shows(WELL, "account unfreeze 2 --against 1", &["unfroze account 2"]);
+    freezer.shows(CONFLICT, "account unfreeze 2 --against 1", &["debit_account_not_frozen"]);
+    writer.run(WELL, &payment(13, 40));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_payment_is_found_by_its_reference_and_refunded_up_to_its_amount() {
+    let cluster = start().await;
+    let [writer, reader] = ["writer", "reader"].map(|role| Caller::new(&cluster, role));
+    writer.run(WELL, &format!("{} --pending", payment(11, 80)));
+    writer.run(WELL, "transfer post 11 --id 12 --reference A-17 --memo apples");
+    writer.shows(CONFLICT, "transfer post 11 --id 12 --reference A-17", &["exists_with_different_text", "--memo"]);
+    let refused = writer.run(USAGE, &format!("{} --memo private\u{1b}[2J", payment(13, 1)));
+    assert!(refused.contains("--memo") && !refused.contains("private"), "{refused}");
+
+    writer.run(USAGE, "transfer refund 12");
+    writer.shows(CONFLICT, "transfer refund 11 --all", &["original_not_refundable"]);
+    writer.shows(WELL, "transfer refund 12 --id 13 --amount 30 --memo bruised", &["13  created  30 refunded"]);
+    writer.shows(CONFLICT, "transfer refund 12 --amount 51", &["exceeds_refundable_amount", "jangbu transfer show"]);
+    writer.shows(WELL, "transfer refund 12 --id 14 --all", &["50 refunded"]);
+    reader.shows(WELL, "transfer show 12", &["A-17", "apples", "80 of 80 refunded", "bruised"]);
+    let shown = reader.json("transfer show 12");
+    assert_eq!([&shown[0]["refunded"], &shown[0]["refunds"][0]["id"]], ["80", "14"]);
+
+    for (query, id) in [("transfer list --reference A-17", "12"), ("account list --reference wallet:2", "2")] {
+        let found = reader.json(&format!("{query} --ledger 7"));
+        assert!(found[0]["id"] == id && found[1].is_null(), "{found}");
+    }
+    reader.shows(WELL, "account history 2", &["A-17", "apples"]);
+    reader.shows(WELL, "events", &["80  A-17  apples", "30  refund  bruised"]);
+    reader.shows(WELL, "balances --ledger 7", &["100  wallet:2\n"]);
+    reader.shows(WELL, "balances --ledger 7 --csv", &["balance,reference\n", ",-100,'=1+1\n", ",100,wallet:2\n"]);
+}
