@@ -6,6 +6,7 @@
 #     --scripts    the scripts of conformance/, and planted bugs that they must find
 #     --payments   10,000 payments with each library while leaders are killed
 #     --packages   builds and installs each package, pays with it, and kills its example service while that pays
+#     --recipes    the code of docs/guides/recipes
 #     --contract   the OpenAPI document against a node, with schemathesis
 set -euo pipefail
 clients=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
@@ -139,6 +140,12 @@ test_packages() {
     conformance/service.py "${java[@]}" -cp "$work/jangbu.jar:$work/examples" Service
 }
 
+test_recipes() {
+    say "the recipes"
+    start_cluster
+    conformance/recipes.py
+}
+
 test_contract() {
     say "the OpenAPI document against a node"
     start_cluster
@@ -146,7 +153,7 @@ test_contract() {
     (cd "$work" && JANGBU_TOKEN=$(cat token-of-all) "$clients/conformance/contract.py")
 }
 
-[ $# -gt 0 ] || set -- --scripts --contract --payments --packages
+[ $# -gt 0 ] || set -- --scripts --recipes --contract --payments --packages
 compile java/src "$work/java"
 for part in "$@"; do
     declare -F "test_${part#--}" >/dev/null || fail "unknown argument $part" "see the head of clients/test.sh"

@@ -24,10 +24,10 @@ import schemathesis.cli
 URL = f"https://{cluster.NODES[0]}"
 AUTHORIZATION = f"Bearer {cluster.SETTINGS['token']}"
 #: Why a request that fits the document may be malformed. JSON Schema can't bound a number in a string, compare
-#: two fields, or tell 1.0 from 1.
+#: two fields, tell 1.0 from 1, or count a string's bytes.
 BEYOND_SCHEMAS = re.compile(
     r"`\d{20,}…?` is no|^(at|since|until|after): must|^id: must not be|within 1ms and 60m"
-    r"|is not the id of the URL|is a fraction"
+    r"|is not the id of the URL|is a fraction|bytes of UTF-8"
 )
 
 
@@ -49,9 +49,10 @@ def resolved(part):
 
 
 def seed():
-    """The ids are those of the document's examples."""
+    """The ids and the reference are those of the document's examples."""
     client = jangbu.Client(**cluster.SETTINGS, timeout=60)
     client.create_accounts([jangbu.Account(id=id, ledger=700, code=1, flags=("history",)) for id in (1001, 1002)])
+    client.create_account(jangbu.Account(id=1003, ledger=700, code=1, reference="A-17"))
     fields = {"debit_account_id": 1001, "credit_account_id": 1002, "amount": 5000, "ledger": 700, "code": 1}
     for more in [
         {"id": 1001, "flags": ("pending",), "timeout": 3600},
@@ -59,6 +60,7 @@ def seed():
         {"id": 1003, "flags": ("pending",), "timeout": 1},
         {"id": 1004, "flags": ("pending",)},
         {"id": 1005, "flags": ("void_pending_transfer",), "pending_id": 1004},
+        {"id": 1006, "reference": "A-17", "memo": "3 apples"},
     ]:
         client.create_transfer(jangbu.Transfer(**fields, **more))
 
@@ -76,7 +78,9 @@ def check_names():
             fields = resolved(operation["requestBody"]["content"]["application/json"]["schema"])["properties"]
             check(list(fields), method, path, {"unknown": 1})
             if "flags" in fields:
-                check(fields["flags"]["items"]["enum"], method, path, {"flags": ["unknown"]})
+                # A node knows this name, and its rules refuse it in a new account.
+                frozen = ["frozen"] if path.startswith("/v1/accounts") else []
+                check(fields["flags"]["items"]["enum"] + frozen, method, path, {"flags": ["unknown"]})
 
 
 def check_fields(value, schema):

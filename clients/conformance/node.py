@@ -27,7 +27,7 @@ DIRECTORY = Path(__file__).parent
 class Request:
     def __init__(self, node, method, target, headers, body):
         url = urlsplit(target)
-        query = parse_qsl(url.query)
+        query = parse_qsl(url.query, keep_blank_values=True)
         self.node, self.method, self.headers, self.body, self.at = node, method, headers, body, time.monotonic()
         # Time limits differ from run to run; all else must not.
         rest = urlencode([pair for pair in query if pair[0] != "timeout"], safe=":")
@@ -111,12 +111,13 @@ class Node:
         if answer == "hang":
             stream.read(1)  # until the client leaves
             return False
-        status, content = answer["status"], answer.get("html", json.dumps(answer.get("json")))
+        status = answer["status"]
+        content = answer.get("html", json.dumps(answer.get("json"), ensure_ascii=answer.get("ascii", False))).encode()
         kind = "text/html" if "html" in answer else "application/json" if status < 400 else "application/problem+json"
         headers = [f"HTTP/1.1 {status} .", f"Content-Type: {kind}", f"Content-Length: {len(content)}"]
         if answer.get("then") == "close":
             headers.append("Connection: close")
-        reply = "\r\n".join([*headers, "", content]).encode()
+        reply = "\r\n".join([*headers, "", ""]).encode() + content
         if answer.get("then") == "cut":
             connection.sendall(reply[:-5])
             return False
@@ -174,7 +175,7 @@ class Credentials:
 class Script:
     def __init__(self, path, credentials):
         self.name, self.requests, self.lock = path.stem, [], threading.Lock()
-        self.script = json.loads(path.read_text())
+        self.script = json.loads(path.read_bytes())
         self.answers = [list(answers) for answers in self.script.get("nodes", [])]
         tls = credentials.node if self.script.get("tls") else None
         self.nodes = [Node(index, self.answer, tls) for index in range(len(self.answers))]
@@ -238,7 +239,7 @@ def play(command, only=""):
     """Returns the names of the scripts that failed."""
     failed = []
     paths = sorted(path for path in DIRECTORY.glob("*.json") if re.search(only, path.stem))
-    runner = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+    runner = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, encoding="utf-8")
     with tempfile.TemporaryDirectory() as directory:
         credentials = Credentials(directory)
         for path in paths:

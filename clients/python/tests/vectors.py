@@ -49,6 +49,8 @@ def report(client, call):
 
 def make(client, call):
     name = call["call"]
+    if name == "create_account":
+        return client.create_account(jangbu.Account.from_json(call["account"])).status
     if name == "create_transfer":
         created = client.create_transfer(jangbu.Transfer.from_json(call["transfer"]))
         return {"status": created.status, "amount": str(created.amount)}
@@ -58,11 +60,18 @@ def make(client, call):
     if name == "get_transfer":
         found = client.get_transfer(int(call["id"]))
         return {"id": str(found.id), "amount": str(found.amount), "state": found.pending.state} if found else "absent"
+    if name == "get_refunds":
+        found = client.get_transfer(int(call["id"]))
+        return [str(found.refunded), [[str(each.amount), each.memo] for each in found.refunds]]
+    if name == "query_accounts":
+        return [[row.reference, row.memo, str(row.limit), row.flags] for row in client.query_accounts(**call["filter"])]
+    if name == "query_transfers":
+        return [[row.reference, row.memo] for row in client.query_transfers(**call["filter"])]
     if name == "get_balance_at":
         found = client.get_balance_at(int(call["id"]), datetime.fromisoformat(call["at"]))
         return [str(found.at), str(found.debits_posted), str(found.balance)] if found else "absent"
     if name == "account_transfers":
-        rows = client.account_transfers(int(call["id"]), until=call["until"], limit=call["limit"])
+        rows = client.account_transfers(int(call["id"]), until=call["until"], limit=call["limit"], **call.get("filter", {}))
         return [[str(row.id), str(row.balance_after)] for row in rows]
     assert name == "events", name
     pages = islice(client.events(int(call["after"])), call["polls"])

@@ -15,7 +15,7 @@ import { Connections } from "#platform";
 
 import { AT_LIMIT, InvalidRequest, NotAllowed, OutcomeUnknown, Overloaded, Refused, Unavailable } from "./errors.js";
 import { IdGenerator } from "./ids.js";
-import { fromJson, refuseUnknown, toDecimal, toJson } from "./records.js";
+import { fromJson, refuseUnknown, toDecimal, toJson, toQuery } from "./records.js";
 
 // The most attempts of a call that reach a node: one for each of a small cluster.
 const ATTEMPTS_MAX = 3;
@@ -177,7 +177,10 @@ export class Client {
   }
 
   async #get(name, id, options) {
-    const parse = (body) => ({ ...withId(name)(body)[name], ...(body.pending && { pending: body.pending }) });
+    const parse = (body) => {
+      const details = Object.entries(body).filter(([key]) => ["pending", "refunded", "refunds"].includes(key));
+      return { ...withId(name)(body)[name], ...Object.fromEntries(details) };
+    };
     return this.#find(`/v1/${name}s/${toDecimal("id", id)}?read=${this.#settings.read}`, parse, options);
   }
 
@@ -201,7 +204,7 @@ export class Client {
       if (page.next && !page.next.startsWith(`${path}?`)) throw new TypeError("the next page is of another list");
       return { records: page[name].map(withId()), next: page.next };
     };
-    const query = new URLSearchParams([...Object.entries(toJson(filter)), ["read", this.#settings.read]]);
+    const query = new URLSearchParams([...Object.entries(toQuery(filter)), ["read", this.#settings.read]]);
     if (filter.limit > PAGE_MAX) query.set("limit", PAGE_MAX);
     let left = filter.limit ?? Infinity;
     for (let next = `${path}?${query}`; next;) {

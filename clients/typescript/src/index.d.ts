@@ -11,18 +11,25 @@ export interface NewAccount {
   userData128?: bigint;
   userData64?: bigint;
   userData32?: number;
+  /** Your name of the account, to find it by. Up to 64 bytes of UTF-8; not unique. */
+  reference?: string;
+  /** A description for people. Up to 255 bytes of UTF-8. */
+  memo?: string;
 }
 
 export type AccountFlag =
   | "linked" | "debits_must_not_exceed_credits" | "credits_must_not_exceed_debits" | "history" | "closed";
 
-export interface Account extends Required<NewAccount> {
+export interface Account extends Required<Omit<NewAccount, "flags">> {
+  flags: readonly (AccountFlag | "frozen")[];
   debitsPending: bigint;
   debitsPosted: bigint;
   creditsPending: bigint;
   creditsPosted: bigint;
   /** Posted credits less posted debits; may be negative. */
   balance: bigint;
+  /** The overdraft limit, which a transfer with the flag `setting_limit` sets. */
+  limit: bigint;
   /** Nanoseconds since 1970. */
   timestamp: bigint;
 }
@@ -43,30 +50,41 @@ export interface NewTransfer {
   id: bigint;
   debitAccountId?: bigint;
   creditAccountId?: bigint;
-  /** In the ledger's smallest unit. Required, except to void. */
+  /** In the ledger's smallest unit. Required, except to void and in a control transfer. To post or refund all:
+  2n ** 128n - 1n. */
   amount?: bigint;
   ledger?: number;
   /** Free for your use, above 0: the kind of transfer. */
   code?: number;
   flags?: readonly TransferFlag[];
-  /** The transfer to post or void. */
+  /** The transfer to post, void or refund. */
   pendingId?: bigint;
   /** Seconds until a pending transfer expires; 0: never. */
   timeout?: number;
+  /** With the flag `setting_limit`: the new limit, which is required and may be 0. */
   userData128?: bigint;
   userData64?: bigint;
   userData32?: number;
+  /** Such as an order number, to find the transfer by. Up to 64 bytes of UTF-8; not unique, and not inherited. */
+  reference?: string;
+  /** A description for people. Up to 255 bytes of UTF-8. */
+  memo?: string;
 }
 
+/** The last three make a control transfer, which acts on its debit account. */
 export type TransferFlag =
   | "linked" | "pending" | "post_pending_transfer" | "void_pending_transfer" | "balancing_debit" | "balancing_credit"
-  | "closing_debit" | "closing_credit";
+  | "closing_debit" | "closing_credit" | "refund" | "freezing" | "unfreezing" | "setting_limit";
 
 export interface Transfer extends Required<NewTransfer> {
   /** Nanoseconds since 1970. */
   timestamp: bigint;
   /** What became of a pending transfer, when it is looked up alone. */
   pending?: { state: "open" | "posted" | "voided" | "expired"; by?: bigint; amount?: bigint; expiresAt?: bigint };
+  /** Of a refundable transfer, when it is looked up alone: the sum of all its refunds. */
+  refunded?: bigint;
+  /** With `refunded`: the newest 100 refunds, newest first. */
+  refunds?: Transfer[];
   /** In an account's statement: its balance after this transfer. */
   balanceAfter?: bigint;
 }
@@ -86,8 +104,8 @@ export interface ChangeEvent {
   timestamp: bigint;
   type: "single_phase" | "two_phase_pending" | "two_phase_posted" | "two_phase_voided" | "two_phase_expired";
   transfer: Transfer;
-  debitAccount: Account;
-  creditAccount: Account;
+  debitAccount: Omit<Account, "limit">;
+  creditAccount: Omit<Account, "limit">;
 }
 
 export interface Events {
@@ -124,9 +142,15 @@ export interface AccountFilter {
   limit?: number;
   /** The newest first. */
   reversed?: boolean;
+  /** Both if left out. */
+  side?: "debit" | "credit";
+  /** Only freezes, unfreezes and changes of a limit. */
+  control?: boolean;
 }
 
-export interface QueryFilter extends AccountFilter {
+export interface QueryFilter extends Omit<AccountFilter, "side" | "control"> {
+  /** The whole of it; indexed. */
+  reference?: string;
   ledger?: number;
   code?: number;
   userData128?: bigint;

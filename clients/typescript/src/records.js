@@ -5,7 +5,7 @@ import { InvalidRequest } from "./errors.js";
 const WIDE = new Set([
   "id", "debit_account_id", "credit_account_id", "amount", "pending_id", "user_data_128", "user_data_64",
   "debits_pending", "debits_posted", "credits_pending", "credits_posted", "balance", "balance_after", "timestamp", "by",
-  "expires_at", "next_after", "since", "until", "at", "log_index",
+  "expires_at", "next_after", "since", "until", "at", "log_index", "limit", "refunded",
 ]);
 
 // What may be given as a Date.
@@ -14,20 +14,28 @@ const TIMES = new Set(["since", "until", "at"]);
 // What the ledger sets. A request with one of them is refused.
 const ANSWERED = new Set([
   "debits_pending", "debits_posted", "credits_pending", "credits_posted", "balance", "balance_after", "timestamp",
-  "pending",
+  "limit", "pending", "refunded", "refunds",
 ]);
+
+const TEXTS = new Set(["reference", "memo"]);
 
 const snakeCase = (name) => name.replace(/[A-Z]|\d+/g, (part) => `_${part.toLowerCase()}`);
 const camelCase = (name) => name.replace(/_([a-z0-9])/g, (_, letter) => letter.toUpperCase());
 
 /** The fields of a request, without those that are `undefined`. */
-export function toJson(record) {
+export const toJson = (record) => toFields(record, false);
+
+/** The same of a filter, whose `limit` is a count of records and not an account's. */
+export const toQuery = (filter) => toFields(filter, true);
+
+function toFields(record, isFilter) {
   const fields = new Map();
   for (const key of keysOf(record)) {
     const [name, value] = [snakeCase(key), record[key]];
     if (value === undefined) continue;
     if (fields.has(name)) throw new InvalidRequest(name, "is given in two spellings");
-    if (ANSWERED.has(name)) {
+    const isCount = isFilter && name === "limit";
+    if (ANSWERED.has(name) && !isCount) {
       const advice = name === "pending" ? '; to hold money, pass flags: ["pending"]' : "";
       throw new InvalidRequest(name, `is set by the ledger, not in a request${advice}`);
     }
@@ -35,9 +43,17 @@ export function toJson(record) {
     if (["function", "symbol"].includes(typeof value) || (name === "flags" && !Array.isArray(value))) {
       throw new InvalidRequest(name, name === "flags" ? "must be an array" : `must not be a ${typeof value}`);
     }
-    fields.set(name, value);
+    if (TEXTS.has(name)) checkText(name, value);
+    fields.set(name, WIDE.has(name) && !isCount ? toDecimal(name, value) : value);
   }
-  return Object.fromEntries([...fields].map(toField));
+  return Object.fromEntries(fields);
+}
+
+// The errors don't repeat the value, since errors are logged.
+function checkText(name, value) {
+  if (typeof value !== "string") throw new InvalidRequest(name, "must be a string");
+  // A URL would have U+FFFD in its place.
+  if (/\p{Surrogate}/u.test(value)) throw new InvalidRequest(name, "has an unpaired surrogate, which UTF-8 can't encode");
 }
 
 /** Refuses options that nothing reads. */
@@ -55,8 +71,6 @@ function keysOf(record) {
   }
   return new Set([...Object.keys(record), ...keys]);
 }
-
-const toField = ([name, value]) => [name, WIDE.has(name) ? toDecimal(name, value) : value];
 
 /** A value of 64 or 128 bits, for a body or a URL. */
 export function toDecimal(name, value) {

@@ -13,7 +13,13 @@ import { fromJson } from "../src/records.js";
 /** What JSON can hold: a bigint as a string. */
 const plain = (value) => JSON.parse(JSON.stringify(value, (_, each) => (typeof each === "bigint" ? `${each}` : each)));
 
+/** Is false for a string or a number, which `plain` would let pass for a bigint. */
+const wide = (value) => typeof value === "bigint" && value;
+
 const calls = {
+  async create_account(client, { account }) {
+    return (await client.createAccount(fromJson(account))).status;
+  },
   async create_transfer(client, { transfer }) {
     const { status, amount } = await client.createTransfer(fromJson(transfer));
     return { status, amount };
@@ -25,13 +31,27 @@ const calls = {
     const found = await client.getTransfer(BigInt(id));
     return found ? { id: found.id, amount: found.amount, state: found.pending.state } : "absent";
   },
+  async get_refunds(client, { id }) {
+    const { refunded, refunds } = await client.getTransfer(BigInt(id));
+    return [wide(refunded), refunds.map(({ amount, memo }) => [wide(amount), memo])];
+  },
+  async query_accounts(client, { filter }) {
+    const rows = [];
+    for await (const row of client.queryAccounts(filter)) rows.push([row.reference, row.memo, wide(row.limit), row.flags]);
+    return rows;
+  },
+  async query_transfers(client, { filter }) {
+    const rows = [];
+    for await (const row of client.queryTransfers(filter)) rows.push([row.reference, row.memo]);
+    return rows;
+  },
   async get_balance_at(client, { id, at }) {
     const found = await client.getBalanceAt(BigInt(id), new Date(at));
     return found ? [found.at, found.debitsPosted, found.balance] : "absent";
   },
-  async account_transfers(client, { id, until, limit }) {
+  async account_transfers(client, { id, until, limit, filter }) {
     const rows = [];
-    for await (const row of client.accountTransfers(BigInt(id), { until: BigInt(until), limit })) {
+    for await (const row of client.accountTransfers(BigInt(id), { until: BigInt(until), ...filter, limit })) {
       rows.push([row.id, row.balanceAfter]);
     }
     return rows;

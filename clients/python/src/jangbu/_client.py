@@ -29,11 +29,11 @@ from urllib.parse import urlencode
 from ._errors import AT_LIMIT, InvalidRequest, NotAllowed, OutcomeUnknown, Overloaded, Refused, Unavailable
 from ._ids import IdGenerator
 from ._node import Node, NotSent
-from ._records import Account, BalanceAt, Created, Events, Transfer, checked_int, nanoseconds
+from ._records import Account, BalanceAt, Created, Events, Transfer, checked_int, checked_text, nanoseconds
 
 T = TypeVar("T")
 R = TypeVar("R", Account, Transfer)
-Filter = Union[int, bool, datetime]
+Filter = Union[int, bool, str, datetime]
 
 #: The most attempts of a call that reach a node: one for each of a small cluster.
 _ATTEMPTS_MAX = 3
@@ -189,7 +189,8 @@ class Client:
             return None
 
     def get_transfer(self, id: int) -> Transfer | None:
-        """The transfer, or `None`. Of a pending one, `pending` says what became of it.
+        """The transfer, or `None`. Of a pending one, `pending` says what became of it; of a refundable one,
+        `refunded` and `refunds` say what was refunded.
 
         `None` isn't final while a request with this id may be in progress: only `create_transfer` resolves an unknown
         outcome.
@@ -206,13 +207,14 @@ class Client:
 
     def account_transfers(self, id: int, *, limit: int | None = None, **filters: Filter) -> Iterator[Transfer]:
         """An account's statement: its transfers, each with `balance_after`. Filters: `since`, `until` (a `datetime`
-        with a time zone, or nanoseconds since 1970), `reversed`.
+        with a time zone, or nanoseconds since 1970), `reversed`, `side` (`debit` or `credit`), `control` (only freezes,
+        unfreezes and changes of a limit).
         """
         return self._list(f"/v1/accounts/{checked_int('id', id)}/transfers", "transfers", Transfer, limit, filters)
 
     def query_accounts(self, *, limit: int | None = None, **filters: Filter) -> Iterator[Account]:
-        """Accounts by `ledger`, `code`, `user_data_128`, `_64`, `_32`, `since`, `until`; `reversed`: the newest
-        first.
+        """Accounts by `reference` (the whole of it; indexed), `ledger`, `code`, `user_data_128`, `_64`, `_32`,
+        `since`, `until`; `reversed`: the newest first.
         """
         return self._list("/v1/accounts", "accounts", Account, limit, filters)
 
@@ -242,8 +244,8 @@ class Client:
 
     def _get(self, name: str, record: type[R], id: int) -> R | None:
         def parse(body: Mapping[str, Any]) -> R:
-            fate = {"pending": body["pending"]} if "pending" in body else {}
-            return record.from_json({**body[name], **fate})
+            details = {key: body[key] for key in ("pending", "refunded", "refunds") if key in body}
+            return record.from_json({**body[name], **details})
 
         try:
             return self._call("GET", f"/v1/{name}s/{checked_int('id', id)}?read={self._read}", parse)
@@ -262,6 +264,9 @@ class Client:
     ) -> Iterator[R]:
         query: dict[str, Any] = {}
         for key, value in filters.items():
+            if key in ("reference", "side"):
+                query[key] = checked_text(key, value)
+                continue
             number = nanoseconds if key in ("since", "until") else checked_int
             query[key] = str(value).lower() if isinstance(value, bool) else number(key, value)
         if limit is not None:
@@ -297,7 +302,7 @@ class Client:
         ends_at = time.monotonic() + self._timeout + wait
         # A retry without the time for a response could only put the call in doubt.
         retries_end_at = ends_at - min(0.1, self._timeout / 5)
-        data = None if body is None else json.dumps(body, separators=(",", ":")).encode()
+        data = None if body is None else json.dumps(body, ensure_ascii=False, separators=(",", ":")).encode()
         tries = {node: 0 for node in self._nodes}
         node, attempts, in_doubt = self._pick(tries), 0, False
         while True:

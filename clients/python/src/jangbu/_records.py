@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping, Sequence
 from dataclasses import MISSING, dataclass, fields
 from datetime import datetime, timedelta, timezone
@@ -10,6 +11,8 @@ from typing import Any, TypeVar
 from ._errors import InvalidRequest
 
 R = TypeVar("R", bound="_Record")
+
+_TEXTS = ("reference", "memo")
 
 
 class _Record:
@@ -30,6 +33,8 @@ class _Record:
                 raise InvalidRequest(field.name, f"is set by the ledger, not in a request{advice}")
             if field.name == "flags":
                 body["flags"] = value if isinstance(value, str) else list(value)
+            elif field.name in _TEXTS:
+                body[field.name] = checked_text(field.name, value)
             else:
                 number = checked_int(field.name, value)
                 body[field.name] = number if field.name in self._NARROW else str(number)
@@ -49,6 +54,15 @@ def checked_int(name: str, value: object) -> int:
     return value
 
 
+def checked_text(name: str, value: object) -> str:
+    """A string for a body or a URL. The error doesn't repeat it, since errors are logged."""
+    if not isinstance(value, str):
+        raise InvalidRequest(name, "must be a str")
+    if re.search(r"[\ud800-\udfff]", value):
+        raise InvalidRequest(name, "has a surrogate, which UTF-8 can't encode")
+    return value
+
+
 def nanoseconds(name: str, value: object) -> int:
     """A time for a URL: a `datetime`, or nanoseconds since 1970."""
     if not isinstance(value, datetime):
@@ -63,9 +77,11 @@ def _value(name: str, value: Any) -> Any:
         return tuple(value)
     if name == "events":
         return tuple(ChangeEvent.from_json(event) for event in value)
+    if name == "refunds":
+        return tuple(Transfer.from_json(refund) for refund in value)
     if name in _NESTED:
         return _NESTED[name].from_json(value)
-    return value if name in ("status", "state", "type") else int(value)
+    return value if name in ("status", "state", "type", *_TEXTS) else int(value)
 
 
 @dataclass(frozen=True)
@@ -77,21 +93,29 @@ class Account(_Record):
     ledger: int
     #: Free for your use, above 0: the kind of account.
     code: int
-    #: Such as `debits_must_not_exceed_credits`. Without flags an account has no limit.
+    #: Such as `debits_must_not_exceed_credits`. Without flags an account has no limit. The ledger sets `frozen`.
     flags: Sequence[str] = ()
     user_data_128: int = 0
     user_data_64: int = 0
     user_data_32: int = 0
+    #: Your name of the account, to find it by. Up to 64 bytes of UTF-8; not unique.
+    reference: str = ""
+    #: A description for people. Up to 255 bytes of UTF-8.
+    memo: str = ""
     debits_pending: int = 0
     debits_posted: int = 0
     credits_pending: int = 0
     credits_posted: int = 0
     #: Posted credits less posted debits; may be negative.
     balance: int = 0
+    #: The overdraft limit, which a transfer with the flag `setting_limit` sets. `None` in change events.
+    limit: int | None = None
     #: Nanoseconds since 1970.
     timestamp: int = 0
 
-    _ANSWERED = ("debits_pending", "debits_posted", "credits_pending", "credits_posted", "balance", "timestamp")
+    _ANSWERED = (
+        "debits_pending", "debits_posted", "credits_pending", "credits_posted", "balance", "limit", "timestamp",
+    )  # fmt: skip
 
 
 @dataclass(frozen=True)
@@ -131,28 +155,38 @@ class Transfer(_Record):
     id: int
     debit_account_id: int = 0
     credit_account_id: int = 0
-    #: In the ledger's smallest unit. Required, except to void.
+    #: In the ledger's smallest unit. Required, except to void and in a control transfer. To post or refund all: 2**128 - 1.
     amount: int | None = None
     ledger: int = 0
     #: Free for your use, above 0: the kind of transfer.
     code: int = 0
-    #: Such as `pending`, `post_pending_transfer`, `void_pending_transfer`, `linked`.
+    #: Such as `pending`, `post_pending_transfer`, `void_pending_transfer`, `linked`, `refund`. A control transfer has
+    #: `freezing`, `unfreezing` or `setting_limit`, and acts on its debit account.
     flags: Sequence[str] = ()
-    #: The transfer to post or void.
+    #: The transfer to post, void or refund.
     pending_id: int = 0
     #: Seconds until a pending transfer expires; 0: never.
     timeout: int = 0
-    user_data_128: int = 0
+    #: With the flag `setting_limit`: the new limit, which is required and may be 0.
+    user_data_128: int | None = None
     user_data_64: int = 0
     user_data_32: int = 0
+    #: Such as an order number, to find the transfer by. Up to 64 bytes of UTF-8; not unique, and not inherited.
+    reference: str = ""
+    #: A description for people. Up to 255 bytes of UTF-8.
+    memo: str = ""
     #: Nanoseconds since 1970.
     timestamp: int = 0
     #: Of a pending transfer, when it is looked up alone.
     pending: Hold | None = None
+    #: Of a refundable transfer, when it is looked up alone: the sum of all its refunds.
+    refunded: int | None = None
+    #: With `refunded`: the newest 100 refunds, newest first.
+    refunds: Sequence[Transfer] = ()
     #: In an account's statement: its balance after this transfer.
     balance_after: int | None = None
 
-    _ANSWERED = ("timestamp", "pending", "balance_after")
+    _ANSWERED = ("timestamp", "pending", "refunded", "refunds", "balance_after")
 
 
 @dataclass(frozen=True)

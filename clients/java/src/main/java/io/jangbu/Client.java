@@ -273,8 +273,9 @@ public final class Client implements AutoCloseable {
     }
 
     /**
-     * The transfer; of a pending one, {@code pending} says what became of it. Its absence isn't final while a request
-     * with this id may be in progress: only {@link #createTransfer} resolves an unknown outcome.
+     * The transfer; of a pending one, {@code pending} says what became of it; of a refundable one, {@code refunded} and
+     * {@code refunds} say what was refunded. Its absence isn't final while a request with this id may be in progress:
+     * only {@link #createTransfer} resolves an unknown outcome.
      */
     public Optional<Transfer> getTransfer(BigInteger id) {
         return get("transfer", Transfer.class, id);
@@ -292,15 +293,16 @@ public final class Client implements AutoCloseable {
 
     /**
      * An account's statement: its transfers, each with {@code balanceAfter}. Filters: {@code since}, {@code until}
-     * (an {@link Instant}, or nanoseconds since 1970), {@code limit}, {@code reversed}.
+     * (an {@link Instant}, or nanoseconds since 1970), {@code limit}, {@code reversed}, {@code side} ({@code debit} or
+     * {@code credit}), {@code control} (only freezes, unfreezes and changes of a limit).
      */
     public Stream<Transfer> accountTransfers(BigInteger id, Map<String, ?> filter) {
         return list("/v1/accounts/" + id + "/transfers", "transfers", Transfer.class, filter);
     }
 
     /**
-     * Accounts by {@code ledger}, {@code code}, {@code user_data_128}, {@code _64}, {@code _32}, and the filters of a
-     * statement.
+     * Accounts by {@code reference} (the whole of it; indexed), {@code ledger}, {@code code}, {@code user_data_128},
+     * {@code _64}, {@code _32}, {@code since}, {@code until}; with {@code limit} and {@code reversed}.
      */
     public Stream<Account> queryAccounts(Map<String, ?> filter) {
         return list("/v1/accounts", "accounts", Account.class, filter);
@@ -345,7 +347,7 @@ public final class Client implements AutoCloseable {
             return Optional.of(read("/v1/" + name + "s/" + id + "?read=" + settings.read, null, answer -> {
                 check(answer.get(name) instanceof Map<?, ?> fields && fields.containsKey("id"), "the id is missing");
                 Map<Object, Object> record = new HashMap<>((Map<?, ?>) answer.get(name));
-                record.computeIfAbsent("pending", answer::get);
+                List.of("pending", "refunded", "refunds").forEach(key -> record.computeIfAbsent(key, answer::get));
                 return Records.fromJson(type, record);
             }));
         } catch (Absent absent) {
@@ -362,6 +364,9 @@ public final class Client implements AutoCloseable {
 
     private <R extends Record> Stream<R> list(String path, String name, Class<R> type, Map<String, ?> filter) {
         Map<String, Object> query = new LinkedHashMap<>(filter);
+        if (filter.containsKey("reference")) {
+            Records.checkText("reference", filter.get("reference"));
+        }
         if (filter.get("limit") instanceof Number limit && limit.longValue() > PAGE_MAX) {
             query.put("limit", PAGE_MAX);
         }

@@ -4,6 +4,7 @@ import java.lang.reflect.ParameterizedType;
 import java.lang.reflect.RecordComponent;
 import java.lang.reflect.Type;
 import java.math.BigInteger;
+import java.nio.charset.StandardCharsets;
 import java.util.Arrays;
 import java.util.LinkedHashMap;
 import java.util.List;
@@ -19,7 +20,7 @@ final class Records {
     /** What the ledger sets. A request with one of them is refused. */
     private static final Set<String> ANSWERED = Set.of(
             "debits_pending", "debits_posted", "credits_pending", "credits_posted", "balance", "balance_after",
-            "timestamp", "pending");
+            "limit", "timestamp", "pending", "refunded", "refunds");
 
     private Records() {}
 
@@ -33,11 +34,24 @@ final class Records {
             if (isSet && ANSWERED.contains(name)) {
                 throw new JangbuException.InvalidRequest(name, "is set by the ledger, not in a request");
             }
+            if (value instanceof String) {
+                checkText(name, value);
+            }
             if (isSet) {
                 fields.put(name, value instanceof BigInteger && !NARROW.contains(name) ? value.toString() : value);
             }
         }
         return fields;
+    }
+
+    /** Throws unless UTF-8 can hold the value: the JDK would send {@code ?} for an unpaired surrogate. */
+    static void checkText(String name, Object value) {
+        if (!(value instanceof String text)) {
+            throw new JangbuException.InvalidRequest(name, "must be a String");
+        }
+        if (!StandardCharsets.UTF_8.newEncoder().canEncode(text)) {
+            throw new JangbuException.InvalidRequest(name, "has an unpaired surrogate, which UTF-8 can't encode");
+        }
     }
 
     /**

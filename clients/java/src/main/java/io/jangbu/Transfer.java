@@ -10,19 +10,28 @@ import java.util.Map;
  * from {@code timestamp} on are the ledger's.
  *
  * @param id your idempotency key: choose and store it before the first attempt ({@link Client#nextId})
- * @param amount in the ledger's smallest unit; required, except to void
+ * @param amount in the ledger's smallest unit; required, except to void and in a control transfer. To post or refund
+ *     all: 2^128 - 1
  * @param code free for your use, above 0: the kind of transfer
- * @param flags such as {@code pending}, {@code post_pending_transfer}, {@code void_pending_transfer}, {@code linked}
- * @param pendingId the transfer to post or void
+ * @param flags such as {@code pending}, {@code post_pending_transfer}, {@code void_pending_transfer}, {@code linked},
+ *     {@code refund}. A control transfer has {@code freezing}, {@code unfreezing} or {@code setting_limit}, and acts on
+ *     its debit account
+ * @param pendingId the transfer to post, void or refund
  * @param timeout seconds until a pending transfer expires; 0: never
+ * @param userData128 with the flag {@code setting_limit}: the new limit, which is required and may be 0
+ * @param reference such as an order number, to find the transfer by; up to 64 bytes of UTF-8, not unique, not inherited
+ * @param memo a description for people; up to 255 bytes of UTF-8
  * @param timestamp nanoseconds since 1970
  * @param pending what became of a pending transfer, when it is looked up alone
+ * @param refunded of a refundable transfer, when it is looked up alone: the sum of all its refunds
+ * @param refunds with {@code refunded}: the newest 100 refunds, newest first
  * @param balanceAfter in an account's statement: its balance after this transfer
  */
 public record Transfer(
         BigInteger id, BigInteger debitAccountId, BigInteger creditAccountId, BigInteger amount, long ledger, int code,
         List<String> flags, BigInteger pendingId, long timeout, BigInteger userData128, BigInteger userData64,
-        long userData32, long timestamp, Hold pending, BigInteger balanceAfter) {
+        long userData32, String reference, String memo, long timestamp, Hold pending, BigInteger refunded,
+        List<Transfer> refunds, BigInteger balanceAfter) {
 
     /**
      * What became of a pending transfer.
@@ -91,6 +100,14 @@ public record Transfer(
 
         public Builder userData32(long userData) {
             return set("userData32", userData);
+        }
+
+        public Builder reference(String reference) {
+            return set("reference", reference);
+        }
+
+        public Builder memo(String memo) {
+            return set("memo", memo);
         }
 
         public Transfer build() {

@@ -3,8 +3,10 @@ package io.jangbu;
 import java.io.BufferedReader;
 import java.io.IOException;
 import java.io.InputStreamReader;
+import java.io.PrintStream;
 import java.math.BigInteger;
 import java.nio.ByteBuffer;
+import java.nio.charset.StandardCharsets;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.time.Instant;
@@ -22,6 +24,7 @@ import java.util.Map;
 @SuppressWarnings("unchecked")
 final class Vectors {
     public static void main(String[] arguments) throws IOException {
+        System.setOut(new PrintStream(System.out, true, StandardCharsets.UTF_8));
         BufferedReader scripts = new BufferedReader(new InputStreamReader(System.in));
         for (String line = scripts.readLine(); line != null; line = scripts.readLine()) {
             Map<String, Object> script = (Map<String, Object>) Json.parse(line);
@@ -82,6 +85,9 @@ final class Vectors {
 
     private static Object make(Client client, Map<String, Object> call) {
         switch ((String) call.get("call")) {
+            case "create_account" -> {
+                return client.createAccount(Records.fromJson(Account.class, call.get("account"))).status();
+            }
             case "create_transfer" -> {
                 Created created = client.createTransfer(Records.fromJson(Transfer.class, call.get("transfer")));
                 return Map.of("status", created.status(), "amount", created.amount().toString());
@@ -98,6 +104,22 @@ final class Vectors {
                         ? "absent"
                         : Map.of("id", "" + found.id(), "amount", "" + found.amount(), "state", found.pending().state());
             }
+            case "get_refunds" -> {
+                Transfer found = client.getTransfer(new BigInteger((String) call.get("id"))).orElseThrow();
+                List<List<String>> refunds =
+                        found.refunds().stream().map(each -> List.of("" + each.amount(), each.memo())).toList();
+                return List.of("" + found.refunded(), refunds);
+            }
+            case "query_accounts" -> {
+                return client.queryAccounts((Map<String, Object>) call.get("filter"))
+                        .map(row -> List.of(row.reference(), row.memo(), "" + row.limit(), row.flags()))
+                        .toList();
+            }
+            case "query_transfers" -> {
+                return client.queryTransfers((Map<String, Object>) call.get("filter"))
+                        .map(row -> List.of(row.reference(), row.memo()))
+                        .toList();
+            }
             case "get_balance_at" -> {
                 Instant at = Instant.parse((String) call.get("at"));
                 return client.getBalanceAt(new BigInteger((String) call.get("id")), at)
@@ -107,6 +129,7 @@ final class Vectors {
             case "account_transfers" -> {
                 Map<String, Object> filter = new LinkedHashMap<>();
                 filter.put("until", call.get("until"));
+                filter.putAll((Map<String, Object>) call.getOrDefault("filter", Map.of()));
                 filter.put("limit", call.get("limit"));
                 return client.accountTransfers(new BigInteger((String) call.get("id")), filter)
                         .map(row -> List.of(row.id().toString(), row.balanceAfter().toString()))
