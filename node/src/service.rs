@@ -25,6 +25,7 @@ use jangbu_proto::{
     Malformed,
     batch::{BatchBuilder, Operation, ReplyView},
     convert::{ChangeEvents, Consistency, CreateStatus as _, PostedBalance, Refusal, TransferDetails},
+    identity::{Role, Roles},
     reason,
     request::{PackedRequest, Priority},
 };
@@ -149,7 +150,7 @@ impl LedgerService {
         call.caller.check_roles(request.roles)?;
         call.caller.check_request(&request.ledgers)?;
         let started = self.start(call, Demand::write(&request)).await?;
-        let tenant = call.caller.tenant();
+        let tenant = call.caller.tenant().filter(|_| !is_one_control(&request));
         let permit = self.admission.admit(request.priority, tenant, BatchBuilder::bytes_of(request.packed.bytes()))?;
         if let Some(tenant) = tenant {
             self.admit_lookups(call, tenant, &request).await?;
@@ -478,6 +479,11 @@ impl LedgerService {
         call.caller.check_credential()?;
         Ok((self.reader.read_at(&permit, &at)?, value))
     }
+}
+
+/// Such a request is exempt from its tenant's limits of bytes and lookups, or a writer could keep out the freeze that stops it.
+fn is_one_control(request: &PackedRequest) -> bool {
+    request.events_count == 1 && !request.roles.has_any_of(Roles::of([Role::Writer]))
 }
 
 /// A leader of a newer version may answer with a code that has no name here.

@@ -30,7 +30,7 @@ pub struct PackedRequest {
 /// Which requests are admitted first under overload. Lower is sooner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Priority {
-    /// Posts and voids only: money that is already held.
+    /// Posts and voids, whose money is already held, and freezes, which can't wait.
     Finish = 0,
     /// New transfers and accounts.
     Start = 1,
@@ -56,7 +56,7 @@ impl Priority {
     fn of_transfer(transfer: &Transfer) -> Self {
         match transfer.flags {
             flags if flags.contains(TransferFlags::IMPORTED) => Self::Import,
-            flags if flags.intersects(TransferFlags::RESOLVING) => Self::Finish,
+            flags if flags.intersects(TransferFlags::RESOLVING.with(TransferFlags::FREEZING)) => Self::Finish,
             _ => Self::Start,
         }
     }
@@ -156,6 +156,7 @@ mod tests {
         use TransferFlags as Flags;
         let priority = |flags: &[Flags]| request(&flags.iter().map(|flags| (*flags, 1)).collect::<Vec<_>>()).priority;
         assert_eq!(priority(&[Flags::POST_PENDING_TRANSFER, Flags::VOID_PENDING_TRANSFER]), Priority::Finish);
+        assert_eq!(priority(&[Flags::FREEZING]), Priority::Finish);
         assert_eq!(priority(&[Flags::POST_PENDING_TRANSFER, Flags::PENDING]), Priority::Start);
         assert_eq!(priority(&[Flags::IMPORTED, Flags::NONE, Flags::POST_PENDING_TRANSFER]), Priority::Import);
     }

@@ -128,11 +128,14 @@ async fn a_caller_of_some_ledgers_gets_their_change_events_and_no_others() {
     let (status, _) = call(&some, &address, "get", "/v1/accounts/700", "").await.expect("a response");
     assert_eq!(status, 404, "an account of another ledger is as if it didn't exist");
     for list in ["transfers", "balances"] {
-        for (account, count) in [(700, 0), (710, 1)] {
-            let (_, body) = call(&some, &address, "get", &format!("/v1/accounts/{account}/{list}"), "").await.unwrap();
-            assert_eq!(body[list].as_array().map(Vec::len), Some(count), "{list} of {account}: {body}");
+        for (account, expected) in [(700, (404, None)), (710, (200, Some(1)))] {
+            let (status, body) =
+                call(&some, &address, "get", &format!("/v1/accounts/{account}/{list}"), "").await.unwrap();
+            assert_eq!((status, body[list].as_array().map(Vec::len)), expected, "{list} of {account}: {body}");
         }
     }
+    let head = call(&some, &address, "head", "/v1/accounts/710", "").await;
+    assert_eq!(head, Ok((200, Value::Null)), "the response to HEAD has no body");
 }
 
 #[tokio::test(flavor = "multi_thread")]

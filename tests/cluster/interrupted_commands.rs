@@ -53,6 +53,7 @@ const COMMANDS: &[(&str, Tried)] = &[
     ("dev stop", In("a_cluster_on_this_machine_")),
     ("dev restart", In("a_cluster_on_this_machine_")),
     ("dev status", Brief("asks processes of this machine")),
+    ("dev env", Brief("reads a file of this machine")),
     ("dev kill", Brief("one SIGKILL")),
     ("cluster init", Waiting("cluster init 127.0.0.1:1", PERHAPS)),
     ("cluster status", Waiting("cluster status", UNCHANGED)),

@@ -95,7 +95,7 @@ async fn every_call_refuses_malformed_input_and_names_the_field() {
     );
     refuses!(get_account_transfers, "filter.limit", of_account(Some(wire::AccountFilter { limit: 0, ..whole() })));
     refuses!(get_account_transfers, "filter.flags", of_account(Some(wire::AccountFilter { flags: 0, ..whole() })));
-    refuses!(get_account_transfers, "filter.flags", of_account(Some(wire::AccountFilter { flags: 8 | 3, ..whole() })));
+    refuses!(get_account_transfers, "filter.flags", of_account(Some(wire::AccountFilter { flags: 16 | 3, ..whole() })));
     refuses!(get_account_transfers, "filter.code", of_account(Some(wire::AccountFilter { code: 65_536, ..whole() })));
     let further = |further_filters| wire::GetAccountTransfersRequest { further_filters, ..of_account(Some(whole())) };
     refuses!(get_account_transfers, "further_filters", further(vec![whole(); 64]));

@@ -79,7 +79,7 @@ fn unpacked() -> TempDir {
 }
 
 fn accounts(cluster: &Cluster) -> Value {
-    told(cluster, &["account", "show", "1", "2", "3", "4", "5"])
+    told(cluster, &["account", "show", "1", "2", "3", "4", "5", "6"])
 }
 
 fn json(path: &Path) -> Value {

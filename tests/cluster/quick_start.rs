@@ -203,7 +203,7 @@ async fn an_interrupted_or_invalid_demo_leaves_nothing_behind() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dev_cluster_accepts_a_token_alone_and_refuses_a_client_without_credentials() {
-    let directory = TempDir::new().expect("a temporary directory");
+    let (directory, binary) = (TempDir::new().expect("a temporary directory"), jangbu());
     let jangbu = |arguments: &[&str]| {
         let mut command = Command::new(jangbu());
         command.args(arguments).current_dir(directory.path()).env_remove("JANGBU_ENDPOINTS");
@@ -215,6 +215,12 @@ async fn a_dev_cluster_accepts_a_token_alone_and_refuses_a_client_without_creden
         output
     };
     assert!(said(&well(&["dev", "start", "--nodes", "1"])).contains("HTTP API"));
+    let variables = json(&well(&["dev", "env", "-o", "json"]));
+    assert!(said(&well(&["dev", "status"])).contains(variables["JANGBU_NODES"].as_str().expect("the HTTP address")));
+    let in_another_directory = r#"eval "$("$0" dev env)" && cd / && "$0" cluster status"#;
+    let mut shell = Command::new("sh");
+    let ended = shell.args(["-c", in_another_directory]).arg(binary).current_dir(directory.path()).output();
+    assert_eq!(ended.expect("the shell starts").status.code(), Some(WELL));
     well(&["upgrade", "finalize"]);
     well(&["token", "create", "shop", "--role", "reader", "--ledgers", "7", "--out", "shop.token"]);
     let status = json(&well(&["cluster", "status", "-o", "json"]));

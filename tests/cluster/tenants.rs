@@ -206,6 +206,7 @@ async fn a_tenant_that_repeats_stored_ids_is_refused_and_new_transfers_go_on() {
 
 async fn repeats_stored_ids(bank: Bank) {
     let writer = bank.client("writer", "writer", &[LEDGER]).await;
+    let freezer = bank.client("freezer", "freezer", &[LEDGER]).await;
     // Posts of nothing, each with two ids that are on disk.
     let stored: Vec<Transfer> = (0..8_000).map(|_| payment(1)).collect();
     bank.root.create_transfers(&stored, DEADLINE).await.expect("it serves");
@@ -219,6 +220,8 @@ async fn repeats_stored_ids(bank: Bank) {
         refusal = refusal.or(writer.create_transfers(&posts, DEADLINE).await.err());
     }
     assert!(refusal.expect("one is refused").message().contains("lookups of stored ids"));
+    let freeze = Transfer { flags: TransferFlags::FREEZING, ..stored[0].clone() };
+    freezer.create_transfers(&[freeze], DEADLINE).await.expect("a freeze is admitted, even with a stored id");
     let new: Vec<Transfer> = (0..4_000).map(|_| payment(1)).collect();
     writer.create_transfers(&new, DEADLINE).await.expect("new ids need no lookup, or few");
     bank.root.create_transfers(&posts, DEADLINE).await.expect("a writer of all ledgers has no limit");
@@ -298,7 +301,7 @@ async fn a_long_history_of_another_ledger_has_no_cursor() {
     assert_eq!(scanned_to(&NodeClient::new(reader.clone(), &bank.cluster.node(1).addresses.client)).await, 0);
     for list in ["transfers", "balances"] {
         let (status, body) = bank.get(&reader, &format!("/v1/accounts/{}/{list}?code=999", ACCOUNTS[0].0)).await;
-        assert_eq!((status, body.get("next")), (200, None), "{body}");
+        assert_eq!((status, body.get("next")), (404, None), "{body}");
     }
 }
 

@@ -82,13 +82,15 @@ async fn only_a_controller_sets_limits_and_a_frozen_account_names_its_freeze() {
     controller.run(WELL, "account set-limit 2 --limit 60 --against 1");
     let shown = freezer.json("account show 2");
     let wallet = &shown[0];
-    assert_eq!([&wallet["balance"], &wallet["limit"], &wallet["available"]], ["-20", "60", "40"]);
+    assert_eq!([&wallet["balance"], &wallet["limit"], &wallet["available"]], ["-20", "60", "0"]);
     assert_eq!([&wallet["frozen_by"]["id"], &wallet["frozen_by"]["memo"]], ["20", "stolen"]);
     freezer.shows(WELL, "account show 2", &["AVAILABLE", "wallet:2", "지갑", "account 2 was frozen by", "stolen"]);
     assert_eq!(freezer.json("account history 2 --debits --control").as_array().map(Vec::len), Some(3));
 
     freezer.shows(WELL, "account unfreeze 2 --against 1", &["unfroze account 2"]);
+    freezer.shows(WELL, &format!("{freeze} --id 20 --memo stolen"), &["exists", "account 2 is not frozen now"]);
     freezer.shows(CONFLICT, "account unfreeze 2 --against 1", &["debit_account_not_frozen"]);
+    assert_eq!(freezer.json("account show 2")[0]["available"], "40");
     writer.run(WELL, &payment(13, 40));
 }
 
@@ -115,7 +117,14 @@ async fn a_payment_is_found_by_its_reference_and_refunded_up_to_its_amount() {
         let found = reader.json(&format!("{query} --ledger 7"));
         assert!(found[0]["id"] == id && found[1].is_null(), "{found}");
     }
+    reader.shows(DENIED, "account list", &["add --ledger"]);
+    reader.shows(USAGE, "account show wallet:2", &["account list --reference"]);
+    reader.shows(WELL, "account list --ledger 7 --reference wallet:9", &["nothing matches"]);
+    reader.shows(WELL, "transfer show 11", &["hold 11: posted by", "HOLD", "apples", "80 of 80 refunded"]);
+    assert_eq!(reader.json("transfer show 11")[0]["pending"]["by"], "12");
     reader.shows(WELL, "account history 2", &["A-17", "apples"]);
+    reader.shows(WELL, "account history 2 --balances", &["BALANCE", "apples"]);
+    assert_eq!(reader.json("account history 2 --balances")[2]["balance_after"], "20");
     reader.shows(WELL, "events", &["80  A-17  apples", "30  refund  bruised"]);
     reader.shows(WELL, "balances --ledger 7", &["100  wallet:2\n"]);
     reader.shows(WELL, "balances --ledger 7 --csv", &["balance,reference\n", ",-100,'=1+1\n", ",100,wallet:2\n"]);

@@ -115,8 +115,10 @@ pub fn bearer_token(headers: &HeaderMap) -> Result<Option<BearerToken>, CallErro
     match (values.next(), values.next()) {
         (None, _) => Ok(None),
         (Some(value), None) => {
-            let text = value.to_str().ok().and_then(|text| text.strip_prefix(token::SCHEME));
-            let text = text.ok_or_else(|| refused("must be `Bearer` and a token"))?;
+            // The name of a scheme is case-insensitive (RFC 9110, 11.1).
+            let parts = value.to_str().ok().and_then(|text| text.split_at_checked(token::SCHEME.len()));
+            let parts = parts.filter(|(scheme, _)| scheme.eq_ignore_ascii_case(token::SCHEME));
+            let (_, text) = parts.ok_or_else(|| refused("must be `Bearer` and a token"))?;
             BearerToken::parse(text).map(Some).map_err(|malformed| refused(&malformed.to_string()))
         }
         (Some(_), Some(_)) => Err(refused("is given more than once")),
@@ -289,6 +291,14 @@ mod tests {
         assert!(call(tls(), &[&header]).is_ok());
         assert!(call(None, &[]).is_ok(), "without TLS every caller may do everything, …");
         assert_eq!(refusal(call(None, &[&header])), reason::NO_IDENTITY, "… and a token is exposed");
+    }
+
+    #[test]
+    fn the_scheme_of_a_token_may_have_any_case() {
+        for scheme in ["bearer", "BEARER"] {
+            let header = format!("{scheme} {}", bearer().to_secret().reveal());
+            assert!(call(Some(credentials(known(), 0, 0)), &[&header]).is_ok(), "{scheme}");
+        }
     }
 
     #[test]

@@ -5,7 +5,7 @@
 //! ```
 //!
 //! Invariants
-//! * A request that is refused by its headers, or for a full queue, is refused before its body is read.
+//! * The body of a request that is refused by its headers, or for a full queue, is neither kept nor parsed.
 //! * Each error that a node sends has a `reason`, and says whether anything was done.
 //!
 //! Not here: connections and their limits (`transport`), what the operations do (`service.rs`), what a caller may do
@@ -20,17 +20,16 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::{FutureExt, future::BoxFuture};
-use http::{HeaderMap, Request, Response, StatusCode, Version, header::CONTENT_TYPE};
+use http::{
+    HeaderMap, Request, Response, StatusCode, Version,
+    header::{CONTENT_ENCODING, CONTENT_TYPE},
+    request::Parts,
+};
 use jangbu_proto::{Malformed, json::parse_id};
 use jangbu_transport::{ConnectionInfo, Handler, RequestBody};
 use tokio::time::Instant;
 
-use self::{
-    operations::Call,
-    parameters::Parameters,
-    problem::Problem,
-    routes::{Operation, Route},
-};
+use self::{operations::Call, parameters::Parameters, problem::Problem, routes::Route};
 use super::{authentication::bearer_token, deadline_within, status::span_error};
 use crate::{
     authorization::{Authorization, ClientAuthorizer},
@@ -48,6 +47,15 @@ pub struct HttpApi {
     pub authorizer: Arc<ClientAuthorizer>,
 }
 
+/// A request whose URL and headers have passed all checks.
+struct Accepted {
+    route: &'static Route,
+    caller: Authorization,
+    id: u128,
+    parameters: Parameters,
+    deadline: Instant,
+}
+
 impl Handler for HttpApi {
     fn answer(self: Arc<Self>, request: Request<RequestBody>) -> BoxFuture<'static, Response<Bytes>> {
         async move { self.respond(request).await.unwrap_or_else(Problem::into_response) }.boxed()
@@ -56,15 +64,20 @@ impl Handler for HttpApi {
 
 impl HttpApi {
     async fn respond(&self, request: Request<RequestBody>) -> Result<Response<Bytes>, Problem> {
-        let arrived_at = Instant::now();
         let (head, body) = request.into_parts();
-        let (route, id) = routes::find(head.method.as_str(), head.uri.path())?;
-        let client = head.extensions.get::<ConnectionInfo>().cloned().unwrap_or_default();
-        let caller = self.authorize(&client, route, &head.headers)?;
-        let id = id.map(parse_id).transpose().map_err(|reason| Malformed::new("id", reason))?.unwrap_or_default();
-        let mut parameters = Parameters::of(&head.uri)?;
-        let deadline = deadline_within(arrived_at, parameters.duration("timeout")?, &self.process.config.limits);
-        let body = self.read_body(route.operation, &head.headers, body).await?;
+        let Accepted { route, caller, id, parameters, deadline } = match self.accept(&head) {
+            Ok(accepted) => accepted,
+            Err(refusal) => {
+                body.discard().await;
+                return Err(*refusal);
+            }
+        };
+        let body = if route.operation.has_body() {
+            body.read(self.process.config.limits.message_bytes_max).await?
+        } else {
+            drop(body);
+            Bytes::new()
+        };
 
         let traces = &self.process.environment.traces;
         let span = traces.call(route.name, &traces.parent(&head.headers));
@@ -81,6 +94,26 @@ impl HttpApi {
         Ok(answer?)
     }
 
+    /// The refusal is boxed for its size.
+    fn accept(&self, head: &Parts) -> Result<Accepted, Box<Problem>> {
+        let arrived_at = Instant::now();
+        let (route, id) = routes::find(head.method.as_str(), head.uri.path()).map_err(Problem::from)?;
+        let client = head.extensions.get::<ConnectionInfo>().cloned().unwrap_or_default();
+        let caller = self.authorize(&client, route, &head.headers).map_err(Problem::from)?;
+        let id = id.map(parse_id).transpose().map_err(|reason| Problem::from(Malformed::new("id", reason)))?;
+        let mut parameters = Parameters::of(&head.uri).map_err(Problem::from)?;
+        let timeout = parameters.duration("timeout").map_err(Problem::from)?;
+        let deadline = deadline_within(arrived_at, timeout, &self.process.config.limits);
+        if route.operation.has_body() {
+            check_type(&head.headers)
+                .map_err(|refusal| Problem::malformed(StatusCode::UNSUPPORTED_MEDIA_TYPE, refusal))?;
+        }
+        if route.operation.is_write() {
+            self.service.check_capacity().map_err(Problem::from)?;
+        }
+        Ok(Accepted { route, caller, id: id.unwrap_or_default(), parameters, deadline })
+    }
+
     fn authorize(
         &self,
         client: &ConnectionInfo,
@@ -95,22 +128,14 @@ impl HttpApi {
         caller.count_call()?;
         Ok(caller)
     }
-
-    async fn read_body(&self, operation: Operation, headers: &HeaderMap, body: RequestBody) -> Result<Bytes, Problem> {
-        if !operation.has_body() {
-            return Ok(Bytes::new());
-        }
-        check_type(headers).map_err(|refusal| Problem::malformed(StatusCode::UNSUPPORTED_MEDIA_TYPE, refusal))?;
-        if operation.is_write() {
-            self.service.check_capacity()?;
-        }
-        Ok(body.read(self.process.config.limits.message_bytes_max).await?)
-    }
 }
 
 /// A browser sends JSON to another site only if that site allows it, and this one doesn't: so no page can use the
 /// certificate of the person who looks at it.
 fn check_type(headers: &HeaderMap) -> Result<(), Malformed> {
+    if headers.get_all(CONTENT_ENCODING).iter().any(|coding| !coding.as_bytes().eq_ignore_ascii_case(b"identity")) {
+        return Err(Malformed::new("content-encoding", "is not supported: send the body uncompressed"));
+    }
     let content_type = headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let essence = content_type.split(';').next().unwrap_or_default().trim();
     match essence.eq_ignore_ascii_case("application/json") {

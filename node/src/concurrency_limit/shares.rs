@@ -76,7 +76,7 @@ impl Demand {
         (self.ledger, self.waits)
     }
 
-    /// Whether it only posts and voids pending transfers.
+    /// Whether it only posts and voids pending transfers, or freezes accounts.
     pub fn finishes(&self) -> bool {
         self.class == Class::Finish
     }

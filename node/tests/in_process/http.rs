@@ -258,6 +258,41 @@ async fn a_malformed_request_is_refused_by_the_name_of_its_field() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_refusal_by_the_headers_reaches_a_client_that_first_sends_a_large_body() {
+    let cluster = Cluster::of(1).await;
+    for (headers, length, status) in [("content-encoding: gzip\r\n", 4_usize << 20, 415_u16), ("", 8 << 20, 413)] {
+        let head = format!("POST /v1/transfers HTTP/1.1\r\nhost: x\r\nconnection: close\r\n{JSON}{headers}");
+        let request = format!("{head}content-length: {length}\r\n\r\n{}", " ".repeat(length));
+        assert_eq!(cluster.send(1, &request).await.expect("the connection isn't reset").status, status);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn head_has_the_status_and_headers_of_get() {
+    let cluster = Cluster::of(1).await;
+    let answer = cluster.http(1, "HEAD", "/v1/openapi.json", None).await;
+    assert_eq!((answer.status, &answer.body), (200, &Value::Null));
+    assert!(answer.head.contains("content-length: ") && !answer.head.contains("content-length: 0"), "{answer:?}");
+    assert_eq!(cluster.http(1, "HEAD", "/v1/accounts/1", None).await.status, 404);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_list_that_can_have_no_rows_is_an_error() {
+    let cluster = Cluster::of(1).await;
+    cluster.open_two_accounts().await;
+    for (path, status) in [
+        ("/v1/accounts/1/transfers", 200),
+        ("/v1/accounts/9/transfers", 404),
+        ("/v1/accounts/9/balances", 404),
+        ("/v1/accounts/1/balances", 400),
+        ("/v1/accounts/1/transfers?until=1766000000", 400),
+    ] {
+        let answer = cluster.http(1, "GET", path, None).await;
+        assert_eq!(answer.status, status, "{path}: {answer:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_payment_repeated_after_the_death_of_the_leader_is_made_once() {
     let mut cluster = Cluster::of(3).await;
     cluster.open_two_accounts().await;

@@ -376,7 +376,9 @@ fn an_amount_of_zero_in_the_reply_of_an_older_node_is_zero() {
 
 #[test]
 fn conversion_leaves_validation_to_the_ledgers_rules() {
-    let strange = |transfer: &mut v1::Transfer| (transfer.flags, transfer.timestamp) = (0xffff, u64::MAX);
+    let strange = |transfer: &mut v1::Transfer| {
+        (transfer.flags, transfer.timestamp, transfer.user_data_128) = (0xffff, u64::MAX, u128_to_wire(1));
+    };
     assert!(pack_transfers(&three_transfers(strange)).is_ok());
 }
 

@@ -170,6 +170,12 @@ pub fn parse_time(text: &str) -> Result<u64, String> {
     time_ns.ok_or_else(|| "must be within the years 1970 to 2261".to_owned())
 }
 
+/// Nanoseconds since 1970 in RFC 3339, in UTC.
+pub fn format_time(time_ns: u64) -> String {
+    let moment = OffsetDateTime::UNIX_EPOCH + std::time::Duration::from_nanos(time_ns);
+    moment.format(&Rfc3339).expect("its year has four digits")
+}
+
 /// An error repeats only the start of a long text.
 pub(super) fn shortened(text: &str) -> String {
     const CHARS_MAX: usize = 60;

@@ -8,7 +8,7 @@
 //! Invariants
 //! * Headers, bodies and unread responses are limited in bytes and in time; a connection is closed when its client
 //!   stalls.
-//! * A body is read only when the handler asks for it: what is refused by its headers costs no memory.
+//! * A body is kept only when the handler asks for it: what is refused by its headers costs no memory.
 //! * On HTTP/1.1 one request of a connection is answered at a time. What a client sends beyond it stays in the socket.
 //! * When the server has stopped, none of its connections is left.
 //!
@@ -18,7 +18,10 @@ use std::{convert::Infallible, pin::pin, sync::Arc, time::Duration};
 
 use bytes::{Bytes, BytesMut};
 use futures_util::{StreamExt, future::BoxFuture};
-use http::{Request, Response};
+use http::{
+    HeaderValue, Method, Request, Response, Version,
+    header::{CONTENT_LENGTH, EXPECT},
+};
 use http_body::Body as _;
 use http_body_util::{BodyExt as _, Full};
 use hyper::{body::Incoming, service::service_fn};
@@ -42,6 +45,12 @@ use crate::{
 const STREAM_WINDOW_BYTES: u32 = 256 * 1024;
 const CONNECTION_WINDOW_BYTES: u32 = 4 * 1024 * 1024;
 
+/// The most of a refused body that is read and dropped: twice the default limit of a request, so that 413 arrives too.
+const DISCARD_BYTES_MAX: u64 = 8 * 1024 * 1024;
+
+/// How long a refusal waits for that: the libraries give up an attempt after this time.
+const DISCARD_TIME_MAX: Duration = Duration::from_secs(2);
+
 /// Answers requests. The connection that a request came by is among its extensions ([`crate::ConnectionInfo`]).
 pub trait Handler: Send + Sync + 'static {
     fn answer(self: Arc<Self>, request: Request<RequestBody>) -> BoxFuture<'static, Response<Bytes>>;
@@ -52,6 +61,8 @@ pub struct RequestBody {
     incoming: Incoming,
     client: ConnectionInfo,
     timeout: Duration,
+    /// Whether the client sends all of it whatever the response is: HTTP/1.1 without `expect: 100-continue`.
+    is_unstoppable: bool,
 }
 
 /// Why a body could not be read.
@@ -69,12 +80,13 @@ impl RequestBody {
     /// Reads the whole body, and waits while the connection's other bodies take its memory. The body counts as the
     /// connection's memory until it is dropped.
     pub async fn read(self, bytes_max: usize) -> Result<Bytes, BodyError> {
-        let Self { incoming, client, timeout: limit } = self;
         // Without a length (`transfer-encoding: chunked`) it may become the largest.
-        let announced = incoming.size_hint().upper().unwrap_or(bytes_max as u64);
+        let announced = self.incoming.size_hint().upper().unwrap_or(bytes_max as u64);
         if announced > bytes_max as u64 {
+            self.discard().await;
             return Err(BodyError::TooLarge { bytes_max });
         }
+        let Self { incoming, client, timeout: limit, .. } = self;
         let reading = async {
             let reserved = (announced as usize).min(request_memory::BYTES_MAX) as u32;
             let (memory, _paused) = (client.request_memory().semaphore(), client.usage().pause());
@@ -82,6 +94,25 @@ impl RequestBody {
             collect(incoming, bytes_max, client.usage()).await
         };
         timeout(limit, reading).await.unwrap_or(Err(BodyError::TimedOut(limit)))
+    }
+
+    /// Reads and drops the body of a refused request, within limits of bytes and time. A connection that is closed with
+    /// unread bytes is reset, and its client sees a failed write instead of the refusal.
+    pub async fn discard(self) {
+        let Self { mut incoming, client, is_unstoppable, .. } = self;
+        if !is_unstoppable || incoming.size_hint().lower() > DISCARD_BYTES_MAX {
+            return;
+        }
+        let reading = async {
+            let mut discarded_bytes = 0;
+            while discarded_bytes <= DISCARD_BYTES_MAX {
+                let Some(Ok(frame)) = incoming.frame().await else { break };
+                let bytes = frame.data_ref().map_or(0, Bytes::len);
+                client.usage().taken(bytes);
+                discarded_bytes += bytes as u64;
+            }
+        };
+        let _ = timeout(DISCARD_TIME_MAX, reading).await; // beyond a limit, the connection is closed after the response
     }
 }
 
@@ -160,9 +191,21 @@ async fn serve_connection(
         let (handler, client) = (handler.clone(), client.clone());
         async move {
             let call = client.usage().open_call(&request, false);
-            let mut request = request.map(|incoming| RequestBody { incoming, client: client.clone(), timeout: limit });
+            let is_head = request.method() == Method::HEAD;
+            let is_unstoppable = request.version() < Version::HTTP_2 && !request.headers().contains_key(EXPECT);
+            let mut request = request.map(|incoming| RequestBody {
+                incoming,
+                client: client.clone(),
+                timeout: limit,
+                is_unstoppable,
+            });
             request.extensions_mut().insert(client.clone());
-            let response = handler.answer(request).await;
+            let mut response = handler.answer(request).await;
+            // hyper leaves the body out only over HTTP/1.1.
+            if is_head {
+                let length = std::mem::take(response.body_mut()).len();
+                response.headers_mut().insert(CONTENT_LENGTH, HeaderValue::from(length));
+            }
             Ok::<_, Infallible>(tracked(response.map(Full::new), &client, call, fixed_date))
         }
     });

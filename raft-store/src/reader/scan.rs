@@ -18,6 +18,10 @@ pub(super) const MEMORY_CHUNK: usize = 4_096;
 /// Events that a scan reads from disk in one piece of work: other queries wait in the same lane.
 const DISK_CHUNK: usize = 4_096;
 
+/// A page of change events ends with this much text. Each event has that of its transfer and of both accounts, and a full page of the longest
+/// would take several times as long to encode as any other response.
+const PAGE_TEXT_BYTES_MAX: usize = 1 << 20;
+
 impl StateReader {
     pub async fn query_transfers(&self, filter: QueryFilter) -> Result<Read<Page<Transfer>>, StoreError> {
         let (at, end) = {
@@ -55,9 +59,19 @@ impl StateReader {
                 && ledgers.as_ref().is_none_or(|ledgers| ledgers.contains(&event.transfer.ledger))
         };
         let scan = self.run_scan(first, end, false, filter.limit as usize, matches).await?;
-        let scanned_to = if scan.has_stopped_early() { scan.last_event_timestamp } else { 0 };
+        let mut scanned_to = if scan.has_stopped_early() { scan.last_event_timestamp } else { 0 };
         let state = self.loaded_state();
-        let items = scan.items.into_iter().map(|event| change_event(&state, event)).collect();
+        let (mut items, mut text_bytes) = (Vec::<ChangeEvent>::with_capacity(scan.items.len()), 0);
+        for event in scan.items {
+            if text_bytes >= PAGE_TEXT_BYTES_MAX {
+                scanned_to = items[items.len() - 1].timestamp;
+                break;
+            }
+            let event = change_event(&state, event);
+            let texts = [&event.transfer.text, &event.debit_account.text, &event.credit_account.text];
+            text_bytes += texts.iter().map(|text| text.reference().len() + text.memo().len()).sum::<usize>();
+            items.push(event);
+        }
         Ok(Read { at, value: Page { items, scanned_to } })
     }
 

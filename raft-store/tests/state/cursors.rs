@@ -196,3 +196,17 @@ fn the_search_for_a_post_yields_and_finds_it_if_it_was_flushed_meanwhile() {
     let details = interrupted(reader.transfer_details(pending_id), || create_and_flush(replica)).unwrap().value;
     assert_eq!(details.unwrap().outcome.unwrap().by.unwrap().id, TransferId(2));
 }
+
+#[test]
+fn a_page_of_change_events_with_much_text_ends_early_at_a_cursor() {
+    let long = text(&"r".repeat(64), &"m".repeat(255));
+    let replica = &mut replica(&[1, 2].map(|id| Account { text: long.clone(), ..account(id) }));
+    create(replica, 2 * SECOND, 10..2_010, |id| Transfer { text: long.clone(), ..transfer(id, 1, 2, 1) });
+    let mut page = |timestamp_min| {
+        let filter = jangbu_ledger::ChangeEventsFilter { timestamp_min, timestamp_max: 0, limit: 8_189 };
+        now(replica.store().reader.change_events(filter, None)).unwrap().value
+    };
+    let first = page(0);
+    let second = page(first.scanned_to + 1);
+    assert_eq!((first.items.len(), second.items.len(), second.scanned_to), (1_096, 904, 0));
+}

@@ -14,8 +14,8 @@ use http::{
     header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE},
 };
 use jangbu_ledger::{
-    AccountFilter, AccountFilterFlags, AccountId, Amount, ChangeEventsFilter, Invalid, QueryFilter, QueryFilterFlags,
-    Transfer, TransferFlags, TransferId,
+    AccountFilter, AccountFilterFlags, AccountFlags, AccountId, Amount, ChangeEventsFilter, Invalid, QueryFilter,
+    QueryFilterFlags, Transfer, TransferFlags, TransferId,
 };
 use jangbu_proto::{
     Malformed,
@@ -388,6 +388,12 @@ async fn get_statement(service: &LedgerService, call: &CallContext, mut paramete
     let consistency = parameters.consistency()?;
     let (window, filter) = account_filter(&mut parameters, id)?;
     let (at, page) = service.get_account_statement(call, consistency, filter).await?;
+    if page.items.is_empty() && page.scanned_to == 0 {
+        let (at, accounts) = service.lookup_accounts(call, consistency, vec![AccountId(id)]).await?;
+        if accounts.is_empty() {
+            return Ok(absent("account", id, at));
+        }
+    }
     let last = page.items.last().map(|(transfer, _)| transfer.timestamp);
     let next = window.next(page.items.len(), last, page.scanned_to);
     let lines = page.items.iter().map(|(transfer, balances)| StatementLine {
@@ -409,6 +415,14 @@ async fn get_balances(service: &LedgerService, call: &CallContext, mut parameter
     let consistency = parameters.consistency()?;
     let (window, filter) = account_filter(&mut parameters, id)?;
     let (at, page) = service.get_account_balances(call, consistency, filter).await?;
+    if page.items.is_empty() {
+        let (at, accounts) = service.lookup_accounts(call, consistency, vec![AccountId(id)]).await?;
+        let Some(account) = accounts.first() else { return Ok(absent("account", id, at)) };
+        if !account.flags.contains(AccountFlags::HISTORY) {
+            let reason = "must name an account with the flag `history`; /transfers has any account's posted balances";
+            return Err(Malformed::new("id", reason).into());
+        }
+    }
     let last = page.items.last().map(|balance| balance.timestamp);
     let next = window.next(page.items.len(), last, page.scanned_to);
     let next = next.map(|timestamp| parameters.next(&window, timestamp));
@@ -497,7 +511,7 @@ async fn get_change_events(
     stop: &CancellationToken,
 ) -> Answer {
     let consistency = parameters.consistency()?;
-    let mut after = parameters.time("after")?;
+    let mut after = parameters.cursor()?;
     let (until, limit) = (parameters.time("until")?, parameters.limit()?);
     let wait = parameters.duration("wait")?.unwrap_or_default();
     parameters.end()?;

@@ -8,7 +8,7 @@ use jangbu_ledger::AccountFilterFlags;
 use jangbu_proto::{
     Malformed,
     convert::{Consistency, STALENESS_MAX},
-    json::{parse_id, parse_number, parse_time},
+    json::{format_time, parse_id, parse_number, parse_time},
 };
 
 /// As many results as a page has if the caller doesn't say.
@@ -76,10 +76,15 @@ impl Parameters {
 
     /// In nanoseconds since 1970; 0 if it isn't given.
     pub fn time(&mut self, name: &'static str) -> Result<u64, Malformed> {
-        let Some(time_ns) = self.parse(name, nanoseconds)? else { return Ok(0) };
-        // For `next`, which has all times in nanoseconds.
-        self.read.last_mut().expect("it was just read").1 = time_ns.to_string();
+        let Some(time_ns) = self.parse(name, bound)? else { return Ok(0) };
+        // For `next`.
+        self.read.last_mut().expect("it was just read").1 = bound_text(time_ns);
         Ok(time_ns)
+    }
+
+    /// `after`: a time, or any number that a response has had as its cursor; 0 if it isn't given.
+    pub fn cursor(&mut self) -> Result<u64, Malformed> {
+        Ok(self.parse("after", nanoseconds)?.unwrap_or_default())
     }
 
     /// Empty if it isn't given. An empty value is refused: it would select everything. No error repeats the value.
@@ -148,7 +153,7 @@ impl Parameters {
         // A time limit is that of one attempt: clients add a new one.
         let others = self.read.iter().filter(|(name, _)| name != moved && name != "timeout");
         let others: String = others.map(|(name, value)| format!("{name}={}&", percent_encoded(value))).collect();
-        format!("{}?{others}{moved}={timestamp}", self.path)
+        format!("{}?{others}{moved}={}", self.path, bound_text(timestamp))
     }
 }
 
@@ -188,6 +193,29 @@ fn consistency(text: &str) -> Result<Consistency, String> {
             }
         }
     }
+}
+
+/// The unit in which a number is a time between 2001 and 2286. As nanoseconds it would be one in early 1970.
+fn mistaken_unit(number: u64) -> Option<&'static str> {
+    match number.checked_ilog10()? {
+        9 => Some("seconds"),
+        12 => Some("milliseconds"),
+        15 => Some("microseconds"),
+        _ => None,
+    }
+}
+
+/// A time that selects records. One in the wrong unit would silently select none, or all.
+fn bound(text: &str) -> Result<u64, String> {
+    match text.parse::<u64>().ok().and_then(mistaken_unit) {
+        Some(unit) => Err(format!("must be RFC 3339 or nanoseconds since 1970, and looks like {unit}")),
+        None => nanoseconds(text),
+    }
+}
+
+/// A time as [`bound`] accepts it: imported records may have any timestamp.
+fn bound_text(time_ns: u64) -> String {
+    if mistaken_unit(time_ns).is_some() { format_time(time_ns) } else { time_ns.to_string() }
 }
 
 /// A time in RFC 3339, or as nanoseconds since 1970.
@@ -261,6 +289,17 @@ mod tests {
         assert_eq!(nanoseconds("1970-01-01T00:00:00Z"), Ok(1), "a bound, unlike 0");
         for text in ["", "-1", "2026-01-01T00:00:00", "1969-12-31T23:59:59Z", "2300-01-01T00:00:00Z"] {
             assert!(nanoseconds(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_time_in_another_unit_is_refused_but_never_that_of_a_next_page_or_a_cursor() {
+        for number in [1_766_000_000_u64, 1_766_000_000_000, 1_766_000_000_000_000] {
+            assert_eq!(parameters(&format!("/v1/transfers?until={number}")).window().unwrap_err().field, "until");
+            assert_eq!(parameters(&format!("/v1/events?after={number}")).cursor().unwrap(), number);
+            let mut first = parameters("/v1/transfers");
+            let window = first.window().unwrap();
+            assert_eq!(parameters(&first.next(&window, number)).window().unwrap().since, number);
         }
     }
 

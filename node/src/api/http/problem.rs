@@ -76,6 +76,9 @@ fn explanation(status: &str) -> &'static str {
         "original_not_refundable" => "; name a single-phase transfer, or the post of a pending one",
         "exceeds_refundable_amount" => "; GET the original for what is `refunded` already",
         "debit_account_frozen" => "; after it is unfrozen, try with a new id",
+        "imported_event_timestamp_must_not_regress" => {
+            "; an import must be later than all records of its kind in the cluster"
+        }
         _ => "",
     }
 }

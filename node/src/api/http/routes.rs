@@ -110,12 +110,14 @@ pub enum NoRoute {
     },
 }
 
-/// The route of a request, and the text in the place of `{id}`.
+/// The route of a request, and the text in the place of `{id}`. HEAD has the route of GET.
 pub fn find<'a>(method: &str, path: &'a str) -> Result<(&'static Route, Option<&'a str>), NoRoute> {
+    let method = if method == "HEAD" { "GET" } else { method };
     let mut allowed = Vec::new();
     for route in ROUTES {
         match matches(route.path, path) {
             Some(id) if route.method == method => return Ok((route, id)),
+            Some(_) if route.method == "GET" => allowed.push("GET, HEAD"),
             Some(_) => allowed.push(route.method),
             None => {}
         }
@@ -159,7 +161,7 @@ mod tests {
         for path in ["", "/", "/v1", "/v2/accounts", "/v1/accounts/", "/v1/accounts/1/", "/v1/accounts/1/transfers/2"] {
             assert_eq!(find("GET", path).unwrap_err(), NoRoute::UnknownPath, "{path}");
         }
-        let allowed = "PUT, GET".to_owned();
+        let allowed = "PUT, GET, HEAD".to_owned();
         assert_eq!(find("DELETE", "/v1/transfers/1").unwrap_err(), NoRoute::WrongMethod { allowed });
     }
 
