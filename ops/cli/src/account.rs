@@ -3,10 +3,10 @@
 use clap::{Args, Subcommand};
 use jangbu_client::Client;
 use jangbu_ledger::{
-    Account, AccountBalance, AccountFilter, AccountFilterFlags, AccountFlags, AccountId, CreateAccountStatus,
-    EVENTS_MAX, QueryFilter, QueryFilterFlags, Transfer, TransferFlags, TransferId,
+    Account, AccountFilter, AccountFilterFlags, AccountFlags, AccountId, Balances, CreateAccountStatus, EVENTS_MAX,
+    QueryFilter, QueryFilterFlags, Transfer, TransferFlags, TransferId,
 };
-use jangbu_proto::json::{AccountView, BalanceAtView, BalanceView, TransferView};
+use jangbu_proto::json::{AccountView, BalanceAtView, TransferView, difference};
 use serde::Serialize;
 
 use crate::{
@@ -15,7 +15,8 @@ use crate::{
     error::{Failure, Kind},
     interruption, output,
     query::{
-        ReadConsistency, TextArgs, UserData, Window, account_id, accounts_text, available, transfer_id, transfers_text,
+        ReadConsistency, TextArgs, UserData, Window, account_id, accounts_text, available, statement_text, transfer_id,
+        transfers_text,
     },
     text, transfer,
 };
@@ -43,10 +44,10 @@ pub enum Command {
         #[command(flatten)]
         consistency: ReadConsistency,
     },
-    /// List an account's transfers, or with --balances the balance after each of them.
+    /// List an account's transfers, with --balances also the balance after each of them.
     #[command(after_help = "Examples:
   jangbu account history 1001 --reversed --limit 10
-  # for accounts with the flag `history`
+  # a statement, with the running balance
   jangbu account history 1001 --balances
   # its freezes and limits
   jangbu account history 1001 --debits --control")]
@@ -96,7 +97,7 @@ pub struct CreateArgs {
     /// Credits, pending ones included, must not exceed posted debits.
     #[arg(long)]
     credits_must_not_exceed_debits: bool,
-    /// Keep the balances after each transfer, for `account history --balances`.
+    /// Set the flag `history`, which the API's `get_account_balances` needs. `account history` doesn't.
     #[arg(long)]
     history: bool,
     /// Create it closed: it accepts no transfers.
@@ -147,7 +148,7 @@ pub struct HistoryArgs {
     /// The account's id.
     #[arg(value_parser = account_id)]
     id: AccountId,
-    /// The balances after each transfer, instead of the transfers.
+    /// Also the balance after each transfer: posted credits less posted debits.
     #[arg(long)]
     balances: bool,
     /// Only transfers that debit the account.
@@ -216,6 +217,31 @@ struct ShowView {
     available: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     frozen_by: Option<TransferView>,
+}
+
+/// A transfer, and the account's balances right after it.
+#[derive(Serialize)]
+struct StatementLine {
+    #[serde(flatten)]
+    transfer: TransferView,
+    balance_after: String,
+    debits_pending: String,
+    debits_posted: String,
+    credits_pending: String,
+    credits_posted: String,
+}
+
+impl From<&(Transfer, Balances)> for StatementLine {
+    fn from((transfer, balances): &(Transfer, Balances)) -> StatementLine {
+        StatementLine {
+            transfer: TransferView::from(transfer),
+            balance_after: difference(balances.credits_posted.0, balances.debits_posted.0),
+            debits_pending: balances.debits_pending.to_string(),
+            debits_posted: balances.debits_posted.to_string(),
+            credits_pending: balances.credits_pending.to_string(),
+            credits_posted: balances.credits_posted.to_string(),
+        }
+    }
 }
 
 impl Command {
@@ -398,20 +424,11 @@ async fn balances(args: HistoryArgs, global: &Global) -> Result<(), Failure> {
     let client = args.consistency.client(global)?;
     let page = async |min, max, limit| {
         let filter = account_filter(&args, min, max, limit);
-        let page = client.get_account_balances(&filter).await.map_err(connection::failure)?.value;
+        let page = client.get_account_statement(&filter).await.map_err(connection::failure)?.value;
         Ok((page.items, page.scanned_to))
     };
-    let balances = args.window.collect(|balance: &AccountBalance| balance.timestamp, page).await?;
-    balances.show(global.output, |views: &[BalanceView]| {
-        let rows = views.iter().map(|view| {
-            [
-                text::timestamp_text(view.timestamp.parse().unwrap_or(0)),
-                view.debits_posted.clone(),
-                view.credits_posted.clone(),
-                view.debits_pending.clone(),
-                view.credits_pending.clone(),
-            ]
-        });
-        output::table(&["time", "debits", "credits", "debits pending", "credits pending"], rows)
+    let statement = args.window.collect(|line: &(Transfer, Balances)| line.0.timestamp, page).await?;
+    statement.show(global.output, |lines: &[StatementLine]| {
+        statement_text(lines.iter().map(|line| (&line.transfer, line.balance_after.clone())))
     })
 }

@@ -72,7 +72,9 @@ impl Arguments {
             Output::Table => report.write_table(out),
         })?;
         if self.at.is_some() && !balances.is_closed {
-            output::note("the period isn't closed: until an account and a transfer are later, more can be added to it");
+            output::note(
+                "these figures are exact; only an import with earlier timestamps could still change them (docs/guides/month-end.md)",
+            );
         }
         let Some(ledger) = trial.unbalanced_ledger() else { return Ok(()) };
         Err(Failure::new(Kind::Unhealthy, format!("the debits of ledger {ledger} differ from its credits"))

@@ -46,7 +46,7 @@ pub struct Cli {
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Run a local cluster: start, stop, status, kill, restart.
+    /// Run a local cluster: start, stop, status, env, kill, restart.
     #[command(subcommand)]
     Dev(dev::Command),
     /// Create a cluster, and show its status and health.

@@ -115,6 +115,11 @@ pub fn failure(error: ClientError) -> Failure {
         }
         ClientError::OutcomeUnknown { .. } => Failure::new(Kind::OutcomeUnknown, message)
             .advise("it may have been done: repeat it with the same ids, which is always safe"),
+        ClientError::NotAllowed { .. } if message.contains("query is over all ledgers") => {
+            Failure::new(Kind::Denied, message).advise(
+                "add --ledger N with a granted ledger; a command without that option needs a grant of all ledgers",
+            )
+        }
         ClientError::NotAllowed { reason, .. } if is_denial(&reason) => credentials::denied(message),
         ClientError::NotAllowed { reason, .. } if reason == jangbu_client::reason::QUOTA_EXCEEDED => {
             Failure::new(Kind::Conflict, message)

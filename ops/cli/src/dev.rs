@@ -9,6 +9,7 @@ pub mod local_cluster;
 pub mod process;
 
 use std::{
+    collections::BTreeMap,
     path::{Path, PathBuf},
     time::{Duration, Instant},
 };
@@ -41,6 +42,7 @@ pub enum Command {
   # the endpoints, for scripts
   jangbu dev start -o json
 
+Free ports are chosen when the cluster is created; `jangbu dev env` prints the addresses.
 A cluster keeps the options that it was created with; other ones are refused.")]
     Start(StartArgs),
     /// Stop all nodes gracefully.
@@ -51,6 +53,14 @@ A cluster keeps the options that it was created with; other ones are refused.")]
     Stop(StopArgs),
     /// Show which nodes run, and their state.
     Status(DirArg),
+    /// Print the shell variables with the cluster's addresses and credentials.
+    #[command(after_help = "Examples:
+  # for `jangbu` in any directory, and for the examples of the libraries
+  eval \"$(jangbu dev env)\"
+  python3 clients/python/examples/pay.py $JANGBU_NODES
+
+JANGBU_NODES has the addresses of the HTTP API. The certificate has all roles.")]
+    Env(DirArg),
     /// Kill a node with SIGKILL, like a crash.
     #[command(after_help = "Examples:
   jangbu dev kill 2
@@ -201,6 +211,14 @@ impl Command {
                 output::show(output, &status, status_text)?;
                 status.verdict()
             }
+            Command::Env(args) => {
+                let cluster = LocalCluster::existing(&args.dir)?;
+                output::show(output, &variables(&cluster), |variables| {
+                    let lines =
+                        variables.iter().map(|(name, value)| format!("export {name}={}", output::shell_word(value)));
+                    lines.collect::<Vec<_>>().join("\n")
+                })
+            }
             Command::Kill(args) => {
                 let cluster = LocalCluster::existing(&args.dir.dir)?;
                 let node = match args.node.as_str() {
@@ -241,8 +259,6 @@ pub struct Started {
     pub endpoints: Vec<String>,
     pub nodes: Vec<Node>,
     pub ready_after_ms: u64,
-    #[serde(skip)]
-    exports: String,
     /// Commands that pay over HTTP.
     #[serde(skip)]
     curl: String,
@@ -265,12 +281,12 @@ fn started_text(started: &Started) -> String {
         [node.id.to_string(), node.data_center.clone(), node.client.clone(), api, metrics]
     });
     format!(
-        "{}\n\nready after {} ms; `jangbu` finds the cluster in this directory; elsewhere, set:\n  export JANGBU_ENDPOINTS={}",
+        "{}\n\nready after {} ms; `jangbu` finds the cluster in this directory; elsewhere, and for the libraries' \
+         examples:\n  eval \"$(jangbu dev env --dir {})\"",
         output::table(&["node", "data centre", "endpoint (gRPC)", "HTTP API", "metrics"], rows),
         started.ready_after_ms,
-        output::shell_word(started.endpoints.join(",")),
-    ) + &started.exports
-        + &started.curl
+        output::shell_word(started.directory.display()),
+    ) + &started.curl
 }
 
 /// Shell commands that set the credentials outside of the directory.
@@ -281,6 +297,17 @@ pub fn exports(cluster: &LocalCluster) -> String {
         Some(format!("\n  export {name}={}", output::shell_word(file?.display())))
     };
     named.into_iter().filter_map(line).collect()
+}
+
+/// The environment that `jangbu` and the examples of the libraries read.
+fn variables(cluster: &LocalCluster) -> BTreeMap<&'static str, String> {
+    let Credentials { ca, cert, key, .. } = cluster.credentials();
+    let scheme = if ca.is_some() { "" } else { "http://" };
+    let nodes: Vec<String> =
+        cluster.nodes.iter().filter_map(|node| node.api.as_ref()).map(|api| format!("{scheme}{api}")).collect();
+    let addresses = [("JANGBU_ENDPOINTS", cluster.client_addresses().join(",")), ("JANGBU_NODES", nodes.join(" "))];
+    let files = [("JANGBU_CA", ca), ("JANGBU_CERT", cert), ("JANGBU_KEY", key)];
+    files.into_iter().filter_map(|(name, file)| Some((name, file?.display().to_string()))).chain(addresses).collect()
 }
 
 /// Commands that open two accounts and pay over the HTTP API. A repeated payment has the same id, and so is made once.
@@ -337,7 +364,6 @@ pub async fn start(args: &StartArgs, timeout: Duration) -> Result<Started, Failu
     Ok(Started {
         endpoints: cluster.client_addresses(),
         nodes: cluster.nodes.clone(),
-        exports: exports(&cluster),
         curl: curl(&cluster),
         ready_after_ms: began.elapsed().as_millis() as u64,
         directory: cluster.path,
@@ -647,13 +673,14 @@ fn status_text(status: &ClusterStatus) -> String {
             status.node.id.to_string(),
             status.node.data_center.clone(),
             status.node.client.clone(),
+            status.node.api.clone().unwrap_or_else(|| "-".into()),
             status.pid.map_or_else(|| "-".into(), |pid| pid.to_string()),
             status.role.clone(),
             status.applied_index.to_string(),
             if status.ready { "yes".into() } else { format!("no: {}", status.why_not_ready) },
         ]
     });
-    output::table(&["node", "data centre", "endpoint", "pid", "role", "applied", "ready"], rows)
+    output::table(&["node", "data centre", "endpoint (gRPC)", "HTTP API", "pid", "role", "applied", "ready"], rows)
 }
 
 #[cfg(test)]

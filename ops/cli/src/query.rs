@@ -109,6 +109,9 @@ impl<T> Found<T> {
     ) -> Result<(), Failure> {
         let views: Vec<V> = self.items.iter().map(V::from).collect();
         output::show(output, &views, |views| table(views))?;
+        if views.is_empty() && output == Output::Table {
+            output::note("nothing matches");
+        }
         if let Some(next) = &self.next {
             output::note_more(output, &format!("the list ends at --limit {}", views.len()), next);
         }
@@ -160,22 +163,27 @@ impl Window {
 }
 
 pub fn account_id(text: &str) -> Result<AccountId, String> {
-    text::id(text).map(AccountId)
+    text::id(text).map(AccountId).map_err(|why| format!("{why}; to search: jangbu account list --reference TEXT"))
 }
 
 pub fn transfer_id(text: &str) -> Result<TransferId, String> {
-    text::id(text).map(TransferId)
+    text::id(text).map(TransferId).map_err(|why| format!("{why}; to search: jangbu transfer list --reference TEXT"))
 }
 
 /// Returns how much more the account's limited side can take, its overdraft included. `None`: no side is limited.
 pub fn available(account: &Account) -> Option<Amount> {
-    let (cover, posted, pending) = if account.flags.contains(AccountFlags::DEBITS_MUST_NOT_EXCEED_CREDITS) {
+    let limits_debits = account.flags.contains(AccountFlags::DEBITS_MUST_NOT_EXCEED_CREDITS);
+    let (cover, posted, pending) = if limits_debits {
         (account.credits_posted, account.debits_posted, account.debits_pending)
     } else if account.flags.contains(AccountFlags::CREDITS_MUST_NOT_EXCEED_DEBITS) {
         (account.debits_posted, account.credits_posted, account.credits_pending)
     } else {
         return None;
     };
+    // A freeze stops only debits.
+    if account.flags.contains(AccountFlags::CLOSED) || (limits_debits && account.flags.contains(AccountFlags::FROZEN)) {
+        return Some(Amount::ZERO);
+    }
     Some(cover.saturating_add(account.limit).saturating_sub(posted).saturating_sub(pending))
 }
 
@@ -214,7 +222,12 @@ pub fn accounts_text(accounts: &[Account]) -> String {
 }
 
 pub fn transfers_text(transfers: &[TransferView]) -> String {
-    let rows = transfers.iter().map(|transfer| {
+    statement_text(transfers.iter().map(|transfer| (transfer, String::new())))
+}
+
+/// A table of transfers, each with the balance after it, unless that is empty.
+pub fn statement_text<'a>(lines: impl Iterator<Item = (&'a TransferView, String)>) -> String {
+    let rows = lines.map(|(transfer, balance)| {
         let with = |flag, value: &str| if transfer.flags.contains(&flag) { value.to_owned() } else { String::new() };
         [
             transfer.id.clone(),
@@ -225,6 +238,8 @@ pub fn transfers_text(transfers: &[TransferView]) -> String {
             transfer.code.to_string(),
             transfer.flags.join("|"),
             text::timestamp_text(transfer.timestamp.parse().unwrap_or(0)),
+            balance,
+            with("post_pending_transfer", &transfer.pending_id) + &with("void_pending_transfer", &transfer.pending_id),
             with("refund", &transfer.pending_id),
             with("setting_limit", &transfer.user_data_128),
             transfer.reference.clone(),
@@ -232,7 +247,7 @@ pub fn transfers_text(transfers: &[TransferView]) -> String {
         ]
     });
     let always = ["id", "debit", "credit", "amount", "ledger", "code", "flags", "time"];
-    sparse_table(&always, &["original", "new limit", "reference", "memo"], rows.collect())
+    sparse_table(&always, &["balance", "hold", "original", "new limit", "reference", "memo"], rows.collect())
 }
 
 /// A table with the columns `always`, then those of `optional` in which some row has a value.

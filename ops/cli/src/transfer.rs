@@ -1,9 +1,9 @@
 //! `jangbu transfer`: creates, posts, voids, refunds, shows and lists transfers.
 
 use clap::{Args, Subcommand};
-use jangbu_client::{Client, TransferDetails};
-use jangbu_ledger::{AccountId, Amount, CreateTransferStatus, Transfer, TransferFlags, TransferId};
-use jangbu_proto::json::TransferView;
+use jangbu_client::{Client, PendingOutcome, TransferDetails};
+use jangbu_ledger::{AccountFlags, AccountId, Amount, CreateTransferStatus, Transfer, TransferFlags, TransferId};
+use jangbu_proto::json::{TransferView, pending_state_name};
 use serde::Serialize;
 
 use crate::{
@@ -31,7 +31,7 @@ pub enum Command {
     --pending --expires-after 60
 Repeated with the same --id, it transfers the amount only once.")]
     Create(CreateArgs),
-    /// Show transfers by id, with their refunds.
+    /// Show transfers by id, with their refunds, and whether a pending one is open, posted, voided or expired.
     Show {
         /// Transfer ids.
         #[arg(required = true, value_parser = transfer_id)]
@@ -168,11 +168,25 @@ struct CreateView {
 struct ShowView<'a> {
     #[serde(flatten)]
     transfer: &'a TransferView,
-    /// Both only for a transfer that can be refunded.
+    /// Only for a pending transfer.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pending: Option<PendingView>,
+    /// Both only for a transfer that can be refunded, or a hold whose post can.
     #[serde(skip_serializing_if = "Option::is_none")]
     refunded: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     refunds: Option<Vec<TransferView>>,
+}
+
+/// The outcome of a pending transfer, as in the HTTP API.
+#[derive(Serialize)]
+struct PendingView {
+    state: &'static str,
+    /// The transfer that posted or voided it, and how much that moved or released.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    by: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    amount: Option<String>,
 }
 
 impl Command {
@@ -224,7 +238,15 @@ impl Command {
                     Ok((page.items, page.scanned_to))
                 };
                 let transfers = args.window.collect(|transfer: &Transfer| transfer.timestamp, page).await?;
-                transfers.show(global.output, transfers_text)
+                transfers.show(global.output, transfers_text)?;
+                // A post or void doesn't inherit its hold's reference, so the list may lack it.
+                let has_hold = transfers.items.iter().any(|transfer| transfer.flags.contains(TransferFlags::PENDING));
+                if has_hold && global.output == output::Output::Table {
+                    output::note(
+                        "a hold keeps the flag pending; to see whether it is still open: jangbu transfer show ID",
+                    );
+                }
+                Ok(())
             }
         }
     }
@@ -242,22 +264,46 @@ async fn show(ids: &[TransferId], client: &Client, global: &Global) -> Result<()
         found.extend(client.get_transfer(*id).await.map_err(connection::failure)?.value);
     }
     let transfers: Vec<TransferView> = found.iter().map(|details| TransferView::from(&details.transfer)).collect();
-    let views = transfers.iter().zip(&found).map(|(transfer, details)| {
-        let is_refundable = details.transfer.is_refundable();
-        ShowView {
-            transfer,
-            refunded: is_refundable.then(|| details.refunded.to_string()),
-            refunds: is_refundable.then(|| details.refunds.iter().map(TransferView::from).collect()),
-        }
+    let mut payments = Vec::new();
+    for details in &found {
+        payments.push(payment_of(client, details).await?);
+    }
+    let views = transfers.iter().zip(&found).zip(&payments).map(|((transfer, details), payment)| ShowView {
+        transfer,
+        pending: details.outcome.as_ref().map(|outcome| PendingView {
+            state: pending_state_name(outcome.state),
+            by: outcome.by.as_ref().map(|by| by.id.to_string()),
+            amount: outcome.by.as_ref().map(|by| by.amount.to_string()),
+        }),
+        refunded: payment.as_ref().map(|payment| payment.refunded.to_string()),
+        refunds: payment.as_ref().map(|payment| payment.refunds.iter().map(TransferView::from).collect()),
     });
     output::show(global.output, &views.collect::<Vec<_>>(), |_| {
-        let refunds = found.iter().filter(|details| !details.refunds.is_empty()).map(refunds_text);
-        std::iter::once(transfers_text(&transfers)).chain(refunds).collect::<Vec<_>>().join("\n\n")
+        let outcomes = found.iter().filter_map(outcome_text);
+        let refunds = payments.iter().flatten().filter(|payment| !payment.refunds.is_empty()).map(refunds_text);
+        std::iter::once(transfers_text(&transfers)).chain(outcomes).chain(refunds).collect::<Vec<_>>().join("\n\n")
     })?;
     match ids.iter().find(|id| !found.iter().any(|details| details.transfer.id == **id)) {
         Some(id) => Err(Failure::general(format!("there is no transfer {id}"))),
         None => Ok(()),
     }
+}
+
+/// Returns what refunds name: the transfer itself, or the post of a hold. `None`: it can't be refunded.
+async fn payment_of(client: &Client, details: &TransferDetails) -> Result<Option<TransferDetails>, Failure> {
+    match details.outcome.as_ref().and_then(|outcome| outcome.by.as_ref()) {
+        Some(post) if post.is_refundable() => {
+            Ok(client.get_transfer(post.id).await.map_err(connection::failure)?.value)
+        }
+        _ => Ok(details.transfer.is_refundable().then(|| details.clone())),
+    }
+}
+
+/// `None` unless the transfer is a pending one.
+fn outcome_text(details: &TransferDetails) -> Option<String> {
+    let PendingOutcome { state, by } = details.outcome.as_ref()?;
+    let by = by.as_ref().map_or_else(String::new, |by| format!(" by\n{}", transfers_text(&[TransferView::from(by)])));
+    Some(format!("hold {}: {}{by}", details.transfer.id, pending_state_name(*state)))
 }
 
 fn refunds_text(details: &TransferDetails) -> String {
@@ -291,11 +337,34 @@ pub(crate) async fn create(client: &Client, transfer: Transfer, global: &Global)
         amount: recorded.first().map(|transfer| transfer.amount.to_string()),
     };
     output::show(global.output, &view, |view| format!("{}  {}{}", view.id, view.status, effect(&recorded)))?;
+    if result.status == CreateTransferStatus::Exists && transfer.flags.intersects(TransferFlags::CONTROL) {
+        warn_if_superseded(client, &transfer).await;
+    }
     if is_recorded {
         return Ok(());
     }
     Err(Failure::new(Kind::Conflict, format!("refused by the ledger's rules: {}", view.status))
         .advise(advice(result.status)))
+}
+
+/// Warns if a later control transfer has undone a repeated one.
+async fn warn_if_superseded(client: &Client, control: &Transfer) {
+    let id = control.debit_account_id;
+    let found = match client.lookup_accounts(&[id]).await {
+        Ok(found) => found.value,
+        Err(error) => {
+            return output::note(format!("the account can't be read ({error}); see jangbu account show {id}"));
+        }
+    };
+    let Some(account) = found.first() else { return };
+    let is_frozen = account.flags.contains(AccountFlags::FROZEN);
+    let state = match control.new_limit() {
+        Some(limit) if limit != account.limit => format!("has the limit {}", account.limit),
+        None if is_frozen && control.flags.contains(TransferFlags::UNFREEZING) => "is frozen".to_owned(),
+        None if !is_frozen && control.flags.contains(TransferFlags::FREEZING) => "is not frozen".to_owned(),
+        _ => return,
+    };
+    output::note(format!("warning: account {id} {state} now, by a later transfer; to change it again, use a new --id"));
 }
 
 /// A post, void or refund could inherit its ledger, but a credential for some ledgers must state it.

@@ -301,7 +301,7 @@ test("a statement's balances lead from the beginning to the ledger's balance, in
 
 /** The cells of a line of CSV; `="5"` is the text 5. */
 function cells(line) {
-  return [...line.matchAll(/(?:^|,)(?:"((?:[^"]|"")*)"|([^,]*))/g)].map(
+  return [...`,${line}`.matchAll(/,(?:"((?:[^"]|"")*)"|([^,]*))/g)].map(
     ([, quoted, plain]) => quoted?.replaceAll('""', '"') ?? plain,
   );
 }
@@ -410,6 +410,7 @@ test("a reference finds its accounts and transfers, and a refund leads to its pa
   await visit("find/");
   await search(page, "shop:602");
   await page.waitForURL(`**/accounts/${SHOP}`);
+  assert.equal(await page.locator("h1 .reference").textContent(), "shop:602", "it doesn't look like a name");
   await search(page, "4711");
   await page.waitForURL(`**/transfers/${known.numberedOrder}`);
   assert.equal(await page.locator("main").evaluate((main) => getComputedStyle(main).outlineStyle), "none");

@@ -77,6 +77,7 @@ const ASK_A_FILE: &[(&str, &str)] = &[
     ("dev start --dir NOWHERE --jangbud NOWHERE", "NOWHERE"),
     ("dev stop --dir NOWHERE", "NOWHERE"),
     ("dev status --dir NOWHERE", "NOWHERE"),
+    ("dev env --dir NOWHERE", "NOWHERE"),
     ("dev kill 1 --dir NOWHERE", "NOWHERE"),
     ("dev restart --dir NOWHERE", "NOWHERE"),
     ("cert node 1 --host a --dir NOWHERE", "NOWHERE"),

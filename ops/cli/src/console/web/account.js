@@ -34,6 +34,7 @@ import {
   idFacts,
   problemText,
   reading,
+  referenceAsName,
   rich,
   shown,
   staleness,
@@ -112,8 +113,8 @@ export function accountPage(page) {
     }`;
 }
 
-function title({ id, reference }) {
-  return accountName(id) ?? (reference || `${t("account")} ${id}`);
+function title({ id, reference }, view = (text) => `${t("reference")}: ${text}`) {
+  return accountName(id) ?? (reference ? view(reference) : `${t("account")} ${id}`);
 }
 
 /** What the account's rule still admits, with the message that names it. Empty for an account without such a rule. */
@@ -142,7 +143,7 @@ function head({ account, frozen_by: freeze }) {
   const [heldOut, heldIn] = isDebitSide(code) ? held.reverse() : held;
   return html`
     <div class="head">
-      <h1>${title(account)}${badges(account)}</h1>
+      <h1>${title(account, referenceAsName)}${badges(account)}</h1>
       <p class="balance"><span class="quiet">${t(isDebitSide(code) ? "balance.debit" : "balance")}</span>
         <strong>${amount(shownBalance(account.balance, code), ledger)}</strong></p>
     </div>
@@ -163,7 +164,7 @@ function head({ account, frozen_by: freeze }) {
 
 function frozen(freeze) {
   const cause = () => html`<p>${t("frozen.by", { when: dateTime(milliseconds(freeze.timestamp)) })}
-    ${transferLink(freeze.id)} (${accountLink(freeze.credit_account_id)})</p>${texts(freeze)}`;
+    ${transferLink(freeze.id)}</p>${texts(freeze)}`;
   return html`<div class="problem"><p>${t("frozen.effect")}</p>${freeze ? cause() : nothing}</div>`;
 }
 
@@ -230,6 +231,8 @@ function table({ account, rows }) {
 /** What a transfer was for this account. */
 function what(id, transfer) {
   const isOut = transfer.debit_account_id === id;
+  // The other account of a control transfer would read as the one that it acts on.
+  if (isOut && controlOf(transfer)) return html`${purpose(transfer)}${texts(transfer)}`;
   const other = isOut ? transfer.credit_account_id : transfer.debit_account_id;
   const side = controlOf(transfer) ? "" : t(isOut ? "party.to" : "party.from");
   return html`${purpose(transfer)} <span class="party">${side} ${accountLink(other)}</span>${texts(transfer)}`;

@@ -47,8 +47,13 @@ export function rich(text) {
 
 /** `reference` stands in for a missing name. */
 export function accountLink(id, reference) {
-  const name = accountName(id) ?? reference;
+  const name = accountName(id) ?? (reference && referenceAsName(reference));
   return html`<a href="/accounts/${id}" title=${id} class=${name ? "text" : "id"}>${name || shortId(id)}</a>`;
+}
+
+/** Any writer chooses a reference, so it must not look like a name from the names file. */
+export function referenceAsName(reference) {
+  return html`<bdi class="reference" data-label=${t("reference")}>${reference}</bdi>`;
 }
 
 /** The reference and the memo of a row, on a line of their own. Clients write them: they are only ever text nodes. */
