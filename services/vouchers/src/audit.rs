@@ -108,9 +108,17 @@ impl<'a> Audit<'a> {
             return;
         }
         self.report.transfers += 1;
-        // It moves no money. If a limit is drawn on, the payment is the breach.
+        if let Err(breach) = self.check(transfer) {
+            self.breach(format!("{breach}: transfer {} at {}", transfer.id, transfer.timestamp));
+        }
+    }
+
+    fn check(&mut self, transfer: &Transfer) -> Checked {
+        // It moves no money. If a wallet's limit is drawn on, the payment is the breach.
         if transfer.flags.intersects(TransferFlags::CONTROL) {
-            return;
+            let is_own = Kind::of(transfer.debit_account_id) == Some(Kind::Own);
+            rule(!is_own, "a control transfer acts on one of the service's own accounts")?;
+            return rule(!is_wallet(transfer.credit_account_id), "a control transfer credits a wallet");
         }
         let known = match transfer.flags.contains(TransferFlags::REFUND) {
             true => Err("a transfer was refunded past the service"),
@@ -119,9 +127,7 @@ impl<'a> Audit<'a> {
         // No sum could hold larger amounts.
         let applied =
             if u64::try_from(transfer.amount.0).is_ok() { self.apply(transfer) } else { Err("it is too large") };
-        if let Err(breach) = known.and(applied) {
-            self.breach(format!("{breach}: transfer {} at {}", transfer.id, transfer.timestamp));
-        }
+        known.and(applied)
     }
 
     /// Whether the code of a transfer fits its accounts, and its id was derived for it.

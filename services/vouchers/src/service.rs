@@ -28,13 +28,13 @@ pub use payments::{Payment, PaymentKey, PaymentState, Receipt};
 pub use purchases::{Purchase, Refunded};
 
 use jangbu_client::{
-    Account, AccountFilter, AccountFilterFlags, AccountId, ClientError, Clock, CreateAccountStatus,
+    Account, AccountFilter, AccountFilterFlags, AccountFlags, AccountId, ClientError, Clock, CreateAccountStatus,
     CreateTransferStatus as Status, EVENTS_MAX, Entropy, IdGenerator, Transfer, TransferId,
 };
 
 use crate::{
     bank::{Bank, NoResponse},
-    chart::{Chart, Kind, code},
+    chart::{Chart, Kind, code, is_foreign},
     ledger::Ledger,
     rules::{Credits, Refusal, Wallet},
     secret::Secret,
@@ -151,7 +151,11 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         let first = self.ledger.account_transfers(&filter).await?;
         let log_time = first.at.timestamp;
         // After its transfers: see `Credits`.
-        let account = match self.ledger.accounts(&[id]).await?.pop() {
+        let accounts = self.ledger.accounts(&self.with_own_accounts(id)).await?;
+        if let Some(frozen) = frozen_own_account(&accounts) {
+            return Err(Failure::Unexpected(format!("the service's own account {} is frozen", frozen.id)));
+        }
+        let account = match accounts.into_iter().find(|account| account.id == id) {
             Some(found) => self.checked_wallet(found)?,
             None => {
                 let new = self.chart.account(Kind::Wallet, number);
@@ -166,7 +170,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
                 0 => page.items.last().map_or(0, |oldest| oldest.timestamp),
                 scanned_to => scanned_to,
             };
-            transfers.append(&mut page.items);
+            transfers.extend(page.items.into_iter().filter(|credit| !is_foreign(credit)));
             let credits = Credits { transfers: &transfers, are_all: reached <= 1, log_time };
             if let Some(wallet) = Wallet::read(&self.chart, &account, &credits, self.today()) {
                 return Ok(wallet);
@@ -182,15 +186,22 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
     /// Any read is out of date when its chain arrives, and the mark shows whether that matters. But a refusal has no chain, and
     /// must not rest on this.
     async fn read_stale(&self, id: AccountId) -> Result<Option<Wallet<'_>>, Failure> {
-        let (filter, ids) = (newest_credits(id), [id]);
+        let (filter, ids) = (newest_credits(id), self.with_own_accounts(id));
         let (page, found) = tokio::try_join!(biased; self.ledger.statement(&filter), self.ledger.balances(&ids))?;
         // Not older than its transfers: see `Credits`.
-        let Some(account) = found.value.first().filter(|_| found.at.log_index >= page.at.log_index) else {
+        let is_usable = found.at.log_index >= page.at.log_index && frozen_own_account(&found.value).is_none();
+        let Some(account) = found.value.iter().find(|account| is_usable && account.id == id) else {
             return Ok(None);
         };
         let are_all = page.value.scanned_to == 0 && page.value.items.len() < CREDITS_PAGE as usize;
         let credits = Credits { transfers: &page.value.items, are_all, log_time: page.at.timestamp };
         Ok(Wallet::read(&self.chart, &self.checked_wallet(account.clone())?, &credits, self.today()))
+    }
+
+    /// A wallet and the service's own accounts that its chains debit. A debit of a frozen one would burn a derived id.
+    fn with_own_accounts(&self, wallet: AccountId) -> [AccountId; 6] {
+        let chart = &self.chart;
+        [wallet, chart.trust, chart.subsidy, chart.payable, chart.marks, chart.claims]
     }
 
     /// Checks that an account is a wallet as the service opens it: an import may have created it.
@@ -316,6 +327,10 @@ fn is_taken(status: Status) -> bool {
 
 fn is_closed(status: Status) -> bool {
     matches!(status, Status::DebitAccountAlreadyClosed | Status::CreditAccountAlreadyClosed)
+}
+
+fn frozen_own_account(accounts: &[Account]) -> Option<&Account> {
+    accounts.iter().find(|it| Kind::of(it.id) == Some(Kind::Own) && it.flags.contains(AccountFlags::FROZEN))
 }
 
 fn newest_credits(account_id: AccountId) -> AccountFilter {

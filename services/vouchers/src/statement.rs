@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use jangbu_client::{AccountFilter, AccountFilterFlags, AccountId, EVENTS_MAX, Transfer, TransferFlags};
+use jangbu_client::{AccountFilter, AccountFilterFlags, AccountId, EVENTS_MAX, Page, Read, Transfer, TransferFlags};
 
 use crate::{
     actor::Actor,
@@ -15,6 +15,8 @@ use crate::{
 const HISTORY_LIMIT_MAX: u32 = 1_000;
 /// The most transfers of a wallet that one line of its history stands for: a purchase, its mark and its post.
 const TRANSFERS_PER_MOVEMENT: u32 = 3;
+/// Bounds the time of a history that a freezer has filled with control transfers.
+const PAGES_MAX: usize = 16;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Balance {
@@ -66,7 +68,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         Ok(Aged { age_ms: read.at.staleness_ns.div_ceil(1_000_000), value: balance })
     }
 
-    /// Returns up to `limit` movements, from the newest `EVENTS_MAX` transfers at most.
+    /// Returns up to `limit` movements, from the newest `EVENTS_MAX` transfers at most, not counting control transfers.
     pub async fn history(&self, actor: Actor, wallet: u128, limit: u32) -> Result<Aged<History>, Failure> {
         authorize_reader(actor, wallet)?;
         if !(1..=HISTORY_LIMIT_MAX).contains(&limit) {
@@ -80,7 +82,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
             ..AccountFilter::default()
         };
         loop {
-            let read = self.ledger.statement(&filter).await?;
+            let read = self.page_without_controls(&filter).await?;
             let mut movements = self.movements(filter.account_id, &read.value.items, read.at.timestamp);
             let is_page_full = read.value.items.len() == filter.limit as usize;
             // Holds and purchases that came to nothing fill a page and give no line. The larger page starts at the newest transfer
@@ -96,6 +98,30 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
                 value: History { movements, has_more },
             });
         }
+    }
+
+    /// Reads a page, newest first, and fills the places of its control transfers from older pages.
+    async fn page_without_controls(&self, filter: &AccountFilter) -> Result<Read<Page<Transfer>>, Failure> {
+        let Read { at, value: mut page } = self.ledger.statement(filter).await?;
+        let (mut items, mut limit, mut pages_count) = (Vec::new(), filter.limit, 1);
+        let scanned_to = loop {
+            let last_of_full_page = page.items.get(limit as usize - 1).map(|oldest| oldest.timestamp);
+            items.extend(page.items.into_iter().filter(|it| !it.flags.intersects(TransferFlags::CONTROL)));
+            let Some(reached) = last_of_full_page else { break page.scanned_to };
+            if items.len() >= filter.limit as usize || pages_count == PAGES_MAX {
+                break reached;
+            }
+            limit = (4 * limit).min(EVENTS_MAX as u32);
+            let older = self.ledger.statement(&AccountFilter { timestamp_max: reached - 1, limit, ..*filter }).await?;
+            // A replica that lags further would leave a gap.
+            if older.at.timestamp < reached {
+                break reached;
+            }
+            page = older.value;
+            pages_count += 1;
+        };
+        items.truncate(filter.limit as usize);
+        Ok(Read { at, value: Page { items, scanned_to } })
     }
 
     /// `transfers`: newest first.

@@ -271,7 +271,40 @@ async fn a_control_transfer_is_neither_a_mark_nor_a_cursor() {
     world.wait(std::time::Duration::from_secs(1));
     let recovered = service.recover(0).await.expect("it answers");
     assert_eq!((recovered.paid_out, recovered.waiting), (1, 0));
-    assert_eq!(world.audit(&service, true).breaches, [""; 0]);
+    let breaches = world.audit(&service, true).breaches;
+    assert!(breaches.len() == 2 && breaches.iter().all(|it| it.contains("own accounts")), "{breaches:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_frozen_account_of_the_service_only_delays_cancels_and_purchases() {
+    let (world, service) = world().await;
+    let chart = &service.chart;
+    for (id, account) in [(10, chart.claims), (20, chart.marks)] {
+        let payment = Payment { id, ..PAYMENT };
+        service.pay(ANN, &payment).await.expect("she has the money");
+        plant(&world, control(chart, id, account, chart.trust, TransferFlags::FREEZING)).await;
+        assert!(matches!(service.cancel_payment(SHOP, payment.key()).await, Err(Failure::Unexpected(_))));
+        assert!(matches!(service.purchase(ANN, id, 7, 10_000).await, Err(Failure::Unexpected(_))));
+        plant(&world, control(chart, id + 1, account, chart.trust, TransferFlags::UNFREEZING)).await;
+        service.cancel_payment(SHOP, payment.key()).await.expect("no id is burnt");
+        service.purchase(ANN, id, 7, 10_000).await.expect("no id is burnt");
+    }
+    assert_eq!(available(&service, 7).await, 70_000);
+    assert_eq!(world.audit(&service, true).breaches.len(), 4);
+}
+
+#[tokio::test(start_paused = true)]
+async fn control_transfers_that_credit_a_wallet_hide_nothing_and_are_reported() {
+    let (world, service) = world().await;
+    let (chart, wallet) = (&service.chart, service.chart.wallet(7));
+    let merchant = chart.merchant(1);
+    for id in 1..=5_000 {
+        plant(&world, control(chart, 2 * id, merchant, wallet, TransferFlags::FREEZING)).await;
+        plant(&world, control(chart, 2 * id + 1, merchant, wallet, TransferFlags::UNFREEZING)).await;
+    }
+    assert_eq!(history(&service).await, [("purchase", 50_000)]);
+    assert_eq!(service.read(7).await.expect("it answers").lots.len(), 1);
+    assert!(world.audit(&service, true).breaches[0].contains("credits a wallet"));
 }
 
 #[tokio::test(start_paused = true)]
