@@ -91,8 +91,8 @@ class Orders:
 def application(orders):
     app = FastAPI(redirect_slashes=False)
 
-    # Not `async`: the client blocks, so FastAPI must run this in a thread. The numbers are checked before they are
-    # stored: an order that can't be sent would stay open for ever.
+    # Not `async`: SQLite and `Client` block, so FastAPI must run this in a thread. The numbers are checked before
+    # they are stored: an order that can't be sent would stay open for ever.
     @app.post("/orders/{number}")
     def pay(
         number: Annotated[str, Path(pattern="^[A-Za-z0-9_-]+$")],

@@ -1,4 +1,4 @@
-"""A read checks its arguments as a write does: none may change the meaning of its URL.
+"""Invalid arguments and settings are refused before anything is sent. None of a read may change the meaning of its URL.
 
 python3 tests/arguments.py
 """
@@ -22,8 +22,30 @@ for field, call in [
     ("since", lambda value: client.query_transfers(since=value)),
     ("limit", lambda value: client.query_transfers(limit=value)),
 ]:
-    for value in ("3?read=local#", 2.0**53, datetime(2026, 2, 1)):
+    for value in ("3?read=local#", 2.0**53, True, -1, 2**128, datetime(2026, 2, 1)):
         with TestCase().assertRaisesRegex(jangbu.InvalidRequest, f": {field}: "):
             call(value)
-with TestCase().assertRaisesRegex(jangbu.InvalidRequest, ": read: "):
-    jangbu.Client(["127.0.0.1:1"], read="local#")
+
+for field, call in [
+    ("read", lambda: jangbu.Client(["127.0.0.1:1"], read="local#")),
+    ("nodes", lambda: jangbu.Client(["a b:1"])),
+    ("nodes", lambda: jangbu.Client(["https://a:1?b"])),
+    ("nodes", lambda: jangbu.Client(["a..b:1"])),
+    ("nodes", lambda: jangbu.Client(["a:65536"])),
+    ("batches_max", lambda: jangbu.Client(["a:1"], batches_max=0)),
+    ("timeout", lambda: client.with_timeout(float("nan"))),
+    ("refrence", lambda: client.query_transfers(refrence="A-17")),
+    ("code", lambda: client.hold(7, 1, 2, 5, 700, 2**16)),
+    ("user_data_64", lambda: client.void(8, 7, 700, user_data_64=0.0)),
+    ("flags", lambda: client.chain([jangbu.Transfer(7, flags="pending"), jangbu.Transfer(8)])),
+    ("flags", lambda: client.create_transfer(jangbu.Transfer(7, amount=5, flags=["history"]))),
+    ("flags", lambda: client.create_account(jangbu.Account(7, 700, 1, flags=["pending"]))),
+    ("amount", lambda: client.refund(8, 7, 700, None)),
+    ("user_data_128", lambda: client.create_transfer(jangbu.Transfer(7, flags=["setting_limit"]))),
+    ("memo", lambda: client.void(8, 7, 700, memo="\u202e")),
+    (r"transfers\[0\].memo", lambda: client.chain([jangbu.Transfer(7, amount=5, memo="가" * 86)])),
+    ("ids", lambda: client.lookup_accounts([])),
+    ("transfers", lambda: client.create_transfer(jangbu.Account(7, 700, 1))),
+]:
+    with TestCase().assertRaisesRegex(jangbu.InvalidRequest, f": {field}: "):
+        call()

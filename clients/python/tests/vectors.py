@@ -1,12 +1,18 @@
 """Makes the calls of clients/conformance with this library: reads a script's client and calls as a line of JSON, writes what
 they reported.
 
-../conformance/node.py python3 tests/vectors.py
+../conformance/node.py python3 tests/vectors.py [--async]
+
+It uses `AsyncClient` where a script needs it, and with --async for all scripts.
 """
 
+import asyncio
+import inspect
 import json
 import pickle
 import sys
+import time
+from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime
 from itertools import islice
 from pathlib import Path
@@ -15,7 +21,7 @@ sys.path.insert(0, str(Path(__file__).parent.parent / "src"))
 import jangbu  # noqa: E402
 
 
-def main():
+async def main():
     for line in sys.stdin:
         script = json.loads(line)
         settings = script["client"]
@@ -25,13 +31,84 @@ def main():
         for name in ("timeout", "attempt_timeout"):
             if f"{name}_ms" in settings:
                 settings[name] = settings.pop(f"{name}_ms") / 1000
-        with jangbu.Client(**settings) as client:
-            print(json.dumps([report(client, call) for call in script["calls"]]), flush=True)
+        is_async = "--async" in sys.argv or any(
+            call["call"] in ("together", "load") and not call.get("threads") for call in script["calls"]
+        )
+        client = (jangbu.AsyncClient if is_async else jangbu.Client)(**settings)
+        makers = {"together": together, "load": load}
+        reports = [await makers.get(call["call"], report)(client, call) for call in script["calls"]]
+        await done(client.close())
+        print(json.dumps(reports), flush=True)
 
 
-def report(client, call):
+async def done(result):
+    """The result of a call of either client."""
+    return await result if inspect.isawaitable(result) else result
+
+
+async def listed(items, count=None):
+    """The first items of an iterator of either client."""
+    if not hasattr(items, "__aiter__"):
+        return list(islice(items, count))
+    taken = []
+    async for item in items:
+        taken.append(item)
+        if len(taken) == count:
+            break
+    return taken
+
+
+async def together(client, call):
+    first = asyncio.create_task(report(client, call["calls"][0]))
+    await asyncio.sleep(0.1)
+    return await asyncio.gather(first, *(report(client, other) for other in call["calls"][1:]))
+
+
+async def load(client, call):
+    accounts, first_id = [int(id) for id in call["accounts"]], int(call.get("first_id", 0))
+    numbers, outcomes, started = iter(range(call["count"])), {}, time.monotonic()
+
+    def turns():
+        while time.monotonic() - started < call["seconds"] and (i := next(numbers, None)) is not None:
+            yield i
+
+    def start(i):
+        debit, credit = accounts[i % len(accounts)], accounts[(i + 1) % len(accounts)]
+        if call["kind"] == "lookup":
+            return client.get_account(debit)
+        return client.create_transfer(jangbu.Transfer(first_id + i, debit, credit, 1, call["ledger"], 1))
+
+    def outcome(result):
+        return getattr(result, "status", "found" if result else "absent")
+
+    def thread():
+        for i in turns():
+            try:
+                outcomes[i] = outcome(start(i))
+            except jangbu.Error as error:
+                outcomes[i] = type(error).__name__
+
+    async def task():
+        for i in turns():
+            try:
+                outcomes[i] = outcome(await start(i))
+            except jangbu.Error as error:
+                outcomes[i] = type(error).__name__
+
+    if isinstance(client, jangbu.Client):
+        with ThreadPoolExecutor(call["callers"]) as pool:
+            for future in [pool.submit(thread) for _ in range(call["callers"])]:
+                future.result()
+    else:
+        await asyncio.gather(*(task() for _ in range(call["callers"])))
+    return {"seconds": time.monotonic() - started, "outcomes": [outcomes[i] for i in range(len(outcomes))]}
+
+
+async def report(client, call):
     try:
-        return make(client, call)
+        if "timeout_ms" in call:
+            client = client.with_timeout(call["timeout_ms"] / 1000)
+        return await make(client, call)
     except jangbu.Error as error:
         report = {"error": type(error).__name__}
         for name in ("status", "reason", "field"):
@@ -47,34 +124,40 @@ def report(client, call):
         return report
 
 
-def make(client, call):
+async def make(client, call):
     name = call["call"]
+    if name == "get_account":
+        found = await done(client.get_account(int(call["id"])))
+        return str(found.balance) if found else "absent"
+    if name == "lookup_accounts":
+        return [str(found.id) for found in await done(client.lookup_accounts([int(id) for id in call["ids"]]))]
     if name == "create_account":
-        return client.create_account(jangbu.Account.from_json(call["account"])).status
+        return (await done(client.create_account(jangbu.Account.from_json(call["account"])))).status
     if name == "create_transfer":
-        created = client.create_transfer(jangbu.Transfer.from_json(call["transfer"]))
+        created = await done(client.create_transfer(jangbu.Transfer.from_json(call["transfer"])))
         return {"status": created.status, "amount": str(created.amount)}
     if name == "create_transfers":
         transfers = [jangbu.Transfer.from_json(transfer) for transfer in call["transfers"]]
-        return [created.status for created in client.create_transfers(transfers)]
+        return [created.status for created in await done(client.create_transfers(transfers))]
     if name == "get_transfer":
-        found = client.get_transfer(int(call["id"]))
+        found = await done(client.get_transfer(int(call["id"])))
         return {"id": str(found.id), "amount": str(found.amount), "state": found.pending.state} if found else "absent"
     if name == "get_refunds":
-        found = client.get_transfer(int(call["id"]))
+        found = await done(client.get_transfer(int(call["id"])))
         return [str(found.refunded), [[str(each.amount), each.memo] for each in found.refunds]]
     if name == "query_accounts":
-        return [[row.reference, row.memo, str(row.limit), row.flags] for row in client.query_accounts(**call["filter"])]
+        rows = await listed(client.query_accounts(**call["filter"]))
+        return [[row.reference, row.memo, str(row.limit), row.flags] for row in rows]
     if name == "query_transfers":
-        return [[row.reference, row.memo] for row in client.query_transfers(**call["filter"])]
+        return [[row.reference, row.memo] for row in await listed(client.query_transfers(**call["filter"]))]
     if name == "get_balance_at":
-        found = client.get_balance_at(int(call["id"]), datetime.fromisoformat(call["at"]))
+        found = await done(client.get_balance_at(int(call["id"]), datetime.fromisoformat(call["at"])))
         return [str(found.at), str(found.debits_posted), str(found.balance)] if found else "absent"
     if name == "account_transfers":
         rows = client.account_transfers(int(call["id"]), until=call["until"], limit=call["limit"], **call.get("filter", {}))
-        return [[str(row.id), str(row.balance_after)] for row in rows]
+        return [[str(row.id), str(row.balance_after)] for row in await listed(rows)]
     assert name == "events", name
-    pages = islice(client.events(int(call["after"])), call["polls"])
+    pages = await listed(client.events(int(call["after"])), call["polls"])
     return [[[str(event.timestamp) for event in page.events], str(page.next_after)] for page in pages]
 
 
@@ -91,4 +174,4 @@ def ids(call):
 
 
 if __name__ == "__main__":
-    main()
+    asyncio.run(main())

@@ -49,6 +49,21 @@ class Refused(Error):
         self.results = results
 
 
+# The statuses that burn a transfer's id.
+_BURNING = (
+    "debit_account_not_found",
+    "credit_account_not_found",
+    "pending_transfer_not_found",
+    "original_not_found",
+    "debit_account_already_closed",
+    "credit_account_already_closed",
+    "debit_account_frozen",
+    "debit_account_not_frozen",
+    "exceeds_credits",
+    "exceeds_debits",
+)
+
+
 def _advice(status: str) -> str:
     if status in AT_LIMIT:
         return "when an operator has made room, repeat it with the same id"
@@ -57,13 +72,21 @@ def _advice(status: str) -> str:
             "an earlier attempt with this id, perhaps the first one of this call, was refused and moved nothing: "
             "to try again on purpose, use a new id"
         )
+    if status == "exceeds_refundable_amount":
+        return "less is left to refund: get the original for what is refunded already"
     if status.startswith("exists_with_different_"):
         return "the id belongs to another record, which stands in the ledger: look it up before you choose a new id"
-    return "what was refused had no effect: to try again on purpose, use a new id"
+    if status.startswith("imported_event_"):
+        return "see the rules for imports: docs/reference/ledger.md#importing-history"
+    if status in _BURNING:
+        return "what was refused had no effect: to try again on purpose, use a new id"
+    return "what was refused had no effect"
 
 
 class Overloaded(Error):
-    """The cluster has more load than capacity, and this call did nothing. Retry after `retry_after` seconds."""
+    """The cluster or the client's queue has more load than capacity, and this call did nothing. Retry after
+    `retry_after` seconds.
+    """
 
     def __init__(self, retry_after: float, message: str):
         super().__init__(f"overloaded: {message}; nothing was done by this call: retry in {retry_after:g} s")

@@ -26,11 +26,12 @@ class IdGenerator:
         self._clock = clock
         self._randomness = randomness
         self._last = 0
-        self._lock = threading.Lock()
+        #: By process: after a fork, the parent's may be held by a thread that no longer exists.
+        self._locks: dict[int, threading.Lock] = {}
 
     def next(self) -> int:
         """The next id, above all before it."""
-        with self._lock:
+        with self._locks.setdefault(os.getpid(), threading.Lock()):
             milliseconds = min(self._clock(), _MILLISECONDS_MAX)
             if milliseconds > self._last >> _RANDOM_BITS:
                 # The top bit stays 0, so that the steps within one millisecond don't overflow into the next.

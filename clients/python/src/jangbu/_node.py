@@ -2,110 +2,96 @@
 
 Invariants
 * A request ends by its time limit, however slowly bytes arrive.
-* No two processes share a connection.
-* `NotSent` means that no byte of the request has left.
+* `NotSent` means that no node has read the request.
 """
 
 from __future__ import annotations
 
 import http.client
 import io
-import os
+import re
 import selectors
 import socket
 import ssl
 import time
-from contextlib import suppress
-from typing import Any
-from urllib.parse import urlsplit
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from typing import Any, Callable
 
 from ._errors import InvalidRequest
 
+#: How often a request that waits for its response checks whether it was cancelled, in seconds.
+_CHECK_EVERY = 0.2
+#: The header of an HTTP/2 SETTINGS or GOAWAY frame.
+_HTTP2_FRAME = re.compile(rb"\0..[\x04\x07]\0{5}", re.DOTALL)
+#: Checks one socket with one system call; epoll needs four.
+_Selector = getattr(selectors, "PollSelector", selectors.SelectSelector)
+_GRPC_PORT = "this is the gRPC port, which speaks only HTTP/2: use the address of the HTTP API (listen.api)"
+
 
 class NotSent(Exception):
-    """There was no connection, so nothing was done."""
+    """There was no connection to the HTTP API, so nothing was done."""
 
 
 class Node:
     """Thread-safe: each request has a connection of its own, which is kept for the next one."""
 
     def __init__(self, address: str, tls: ssl.SSLContext):
-        url = urlsplit(address if "://" in address else f"https://{address}")
-        try:
-            port = url.port
-        except ValueError:
-            port = None
-        if url.scheme not in ("http", "https") or not url.hostname or not port or url.path.strip("/") or url.username:
+        form = r"(https?://)?([\w-]{1,63}(?:\.[\w-]{1,63})*\.?|\[[0-9a-fA-F:.]+\]):(\d{1,5})/?"
+        parts = re.fullmatch(form, address, re.ASCII) if isinstance(address, str) else None
+        if not parts or not 0 < int(parts[3]) < 65536:
             raise InvalidRequest("nodes", f"{address!r} must be host:port or https://host:port (listen.api of a node)")
-        self.address = f"{url.hostname}:{port}"
-        self.is_plain = url.scheme == "http"
+        self.address = f"{parts[2]}:{parts[3]}"
+        self.is_plain = parts[1] == "http://"
         #: Other nodes are preferred until then.
         self.avoided_until = 0.0
-        self._host, self._port, self._tls = url.hostname, port, tls
-        self._idle: list[_Connection] = []
-        self._process = os.getpid()
+        self._host, self._port, self._tls = parts[2].strip("[]"), int(parts[3]), None if self.is_plain else tls
+        self._idle: list[Connection] = []
+        self._idle_for_polls: list[Connection] = []
 
-    def request(
-        self, method: str, path: str, headers: dict[str, str], body: bytes | None, limit: float
-    ) -> tuple[int, str, bytes]:
-        """Returns status, content type and body of the response. Raises `NotSent`, or another `OSError` or
-        `HTTPException` after which the request may have been carried out.
-        """
-        ends_at = time.monotonic() + limit
-        connection = self._connection(ends_at)
-        stream = connection.sock
+    @contextmanager
+    def connection(self, ends_at: float, is_poll: bool, is_cancelled: Callable[[], bool]) -> Iterator[Connection]:
+        """Lends an idle connection, or a new one. Raises `NotSent`."""
+        idle = self._idle_for_polls if is_poll else self._idle
+        connection = _take(idle) or Connection(self._host, self._port, self._tls, ends_at)
+        connection.ends_at, connection.is_cancelled = ends_at, is_cancelled
         try:
-            connection.request(method, path, body, headers)
-            response = connection.getresponse()
-            answer = response.status, response.headers.get_content_type(), response.read()
-        except ssl.SSLError as error:
-            stream.end()
-            # In TLS 1.3 a node refuses the client's certificate after the handshake, and before it reads the request.
-            if any(word in str(error.reason) for word in ("CERTIFICATE", "UNKNOWN_CA", "HANDSHAKE_FAILURE")):
-                raise NotSent(f"the node refused the client's certificate: {error}") from error
-            raise
+            yield connection
         except BaseException:
-            stream.end()
+            connection.close()
             raise
-        if connection.sock is None:  # the node closes it
-            stream.end()
+        connection.is_cancelled = bool  # so that an idle connection doesn't keep the request in memory
+        if connection.will_close:
+            connection.close()
         else:
-            self._idle.append(connection)
-        return answer
+            idle.append(connection)
 
     def close(self) -> None:
-        while self._idle:
-            self._idle.pop().sock.end()
+        """Closes the idle connections."""
+        for idle in (self._idle, self._idle_for_polls):
+            while connection := _take(idle):
+                connection.close()
 
-    def _connection(self, ends_at: float) -> _Connection:
-        if self._process != os.getpid():
-            # After a fork, parent and child would read each other's responses.
-            self._idle, self._process = [], os.getpid()
-        while True:
-            try:
-                connection = self._idle.pop()
-            except IndexError:
-                break
-            if not connection.sock.is_closed_by_node():
-                connection.sock.ends_at = ends_at
-                return connection
-            connection.sock.end()
-        connection = _Connection(self._host, self._port)
-        connection.sock = _Socket(self._host, self._port, None if self.is_plain else self._tls, ends_at)
+
+def _take(idle: list[Connection]) -> Connection | None:
+    with suppress(IndexError):
+        while (connection := idle.pop()).is_closed_by_node():
+            connection.close()
         return connection
+    return None
 
 
-class _Connection(http.client.HTTPConnection):
-    sock: Any  # a `_Socket`; `None` if the node closes it after the response
-
-
-class _Socket:
-    """What `http.client` needs of a socket. Every wait ends at `ends_at`; a socket's own timeout would begin anew with
-    each byte.
+class Connection:
+    """An HTTP/1.1 connection; `http.client` parses the responses. Every wait ends at `ends_at`; a socket's own timeout
+    would begin anew with each byte.
     """
 
     def __init__(self, host: str, port: int, tls: ssl.SSLContext | None, ends_at: float):
         self.ends_at = ends_at
+        self.is_cancelled: Callable[[], bool] = bool
+        #: Whether the last response was the connection's last one.
+        self.will_close = False
+        self._is_new = True
         try:
             self._socket = self._connect(host, port)
             try:
@@ -117,7 +103,27 @@ class _Socket:
                 self._socket.close()
                 raise
         except OSError as error:
-            raise NotSent(f"no connection: {error}") from error
+            is_alpn = "no application protocol" in str(error)
+            raise NotSent(_GRPC_PORT if is_alpn else f"no connection: {error}") from error
+
+    def exchange(self, head: str, body: bytes) -> tuple[int, str, bytes]:
+        """Returns status, content type and body of the response. Raises `NotSent`, or another `OSError` or
+        `HTTPException` after which the request may have been carried out.
+        """
+        try:
+            # A node that refuses a request before it has read the body closes the connection, but has responded.
+            with suppress(ConnectionError, ssl.SSLEOFError, ssl.SSLZeroReturnError):
+                self._socket.settimeout(self._left())
+                self._socket.sendall(f"{head}Content-Length: {len(body)}\r\n\r\n".encode() + body)
+            response = http.client.HTTPResponse(self)  # type: ignore[arg-type]
+            response.begin()
+            self.will_close = response.will_close
+            return response.status, response.headers.get_content_type(), response.read()
+        except ssl.SSLError as error:
+            # In TLS 1.3 a node refuses the client's certificate after the handshake, and before it reads the request.
+            if any(word in str(error.reason) for word in ("CERTIFICATE", "UNKNOWN_CA", "HANDSHAKE_FAILURE")):
+                raise NotSent(f"the node refused the client's certificate: {error}") from error
+            raise
 
     def _connect(self, host: str, port: int) -> socket.socket:
         """The addresses of a name share the time; `create_connection` would give each all of it."""
@@ -133,31 +139,31 @@ class _Socket:
             raise socket.timeout("timed out")
         return left
 
-    def sendall(self, data: bytes) -> None:
-        self._socket.settimeout(self._left())
-        self._socket.sendall(data)
-
     def recv_into(self, buffer: memoryview) -> int:
-        self._socket.settimeout(self._left())
-        return self._socket.recv_into(buffer)
+        while not self.is_cancelled():
+            self._socket.settimeout(min(self._left(), _CHECK_EVERY))
+            with suppress(socket.timeout):
+                count = self._socket.recv_into(buffer)
+                if self._is_new and _HTTP2_FRAME.match(buffer[:count]):
+                    raise NotSent(_GRPC_PORT)
+                self._is_new = False
+                return count
+        raise ConnectionAbortedError("cancelled")
 
     def makefile(self, _mode: str) -> io.BufferedReader:
         return io.BufferedReader(_Reader(self))
 
     def is_closed_by_node(self) -> bool:
-        with selectors.DefaultSelector() as selector:
+        with _Selector() as selector:
             selector.register(self._socket, selectors.EVENT_READ)
             return bool(selector.select(0))  # nothing else arrives between two responses
 
     def close(self) -> None:
-        """Does nothing: `http.client` calls it before it reads the response, if that is the connection's last one."""
-
-    def end(self) -> None:
         self._socket.close()
 
 
 class _Reader(io.RawIOBase):
-    def __init__(self, source: _Socket):
+    def __init__(self, source: Connection):
         self._source = source
 
     def readable(self) -> bool:

@@ -3,63 +3,101 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence
-from dataclasses import MISSING, dataclass, fields
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass, fields
 from datetime import datetime, timedelta, timezone
-from typing import Any, TypeVar
+from functools import cache
+from typing import Any, Callable, TypeVar
 
 from ._errors import InvalidRequest
 
 R = TypeVar("R", bound="_Record")
 
-_TEXTS = ("reference", "memo")
+#: As the amount of a post or a refund: all that is left. Of a balancing transfer: as much as there is.
+ALL = 2**128 - 1
+
+#: The texts, and their most bytes of UTF-8.
+_TEXTS = {"reference": 64, "memo": 255}
+_CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069]")
+#: The numbers of less than 128 bits. Those of up to 32 are numbers in JSON, all others strings.
+_BITS = {"code": 16, "ledger": 32, "user_data_32": 32, "timeout": 32, "user_data_64": 64, "timestamp": 64}
 
 
 class _Record:
     #: The fields that the ledger sets. A request with one of them is refused.
     _ANSWERED: Sequence[str] = ()
-    #: The fields of at most 32 bits, which are numbers in JSON. The others are strings.
-    _NARROW = ("ledger", "code", "user_data_32", "timeout")
+    _FLAGS: Sequence[str] = ()
 
     def to_json(self) -> dict[str, Any]:
-        """The record as a request has it: without what isn't set."""
+        """The record as a request has it: without what isn't set. Refuses what a node would: that would refuse the
+        whole batch.
+        """
         body: dict[str, Any] = {}
-        for field in fields(self):  # type: ignore[arg-type]
-            value = getattr(self, field.name)
-            if field.default is not MISSING and value == field.default:
+        for name, default in _defaults(type(self)):  # type: ignore[arg-type]
+            value = getattr(self, name)
+            if value is default or (type(value) is type(default) and value == default):
                 continue
-            if field.name in self._ANSWERED:
-                advice = '; to hold money, pass flags=["pending"]' if field.name == "pending" else ""
-                raise InvalidRequest(field.name, f"is set by the ledger, not in a request{advice}")
-            if field.name == "flags":
-                body["flags"] = value if isinstance(value, str) else list(value)
-            elif field.name in _TEXTS:
-                body[field.name] = checked_text(field.name, value)
+            if name in self._ANSWERED:
+                advice = "; to hold money, call `hold`" if name == "pending" else ""
+                raise InvalidRequest(name, f"is set by the ledger, not in a request{advice}")
+            if name == "flags":
+                if flags := checked_flags(value, self._FLAGS):
+                    body[name] = flags
+            elif name in _TEXTS:
+                body[name] = checked_text(name, value)
             else:
-                number = checked_int(field.name, value)
-                body[field.name] = number if field.name in self._NARROW else str(number)
+                bits = _BITS.get(name, 128)
+                number = checked_int(name, value, bits)
+                body[name] = number if bits <= 32 else str(number)
+        if "timestamp" in body and "imported" not in body.get("flags", ()):
+            raise InvalidRequest("timestamp", "is set by the ledger, except with the flag `imported`")
         return body
 
     @classmethod
     def from_json(cls: type[R], body: Mapping[str, Any]) -> R:
         """The record in a response. Fields that this version doesn't know are ignored."""
-        names = [field.name for field in fields(cls) if field.name in body]  # type: ignore[arg-type]
-        return cls(**{name: _value(name, body[name]) for name in names})
+        decoders = _decoders(cls)  # type: ignore[arg-type]
+        return cls(**{name: decode(body[name]) for name, decode in decoders if name in body})
 
 
-def checked_int(name: str, value: object) -> int:
-    """A number for a body or a URL."""
+@cache
+def _defaults(record: Any) -> list[tuple[str, object]]:
+    return [(field.name, field.default) for field in fields(record)]
+
+
+@cache
+def _decoders(record: Any) -> list[tuple[str, Callable[[Any], object]]]:
+    return [(field.name, _DECODERS.get(field.name, int)) for field in fields(record)]
+
+
+def checked_int(name: str, value: object, bits: int = 128) -> int:
+    """An unsigned number for a body or a URL."""
     if type(value) is not int:  # 0.1 + 0.2 is no amount, and neither is True
         raise InvalidRequest(name, f"must be an int, and is {value!r}")
+    if value >> bits:
+        raise InvalidRequest(name, f"must be from 0 to 2**{bits} - 1")
     return value
+
+
+def checked_flags(value: Any, known: Sequence[str]) -> list[str]:
+    if isinstance(value, str) or not isinstance(value, Collection):
+        raise InvalidRequest("flags", 'must be a list of names, such as ["pending"]')
+    for flag in value:
+        if checked_text("flags", flag) not in known:
+            raise InvalidRequest("flags", f"`{flag:.60}` is no flag; the flags are {', '.join(known)}")
+    return list(dict.fromkeys(value))  # a node limits the length of the list
 
 
 def checked_text(name: str, value: object) -> str:
     """A string for a body or a URL. The error doesn't repeat it, since errors are logged."""
     if not isinstance(value, str):
         raise InvalidRequest(name, "must be a str")
-    if re.search(r"[\ud800-\udfff]", value):
+    if not value.isascii() and re.search(r"[\ud800-\udfff]", value):
         raise InvalidRequest(name, "has a surrogate, which UTF-8 can't encode")
+    if name in _TEXTS and len(value.encode()) > _TEXTS[name]:
+        raise InvalidRequest(name, f"must not be longer than {_TEXTS[name]} bytes of UTF-8")
+    if name in _TEXTS and _CONTROL.search(value):
+        raise InvalidRequest(name, "must not have control characters, line breaks or bidirectional controls")
     return value
 
 
@@ -72,21 +110,9 @@ def nanoseconds(name: str, value: object) -> int:
     return (value - datetime(1970, 1, 1, tzinfo=timezone.utc)) // timedelta(microseconds=1) * 1000
 
 
-def _value(name: str, value: Any) -> Any:
-    if name == "flags":
-        return tuple(value)
-    if name == "events":
-        return tuple(ChangeEvent.from_json(event) for event in value)
-    if name == "refunds":
-        return tuple(Transfer.from_json(refund) for refund in value)
-    if name in _NESTED:
-        return _NESTED[name].from_json(value)
-    return value if name in ("status", "state", "type", *_TEXTS) else int(value)
-
-
 @dataclass(frozen=True)
 class Account(_Record):
-    """An account. The fields from `debits_pending` on are the ledger's, and refused in a request."""
+    """An account. The fields from `debits_pending` to `limit` are the ledger's, and refused in a request."""
 
     id: int
     #: Money never moves between ledgers.
@@ -110,12 +136,14 @@ class Account(_Record):
     balance: int = 0
     #: The overdraft limit, which a transfer with the flag `setting_limit` sets. `None` in change events.
     limit: int | None = None
-    #: Nanoseconds since 1970.
+    #: Nanoseconds since 1970. In a request, only with the flag `imported`.
     timestamp: int = 0
 
-    _ANSWERED = (
-        "debits_pending", "debits_posted", "credits_pending", "credits_posted", "balance", "limit", "timestamp",
-    )  # fmt: skip
+    _ANSWERED = ("debits_pending", "debits_posted", "credits_pending", "credits_posted", "balance", "limit")
+    _FLAGS = (
+        "linked", "debits_must_not_exceed_credits", "credits_must_not_exceed_debits", "history", "imported", "closed",
+        "frozen",
+    )
 
 
 @dataclass(frozen=True)
@@ -147,7 +175,7 @@ class Hold(_Record):
 
 @dataclass(frozen=True)
 class Transfer(_Record):
-    """A transfer of money from the debit account to the credit account. The fields from `timestamp` on are the
+    """A transfer of money from the debit account to the credit account. The fields from `pending` on are the
     ledger's.
     """
 
@@ -155,7 +183,7 @@ class Transfer(_Record):
     id: int
     debit_account_id: int = 0
     credit_account_id: int = 0
-    #: In the ledger's smallest unit. Required, except to void and in a control transfer. To post or refund all: 2**128 - 1.
+    #: In the ledger's smallest unit. Required, except to void and in a control transfer. To post or refund all: `ALL`.
     amount: int | None = None
     ledger: int = 0
     #: Free for your use, above 0: the kind of transfer.
@@ -175,7 +203,7 @@ class Transfer(_Record):
     reference: str = ""
     #: A description for people. Up to 255 bytes of UTF-8.
     memo: str = ""
-    #: Nanoseconds since 1970.
+    #: Nanoseconds since 1970. In a request, only with the flag `imported`.
     timestamp: int = 0
     #: Of a pending transfer, when it is looked up alone.
     pending: Hold | None = None
@@ -186,7 +214,22 @@ class Transfer(_Record):
     #: In an account's statement: its balance after this transfer.
     balance_after: int | None = None
 
-    _ANSWERED = ("timestamp", "pending", "refunded", "refunds", "balance_after")
+    _ANSWERED = ("pending", "refunded", "refunds", "balance_after")
+    _FLAGS = (
+        "linked", "pending", "post_pending_transfer", "void_pending_transfer", "balancing_debit", "balancing_credit",
+        "closing_debit", "closing_credit", "imported", "unfreezing", "freezing", "setting_limit", "refund",
+    )
+
+    def to_json(self) -> dict[str, Any]:
+        body = super().to_json()
+        flags = set(body.get("flags", ()))
+        if self.amount is None and not flags & {"void_pending_transfer", "freezing", "unfreezing", "setting_limit"}:
+            advice = "set it even if it is 0 (in a post or a refund, 2^128 - 1 means all)"
+            raise InvalidRequest("amount", f"is not set; {advice}")
+        if self.user_data_128 is None and "setting_limit" in flags:
+            advice = "with `setting_limit` it is the new limit, even if that is 0"
+            raise InvalidRequest("user_data_128", f"is not set; {advice}")
+        return body
 
 
 @dataclass(frozen=True)
@@ -227,6 +270,14 @@ class Events(_Record):
     next_after: int
 
 
-_NESTED: dict[str, type[Any]] = {
-    "pending": Hold, "transfer": Transfer, "debit_account": Account, "credit_account": Account,
-}  # fmt: skip
+#: The fields that aren't numbers.
+_DECODERS: dict[str, Callable[[Any], object]] = {
+    **dict.fromkeys(("status", "state", "type", *_TEXTS), str),
+    "flags": tuple,
+    "pending": Hold.from_json,
+    "transfer": Transfer.from_json,
+    "debit_account": Account.from_json,
+    "credit_account": Account.from_json,
+    "refunds": lambda refunds: tuple(map(Transfer.from_json, refunds)),
+    "events": lambda events: tuple(map(ChangeEvent.from_json, events)),
+}

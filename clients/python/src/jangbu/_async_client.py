@@ -1,0 +1,116 @@
+"""The client for asyncio. The event loop never waits for the network: the dispatcher's workers send the requests."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Sequence
+from datetime import datetime
+from typing import Any, TypeVar
+
+from . import _calls
+from ._base import BaseClient
+from ._calls import Call, Filter
+from ._dispatcher import Ticket
+from ._records import ALL, Account, BalanceAt, Created, Events, Transfer
+
+T = TypeVar("T")
+
+
+class AsyncClient(BaseClient):
+    """`Client` for asyncio, with the same settings and calls, which are documented there. Use it with `async with`, or
+    call `close`. It isn't bound to one event loop.
+
+    A call that is cancelled while it is queued is never sent. But `CancelledError` doesn't say whether it was: treat a
+    cancelled write as `OutcomeUnknown`. With `with_timeout` the error tells the two apart.
+    """
+
+    async def __aenter__(self) -> AsyncClient:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()
+
+    async def close(self) -> None:
+        self._dispatcher().close()
+
+    async def create_account(self, account: Account) -> Created:
+        return await self._call(_calls.create("accounts", account))
+
+    async def create_transfer(self, transfer: Transfer) -> Created:
+        return await self._call(_calls.create("transfers", transfer))
+
+    async def create_accounts(self, accounts: Sequence[Account]) -> list[Created]:
+        return await self._call(_calls.create_all("accounts", accounts))
+
+    async def create_transfers(self, transfers: Sequence[Transfer]) -> list[Created]:
+        return await self._call(_calls.create_all("transfers", transfers))
+
+    async def hold(
+        self, id: int, debit: int, credit: int, amount: int, ledger: int, code: int, timeout: int = 0, **details: Any
+    ) -> Created:
+        return await self.create_transfer(_calls.hold(id, debit, credit, amount, ledger, code, timeout, details))
+
+    async def post(self, id: int, pending_id: int, ledger: int, amount: int = ALL, **details: Any) -> Created:
+        transfer = _calls.sequel("post_pending_transfer", id, pending_id, ledger, amount, details)
+        return await self.create_transfer(transfer)
+
+    async def void(self, id: int, pending_id: int, ledger: int, **details: Any) -> Created:
+        transfer = _calls.sequel("void_pending_transfer", id, pending_id, ledger, None, details)
+        return await self.create_transfer(transfer)
+
+    async def refund(self, id: int, original_id: int, ledger: int, amount: int, **details: Any) -> Created:
+        return await self.create_transfer(_calls.sequel("refund", id, original_id, ledger, amount, details))
+
+    async def chain(self, transfers: Sequence[Transfer]) -> list[Created]:
+        return await self.create_transfers(_calls.chain(transfers))
+
+    async def get_account(self, id: int) -> Account | None:
+        return await self._call(_calls.get("account", Account, id, self._read))
+
+    async def get_balance_at(self, id: int, at: datetime | int) -> BalanceAt | None:
+        return await self._call(_calls.balance_at(id, at, self._read))
+
+    async def get_transfer(self, id: int) -> Transfer | None:
+        return await self._call(_calls.get("transfer", Transfer, id, self._read))
+
+    async def lookup_accounts(self, ids: Sequence[int]) -> list[Account]:
+        return await self._call(_calls.lookup("accounts", Account, ids, self._read))
+
+    async def lookup_transfers(self, ids: Sequence[int]) -> list[Transfer]:
+        return await self._call(_calls.lookup("transfers", Transfer, ids, self._read))
+
+    def account_transfers(self, id: int, *, limit: int | None = None, **filters: Filter) -> AsyncIterator[Transfer]:
+        return self._list(_calls.statement(id, limit, filters, self._read))
+
+    def query_accounts(self, *, limit: int | None = None, **filters: Filter) -> AsyncIterator[Account]:
+        return self._list(_calls.pages("/v1/accounts", Account, limit, filters, self._read))
+
+    def query_transfers(self, *, limit: int | None = None, **filters: Filter) -> AsyncIterator[Transfer]:
+        return self._list(_calls.pages("/v1/transfers", Transfer, limit, filters, self._read))
+
+    async def events(self, after: int = 0, *, wait: float = 10.0) -> AsyncIterator[Events]:
+        while True:
+            page = await self._call(_calls.poll(after, wait, self._read))
+            yield page
+            after = page.next_after
+
+    async def _list(self, page: Call[Any] | None) -> AsyncIterator[Any]:
+        while page:
+            records, page = await self._call(page)
+            for record in records:
+                yield record
+
+    async def _call(self, call: Call[T]) -> T:
+        dispatcher, loop = self._dispatcher(), asyncio.get_running_loop()
+        ticket = Ticket(call, self._timeout, loop.create_future())
+        deadline = loop.call_later(self._timeout + call.wait, dispatcher.leave, ticket)
+        try:
+            if request := dispatcher.submit(ticket):
+                dispatcher.start(request)
+            await ticket.waiter
+        finally:
+            deadline.cancel()
+            if not ticket.has_ended:
+                dispatcher.leave(ticket)
+        result: T = ticket.result()
+        return result

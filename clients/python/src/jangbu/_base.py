@@ -1,0 +1,95 @@
+"""What the blocking and the asynchronous client share: their settings, their ids, and a dispatcher for each process."""
+
+from __future__ import annotations
+
+import copy
+import os
+import re
+import ssl
+from collections.abc import Sequence
+from typing import Callable, TypeVar
+
+from ._cluster import Cluster
+from ._dispatcher import Dispatcher
+from ._errors import InvalidRequest
+from ._ids import IdGenerator
+
+Self = TypeVar("Self", bound="BaseClient")
+
+
+class BaseClient:
+    def __init__(
+        self,
+        nodes: Sequence[str],
+        *,
+        token: str | None = None,
+        ca: str | None = None,
+        certificate: str | None = None,
+        key: str | None = None,
+        timeout: float = 10.0,
+        attempt_timeout: float = 2.0,
+        read: str = "linearizable",
+        batching: bool = True,
+        batches_max: int = 2,
+        connections_max: int = 16,
+        queue_max: int = 10_000,
+    ):
+        """Checks the settings, and reads the files. Connections are made when calls need them.
+
+        nodes: host:port of each node's `listen.api`; the first is preferred. `http://host:port` is plain text.
+        token: goes with each request; refused for `http://`.
+        ca: the PEM file of the cluster's own authority.
+        certificate, key: the PEM files of a client certificate.
+        timeout: of a call, in seconds, with its time in the queue.
+        attempt_timeout: of each attempt, in seconds.
+        read: `linearizable`, `local`, or the greatest staleness that a read may have, such as `500ms`.
+        batching: whether concurrent transfers, and concurrent lookups of accounts, may share a request.
+        batches_max: the most requests in flight for each of these two kinds of calls.
+        connections_max: the most requests in flight, and connections to each node, long polls aside.
+        queue_max: the most calls that wait for a request; further ones raise `Overloaded`.
+        """
+        if key and not certificate:
+            raise InvalidRequest("certificate", "is required with a key")
+        if not re.fullmatch(r"[\w.]+", read, re.ASCII):
+            raise InvalidRequest("read", "must be linearizable, local, or such as 500ms")
+        _check_count("batches_max", batches_max, 1)
+        _check_count("connections_max", connections_max, 1)
+        _check_count("queue_max", queue_max, 0)
+        _check_seconds("timeout", timeout)
+        _check_seconds("attempt_timeout", attempt_timeout)
+        tls = ssl.create_default_context(cafile=ca)
+        tls.set_alpn_protocols(["http/1.1"])  # which the gRPC port refuses
+        if certificate:
+            tls.load_cert_chain(certificate, key)
+        addresses = [nodes] if isinstance(nodes, str) else list(nodes)
+        self._new_dispatcher: Callable[[], Dispatcher] = lambda: Dispatcher(
+            Cluster(addresses, tls, token, attempt_timeout), read, batching, batches_max, connections_max, queue_max
+        )
+        self._dispatchers = {os.getpid(): self._new_dispatcher()}
+        self._timeout, self._read, self._ids = timeout, read, IdGenerator()
+
+    def with_timeout(self: Self, timeout: float) -> Self:
+        """This client with another timeout for its calls, in seconds. The two share all else, and close together."""
+        _check_seconds("timeout", timeout)
+        client = copy.copy(self)
+        client._timeout = timeout
+        return client
+
+    def next_id(self) -> int:
+        """A new id for an account or a transfer, above all earlier ones of this client. Store it before you use it."""
+        return self._ids.next()
+
+    def _dispatcher(self) -> Dispatcher:
+        """After a fork, the child must not use the parent's connections, send its calls, or wait for its threads."""
+        process = os.getpid()
+        return self._dispatchers.get(process) or self._dispatchers.setdefault(process, self._new_dispatcher())
+
+
+def _check_count(name: str, value: int, least: int) -> None:
+    if type(value) is not int or value < least:
+        raise InvalidRequest(name, f"must be an int of at least {least}")
+
+
+def _check_seconds(name: str, value: float) -> None:
+    if type(value) not in (int, float) or not 0 < value <= 86_400:
+        raise InvalidRequest(name, "must be a number of seconds, above 0 and up to a day")

@@ -1,0 +1,176 @@
+"""The nodes of a cluster: sends a request to one after another, until there is a response or no time left.
+
+    response                                   ─► return it
+    refused by the rules, malformed, forbidden ─► return the error
+    overloaded                                 ─► the same node, after the delay that it asks for
+    unavailable, no connection                 ─► the next node
+    cut, silent, or no response of ours        ─► the next node; the request is now in doubt
+
+Invariants
+* A retry has the same ids and the same content, byte for byte.
+* Every request ends by its deadline, unless the system's resolver of host names hangs.
+
+Not here: what doubt means for the outcome of a call (`_dispatcher.py`).
+"""
+
+from __future__ import annotations
+
+import http.client
+import json
+import random
+import ssl
+import time
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING, Any
+
+from ._calls import milliseconds
+from ._errors import Error, InvalidRequest, NotAllowed, Overloaded, Refused, Unavailable
+from ._node import Node, NotSent
+
+if TYPE_CHECKING:
+    from ._dispatcher import Request
+
+#: The most attempts of a request that reach a node: one for each of a small cluster.
+_ATTEMPTS_MAX = 3
+#: The bounds of the random pauses, in seconds: the longest is about as long as an election takes.
+_PAUSE_MIN, _PAUSE_MAX = 0.02, 0.5
+#: How long a failed node is avoided, on average: about as long as a restart takes.
+_AVOIDED_FOR = 5.0
+
+_encode = json.JSONEncoder(ensure_ascii=False, separators=(",", ":")).encode
+
+
+class _Failed(Exception):
+    """An attempt that may be followed by another one."""
+
+    def __init__(
+        self, error: Overloaded | Unavailable, *, in_doubt: bool = False, reached: bool = True, at_fault: bool = True
+    ):
+        #: The request's error if this was the last attempt and nothing was done.
+        self.error = error
+        #: Whether the request may have been carried out.
+        self.in_doubt = in_doubt
+        #: Whether there was a connection.
+        self.reached = reached
+        #: Whether other requests should avoid the node.
+        self.at_fault = at_fault
+
+
+class Absent(InvalidRequest):
+    """A node has read its state, and the record isn't there. Any other 404 may be a proxy's."""
+
+
+class Cluster:
+    """The nodes as one process sees them. Thread-safe."""
+
+    def __init__(self, addresses: Sequence[str], tls: ssl.SSLContext, token: str | None, attempt_timeout: float):
+        self.nodes = [Node(address, tls) for address in addresses]
+        if not self.nodes:
+            raise InvalidRequest("nodes", "is empty")
+        token = token and token.strip()  # its file ends with a newline
+        if token and not all("!" <= character <= "~" for character in token):
+            raise InvalidRequest("token", "has characters that no token has")
+        if token and any(node.is_plain for node in self.nodes):
+            raise InvalidRequest("token", "would be sent in plain text: use https")
+        self._headers = "Accept: application/json\r\nContent-Type: application/json\r\n"
+        if token:
+            self._headers += f"Authorization: Bearer {token}\r\n"
+        self._attempt_timeout = attempt_timeout
+
+    def send(self, request: Request) -> Any:
+        """Blocks until the request has a result or an `Error`, and returns either. Sets `request.in_doubt`."""
+        tries = {node: 0 for node in self.nodes}
+        node, attempts = self._pick(tries), 0
+        while True:
+            started = time.monotonic()
+            limit = min(self._attempt_timeout + request.wait, request.ends_at() - started)
+            if limit <= 0:
+                return Unavailable("timed out")
+            tries[node] += 1
+            try:
+                return self._attempt(node, request, started + limit)
+            except _Failed as failed:
+                attempts += failed.reached
+                request.in_doubt |= failed.in_doubt
+                if isinstance(failed.error, Overloaded):
+                    # Callers that were refused together must not return together.
+                    pause = failed.error.retry_after * (1 + random.random())
+                else:
+                    # A node isn't to blame for the time that the request has spent in the queue.
+                    had_time = limit >= min(self._attempt_timeout, request.timeout) / 2
+                    if failed.at_fault and had_time and not request.is_cancelled():
+                        node.avoided_until = time.monotonic() + _AVOIDED_FOR * (0.5 + random.random())
+                    node, pause = self._pick(tries), _pause(sum(tries.values()) - len(tries))
+                # A retry without the time for a response could only put the request in doubt.
+                retries_end_at = request.ends_at() - min(0.1, request.timeout / 5)
+                if attempts >= _ATTEMPTS_MAX or time.monotonic() + pause >= retries_end_at:
+                    failed.error.__cause__ = failed.__cause__
+                    return failed.error
+            request.pause(pause)
+
+    def _pick(self, tries: Mapping[Node, int]) -> Node:
+        """Of those that this request has tried least often, the first that isn't avoided."""
+        now = time.monotonic()
+        return min(self.nodes, key=lambda node: (tries[node], max(node.avoided_until, now)))
+
+    def _attempt(self, node: Node, request: Request, ends_at: float) -> Any:
+        if node.avoided_until:
+            # One request tests the node; the others stay away until it has answered.
+            node.avoided_until = max(node.avoided_until, time.monotonic() + _AVOIDED_FOR)
+        try:
+            with node.connection(ends_at, bool(request.wait), request.is_cancelled) as connection:
+                call = request.seal()
+                if not call:
+                    return Unavailable("timed out")
+                path = call.path
+                if not call.wait:
+                    # The node ends a little earlier, so that its response arrives: it knows whether anything was done.
+                    path += f"{'&' if '?' in path else '?'}timeout={milliseconds((ends_at - time.monotonic()) * 0.9)}"
+                head = f"{call.method} {path} HTTP/1.1\r\nHost: {node.address}\r\n{self._headers}"
+                data = b"" if call.body is None else _encode(call.body).encode()
+                status, content_type, answer = connection.exchange(head, data)
+        except NotSent as error:
+            raise _Failed(Unavailable(f"{node.address}: {error}"), reached=False) from error
+        except (OSError, http.client.HTTPException) as error:
+            message = f"{node.address}: no response: {str(error) or type(error).__name__}"
+            raise _Failed(Unavailable(message), in_doubt=True) from error
+        try:
+            body = json.loads(answer)
+            # 422 with results: every event was refused.
+            if status in (200, 201) or (status == 422 and "results" in body):
+                outcome = call.parse(body)
+            else:
+                outcome = _error(node, status, content_type, body)
+        except (ValueError, TypeError, LookupError, AttributeError) as invalid:
+            message = f"{node.address}: HTTP {status} {content_type}, which is no response of a node: {invalid}"
+            raise _Failed(Unavailable(message), in_doubt=True) from invalid
+        node.avoided_until, request.status = 0.0, status
+        return outcome
+
+
+def _error(node: Node, status: int, content_type: str, problem: Mapping[str, Any]) -> Error:
+    """The error that a node reports, if it is final. Otherwise raises `_Failed`."""
+    reason, done = problem["reason"], problem["done"]
+    if content_type != "application/problem+json":
+        raise ValueError("the content type")
+    message = problem.get("detail") or problem.get("title") or reason
+    if done == "not_by_this_call":
+        return Refused(reason, message)
+    if done != "no":
+        raise _Failed(Unavailable(f"{node.address}: {message}"), in_doubt=True, at_fault=reason != "OUTCOME_UNKNOWN")
+    if reason == "OVERLOADED":
+        raise _Failed(Overloaded(problem.get("retry_after_ms", 500) / 1000, message), at_fault=False)
+    if status >= 500 or status in (408, 429):
+        raise _Failed(Unavailable(f"{node.address}: {message} ({reason})"))
+    if status in (401, 403):
+        return NotAllowed(reason, message)
+    if status == 404 and "read_at" in problem:
+        return Absent("id", message)
+    return InvalidRequest(problem.get("field", ""), message)
+
+
+def _pause(retries_after_first_round: int) -> float:
+    """The random pause before the next attempt, in seconds: none until each node was tried once."""
+    if retries_after_first_round < 0:
+        return 0.0
+    return random.random() * min(_PAUSE_MAX, _PAUSE_MIN * 2 ** min(retries_after_first_round, 10))

@@ -1,0 +1,155 @@
+"""What the shared scripts can't express: forks, threads, signals, cancellation and closing.
+
+python3 tests/client.py
+"""
+
+import asyncio
+import os
+import signal
+import sys
+import threading
+import time
+import unittest
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from unittest.mock import patch
+
+clients = Path(__file__).parent.parent.parent
+sys.path[:0] = [str(clients / "python/src"), str(clients / "conformance")]
+from node import Node  # noqa: E402
+
+import jangbu  # noqa: E402
+
+
+def payment(id):
+    return jangbu.Transfer(id=id, debit_account_id=1, credit_account_id=2, amount=5, ledger=700, code=1)
+
+
+async def until(condition):
+    ends_at = time.monotonic() + 10
+    while not condition():
+        assert time.monotonic() < ends_at, "timed out"
+        await asyncio.sleep(0.01)
+
+
+class Client(unittest.IsolatedAsyncioTestCase):
+    def start(self, kind, answers, **settings):
+        """Returns a client of a node that responds to no request while `self.gate` is clear."""
+
+        def record(request):
+            self.requests.append(request.name)
+            self.gate.wait()
+
+        asyncio.get_running_loop().slow_callback_duration = 60  # these tests block the loop
+        self.requests, self.gate = [], threading.Event()
+        self.node = Node(0, answers, record)
+        self.addCleanup(self.node.close)
+        self.addCleanup(self.gate.set)
+        client = kind([f"http://{self.node.address}"], timeout=30, attempt_timeout=30, batches_max=1, **settings)
+        (self.addAsyncCleanup if kind is jangbu.AsyncClient else self.addCleanup)(client.close)
+        return client
+
+    async def test_a_child_shares_no_connection_slot_or_lock_with_its_parent(self):
+        client = self.start(jangbu.Client, ["created", "hang", "created"])
+        self.gate.set()
+        client.create_transfer(payment(1))
+        hanging = asyncio.create_task(asyncio.to_thread(client.create_transfer, payment(2)))
+        await until(lambda: not self.node.answers[1:])
+        self.assertEqual(len(self.node.connections), 1)
+        client.next_id()
+        with client._ids._locks[os.getpid()]:
+            if not (child := os.fork()):
+                signal.alarm(10)
+                try:
+                    client.create_transfer(payment(client.next_id()))
+                    os._exit(0)
+                finally:
+                    os._exit(1)
+        self.assertEqual(os.waitpid(child, 0)[1], 0)
+        self.assertEqual(len(self.node.connections), 2)
+        client.close()
+        with self.assertRaises(jangbu.OutcomeUnknown):
+            await hanging
+
+    async def test_threads_share_a_request_and_keep_their_own_timeouts(self):
+        client = self.start(jangbu.Client, ["created", {"statuses": ["exists", "exists"]}])
+        with ThreadPoolExecutor() as pool:
+            calls = [pool.submit(client.create_transfer, payment(1))]
+            await until(lambda: self.requests)
+            calls += [pool.submit(client.create_transfer, payment(id)) for id in (2, 3)]
+            await until(lambda: len(client._dispatcher()._queues["transfers"]) == 2)
+            self.assertRaises(jangbu.Overloaded, client.with_timeout(0.05).create_transfer, payment(4))
+            self.gate.set()
+        results = [(call.result().id, call.result().status) for call in calls]
+        self.assertEqual(results, [(1, "created"), (2, "exists"), (3, "exists")])
+
+    async def test_a_cancelled_call_is_dropped_from_its_batch(self):
+        client = self.start(jangbu.AsyncClient, ["created", {"statuses": ["created", "created"]}])
+        calls = [asyncio.create_task(client.create_transfer(payment(id))) for id in (1, 2, 3, 4)]
+        await until(lambda: self.requests)
+        calls[0].cancel()
+        calls[2].cancel()
+        await asyncio.wait([calls[0], calls[2]])
+        self.gate.set()
+        self.assertEqual([(await calls[1]).id, (await calls[3]).id], [2, 4])
+        self.assertEqual(self.requests, ["PUT /v1/transfers/1", "POST /v1/transfers 2 4"])
+
+    async def test_close_ends_each_call_truthfully(self):
+        client = self.start(jangbu.AsyncClient, [])
+        calls = [asyncio.create_task(client.create_transfer(payment(id))) for id in (1, 2)]
+        await until(lambda: self.requests)
+        await client.close()
+        errors = await asyncio.gather(*calls, client.get_account(1), return_exceptions=True)
+        self.assertEqual(list(map(type, errors)), [jangbu.OutcomeUnknown, jangbu.Unavailable, jangbu.Unavailable])
+
+    async def test_a_request_that_an_interrupt_orphans_loses_its_slot_at_its_deadline(self):
+        client = self.start(jangbu.Client, ["created"])
+        self.gate.set()
+        with patch.object(client._dispatcher(), "run", side_effect=KeyboardInterrupt):
+            self.assertRaises(KeyboardInterrupt, client.with_timeout(1e-9).create_transfer, payment(1))
+        self.assertEqual(client.with_timeout(3).create_transfer(payment(2)).status, "created")
+
+    async def test_a_signal_handler_can_close_the_client_while_its_thread_holds_the_lock(self):
+        client = self.start(jangbu.AsyncClient, [])
+        call = asyncio.create_task(client.create_transfer(payment(1)))
+        await until(lambda: self.requests)
+        signal.alarm(10)
+        self.addCleanup(signal.alarm, 0)
+        with client._dispatcher().lock:
+            await client.close()
+        with self.assertRaisesRegex(jangbu.OutcomeUnknown, "closed"):
+            await call
+
+    async def test_the_exit_of_a_signal_handler_that_closes_the_client_reaches_the_caller(self):
+        client = self.start(jangbu.Client, [])
+        with patch.object(client._dispatcher()._cluster, "send", lambda _: sys.exit(client.close())):
+            self.assertRaises(SystemExit, client.create_transfer, payment(1))
+
+    async def test_a_call_without_a_thread_is_unavailable_and_frees_its_slot(self):
+        client = self.start(jangbu.AsyncClient, ["created"])
+        self.gate.set()
+        with patch("threading.Thread.start", side_effect=RuntimeError), self.assertRaises(jangbu.Unavailable):
+            await client.create_transfer(payment(1))
+        await client.with_timeout(3).create_transfer(payment(2))
+        self.assertEqual(self.requests, ["PUT /v1/transfers/2"])
+
+    async def test_the_calls_of_a_refused_batch_are_sent_concurrently(self):
+        client = self.start(jangbu.AsyncClient, ["created", {"status": 403, "reason": "X", "done": "no"}, "hang", "hang"])
+        self.gate.set()
+        calls = asyncio.gather(*(client.create_transfer(payment(id)) for id in (1, 2, 3)), return_exceptions=True)
+        await until(lambda: len(self.requests) == 4)
+        await client.close()
+        await calls
+
+    async def test_a_long_poll_takes_no_slot_and_hangs_up_when_cancelled(self):
+        client = self.start(jangbu.AsyncClient, ["hang", "created"], connections_max=1)
+        self.gate.set()
+        poll = asyncio.ensure_future(client.events(wait=60).__anext__())
+        await until(lambda: not self.node.answers[1:])
+        await client.create_transfer(payment(1))
+        poll.cancel()
+        await until(lambda: self.node.connections[0].fileno() == -1)
+
+
+if __name__ == "__main__":
+    unittest.main()

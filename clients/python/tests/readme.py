@@ -1,0 +1,23 @@
+"""Runs the `python` blocks of the README as one program, on the cluster that its environment variables name.
+
+python3 tests/readme.py
+"""
+
+import re
+from pathlib import Path
+from types import SimpleNamespace
+from unittest import TestCase
+
+readme = Path(__file__).parent.parent / "README.md"
+text, program = readme.read_text("utf-8"), {}
+for block in re.finditer(r"^```python\n(.*?)^```", text, re.M | re.S):
+    # Blank lines in the place of the prose give a traceback the page's line numbers.
+    exec(compile("\n" * text.count("\n", 0, block.start(1)) + block[1], str(readme), "exec"), program)
+
+
+def store(events, next_after):
+    if events:
+        raise StopIteration
+
+
+TestCase().assertRaises(StopIteration, program["follow"], SimpleNamespace(next_after=0, store=store))
