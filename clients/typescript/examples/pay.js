@@ -1,10 +1,11 @@
 // Opens two accounts and pays from one to the other: node examples/pay.js HOST:PORT…   (listen.api of each node)
-// JANGBU_CA (a file) and JANGBU_TOKEN are its credentials.
+// Its credentials: JANGBU_CA, and JANGBU_TOKEN or JANGBU_CERT and JANGBU_KEY, as `jangbu dev env` sets them.
 import { readFileSync } from "node:fs";
 import { Client } from "jangbu";
 
-const { JANGBU_CA: ca, JANGBU_TOKEN: token } = process.env;
-const client = new Client(process.argv.slice(2), { ca: ca && readFileSync(ca), token });
+const { JANGBU_CA, JANGBU_CERT, JANGBU_KEY, JANGBU_TOKEN: token } = process.env;
+const [ca, certificate, key] = [JANGBU_CA, JANGBU_CERT, JANGBU_KEY].map((path) => path && readFileSync(path));
+const client = new Client(process.argv.slice(2), { ca, certificate, key, token });
 for (const id of [1n, 2n]) await client.createAccount({ id, ledger: 700, code: 1 });
 
 // Store the id with your order before you pay: whatever happens then, a retry with it never moves money twice.

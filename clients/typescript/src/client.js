@@ -1,126 +1,132 @@
-// A client of a cluster: makes each call on one node after another, until there is a response or no time left.
+// The calls of a client: checks their arguments, makes their requests, and decides which of them may be batched.
 //
-//     answer                                     ─► return it
-//     refused by the rules, malformed, forbidden ─► throw it
-//     overloaded                                 ─► the same node, after the delay that it asks for
-//     unavailable, no connection                 ─► the next node
-//     cut, silent, or no response of ours          ─► the next node; the call is now in doubt
-//
-// Invariants
-// * A retry has the same ids and the same content, byte for byte.
-// * A call in doubt never ends with an error that says that nothing was done.
-// * Every call ends by its time limit.
+// Not here: batching and deadlines (queue.js), retries (cluster.js), the documentation of the calls (index.d.ts).
 
-import { Connections } from "#platform";
-
-import { AT_LIMIT, InvalidRequest, NotAllowed, OutcomeUnknown, Overloaded, Refused, Unavailable } from "./errors.js";
+import { Absent, Cluster } from "./cluster.js";
+import { AT_LIMIT, InvalidRequest, NotAllowed, Refused } from "./errors.js";
 import { IdGenerator } from "./ids.js";
-import { fromJson, refuseUnknown, toDecimal, toJson, toQuery } from "./records.js";
+import { Queue } from "./queue.js";
+import { ACCOUNT, ALL, REFUND, complete, refuseUnknown, toDecimal, toJson, toQuery } from "./records.js";
 
-// The most attempts of a call that reach a node: one for each of a small cluster.
-const ATTEMPTS_MAX = 3;
-// The most records of one response.
+// The most records of one request or response.
 const PAGE_MAX = 8189;
-// The bounds of the random pauses: the longest is about as long as an election takes.
-const PAUSE_MIN_MS = 20;
-const PAUSE_MAX_MS = 500;
-// How long a failed node is avoided, on average: about as long as a restart takes.
-const AVOIDED_FOR_MS = 5_000;
-
-// An attempt that may be followed by another one.
-class Failed {
-  constructor(error, { inDoubt = false, reached = true, atFault = true } = {}) {
-    // `error`: the call's if this was the last attempt and nothing was done. `inDoubt`: whether the request may have
-    // been carried out. `reached`: whether there was a connection. `atFault`: whether other calls should avoid the
-    // node.
-    Object.assign(this, { error, inDoubt, reached, atFault });
-  }
-}
-
-// A node has read its state, and the record isn't there. Any other 404 may be a proxy's.
-class Absent extends InvalidRequest {}
-
-const stands = ({ status }) => status === "created" || status === "exists";
+// The most events of a call that is batched: a larger one gains little.
+const BATCHED_EVENTS_MAX = 16;
+// In milliseconds, about 12 days: a timer of twice that would fire at once.
+const SETTING_MAX = 2 ** 30;
 
 export class Client {
-  #nodes;
-  #headers = { Accept: "application/json", "Content-Type": "application/json" };
-  #connections;
   #settings;
+  #cluster;
+  #queue;
   #ids = new IdGenerator();
 
   constructor(nodes, settings = {}) {
-    const { ca, certificate, key, token: tokenText, ...others } = settings;
-    const { timeoutMs = 10_000, attemptTimeoutMs = 2_000, read = "linearizable", ...unknown } = others;
+    const {
+      ca, certificate, key, token, timeoutMs = 10_000, attemptTimeoutMs = 2_000, read = "linearizable",
+      batching = true, batchesMax = 2, connectionsMax = 16, queueMax = 10_000, ...unknown
+    } = settings;
     refuseUnknown(unknown);
-    for (const [name, limit] of Object.entries({ timeoutMs, attemptTimeoutMs })) {
-      if (!(Number.isFinite(limit) && limit > 0)) throw new InvalidRequest(name, "must be a number above 0");
-    }
+    checkDuration("timeoutMs", timeoutMs);
+    checkDuration("attemptTimeoutMs", attemptTimeoutMs);
+    checkWhole({ batchesMax, connectionsMax }, 1);
+    checkWhole({ queueMax }, 0);
+    if (typeof batching !== "boolean") throw new InvalidRequest("batching", "must be true or false");
     if (!/^[\w.]+$/.test(read)) throw new InvalidRequest("read", "must be linearizable, local, or such as 500ms");
-    this.#settings = { timeoutMs, attemptTimeoutMs, read };
-    const token = tokenText?.trim(); // its file ends with a newline
-    if (token && /[^!-~]/.test(token)) throw new InvalidRequest("token", "has characters that no token has");
-    this.#nodes = [nodes].flat().map((address) => ({ url: urlOf(address), avoidedUntil: 0 }));
-    if (this.#nodes.length === 0) throw new InvalidRequest("nodes", "is empty");
-    if (token && this.#nodes.some(({ url }) => url.protocol === "http:")) {
-      throw new InvalidRequest("token", "would be sent in plain text: use https");
-    }
-    if (token) this.#headers.Authorization = `Bearer ${token}`;
-    this.#connections = new Connections({ ca, certificate, key });
+    this.#settings = { timeoutMs, attemptTimeoutMs, read, batching, batchesMax, connectionsMax, queueMax };
+    this.#cluster = new Cluster(nodes, { ca, certificate, key, token }, this.#settings);
+    this.#queue = new Queue(this.#cluster, this.#settings);
   }
 
   close() {
-    this.#connections.close();
+    this.#queue.close();
+    this.#cluster.close();
   }
 
   nextId() {
     return this.#ids.next();
   }
 
+  #call(call, { timeoutMs = this.#settings.timeoutMs, signal, ...unknown } = {}) {
+    refuseUnknown(unknown);
+    checkDuration("timeoutMs", timeoutMs);
+    return this.#queue.call(call, { timeoutMs, signal });
+  }
+
   // --- writes
 
-  createAccount(account, options) {
-    return this.#create("/v1/accounts", account, options);
+  async createAccount(account, options) {
+    return this.#call(createOne("accounts", toJson(account, ACCOUNT)), options);
   }
 
-  createTransfer(transfer, options) {
-    return this.#create("/v1/transfers", transfer, options);
+  async createTransfer(transfer, options) {
+    return this.#createTransfer(toJson(transfer), options);
   }
 
-  createAccounts(accounts, options) {
-    return this.#createAll("accounts", accounts, options);
+  async createAccounts(accounts, options) {
+    const events = eventsOf("accounts", accounts, (account) => toJson(account, ACCOUNT));
+    return this.#createAll("accounts", events, options);
   }
 
-  createTransfers(transfers, options) {
-    return this.#createAll("transfers", transfers, options);
+  async createTransfers(transfers, options) {
+    return this.#createAll("transfers", transfersOf(transfers), options);
   }
 
-  async #create(path, record, options) {
-    const { id: idText, ...body } = toJson(record);
-    const { id } = record; // now: the caller may change its record while the call is under way
-    const parse = (answer) => {
-      const created = { id, ...answer };
-      if (created.id !== id || !stands(created)) throw new TypeError(`the status is ${created.status}`);
-      return created;
+  async hold(transfer, options) {
+    return this.#createTransfer(withFlag(toJson(transfer), "pending"), options);
+  }
+
+  async post(transfer, options) {
+    const event = toJson(transfer);
+    // `amount: undefined` is a mistake more often than a wish to take everything.
+    event.amount = toDecimal("amount", "amount" in transfer ? transfer.amount : ALL);
+    return this.#createTransfer(withFlag(event, "post_pending_transfer"), options);
+  }
+
+  async void(transfer, options) {
+    return this.#createTransfer(withFlag(toJson(transfer), "void_pending_transfer"), options);
+  }
+
+  async refund(refund, options) {
+    const { original_id: originalId, ...event } = toJson(refund, REFUND);
+    if (!originalId) throw new InvalidRequest("original_id", "is missing");
+    if (!event.amount) throw new InvalidRequest("amount", "is missing; to refund all that is left, pass ALL");
+    return this.#createTransfer(withFlag({ ...event, pending_id: originalId }, "refund"), options);
+  }
+
+  async chain(transfers, options) {
+    const events = transfersOf(transfers);
+    const link = (event, index) => (index < events.length - 1 ? withFlag(event, "linked") : event);
+    return this.#createAll("transfers", events.map(link), options);
+  }
+
+  #createTransfer(event, options) {
+    complete(event);
+    const share = ({ results, logIndex }, offset) => {
+      const result = results[offset];
+      if (stands(result)) return { value: { ...result, logIndex, amount: BigInt(event.amount ?? 0) } };
+      return { error: notAdmitted([result]) ?? new Refused(result.status, "the rules of the ledger refuse it") };
     };
-    return this.#call("PUT", `${path}/${idText}`, parse, { ...options, body, ids: [id] });
+    const kind = isBatchable([event]) && isAmountKnown(event) ? transferBatch : undefined;
+    return this.#call({ ...createOne("transfers", event), kind, events: [event], share }, options);
   }
 
-  async #createAll(name, records, options) {
-    const ids = records.map((record) => record.id);
-    const parse = ({ results }) => {
-      if (results.length !== ids.length || results.some(({ id }, index) => id !== ids[index])) {
-        throw new TypeError("the results are of another request");
-      }
-      return results;
+  async #createAll(name, events, options) {
+    const many = createMany(name, events);
+    const request = { ...many, parse: (answer) => many.parse(answer).results };
+    const share = ({ results }, offset) => {
+      const value = results.slice(offset, offset + events.length);
+      return { value, error: notAdmitted(value) };
     };
-    const body = { [name]: records.map(toJson) };
-    const results = await this.#call("POST", `/v1/${name}`, parse, { ...options, body, ids });
+    const kind = name === "transfers" && isBatchable(events) ? transferBatch : undefined;
+    const ids = events.map(({ id }) => BigInt(id));
+    const results = await this.#call({ request, ids, kind, events, share }, options);
     const refused = results.filter((result) => !stands(result));
     if (refused.length > 0) {
       // In a chain, only one event has a reason of its own.
       const first = refused.find(({ status }) => status !== "linked_event_failed") ?? refused[0];
-      const message = `${name}[${results.indexOf(first)}], and ${refused.length} of ${results.length} in all`;
+      const message = `${refused.length} of ${results.length} ${name} refused; `
+        + `this status is of ${name}[${results.indexOf(first)}]`;
       throw new Refused(first.status, message, results);
     }
     return results;
@@ -128,8 +134,9 @@ export class Client {
 
   // --- reads
 
-  getAccount(id, options) {
-    return this.#get("account", id, options);
+  async getAccount(id, options) {
+    const share = (found) => ({ value: copyOf(found.get(id)) });
+    return this.#get("account", id, options, { kind: this.#lookupBatch, events: [toDecimal("id", id)], share });
   }
 
   async getBalanceAt(id, at, options) {
@@ -142,12 +149,15 @@ export class Client {
     return this.#get("transfer", id, options);
   }
 
-  lookupAccounts(ids, options) {
-    return this.#lookup("accounts", ids, options);
+  async lookupAccounts(ids, options) {
+    const events = toIds(ids);
+    const share = (found) => ({ value: events.flatMap((id) => copyOf(found.get(BigInt(id))) ?? []) });
+    const kind = isSmall(events) ? this.#lookupBatch : undefined;
+    return this.#call({ request: this.#lookup("accounts", events), kind, events, share }, options);
   }
 
-  lookupTransfers(ids, options) {
-    return this.#lookup("transfers", ids, options);
+  async lookupTransfers(ids, options) {
+    return this.#call({ request: this.#lookup("transfers", toIds(ids)) }, options);
   }
 
   async *accountTransfers(id, filter, options) {
@@ -162,42 +172,46 @@ export class Client {
     return this.#list("/v1/transfers", "transfers", filter, options);
   }
 
-  async *events(after = 0n, { waitMs = 10_000, signal } = {}) {
-    if (!(Number.isInteger(waitMs) && waitMs >= 0)) throw new InvalidRequest("waitMs", "must be a whole number");
+  async *events(after = 0n, { waitMs = 10_000, ...options } = {}) {
+    checkWhole({ waitMs }, 0);
     const parse = (page) => {
       if (!(page.nextAfter >= after)) throw new TypeError("the cursor went back");
       return { events: page.events.map(withId("transfer")), nextAfter: page.nextAfter };
     };
     while (true) {
       const path = `/v1/events?after=${toDecimal("after", after)}&wait=${waitMs}ms&read=${this.#settings.read}`;
-      const page = await this.#call("GET", path, parse, { waitMs, signal });
+      const page = await this.#call({ request: { method: "GET", path, parse, waitMs } }, options);
       yield page;
       after = page.nextAfter;
     }
   }
 
-  async #get(name, id, options) {
+  async #get(name, id, options, batching) {
     const parse = (body) => {
       const details = Object.entries(body).filter(([key]) => ["pending", "refunded", "refunds"].includes(key));
       return { ...withId(name)(body)[name], ...Object.fromEntries(details) };
     };
-    return this.#find(`/v1/${name}s/${toDecimal("id", id)}?read=${this.#settings.read}`, parse, options);
+    return this.#find(`/v1/${name}s/${toDecimal("id", id)}?read=${this.#settings.read}`, parse, options, batching);
   }
 
-  async #find(path, parse, options) {
+  async #find(path, parse, options, batching) {
     try {
-      return await this.#call("GET", path, parse, options);
+      return await this.#call({ request: { method: "GET", path, parse }, ...batching }, options);
     } catch (error) {
       if (error instanceof Absent) return undefined;
       throw error;
     }
   }
 
-  async #lookup(name, ids, options) {
-    const body = { ids: ids.map((id) => toDecimal("ids", id)) };
+  #lookup(name, ids) {
     const parse = (answer) => answer[name].map(withId());
-    return this.#call("POST", `/v1/${name}/lookup?read=${this.#settings.read}`, parse, { ...options, body });
+    return { method: "POST", path: `/v1/${name}/lookup?read=${this.#settings.read}`, body: { ids }, parse };
   }
+
+  #lookupBatch = (ids) => {
+    const request = this.#lookup("accounts", ids);
+    return { ...request, parse: (answer) => new Map(request.parse(answer).map((account) => [account.id, account])) };
+  };
 
   async *#list(path, name, filter = {}, options) {
     const parse = (page) => {
@@ -208,7 +222,7 @@ export class Client {
     if (filter.limit > PAGE_MAX) query.set("limit", PAGE_MAX);
     let left = filter.limit ?? Infinity;
     for (let next = `${path}?${query}`; next;) {
-      const page = await this.#call("GET", next, parse, options);
+      const page = await this.#call({ request: { method: "GET", path: next, parse } }, options);
       for (const record of page.records) {
         if (left-- > 0) yield record;
         if (left <= 0) return;
@@ -216,120 +230,58 @@ export class Client {
       next = page.next;
     }
   }
-
-  // --- attempts
-
-  // `ids`: those that a write creates. `waitMs`: how long the node may wait for news before it answers.
-  async #call(method, path, parse, { body, ids = [], waitMs = 0, signal, ...unknown } = {}) {
-    refuseUnknown(unknown);
-    signal?.throwIfAborted();
-    const endsAt = performance.now() + this.#settings.timeoutMs + waitMs;
-    // A retry without the time for a response could only put the call in doubt.
-    const retriesEndAt = endsAt - Math.min(100, this.#settings.timeoutMs / 5);
-    const data = body && JSON.stringify(body);
-    const tries = new Map(this.#nodes.map((node) => [node, 0]));
-    let [node, attempts, inDoubt] = [this.#pick(tries), 0, false];
-    while (true) {
-      const limitMs = Math.min(this.#settings.attemptTimeoutMs + waitMs, endsAt - performance.now());
-      tries.set(node, tries.get(node) + 1);
-      const outcome = await this.#attempt(node, method, path, data, { limitMs, waitMs, signal, parse });
-      if (!(outcome instanceof Failed)) {
-        // A limit burns no id, so the earlier attempt may still create what this one wasn't admitted for.
-        if (inDoubt && Array.isArray(outcome) && outcome.some(({ status }) => AT_LIMIT.includes(status))) {
-          throw new OutcomeUnknown(ids, "the cluster has reached a limit");
-        }
-        if (!(outcome instanceof Error)) return outcome;
-        if (inDoubt && ids.length > 0 && !(outcome instanceof Refused)) {
-          throw new OutcomeUnknown(ids, outcome.message, { cause: outcome });
-        }
-        throw outcome;
-      }
-      const { error, reached, atFault } = outcome;
-      attempts += Number(reached);
-      inDoubt ||= outcome.inDoubt || Connections.mayResend;
-      let pauseMs;
-      if (error instanceof Overloaded) {
-        // Callers that were refused together must not return together.
-        pauseMs = error.retryAfterMs * (1 + Math.random());
-      } else {
-        if (atFault) node.avoidedUntil = performance.now() + AVOIDED_FOR_MS * (0.5 + Math.random());
-        node = this.#pick(tries);
-        pauseMs = pauseAfter([...tries.values()].reduce((sum, count) => sum + count) - tries.size);
-      }
-      const isLast = attempts >= ATTEMPTS_MAX || performance.now() + pauseMs >= retriesEndAt;
-      if (!isLast && !signal?.aborted) await pause(pauseMs, signal);
-      if (isLast || signal?.aborted) {
-        if (inDoubt && ids.length > 0) {
-          // Without `error` itself, which says that nothing was done.
-          throw new OutcomeUnknown(ids, error.detail, { cause: signal?.reason ?? error.cause });
-        }
-        throw signal?.aborted ? signal.reason : error;
-      }
-    }
-  }
-
-  /** Of those that this call has tried least often, the first that isn't avoided. */
-  #pick(tries) {
-    const now = performance.now();
-    const isBetter = (a, b) =>
-      tries.get(a) - tries.get(b) || Math.max(a.avoidedUntil, now) - Math.max(b.avoidedUntil, now);
-    return [...this.#nodes].sort(isBetter)[0];
-  }
-
-  /** Returns the value, the call's final error, or `Failed`. */
-  async #attempt(node, method, path, body, { limitMs, waitMs, signal, parse }) {
-    if (node.avoidedUntil) {
-      // One call tests the node; the others stay away until it has answered.
-      node.avoidedUntil = Math.max(node.avoidedUntil, performance.now() + AVOIDED_FOR_MS);
-    }
-    const url = new URL(path, node.url);
-    // The node ends a little earlier, so that its response arrives: it knows whether anything was done.
-    if (!waitMs) url.searchParams.set("timeout", `${Math.max(1, Math.floor(limitMs * 0.9))}ms`);
-    const abort = new AbortController();
-    const stop = () => abort.abort(signal.reason);
-    const timer = setTimeout(() => abort.abort(), limitMs);
-    signal?.addEventListener("abort", stop);
-    let answer;
-    try {
-      answer = await this.#connections.request(url, { method, headers: this.#headers, body, signal: abort.signal });
-    } catch (cause) {
-      const why = abort.signal.aborted ? "no response in time" : `no response: ${cause.message || cause.code}`;
-      const error = new Unavailable(`${node.url.host}: ${why}`, { cause });
-      return new Failed(error, { inDoubt: !cause.notSent, reached: !cause.notSent, atFault: !signal?.aborted });
-    } finally {
-      clearTimeout(timer);
-      signal?.removeEventListener("abort", stop);
-    }
-    let outcome;
-    try {
-      const body = JSON.parse(answer.text);
-      // 422 with results: every event was refused.
-      const isResult = answer.status === 200 || answer.status === 201 || (answer.status === 422 && "results" in body);
-      outcome = isResult ? parse(fromJson(body)) : errorOf(node, answer, body);
-    } catch (cause) {
-      const message = `${node.url.host}: HTTP ${answer.status} ${answer.type}, which is no response of a node`;
-      return new Failed(new Unavailable(message, { cause }), { inDoubt: true });
-    }
-    if (!(outcome instanceof Failed)) node.avoidedUntil = 0;
-    return outcome;
-  }
 }
 
-/** The error that a node reports: final, or `Failed`. */
-function errorOf(node, { status, type }, problem) {
-  const { reason, done, field = "" } = problem;
-  if (type !== "application/problem+json" || !reason || !done) throw new TypeError("not a problem of ours");
-  const message = problem.detail ?? problem.title ?? reason;
-  if (done === "not_by_this_call") return new Refused(reason, message);
-  const unavailable = new Unavailable(`${node.url.host}: ${message} (${reason})`);
-  if (done !== "no") return new Failed(unavailable, { inDoubt: true, atFault: reason !== "OUTCOME_UNKNOWN" });
-  if (reason === "OVERLOADED") {
-    return new Failed(new Overloaded(problem.retry_after_ms ?? PAUSE_MAX_MS, message), { atFault: false });
-  }
-  if (status >= 500 || status === 429 || status === 408) return new Failed(unavailable);
-  if (status === 401 || status === 403) return new NotAllowed(reason, message);
-  return status === 404 && problem.read_at ? new Absent("id", message) : new InvalidRequest(field, message);
+const stands = ({ status }) => status === "created" || status === "exists";
+const has = (event, flag) => event.flags?.includes(flag);
+const withFlag = (event, flag) => (has(event, flag) ? event : { ...event, flags: [...(event.flags ?? []), flag] });
+const isSmall = (events) => events.length <= BATCHED_EVENTS_MAX;
+const transfersOf = (list) => eventsOf("transfers", list, (transfer) => complete(toJson(transfer)));
+const toIds = (ids) => listOf("ids", ids).map((id) => toDecimal("ids", id));
+// Calls of one batch may ask for the same account.
+const copyOf = (account) => account && { ...account, flags: account.flags?.slice() };
+
+/** An open chain would take in the next call's events, and a request has only imported events or none. */
+function isBatchable(events) {
+  return isSmall(events) && !has(events.at(-1), "linked") && !events.some((event) => has(event, "imported"));
 }
+
+/** Whether a transfer moves the amount of its request. The results of a batch have no amounts. */
+function isAmountKnown(event) {
+  if (has(event, "post_pending_transfer") || has(event, "refund")) return event.amount !== `${ALL}`;
+  return !["balancing_debit", "balancing_credit", "void_pending_transfer"].some((flag) => has(event, flag));
+}
+
+/** The error of a request of which a node admits no event. */
+function notAdmitted(results) {
+  const own = results.filter(({ status }) => status !== "linked_event_failed");
+  if (own.length === 0 || !own.every(({ status }) => AT_LIMIT.includes(status))) return undefined;
+  return new NotAllowed(own[0].status.toUpperCase(), "the cluster has reached a limit");
+}
+
+function createOne(name, { id: idText, ...body }) {
+  const id = BigInt(idText);
+  const parse = (answer) => {
+    const created = { id, ...answer };
+    if (created.id !== id || !stands(created)) throw new TypeError(`the status is ${created.status}`);
+    return created;
+  };
+  return { request: { method: "PUT", path: `/v1/${name}/${idText}`, body, parse }, ids: [id] };
+}
+
+function createMany(name, events) {
+  const isOwn = ({ id, status }, index) => id === BigInt(events[index].id) && typeof status === "string";
+  const parse = (answer) => {
+    const { results } = answer;
+    if (results.length !== events.length || !results.every(isOwn)) {
+      throw new TypeError("the results are of another request");
+    }
+    return answer;
+  };
+  return { method: "POST", path: `/v1/${name}`, body: { [name]: events }, parse };
+}
+
+const transferBatch = (events) => createMany("transfers", events);
 
 /** Throws if the record, or the one in its field `name`, has no id: then the response isn't one. */
 const withId = (name) => (body) => {
@@ -337,30 +289,36 @@ const withId = (name) => (body) => {
   return body;
 };
 
-function urlOf(address) {
-  const text = address.includes("://") ? address : `https://${address}`;
-  const parts = /^(https?):\/\/(\[[^\]]+\]|[^/:@?#]+):(\d+)\/?$/.exec(text);
-  if (!parts) {
-    throw new InvalidRequest("nodes", `"${address}" must be host:port or https://host:port (listen.api of a node)`);
-  }
-  return new URL(text);
-}
-
-/** The random pause before the next attempt: none until each node was tried once. */
-function pauseAfter(retriesAfterFirstRound) {
-  if (retriesAfterFirstRound < 0) return 0;
-  return Math.random() * Math.min(PAUSE_MAX_MS, PAUSE_MIN_MS * 2 ** retriesAfterFirstRound);
-}
-
-/** Ends early if the call is aborted. */
-function pause(milliseconds, signal) {
-  return new Promise((resolve) => {
-    const done = () => {
-      clearTimeout(timer);
-      signal?.removeEventListener("abort", done);
-      resolve();
-    };
-    const timer = setTimeout(done, milliseconds);
-    signal?.addEventListener("abort", done);
+/** An error names the element, as that of a node does. */
+function eventsOf(name, list, convert) {
+  return listOf(name, list).map((record, index) => {
+    try {
+      return convert(record);
+    } catch (error) {
+      if (!(error instanceof InvalidRequest && error.field)) throw error;
+      const reason = error.message.replace(`invalid request: ${error.field}: `, "");
+      throw new InvalidRequest(`${name}[${index}].${error.field}`, reason);
+    }
   });
+}
+
+function listOf(name, list) {
+  if (!Array.isArray(list)) throw new InvalidRequest(name, "must be an array");
+  if (list.length === 0) throw new InvalidRequest(name, `holds none; 1 to ${PAGE_MAX} are allowed`);
+  if (list.length > PAGE_MAX) throw new InvalidRequest(name, `has ${list.length} elements; the most are ${PAGE_MAX}`);
+  return [...list]; // `map` would skip holes
+}
+
+function checkDuration(name, value) {
+  if (!(Number.isFinite(value) && value > 0 && value <= SETTING_MAX)) {
+    throw new InvalidRequest(name, "must be a number above 0, up to 2^30");
+  }
+}
+
+function checkWhole(values, least) {
+  for (const [name, value] of Object.entries(values)) {
+    if (!(Number.isInteger(value) && value >= least && value <= SETTING_MAX)) {
+      throw new InvalidRequest(name, `must be a whole number from ${least} to 2^30`);
+    }
+  }
 }

@@ -32,16 +32,30 @@ export class Refused extends JangbuError {
 /** The statuses of events that a node didn't admit at a limit of the cluster. */
 export const AT_LIMIT = ["quota_exceeded", "low_disk_space"];
 
+/** The statuses that burn a transfer's id. */
+const BURNING = [
+  "debit_account_not_found", "credit_account_not_found", "pending_transfer_not_found", "original_not_found",
+  "debit_account_already_closed", "credit_account_already_closed", "debit_account_frozen",
+  "debit_account_not_frozen", "exceeds_credits", "exceeds_debits",
+];
+
 function advice(status) {
   if (AT_LIMIT.includes(status)) return "when an operator has made room, repeat it with the same id";
   if (status === "id_already_failed") {
     return "an earlier attempt with this id, perhaps the first one of this call, was refused and moved nothing: "
       + "to try again on purpose, use a new id";
   }
+  if (status === "exceeds_refundable_amount") {
+    return "less is left to refund: get the original for what is refunded already";
+  }
   if (status.startsWith("exists_with_different_")) {
     return "the id belongs to another record, which stands in the ledger: look it up before you choose a new id";
   }
-  return "what was refused had no effect: to try again on purpose, use a new id";
+  if (status.startsWith("imported_event_")) {
+    return "see the rules for imports: docs/reference/ledger.md#importing-history";
+  }
+  if (BURNING.includes(status)) return "what was refused had no effect: to try again on purpose, use a new id";
+  return "what was refused had no effect";
 }
 
 export class Overloaded extends JangbuError {

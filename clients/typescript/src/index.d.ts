@@ -1,5 +1,8 @@
 /** The records of the ledger. Numbers of 64 and 128 bits are bigint: a number would round them. */
 
+/** The amount that posts or refunds all that is left: 2^128 - 1. */
+export const ALL: bigint;
+
 export interface NewAccount {
   id: bigint;
   /** Money never moves between ledgers. */
@@ -15,10 +18,12 @@ export interface NewAccount {
   reference?: string;
   /** A description for people. Up to 255 bytes of UTF-8. */
   memo?: string;
+  /** Only with the flag `imported`: when it happened. A bigint is nanoseconds since 1970. */
+  timestamp?: Date | bigint;
 }
 
 export type AccountFlag =
-  | "linked" | "debits_must_not_exceed_credits" | "credits_must_not_exceed_debits" | "history" | "closed";
+  | "linked" | "debits_must_not_exceed_credits" | "credits_must_not_exceed_debits" | "history" | "imported" | "closed";
 
 export interface Account extends Required<Omit<NewAccount, "flags">> {
   flags: readonly (AccountFlag | "frozen")[];
@@ -50,8 +55,7 @@ export interface NewTransfer {
   id: bigint;
   debitAccountId?: bigint;
   creditAccountId?: bigint;
-  /** In the ledger's smallest unit. Required, except to void and in a control transfer. To post or refund all:
-  2n ** 128n - 1n. */
+  /** In the ledger's smallest unit. Required, except to void and in a control transfer. */
   amount?: bigint;
   ledger?: number;
   /** Free for your use, above 0: the kind of transfer. */
@@ -69,12 +73,46 @@ export interface NewTransfer {
   reference?: string;
   /** A description for people. Up to 255 bytes of UTF-8. */
   memo?: string;
+  /** Only with the flag `imported`: when it happened. A bigint is nanoseconds since 1970. */
+  timestamp?: Date | bigint;
+}
+
+/** What the calls below take of a transfer, beside their own fields. */
+type Details = Pick<NewTransfer, "id" | "code" | "flags" | "reference" | "memo" | `userData${128 | 64 | 32}`>;
+
+export interface Hold extends Details {
+  debitAccountId: bigint;
+  creditAccountId: bigint;
+  amount: bigint;
+  ledger: number;
+  code: number;
+  /** Seconds until it expires; never if left out. */
+  timeout?: number;
+}
+
+export interface Void extends Details {
+  /** The id of the hold. */
+  pendingId: bigint;
+  ledger: number;
+}
+
+export interface Post extends Void {
+  /** `ALL` if left out; `undefined` is refused. The rest of the hold is released. */
+  amount?: bigint;
+}
+
+export interface Refund extends Details {
+  /** The id of a single-phase transfer, or of a post. */
+  originalId: bigint;
+  ledger: number;
+  /** `ALL`: what isn't refunded yet. */
+  amount: bigint;
 }
 
 /** The last three make a control transfer, which acts on its debit account. */
 export type TransferFlag =
   | "linked" | "pending" | "post_pending_transfer" | "void_pending_transfer" | "balancing_debit" | "balancing_credit"
-  | "closing_debit" | "closing_credit" | "refund" | "freezing" | "unfreezing" | "setting_limit";
+  | "closing_debit" | "closing_credit" | "imported" | "refund" | "freezing" | "unfreezing" | "setting_limit";
 
 export interface Transfer extends Required<NewTransfer> {
   /** Nanoseconds since 1970. */
@@ -127,11 +165,21 @@ export interface Settings {
   attemptTimeoutMs?: number;
   /** `linearizable` if left out, `local`, or the greatest staleness that a read may have, such as `500ms`. */
   read?: string;
+  /** Whether concurrent transfers, and concurrent lookups of accounts, share requests: true if left out. */
+  batching?: boolean;
+  /** The most such requests in flight, for each of the two kinds: 2 if left out. */
+  batchesMax?: number;
+  /** The most requests in flight, and connections to each node, long polls aside: 16 if left out. */
+  connectionsMax?: number;
+  /** The most calls that wait to be sent; more fail with `Overloaded`. 10,000 if left out. */
+  queueMax?: number;
 }
 
 export interface CallOptions {
   /** A write that is aborted after it was sent fails with `OutcomeUnknown`, anything else with the signal's reason. */
   signal?: AbortSignal;
+  /** Instead of the client's. It includes the time in the queue; in a list, it is that of each page. */
+  timeoutMs?: number;
 }
 
 export interface AccountFilter {
@@ -162,7 +210,7 @@ export interface QueryFilter extends Omit<AccountFilter, "side" | "control"> {
 export class Client {
   /** `nodes`: host:port of each node's `listen.api`; the first is preferred. `http://host:port` is plain text. */
   constructor(nodes: string | readonly string[], settings?: Settings);
-  /** Closes the connections, also those of calls in progress. */
+  /** Closes the connections. Writes that were sent fail with `OutcomeUnknown`, all other calls with `Unavailable`. */
   close(): void;
   /** A new id for an account or a transfer, above all earlier ones of this client. Store it before you use it. */
   nextId(): bigint;
@@ -174,6 +222,17 @@ export class Client {
   /** Up to 8,189 with one request. If any is refused, fails with `Refused` and all results: the others may stand. */
   createAccounts(accounts: readonly NewAccount[], options?: CallOptions): Promise<Created[]>;
   createTransfers(transfers: readonly NewTransfer[], options?: CallOptions): Promise<Created[]>;
+
+  /** Reserves an amount until it is posted or voided, or expires. */
+  hold(hold: Hold, options?: CallOptions): Promise<Created>;
+  /** Transfers what a hold has reserved, or a part of it. */
+  post(post: Post, options?: CallOptions): Promise<Created>;
+  /** Releases what a hold has reserved. */
+  void(release: Void, options?: CallOptions): Promise<Created>;
+  /** Pays back a transfer, or a part of it. All its refunds together never exceed its amount. */
+  refund(refund: Refund, options?: CallOptions): Promise<Created>;
+  /** Makes all of the transfers or none: sets `linked` on all but the last. */
+  chain(transfers: readonly NewTransfer[], options?: CallOptions): Promise<Created[]>;
 
   /** `undefined`: there is none. */
   getAccount(id: bigint, options?: CallOptions): Promise<Account | undefined>;
@@ -224,7 +283,7 @@ export class Refused extends JangbuError {
   readonly results: Created[];
 }
 
-/** The cluster has more load than capacity, and this call did nothing. */
+/** The cluster or the client's queue has more load than capacity, and this call did nothing. */
 export class Overloaded extends JangbuError {
   readonly retryAfterMs: number;
 }

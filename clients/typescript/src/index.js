@@ -4,3 +4,4 @@ export {
   InvalidRequest, JangbuError, NotAllowed, OutcomeUnknown, Overloaded, Refused, Unavailable,
 } from "./errors.js";
 export { IdGenerator } from "./ids.js";
+export { ALL } from "./records.js";

@@ -5,12 +5,17 @@ import https from "node:https";
 
 export { randomBytes } from "node:crypto";
 
+const ignore = () => {};
+
+/** Whether the bytes begin with a SETTINGS or GOAWAY frame of HTTP/2: length, type, flags and stream 0. */
+const isHttp2 = (bytes) => /^00....0[47]0000000000/.test(bytes?.toString("hex", 0, 9));
+
 export class Connections {
   static mayResend = false;
   #agents;
 
-  constructor({ ca, certificate, key }) {
-    const agent = { keepAlive: true, noDelay: true };
+  constructor({ ca, certificate, key }, connectionsMax) {
+    const agent = { keepAlive: true, noDelay: true, maxSockets: connectionsMax };
     const tls = { ca, cert: certificate, key };
     this.#agents = { "http:": new http.Agent(agent), "https:": new https.Agent({ ...agent, ...tls }) };
   }
@@ -18,25 +23,35 @@ export class Connections {
   /** The response. If it fails with `notSent`, nothing was done; else the request may have been carried out. */
   request(url, { method, headers, body, signal }) {
     return new Promise((resolve, reject) => {
-      let isConnected = false;
+      let [isConnected, hasResponse] = [false, false];
       const fail = (error) => {
         // In TLS 1.3 a node refuses the client's certificate after the handshake, and before it reads the request.
         const isRefused = /alert.*(certificate|unknown ca|handshake failure)/i.test(error.message);
-        error.notSent = !isConnected || isRefused;
+        const isGrpc = isHttp2(error.rawPacket) || /alert no application protocol/.test(error.message);
+        if (isGrpc) error.message = "this is the gRPC port; use the node's listen.api";
+        error.notSent = !isConnected || isRefused || isGrpc;
         reject(error);
       };
       const { request } = url.protocol === "https:" ? https : http;
       const attempt = request(url, { method, headers, agent: this.#agents[url.protocol], signal }, (response) => {
+        hasResponse = true;
         const chunks = [];
         response.on("data", (chunk) => chunks.push(chunk)).on("error", fail).on("end", () => {
           const [type] = (response.headers["content-type"] ?? "").split(";");
           resolve({ status: response.statusCode, type, text: Buffer.concat(chunks).toString() });
+          // A node has refused it before it read the body. The rest would keep the connection busy.
+          if (!attempt.writableFinished) attempt.destroy();
         });
       });
       attempt.on("error", fail).on("socket", (socket) => {
+        // A write may fail after the response has ended. Without a listener, that would end the process.
+        socket.off("error", ignore).on("error", ignore);
         if (!socket.connecting) isConnected = true;
         else socket.once(url.protocol === "https:" ? "secureConnect" : "connect", () => (isConnected = true));
       });
+      // After `101 Switching Protocols` there is neither a response nor an error.
+      attempt.on("close", () => hasResponse || fail(new Error("the connection was closed")));
+      signal.addEventListener("abort", () => fail(new Error("aborted")));
       attempt.end(body);
     });
   }

@@ -2,58 +2,123 @@
 
 import { InvalidRequest } from "./errors.js";
 
+export const ALL = 2n ** 128n - 1n;
+
 const WIDE = new Set([
   "id", "debit_account_id", "credit_account_id", "amount", "pending_id", "user_data_128", "user_data_64",
   "debits_pending", "debits_posted", "credits_pending", "credits_posted", "balance", "balance_after", "timestamp", "by",
-  "expires_at", "next_after", "since", "until", "at", "log_index", "limit", "refunded",
+  "expires_at", "next_after", "since", "until", "at", "log_index", "limit", "refunded", "original_id",
 ]);
 
 // What may be given as a Date.
-const TIMES = new Set(["since", "until", "at"]);
+const TIMES = new Set(["since", "until", "at", "timestamp"]);
 
-// What the ledger sets. A request with one of them is refused.
-const ANSWERED = new Set([
-  "debits_pending", "debits_posted", "credits_pending", "credits_posted", "balance", "balance_after", "timestamp",
-  "limit", "pending", "refunded", "refunds",
-]);
+// The fields that a request may have.
+const COMMON = ["id", "ledger", "code", "flags", "user_data_128", "user_data_64", "user_data_32", "reference", "memo"];
+const MOVEMENT = [...COMMON, "debit_account_id", "credit_account_id", "amount"];
+export const ACCOUNT = new Set([...COMMON, "timestamp"]);
+const TRANSFER = new Set([...MOVEMENT, "pending_id", "timeout", "timestamp"]);
+export const REFUND = new Set([...MOVEMENT, "original_id"]);
 
-const TEXTS = new Set(["reference", "memo"]);
+// The texts, and their most bytes of UTF-8.
+const TEXTS = new Map([["reference", 64], ["memo", 255]]);
+const CONTROL = /[\x00-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069]/;
+// The numbers of less than 128 bits.
+const BITS = { code: 16, ledger: 32, user_data_32: 32, timeout: 32, user_data_64: 64, timestamp: 64 };
+const ACCOUNT_FLAGS = [
+  "linked", "debits_must_not_exceed_credits", "credits_must_not_exceed_debits", "history", "imported", "closed",
+  "frozen",
+];
+const TRANSFER_FLAGS = [
+  "linked", "pending", "post_pending_transfer", "void_pending_transfer", "balancing_debit", "balancing_credit",
+  "closing_debit", "closing_credit", "imported", "unfreezing", "freezing", "setting_limit", "refund",
+];
+const WITHOUT_AMOUNT = ["void_pending_transfer", "freezing", "unfreezing", "setting_limit"];
 
 const snakeCase = (name) => name.replace(/[A-Z]|\d+/g, (part) => `_${part.toLowerCase()}`);
 const camelCase = (name) => name.replace(/_([a-z0-9])/g, (_, letter) => letter.toUpperCase());
 
-/** The fields of a request, without those that are `undefined`. */
-export const toJson = (record) => toFields(record, false);
+/**
+ * The fields of an account or a transfer, without those that are `undefined`. Shares nothing with `record`. With
+ * `complete`, refuses what a node would: that would refuse the whole batch.
+ */
+export function toJson(record, known = TRANSFER) {
+  const fields = toFields(record, (name, value) => {
+    if (!known.has(name)) {
+      const advice = name === "pending" ? '; to hold money, call hold, or pass flags: ["pending"]' : "";
+      throw new InvalidRequest(name, `is no field of this request${advice}`);
+    }
+    if (WIDE.has(name)) return toDecimal(name, value);
+    if (TEXTS.has(name)) return toText(name, value);
+    if (name === "flags") return toFlags(value, known === ACCOUNT ? ACCOUNT_FLAGS : TRANSFER_FLAGS);
+    if (Number.isSafeInteger(value) && value >= 0) return value;
+    throw new InvalidRequest(name, "must be a whole number such as 5");
+  });
+  for (const [name, bits] of Object.entries(BITS)) {
+    const value = fields[name];
+    if (value && BigInt(value) >> BigInt(bits)) throw new InvalidRequest(name, `must be from 0 to 2^${bits} - 1`);
+  }
+  if (!fields.id) throw new InvalidRequest("id", "is missing");
+  if (fields.timestamp === "0") delete fields.timestamp;
+  if (fields.timestamp && !fields.flags?.includes("imported")) {
+    throw new InvalidRequest("timestamp", 'is set by the ledger, unless the flags have "imported"');
+  }
+  return fields;
+}
 
-/** The same of a filter, whose `limit` is a count of records and not an account's. */
-export const toQuery = (filter) => toFields(filter, true);
+/** Returns a transfer that has the fields that its flags require. */
+export function complete(event) {
+  if (!event.amount && !event.flags?.some((flag) => WITHOUT_AMOUNT.includes(flag))) {
+    throw new InvalidRequest("amount", "is not set; set it even if it is 0 (in a post or a refund, 2^128 - 1 means all)");
+  }
+  if (!event.user_data_128 && event.flags?.includes("setting_limit")) {
+    throw new InvalidRequest("user_data_128", "is not set; with `setting_limit` it is the new limit, even if that is 0");
+  }
+  return event;
+}
 
-function toFields(record, isFilter) {
+/** The fields of a filter, whose `limit` is a count of records and not an account's. A node refuses unknown names. */
+export function toQuery(filter) {
+  return toFields(filter, (name, value) => {
+    if (TEXTS.has(name)) return toText(name, value);
+    return WIDE.has(name) && name !== "limit" ? toDecimal(name, value) : value;
+  });
+}
+
+function toFields(record, convert) {
+  if (typeof record !== "object" || record === null) throw new InvalidRequest("", "an object is expected");
   const fields = new Map();
   for (const key of keysOf(record)) {
     const [name, value] = [snakeCase(key), record[key]];
     if (value === undefined) continue;
     if (fields.has(name)) throw new InvalidRequest(name, "is given in two spellings");
-    const isCount = isFilter && name === "limit";
-    if (ANSWERED.has(name) && !isCount) {
-      const advice = name === "pending" ? '; to hold money, pass flags: ["pending"]' : "";
-      throw new InvalidRequest(name, `is set by the ledger, not in a request${advice}`);
-    }
-    // JSON would leave the first two out, and make `{}` of a Set.
-    if (["function", "symbol"].includes(typeof value) || (name === "flags" && !Array.isArray(value))) {
-      throw new InvalidRequest(name, name === "flags" ? "must be an array" : `must not be a ${typeof value}`);
-    }
-    if (TEXTS.has(name)) checkText(name, value);
-    fields.set(name, WIDE.has(name) && !isCount ? toDecimal(name, value) : value);
+    fields.set(name, convert(name, value));
   }
   return Object.fromEntries(fields);
 }
 
+function toFlags(value, known) {
+  if (!Array.isArray(value)) throw new InvalidRequest("flags", "must be an array of names");
+  const flags = [...new Set(value)]; // a node limits the length of the list
+  for (const flag of flags) {
+    if (known.includes(flag)) continue;
+    throw new InvalidRequest("flags", `\`${String(flag).slice(0, 60)}\` is no flag; the flags are ${known.join(", ")}`);
+  }
+  return flags;
+}
+
 // The errors don't repeat the value, since errors are logged.
-function checkText(name, value) {
+function toText(name, value) {
   if (typeof value !== "string") throw new InvalidRequest(name, "must be a string");
   // A URL would have U+FFFD in its place.
   if (/\p{Surrogate}/u.test(value)) throw new InvalidRequest(name, "has an unpaired surrogate, which UTF-8 can't encode");
+  if (new TextEncoder().encode(value).length > TEXTS.get(name)) {
+    throw new InvalidRequest(name, `must not be longer than ${TEXTS.get(name)} bytes of UTF-8`);
+  }
+  if (CONTROL.test(value)) {
+    throw new InvalidRequest(name, "must not have control characters, line breaks or bidirectional controls");
+  }
+  return value;
 }
 
 /** Refuses options that nothing reads. */
@@ -80,6 +145,7 @@ export function toDecimal(name, value) {
   }
   // A number may have been rounded already.
   if (typeof value !== "bigint") throw new InvalidRequest(name, `must be a bigint such as 5n, and is ${value}`);
+  if (value < 0n || value > ALL) throw new InvalidRequest(name, "must be from 0 to 2^128 - 1");
   return value.toString();
 }
 

@@ -6,6 +6,7 @@
 
 import { readFileSync } from "node:fs";
 import { createInterface } from "node:readline";
+import { setTimeout as sleep } from "node:timers/promises";
 
 import { Client, IdGenerator, JangbuError } from "../src/index.js";
 import { fromJson } from "../src/records.js";
@@ -17,18 +18,25 @@ const plain = (value) => JSON.parse(JSON.stringify(value, (_, each) => (typeof e
 const wide = (value) => typeof value === "bigint" && value;
 
 const calls = {
-  async create_account(client, { account }) {
-    return (await client.createAccount(fromJson(account))).status;
+  async create_account(client, { account }, options) {
+    return (await client.createAccount(fromJson(account), options)).status;
   },
-  async create_transfer(client, { transfer }) {
-    const { status, amount } = await client.createTransfer(fromJson(transfer));
+  async create_transfer(client, { transfer }, options) {
+    const { status, amount } = await client.createTransfer(fromJson(transfer), options);
     return { status, amount };
   },
-  async create_transfers(client, { transfers }) {
-    return (await client.createTransfers(fromJson(transfers))).map(({ status }) => status);
+  async create_transfers(client, { transfers }, options) {
+    return (await client.createTransfers(fromJson(transfers), options)).map(({ status }) => status);
   },
-  async get_transfer(client, { id }) {
-    const found = await client.getTransfer(BigInt(id));
+  async get_account(client, { id }, options) {
+    const found = await client.getAccount(BigInt(id), options);
+    return found ? wide(found.balance) : "absent";
+  },
+  async lookup_accounts(client, { ids }, options) {
+    return (await client.lookupAccounts(ids.map(BigInt), options)).map(({ id }) => id);
+  },
+  async get_transfer(client, { id }, options) {
+    const found = await client.getTransfer(BigInt(id), options);
     return found ? { id: found.id, amount: found.amount, state: found.pending.state } : "absent";
   },
   async get_refunds(client, { id }) {
@@ -63,6 +71,31 @@ const calls = {
       if (pages.length === polls) return pages;
     }
   },
+  async together(client, { calls: [first, ...others] }) {
+    const reported = report(client, first);
+    await sleep(100);
+    return Promise.all([reported, ...others.map((call) => report(client, call))]);
+  },
+  async load(client, { kind, callers, count, seconds, first_id: firstId, accounts: texts, ledger }) {
+    const accounts = texts.map(BigInt);
+    const account = (index) => accounts[index % accounts.length];
+    const lookup = async (index) => ((await client.getAccount(account(index))) ? "found" : "absent");
+    const pay = async (index) => {
+      const sides = { debitAccountId: account(index), creditAccountId: account(index + 1) };
+      const id = BigInt(firstId) + BigInt(index);
+      return (await client.createTransfer({ id, ...sides, amount: 1n, ledger, code: 1 })).status;
+    };
+    const [outcomes, startedAt] = [[], performance.now()];
+    const elapsed = () => (performance.now() - startedAt) / 1_000;
+    const caller = async () => {
+      while (outcomes.length < count && elapsed() < seconds) {
+        const index = outcomes.push(undefined) - 1;
+        outcomes[index] = await { pay, lookup }[kind](index).catch((error) => error.name);
+      }
+    };
+    await Promise.all(Array.from({ length: callers }, caller));
+    return { seconds: elapsed(), outcomes };
+  },
   async ids(_, { clock, randomness }) {
     const bytes = [...Buffer.from(randomness, "hex")];
     const times = [...clock];
@@ -73,7 +106,7 @@ const calls = {
 
 async function report(client, call) {
   try {
-    return plain(await calls[call.call](client, call));
+    return plain(await calls[call.call](client, call, { timeoutMs: call.timeout_ms }));
   } catch (error) {
     if (!(error instanceof JangbuError)) throw error;
     if (error.ids && error.message.includes("nothing was done by this call")) throw error;
@@ -85,8 +118,7 @@ async function report(client, call) {
 
 for await (const line of createInterface({ input: process.stdin })) {
   const script = JSON.parse(line);
-  const { nodes, timeout_ms: timeoutMs = 10_000, attempt_timeout_ms: attemptTimeoutMs = 2_000, token } = script.client;
-  const settings = { timeoutMs, attemptTimeoutMs, token };
+  const { nodes, ...settings } = fromJson(script.client);
   for (const name of ["ca", "certificate", "key"]) {
     if (script.client[name]) settings[name] = readFileSync(script.client[name]);
   }

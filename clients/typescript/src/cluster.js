@@ -1,0 +1,195 @@
+// The nodes of a cluster: sends a request to one after another, until there is a response or no time left.
+//
+//     result                                     ─► return it
+//     refused by the rules, malformed, forbidden ─► return the error
+//     overloaded                                 ─► the same node, after the delay that it asks for
+//     unavailable, no connection                 ─► the next node
+//     cut, silent, or no response of ours        ─► the next node; the request is now in doubt
+//
+// Invariants
+// * A retry has the same ids and the same content, byte for byte.
+// * The doubt of an attempt is reported, whatever the later ones say.
+//
+// Not here: what doubt means for a call, and how many requests are in flight (queue.js).
+
+import { Connections } from "#platform";
+
+import { InvalidRequest, NotAllowed, Overloaded, Refused, Unavailable } from "./errors.js";
+import { fromJson } from "./records.js";
+
+// The most attempts of a call that reach a node: one for each of a small cluster.
+const ATTEMPTS_MAX = 3;
+// The bounds of the random pauses: the longest is about as long as an election takes.
+const PAUSE_MIN_MS = 20;
+const PAUSE_MAX_MS = 500;
+// How long a failed node is avoided, on average: about as long as a restart takes.
+const AVOIDED_FOR_MS = 5_000;
+
+// An attempt that may be followed by another one.
+class Failed {
+  constructor(error, { inDoubt = false, reached = true, atFault = true } = {}) {
+    // `error`: the call's if this was the last attempt and nothing was done. `inDoubt`: whether the request may have
+    // been carried out. `reached`: whether there was a connection. `atFault`: whether other calls should avoid the
+    // node.
+    Object.assign(this, { error, inDoubt, reached, atFault });
+  }
+}
+
+// A node has read its state, and the record isn't there. Any other 404 may be a proxy's.
+export class Absent extends InvalidRequest {}
+
+export class Cluster {
+  #nodes;
+  #headers = { Accept: "application/json", "Content-Type": "application/json" };
+  #settings;
+  #connections;
+  #pollConnections;
+
+  constructor(nodes, { token: tokenText, ...tls }, settings) {
+    this.#settings = settings;
+    const token = tokenText?.trim(); // its file ends with a newline
+    if (token && /[^!-~]/.test(token)) throw new InvalidRequest("token", "has characters that no token has");
+    this.#nodes = [nodes].flat().map((address) => ({ url: urlOf(address), avoidedUntil: 0 }));
+    if (this.#nodes.length === 0) throw new InvalidRequest("nodes", "is empty");
+    if (token && this.#nodes.some(({ url }) => url.protocol === "http:")) {
+      throw new InvalidRequest("token", "would be sent in plain text: use https");
+    }
+    if (token) this.#headers.Authorization = `Bearer ${token}`;
+    this.#connections = new Connections(tls, settings.connectionsMax);
+    this.#pollConnections = new Connections(tls, Infinity);
+  }
+
+  close() {
+    this.#connections.close();
+    this.#pollConnections.close();
+  }
+
+  /**
+   * Resolves to `inDoubt` with the `value` that `parse` returns, or with an `error`; a final one has the HTTP `status`.
+   * `waitMs`: how long the node may wait for news before it responds.
+   */
+  async send({ method, path, body, parse, waitMs = 0 }, { endsAt, timeoutMs, signal }) {
+    // A retry without the time for a response could only put the call in doubt.
+    const retriesEndAt = endsAt - Math.min(100, timeoutMs / 5);
+    const data = body && JSON.stringify(body);
+    const tries = new Map(this.#nodes.map((node) => [node, 0]));
+    let [node, attempts, inDoubt] = [this.#pick(tries), 0, false];
+    while (true) {
+      const limitMs = Math.min(this.#settings.attemptTimeoutMs + waitMs, endsAt - performance.now());
+      tries.set(node, tries.get(node) + 1);
+      const outcome = await this.#attempt(node, method, path, data, { limitMs, waitMs, signal, parse });
+      if (!(outcome instanceof Failed)) return { ...outcome, inDoubt };
+      const { error, reached, atFault } = outcome;
+      attempts += Number(reached);
+      inDoubt ||= outcome.inDoubt || Connections.mayResend;
+      let pauseMs;
+      if (error instanceof Overloaded) {
+        // Callers that were refused together must not return together.
+        pauseMs = error.retryAfterMs * (1 + Math.random());
+      } else {
+        if (atFault) node.avoidedUntil = performance.now() + AVOIDED_FOR_MS * (0.5 + Math.random());
+        node = this.#pick(tries);
+        pauseMs = pauseAfter([...tries.values()].reduce((sum, count) => sum + count) - tries.size);
+      }
+      const isLast = attempts >= ATTEMPTS_MAX || performance.now() + pauseMs >= retriesEndAt;
+      if (!isLast && !signal.aborted) await pause(pauseMs, signal);
+      if (isLast || signal.aborted) return { error, inDoubt };
+    }
+  }
+
+  /** Of those that this call has tried least often, the first that isn't avoided. */
+  #pick(tries) {
+    const now = performance.now();
+    const isBetter = (a, b) =>
+      tries.get(a) - tries.get(b) || Math.max(a.avoidedUntil, now) - Math.max(b.avoidedUntil, now);
+    return [...this.#nodes].sort(isBetter)[0];
+  }
+
+  /** Returns `{ value }`, the final `{ error, status }`, or `Failed`. */
+  async #attempt(node, method, path, body, { limitMs, waitMs, signal, parse }) {
+    if (node.avoidedUntil) {
+      // One call tests the node; the others stay away until it has answered.
+      node.avoidedUntil = Math.max(node.avoidedUntil, performance.now() + AVOIDED_FOR_MS);
+    }
+    const url = new URL(path, node.url);
+    // The node ends a little earlier, so that its response arrives: it knows whether anything was done.
+    if (!waitMs) url.searchParams.set("timeout", `${Math.max(1, Math.floor(limitMs * 0.9))}ms`);
+    const abort = new AbortController();
+    const stop = () => abort.abort();
+    const [timer, startedAt] = [setTimeout(stop, limitMs), performance.now()];
+    const connections = waitMs ? this.#pollConnections : this.#connections;
+    signal.addEventListener("abort", stop);
+    let answer;
+    try {
+      answer = await connections.request(url, { method, headers: this.#headers, body, signal: abort.signal });
+    } catch (cause) {
+      const why = abort.signal.aborted ? "no response in time" : `no response: ${cause.message || cause.code}`;
+      const error = new Unavailable(`${node.url.host}: ${why}`, { cause });
+      // An attempt that was cancelled early, or had little time left after the queue, says nothing about the node.
+      const fairMs = waitMs + Math.min(this.#settings.attemptTimeoutMs, this.#settings.timeoutMs) / 2;
+      const atFault = !abort.signal.aborted || performance.now() - startedAt >= fairMs;
+      return new Failed(error, { inDoubt: !cause.notSent, reached: !cause.notSent, atFault });
+    } finally {
+      clearTimeout(timer);
+      signal.removeEventListener("abort", stop);
+    }
+    let outcome;
+    try {
+      const body = JSON.parse(answer.text);
+      // 422 with results: every event was refused.
+      const isResult = answer.status === 200 || answer.status === 201 || (answer.status === 422 && "results" in body);
+      outcome = isResult ? parse(fromJson(body)) : errorOf(node, answer, body);
+    } catch (cause) {
+      const message = `${node.url.host}: HTTP ${answer.status} ${answer.type}, which is no response of a node`;
+      return new Failed(new Unavailable(message, { cause }), { inDoubt: true });
+    }
+    if (outcome instanceof Failed) return outcome;
+    node.avoidedUntil = 0;
+    return outcome instanceof Error ? { error: outcome, status: answer.status } : { value: outcome };
+  }
+}
+
+/** The error that a node reports: final, or `Failed`. */
+function errorOf(node, { status, type }, problem) {
+  const { reason, done, field = "" } = problem;
+  if (type !== "application/problem+json" || !reason || !done) throw new TypeError("not a problem of ours");
+  const message = problem.detail ?? problem.title ?? reason;
+  if (done === "not_by_this_call") return new Refused(reason, message);
+  const unavailable = new Unavailable(`${node.url.host}: ${message} (${reason})`);
+  if (done !== "no") return new Failed(unavailable, { inDoubt: true, atFault: reason !== "OUTCOME_UNKNOWN" });
+  if (reason === "OVERLOADED") {
+    return new Failed(new Overloaded(problem.retry_after_ms ?? PAUSE_MAX_MS, message), { atFault: false });
+  }
+  if (status >= 500 || status === 429 || status === 408) return new Failed(unavailable);
+  if (status === 401 || status === 403) return new NotAllowed(reason, message);
+  return status === 404 && problem.read_at ? new Absent("id", message) : new InvalidRequest(field, message);
+}
+
+function urlOf(address) {
+  const text = `${address}`.includes("://") ? address : `https://${address}`;
+  try {
+    if (/^https?:\/\/(\[[^\]]+\]|[\p{L}\p{N}_.-]+):[1-9]\d*\/?$/u.test(text)) return new URL(text);
+  } catch {
+    // Such as a port above 65,535.
+  }
+  throw new InvalidRequest("nodes", `"${address}" must be host:port or https://host:port (listen.api of a node)`);
+}
+
+/** The random pause before the next attempt: none until each node was tried once. */
+function pauseAfter(retriesAfterFirstRound) {
+  if (retriesAfterFirstRound < 0) return 0;
+  return Math.random() * Math.min(PAUSE_MAX_MS, PAUSE_MIN_MS * 2 ** retriesAfterFirstRound);
+}
+
+/** Ends early if the call is aborted. */
+function pause(milliseconds, signal) {
+  return new Promise((resolve) => {
+    const done = () => {
+      clearTimeout(timer);
+      signal.removeEventListener("abort", done);
+      resolve();
+    };
+    const timer = setTimeout(done, milliseconds);
+    signal.addEventListener("abort", done);
+  });
+}

@@ -1,0 +1,207 @@
+// The queue of a client's calls: bounds the requests in flight, and batches the calls that wait.
+//
+//     call ─► waits with the others of its kind ─► a request, alone or as a batch ─► Cluster.send ─► its own result
+//
+// A call is sent at once if the bounds allow it. A request keeps its place among those in flight during its retries.
+//
+// Invariants
+// * A call's result is what it would have been alone, and its events stay together in one request.
+// * A call ends by its own deadline or signal. If it ends while it waits, it is not sent.
+// * A write in doubt never ends with an error that says that nothing was done.
+
+import { AT_LIMIT, OutcomeUnknown, Overloaded, Refused, Unavailable } from "./errors.js";
+
+// The most events of a batch: with full text, its body stays far below a node's limit of 4 MiB.
+const BATCH_EVENTS_MAX = 1_000;
+// About as long as a few full batches take.
+const RETRY_AFTER_MS = 100;
+// The HTTP statuses of a batch that may be the fault of one call.
+const ONE_CALLS_FAULT = [400, 403, 409, 413, 422];
+
+export class Queue {
+  #cluster;
+  #settings;
+  // By kind: the calls that wait, oldest first, and the count of requests in flight. `undefined`: those sent alone.
+  #lanes = new Map([[undefined, { waiting: new Set(), inFlight: 0 }]]);
+  #inFlight = 0;
+  #calls = new Set();
+  // One listener serves all calls of a signal: Node.js warns of more than ten.
+  #bySignal = new Map();
+  #callCount = 0;
+  #isClosed = false;
+
+  constructor(cluster, settings) {
+    this.#cluster = cluster;
+    this.#settings = settings;
+  }
+
+  /**
+   * Resolves to the call's result. `request`: what it sends alone. `ids`: those that a write creates. One that may be
+   * batched has a `kind`, which makes a request of the `events` of many calls, and `share(response, offset)`, which
+   * returns its own `{ value }` or `{ error }` of the batch's response.
+   */
+  call({ request, ids = [], kind, events, share }, { timeoutMs, signal }) {
+    return new Promise((resolve, reject) => {
+      signal?.throwIfAborted();
+      if (this.#isClosed) throw new Unavailable("the client is closed");
+      const lane = this.#lane(this.#settings.batching ? kind : undefined);
+      const waitingCount = [...this.#lanes.values()].reduce((sum, { waiting }) => sum + waiting.size, 0);
+      if (!request.waitMs && !this.#hasRoom(lane) && waitingCount >= this.#settings.queueMax) {
+        throw new Overloaded(RETRY_AFTER_MS, "the client's queue is full (queueMax)");
+      }
+      const limitMs = timeoutMs + (request.waitMs ?? 0);
+      const call = {
+        request, ids, events, share, timeoutMs, signal, resolve, reject, lane,
+        number: this.#callCount++,
+        endsAt: performance.now() + limitMs,
+        inDoubt: false,
+        // While it is in flight: the calls that still wait for its request, and how to abort that.
+        flight: undefined,
+        timer: setTimeout(() => this.#leave(call), limitMs),
+      };
+      if (signal) this.#callsOf(signal).add(call);
+      this.#calls.add(call);
+      // A long poll has a connection of its own.
+      if (request.waitMs) return void this.#send([call]);
+      lane.waiting.add(call);
+      this.#dispatch();
+    });
+  }
+
+  close() {
+    this.#isClosed = true;
+    for (const call of this.#calls) this.#leave(call);
+  }
+
+  #callsOf(signal) {
+    if (!this.#bySignal.has(signal)) {
+      this.#bySignal.set(signal, new Set());
+      signal.addEventListener("abort", this.#onAbort);
+    }
+    return this.#bySignal.get(signal);
+  }
+
+  #onAbort = ({ target: signal }) => this.#bySignal.get(signal).forEach((call) => this.#leave(call));
+
+  #lane(kind) {
+    if (!this.#lanes.has(kind)) this.#lanes.set(kind, { kind, waiting: new Set(), inFlight: 0 });
+    return this.#lanes.get(kind);
+  }
+
+  #hasRoom({ kind, inFlight }) {
+    return this.#inFlight < this.#settings.connectionsMax && (!kind || inFlight < this.#settings.batchesMax);
+  }
+
+  /** Starts requests while there is room, first for the kind with the oldest call. */
+  #dispatch() {
+    const oldest = ({ waiting: [call] }) => call.number;
+    while (true) {
+      const ready = [...this.#lanes.values()].filter((lane) => lane.waiting.size > 0 && this.#hasRoom(lane));
+      const [lane] = ready.sort((a, b) => oldest(a) - oldest(b));
+      if (!lane) return;
+      const calls = this.#take(lane);
+      if (calls.length === 0) continue;
+      this.#inFlight++;
+      lane.inFlight++;
+      this.#send(calls, lane.kind).finally(() => {
+        this.#inFlight--;
+        lane.inFlight--;
+        this.#dispatch();
+      });
+    }
+  }
+
+  /** Removes the calls of the next request from `waiting`. */
+  #take({ kind, waiting }) {
+    const [calls, now] = [[], performance.now()];
+    let room = BATCH_EVENTS_MAX;
+    for (const call of waiting) {
+      // Its timer or listener may not have run yet.
+      if (call.endsAt <= now || call.signal?.aborted) {
+        this.#leave(call);
+        continue;
+      }
+      room -= kind ? call.events.length : BATCH_EVENTS_MAX;
+      if (room < 0) break;
+      waiting.delete(call);
+      calls.push(call);
+    }
+    return calls;
+  }
+
+  /** Never rejects: nothing awaits it, so that would end the process. */
+  async #send(calls, kind) {
+    try {
+      await this.#exchange(calls, kind);
+    } catch (cause) {
+      const error = new Unavailable(`the client failed: ${cause}`, { cause });
+      for (const call of calls) {
+        call.inDoubt = true;
+        if (this.#calls.has(call)) this.#end(call, { error });
+      }
+    }
+  }
+
+  async #exchange(calls, kind) {
+    const flight = { calls: new Set(calls), abort: new AbortController() };
+    for (const call of calls) call.flight = flight;
+    const isBatch = calls.length > 1;
+    const request = isBatch ? kind(calls.flatMap((call) => call.events)) : calls[0].request;
+    const { endsAt, timeoutMs } = calls.reduce((latest, call) => (call.endsAt > latest.endsAt ? call : latest));
+    const outcome = await this.#cluster.send(request, { endsAt, timeoutMs, signal: flight.abort.signal });
+    for (const call of calls) call.inDoubt ||= outcome.inDoubt;
+    if (isBatch && outcome.error && ONE_CALLS_FAULT.includes(outcome.status) && !flight.abort.signal.aborted) {
+      return this.#requeueSingly(flight.calls);
+    }
+    let offset = 0;
+    for (const call of calls) {
+      const own = isBatch && !outcome.error ? call.share(outcome.value, offset) : outcome;
+      if (flight.calls.has(call)) this.#end(call, own);
+      if (isBatch) offset += call.events.length;
+    }
+  }
+
+  #requeueSingly(calls) {
+    const lane = this.#lane(undefined);
+    for (const call of calls) Object.assign(call, { lane, flight: undefined });
+    lane.waiting = new Set([...calls, ...lane.waiting].sort((a, b) => a.number - b.number));
+  }
+
+  /** Ends a call whose deadline has passed, whose signal is aborted, or whose client is closed. */
+  #leave(call) {
+    const { flight } = call;
+    // The last call of a request aborts it, and ends with its outcome, which tells whether anything was sent.
+    if (flight?.calls.size === 1) return flight.abort.abort();
+    // The batch goes on for the others, with this call's events.
+    if (flight) call.inDoubt = true;
+    flight?.calls.delete(call);
+    const error = flight
+      ? new Unavailable("no response in time")
+      : new Overloaded(RETRY_AFTER_MS, "the call timed out in the client's queue");
+    this.#end(call, { error });
+  }
+
+  #end(call, { value, error, status }) {
+    clearTimeout(call.timer);
+    const others = this.#bySignal.get(call.signal);
+    if (others?.delete(call) && others.size === 0) {
+      this.#bySignal.delete(call.signal);
+      call.signal.removeEventListener("abort", this.#onAbort);
+    }
+    call.lane.waiting.delete(call);
+    this.#calls.delete(call);
+    const { ids, signal } = call;
+    const inDoubt = call.inDoubt && ids.length > 0;
+    if (!error) {
+      // A limit burns no id, so the earlier attempt may still create what this one wasn't admitted for.
+      const isOpen = inDoubt && Array.isArray(value) && value.some((result) => AT_LIMIT.includes(result.status));
+      return isOpen ? call.reject(new OutcomeUnknown(ids, "the cluster has reached a limit")) : call.resolve(value);
+    }
+    if (error instanceof Refused) return call.reject(error);
+    if (this.#isClosed && !status) error = new Unavailable("the client is closed");
+    if (!inDoubt) return call.reject(signal?.aborted ? signal.reason : error);
+    // Without the errors whose message says that nothing was done.
+    const cause = signal?.aborted ? signal.reason : error.detail ? error.cause : error;
+    call.reject(new OutcomeUnknown(ids, signal?.aborted ? "aborted" : error.detail ?? error.message, { cause }));
+  }
+}

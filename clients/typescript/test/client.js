@@ -1,0 +1,202 @@
+// What the conformance scripts don't cover: signals, `close`, and the checks of arguments.
+//
+//     node test/client.js
+
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { createServer } from "node:http";
+import { json } from "node:stream/consumers";
+import { test } from "node:test";
+
+import { ALL, Client, OutcomeUnknown } from "../src/index.js";
+import { Queue } from "../src/queue.js";
+import { toJson } from "../src/records.js";
+
+const payment = (id) => ({ id, debitAccountId: 1n, creditAccountId: 2n, amount: 5n, ledger: 700, code: 1 });
+
+/** A client of one node. `next` resolves to the node's next request, which waits until the test calls `create`. */
+async function start(t, settings) {
+  const node = createServer().listen(0, "127.0.0.1");
+  await once(node, "listening");
+  const client = new Client(`http://127.0.0.1:${node.address().port}`, settings);
+  t.after(() => (client.close(), node.close()));
+  const next = async () => {
+    const [request, response] = await once(node, "request");
+    const body = request.method === "GET" ? undefined : await json(request);
+    const results = body?.transfers?.map(({ id }) => ({ id, status: "created" }));
+    const create = () => response.end(JSON.stringify(results ? { results } : { status: "created" }));
+    return { body, ids: results?.map(({ id }) => id), create };
+  };
+  return { client, next };
+}
+
+test("an aborted call leaves the queue, or is in doubt if its batch was sent; its neighbours go on", async (t) => {
+  const { client, next } = await start(t, { batchesMax: 1 });
+  const [early, late] = [new AbortController(), new AbortController()];
+  const first = client.createTransfer(payment(1n));
+  const dropped = client.createTransfer(payment(2n), { signal: early.signal });
+  const inDoubt = client.createTransfer(payment(3n), { signal: late.signal });
+  const neighbour = client.createTransfer(payment(4n));
+  early.abort(new Error("early"));
+  await assert.rejects(dropped, { message: "early" });
+  (await next()).create();
+  const batch = await next();
+  assert.deepEqual(batch.ids, ["3", "4"]);
+  late.abort("late");
+  await assert.rejects(inDoubt, { name: "OutcomeUnknown", ids: [3n], cause: "late" });
+  batch.create();
+  assert.deepEqual([(await first).id, (await neighbour).id], [1n, 4n]);
+});
+
+test("close ends a write that was sent in doubt, and a waiting or later call as unavailable", async (t) => {
+  const { client, next } = await start(t, { connectionsMax: 1 });
+  const calls = [client.createTransfer(payment(1n)), client.createTransfer(payment(2n))];
+  await next();
+  client.close();
+  const outcomes = await Promise.allSettled([...calls, client.getAccount(1n)]);
+  assert.deepEqual(outcomes.map(({ reason }) => reason.name), ["OutcomeUnknown", "Unavailable", "Unavailable"]);
+});
+
+test("a long poll takes no connection from payments", async (t) => {
+  const { client, next } = await start(t, { connectionsMax: 1, timeoutMs: 1_000 });
+  client.events().next().catch(() => {});
+  await next();
+  await Promise.all([client.createTransfer(payment(1n)), next().then(({ create }) => create())]);
+});
+
+test("a waiting call is sent as it was when it was made", async (t) => {
+  const { client, next } = await start(t, { batchesMax: 1 });
+  const hold = { ...payment(2n), flags: ["pending"] };
+  const calls = [client.createTransfer(payment(1n)), client.createTransfer(hold)];
+  hold.flags.pop();
+  (await next()).create();
+  const { body, create } = await next();
+  create();
+  await Promise.all(calls);
+  assert.deepEqual(body.flags, ["pending"]);
+});
+
+test("hold, post, void, refund and chain set their flags", async (t) => {
+  const { client, next } = await start(t);
+  const sent = async (call) => {
+    const { body, create } = await next();
+    create();
+    await call;
+    return body;
+  };
+  const [id, ledger] = [8n, 700];
+  assert.deepEqual((await sent(client.hold(payment(id)))).flags, ["pending"]);
+  assert.deepEqual(await sent(client.post({ id, pendingId: 7n, ledger })),
+    { pending_id: "7", ledger, amount: `${ALL}`, flags: ["post_pending_transfer"] });
+  assert.deepEqual(await sent(client.void({ id, pendingId: 7n, ledger })),
+    { pending_id: "7", ledger, flags: ["void_pending_transfer"] });
+  assert.deepEqual(await sent(client.refund({ id, originalId: 7n, ledger, amount: 2n, memo: "late" })),
+    { pending_id: "7", ledger, amount: "2", memo: "late", flags: ["refund"] });
+  const { transfers } = await sent(client.chain([payment(1n), payment(2n)]));
+  assert.deepEqual(transfers.map(({ flags }) => flags), [["linked"], undefined]);
+  await assert.rejects(client.post({ id, pendingId: 7n, ledger, amount: undefined }), { field: "amount" });
+  await assert.rejects(client.refund({ id, originalId: 7n, ledger }), { field: "amount" });
+});
+
+test("a bad address or setting is refused", () => {
+  for (const address of ["seoul", "seoul:0", "seoul:74030", "se oul:7403", "ftp://seoul:7403", "seoul:7403/v1", 7403]) {
+    assert.throws(() => new Client(address), { name: "InvalidRequest", field: "nodes" });
+  }
+  for (const [field, value] of Object.entries({ batching: "no", batchesMax: 0, queueMax: 1.5, timeoutMs: 2 ** 31 })) {
+    assert.throws(() => new Client("seoul:7403", { [field]: value }), { name: "InvalidRequest", field });
+  }
+});
+
+test("an aborted write that was sent is in doubt; anything else ends with the signal's reason", async (t) => {
+  let abort;
+  const silent = createServer(() => abort.abort("shutting down")).listen(0, "127.0.0.1");
+  await new Promise((resolve) => silent.on("listening", resolve));
+  const client = new Client(`http://127.0.0.1:${silent.address().port}`);
+  t.after(() => (client.close(), silent.close()));
+  const transfer = { id: 7n, debitAccountId: 1n, creditAccountId: 2n, amount: 5n, ledger: 700, code: 1 };
+
+  abort = new AbortController();
+  await assert.rejects(client.createTransfer(transfer, { signal: abort.signal }), (error) => {
+    assert.ok(error instanceof OutcomeUnknown);
+    assert.deepEqual([error.ids, error.cause], [[7n], "shutting down"]);
+    return true;
+  });
+  const isReason = (reason) => reason === "shutting down";
+  await assert.rejects(client.createTransfer(transfer, { signal: abort.signal }), isReason);
+  abort = new AbortController();
+  await assert.rejects(client.getTransfer(7n, { signal: abort.signal }), isReason);
+});
+
+test("a number is no amount: it may have been rounded", async () => {
+  const client = new Client("127.0.0.1:1");
+  await assert.rejects(client.createTransfer({ id: 7n, amount: 5 }), { name: "InvalidRequest", field: "amount" });
+});
+
+test("a time limit that is no number would never end a call", () => {
+  assert.throws(() => new Client("127.0.0.1:1", { timeoutMs: NaN }), { name: "InvalidRequest", field: "timeoutMs" });
+});
+
+test("nothing of a request is dropped: a hold must not become a payment", async () => {
+  const client = new Client("127.0.0.1:1", { timeoutMs: 50 });
+  const transfer = { id: 7n, debitAccountId: 1n, creditAccountId: 2n, amount: 5n, ledger: 700, code: 1 };
+  const refused = (field, ...call) => assert.rejects(client.createTransfer(...call), { name: "InvalidRequest", field });
+  await refused("pending", { ...transfer, pending: true });
+  await refused("time_out", { ...transfer, timeOut: 5 });
+  await refused("ledger", { ...transfer, ledger: 700n });
+  await refused("id", { ...transfer, id: undefined });
+  await refused("pending", transfer, { pending: true });
+  await refused("flags", { ...transfer, flags: () => ["pending"] });
+  await refused("debit_account_id", { ...transfer, debit_account_id: 3n });
+  class Hold {
+    get flags() {
+      return ["pending"];
+    }
+  }
+  assert.deepEqual(toJson(Object.assign(new Hold(), transfer)).flags, ["pending"]);
+  assert.throws(() => new Client("127.0.0.1:1", { timeout: 5 }), { name: "InvalidRequest", field: "timeout" });
+});
+
+test("what a node would refuse is refused before it can join a batch", async () => {
+  const client = new Client("127.0.0.1:1", { timeoutMs: 50 });
+  const refused = (field, call) => assert.rejects(call, { name: "InvalidRequest", field });
+  for (const [field, fields] of [
+    ["memo", { memo: "\u202e" }], ["flags", { flags: ["history"] }], ["flags", { flags: Array(1) }],
+    ["code", { code: 2 ** 16 }], ["ledger", { ledger: 2 ** 32 }], ["user_data_64", { userData64: 2n ** 64n }],
+    ["amount", { amount: undefined }], ["user_data_128", { flags: ["setting_limit"] }],
+    ["timestamp", { flags: ["imported"], timestamp: new Date(-1) }],
+  ]) {
+    await refused(field, client.createTransfer({ ...payment(7n), ...fields }));
+    await refused(`transfers[1].${field}`, client.chain([payment(6n), { ...payment(7n), ...fields }]));
+  }
+  await refused("ids", client.lookupAccounts([]));
+});
+
+test("a response that switches protocols ends the attempt", { timeout: 5_000 }, async (t) => {
+  const upgrade = "HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: h2c\r\n\r\n";
+  const node = createServer(({ socket }) => socket.write(upgrade)).listen(0, "127.0.0.1");
+  await once(node, "listening");
+  const client = new Client(`http://127.0.0.1:${node.address().port}`, { attemptTimeoutMs: 10_000 });
+  t.after(() => (client.close(), node.close()));
+  await assert.rejects(client.createTransfer(payment(1n)), OutcomeUnknown);
+});
+
+test("an exception while sending ends the call, not the process", async () => {
+  const queue = new Queue({ send: () => assert.fail("a bug") }, { connectionsMax: 1 });
+  for (const request of [{}, {}, { waitMs: 1 }]) {
+    await assert.rejects(queue.call({ request, ids: [1n] }, { timeoutMs: 1_000 }), OutcomeUnknown);
+  }
+});
+
+test("a read checks its arguments as a write does", async () => {
+  const client = new Client("127.0.0.1:1", { timeoutMs: 50 });
+  const refused = (field, call) => assert.rejects(call, { name: "InvalidRequest", field });
+  for (const id of [2 ** 53, "1/../3", -1n, 2n ** 128n]) {
+    await refused("id", client.getAccount(id));
+    await refused("id", client.getTransfer(id));
+    await refused("id", client.accountTransfers(id).next());
+    await refused("ids", client.lookupAccounts([id]));
+    await refused("after", client.events(id).next());
+  }
+  await refused("waitMs", client.events(0n, { waitMs: "1ms#" }).next());
+  assert.throws(() => new Client("127.0.0.1:1", { read: "local#" }), { name: "InvalidRequest", field: "read" });
+});
