@@ -2,7 +2,7 @@
 //
 //     java -cp jangbu.jar examples/Pay.java HOST:PORT…
 //
-// JANGBU_CA (a file) and JANGBU_TOKEN are its credentials.
+// Its credentials: JANGBU_CA, and JANGBU_TOKEN or JANGBU_CERT and JANGBU_KEY, as `jangbu dev env` sets them.
 
 import io.jangbu.Account;
 import io.jangbu.Client;
@@ -15,6 +15,9 @@ class Pay {
         Client.Builder settings = Client.builder(nodes);
         if (System.getenv("JANGBU_CA") != null) {
             settings.ca(Path.of(System.getenv("JANGBU_CA")));
+        }
+        if (System.getenv("JANGBU_CERT") != null) {
+            settings.certificate(Path.of(System.getenv("JANGBU_CERT")), Path.of(System.getenv("JANGBU_KEY")));
         }
         try (Client client = settings.token(System.getenv("JANGBU_TOKEN")).build()) {
             BigInteger payer = BigInteger.ONE;

@@ -2,8 +2,10 @@ package io.jangbu;
 
 import java.math.BigInteger;
 import java.util.HashMap;
+import java.util.LinkedHashSet;
 import java.util.List;
 import java.util.Map;
+import java.util.Set;
 
 /**
  * An account. What isn't set is {@code null} or 0. The fields from {@code debitsPending} on are the ledger's.
@@ -16,7 +18,7 @@ import java.util.Map;
  * @param memo a description for people; up to 255 bytes of UTF-8
  * @param balance posted credits less posted debits; may be negative
  * @param limit the overdraft limit, which a transfer with the flag {@code setting_limit} sets; not in change events
- * @param timestamp nanoseconds since 1970
+ * @param timestamp nanoseconds since 1970; yours to set only with the flag {@code imported}
  */
 public record Account(
         BigInteger id, long ledger, int code, List<String> flags, BigInteger userData128, BigInteger userData64,
@@ -29,6 +31,7 @@ public record Account(
 
     public static final class Builder {
         private final Map<String, Object> fields = new HashMap<>();
+        private final Set<String> flags = new LinkedHashSet<>();
 
         private Builder(BigInteger id) {
             set("id", id);
@@ -42,8 +45,10 @@ public record Account(
             return set("code", code);
         }
 
+        /** Adds flags to those that it has. */
         public Builder flags(String... flags) {
-            return set("flags", List.of(flags));
+            this.flags.addAll(List.of(flags));
+            return set("flags", List.copyOf(this.flags));
         }
 
         public Builder userData128(BigInteger userData) {
@@ -66,8 +71,13 @@ public record Account(
             return set("memo", memo);
         }
 
+        /** Nanoseconds since 1970; only with the flag {@code imported}. */
+        public Builder timestamp(long timestamp) {
+            return set("timestamp", timestamp);
+        }
+
         public Account build() {
-            return Records.create(Account.class, fields::get);
+            return Records.create(Account.class, fields);
         }
 
         private Builder set(String name, Object value) {

@@ -5,7 +5,7 @@ import java.time.Duration;
 import java.util.List;
 
 /** The errors of a call, divided by what the caller can do next. */
-public abstract sealed class JangbuException extends RuntimeException {
+public abstract sealed class JangbuException extends RuntimeException implements Cloneable {
     /** The message without what it says of the whole call. */
     private final String detail;
 
@@ -18,8 +18,17 @@ public abstract sealed class JangbuException extends RuntimeException {
         this.detail = detail;
     }
 
+    /** A copy with this thread's stack trace: the error arose in another thread, perhaps for several calls. */
+    JangbuException here() {
+        try {
+            return (JangbuException) ((JangbuException) clone()).fillInStackTrace();
+        } catch (CloneNotSupportedException impossible) {
+            throw new AssertionError(impossible);
+        }
+    }
+
     /** The request is malformed, and nothing was done. Correct the field; a retry is useless. */
-    public static non-sealed class InvalidRequest extends JangbuException {
+    public static final class InvalidRequest extends JangbuException {
         private final String field;
 
         InvalidRequest(String field, String message) {
@@ -76,6 +85,12 @@ public abstract sealed class JangbuException extends RuntimeException {
             return "quota_exceeded".equals(status) || "low_disk_space".equals(status);
         }
 
+        /** The statuses that burn a transfer's id. */
+        private static final List<String> BURNING = List.of(
+                "debit_account_not_found", "credit_account_not_found", "pending_transfer_not_found",
+                "original_not_found", "debit_account_already_closed", "credit_account_already_closed",
+                "debit_account_frozen", "debit_account_not_frozen", "exceeds_credits", "exceeds_debits");
+
         private static String advice(String status) {
             if (isAtLimit(status)) {
                 return "when an operator has made room, repeat it with the same id";
@@ -84,15 +99,24 @@ public abstract sealed class JangbuException extends RuntimeException {
                 return "an earlier attempt with this id, perhaps the first one of this call, was refused and moved "
                         + "nothing: to try again on purpose, use a new id";
             }
+            if (status.equals("exceeds_refundable_amount")) {
+                return "less is left to refund: get the original for what is refunded already";
+            }
             if (status.startsWith("exists_with_different_")) {
                 return "the id belongs to another record, which stands in the ledger: look it up before you choose a "
                         + "new id";
             }
-            return "what was refused had no effect: to try again on purpose, use a new id";
+            if (status.startsWith("imported_event_")) {
+                return "see the rules for imports: docs/reference/ledger.md#importing-history";
+            }
+            if (BURNING.contains(status)) {
+                return "what was refused had no effect: to try again on purpose, use a new id";
+            }
+            return "what was refused had no effect";
         }
     }
 
-    /** The cluster has more load than capacity, and this call did nothing. */
+    /** The cluster or the client's queue has more load than capacity, and this call did nothing. */
     public static final class Overloaded extends JangbuException {
         private final Duration retryAfter;
 

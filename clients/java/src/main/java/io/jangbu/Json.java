@@ -54,7 +54,11 @@ final class Json {
         } else if (value instanceof String string) {
             out.append('"');
             for (char c : string.toCharArray()) {
-                out.append(c < ' ' || c == '"' || c == '\\' ? "\\u%04x".formatted((int) c) : c);
+                if (c < ' ' || c == '"' || c == '\\') {
+                    out.append("\\u%04x".formatted((int) c));
+                } else {
+                    out.append(c);
+                }
             }
             out.append('"');
         } else {

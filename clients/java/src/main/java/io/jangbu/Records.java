@@ -1,5 +1,7 @@
 package io.jangbu;
 
+import io.jangbu.JangbuException.InvalidRequest;
+import java.lang.reflect.Constructor;
 import java.lang.reflect.ParameterizedType;
 import java.lang.reflect.RecordComponent;
 import java.lang.reflect.Type;
@@ -10,47 +12,135 @@ import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
-import java.util.function.Function;
+import java.util.function.IntFunction;
+import java.util.regex.Pattern;
 
 /** Converts records to and from the ledger's JSON: snake_case there, with 64 and 128 bits as decimal strings. */
 final class Records {
-    /** At most 32 bits: numbers in JSON. */
-    private static final Set<String> NARROW = Set.of("ledger", "code", "user_data_32", "timeout");
+    /** The most events of a request, and the most records of a response. */
+    static final int COUNT_MAX = 8189;
+
+    /** The integers of fewer than 128 bits. Those of at most 32 are numbers in JSON. */
+    private static final Map<String, Integer> BITS =
+            Map.of("code", 16, "ledger", 32, "user_data_32", 32, "timeout", 32, "user_data_64", 64, "timestamp", 64);
+
+    private static final Map<Class<?>, List<String>> FLAGS = Map.of(
+            Account.class, List.of(
+                    "linked", "debits_must_not_exceed_credits", "credits_must_not_exceed_debits", "history",
+                    "imported", "closed", "frozen"),
+            Transfer.class, List.of(
+                    "linked", "pending", "post_pending_transfer", "void_pending_transfer", "balancing_debit",
+                    "balancing_credit", "closing_debit", "closing_credit", "imported", "unfreezing", "freezing",
+                    "setting_limit", "refund"));
+
+    /** The characters that the ledger refuses in text (ledger/src/text.rs). */
+    private static final Pattern CONTROL =
+            Pattern.compile("[\\x00-\\x1f\\x7f-\\x9f\\x{2028}-\\x{202e}\\x{2066}-\\x{2069}]");
 
     /** What the ledger sets. A request with one of them is refused. */
     private static final Set<String> ANSWERED = Set.of(
             "debits_pending", "debits_posted", "credits_pending", "credits_posted", "balance", "balance_after",
-            "limit", "timestamp", "pending", "refunded", "refunds");
+            "limit", "pending", "refunded", "refunds");
+
+    /** A record's components, with their names in JSON. */
+    private record Shape(Constructor<?> constructor, RecordComponent[] components, List<String> names) {}
+
+    /** Reflection for each record would cost more than its share of a batch. */
+    private static final ClassValue<Shape> SHAPES = new ClassValue<>() {
+        @Override
+        protected Shape computeValue(Class<?> type) {
+            RecordComponent[] components = type.getRecordComponents();
+            Class<?>[] types = Arrays.stream(components).map(RecordComponent::getType).toArray(Class<?>[]::new);
+            List<String> names = Arrays.stream(components).map(component -> snakeCase(component.getName())).toList();
+            try {
+                return new Shape(type.getDeclaredConstructor(types), components, names);
+            } catch (NoSuchMethodException impossible) {
+                throw new AssertionError(impossible);
+            }
+        }
+    };
 
     private Records() {}
 
-    /** The fields of a request, without those that aren't set. */
+    /**
+     * The fields of an account or a transfer in a request, without those that aren't set. Throws for a value that a
+     * node would refuse, together with its whole batch.
+     */
     static Map<String, Object> toJson(Record record) {
+        Shape shape = SHAPES.get(record.getClass());
         Map<String, Object> fields = new LinkedHashMap<>();
-        for (RecordComponent component : record.getClass().getRecordComponents()) {
-            String name = snakeCase(component.getName());
-            Object value = read(component, record);
+        for (int index = 0; index < shape.components.length; index++) {
+            String name = shape.names.get(index);
+            Object value = read(shape.components[index], record);
             boolean isSet = value != null && !value.equals(0L) && !value.equals(0) && !value.equals(List.of());
-            if (isSet && ANSWERED.contains(name)) {
-                throw new JangbuException.InvalidRequest(name, "is set by the ledger, not in a request");
+            if (isSet && name.equals("timestamp")) {
+                if (!(fields.get("flags") instanceof List<?> flags && flags.contains("imported"))) {
+                    throw new InvalidRequest(name, "is set by the ledger, except with the flag imported");
+                }
+            } else if (isSet && ANSWERED.contains(name)) {
+                throw new InvalidRequest(name, "is set by the ledger, not in a request");
+            }
+            if (name.equals("id")) {
+                checkId(name, (BigInteger) value);
             }
             if (value instanceof String) {
                 checkText(name, value);
             }
+            if (isSet && value instanceof List<?> flags) {
+                checkFlags(flags, FLAGS.get(record.getClass()));
+            }
+            if (isSet && value instanceof Number number) {
+                int bits = BITS.getOrDefault(name, 128);
+                checkWidth(name, number instanceof BigInteger big ? big : BigInteger.valueOf(number.longValue()), bits);
+                value = bits > 32 ? value.toString() : value;
+            }
             if (isSet) {
-                fields.put(name, value instanceof BigInteger && !NARROW.contains(name) ? value.toString() : value);
+                fields.put(name, value);
             }
         }
         return fields;
     }
 
-    /** Throws unless UTF-8 can hold the value: the JDK would send {@code ?} for an unpaired surrogate. */
+    /** Returns the id, or throws unless it has 128 bits without a sign. */
+    static BigInteger checkId(String name, BigInteger id) {
+        checkWidth(name, id, 128);
+        return id;
+    }
+
+    private static void checkWidth(String name, BigInteger value, int bits) {
+        if (value == null || value.signum() < 0 || value.bitLength() > bits) {
+            throw new InvalidRequest(name, "must be from 0 to 2^" + bits + " - 1, and is " + value);
+        }
+    }
+
+    private static void checkFlags(List<?> flags, List<String> known) {
+        for (Object flag : flags) {
+            if (flag == null || !known.contains(flag)) {
+                throw new InvalidRequest("flags", "has \"" + flag + "\", which is none of " + known);
+            }
+        }
+    }
+
+    static void checkCount(String name, List<?> events) {
+        if (events.size() > COUNT_MAX) {
+            throw new InvalidRequest(name, "has " + events.size() + " elements: send at most " + COUNT_MAX);
+        }
+    }
+
+    /** Throws unless it is a valid reference or memo. The JDK would send {@code ?} for an unpaired surrogate. */
     static void checkText(String name, Object value) {
         if (!(value instanceof String text)) {
-            throw new JangbuException.InvalidRequest(name, "must be a String");
+            throw new InvalidRequest(name, "must be a String");
         }
         if (!StandardCharsets.UTF_8.newEncoder().canEncode(text)) {
-            throw new JangbuException.InvalidRequest(name, "has an unpaired surrogate, which UTF-8 can't encode");
+            throw new InvalidRequest(name, "has an unpaired surrogate, which UTF-8 can't encode");
+        }
+        int bytesMax = name.equals("memo") ? 255 : 64;
+        if (text.getBytes(StandardCharsets.UTF_8).length > bytesMax) {
+            throw new InvalidRequest(name, "must not be longer than " + bytesMax + " bytes of UTF-8");
+        }
+        if (CONTROL.matcher(text).find()) {
+            throw new InvalidRequest(name, "must not have control characters, line breaks or bidirectional controls");
         }
     }
 
@@ -60,18 +150,26 @@ final class Records {
      */
     static <R extends Record> R fromJson(Class<R> type, Object json) {
         Map<?, ?> fields = (Map<?, ?>) json;
-        return create(type, name -> fields.get(snakeCase(name)));
+        List<String> names = SHAPES.get(type).names;
+        return create(type, index -> fields.get(names.get(index)));
+    }
+
+    static <R extends Record> List<R> listFromJson(Class<R> type, Object json) {
+        return ((List<?>) json).stream().map(each -> fromJson(type, each)).toList();
     }
 
     /** A record of the values of its components, by name; {@code null}: not set. */
-    static <R extends Record> R create(Class<R> type, Function<String, Object> values) {
-        RecordComponent[] components = type.getRecordComponents();
-        Class<?>[] types = Arrays.stream(components).map(RecordComponent::getType).toArray(Class<?>[]::new);
-        Object[] arguments = Arrays.stream(components)
-                .map(component -> convert(component.getGenericType(), values.apply(component.getName())))
-                .toArray();
+    static <R extends Record> R create(Class<R> type, Map<String, Object> values) {
+        RecordComponent[] components = SHAPES.get(type).components;
+        return create(type, index -> values.get(components[index].getName()));
+    }
+
+    private static <R extends Record> R create(Class<R> type, IntFunction<Object> values) {
+        Shape shape = SHAPES.get(type);
+        Object[] arguments = new Object[shape.components.length];
+        Arrays.setAll(arguments, index -> convert(shape.components[index].getGenericType(), values.apply(index)));
         try {
-            return type.getDeclaredConstructor(types).newInstance(arguments);
+            return type.cast(shape.constructor.newInstance(arguments));
         } catch (ReflectiveOperationException impossible) {
             throw new AssertionError(impossible);
         }
@@ -93,7 +191,7 @@ final class Records {
             return null;
         }
         if (type == BigInteger.class) {
-            return new BigInteger(value.toString());
+            return value instanceof BigInteger ? value : new BigInteger(value.toString());
         }
         return type == String.class ? (String) value : fromJson((Class<? extends Record>) type, value);
     }

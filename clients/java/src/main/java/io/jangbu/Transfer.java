@@ -1,9 +1,12 @@
 package io.jangbu;
 
 import java.math.BigInteger;
+import java.util.ArrayList;
 import java.util.HashMap;
+import java.util.LinkedHashSet;
 import java.util.List;
 import java.util.Map;
+import java.util.Set;
 
 /**
  * A transfer of money from the debit account to the credit account. What isn't set is {@code null} or 0. The fields
@@ -11,7 +14,7 @@ import java.util.Map;
  *
  * @param id your idempotency key: choose and store it before the first attempt ({@link Client#nextId})
  * @param amount in the ledger's smallest unit; required, except to void and in a control transfer. To post or refund
- *     all: 2^128 - 1
+ *     all: {@link #ALL}
  * @param code free for your use, above 0: the kind of transfer
  * @param flags such as {@code pending}, {@code post_pending_transfer}, {@code void_pending_transfer}, {@code linked},
  *     {@code refund}. A control transfer has {@code freezing}, {@code unfreezing} or {@code setting_limit}, and acts on
@@ -21,7 +24,7 @@ import java.util.Map;
  * @param userData128 with the flag {@code setting_limit}: the new limit, which is required and may be 0
  * @param reference such as an order number, to find the transfer by; up to 64 bytes of UTF-8, not unique, not inherited
  * @param memo a description for people; up to 255 bytes of UTF-8
- * @param timestamp nanoseconds since 1970
+ * @param timestamp nanoseconds since 1970; yours to set only with the flag {@code imported}
  * @param pending what became of a pending transfer, when it is looked up alone
  * @param refunded of a refundable transfer, when it is looked up alone: the sum of all its refunds
  * @param refunds with {@code refunded}: the newest 100 refunds, newest first
@@ -32,6 +35,9 @@ public record Transfer(
         List<String> flags, BigInteger pendingId, long timeout, BigInteger userData128, BigInteger userData64,
         long userData32, String reference, String memo, long timestamp, Hold pending, BigInteger refunded,
         List<Transfer> refunds, BigInteger balanceAfter) {
+
+    /** As the amount of a post or a refund: all that is left. 2^128 - 1. */
+    public static final BigInteger ALL = BigInteger.ONE.shiftLeft(128).subtract(BigInteger.ONE);
 
     /**
      * What became of a pending transfer.
@@ -47,8 +53,67 @@ public record Transfer(
         return new Builder(id);
     }
 
+    /** Reserves an amount until it is posted, voided, or {@code timeout} seconds have passed (0: never). */
+    public static Builder hold(
+            BigInteger id, BigInteger debit, BigInteger credit, BigInteger amount, long ledger, int code,
+            long timeout) {
+        return builder(id).debitAccountId(debit).creditAccountId(credit).amount(amount).ledger(ledger).code(code)
+                .timeout(timeout).flags("pending");
+    }
+
+    public static Builder hold(
+            BigInteger id, BigInteger debit, BigInteger credit, long amount, long ledger, int code, long timeout) {
+        return hold(id, debit, credit, BigInteger.valueOf(amount), ledger, code, timeout);
+    }
+
+    /** Posts a hold: all of it, unless {@link Builder#amount} sets less, which releases the rest. */
+    public static Builder post(BigInteger id, BigInteger pendingId, long ledger) {
+        return builder(id).pendingId(pendingId).ledger(ledger).amount(ALL).flags("post_pending_transfer");
+    }
+
+    /** Voids a hold: releases all of it. */
+    public static Builder voidHold(BigInteger id, BigInteger pendingId, long ledger) {
+        return builder(id).pendingId(pendingId).ledger(ledger).flags("void_pending_transfer");
+    }
+
+    /** Refunds an amount of a transfer or a post, or {@link #ALL} that is left of it. */
+    public static Builder refund(BigInteger id, BigInteger originalId, long ledger, BigInteger amount) {
+        return builder(id).pendingId(originalId).ledger(ledger).amount(amount).flags("refund");
+    }
+
+    public static Builder refund(BigInteger id, BigInteger originalId, long ledger, long amount) {
+        return refund(id, originalId, ledger, BigInteger.valueOf(amount));
+    }
+
+    /** A chain, for {@link Client#createTransfers}: all succeed or none. Sets {@code linked} on all but the last. */
+    public static List<Transfer> chain(Transfer... transfers) {
+        return chain(List.of(transfers));
+    }
+
+    public static List<Transfer> chain(List<Transfer> transfers) {
+        List<Transfer> chain = new ArrayList<>(transfers);
+        for (int index = 0; index < chain.size() - 1; index++) {
+            chain.set(index, chain.get(index).linked());
+        }
+        return List.copyOf(chain);
+    }
+
+    private Transfer linked() {
+        Set<String> linked = new LinkedHashSet<>(flags == null ? List.of() : flags);
+        linked.add("linked");
+        return new Transfer(
+                id, debitAccountId, creditAccountId, amount, ledger, code, List.copyOf(linked), pendingId, timeout,
+                userData128, userData64, userData32, reference, memo, timestamp, pending, refunded, refunds,
+                balanceAfter);
+    }
+
+    boolean has(String flag) {
+        return flags != null && flags.contains(flag);
+    }
+
     public static final class Builder {
         private final Map<String, Object> fields = new HashMap<>();
+        private final Set<String> flags = new LinkedHashSet<>();
 
         private Builder(BigInteger id) {
             set("id", id);
@@ -78,8 +143,10 @@ public record Transfer(
             return set("code", code);
         }
 
+        /** Adds flags to those that it has. */
         public Builder flags(String... flags) {
-            return set("flags", List.of(flags));
+            this.flags.addAll(List.of(flags));
+            return set("flags", List.copyOf(this.flags));
         }
 
         public Builder pendingId(BigInteger id) {
@@ -110,8 +177,13 @@ public record Transfer(
             return set("memo", memo);
         }
 
+        /** Nanoseconds since 1970; only with the flag {@code imported}. */
+        public Builder timestamp(long timestamp) {
+            return set("timestamp", timestamp);
+        }
+
         public Transfer build() {
-            return Records.create(Transfer.class, fields::get);
+            return Records.create(Transfer.class, fields);
         }
 
         private Builder set(String name, Object value) {

@@ -16,6 +16,11 @@ import java.util.Iterator;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Optional;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CompletionException;
+import java.util.concurrent.TimeUnit;
+import java.util.function.Supplier;
 
 /**
  * Makes the calls of clients/conformance with this library: reads a script's client and calls as a line of JSON, writes what
@@ -34,7 +39,8 @@ final class Vectors {
                 continue;
             }
             try (Client client = client((Map<String, Object>) script.get("client"))) {
-                System.out.println(Json.write(calls.stream().map(call -> report(client, call)).toList()));
+                System.out.println(Json.write(
+                        calls.stream().map(call -> report(() -> make(timed(client, call), call))).toList()));
             }
         }
     }
@@ -50,15 +56,19 @@ final class Vectors {
                 case "ca" -> builder.ca(Path.of((String) value));
                 case "certificate" ->
                     builder.certificate(Path.of((String) value), Path.of((String) settings.get("key")));
+                case "batching" -> builder.batching((Boolean) value);
+                case "batches_max" -> builder.batchesMax(((Number) value).intValue());
+                case "connections_max" -> builder.connectionsMax(((Number) value).intValue());
+                case "queue_max" -> builder.queueMax(((Number) value).intValue());
                 default -> {}
             }
         });
         return builder.build();
     }
 
-    private static Object report(Client client, Map<String, Object> call) {
+    private static Object report(Supplier<Object> call) {
         try {
-            return make(client, call);
+            return call.get();
         } catch (JangbuException error) {
             Map<String, Object> report = new LinkedHashMap<>();
             if (error instanceof JangbuException.InvalidRequest invalid) {
@@ -89,23 +99,28 @@ final class Vectors {
                 return client.createAccount(Records.fromJson(Account.class, call.get("account"))).status();
             }
             case "create_transfer" -> {
-                Created created = client.createTransfer(Records.fromJson(Transfer.class, call.get("transfer")));
-                return Map.of("status", created.status(), "amount", created.amount().toString());
+                return created(client.createTransfer(Records.fromJson(Transfer.class, call.get("transfer"))));
             }
             case "create_transfers" -> {
-                List<Object> transfers = (List<Object>) call.get("transfers");
-                List<Created> results = client.createTransfers(
-                        transfers.stream().map(each -> Records.fromJson(Transfer.class, each)).toList());
-                return results.stream().map(Created::status).toList();
+                return statuses(client.createTransfers(transfers(call)));
+            }
+            case "get_account" -> {
+                return balance(client.getAccount(id(call)));
+            }
+            case "lookup_accounts" -> {
+                return found(client.lookupAccounts(Load.ids(call.get("ids"))));
+            }
+            case "together" -> {
+                return together(client, (List<Map<String, Object>>) call.get("calls"));
+            }
+            case "load" -> {
+                return new Load(client, call).run();
             }
             case "get_transfer" -> {
-                Transfer found = client.getTransfer(new BigInteger((String) call.get("id"))).orElse(null);
-                return found == null
-                        ? "absent"
-                        : Map.of("id", "" + found.id(), "amount", "" + found.amount(), "state", found.pending().state());
+                return hold(client.getTransfer(id(call)));
             }
             case "get_refunds" -> {
-                Transfer found = client.getTransfer(new BigInteger((String) call.get("id"))).orElseThrow();
+                Transfer found = client.getTransfer(id(call)).orElseThrow();
                 List<List<String>> refunds =
                         found.refunds().stream().map(each -> List.of("" + each.amount(), each.memo())).toList();
                 return List.of("" + found.refunded(), refunds);
@@ -122,7 +137,7 @@ final class Vectors {
             }
             case "get_balance_at" -> {
                 Instant at = Instant.parse((String) call.get("at"));
-                return client.getBalanceAt(new BigInteger((String) call.get("id")), at)
+                return client.getBalanceAt(id(call), at)
                         .<Object>map(found -> List.of("" + found.at(), "" + found.debitsPosted(), "" + found.balance()))
                         .orElse("absent");
             }
@@ -131,15 +146,14 @@ final class Vectors {
                 filter.put("until", call.get("until"));
                 filter.putAll((Map<String, Object>) call.getOrDefault("filter", Map.of()));
                 filter.put("limit", call.get("limit"));
-                return client.accountTransfers(new BigInteger((String) call.get("id")), filter)
+                return client.accountTransfers(id(call), filter)
                         .map(row -> List.of(row.id().toString(), row.balanceAfter().toString()))
                         .toList();
             }
             case "events" -> {
                 List<Object> pages = new ArrayList<>();
                 for (Events page : client.events(Long.parseLong((String) call.get("after")))) {
-                    List<String> timestamps = page.events().stream().map(event -> "" + event.timestamp()).toList();
-                    pages.add(List.of(timestamps, "" + page.nextAfter()));
+                    pages.add(page(page));
                     if (pages.size() == ((Number) call.get("polls")).intValue()) {
                         return pages;
                     }
@@ -148,6 +162,81 @@ final class Vectors {
             default -> {}
         }
         throw new AssertionError(call.get("call"));
+    }
+
+    /** Starts the first call, and 100 ms later the others. */
+    private static List<Object> together(Client client, List<Map<String, Object>> calls) {
+        List<CompletableFuture<?>> started = new ArrayList<>();
+        for (Map<String, Object> call : calls) {
+            started.add(start(timed(client, call).async(), call));
+            if (started.size() == 1) {
+                new CompletableFuture<>().completeOnTimeout(null, 100, TimeUnit.MILLISECONDS).join();
+            }
+        }
+        return started.stream().map(future -> report(() -> {
+            try {
+                return future.join();
+            } catch (CompletionException failure) {
+                throw (RuntimeException) failure.getCause();
+            }
+        })).toList();
+    }
+
+    private static CompletableFuture<?> start(AsyncClient client, Map<String, Object> call) {
+        return switch ((String) call.get("call")) {
+            case "create_account" ->
+                client.createAccount(Records.fromJson(Account.class, call.get("account"))).thenApply(Created::status);
+            case "create_transfer" ->
+                client.createTransfer(Records.fromJson(Transfer.class, call.get("transfer")))
+                        .thenApply(Vectors::created);
+            case "create_transfers" -> client.createTransfers(transfers(call)).thenApply(Vectors::statuses);
+            case "get_account" -> client.getAccount(id(call)).thenApply(Vectors::balance);
+            case "get_transfer" -> client.getTransfer(id(call)).thenApply(Vectors::hold);
+            case "lookup_accounts" -> client.lookupAccounts(Load.ids(call.get("ids"))).thenApply(Vectors::found);
+            case "events" ->
+                client.events(Long.parseLong((String) call.get("after"))).thenApply(page -> List.of(page(page)));
+            default -> throw new AssertionError(call.get("call"));
+        };
+    }
+
+    private static Client timed(Client client, Map<String, Object> call) {
+        return call.get("timeout_ms") instanceof Number ms
+                ? client.withTimeout(Duration.ofMillis(ms.longValue()))
+                : client;
+    }
+
+    private static BigInteger id(Map<String, Object> call) {
+        return new BigInteger((String) call.get("id"));
+    }
+
+    private static List<Transfer> transfers(Map<String, Object> call) {
+        return Records.listFromJson(Transfer.class, call.get("transfers"));
+    }
+
+    private static Object created(Created created) {
+        return Map.of("status", created.status(), "amount", created.amount().toString());
+    }
+
+    private static Object statuses(List<Created> results) {
+        return results.stream().map(Created::status).toList();
+    }
+
+    private static Object balance(Optional<Account> account) {
+        return account.map(found -> "" + found.balance()).orElse("absent");
+    }
+
+    private static Object found(List<Account> accounts) {
+        return accounts.stream().map(account -> "" + account.id()).toList();
+    }
+
+    private static Object hold(Optional<Transfer> transfer) {
+        return transfer.<Object>map(found -> Map.of(
+                        "id", "" + found.id(), "amount", "" + found.amount(), "state", found.pending().state()))
+                .orElse("absent");
+    }
+
+    private static Object page(Events page) {
+        return List.of(page.events().stream().map(event -> "" + event.timestamp()).toList(), "" + page.nextAfter());
     }
 
     private static List<String> ids(Map<String, Object> call) {

@@ -1,0 +1,143 @@
+package io.jangbu;
+
+import io.jangbu.JangbuException.InvalidRequest;
+import java.math.BigInteger;
+import java.time.Duration;
+import java.time.Instant;
+import java.util.List;
+import java.util.Map;
+import java.util.Optional;
+import java.util.concurrent.CancellationException;
+import java.util.concurrent.CompletableFuture;
+import java.util.function.Supplier;
+
+/**
+ * The calls of a {@link Client}, which documents them, as futures: {@link Client#async}. None blocks, and a
+ * {@link JangbuException} fails the future instead of being thrown. Callbacks may block: they delay no other call.
+ *
+ * <p>Cancelling a returned future (not one derived from it) ends its call, and so does completing it, as
+ * {@code orTimeout} does. Treat every write that ends so as {@link JangbuException.OutcomeUnknown}: the cause of a
+ * {@link CancellationException} differs between JDKs. With {@link #withTimeout}, the error tells whether it was sent.
+ */
+public final class AsyncClient {
+    private final Batcher batcher;
+    private final Duration timeout;
+
+    AsyncClient(Batcher batcher, Duration timeout) {
+        this.batcher = batcher;
+        this.timeout = timeout;
+    }
+
+    /** The same client, with another timeout of each call. */
+    public AsyncClient withTimeout(Duration timeout) {
+        return new AsyncClient(batcher, Settings.positive("timeout", timeout));
+    }
+
+    public CompletableFuture<Created> createAccount(Account account) {
+        return start(() -> Writes.createAccount(account));
+    }
+
+    public CompletableFuture<Created> createTransfer(Transfer transfer) {
+        return start(() -> Writes.createTransfer(transfer));
+    }
+
+    public CompletableFuture<List<Created>> createAccounts(List<Account> accounts) {
+        return start(() -> Writes.createAccounts(accounts));
+    }
+
+    public CompletableFuture<List<Created>> createTransfers(List<Transfer> transfers) {
+        return start(() -> Writes.createTransfers(transfers));
+    }
+
+    public CompletableFuture<Optional<Account>> getAccount(BigInteger id) {
+        return start(() -> batcher.reads.getAccount(id));
+    }
+
+    public CompletableFuture<Optional<BalanceAt>> getBalanceAt(BigInteger id, Instant at) {
+        return start(() -> batcher.reads.getBalanceAt(id, at));
+    }
+
+    public CompletableFuture<Optional<BalanceAt>> getBalanceAt(BigInteger id, long at) {
+        return getBalanceAt(id, Instant.EPOCH.plusNanos(at));
+    }
+
+    public CompletableFuture<Optional<Transfer>> getTransfer(BigInteger id) {
+        return start(() -> batcher.reads.getTransfer(id));
+    }
+
+    public CompletableFuture<List<Account>> lookupAccounts(List<BigInteger> ids) {
+        return start(() -> batcher.reads.lookupAccounts(ids));
+    }
+
+    public CompletableFuture<List<Transfer>> lookupTransfers(List<BigInteger> ids) {
+        return start(() -> batcher.reads.lookupTransfers(ids));
+    }
+
+    /** The first page; here and in queries, {@code limit} is the size of a page. */
+    public CompletableFuture<Page<Transfer>> accountTransfers(BigInteger id, Map<String, ?> filter) {
+        return start(() -> batcher.reads.accountTransfers(id, filter));
+    }
+
+    public CompletableFuture<Page<Account>> queryAccounts(Map<String, ?> filter) {
+        return start(() -> batcher.reads.queryAccounts(filter));
+    }
+
+    public CompletableFuture<Page<Transfer>> queryTransfers(Map<String, ?> filter) {
+        return start(() -> batcher.reads.queryTransfers(filter));
+    }
+
+    /** The page after one that {@link Page#hasNext}. */
+    public <R> CompletableFuture<Page<R>> next(Page<R> page) {
+        return start(() -> page.next.orElseThrow(() -> new InvalidRequest("page", "is the last one")));
+    }
+
+    /** One page of change events, within 10 seconds and perhaps empty. Go on with its {@code nextAfter}. */
+    public CompletableFuture<Events> events(long after) {
+        return start(() -> batcher.reads.events(after));
+    }
+
+    private <T> CompletableFuture<T> start(Supplier<Operation<?, T>> operation) {
+        try {
+            return new CallFuture<>(batcher, batcher.submit(operation.get(), timeout)).follow();
+        } catch (InvalidRequest invalid) {
+            return CompletableFuture.failedFuture(invalid);
+        }
+    }
+
+    /** The application's view of a call's outcome. */
+    private static final class CallFuture<T> extends CompletableFuture<T> {
+        private final Batcher batcher;
+        private final Call<?, T> call;
+
+        CallFuture(Batcher batcher, Call<?, T> call) {
+            this.batcher = batcher;
+            this.call = call;
+        }
+
+        CallFuture<T> follow() {
+            call.outcome.whenCompleteAsync(this::settle, Threads::callback);
+            whenComplete((result, error) -> {
+                if (!call.outcome.isDone()) {
+                    batcher.cancel(call);
+                }
+            });
+            return this;
+        }
+
+        /** Returns false if the call has an outcome already, which the future then has. */
+        @Override
+        public boolean cancel(boolean mayInterruptIfRunning) {
+            batcher.cancel(call);
+            call.outcome.whenComplete(this::settle);
+            return isCancelled();
+        }
+
+        private void settle(T result, Throwable error) {
+            if (error == null) {
+                complete(result);
+            } else {
+                completeExceptionally(error);
+            }
+        }
+    }
+}

@@ -1,0 +1,222 @@
+package io.jangbu;
+
+import io.jangbu.JangbuException.Overloaded;
+import io.jangbu.JangbuException.Unavailable;
+import io.jangbu.Operation.Kind;
+import io.jangbu.Operation.Part;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.Comparator;
+import java.util.HashSet;
+import java.util.List;
+import java.util.Set;
+import java.util.TreeSet;
+import java.util.concurrent.CancellationException;
+import java.util.concurrent.Future;
+
+/**
+ * Queues the calls of a client, and sends them in a bounded number of requests, each on a thread of its own.
+ *
+ * <pre>
+ * transfers       ─► up to batchesMax requests ─┐
+ * account lookups ─► up to batchesMax requests ─┼─► up to connectionsMax in all, the oldest call first
+ * other calls     ─► a request each            ─┘
+ * long polls      ─► a request each, at once
+ * </pre>
+ *
+ * Invariants
+ * <ul>
+ *   <li>A call ends by its own deadline, whatever its batch does.
+ *   <li>A call that ends in a queue is never sent: {@link #end} and {@link #dispatch} hold the same lock.
+ *   <li>No code of the application runs under that lock, or in a request's thread.
+ * </ul>
+ */
+final class Batcher {
+    /** The most events of a call that is batched: a larger one gains little. */
+    private static final int CALL_EVENTS_MAX = 16;
+    /** The most events of a batch: its body stays far below a node's 4 MiB. */
+    private static final int BATCH_EVENTS_MAX = 1_000;
+
+    /** A queue, with its requests in flight. */
+    static final class Lane {
+        private final TreeSet<Call<?, ?>> waiting = new TreeSet<>(Comparator.comparingLong(call -> call.number));
+        private final Set<Batch> inFlight = new HashSet<>();
+    }
+
+    private final Lane transfers = new Lane();
+    private final Lane lookups = new Lane();
+    private final Lane alone = new Lane();
+    private final Lane polls = new Lane();
+    private final List<Lane> pooled = List.of(transfers, lookups, alone);
+    private final List<Node> nodes;
+    private final Settings settings;
+    final Reads reads;
+    private long callCount;
+    private boolean isClosed;
+
+    Batcher(List<Node> nodes, Settings settings) {
+        this.nodes = nodes;
+        this.settings = settings;
+        reads = new Reads(settings.read());
+    }
+
+    /** Whether a call with these events is small enough for a batch. */
+    static boolean isSmall(List<?> events) {
+        return !events.isEmpty() && events.size() <= CALL_EVENTS_MAX;
+    }
+
+    /** Starts a call, and doesn't block. */
+    <T> Call<?, T> submit(Operation<?, T> operation, Duration timeout) {
+        Call<?, T> call = new Call<>(operation, timeout);
+        enqueue(call);
+        return call;
+    }
+
+    private synchronized void enqueue(Call<?, ?> call) {
+        call.number = callCount++;
+        call.lane = laneOf(call.operation);
+        // First: if the timer's thread fails to start, nothing is sent.
+        Future<?> timer = Threads.after(call.endsAt - Threads.now(), () -> expire(call));
+        call.outcome.whenComplete((result, error) -> timer.cancel(false));
+        if (isClosed) {
+            leave(call, closed());
+        } else if (call.lane == polls) {
+            start(polls, List.of(call));
+        } else {
+            call.lane.waiting.add(call);
+            dispatch();
+            if (call.batch == null && waitingCount() > settings.queueMax()) {
+                leave(call, overloaded(settings.queueMax() + " calls are waiting in the client (queueMax)"));
+            }
+        }
+    }
+
+    private Lane laneOf(Operation<?, ?> operation) {
+        Part part = operation.part();
+        if (part == null || !settings.batching()) {
+            return operation.request().poll().isZero() ? alone : polls;
+        }
+        return part.kind() == Kind.TRANSFERS ? transfers : lookups;
+    }
+
+    /** Ends a call before its response. */
+    synchronized void leave(Call<?, ?> call, JangbuException why) {
+        end(call, call.errorOnLeaving(why));
+    }
+
+    /** The same with a {@link CancellationException}, whose cause is that error. */
+    synchronized void cancel(Call<?, ?> call) {
+        JangbuException error = call.errorOnLeaving(new Unavailable("the call was cancelled", null));
+        end(call, new CancellationException(error.getMessage()).initCause(error));
+    }
+
+    private void end(Call<?, ?> call, Throwable error) {
+        call.outcome.completeExceptionally(error);
+        call.lane.waiting.remove(call);
+        if (call.batch != null && call.batch.calls().stream().allMatch(each -> each.outcome.isDone())) {
+            call.batch.retries().abandoned.complete(null);
+        }
+    }
+
+    private synchronized void expire(Call<?, ?> call) {
+        leave(call, call.batch == null
+                ? overloaded("the call's time ended in the client's queue")
+                : new Unavailable("no response in time", null));
+    }
+
+    /** Ends all calls. */
+    synchronized void close() {
+        isClosed = true;
+        for (Lane lane : List.of(transfers, lookups, alone, polls)) {
+            List.copyOf(lane.waiting).forEach(call -> leave(call, closed()));
+            lane.inFlight.forEach(batch -> batch.calls().forEach(call -> leave(call, closed())));
+        }
+    }
+
+    /** Starts requests while calls wait and the bounds allow it. */
+    private void dispatch() {
+        while (inFlightCount() < settings.connectionsMax()) {
+            Lane oldest = null;
+            for (Lane lane : pooled) {
+                boolean hasRoom = lane == alone || lane.inFlight.size() < settings.batchesMax();
+                boolean isReady = hasRoom && !lane.waiting.isEmpty();
+                if (isReady && (oldest == null || lane.waiting.first().number < oldest.waiting.first().number)) {
+                    oldest = lane;
+                }
+            }
+            if (oldest == null) {
+                return;
+            }
+            start(oldest, oldest == alone ? List.of(alone.waiting.pollFirst()) : gather(oldest.waiting));
+        }
+    }
+
+    private static List<Call<?, ?>> gather(TreeSet<Call<?, ?>> waiting) {
+        List<Call<?, ?>> calls = new ArrayList<>();
+        int events = 0;
+        while (!waiting.isEmpty() && (events += waiting.first().operation.part().ids().size()) <= BATCH_EVENTS_MAX) {
+            calls.add(waiting.pollFirst());
+        }
+        return calls;
+    }
+
+    private void start(Lane lane, List<Call<?, ?>> calls) {
+        Batch batch = new Batch(calls, new Retries(nodes, settings.attemptTimeout()));
+        try {
+            Threads.POOL.execute(() -> run(lane, batch));
+        } catch (OutOfMemoryError noThread) {
+            calls.forEach(call -> leave(call, overloaded("the client can't start a thread: " + noThread)));
+            return;
+        }
+        // In time: `run` needs the lock to finish.
+        calls.forEach(call -> call.batch = batch);
+        lane.inFlight.add(batch);
+    }
+
+    private void run(Lane lane, Batch batch) {
+        try {
+            List<?> records = batch.send(reads);
+            finish(lane, batch, false);
+            batch.respond(records);
+        } catch (Failed failed) {
+            boolean isSplit = failed.why == Failed.Why.CONTENT && batch.calls().size() > 1;
+            finish(lane, batch, isSplit);
+            if (!isSplit) {
+                batch.calls().forEach(call -> call.fail(failed.error));
+            }
+        } catch (RuntimeException | Error unexpected) {
+            batch.calls().forEach(call -> leave(call, new Unavailable("the client failed: " + unexpected, unexpected)));
+            finish(lane, batch, false);
+        }
+    }
+
+    /** Frees the request's place. {@code isSplit}: its calls wait again, to be sent singly. */
+    private synchronized void finish(Lane lane, Batch batch, boolean isSplit) {
+        lane.inFlight.remove(batch);
+        for (Call<?, ?> call : batch.calls()) {
+            call.inDoubt |= batch.retries().inDoubt;
+            if (isSplit && !call.outcome.isDone()) {
+                call.batch = null;
+                call.lane = alone;
+                alone.waiting.add(call);
+            }
+        }
+        dispatch();
+    }
+
+    private int waitingCount() {
+        return transfers.waiting.size() + lookups.waiting.size() + alone.waiting.size();
+    }
+
+    private int inFlightCount() {
+        return transfers.inFlight.size() + lookups.inFlight.size() + alone.inFlight.size();
+    }
+
+    private static Overloaded overloaded(String message) {
+        return new Overloaded(Duration.ofMillis(Retries.PAUSE_MAX_MS), message);
+    }
+
+    private static Unavailable closed() {
+        return new Unavailable("the client is closed", null);
+    }
+}

@@ -1,0 +1,36 @@
+package io.jangbu;
+
+/** An attempt without a result. */
+final class Failed extends Exception {
+    enum Why {
+        /** The request is refused, perhaps for one of its events. No retry. */
+        CONTENT,
+        /** The request is refused, whatever its events. No retry. */
+        CALLER,
+        /** Nothing was sent. */
+        NO_CONNECTION,
+        /** The node says that it did nothing. */
+        NOT_DONE,
+        /** The node says that it doesn't know the outcome. */
+        UNKNOWN,
+        /** The time limit ended the attempt. */
+        SILENT,
+        /** The connection was cut, the node has a fault, or the response is no node's. */
+        BROKEN
+    }
+
+    final Why why;
+    /** The call's error if this was the last attempt and nothing was done. */
+    final JangbuException error;
+
+    Failed(Why why, JangbuException error) {
+        super(null, null, false, false);
+        this.why = why;
+        this.error = error;
+    }
+
+    /** Whether the request may have been carried out. */
+    boolean inDoubt() {
+        return why == Why.UNKNOWN || why == Why.SILENT || why == Why.BROKEN;
+    }
+}

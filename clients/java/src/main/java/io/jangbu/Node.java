@@ -1,0 +1,181 @@
+package io.jangbu;
+
+import static io.jangbu.Request.check;
+
+import io.jangbu.Failed.Why;
+import io.jangbu.JangbuException.InvalidRequest;
+import io.jangbu.JangbuException.NotAllowed;
+import io.jangbu.JangbuException.Overloaded;
+import io.jangbu.JangbuException.Refused;
+import io.jangbu.JangbuException.Unavailable;
+import java.net.ConnectException;
+import java.net.URI;
+import java.net.URISyntaxException;
+import java.net.http.HttpClient;
+import java.net.http.HttpConnectTimeoutException;
+import java.net.http.HttpRequest;
+import java.net.http.HttpRequest.BodyPublisher;
+import java.net.http.HttpRequest.BodyPublishers;
+import java.net.http.HttpResponse;
+import java.net.http.HttpResponse.BodyHandlers;
+import java.time.Duration;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+import java.util.concurrent.CancellationException;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ExecutionException;
+import java.util.concurrent.Future;
+import java.util.concurrent.FutureTask;
+import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.stream.Stream;
+import javax.net.ssl.SSLHandshakeException;
+
+/** A node's address. Makes one attempt of a request there, and classifies the response. */
+final class Node {
+    private final URI uri;
+    private final HttpClient http;
+    private final String token;
+    /** Other nodes are preferred until then, by {@link Threads#now}. */
+    volatile double avoidedUntil;
+
+    Node(String address, HttpClient http, String token) {
+        uri = parse(address);
+        this.http = http;
+        this.token = token;
+        if (token != null && uri.getScheme().equals("http")) {
+            throw new InvalidRequest("token", "would be sent in plain text: use https");
+        }
+    }
+
+    private static URI parse(String address) {
+        String text = address.contains("://") ? address : "https://" + address;
+        String message = "\"" + address + "\" must be host:port or https://host:port (listen.api of a node)";
+        try {
+            URI uri = new URI(text).parseServerAuthority();
+            if (text.matches("https?://[^/@?#]+/?") && uri.getPort() > 0 && uri.getPort() <= 65_535) {
+                return uri;
+            }
+        } catch (URISyntaxException error) {
+            message += ": " + error.getReason();
+        }
+        throw new InvalidRequest("nodes", message);
+    }
+
+    /** Blocks until the response, for {@code limit} milliseconds, or until {@code abandoned} completes. */
+    <R> R attempt(Request<R> request, double limit, CompletableFuture<?> abandoned) throws Failed {
+        String path = request.path();
+        if (request.poll().isZero()) {
+            // The node ends a little earlier, so that its response arrives: it knows whether anything was done.
+            path += (path.contains("?") ? "&" : "?") + "timeout=" + Math.max(1, (long) (limit * 0.9)) + "ms";
+        }
+        AtomicBoolean isBodyRead = new AtomicBoolean();
+        BodyPublisher body = request.body() == null ? BodyPublishers.noBody() : watched(request.body(), isBodyRead);
+        HttpRequest.Builder builder = HttpRequest.newBuilder(uri.resolve(path))
+                .method(request.method(), body)
+                .header("Accept", "application/json")
+                .header("Content-Type", "application/json");
+        if (token != null) {
+            builder.header("Authorization", "Bearer " + token);
+        }
+        HttpResponse<String> response = send(builder.build(), isBodyRead, limit, abandoned);
+        String type = response.headers().firstValue("Content-Type").orElse("").split(";")[0];
+        int status = response.statusCode();
+        try {
+            @SuppressWarnings("unchecked")
+            Map<String, Object> answer = (Map<String, Object>) Objects.requireNonNull(Json.parse(response.body()));
+            // 422 with results: every event was refused.
+            if (status == 200 || status == 201 || (status == 422 && answer.containsKey("results"))) {
+                return request.parse().apply(answer);
+            }
+            Failed failed = failure(status, type, answer);
+            // The node has read its state, and the record isn't there. Any other 404 may be a proxy's.
+            if (status == 404 && answer.containsKey("read_at") && request.absent() != null) {
+                return request.absent();
+            }
+            throw failed;
+        } catch (IllegalArgumentException | ClassCastException | NullPointerException cause) {
+            throw unavailable(Why.BROKEN, "HTTP " + status + " " + type + ", which is no response of a node", cause);
+        }
+    }
+
+    /** A body that sets {@code isRead} when the JDK begins to send it. */
+    private static BodyPublisher watched(String text, AtomicBoolean isRead) {
+        BodyPublisher body = BodyPublishers.ofString(text);
+        return BodyPublishers.fromPublisher(subscriber -> {
+            isRead.set(true);
+            body.subscribe(subscriber);
+        }, body.contentLength());
+    }
+
+    /**
+     * The whole response within {@code limit}; a request's own timeout would end with its first bytes. Not
+     * {@code sendAsync}, which responds through the common pool.
+     */
+    private HttpResponse<String> send(
+            HttpRequest request, AtomicBoolean isBodyRead, double limit, CompletableFuture<?> abandoned) throws Failed {
+        FutureTask<HttpResponse<String>> exchange = new FutureTask<>(() -> http.send(request, BodyHandlers.ofString()));
+        Future<?> timer = Threads.after(limit, () -> exchange.cancel(true));
+        abandoned.thenRun(() -> exchange.cancel(true));
+        exchange.run();
+        timer.cancel(false);
+        Thread.interrupted(); // that of `cancel`
+        try {
+            return exchange.get();
+        } catch (CancellationException | InterruptedException late) {
+            throw unavailable(Why.SILENT, "no response in time", null);
+        } catch (ExecutionException failure) {
+            Throwable cause = failure.getCause();
+            List<Throwable> causes = Stream.iterate(cause, Objects::nonNull, Throwable::getCause).toList();
+            if (causes.stream().anyMatch(Node::showsGrpc)) {
+                String message = "this is a gRPC port: give the address of the HTTP API (listen.api)";
+                throw unavailable(Why.NO_CONNECTION, message, null);
+            }
+            // With this property the JDK resends a write by itself, and reports only the last failure.
+            boolean mayResend = System.getProperty("jdk.httpclient.enableAllMethodRetry") != null;
+            // In TLS 1.3 a node refuses the client's certificate after the handshake, and before it reads the request;
+            // it is a failed handshake nevertheless.
+            boolean isNotSent = causes.stream().anyMatch(each -> each instanceof SSLHandshakeException
+                    ? !(mayResend && isBodyRead.get())
+                    : !isBodyRead.get()
+                            && (each instanceof ConnectException || each instanceof HttpConnectTimeoutException));
+            throw unavailable(isNotSent ? Why.NO_CONNECTION : Why.BROKEN, "no response: " + cause, cause);
+        }
+    }
+
+    /** Whether the error is an ALPN refusal, or quotes an HTTP/2 SETTINGS or GOAWAY frame as the status line. */
+    private static boolean showsGrpc(Throwable error) {
+        return String.valueOf(error.getMessage())
+                .matches("(?s).*(no_application_protocol|status line(: \"|, receiving \\[)\0\0.[\4\7]\0{5}).*");
+    }
+
+    /** Classifies the problem that a node reports. */
+    private Failed failure(int status, String type, Map<String, Object> problem) {
+        String reason = (String) problem.get("reason");
+        String done = (String) problem.get("done");
+        check(type.equals("application/problem+json") && reason != null && done != null, "not a problem of ours");
+        String message = String.valueOf(problem.getOrDefault("detail", problem.getOrDefault("title", reason)));
+        if (done.equals("not_by_this_call")) {
+            return new Failed(Why.CONTENT, new Refused(reason, message, List.of()));
+        }
+        if (!done.equals("no")) {
+            Why why = reason.equals("OUTCOME_UNKNOWN") ? Why.UNKNOWN : Why.BROKEN;
+            return unavailable(why, message + " (" + reason + ")", null);
+        }
+        if (reason.equals("OVERLOADED")) {
+            Number delay = (Number) problem.getOrDefault("retry_after_ms", Retries.PAUSE_MAX_MS);
+            return new Failed(Why.NOT_DONE, new Overloaded(Duration.ofMillis(delay.longValue()), message));
+        }
+        if (status >= 500 || status == 429 || status == 408) {
+            return unavailable(Why.NOT_DONE, message + " (" + reason + ")", null);
+        }
+        Why why = status == 400 || status == 403 || status == 413 ? Why.CONTENT : Why.CALLER;
+        return new Failed(why, status == 401 || status == 403
+                ? new NotAllowed(reason, message)
+                : new InvalidRequest((String) problem.getOrDefault("field", ""), message));
+    }
+
+    private Failed unavailable(Why why, String message, Throwable cause) {
+        return new Failed(why, new Unavailable(uri.getAuthority() + ": " + message, cause));
+    }
+}

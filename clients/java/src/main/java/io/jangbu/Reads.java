@@ -1,0 +1,146 @@
+package io.jangbu;
+
+import static io.jangbu.Request.check;
+
+import io.jangbu.JangbuException.InvalidRequest;
+import io.jangbu.Operation.Kind;
+import io.jangbu.Operation.Part;
+import java.math.BigInteger;
+import java.net.URLEncoder;
+import java.nio.charset.StandardCharsets;
+import java.time.Duration;
+import java.time.Instant;
+import java.util.HashMap;
+import java.util.LinkedHashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Optional;
+import java.util.function.Function;
+import java.util.stream.Collectors;
+
+/** The operations that read, with one consistency. */
+record Reads(String consistency) {
+    /** How long a node waits for change events: below the idle timeouts of proxies. */
+    private static final Duration POLL = Duration.ofSeconds(10);
+
+    Operation<Account, Optional<Account>> getAccount(BigInteger id) {
+        Request<List<Account>> request = record("account", Account.class, id);
+        return new Operation<>(request, Reads::first, new Part(Kind.ACCOUNT_LOOKUPS, List.of(id), "\"" + id + "\""));
+    }
+
+    Operation<Transfer, Optional<Transfer>> getTransfer(BigInteger id) {
+        return new Operation<>(record("transfer", Transfer.class, id), Reads::first, null);
+    }
+
+    Operation<BalanceAt, Optional<BalanceAt>> getBalanceAt(BigInteger id, Instant at) {
+        BigInteger nanoseconds = BigInteger.valueOf(at.getEpochSecond())
+                .multiply(BigInteger.TEN.pow(9))
+                .add(BigInteger.valueOf(at.getNano()));
+        String path = "/v1/accounts/" + Records.checkId("id", id) + "/balance?at=" + nanoseconds
+                + "&read=" + consistency;
+        return new Operation<>(getIfPresent(path, answer -> {
+            check(answer.get("balance") != null, "the balance is missing");
+            return Records.fromJson(BalanceAt.class, answer);
+        }), Reads::first, null);
+    }
+
+    Operation<Account, List<Account>> lookupAccounts(List<BigInteger> ids) {
+        String json = elements(ids);
+        Part part = Batcher.isSmall(ids) ? new Part(Kind.ACCOUNT_LOOKUPS, List.copyOf(ids), json) : null;
+        return new Operation<>(lookup("accounts", Account.class, json), Function.identity(), part);
+    }
+
+    Operation<Transfer, List<Transfer>> lookupTransfers(List<BigInteger> ids) {
+        return new Operation<>(lookup("transfers", Transfer.class, elements(ids)), Function.identity(), null);
+    }
+
+    Operation<?, Page<Transfer>> accountTransfers(BigInteger id, Map<String, ?> filter) {
+        return list("/v1/accounts/" + Records.checkId("id", id) + "/transfers", "transfers", Transfer.class, filter);
+    }
+
+    Operation<?, Page<Account>> queryAccounts(Map<String, ?> filter) {
+        return list("/v1/accounts", "accounts", Account.class, filter);
+    }
+
+    Operation<?, Page<Transfer>> queryTransfers(Map<String, ?> filter) {
+        return list("/v1/transfers", "transfers", Transfer.class, filter);
+    }
+
+    Operation<?, Events> events(long after) {
+        String path = "/v1/events?after=" + after + "&wait=" + POLL.toMillis() + "ms&read=" + consistency;
+        return get(path, POLL, answer -> {
+            Events events = Records.fromJson(Events.class, answer);
+            check(events.nextAfter() >= after, "the cursor went back");
+            return events;
+        });
+    }
+
+    <R extends Record> Request<List<R>> lookup(String name, Class<R> type, String elements) {
+        String path = "/v1/" + name + "/lookup?read=" + consistency;
+        return new Request<>("POST", path, "{\"ids\":[" + elements + "]}", List.of(),
+                answer -> Records.listFromJson(type, answer.get(name)));
+    }
+
+    private static String elements(List<BigInteger> ids) {
+        Records.checkCount("ids", ids);
+        return ids.stream().map(id -> "\"" + Records.checkId("ids", id) + "\"").collect(Collectors.joining(","));
+    }
+
+    private <R extends Record> Request<List<R>> record(String name, Class<R> type, BigInteger id) {
+        return getIfPresent("/v1/" + name + "s/" + Records.checkId("id", id) + "?read=" + consistency, answer -> {
+            check(answer.get(name) instanceof Map<?, ?> fields && fields.containsKey("id"), "the id is missing");
+            Map<Object, Object> record = new HashMap<>((Map<?, ?>) answer.get(name));
+            List.of("pending", "refunded", "refunds").forEach(key -> record.computeIfAbsent(key, answer::get));
+            return Records.fromJson(type, record);
+        });
+    }
+
+    private <R extends Record> Operation<?, Page<R>> list(
+            String path, String name, Class<R> type, Map<String, ?> filter) {
+        Map<String, Object> query = new LinkedHashMap<>(filter);
+        if (filter.containsKey("reference")) {
+            Records.checkText("reference", filter.get("reference"));
+        }
+        if (filter.containsKey("read")) {
+            throw new InvalidRequest("read", "is a setting of the client, not a filter");
+        }
+        Object limit = filter.get("limit");
+        if (limit != null && !(limit instanceof Number && limit.toString().matches("\\d{1,18}"))) {
+            throw new InvalidRequest("limit", "must be a whole number");
+        }
+        if (limit instanceof Number count && count.longValue() > Records.COUNT_MAX) {
+            query.put("limit", Records.COUNT_MAX);
+        }
+        query.put("read", consistency);
+        String url = query.entrySet().stream()
+                .map(entry -> encoded(entry.getKey()) + "=" + encoded(entry.getValue()))
+                .collect(Collectors.joining("&", path + "?", ""));
+        return page(path, url, name, type);
+    }
+
+    private static <R extends Record> Operation<?, Page<R>> page(String path, String url, String name, Class<R> type) {
+        return get(url, Duration.ZERO, answer -> {
+            String next = (String) answer.get("next");
+            check(next == null || next.startsWith(path + "?"), "the next page is of another list");
+            List<R> records = Records.listFromJson(type, answer.get(name));
+            return new Page<>(records, next == null ? null : page(path, next, name, type));
+        });
+    }
+
+    private static <T> Operation<T, T> get(String path, Duration poll, Function<Map<String, Object>, T> parse) {
+        Request<List<T>> request = new Request<>("GET", path, null, List.of(), poll, parse.andThen(List::of), null);
+        return new Operation<>(request, values -> values.get(0), null);
+    }
+
+    private static <R> Request<List<R>> getIfPresent(String path, Function<Map<String, Object>, R> parse) {
+        return new Request<>("GET", path, null, List.of(), Duration.ZERO, parse.andThen(List::of), List.of());
+    }
+
+    private static <R> Optional<R> first(List<R> records) {
+        return records.stream().findFirst();
+    }
+
+    private static String encoded(Object value) {
+        return URLEncoder.encode("" + value, StandardCharsets.UTF_8);
+    }
+}

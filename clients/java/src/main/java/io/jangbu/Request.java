@@ -1,0 +1,32 @@
+package io.jangbu;
+
+import java.math.BigInteger;
+import java.time.Duration;
+import java.util.List;
+import java.util.Map;
+import java.util.function.Function;
+
+/**
+ * An HTTP request, the same in each attempt.
+ *
+ * @param body JSON, or {@code null}
+ * @param ids those that a write creates; empty for a read
+ * @param poll how long the node may wait for news before it responds; zero, except in a long poll
+ * @param parse throws if the response is not one of a node
+ * @param absent the result if the node finds no such record; {@code null}: that is an error
+ */
+record Request<R>(
+        String method, String path, String body, List<BigInteger> ids, Duration poll,
+        Function<Map<String, Object>, R> parse, R absent) {
+
+    Request(String method, String path, String body, List<BigInteger> ids, Function<Map<String, Object>, R> parse) {
+        this(method, path, body, ids, Duration.ZERO, parse, null);
+    }
+
+    /** Throws if a response isn't one of a node. */
+    static void check(boolean isResponse, String otherwise) {
+        if (!isResponse) {
+            throw new IllegalArgumentException(otherwise);
+        }
+    }
+}

@@ -1,0 +1,130 @@
+package io.jangbu;
+
+import static io.jangbu.Threads.now;
+
+import io.jangbu.Failed.Why;
+import io.jangbu.JangbuException.Overloaded;
+import java.time.Duration;
+import java.util.Comparator;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ExecutionException;
+import java.util.concurrent.ThreadLocalRandom;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.TimeoutException;
+
+/**
+ * The attempts of one request: on one node after another, until there is a response or no time left.
+ *
+ * <pre>
+ * result                                     ─► return it
+ * refused by the rules, malformed, forbidden ─► throw it
+ * overloaded                                 ─► the same node, after the delay that it asks for
+ * unavailable, no connection                 ─► the next node
+ * cut, silent, or no response of ours        ─► the next node; the request is now in doubt
+ * </pre>
+ *
+ * A retry has the same ids and the same content, byte for byte.
+ */
+final class Retries {
+    /** The most attempts of a request that reach a node: one for each of a small cluster. */
+    private static final int ATTEMPTS_MAX = 3;
+    /** The bounds of the random pauses: the longest is about as long as an election takes. */
+    private static final double PAUSE_MIN_MS = 20;
+    static final long PAUSE_MAX_MS = 500;
+    /** How long a failed node is avoided, on average: about as long as a restart takes. */
+    private static final double AVOIDED_FOR_MS = 5_000;
+
+    private final List<Node> nodes;
+    private final Duration attemptTimeout;
+    private final Map<Node, Integer> tries = new HashMap<>();
+    /** Completed when no call waits for the response: ends the attempt or the pause. */
+    final CompletableFuture<Void> abandoned = new CompletableFuture<>();
+    /** Whether an attempt without a result may have been carried out. */
+    boolean inDoubt;
+
+    Retries(List<Node> nodes, Duration attemptTimeout) {
+        this.nodes = nodes;
+        this.attemptTimeout = attemptTimeout;
+    }
+
+    /** Blocks until {@code endsAt} at most, the end of a call's {@code timeout}. Throws the last attempt's failure. */
+    <R> R send(Request<R> request, double endsAt, Duration timeout) throws Failed {
+        // A retry without the time for a response could only put the call in doubt.
+        double retriesEndAt = endsAt - Math.min(100, timeout.toMillis() / 5);
+        // With less time than this, because the call waited in the queue, silence isn't the node's fault.
+        double fairLimit = Math.min(attemptTimeout.toMillis(), timeout.toMillis()) / 2.0;
+        Node node = pick();
+        int attempts = 0;
+        while (true) {
+            double limit = Math.min(attemptTimeout.plus(request.poll()).toMillis(), endsAt - now());
+            tries.merge(node, 1, Integer::sum);
+            if (node.avoidedUntil != 0) {
+                // One request tests the node; the others stay away until it has responded.
+                node.avoidedUntil = Math.max(node.avoidedUntil, now() + AVOIDED_FOR_MS);
+            }
+            try {
+                R value = node.attempt(request, limit, abandoned);
+                node.avoidedUntil = 0;
+                return value;
+            } catch (Failed failed) {
+                if (failed.why == Why.CONTENT || failed.why == Why.CALLER) {
+                    node.avoidedUntil = 0;
+                    throw failed;
+                }
+                attempts += failed.why == Why.NO_CONNECTION ? 0 : 1;
+                inDoubt |= failed.inDoubt();
+                double random = ThreadLocalRandom.current().nextDouble();
+                double pause;
+                if (failed.error instanceof Overloaded overloaded) {
+                    // Callers that were refused together must not return together.
+                    pause = overloaded.retryAfter().toMillis() * (1 + random);
+                } else {
+                    // At the deadline the call ends, and abandons the request, about when the attempt does.
+                    boolean isCutShort = limit < fairLimit || (abandoned.isDone() && now() < retriesEndAt);
+                    if (failed.why != Why.UNKNOWN && !(failed.why == Why.SILENT && isCutShort)) {
+                        node.avoidedUntil = now() + AVOIDED_FOR_MS * (0.5 + random);
+                    }
+                    node = pick();
+                    pause = pauseAfter(tries.values().stream().mapToInt(Integer::intValue).sum() - nodes.size());
+                }
+                boolean isLast = attempts >= ATTEMPTS_MAX || now() + pause >= retriesEndAt || !sleep(pause);
+                if (isLast) {
+                    throw failed;
+                }
+            }
+        }
+    }
+
+    /** Of those that this request has tried least often, the first that isn't avoided. */
+    private Node pick() {
+        double now = now();
+        Comparator<Node> byTries = Comparator.comparingInt(node -> tries.getOrDefault(node, 0));
+        return nodes.stream()
+                .min(byTries.thenComparingDouble(node -> Math.max(node.avoidedUntil, now)))
+                .orElseThrow();
+    }
+
+    /** The random pause before the next attempt, in milliseconds: none until each node was tried once. */
+    private static double pauseAfter(int retriesAfterFirstRound) {
+        if (retriesAfterFirstRound < 0) {
+            return 0;
+        }
+        double bound = Math.min(PAUSE_MAX_MS, PAUSE_MIN_MS * Math.pow(2, retriesAfterFirstRound));
+        return ThreadLocalRandom.current().nextDouble() * bound;
+    }
+
+    /** Whether it slept to the end, and the request wasn't abandoned. */
+    private boolean sleep(double milliseconds) {
+        try {
+            abandoned.get((long) milliseconds, TimeUnit.MILLISECONDS);
+            return false;
+        } catch (TimeoutException slept) {
+            return true;
+        } catch (InterruptedException | ExecutionException other) {
+            return false;
+        }
+    }
+}

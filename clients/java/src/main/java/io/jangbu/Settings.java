@@ -1,0 +1,23 @@
+package io.jangbu;
+
+import io.jangbu.JangbuException.InvalidRequest;
+import java.time.Duration;
+
+/** The settings of a client: a copy, as its {@link Client.Builder} may be changed for another client. */
+record Settings(
+        Duration attemptTimeout, String read, boolean batching, int batchesMax, int connectionsMax, int queueMax) {
+
+    static Duration positive(String name, Duration duration) {
+        if (duration.toMillis() < 1) {
+            throw new InvalidRequest(name, "must be at least 1 ms");
+        }
+        return duration;
+    }
+
+    static int atLeast(int least, String name, int count) {
+        if (count < least) {
+            throw new InvalidRequest(name, "must be at least " + least);
+        }
+        return count;
+    }
+}

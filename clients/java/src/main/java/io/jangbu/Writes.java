@@ -1,0 +1,112 @@
+package io.jangbu;
+
+import static io.jangbu.Request.check;
+
+import io.jangbu.JangbuException.Refused;
+import io.jangbu.Operation.Kind;
+import io.jangbu.Operation.Part;
+import java.math.BigInteger;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+import java.util.stream.Collectors;
+
+/** The operations that create accounts and transfers, and the rules for which of them may be batched. */
+final class Writes {
+    private Writes() {}
+
+    static Operation<Created, Created> createAccount(Account account) {
+        return new Operation<>(put("accounts", account.id(), Records.toJson(account)), Writes::only, null);
+    }
+
+    static Operation<Created, Created> createTransfer(Transfer transfer) {
+        Map<String, Object> fields = Records.toJson(transfer);
+        if (!isAmountKnown(transfer) || !isBatchable(List.of(transfer))) {
+            return new Operation<>(put("transfers", transfer.id(), fields), Writes::only, null);
+        }
+        Part part = new Part(Kind.TRANSFERS, List.of(transfer.id()), Json.write(fields));
+        return new Operation<>(put("transfers", transfer.id(), fields), results -> {
+            Created created = only(results);
+            BigInteger amount = Objects.requireNonNullElse(transfer.amount(), BigInteger.ZERO);
+            return created.amount() != null
+                    ? created
+                    : new Created(created.id(), created.status(), created.timestamp(), amount);
+        }, part);
+    }
+
+    static Operation<Created, List<Created>> createAccounts(List<Account> accounts) {
+        String json = elements("accounts", accounts);
+        List<BigInteger> ids = accounts.stream().map(Account::id).toList();
+        return new Operation<>(post("accounts", ids, json), results -> all("accounts", results), null);
+    }
+
+    static Operation<Created, List<Created>> createTransfers(List<Transfer> transfers) {
+        String json = elements("transfers", transfers);
+        List<BigInteger> ids = transfers.stream().map(Transfer::id).toList();
+        Part part = isBatchable(transfers) ? new Part(Kind.TRANSFERS, ids, json) : null;
+        return new Operation<>(post("transfers", ids, json), results -> all("transfers", results), part);
+    }
+
+    /** An open chain would include the next call's transfer; a request is imported as a whole or not at all. */
+    private static boolean isBatchable(List<Transfer> transfers) {
+        return Batcher.isSmall(transfers)
+                && !transfers.get(transfers.size() - 1).has("linked")
+                && transfers.stream().noneMatch(transfer -> transfer.has("imported"));
+    }
+
+    /** Whether the request says what is moved. Otherwise only the response to a PUT does. */
+    private static boolean isAmountKnown(Transfer transfer) {
+        boolean isAll = Transfer.ALL.equals(transfer.amount());
+        return !transfer.has("balancing_debit") && !transfer.has("balancing_credit")
+                && !transfer.has("void_pending_transfer")
+                && !(isAll && (transfer.has("post_pending_transfer") || transfer.has("refund")));
+    }
+
+    private static String elements(String name, List<? extends Record> records) {
+        Records.checkCount(name, records);
+        return records.stream().map(Records::toJson).map(Json::write).collect(Collectors.joining(","));
+    }
+
+    private static Request<List<Created>> put(String name, BigInteger id, Map<String, Object> fields) {
+        fields.remove("id");
+        return new Request<>("PUT", "/v1/" + name + "/" + id, Json.write(fields), List.of(id), answer -> {
+            answer.putIfAbsent("id", id);
+            Created created = Records.fromJson(Created.class, answer);
+            check(created.id().equals(id) && created.stands(), "the status is " + created.status());
+            return List.of(created);
+        });
+    }
+
+    static Request<List<Created>> post(String name, List<BigInteger> ids, String elements) {
+        String body = "{\"" + name + "\":[" + elements + "]}";
+        return new Request<>("POST", "/v1/" + name, body, ids, answer -> {
+            List<Created> results = Records.listFromJson(Created.class, answer.get("results"));
+            check(results.stream().map(Created::id).toList().equals(ids), "the results are of another request");
+            check(results.stream().allMatch(result -> result.status() != null), "a status is missing");
+            return results;
+        });
+    }
+
+    private static Created only(List<Created> results) {
+        Created created = results.get(0);
+        if (!created.stands()) {
+            throw new Refused(created.status(), "transfer " + created.id(), List.of());
+        }
+        return created;
+    }
+
+    private static List<Created> all(String name, List<Created> results) {
+        List<Created> refused = results.stream().filter(result -> !result.stands()).toList();
+        if (!refused.isEmpty()) {
+            // In a chain, only one event has a reason of its own.
+            Created first = refused.stream()
+                    .filter(result -> !result.status().equals("linked_event_failed"))
+                    .findFirst()
+                    .orElse(refused.get(0));
+            String message = "%d of %d %s refused; this status is of %s[%d]"
+                    .formatted(refused.size(), results.size(), name, name, results.indexOf(first));
+            throw new Refused(first.status(), message, results);
+        }
+        return results;
+    }
+}

@@ -1,0 +1,278 @@
+package io.jangbu;
+
+import com.sun.net.httpserver.HttpExchange;
+import com.sun.net.httpserver.HttpServer;
+import io.jangbu.JangbuException.InvalidRequest;
+import io.jangbu.JangbuException.OutcomeUnknown;
+import io.jangbu.JangbuException.Overloaded;
+import io.jangbu.JangbuException.Unavailable;
+import java.io.IOException;
+import java.lang.reflect.Method;
+import java.math.BigInteger;
+import java.net.InetSocketAddress;
+import java.net.ServerSocket;
+import java.net.Socket;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Map;
+import java.util.concurrent.BlockingQueue;
+import java.util.concurrent.CancellationException;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.ExecutionException;
+import java.util.concurrent.ForkJoinPool;
+import java.util.concurrent.LinkedBlockingQueue;
+import java.util.concurrent.Semaphore;
+import java.util.concurrent.ThreadFactory;
+import java.util.concurrent.ThreadPoolExecutor;
+import java.util.concurrent.TimeUnit;
+
+/**
+ * Tests what is particular to Java: futures, callbacks, interrupts and arguments. Each public method is a test, with a
+ * client and a node of its own. Needs {@code java -ea}.
+ */
+final class ClientTest {
+    private static final long PATIENCE_SECONDS = 10;
+
+    private final BlockingQueue<HttpExchange> requests = new LinkedBlockingQueue<>();
+    private final HttpServer node = HttpServer.create(new InetSocketAddress("127.0.0.1", 0), 0);
+    private final Client client;
+
+    private ClientTest() throws IOException {
+        node.createContext("/", requests::add);
+        node.start();
+        client = Client.builder("http://127.0.0.1:" + node.getAddress().getPort())
+                .connectionsMax(1)
+                .timeout(Duration.ofMinutes(1))
+                .attemptTimeout(Duration.ofMinutes(1))
+                .build();
+    }
+
+    public static void main(String[] arguments) throws Exception {
+        System.setProperty("jdk.httpclient.enableAllMethodRetry", "true"); // the JDK reads it once
+        for (Method method : ClientTest.class.getDeclaredMethods()) {
+            if (method.getModifiers() == java.lang.reflect.Modifier.PUBLIC) {
+                ClientTest test = new ClientTest();
+                try {
+                    method.invoke(test);
+                } finally {
+                    test.client.close();
+                    test.node.stop(0);
+                }
+                System.out.println("ok " + method.getName());
+            }
+        }
+    }
+
+    public void aCallCancelledInTheQueueIsNeverSent() throws Exception {
+        pay(1);
+        CompletableFuture<Created> cancelled = pay(2);
+        pay(3);
+        assert cancelled.cancel(true) && cancelled.isCancelled();
+        assert error(cancelled) instanceof Unavailable;
+        respond(expect(1));
+        expect(3);
+    }
+
+    public void aWriteCancelledAfterItWasSentIsUnknownAndFreesItsConnection() throws Exception {
+        CompletableFuture<Created> cancelled = pay(1);
+        expect(1);
+        assert cancelled.cancel(true);
+        assert error(cancelled) instanceof OutcomeUnknown unknown && unknown.ids().equals(List.of(BigInteger.ONE));
+        pay(2);
+        expect(2);
+    }
+
+    public void cancellingACallLeavesItsBatchToTheOthers() throws Exception {
+        pay(1);
+        CompletableFuture<Created> cancelled = pay(2);
+        CompletableFuture<Created> neighbour = pay(3);
+        respond(expect(1));
+        HttpExchange batch = next();
+        cancelled.cancel(true);
+        respond(batch);
+        assert error(cancelled) instanceof OutcomeUnknown;
+        assert neighbour.get(PATIENCE_SECONDS, TimeUnit.SECONDS).id().intValue() == 3;
+        assert !neighbour.cancel(true);
+    }
+
+    public void aFutureThatTheCallerCompletesEndsItsCall() throws Exception {
+        pay(1);
+        pay(2).completeExceptionally(new IllegalStateException());
+        pay(3);
+        respond(expect(1));
+        expect(3);
+    }
+
+    public void blockedCallbacksAndABlockedCommonPoolDelayNoCall() throws Exception {
+        Semaphore blocked = new Semaphore(0);
+        CountDownLatch entered = new CountDownLatch(50);
+        for (int thread = 0; thread < ForkJoinPool.getCommonPoolParallelism(); thread++) {
+            ForkJoinPool.commonPool().execute(blocked::acquireUninterruptibly);
+        }
+        for (int id = 1; id <= 50; id++) {
+            pay(id).thenRun(() -> {
+                entered.countDown();
+                blocked.acquireUninterruptibly();
+            });
+        }
+        respond(expect(1));
+        respond(next());
+        assert entered.await(PATIENCE_SECONDS, TimeUnit.SECONDS);
+        CompletableFuture<Created> later = pay(51);
+        respond(expect(51));
+        assert later.get(PATIENCE_SECONDS, TimeUnit.SECONDS).stands();
+        blocked.release(Integer.MAX_VALUE);
+    }
+
+    public void aLongPollTakesNoConnectionFromPayments() throws Exception {
+        client.async().events(0);
+        next();
+        pay(1);
+        expect(1);
+    }
+
+    public void closeEndsEachCallTruthfully() throws Exception {
+        CompletableFuture<Created> sent = pay(1);
+        CompletableFuture<Created> waiting = pay(2);
+        expect(1);
+        client.close();
+        assert error(sent) instanceof OutcomeUnknown;
+        assert error(waiting) instanceof Unavailable;
+        assert error(pay(3)) instanceof Unavailable;
+    }
+
+    public void anInterruptedWriteIsUnknownAndKeepsTheInterrupt() throws Exception {
+        CompletableFuture<Boolean> isKept = new CompletableFuture<>();
+        Thread caller = new Thread(() -> {
+            try {
+                client.createTransfer(payment(1).build());
+            } catch (OutcomeUnknown unknown) {
+                isKept.complete(Thread.interrupted());
+            }
+        });
+        caller.start();
+        expect(1);
+        caller.interrupt();
+        assert isKept.get(PATIENCE_SECONDS, TimeUnit.SECONDS);
+    }
+
+    public void aWriteThatTheJdkResendsToADeadNodeIsUnknown() throws Exception {
+        ServerSocket dying = new ServerSocket(0, 1, node.getAddress().getAddress());
+        dying.setSoTimeout((int) PATIENCE_SECONDS * 1_000);
+        try (Client other = Client.builder("http://127.0.0.1:" + dying.getLocalPort()).build()) {
+            CompletableFuture<Created> paid =
+                    other.async().withTimeout(Duration.ofSeconds(2)).createTransfer(payment(1).build());
+            try (Socket connection = dying.accept(); dying) {
+                for (int read = 0; read != '}' && read != -1; ) {
+                    read = connection.getInputStream().read();
+                }
+            }
+            assert error(paid) instanceof OutcomeUnknown;
+        }
+    }
+
+    public void callsAndCallbacksRecoverFromAFailedThreadStart() throws Exception {
+        ThreadPoolExecutor pool = (ThreadPoolExecutor) Threads.POOL;
+        ThreadFactory factory = pool.getThreadFactory();
+        pool.setKeepAliveTime(1, TimeUnit.MILLISECONDS);
+        for (double end = Threads.now() + PATIENCE_SECONDS * 1e3; pool.getPoolSize() > 0; Thread.sleep(1)) {
+            assert Threads.now() < end : "the idle threads don't end";
+        }
+        pool.setThreadFactory(task -> {
+            throw new OutOfMemoryError("unable to create native thread");
+        });
+        CompletableFuture<Created> unsent = pay(1);
+        pool.setThreadFactory(factory);
+        pool.setKeepAliveTime(1, TimeUnit.MINUTES);
+        assert error(unsent) instanceof Overloaded;
+        pay(2);
+        expect(2);
+    }
+
+    public void textFlagsAndWidthsAreCheckedBeforeQueueing() throws Exception {
+        for (Map.Entry<String, Transfer.Builder> bad : List.of(
+                Map.entry("memo", payment(1).memo("가".repeat(85) + "a")),
+                Map.entry("memo", payment(1).memo("a\nb")),
+                Map.entry("reference", payment(1).reference("r".repeat(65))),
+                Map.entry("reference", payment(1).reference("\u2066")),
+                Map.entry("flags", payment(1).flags("history")),
+                Map.entry("code", payment(1).code(1 << 16)),
+                Map.entry("ledger", payment(1).ledger(1L << 32)),
+                Map.entry("user_data_64", payment(1).userData64(BigInteger.ONE.shiftLeft(64))),
+                Map.entry("amount", payment(1).amount(-1)))) {
+            Throwable error = error(client.async().createTransfer(bad.getValue().build()));
+            assert error instanceof InvalidRequest invalid && invalid.field().equals(bad.getKey()) : error;
+        }
+        client.async().createTransfer(payment(2).memo("가".repeat(85)).reference("r".repeat(64)).code(65_535).build());
+        expect(2);
+    }
+
+    public void badArgumentsAreRefusedAndNotSent() throws Exception {
+        AsyncClient async = client.async();
+        for (CompletableFuture<?> call : List.of(
+                async.getAccount(null),
+                async.getTransfer(BigInteger.valueOf(-1)),
+                async.lookupAccounts(List.of(Transfer.ALL.add(BigInteger.ONE))),
+                async.createTransfer(Transfer.builder(null).build()),
+                async.queryTransfers(Map.of("limit", 1e9 + 0.5)))) {
+            assert error(call) instanceof InvalidRequest;
+        }
+        assert requests.isEmpty();
+        for (String address : List.of("pay_node_2:7403", "a b:1", "a", "a:0", "a:65536", "a:1/v1", "u@a:1", "ftp://a:1")) {
+            assert error(CompletableFuture.runAsync(() -> Client.builder(address).build())) instanceof InvalidRequest;
+        }
+    }
+
+    public void aHoldStaysAHoldWithMoreFlagsAndInAChain() {
+        Transfer.Builder hold = Transfer.hold(BigInteger.TEN, BigInteger.ONE, BigInteger.TWO, 5, 700, 1, 60);
+        List<Transfer> chain = Transfer.chain(hold.flags("balancing_debit").build(), payment(1).build());
+        assert chain.get(0).equals(hold.flags("linked").build()) && chain.get(0).has("pending");
+        assert chain.get(1).flags().isEmpty();
+    }
+
+    private static Transfer.Builder payment(int id) {
+        return Transfer.builder(BigInteger.valueOf(id)).amount(1);
+    }
+
+    private CompletableFuture<Created> pay(int id) {
+        return client.async().createTransfer(payment(id).build());
+    }
+
+    private HttpExchange next() throws InterruptedException {
+        HttpExchange request = requests.poll(PATIENCE_SECONDS, TimeUnit.SECONDS);
+        assert request != null : "no request came";
+        return request;
+    }
+
+    /** The next request, which must be this transfer alone. */
+    private HttpExchange expect(int id) throws InterruptedException {
+        HttpExchange request = next();
+        assert request.getRequestURI().getPath().equals("/v1/transfers/" + id) : request.getRequestURI();
+        return request;
+    }
+
+    /** Responds that all transfers of the request were created. */
+    private static void respond(HttpExchange request) throws IOException {
+        Map<?, ?> body = (Map<?, ?>) Json.parse(new String(request.getRequestBody().readAllBytes()));
+        List<Object> results = new ArrayList<>();
+        if (body.get("transfers") instanceof List<?> transfers) {
+            transfers.forEach(each -> results.add(Map.of("id", ((Map<?, ?>) each).get("id"), "status", "created")));
+        }
+        byte[] response = Json.write(Map.of("status", "created", "results", results)).getBytes();
+        request.sendResponseHeaders(200, response.length);
+        request.getResponseBody().write(response);
+        request.close();
+    }
+
+    /** The cause of a future's failure or cancellation. */
+    private static Throwable error(CompletableFuture<?> future) throws Exception {
+        try {
+            throw new AssertionError("it succeeded: " + future.get(PATIENCE_SECONDS, TimeUnit.SECONDS));
+        } catch (ExecutionException | CancellationException failure) {
+            Throwable cause = failure.getCause();
+            return cause instanceof CancellationException ? cause.getCause() : cause; // wrapped from Java 23 on
+        }
+    }
+}
