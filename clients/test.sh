@@ -4,10 +4,12 @@
 #   clients/test.sh           all parts
 #   clients/test.sh --PART…   only these:
 #     --scripts    the scripts of conformance/, and planted bugs that they must find
-#     --payments   10,000 payments with each library while leaders are killed
+#     --load       5,000 calls at once with each library, also while the leader is killed
 #     --packages   builds and installs each package, pays with it, and kills its example service while that pays
 #     --recipes    the code of docs/guides/recipes
 #     --contract   the OpenAPI document against a node, with schemathesis
+#     --proxy      payments through nginx, with the configuration of ops/deploy
+#     --benchmark  only on request: the libraries' table of docs/figures.md; 7 minutes, on a quiet machine
 set -euo pipefail
 clients=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 cd "$clients"
@@ -42,7 +44,7 @@ compile() { # FROM TO
 
 # Changes one line of a copy of the library. The scripts must fail then, or they would prove nothing.
 planted() { # LANGUAGE FILE EXPRESSION SCRIPT
-    local copy=$work/planted runner
+    local copy=$work/planted-$1 report=$work/report-$1 runner
     rm -rf "$copy"
     mkdir "$copy"
     cp -r "$1" "$copy/"
@@ -51,13 +53,16 @@ planted() { # LANGUAGE FILE EXPRESSION SCRIPT
     local -n command=runner_$1
     runner=("${command[@]}")
     case $1 in
-        java) compile "$copy/java/src" "$copy/classes" && runner=(java -cp "$copy/classes" io.jangbu.Vectors) ;;
+        java) # Only the changed file is compiled; its classes come first on the class path.
+            CLASSPATH=$work/java compile "$copy/$1/$2" "$copy/classes"
+            runner=("${java[@]}" -cp "$copy/classes:$work/java" io.jangbu.Vectors)
+            ;;
         *) runner[1]=$copy/${runner[1]} ;;
     esac
-    if conformance/node.py --only "$4" "${runner[@]}" >"$work/report"; then
+    if conformance/node.py --only "$4" "${runner[@]}" >"$report"; then
         fail "the script $4 doesn't find the planted bug in $1: $3"
     fi
-    grep -q "^FAILED $4" "$work/report" || fail "the runner of $1 breaks with the planted bug: $3"
+    grep -q "^FAILED $4" "$report" || fail "the runner of $1 breaks with the planted bug: $3"
     echo "$4 finds it: $1, $3"
 }
 
@@ -76,34 +81,77 @@ start_cluster() {
     JANGBU_TOKEN=$(cat "$work/token")
 }
 
+# The scripts mostly wait, so the languages run at the same time.
 test_scripts() {
-    say "scripts"
+    say "scripts, and planted bugs: the doubt is forgotten; a retry has a new id"
+    local language failed=
+    local -A pids
     for language in python typescript java; do
-        local -n runner=runner_$language
-        conformance/node.py "${runner[@]}"
+        "scripts_$language" >"$work/$language.log" 2>&1 &
+        pids[$language]=$!
     done
-    # With the `fetch` of browsers, which don't tell whether and how often they have sent a request, and have certificates of their own.
-    conformance/node.py --only '^(?!05|06|07|10|17|18|19)' node --conditions=browser typescript/test/vectors.js
-    node typescript/test/abort.js >"$work/report" || { cat "$work/report"; exit 1; }
-    python3 python/tests/fork.py
-    python3 python/tests/arguments.py
-
-    say "planted bugs: the doubt is forgotten; a retry has a new id"
-    planted python src/jangbu/_client.py 's/in_doubt |= failed/in_doubt = failed/' 04
-    planted python src/jangbu/_client.py 's/time.sleep(pause)/&; path = path[:-1] + "0"/' 02
-    planted typescript src/client.js 's/inDoubt ||= outcome/inDoubt = outcome/' 04
-    planted typescript src/client.js 's/await pause(pauseMs, signal);/& path = `${path.slice(0, -1)}0`;/' 02
-    planted java src/main/java/io/jangbu/Client.java 's/inDoubt |= failed/inDoubt = failed/' 04
-    planted java src/main/java/io/jangbu/Client.java 's/boolean isLast/path = path.replaceAll(".$", "0"); &/' 02
+    for language in python typescript java; do
+        wait "${pids[$language]}" || failed+=" $language"
+        cat "$work/$language.log"
+    done
+    [ -z "$failed" ] || fail "the scripts failed for:$failed" "see the output above"
 }
 
-test_payments() {
-    say "payments while leaders are killed"
+scripts_python() {
+    conformance/node.py "${runner_python[@]}"
+    conformance/node.py "${runner_python[@]}" --async
+    python3 python/tests/client.py
+    python3 python/tests/arguments.py
+    planted python src/jangbu/_cluster.py 's/in_doubt |= failed/in_doubt = failed/' 04
+    planted python src/jangbu/_cluster.py 's/request.pause(pause)/&; request.seal().path += "0"/' 02
+    planted python src/jangbu/_calls.py 's/results = iter(/results = reversed(/' 30
+    planted python src/jangbu/_calls.py 's/return not is_open and/return/' 31
+    planted python src/jangbu/_dispatcher.py 's/ticket.call.kind, ticket.is_sent = None, False/&; ticket.in_doubt = False/' 32
+}
+
+scripts_typescript() {
+    conformance/node.py "${runner_typescript[@]}"
+    # With the `fetch` of browsers, which don't tell whether and how often they have sent a request, and have certificates and connections of their own.
+    conformance/node.py --only '^(?!05|06|07|10|17|18|19|38|42)' node --conditions=browser typescript/test/vectors.js
+    node typescript/test/client.js >"$work/report" || { cat "$work/report"; exit 1; }
+    planted typescript src/cluster.js 's/inDoubt ||= outcome/inDoubt = outcome/' 04
+    planted typescript src/cluster.js 's/await pause(pauseMs, signal);/& path = `${path.slice(0, -1)}0`;/' 02
+    planted typescript src/queue.js 's/offset += call.events.length/offset = 0/' 30
+    planted typescript src/client.js 's/ && !has(events.at(-1), "linked")//' 31
+    planted typescript src/queue.js 's/{ lane, flight: undefined/&, inDoubt: false/' 32
+}
+
+scripts_java() {
+    conformance/node.py "${runner_java[@]}"
+    "${java[@]}" -ea -cp "$work/java" io.jangbu.ClientTest
+    planted java src/main/java/io/jangbu/Retries.java 's/inDoubt |= failed/inDoubt = failed/' 04
+    planted java src/main/java/io/jangbu/Retries.java 's/boolean isLast/request = new Request<>(request.method(), request.path() + 0, request.body(), request.ids(), request.parse()); &/' 02
+    planted java src/main/java/io/jangbu/Batch.java 's/from += count;//' 30
+    planted java src/main/java/io/jangbu/Writes.java 's/has("linked")/has("")/' 31
+    planted java src/main/java/io/jangbu/Batcher.java 's/call.batch = null;/& call.inDoubt = false;/' 32
+}
+
+test_load() {
+    say "bursts of calls, and killed leaders"
     start_cluster
     for language in python typescript java; do
         local -n runner=runner_$language
-        conformance/payments.py "${runner[@]}"
+        conformance/load.py "${runner[@]}"
     done
+}
+
+test_benchmark() {
+    start_cluster
+    # Java with its optimizing compiler, as in a service.
+    conformance/load.py --benchmark "Python=${runner_python[*]}" "TypeScript=${runner_typescript[*]}" \
+        "Java=java -cp $work/java io.jangbu.Vectors"
+}
+
+test_proxy() {
+    say "nginx in front of the cluster"
+    need nginx
+    start_cluster
+    PATH=$PATH:/usr/sbin conformance/proxy.py
 }
 
 test_packages() {
@@ -116,12 +164,14 @@ test_packages() {
     pip wheel --quiet --no-index --no-build-isolation --wheel-dir "$work" "$work/python"
     pip install --quiet --no-index --target "$work/site" "$work"/jangbu-*.whl
     PYTHONPATH=$work/site python3 python/examples/pay.py "${nodes[@]}"
+    (eval "$(jangbu dev env --dir "$CLUSTER")" && PYTHONPATH=$work/site python3 python/tests/readme.py)
     PYTHONPATH=$work/site conformance/service.py python3 python/examples/service.py
 
     say "TypeScript: npm package, and its types"
     npm pack --silent --pack-destination "$work" ./typescript >/dev/null
     mkdir "$work/app"
     cp typescript/examples/*.js "$work/app"
+    node typescript/test/readme.js "${nodes[@]}" >"$work/app/readme.js"
     (
         cd "$work/app"
         echo '{"type": "module", "private": true}' >package.json
@@ -130,6 +180,7 @@ test_packages() {
             --module nodenext --target es2022 --types node ./*.js
     )
     node "$work/app/pay.js" "${nodes[@]}"
+    node "$work/app/readme.js"
     conformance/service.py node "$work/app/service.js"
 
     say "Java: jar"
@@ -137,6 +188,7 @@ test_packages() {
     jar --create --file "$work/jangbu.jar" -C "$work/jar" .
     CLASSPATH=$work/jangbu.jar compile java/examples "$work/examples"
     "${java[@]}" -cp "$work/jangbu.jar:$work/examples" Pay "${nodes[@]}"
+    "${java[@]}" -cp "$work/java" io.jangbu.Readme java/README.md "$work/jangbu.jar" "${nodes[@]}"
     conformance/service.py "${java[@]}" -cp "$work/jangbu.jar:$work/examples" Service
 }
 
@@ -153,8 +205,8 @@ test_contract() {
     (cd "$work" && JANGBU_TOKEN=$(cat token-of-all) "$clients/conformance/contract.py")
 }
 
-[ $# -gt 0 ] || set -- --scripts --recipes --contract --payments --packages
-compile java/src "$work/java"
+[ $# -gt 0 ] || set -- --scripts --recipes --contract --proxy --load --packages
+[[ ! $* =~ scripts|load|packages|benchmark ]] || compile java/src "$work/java"
 for part in "$@"; do
     declare -F "test_${part#--}" >/dev/null || fail "unknown argument $part" "see the head of clients/test.sh"
     "test_${part#--}"

@@ -24,9 +24,9 @@ import schemathesis.cli
 URL = f"https://{cluster.NODES[0]}"
 AUTHORIZATION = f"Bearer {cluster.SETTINGS['token']}"
 #: Why a request that fits the document may be malformed. JSON Schema can't bound a number in a string, compare
-#: two fields, tell 1.0 from 1, or count a string's bytes.
+#: two fields, tell 1.0 from 1, count a string's bytes, or know an account's flags.
 BEYOND_SCHEMAS = re.compile(
-    r"`\d{20,}…?` is no|^(at|since|until|after): must|^id: must not be|within 1ms and 60m"
+    r"`\d{20,}…?` is no|^(at|since|until|after): must|^id: must (not be|name)|within 1ms and 60m"
     r"|is not the id of the URL|is a fraction|bytes of UTF-8"
 )
 
@@ -123,6 +123,15 @@ def before_call(context, case, kwargs):
         case.query["wait"] = "1ms"
 
 
+def check_unfiltered(route):
+    """For a list that was empty under all generated filters."""
+    response = call(*route.format(id=1001).split())
+    assert response.status_code == 200 and [] not in response.json().values(), f"no 2xx with records from {route}"
+    operation = schemathesis.openapi.from_dict(DOCUMENT).find_operation_by_label(route)
+    operation.validate_response(response)
+    check_fields(response.json(), ROUTES[route]["responses"]["200"]["content"]["application/json"]["schema"])
+
+
 def main():
     committed = Path(__file__).parent / "../../node/src/api/http/openapi.json"
     assert call("GET", "/v1/openapi.json").content == committed.read_bytes(), "jangbud is older than the document"
@@ -138,7 +147,8 @@ def main():
     except SystemExit as end:
         if end.code:
             raise
-    assert succeeded == set(ROUTES), f"no 2xx with records from {set(ROUTES) - succeeded}"
+    for route in set(ROUTES) - succeeded:
+        check_unfiltered(route)
     print(f"each of {len(ROUTES)} routes has answered with 2xx")
 
 

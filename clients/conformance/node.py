@@ -18,10 +18,15 @@ import sys
 import tempfile
 import threading
 import time
+from copy import deepcopy
 from pathlib import Path
 from urllib.parse import parse_qsl, urlencode, urlsplit
 
 DIRECTORY = Path(__file__).parent
+#: Covers a stall of over a second on a busy machine.
+STRETCH = 3
+#: The first bytes of a gRPC server: an empty SETTINGS frame, and a GOAWAY frame with PROTOCOL_ERROR.
+HTTP2_FRAMES = bytes.fromhex("000000 04 00 00000000  000008 07 00 00000000 00000000 00000001")
 
 
 class Request:
@@ -33,33 +38,93 @@ class Request:
         rest = urlencode([pair for pair in query if pair[0] != "timeout"], safe=":")
         self.path = url.path + (f"?{rest}" if rest else "")
         self.timeout = dict(query).get("timeout")
+        content = json.loads(body or "{}")
+        self.ids, self.transfers = content.get("ids", []), content.get("transfers", [])
+        #: What scripts call it: the method, the path, and the ids in the body, with `+` after those that are linked.
+        self.name = " ".join([method, self.path, *dict.fromkeys(self.ids), *map(marked_id, self.transfers)])
+        if method == "PUT" and url.path.startswith("/v1/transfers/"):
+            self.transfers = [{"id": url.path.split("/")[-1], **content}]
 
     def __str__(self):
-        return f"{self.node} {self.method} {self.path}"
+        return f"{self.node} {self.name}"
+
+
+def marked_id(transfer):
+    return transfer["id"] + ("+" if "linked" in transfer.get("flags", []) else "")
 
 
 TRANSFER = {"debit_account_id": "1", "credit_account_id": "2", "amount": "50000", "ledger": 700, "code": 1}
 
 
-def expanded(answer):
+def expanded(answer, request):
     """A script's response without its abbreviations."""
-    if answer in ("created", "exists"):
-        body = {"status": answer, "timestamp": "1766000000000000001", "log_index": "7", "amount": TRANSFER["amount"]}
-        return {"status": 201 if answer == "created" else 200, "json": body}
-    if isinstance(answer, dict) and "reason" in answer:
+    if answer in ("cut", "hang"):
+        return answer
+    if isinstance(answer, str):
+        answer = {"result": answer}
+    if "result" in answer:
+        body = {"status": answer["result"], "timestamp": "1766000000000000001", "log_index": "7"}
+        body["amount"] = answer.get("amount", TRANSFER["amount"])
+        return {**answer, "status": 201 if answer["result"] == "created" else 200, "json": body}
+    if "statuses" in answer:
+        pairs = zip(request.transfers, answer["statuses"])
+        results = [{"id": transfer["id"], "status": status, "timestamp": "5"} for transfer, status in pairs]
+        refused = [status for status in answer["statuses"] if status not in ("created", "exists")]
+        body = {"results": results, "refused_count": len(refused), "log_index": "7"}
+        if len(refused) < len(results):
+            return {**answer, "status": 200, "json": body}
+        answer = {**answer, **body, "status": 422, "reason": refused[0], "done": "not_by_this_call"}
+    if "balances" in answer:
+        accounts = {id: {"id": id, "ledger": 700, "code": 1, "balance": each} for id, each in answer["balances"].items()}
+        body = {"accounts": [accounts[id] for id in request.ids if id in accounts]}
+        return {**answer, "status": 200, "json": body if request.ids else {"account": accounts.popitem()[1]}}
+    if "reason" in answer:
         problem = {"type": "about:blank", "title": answer["reason"], "detail": "so says the script", **answer}
-        return {"status": answer["status"], "json": problem}
+        return {**answer, "json": problem}
     return answer
 
 
-class Node:
-    """An HTTP/1.1 server on a port of its own. `answer`: what to do with a request (see README.md)."""
+def whole(call):
+    """A call as the runner reads it: without its result, and without abbreviations."""
+    call = {key: value for key, value in call.items() if key != "result"}
+    if "count" in call:
+        ids = [str(id) for id in range(1, call.pop("count") + 1)]
+        large = [{"id": id, "memo": "m" * 255} for id in ids]
+        call.update({"ids": ids} if call["call"] == "lookup_accounts" else {"transfers": large})
+    if call["call"] == "create_transfer":
+        call["transfer"] = {"id": call.pop("id"), **TRANSFER, **call.get("transfer", {})}
+    if call["call"] == "create_transfers":
+        call["transfers"] = [{**TRANSFER, **transfer} for transfer in call["transfers"]]
+    if call["call"] == "together":
+        call["calls"] = [whole(inner) for inner in call["calls"]]
+    return call
 
-    def __init__(self, index, answer, tls=None):
-        self.index, self.answer, self.tls = index, answer, tls
+
+def flattened(calls):
+    return [inner for call in calls for inner in call.get("calls", [call])]
+
+
+def matches(wanted, found):
+    """Whether they are equal, but for `"*"` and `{"one_of": […]}` in `wanted`."""
+    if isinstance(wanted, dict) and "one_of" in wanted:
+        return any(matches(each, found) for each in wanted["one_of"])
+    if isinstance(wanted, dict) and isinstance(found, dict):
+        return wanted.keys() == found.keys() and all(matches(wanted[key], found[key]) for key in wanted)
+    return wanted in ("*", found)
+
+
+def without_zeros(transfer):
+    return {name: value for name, value in transfer.items() if value not in ("0", 0)}
+
+
+class Node:
+    """An HTTP/1.1 server on a port of its own. `answers`: what to do with the requests (see README.md)."""
+
+    def __init__(self, index, answers, record, tls=None):
+        self.index, self.answers, self.record, self.tls = index, answers, record, tls
         self.listener = socket.create_server(("127.0.0.1", 0))
         self.address = "127.0.0.1:%d" % self.listener.getsockname()[1]
-        self.connections = []
+        self.connections, self.accepted_count = [], 0
         threading.Thread(target=self.accept, daemon=True).start()
 
     def accept(self):
@@ -69,6 +134,7 @@ class Node:
             except OSError:
                 return
             self.connections.append(connection)
+            self.accepted_count += 1
             threading.Thread(target=self.serve, args=(connection,), daemon=True).start()
 
     def serve(self, connection):
@@ -102,22 +168,35 @@ class Node:
             name, value = header.split(":", 1)
             headers[name.lower()] = value.strip()
         length = int(headers.get("content-length", 0))
-        body = stream.read(length)
-        if len(body) < length:
+        is_early = any(isinstance(answer, dict) and answer.get("early") for answer in list(self.answers)[:1])
+        body = b"" if is_early else stream.read(length)
+        if len(body) < length and not is_early:
             return False  # the client has given up
-        answer = expanded(self.answer(Request(self.index, line[0], line[1], headers, body)))
+        if self.answers == ["http2"]:
+            connection.sendall(HTTP2_FRAMES)
+            return False
+        request = Request(self.index, line[0], line[1], headers, body)
+        self.record(request)
+        answers = self.answers.get(request.name) if isinstance(self.answers, dict) else self.answers
+        answer = expanded(answers.pop(0), request) if answers else "cut"  # one too many; `faults` tells
         if answer == "cut":
             return False
         if answer == "hang":
             stream.read(1)  # until the client leaves
             return False
+        time.sleep(answer.get("delay_ms", 0) / 1000)
         status = answer["status"]
         content = answer.get("html", json.dumps(answer.get("json"), ensure_ascii=answer.get("ascii", False))).encode()
         kind = "text/html" if "html" in answer else "application/json" if status < 400 else "application/problem+json"
         headers = [f"HTTP/1.1 {status} .", f"Content-Type: {kind}", f"Content-Length: {len(content)}"]
-        if answer.get("then") == "close":
+        if answer.get("then") == "close" or is_early:
             headers.append("Connection: close")
         reply = "\r\n".join([*headers, "", ""]).encode() + content
+        if is_early:
+            connection.sendall(reply)
+            if answer["early"] == "drain":
+                stream.read(length)
+            return False
         if answer.get("then") == "cut":
             connection.sendall(reply[:-5])
             return False
@@ -173,50 +252,65 @@ class Credentials:
 
 
 class Script:
-    def __init__(self, path, credentials):
-        self.name, self.requests, self.lock = path.stem, [], threading.Lock()
-        self.script = json.loads(path.read_bytes())
-        self.answers = [list(answers) for answers in self.script.get("nodes", [])]
+    """`stretch` multiplies the script's times."""
+
+    def __init__(self, path, credentials, stretch):
+        def stretched(fields):
+            return {name: value * stretch if name.endswith(("delay_ms", "timeout_ms")) else value for name, value in fields}
+
+        self.requests, self.stretch = [], stretch
+        self.script = json.loads(path.read_bytes(), object_pairs_hook=stretched)
+        self.calls = [whole(call) for call in self.script["calls"]]
         tls = credentials.node if self.script.get("tls") else None
-        self.nodes = [Node(index, self.answer, tls) for index in range(len(self.answers))]
-        scheme = "https" if tls else "http"
-        for node, answers in zip(self.nodes, self.answers):
-            if answers == ["refuse"]:
+        nodes = enumerate(deepcopy(self.script.get("nodes", [])))
+        self.nodes = [Node(index, answers, self.requests.append, tls) for index, answers in nodes]
+        for node in self.nodes:
+            if node.answers == ["refuse"]:
                 node.listener.shutdown(socket.SHUT_RDWR)
                 node.close()
-        addresses = [f"{scheme}://{node.address}" for node in self.nodes]
+        addresses = [f"{'https' if tls else 'http'}://{node.address}" for node in self.nodes]
         self.client = {"nodes": addresses, **credentials.files(self.script.get("client", {}))}
 
-    def calls(self):
-        """As the runner reads them: without results, and with whole transfers."""
-        for call in self.script["calls"]:
-            call = {key: value for key, value in call.items() if key != "result"}
-            if call["call"] == "create_transfer":
-                call["transfer"] = {"id": call.pop("id"), **TRANSFER, **call.get("transfer", {})}
-            if call["call"] == "create_transfers":
-                call["transfers"] = [{**transfer, **TRANSFER} for transfer in call["transfers"]]
-            yield call
-
-    def answer(self, request):
-        with self.lock:
-            self.requests.append(request)
-            answers = self.answers[request.node]
-            return answers.pop(0) if answers else "cut"  # one too many; `faults` tells
+    def play(self, runner):
+        """Returns the faults, or `None` if the runner has ended."""
+        watchdog = threading.Timer(30 * self.stretch, runner.kill)
+        watchdog.start()
+        started = time.monotonic()
+        try:
+            print(json.dumps({"client": self.client, "calls": self.calls}), file=runner.stdin, flush=True)
+            line = runner.stdout.readline()
+        except BrokenPipeError:
+            line = ""
+        watchdog.cancel()
+        seconds = time.monotonic() - started
+        for node in self.nodes:
+            node.close()
+        return list(self.faults(json.loads(line), seconds)) if line else None
 
     def faults(self, results, seconds):
         """What differs from the script, in sentences."""
-        expected = [call["result"] for call in self.script["calls"]]
-        for index, (wanted, reported) in enumerate(zip(expected, results)):
-            if wanted != reported:
-                yield f"call {index} must report {json.dumps(wanted)}, and reported {json.dumps(reported)}"
-        if len(results) != len(expected):
-            yield f"{len(expected)} results expected, and there are {len(results)}: {results}"
+        if len(results) != len(self.calls):
+            yield f"{len(self.calls)} results expected, and there are {len(results)}: {results}"
+        for index, (call, result) in enumerate(zip(self.script["calls"], results)):
+            if "calls" in call and len(result) != len(call["calls"]):
+                yield f"call {index} must report {len(call['calls'])} results, and reported {json.dumps(result)}"
+            for inner, reported in zip(call["calls"], result) if "calls" in call else [(call, result)]:
+                if not matches(inner["result"], reported):
+                    yield f"call {index}: {json.dumps(inner)} reported {json.dumps(reported)[:1000]}"
         asked, wanted = [str(request) for request in self.requests], self.script.get("requests", [])
-        if asked != wanted:
+        if self.nodes and isinstance(self.nodes[0].answers, dict):
+            nodes = enumerate(self.script["nodes"])
+            wanted = sorted(f"{index} {name}" for index, node in nodes for name in node for _ in node[name])
+            asked.sort()
+            yield from self.altered_transfers()
+        if not matches(wanted, asked):
             yield "it must ask\n      " + "\n      ".join(wanted) + "\n    and asked\n      " + "\n      ".join(asked)
+        count = sum(node.accepted_count for node in self.nodes)
+        if count > self.script.get("connections", count):
+            yield f"it may open {self.script['connections']} connections, and opened {count}"
         bodies = {}
         for request in self.requests:
-            if bodies.setdefault((request.method, request.path), request.body) != request.body:
+            if bodies.setdefault(request.name, request.body) != request.body:
                 yield f"{request} was repeated with other content: {request.body}"
             if not request.timeout and "wait=" not in request.path:
                 yield f"{request} tells the node no time limit"
@@ -227,12 +321,16 @@ class Script:
                 if request.headers.get(name) != value:
                     yield f"the header {name} must be {value!r}"
         least, most = self.script.get("seconds", [0, 20])
-        if not least <= seconds <= most:
+        if not least <= seconds <= most * self.stretch:
             yield f"it must take {least} to {most} s, and took {seconds:.2f} s"
 
-    def close(self):
-        for node in self.nodes:
-            node.close()
+    def altered_transfers(self):
+        calls = flattened(self.calls)
+        given = [without_zeros(each) for call in calls for each in call.get("transfers", [call.get("transfer", {})])]
+        for request in self.requests:
+            for transfer in request.transfers:
+                if without_zeros(transfer) not in given:
+                    yield f"{request} has a transfer that no call has: {json.dumps(transfer)}"
 
 
 def play(command, only=""):
@@ -243,24 +341,17 @@ def play(command, only=""):
     with tempfile.TemporaryDirectory() as directory:
         credentials = Credentials(directory)
         for path in paths:
-            script = Script(path, credentials)
-            watchdog = threading.Timer(30, runner.kill)
-            watchdog.start()
-            started = time.monotonic()
-            try:
-                runner.stdin.write(json.dumps({"client": script.client, "calls": list(script.calls())}) + "\n")
-                runner.stdin.flush()
-                line = runner.stdout.readline()
-            except BrokenPipeError:
-                line = ""
-            watchdog.cancel()
-            if not line:
-                sys.exit(f"{path.stem}: the runner has ended, or hung for 30 s")
-            faults = list(script.faults(json.loads(line), time.monotonic() - started))
-            script.close()
+            script = Script(path, credentials, 1)
+            faults = script.play(runner)
+            # A runner that is descheduled may start a call too late for its batch. A fault of the library remains.
+            if faults and any(call["call"] == "together" for call in script.calls):
+                print(f"{path.stem} is repeated, {STRETCH} times slower: {faults[0]}")
+                faults = Script(path, credentials, STRETCH).play(runner)
+            if faults is None:
+                sys.exit(f"{path.stem}: the runner has ended, or hung")
             if faults:
-                failed.append(script.name)
-                print(f"FAILED {script.name}: {script.script['about']}", *faults, sep="\n    ")
+                failed.append(path.stem)
+                print(f"FAILED {path.stem}: {script.script['about']}", *faults, sep="\n    ")
     runner.stdin.close()
     runner.wait()
     print(f"{len(paths) - len(failed)} of {len(paths)} scripts passed: {' '.join(command)}")

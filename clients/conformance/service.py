@@ -33,14 +33,16 @@ class Ledger:
 
     def __init__(self):
         self.transfers, self.is_silent, self.asked = {}, False, threading.Event()
-        self.node = Node(0, self.answer)
+        self.answers = []
+        self.node = Node(0, self.answers, self.record)
 
-    def answer(self, request):
+    def record(self, request):
+        """Adds the answer to this request, which the node takes next."""
         status = "exists" if request.path in self.transfers else "created"
         if self.transfers.setdefault(request.path, request.body) != request.body:
-            return {"status": 409, "reason": "exists_with_different_amount", "done": "not_by_this_call"}
+            status = {"status": 409, "reason": "exists_with_different_amount", "done": "not_by_this_call"}
+        self.answers.append("hang" if self.is_silent else status)
         self.asked.set()
-        return "hang" if self.is_silent else status
 
 
 class Service:

@@ -1,0 +1,82 @@
+#!/usr/bin/env python3
+"""Pays through nginx with ops/deploy/nginx/jangbu.conf, in front of the real cluster (cluster.py), also with a node down."""
+
+import os
+import http.client
+import socket
+import ssl
+import subprocess
+import tempfile
+from pathlib import Path
+
+import cluster
+import jangbu
+
+CERTS = Path(os.environ["CLUSTER"]) / "certs"
+
+
+def configuration(address, directory):
+    """The shipped file with this cluster's names and paths, for an unprivileged nginx that writes only to `directory`."""
+    text = (Path(__file__).parent / "../../ops/deploy/nginx/jangbu.conf").read_text()
+    for example, actual in {
+        **{f"node{number}.example.org:7403": node for number, node in enumerate(cluster.NODES, 1)},
+        "listen 443": f"listen {address}",
+        "ledger.example.org": "localhost",
+        "/etc/nginx/jangbu/proxy": f"{CERTS}/node-1-client-port",
+        "/etc/nginx/jangbu": str(CERTS),
+    }.items():
+        assert example in text, example
+        text = text.replace(example, actual)
+    kinds = ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")
+    paths = "".join(f"{kind}_temp_path {directory}/{kind};" for kind in kinds)
+    return f"daemon off; master_process off; pid {directory}/pid; events {{}} http {{ access_log off; {paths}\n{text}}}"
+
+
+def send_too_many_headers(address):
+    """A node closes the connection without reading the body."""
+    connection = http.client.HTTPSConnection(address, context=ssl.create_default_context(cafile=cluster.SETTINGS["ca"]))
+    connection.request("POST", "/v1/transfers", bytes(8 << 20), {f"x{number}": "a" for number in range(120)})
+    assert connection.getresponse().status in (431, 502)
+    connection.close()
+
+
+def check(address):
+    settings = {**cluster.SETTINGS, "nodes": [address], "timeout": 60, "attempt_timeout": 20}
+    with jangbu.Client(**settings) as client:  # it retries until nginx listens
+        payer, payee = client.next_id(), client.next_id()
+        client.create_accounts([jangbu.Account(id=id, ledger=700, code=1) for id in (payer, payee)])
+
+        def payment(**fields):
+            return jangbu.Transfer(client.next_id(), payer, payee, amount=1, ledger=700, code=1, **fields)
+
+        client.create_transfers([payment(user_data_128=2**127) for _ in range(8000)])  # beyond nginx's default of 1 MiB
+        for _ in cluster.NODES:
+            send_too_many_headers(address)
+        assert client.with_timeout(5).get_account(payee), "nginx must not take the nodes for dead"
+        (follower, *_) = (node["id"] for node in cluster.dev("status")["nodes"] if node["role"] != "Leader")
+        cluster.dev("kill", str(follower))
+        for _ in range(6):
+            client.create_transfer(payment())
+        cluster.dev("restart")
+        assert client.get_account(payee).balance == 8006
+
+
+def main():
+    with socket.create_server(("127.0.0.1", 0)) as free:
+        address = "%s:%d" % free.getsockname()
+    with tempfile.TemporaryDirectory() as directory:
+        path, log = Path(directory, "nginx.conf"), Path(directory, "log")
+        path.write_text(configuration(address, directory))
+        with subprocess.Popen(["nginx", "-c", path, "-e", log]) as nginx:
+            try:
+                check(address)
+            except Exception:
+                print(log.read_text())
+                raise
+            finally:
+                nginx.kill()
+    print("paid through nginx, also with a node down")
+
+
+if __name__ == "__main__":
+    main()
