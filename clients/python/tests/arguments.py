@@ -5,6 +5,7 @@ python3 tests/arguments.py
 
 import sys
 from datetime import datetime
+from enum import Enum, IntEnum
 from pathlib import Path
 from unittest import TestCase
 
@@ -49,3 +50,6 @@ for field, call in [
 ]:
     with TestCase().assertRaisesRegex(jangbu.InvalidRequest, f": {field}: "):
         call()
+
+code, id = IntEnum("Code", "FEE").FEE, Enum("Id", "BANK", type=int).BANK
+assert jangbu.Account(id, 700, code).to_json() == {"id": "1", "ledger": 700, "code": 1}

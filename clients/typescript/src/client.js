@@ -3,7 +3,7 @@
 // Not here: batching and deadlines (queue.js), retries (cluster.js), the documentation of the calls (index.d.ts).
 
 import { Absent, Cluster } from "./cluster.js";
-import { AT_LIMIT, InvalidRequest, NotAllowed, Refused } from "./errors.js";
+import { AT_LIMIT, InvalidRequest, Refused } from "./errors.js";
 import { IdGenerator } from "./ids.js";
 import { Queue } from "./queue.js";
 import { ACCOUNT, ALL, REFUND, complete, refuseUnknown, toDecimal, toJson, toQuery } from "./records.js";
@@ -14,6 +14,7 @@ const PAGE_MAX = 8189;
 const BATCHED_EVENTS_MAX = 16;
 // In milliseconds, about 12 days: a timer of twice that would fire at once.
 const SETTING_MAX = 2 ** 30;
+const CONTROL_FLAGS = ["freezing", "unfreezing", "setting_limit"];
 
 export class Client {
   #settings;
@@ -105,7 +106,8 @@ export class Client {
     const share = ({ results, logIndex }, offset) => {
       const result = results[offset];
       if (stands(result)) return { value: { ...result, logIndex, amount: BigInt(event.amount ?? 0) } };
-      return { error: notAdmitted([result]) ?? new Refused(result.status, "the rules of the ledger refuse it") };
+      if (isAtLimit([result])) return undefined;
+      return { error: new Refused(result.status, "the rules of the ledger refuse it") };
     };
     const kind = isBatchable([event]) && isAmountKnown(event) ? transferBatch : undefined;
     return this.#call({ ...createOne("transfers", event), kind, events: [event], share }, options);
@@ -116,7 +118,7 @@ export class Client {
     const request = { ...many, parse: (answer) => many.parse(answer).results };
     const share = ({ results }, offset) => {
       const value = results.slice(offset, offset + events.length);
-      return { value, error: notAdmitted(value) };
+      return isAtLimit(value) ? undefined : { value };
     };
     const kind = name === "transfers" && isBatchable(events) ? transferBatch : undefined;
     const ids = events.map(({ id }) => BigInt(id));
@@ -125,7 +127,10 @@ export class Client {
     if (refused.length > 0) {
       // In a chain, only one event has a reason of its own.
       const first = refused.find(({ status }) => status !== "linked_event_failed") ?? refused[0];
-      const message = `${refused.length} of ${results.length} ${name} refused; `
+      const others = refused.length < results.length
+        ? "the others are in the ledger and must not be made again under new ids; "
+        : "";
+      const message = `${refused.length} of ${results.length} ${name} refused; ${others}`
         + `this status is of ${name}[${results.indexOf(first)}]`;
       throw new Refused(first.status, message, results);
     }
@@ -241,22 +246,26 @@ const toIds = (ids) => listOf("ids", ids).map((id) => toDecimal("ids", id));
 // Calls of one batch may ask for the same account.
 const copyOf = (account) => account && { ...account, flags: account.flags?.slice() };
 
-/** An open chain would take in the next call's events, and a request has only imported events or none. */
+/**
+ * An open chain would take in the next call's events, and a request has only imported events or none. A node admits
+ * a request of only posts, voids and control transfers first, and exempts a single control transfer from limits.
+ */
 function isBatchable(events) {
-  return isSmall(events) && !has(events.at(-1), "linked") && !events.some((event) => has(event, "imported"));
+  if (events.every((event) => has(event, "post_pending_transfer") || has(event, "void_pending_transfer"))) return false;
+  if (events.some((event) => ["imported", ...CONTROL_FLAGS].some((flag) => has(event, flag)))) return false;
+  return isSmall(events) && !has(events.at(-1), "linked");
 }
 
 /** Whether a transfer moves the amount of its request. The results of a batch have no amounts. */
 function isAmountKnown(event) {
-  if (has(event, "post_pending_transfer") || has(event, "refund")) return event.amount !== `${ALL}`;
-  return !["balancing_debit", "balancing_credit", "void_pending_transfer"].some((flag) => has(event, flag));
+  if (has(event, "refund")) return event.amount !== `${ALL}`;
+  return !has(event, "balancing_debit") && !has(event, "balancing_credit");
 }
 
-/** The error of a request of which a node admits no event. */
-function notAdmitted(results) {
+/** Whether a limit alone refused all of a call. Its neighbours in the batch may have taken room and not used it. */
+function isAtLimit(results) {
   const own = results.filter(({ status }) => status !== "linked_event_failed");
-  if (own.length === 0 || !own.every(({ status }) => AT_LIMIT.includes(status))) return undefined;
-  return new NotAllowed(own[0].status.toUpperCase(), "the cluster has reached a limit");
+  return own.length > 0 && own.every(({ status }) => AT_LIMIT.includes(status));
 }
 
 function createOne(name, { id: idText, ...body }) {

@@ -68,7 +68,7 @@ export class Cluster {
    * Resolves to `inDoubt` with the `value` that `parse` returns, or with an `error`; a final one has the HTTP `status`.
    * `waitMs`: how long the node may wait for news before it responds.
    */
-  async send({ method, path, body, parse, waitMs = 0 }, { endsAt, timeoutMs, signal }) {
+  async send({ method, path, body, parse, waitMs = 0 }, { endsAt, timeoutMs, signal, isBatch }) {
     // A retry without the time for a response could only put the call in doubt.
     const retriesEndAt = endsAt - Math.min(100, timeoutMs / 5);
     const data = body && JSON.stringify(body);
@@ -84,6 +84,8 @@ export class Cluster {
       inDoubt ||= outcome.inDoubt || Connections.mayResend;
       let pauseMs;
       if (error instanceof Overloaded) {
+        // One call's repeated id can reach this limit of the tenant for the whole batch.
+        if (isBatch && error.detail.includes("lookups of stored ids")) return { error, status: 429, inDoubt };
         // Callers that were refused together must not return together.
         pauseMs = error.retryAfterMs * (1 + Math.random());
       } else {

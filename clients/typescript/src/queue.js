@@ -15,8 +15,8 @@ import { AT_LIMIT, OutcomeUnknown, Overloaded, Refused, Unavailable } from "./er
 const BATCH_EVENTS_MAX = 1_000;
 // About as long as a few full batches take.
 const RETRY_AFTER_MS = 100;
-// The HTTP statuses of a batch that may be the fault of one call.
-const ONE_CALLS_FAULT = [400, 403, 409, 413, 422];
+// The HTTP statuses of a batch that may be the fault of one call. Only one kind of 429 is final (cluster.js).
+const ONE_CALLS_FAULT = [400, 403, 409, 413, 422, 429];
 
 export class Queue {
   #cluster;
@@ -38,7 +38,7 @@ export class Queue {
   /**
    * Resolves to the call's result. `request`: what it sends alone. `ids`: those that a write creates. One that may be
    * batched has a `kind`, which makes a request of the `events` of many calls, and `share(response, offset)`, which
-   * returns its own `{ value }` or `{ error }` of the batch's response.
+   * returns its own `{ value }` or `{ error }` of the batch's response, or `undefined` if it must be sent again singly.
    */
   call({ request, ids = [], kind, events, share }, { timeoutMs, signal }) {
     return new Promise((resolve, reject) => {
@@ -148,17 +148,21 @@ export class Queue {
     const isBatch = calls.length > 1;
     const request = isBatch ? kind(calls.flatMap((call) => call.events)) : calls[0].request;
     const { endsAt, timeoutMs } = calls.reduce((latest, call) => (call.endsAt > latest.endsAt ? call : latest));
-    const outcome = await this.#cluster.send(request, { endsAt, timeoutMs, signal: flight.abort.signal });
+    const { signal } = flight.abort;
+    const outcome = await this.#cluster.send(request, { endsAt, timeoutMs, signal, isBatch });
     for (const call of calls) call.inDoubt ||= outcome.inDoubt;
-    if (isBatch && outcome.error && ONE_CALLS_FAULT.includes(outcome.status) && !flight.abort.signal.aborted) {
+    if (isBatch && outcome.error && ONE_CALLS_FAULT.includes(outcome.status) && !signal.aborted) {
       return this.#requeueSingly(flight.calls);
     }
     let offset = 0;
     for (const call of calls) {
       const own = isBatch && !outcome.error ? call.share(outcome.value, offset) : outcome;
-      if (flight.calls.has(call)) this.#end(call, own);
+      if (own && flight.calls.delete(call)) this.#end(call, own);
       if (isBatch) offset += call.events.length;
     }
+    if (flight.calls.size > 0) this.#requeueSingly(flight.calls);
+    // A call that left while the response arrived isn't sent again.
+    if (signal.aborted) flight.calls.forEach((call) => this.#leave(call));
   }
 
   #requeueSingly(calls) {

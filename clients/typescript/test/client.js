@@ -24,8 +24,9 @@ async function start(t, settings) {
     const [request, response] = await once(node, "request");
     const body = request.method === "GET" ? undefined : await json(request);
     const results = body?.transfers?.map(({ id }) => ({ id, status: "created" }));
-    const create = () => response.end(JSON.stringify(results ? { results } : { status: "created" }));
-    return { body, ids: results?.map(({ id }) => id), create };
+    const respond = (answer) => response.end(JSON.stringify(answer));
+    const create = () => respond(results ? { results } : { status: "created" });
+    return { body, ids: results?.map(({ id }) => id), create, respond };
   };
   return { client, next };
 }
@@ -199,4 +200,13 @@ test("a read checks its arguments as a write does", async () => {
   }
   await refused("waitMs", client.events(0n, { waitMs: "1ms#" }).next());
   assert.throws(() => new Client("127.0.0.1:1", { read: "local#" }), { name: "InvalidRequest", field: "read" });
+});
+
+test("a refused list says that its other transfers are in the ledger", async (t) => {
+  const { client, next } = await start(t);
+  for (const [status, isTold] of [["created", true], ["exists", true], ["exceeds_credits", false]]) {
+    const call = client.createTransfers([payment(1n), payment(2n)]);
+    (await next()).respond({ results: [{ id: "1", status }, { id: "2", status: "exceeds_credits" }] });
+    await assert.rejects(call, ({ message }) => message.includes("are in the ledger") === isTold);
+  }
 });

@@ -13,7 +13,7 @@ from itertools import islice
 from typing import Any, Callable, Generic, TypeVar, Union
 from urllib.parse import urlencode
 
-from ._errors import AT_LIMIT, Error, InvalidRequest, NotAllowed, Refused
+from ._errors import AT_LIMIT, Error, InvalidRequest, Refused
 from ._records import (
     ALL,
     Account,
@@ -38,6 +38,11 @@ _EVENTS_MAX = 8189
 _BATCHED_MAX = 16
 #: The kinds of calls that are batched, named as the field of the request.
 TRANSFERS, LOOKUPS = "transfers", "ids"
+#: In place of an outcome in a batch: only a request of its own can tell the call's.
+SEND_ALONE = object()
+#: The flags of transfers that are never batched, and of those that are only beside a payment of the same call.
+_NEVER_BATCHED = {"imported", "freezing", "unfreezing", "setting_limit"}
+_RESOLVING = {"post_pending_transfer", "void_pending_transfer"}
 
 
 class Call(Generic[T]):
@@ -64,12 +69,13 @@ class Call(Generic[T]):
 
 
 def batch(calls: Sequence[Call[Any]], read: str) -> Call[list[Any]]:
-    """One request for calls of one kind. Its result is the list of their outcomes."""
+    """One request for calls of one kind. Its result is the list of their outcomes, or `SEND_ALONE` for some."""
     events = [event for call in calls for event in call.events]
 
     def split_results(body: Body) -> list[Any]:
         results = iter(_results(body, [id for call in calls for id in call.ids]))
-        return [call.share(list(islice(results, len(call.ids)))) for call in calls]
+        parts = [list(islice(results, len(call.ids))) for call in calls]
+        return [SEND_ALONE if _is_not_admitted(own) else call.share(own) for call, own in zip(calls, parts)]
 
     def split_accounts(body: Body) -> list[Any]:
         found = {each["id"]: each for each in body["accounts"]}
@@ -91,7 +97,7 @@ def create(name: str, record: Account | Transfer) -> Call[Created]:
         result = results[0]
         if result.stands:
             return Created(result.id, result.status, result.timestamp, int(event.get("amount", 0)))
-        return _not_admitted(results) or Refused(result.status, f"the rules of the ledger refuse it: {result.status}")
+        return Refused(result.status, f"the rules of the ledger refuse it: {result.status}")
 
     event = _event(name, record)
     body = dict(event)
@@ -110,6 +116,8 @@ def create_all(name: str, records: Iterable[Account | Transfer]) -> Call[list[Cr
         # In a chain, only one event has a reason of its own.
         index, first = next((each for each in refused if each[1].status != "linked_event_failed"), refused[0])
         message = f"{len(refused)} of {len(results)} {name} refused; this status is of {name}[{index}]"
+        if len(refused) < len(results):
+            message += "; those `created` or `exists` are in the ledger, and must not be made again under new ids"
         return Refused(first.status, message, results)
 
     records = _counted(name, records)
@@ -118,7 +126,7 @@ def create_all(name: str, records: Iterable[Account | Transfer]) -> Call[list[Cr
     call: Call[list[Created]] = Call("POST", f"/v1/{name}", lambda body: outcome(_results(body, ids)), {name: events})
     call.ids = ids
     if name == TRANSFERS and _may_be_batched(events):
-        call.kind, call.events, call.share = TRANSFERS, events, lambda own: _not_admitted(own) or outcome(own)
+        call.kind, call.events, call.share = TRANSFERS, events, outcome
     return call
 
 
@@ -147,16 +155,18 @@ def _may_be_batched(events: Sequence[Body]) -> bool:
     if len(events) > _BATCHED_MAX:
         return False
     # An open chain would take in the next call's transfer. A request's events are all imported, or none is.
-    is_open = "linked" in events[-1].get("flags", ())
-    return not is_open and not any("imported" in event.get("flags", ()) for event in events)
+    # A node admits a control transfer first, and a request that only resolves holds.
+    flags = [set(event.get("flags", ())) for event in events]
+    is_open, only_resolves = "linked" in flags[-1], all(each & _RESOLVING for each in flags)
+    return not is_open and not only_resolves and not any(each & _NEVER_BATCHED for each in flags)
 
 
 def _is_amount_known(event: Body) -> bool:
     """Whether the amount in the result is that of the request. Only a PUT returns it."""
     flags = event.get("flags", ())
-    if "post_pending_transfer" in flags or "refund" in flags:
+    if "refund" in flags:
         return event.get("amount") not in (None, str(ALL))
-    return {"balancing_debit", "balancing_credit", "void_pending_transfer"}.isdisjoint(flags)
+    return {"balancing_debit", "balancing_credit", *_RESOLVING}.isdisjoint(flags)
 
 
 def _results(body: Body, ids: Sequence[int]) -> list[Created]:
@@ -166,12 +176,10 @@ def _results(body: Body, ids: Sequence[int]) -> list[Created]:
     return results
 
 
-def _not_admitted(results: Sequence[Created]) -> Error | None:
-    """A node refuses a request as a whole if it admits none of its events."""
+def _is_not_admitted(results: Sequence[Created]) -> bool:
+    """Whether a limit kept out all of a call. Its neighbours may have taken room that they didn't use."""
     statuses = [result.status for result in results if result.status != "linked_event_failed"]
-    if statuses and all(status in AT_LIMIT for status in statuses):
-        return NotAllowed(statuses[0].upper(), "the cluster has reached a limit")
-    return None
+    return bool(statuses) and all(status in AT_LIMIT for status in statuses)
 
 
 def hold(
@@ -198,7 +206,8 @@ def get(name: str, record: type[R], id: int, read: str) -> Call[R | None]:
         details = {key: body[key] for key in ("pending", "refunded", "refunds") if key in body}
         return record.from_json({**body[name], **details})
 
-    call: Call[R | None] = Call("GET", f"/v1/{name}s/{checked_int('id', id)}?read={read}", parse)
+    id = checked_int("id", id)
+    call: Call[R | None] = Call("GET", f"/v1/{name}s/{id}?read={read}", parse)
     call.is_optional = True
     if record is Account:
         call.kind, call.events, call.share = LOOKUPS, [str(id)], lambda found: found[0] if found else None

@@ -93,6 +93,10 @@ class Cluster:
                 attempts += failed.reached
                 request.in_doubt |= failed.in_doubt
                 if isinstance(failed.error, Overloaded):
+                    # A tenant's limit, which one call with a repeated id can exceed for its neighbours.
+                    if len(request.tickets) > 1 and "lookups of stored ids" in failed.error.detail:
+                        request.status = 429
+                        return failed.error
                     # Callers that were refused together must not return together.
                     pause = failed.error.retry_after * (1 + random.random())
                 else:

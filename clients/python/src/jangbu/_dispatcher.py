@@ -24,7 +24,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 from typing import Any
 
-from ._calls import LOOKUPS, TRANSFERS, Call, batch
+from ._calls import LOOKUPS, SEND_ALONE, TRANSFERS, Call, batch
 from ._cluster import Absent, Cluster
 from ._errors import AT_LIMIT, Error, OutcomeUnknown, Overloaded, Refused, Unavailable
 
@@ -267,17 +267,18 @@ class Dispatcher:
             ticket.in_doubt |= request.in_doubt
         if len(tickets) == 1:
             return _end([(tickets[0], outcome)])
-        if not isinstance(outcome, Error):
-            return _end(zip(tickets, outcome))
-        if request.status in (0, 401):
-            return _end((ticket, _copy(outcome)) for ticket in tickets)
-        # Refused as a whole, perhaps for the fault of one call. Sent alone, the calls may use all connections.
+        if isinstance(outcome, Error):
+            if request.status in (0, 401):
+                return _end((ticket, _copy(outcome)) for ticket in tickets)
+            outcome = [SEND_ALONE] * len(tickets)  # refused as a whole, perhaps for the fault of one call
+        ended = _end((ticket, own) for ticket, own in zip(tickets, outcome) if own is not SEND_ALONE)
+        # Sent alone, the others may use all connections.
         for ticket in reversed(tickets):
             if not ticket.has_ended:
                 ticket.call.kind, ticket.is_sent = None, False
                 self._queues[None][ticket] = None
                 self._queues[None].move_to_end(ticket, last=False)
-        return []
+        return ended
 
 
 def _end(outcomes: Iterable[tuple[Ticket, Any]]) -> list[Ticket]:

@@ -72,11 +72,11 @@ def _decoders(record: Any) -> list[tuple[str, Callable[[Any], object]]]:
 
 def checked_int(name: str, value: object, bits: int = 128) -> int:
     """An unsigned number for a body or a URL."""
-    if type(value) is not int:  # 0.1 + 0.2 is no amount, and neither is True
+    if not isinstance(value, int) or isinstance(value, bool):  # 0.1 + 0.2 is no amount, and neither is True
         raise InvalidRequest(name, f"must be an int, and is {value!r}")
     if value >> bits:
         raise InvalidRequest(name, f"must be from 0 to 2**{bits} - 1")
-    return value
+    return int(value)  # `str` of an enum may be its name
 
 
 def checked_flags(value: Any, known: Sequence[str]) -> list[str]:

@@ -28,24 +28,26 @@ record Batch(List<Call<?, ?>> calls, Retries retries) {
                 : reads.lookup("accounts", Account.class, json);
     }
 
-    /** Gives each call its own records: results by position, as two calls may have the same id; accounts by id. */
-    void respond(List<?> records) {
+    /** Returns each call's own records: results by position, as two calls may have the same id; accounts by id. */
+    Map<Call<?, ?>, List<?>> divide(List<?> records) {
+        Map<Call<?, ?>, List<?>> own = new HashMap<>();
         if (calls.size() == 1) {
-            calls.get(0).respond(records);
+            own.put(calls.get(0), records);
         } else if (kind() == Kind.TRANSFERS) {
             int from = 0;
             for (Call<?, ?> call : calls) {
                 int count = call.operation.part().ids().size();
-                call.respond(List.copyOf(records.subList(from, from + count)));
+                own.put(call, List.copyOf(records.subList(from, from + count)));
                 from += count;
             }
         } else {
             Map<BigInteger, Object> found = new HashMap<>();
             records.forEach(account -> found.put(((Account) account).id(), account));
             for (Call<?, ?> call : calls) {
-                call.respond(call.operation.part().ids().stream().map(found::get).filter(Objects::nonNull).toList());
+                own.put(call, call.operation.part().ids().stream().map(found::get).filter(Objects::nonNull).toList());
             }
         }
+        return own;
     }
 
     private Kind kind() {

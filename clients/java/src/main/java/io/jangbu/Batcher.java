@@ -9,10 +9,12 @@ import java.util.ArrayList;
 import java.util.Comparator;
 import java.util.HashSet;
 import java.util.List;
+import java.util.Map;
 import java.util.Set;
 import java.util.TreeSet;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.Future;
+import java.util.function.Predicate;
 
 /**
  * Queues the calls of a client, and sends them in a bounded number of requests, each on a thread of its own.
@@ -161,7 +163,7 @@ final class Batcher {
     }
 
     private void start(Lane lane, List<Call<?, ?>> calls) {
-        Batch batch = new Batch(calls, new Retries(nodes, settings.attemptTimeout()));
+        Batch batch = new Batch(calls, new Retries(nodes, settings.attemptTimeout(), calls.size() > 1));
         try {
             Threads.POOL.execute(() -> run(lane, batch));
         } catch (OutOfMemoryError noThread) {
@@ -175,27 +177,29 @@ final class Batcher {
 
     private void run(Lane lane, Batch batch) {
         try {
-            List<?> records = batch.send(reads);
-            finish(lane, batch, false);
-            batch.respond(records);
+            Map<Call<?, ?>, List<?>> records = batch.divide(batch.send(reads));
+            // The other calls may have taken room at a limit that they didn't use.
+            Predicate<Call<?, ?>> isResent = call -> batch.calls().size() > 1 && Call.isNotAdmitted(records.get(call));
+            finish(lane, batch, isResent);
+            batch.calls().stream().filter(isResent.negate()).forEach(call -> call.respond(records.get(call)));
         } catch (Failed failed) {
             boolean isSplit = failed.why == Failed.Why.CONTENT && batch.calls().size() > 1;
-            finish(lane, batch, isSplit);
+            finish(lane, batch, call -> isSplit);
             if (!isSplit) {
                 batch.calls().forEach(call -> call.fail(failed.error));
             }
         } catch (RuntimeException | Error unexpected) {
             batch.calls().forEach(call -> leave(call, new Unavailable("the client failed: " + unexpected, unexpected)));
-            finish(lane, batch, false);
+            finish(lane, batch, call -> false);
         }
     }
 
-    /** Frees the request's place. {@code isSplit}: its calls wait again, to be sent singly. */
-    private synchronized void finish(Lane lane, Batch batch, boolean isSplit) {
+    /** Frees the request's place. The calls for which {@code isResent} holds wait again, to be sent singly. */
+    private synchronized void finish(Lane lane, Batch batch, Predicate<Call<?, ?>> isResent) {
         lane.inFlight.remove(batch);
         for (Call<?, ?> call : batch.calls()) {
             call.inDoubt |= batch.retries().inDoubt;
-            if (isSplit && !call.outcome.isDone()) {
+            if (isResent.test(call) && !call.outcome.isDone()) {
                 call.batch = null;
                 call.lane = alone;
                 alone.waiting.add(call);

@@ -8,6 +8,7 @@ import java.time.Duration;
 import java.util.List;
 import java.util.Locale;
 import java.util.concurrent.CompletableFuture;
+import java.util.stream.Stream;
 
 /**
  * An operation with its deadline and its outcome.
@@ -41,15 +42,9 @@ final class Call<R, T> {
     /** Ends the call with its own records of a response. */
     @SuppressWarnings("unchecked")
     void respond(List<?> records) {
-        // A chain's other events share the fate of the one that has a status of its own.
-        List<String> statuses = records.stream()
-                .map(record -> record instanceof Created created ? created.status() : null)
-                .filter(status -> !"linked_event_failed".equals(status))
-                .toList();
-        List<String> limits = statuses.stream().filter(Refused::isAtLimit).toList();
-        // A node refuses a request of which it admits nothing. And a limit burns no id, so an earlier attempt may
-        // still create what this one wasn't admitted for.
-        if (!limits.isEmpty() && (inDoubt || limits.size() == statuses.size())) {
+        List<String> limits = statuses(records).filter(Refused::isAtLimit).toList();
+        // A limit burns no id, so an earlier attempt may still create what this one wasn't admitted for.
+        if (inDoubt && !limits.isEmpty()) {
             fail(new NotAllowed(limits.get(0).toUpperCase(Locale.ROOT), "the cluster has reached a limit"));
             return;
         }
@@ -58,6 +53,16 @@ final class Call<R, T> {
         } catch (Refused refused) {
             fail(refused);
         }
+    }
+
+    /** Whether a limit refused every event, itself or through its chain. */
+    static boolean isNotAdmitted(List<?> records) {
+        return statuses(records).anyMatch(Refused::isAtLimit) && statuses(records)
+                .allMatch(status -> Refused.isAtLimit(status) || status.equals("linked_event_failed"));
+    }
+
+    private static Stream<String> statuses(List<?> records) {
+        return records.stream().map(record -> record instanceof Created created ? created.status() : "");
     }
 
     /** Ends the call with the error of its request. A refusal by the rules resolves any doubt. */

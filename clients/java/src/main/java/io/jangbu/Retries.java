@@ -39,15 +39,18 @@ final class Retries {
 
     private final List<Node> nodes;
     private final Duration attemptTimeout;
+    /** Whether the request carries several calls. */
+    private final boolean isShared;
     private final Map<Node, Integer> tries = new HashMap<>();
     /** Completed when no call waits for the response: ends the attempt or the pause. */
     final CompletableFuture<Void> abandoned = new CompletableFuture<>();
     /** Whether an attempt without a result may have been carried out. */
     boolean inDoubt;
 
-    Retries(List<Node> nodes, Duration attemptTimeout) {
+    Retries(List<Node> nodes, Duration attemptTimeout, boolean isShared) {
         this.nodes = nodes;
         this.attemptTimeout = attemptTimeout;
+        this.isShared = isShared;
     }
 
     /** Blocks until {@code endsAt} at most, the end of a call's {@code timeout}. Throws the last attempt's failure. */
@@ -73,6 +76,11 @@ final class Retries {
                 if (failed.why == Why.CONTENT || failed.why == Why.CALLER) {
                     node.avoidedUntil = 0;
                     throw failed;
+                }
+                // One call's repeated id can reach this limit of the tenant for the whole batch.
+                if (isShared && failed.error instanceof Overloaded
+                        && failed.error.getMessage().contains("lookups of stored ids")) {
+                    throw new Failed(Why.CONTENT, failed.error);
                 }
                 attempts += failed.why == Why.NO_CONNECTION ? 0 : 1;
                 inDoubt |= failed.inDoubt();

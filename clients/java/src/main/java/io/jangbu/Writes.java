@@ -10,6 +10,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.stream.Collectors;
+import java.util.stream.Stream;
 
 /** The operations that create accounts and transfers, and the rules for which of them may be batched. */
 final class Writes {
@@ -47,19 +48,26 @@ final class Writes {
         return new Operation<>(post("transfers", ids, json), results -> all("transfers", results), part);
     }
 
-    /** An open chain would include the next call's transfer; a request is imported as a whole or not at all. */
+    /**
+     * An open chain would include the next call's transfer; a request is imported as a whole or not at all. A node
+     * admits control transfers, posts and voids first, but only in a request without other transfers.
+     */
     private static boolean isBatchable(List<Transfer> transfers) {
         return Batcher.isSmall(transfers)
                 && !transfers.get(transfers.size() - 1).has("linked")
-                && transfers.stream().noneMatch(transfer -> transfer.has("imported"));
+                && transfers.stream()
+                        .noneMatch(each -> hasAny(each, "imported", "freezing", "unfreezing", "setting_limit"))
+                && !transfers.stream().allMatch(each -> hasAny(each, "post_pending_transfer", "void_pending_transfer"));
     }
 
-    /** Whether the request says what is moved. Otherwise only the response to a PUT does. */
+    private static boolean hasAny(Transfer transfer, String... flags) {
+        return Stream.of(flags).anyMatch(transfer::has);
+    }
+
+    /** Whether the request says what a batchable transfer moves. Otherwise only the response to a PUT does. */
     private static boolean isAmountKnown(Transfer transfer) {
-        boolean isAll = Transfer.ALL.equals(transfer.amount());
-        return !transfer.has("balancing_debit") && !transfer.has("balancing_credit")
-                && !transfer.has("void_pending_transfer")
-                && !(isAll && (transfer.has("post_pending_transfer") || transfer.has("refund")));
+        return !hasAny(transfer, "balancing_debit", "balancing_credit")
+                && !(transfer.has("refund") && Transfer.ALL.equals(transfer.amount()));
     }
 
     private static String elements(String name, List<? extends Record> records) {
@@ -105,6 +113,9 @@ final class Writes {
                     .orElse(refused.get(0));
             String message = "%d of %d %s refused; this status is of %s[%d]"
                     .formatted(refused.size(), results.size(), name, name, results.indexOf(first));
+            if (refused.size() < results.size()) {
+                message += "; the others are in the ledger and must not be made again under new ids";
+            }
             throw new Refused(first.status(), message, results);
         }
         return results;

@@ -232,6 +232,16 @@ final class ClientTest {
         assert chain.get(1).flags().isEmpty();
     }
 
+    public void aPartlyRefusedListSaysThatTheOthersAreInTheLedger() throws Exception {
+        var result = Writes.createTransfers(List.of(payment(1).build(), payment(2).build())).result();
+        for (String status : List.of("created", "exists", "linked_event_failed")) {
+            Created first = new Created(BigInteger.ONE, status, 0, null);
+            List<Created> results = List.of(first, new Created(BigInteger.TWO, "exceeds_credits", 0, null));
+            Throwable error = error(CompletableFuture.completedFuture(results).thenApply(result));
+            assert error.getMessage().contains("are in the ledger") == first.stands() : error;
+        }
+    }
+
     private static Transfer.Builder payment(int id) {
         return Transfer.builder(BigInteger.valueOf(id)).amount(1);
     }
