@@ -2,6 +2,7 @@
 """Pays through nginx with ops/deploy/nginx/jangbu.conf, in front of the real cluster (cluster.py), also with a node down."""
 
 import os
+import contextlib
 import http.client
 import socket
 import ssl
@@ -35,8 +36,9 @@ def configuration(address, directory):
 def send_too_many_headers(address):
     """A node closes the connection without reading the body."""
     connection = http.client.HTTPSConnection(address, context=ssl.create_default_context(cafile=cluster.SETTINGS["ca"]))
-    connection.request("POST", "/v1/transfers", bytes(8 << 20), {f"x{number}": "a" for number in range(120)})
-    assert connection.getresponse().status in (431, 502)
+    with contextlib.suppress(OSError):  # nginx may close it too
+        connection.request("POST", "/v1/transfers", bytes(8 << 20), {f"x{number}": "a" for number in range(120)})
+        assert connection.getresponse().status in (431, 502)
     connection.close()
 
 
