@@ -5,7 +5,7 @@
 //!
 //! Invariants
 //! * An event whose id is used is never refused.
-//! * A chain is refused as a whole. One with a used id creates nothing anyway: only its events before that id are blanked.
+//! * A chain is refused as a whole, and then takes no room. One with a used id creates nothing anyway: only its events before that id are blanked.
 //! * A post or void is refused only with its chain, or if it would burn its id: its pending transfer was refused in this request,
 //!   or disk space is low and the pending transfer doesn't exist, or is to be posted on a closed account.
 //! * A refund is refused if its original was refused in this request: it would burn its id.
@@ -131,6 +131,8 @@ pub(super) struct Room {
     new_ledgers: BTreeSet<u32>,
     /// The ledgers and ids that have taken room: repeated within the request, they take no more.
     taken: BTreeSet<(u32, u128)>,
+    /// Those of the current chain, and whether each is the first of its ledger.
+    taken_by_chain: Vec<(u32, u128, bool)>,
 }
 
 impl Room {
@@ -146,6 +148,7 @@ impl Room {
             left_by_ledger: request.ledgers.iter().map(left_in).collect(),
             new_ledgers: request.ledgers.iter().filter(|ledger| is_new(usage, resource, *ledger)).collect(),
             taken: BTreeSet::new(),
+            taken_by_chain: Vec::new(),
         }
     }
 
@@ -167,14 +170,28 @@ impl Room {
         if self.total_left == 0 {
             return Err(Limit::Quota(self.resource, None));
         }
-        if self.new_ledgers.contains(&event.ledger) {
+        let is_first = self.new_ledgers.contains(&event.ledger);
+        if is_first {
             self.ledgers_left = self.ledgers_left.checked_sub(1).ok_or(Limit::Quota(Resource::Ledgers, None))?;
             self.new_ledgers.remove(&event.ledger);
         }
         *ledger_left -= 1;
         self.total_left -= 1;
         self.taken.insert((event.ledger, event.id));
+        self.taken_by_chain.push((event.ledger, event.id, is_first));
         Ok(())
+    }
+
+    fn give_back_chain(&mut self) {
+        for (ledger, id, is_first) in self.taken_by_chain.drain(..) {
+            self.taken.remove(&(ledger, id));
+            self.total_left += 1;
+            *self.left_by_ledger.entry(ledger).or_default() += 1;
+            if is_first {
+                self.ledgers_left += 1;
+                self.new_ledgers.insert(ledger);
+            }
+        }
     }
 }
 
@@ -183,6 +200,7 @@ pub(super) fn select(events: &[Event], used: &UsedIds, mut room: Room) -> Refuse
     let (mut refused_ids, mut refused_import) = (BTreeMap::new(), None);
     let mut first = 0;
     for chain in events.chunk_by(|event, _| event.is_linked) {
+        room.taken_by_chain.clear();
         let new_count = chain.iter().take_while(|event| !used.contains_key(&event.id)).count();
         let cause = chain[..new_count].iter().enumerate().find_map(|(place, event)| {
             let of_named = event.pending_id.or(event.original_id).and_then(|id| refused_ids.get(&id).copied());
@@ -190,6 +208,7 @@ pub(super) fn select(events: &[Event], used: &UsedIds, mut room: Room) -> Refuse
             limit.map(|limit| (place, limit))
         });
         if let Some((cause, limit)) = cause {
+            room.give_back_chain();
             let is_new_chain = new_count == chain.len();
             for (place, event) in chain[..new_count].iter().enumerate() {
                 refused.0.insert(first + place, (is_new_chain && place == cause).then_some(limit));
@@ -279,6 +298,7 @@ mod tests {
             left_by_ledger: BTreeMap::from([(1, left), (2, 10)]),
             new_ledgers: BTreeSet::new(),
             taken: BTreeSet::new(),
+            taken_by_chain: Vec::new(),
         };
         select(events, &UsedIds::from([(100, true), (101, false)]), room).0.into_iter().collect()
     }
@@ -326,6 +346,12 @@ mod tests {
         assert_eq!(refused(&events, 0, false), [(0, None), (1, FULL), (2, None)]);
         assert_eq!(refused(&[linked(hold(100)), hold(1)], 0, false), []);
         assert_eq!(refused(&[linked(hold(1)), payment(101)], 0, false), [(0, None)]);
+    }
+
+    #[test]
+    fn a_refused_chain_leaves_its_room_to_later_events() {
+        let events = [hold(1), linked(hold(2)), hold(3), hold(4), hold(2)];
+        assert_eq!(refused(&events, 2, false), [(1, None), (2, FULL), (4, FULL)]);
     }
 
     #[test]
