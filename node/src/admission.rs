@@ -28,6 +28,9 @@ use tokio::{sync::Notify, time::Instant};
 
 use crate::{config::Limits, environment::Entropy, error::CallError, metrics::Metrics};
 
+/// The one overload that depends on which ids a request has: other requests of the same caller may pass.
+pub const TENANT_LOOKUPS: &str = "lookups of stored ids for this ledger";
+
 /// Tenths of the capacity that requests of a priority may help to fill.
 fn share_tenths(priority: Priority) -> usize {
     match priority {
@@ -185,7 +188,7 @@ impl Admission {
         self.metrics.shed(priority.name());
         // An earlier retry would be refused again, so jitter only adds to the delay.
         let retry_after = debt - LOOKUPS_BURST + self.retry_after(Duration::ZERO);
-        Err(CallError::Overloaded { what: "lookups of stored ids for this ledger", retry_after })
+        Err(CallError::Overloaded { what: TENANT_LOOKUPS, retry_after })
     }
 
     /// Capacity for requests that another node has admitted and forwards. They are never refused for overload: their callers would

@@ -19,7 +19,7 @@ use serde::Serialize;
 use serde_json::{Map, Value};
 
 use super::routes::NoRoute;
-use crate::{error::CallError, service::EventOutcome};
+use crate::{admission::TENANT_LOOKUPS, error::CallError, service::EventOutcome};
 
 /// There is no such account, transfer or route.
 const NOT_FOUND: &str = "NOT_FOUND";
@@ -52,6 +52,8 @@ pub struct Problem {
     ids: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     retry_after_ms: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    limit: Option<&'static str>,
     done: Done,
     /// What the response would have held otherwise, such as `read_at`.
     #[serde(flatten)]
@@ -94,6 +96,7 @@ impl Problem {
             field: None,
             ids: Vec::new(),
             retry_after_ms: None,
+            limit: None,
             done,
             more: Map::new(),
             retry_after: None,
@@ -174,9 +177,10 @@ impl From<CallError> for Problem {
         let new = |status, reason, done| Self::new(status, reason, detail.clone(), done);
         match error {
             CallError::Malformed(malformed) => malformed.into(),
-            CallError::Overloaded { retry_after, .. } => {
+            CallError::Overloaded { what, retry_after } => {
                 let problem = new(StatusCode::TOO_MANY_REQUESTS, reason::OVERLOADED, Done::No).retry_after(retry_after);
-                Self { retry_after_ms: Some(retry_after.as_millis() as u64), ..problem }
+                let limit = (what == TENANT_LOOKUPS).then_some("tenant_lookups");
+                Self { retry_after_ms: Some(retry_after.as_millis() as u64), limit, ..problem }
             }
             // Clients retry 429 and 5xx, which is useless until an operator has made room.
             CallError::Precondition { reason: limit @ (reason::QUOTA_EXCEEDED | reason::LOW_DISK_SPACE), .. } => {
@@ -274,6 +278,12 @@ mod tests {
             assert_eq!(problem["status"], code);
             assert!(!problem.as_object().unwrap().values().any(Value::is_null), "{problem}");
         }
+    }
+
+    #[test]
+    fn only_the_limit_on_a_tenants_lookups_is_named() {
+        let limit = |what| problem(CallError::Overloaded { what, retry_after: Duration::ZERO }).1["limit"].clone();
+        assert_eq!([limit(TENANT_LOOKUPS), limit("calls")], [Value::from("tenant_lookups"), Value::Null]);
     }
 
     #[test]
