@@ -328,8 +328,8 @@ impl LedgerService {
         consistency: Consistency,
         id: TransferId,
     ) -> Result<(ReadAt, Option<TransferDetails>), CallError> {
-        let (at, found) = self.read(call, consistency, 1, self.state.transfer_details(id)).await?;
-        let mut found = found.filter(|details| call.caller.includes(details.transfer.ledger));
+        let details = self.state.transfer_details(id, |ledger| call.caller.includes(ledger));
+        let (at, mut found) = self.read(call, consistency, 1, details).await?;
         // What is due can't be posted any more, whether or not the ledger has released it yet.
         if let Some(TransferDetails { transfer: pending, outcome: Some(outcome), .. }) = &mut found
             && outcome.state == PendingState::Open

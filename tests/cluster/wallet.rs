@@ -121,6 +121,7 @@ async fn a_payment_is_found_by_its_reference_and_refunded_up_to_its_amount() {
     reader.shows(USAGE, "account show wallet:2", &["account list --reference"]);
     reader.shows(WELL, "account list --ledger 7 --reference wallet:9", &["nothing matches"]);
     reader.shows(WELL, "transfer show 11", &["hold 11: posted by", "HOLD", "apples", "80 of 80 refunded"]);
+    assert_eq!(reader.run(WELL, "transfer show 11 12").matches("80 of 80 refunded").count(), 1);
     assert_eq!(reader.json("transfer show 11")[0]["pending"]["by"], "12");
     reader.shows(WELL, "account history 2", &["A-17", "apples"]);
     reader.shows(WELL, "account history 2 --balances", &["BALANCE", "apples"]);

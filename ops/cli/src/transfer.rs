@@ -1,9 +1,11 @@
 //! `jangbu transfer`: creates, posts, voids, refunds, shows and lists transfers.
 
+use std::collections::BTreeSet;
+
 use clap::{Args, Subcommand};
 use jangbu_client::{Client, PendingOutcome, TransferDetails};
 use jangbu_ledger::{AccountFlags, AccountId, Amount, CreateTransferStatus, Transfer, TransferFlags, TransferId};
-use jangbu_proto::json::{TransferView, pending_state_name};
+use jangbu_proto::json::{PendingView, TransferView, pending_state_name};
 use serde::Serialize;
 
 use crate::{
@@ -178,17 +180,6 @@ struct ShowView<'a> {
     refunds: Option<Vec<TransferView>>,
 }
 
-/// The outcome of a pending transfer, as in the HTTP API.
-#[derive(Serialize)]
-struct PendingView {
-    state: &'static str,
-    /// The transfer that posted or voided it, and how much that moved or released.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    by: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    amount: Option<String>,
-}
-
 impl Command {
     pub async fn run(self, global: &Global) -> Result<(), Failure> {
         match self {
@@ -270,17 +261,16 @@ async fn show(ids: &[TransferId], client: &Client, global: &Global) -> Result<()
     }
     let views = transfers.iter().zip(&found).zip(&payments).map(|((transfer, details), payment)| ShowView {
         transfer,
-        pending: details.outcome.as_ref().map(|outcome| PendingView {
-            state: pending_state_name(outcome.state),
-            by: outcome.by.as_ref().map(|by| by.id.to_string()),
-            amount: outcome.by.as_ref().map(|by| by.amount.to_string()),
-        }),
+        pending: details.outcome.as_ref().map(|outcome| PendingView::new(&details.transfer, outcome)),
         refunded: payment.as_ref().map(|payment| payment.refunded.to_string()),
         refunds: payment.as_ref().map(|payment| payment.refunds.iter().map(TransferView::from).collect()),
     });
     output::show(global.output, &views.collect::<Vec<_>>(), |_| {
         let outcomes = found.iter().filter_map(outcome_text);
-        let refunds = payments.iter().flatten().filter(|payment| !payment.refunds.is_empty()).map(refunds_text);
+        // A hold and its post have the same refunds.
+        let mut shown = BTreeSet::new();
+        let refunded = payments.iter().flatten().filter(|payment| !payment.refunds.is_empty());
+        let refunds = refunded.filter(|payment| shown.insert(payment.transfer.id)).map(refunds_text);
         std::iter::once(transfers_text(&transfers)).chain(outcomes).chain(refunds).collect::<Vec<_>>().join("\n\n")
     })?;
     match ids.iter().find(|id| !found.iter().any(|details| details.transfer.id == **id)) {

@@ -3,7 +3,7 @@
 use jangbu_ledger::{Account, AccountBalance, AccountId, EventKind, PendingState, Transfer};
 use serde::Serialize;
 
-use crate::convert::{ChangeEvent, PostedBalance};
+use crate::convert::{ChangeEvent, PendingOutcome, PostedBalance};
 
 #[derive(Debug, Serialize)]
 pub struct AccountView {
@@ -136,6 +136,32 @@ impl From<&Transfer> for TransferView {
             timestamp: transfer.timestamp.to_string(),
             reference: transfer.text.reference().to_owned(),
             memo: transfer.text.memo().to_owned(),
+        }
+    }
+}
+
+/// The outcome of a pending transfer.
+#[derive(Debug, Serialize)]
+pub struct PendingView {
+    state: &'static str,
+    /// The transfer that posted or voided it, …
+    #[serde(skip_serializing_if = "Option::is_none")]
+    by: Option<String>,
+    /// … and how much that moved or released.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    amount: Option<String>,
+    /// Absent: never.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    expires_at: Option<String>,
+}
+
+impl PendingView {
+    pub fn new(pending: &Transfer, PendingOutcome { state, by }: &PendingOutcome) -> Self {
+        Self {
+            state: pending_state_name(*state),
+            by: by.as_ref().map(|by| by.id.to_string()),
+            amount: by.as_ref().map(|by| by.amount.to_string()),
+            expires_at: pending.expires_at().map(|expires_at| expires_at.to_string()),
         }
     }
 }

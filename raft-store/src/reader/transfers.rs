@@ -106,10 +106,18 @@ impl StateReader {
         self.account_events(filter, AccountFlags::NONE, row).await
     }
 
-    /// A transfer and what became of it: the outcome of a pending one, the refunds of a refundable one. `None`: there is no such transfer.
-    pub async fn transfer_details(&self, id: TransferId) -> Result<Read<Option<TransferDetails>>, StoreError> {
+    /// A transfer and what became of it: the outcome of a pending one, the refunds of a refundable one. `None`: there is no such
+    /// transfer in a ledger that `is_granted`; then nothing more is read, so that the time doesn't tell what became of it.
+    pub async fn transfer_details(
+        &self,
+        id: TransferId,
+        is_granted: impl Fn(u32) -> bool,
+    ) -> Result<Read<Option<TransferDetails>>, StoreError> {
         let Read { mut at, value: mut found } = self.find_ids(&[id]).await?;
         let Some(FoundId::Event(number, transfer)) = found.remove(&id) else { return Ok(Read { at, value: None }) };
+        if !is_granted(transfer.ledger) {
+            return Ok(Read { at, value: None });
+        }
         let (mut outcome, mut refunded, mut refunds) = (None, Amount::ZERO, Vec::new());
         // Both read a later state, which has the same transfer.
         if transfer.flags.contains(TransferFlags::PENDING) {

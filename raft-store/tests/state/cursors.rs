@@ -193,7 +193,8 @@ fn the_search_for_a_post_yields_and_finds_it_if_it_was_flushed_meanwhile() {
         _ => transfer(id, 1, 2, 1),
     });
     let reader = replica.store().reader.clone();
-    let details = interrupted(reader.transfer_details(pending_id), || create_and_flush(replica)).unwrap().value;
+    let details =
+        interrupted(reader.transfer_details(pending_id, |_| true), || create_and_flush(replica)).unwrap().value;
     assert_eq!(details.unwrap().outcome.unwrap().by.unwrap().id, TransferId(2));
 }
 

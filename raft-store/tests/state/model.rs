@@ -488,7 +488,7 @@ impl Trial {
     fn compare_details(&mut self) {
         for choice in [Choice::Pending, Choice::Original, Choice::Original, Choice::Any] {
             let id = TransferId(self.work.choose(choice));
-            let details = now(self.replica.store().reader.transfer_details(id)).unwrap().value;
+            let details = now(self.replica.store().reader.transfer_details(id, |_| true)).unwrap().value;
             let Some(IdState::Event(number)) = self.model.books.recent_id(id) else {
                 assert!(details.is_none(), "{id} was refused");
                 continue;

@@ -252,7 +252,7 @@ fn all_refunds_count_across_flushes_and_restarts_and_the_newest_are_listed() {
     }
     for place in ["partly in memory", "on disk"] {
         assert_eq!(statuses(&mut replica, &[refund(300, 1, 1)]), [CreateTransferStatus::ExceedsRefundableAmount]);
-        let details = now(replica.store().reader.transfer_details(TransferId(1))).unwrap().value.unwrap();
+        let details = now(replica.store().reader.transfer_details(TransferId(1), |_| true)).unwrap().value.unwrap();
         let listed: Vec<u128> = details.refunds.iter().map(|refund| refund.id.0).collect();
         let newest: Vec<u128> = (100..250).rev().take(REFUNDS_LISTED_MAX).collect();
         assert_eq!((details.refunded, listed), (Amount(150), newest), "{place}");

@@ -20,8 +20,8 @@ use jangbu_ledger::{
 use jangbu_proto::{
     Malformed,
     batch::Operation as Creation,
-    convert::{Consistency, PendingOutcome, Refusal, TransferDetails},
-    json::{self, AccountView, BalanceAtView, BalanceView, ChangeEventView, TransferView, difference},
+    convert::{Consistency, Refusal, TransferDetails},
+    json::{self, AccountView, BalanceAtView, BalanceView, ChangeEventView, PendingView, TransferView, difference},
     request::PackedRequest,
 };
 use serde::Serialize;
@@ -265,32 +265,6 @@ async fn get_account(service: &LedgerService, call: &CallContext, mut parameters
     })
 }
 
-/// The outcome of a pending transfer.
-#[derive(Serialize)]
-struct PendingView {
-    state: &'static str,
-    /// The transfer that posted or voided it, …
-    #[serde(skip_serializing_if = "Option::is_none")]
-    by: Option<String>,
-    /// … and how much that moved or released.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    amount: Option<String>,
-    /// Absent: never.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    expires_at: Option<String>,
-}
-
-impl PendingView {
-    fn new(pending: &Transfer, PendingOutcome { state, by }: PendingOutcome) -> Self {
-        Self {
-            state: json::pending_state_name(state),
-            by: by.as_ref().map(|by| by.id.to_string()),
-            amount: by.map(|by| by.amount.to_string()),
-            expires_at: pending.expires_at().map(|expires_at| expires_at.to_string()),
-        }
-    }
-}
-
 async fn get_transfer(service: &LedgerService, call: &CallContext, mut parameters: Parameters, id: u128) -> Answer {
     #[derive(Serialize)]
     struct Found {
@@ -310,7 +284,7 @@ async fn get_transfer(service: &LedgerService, call: &CallContext, mut parameter
     let (at, found) = service.get_transfer(call, consistency, TransferId(id)).await?;
     Ok(match found {
         Some(TransferDetails { transfer, outcome, refunded, refunds }) => {
-            let pending = outcome.map(|outcome| PendingView::new(&transfer, outcome));
+            let pending = outcome.map(|outcome| PendingView::new(&transfer, &outcome));
             let (refunded, refunds) = transfer.is_refundable().then(|| (refunded.to_string(), views(&refunds))).unzip();
             ok(&Found { transfer: (&transfer).into(), pending, refunded, refunds, read_at: at.into() })
         }
