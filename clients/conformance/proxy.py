@@ -4,10 +4,12 @@
 import os
 import contextlib
 import http.client
+import json
 import socket
 import ssl
 import subprocess
 import tempfile
+import time
 from pathlib import Path
 
 import cluster
@@ -29,7 +31,7 @@ def configuration(address, directory):
         assert example in text, example
         text = text.replace(example, actual)
     kinds = ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")
-    paths = "".join(f"{kind}_temp_path {directory}/{kind};" for kind in kinds)
+    paths = "".join(f"{kind}_temp_path {directory}/{kind} 1;" for kind in kinds)
     return f"daemon off; master_process off; pid {directory}/pid; events {{}} http {{ access_log off; {paths}\n{text}}}"
 
 
@@ -42,7 +44,20 @@ def send_too_many_headers(address):
     connection.close()
 
 
-def check(address):
+def check_unread_response(address, temporary, ids):
+    """nginx deletes a temporary file as soon as it has opened it, but the subdirectories for it remain."""
+    connection = http.client.HTTPSConnection(address, context=ssl.create_default_context(cafile=cluster.SETTINGS["ca"]))
+    headers = {"Authorization": f"Bearer {cluster.SETTINGS['token']}", "Content-Type": "application/json"}
+    connection.request("POST", "/v1/transfers/lookup", json.dumps({"ids": [str(id) for id in ids]}), headers)
+    response = connection.getresponse()
+    assert response.status == 200, response.read()
+    time.sleep(1)  # the slow caller
+    assert len(response.read()) > 4 << 20, "the response must exceed the sockets' buffers"
+    connection.close()
+    assert not any(temporary.iterdir()), "nginx has written a response to its disk"
+
+
+def check(address, directory):
     settings = {**cluster.SETTINGS, "nodes": [address], "timeout": 60, "attempt_timeout": 20}
     with jangbu.Client(**settings) as client:  # it retries until nginx listens
         payer, payee = client.next_id(), client.next_id()
@@ -51,7 +66,9 @@ def check(address):
         def payment(**fields):
             return jangbu.Transfer(client.next_id(), payer, payee, amount=1, ledger=700, code=1, **fields)
 
-        client.create_transfers([payment(user_data_128=2**127) for _ in range(8000)])  # beyond nginx's default of 1 MiB
+        payments = [payment(user_data_128=2**127, memo="m" * 255) for _ in range(8000)]
+        client.create_transfers(payments)  # beyond nginx's default of 1 MiB
+        check_unread_response(address, Path(directory, "proxy"), [each.id for each in payments])
         for _ in cluster.NODES:
             send_too_many_headers(address)
         assert client.with_timeout(5).get_account(payee), "nginx must not take the nodes for dead"
@@ -71,7 +88,7 @@ def main():
         path.write_text(configuration(address, directory))
         with subprocess.Popen(["nginx", "-c", path, "-e", log]) as nginx:
             try:
-                check(address)
+                check(address, directory)
             except Exception:
                 print(log.read_text())
                 raise

@@ -102,6 +102,21 @@ class Client(unittest.IsolatedAsyncioTestCase):
         errors = await asyncio.gather(*calls, client.get_account(1), return_exceptions=True)
         self.assertEqual(list(map(type, errors)), [jangbu.OutcomeUnknown, jangbu.Unavailable, jangbu.Unavailable])
 
+    async def test_pausing_calls_have_no_threads_fill_the_queue_and_end_truthfully(self):
+        overloaded = {"status": 429, "reason": "OVERLOADED", "done": "no", "retry_after_ms": 10_000}
+        client = self.start(jangbu.AsyncClient, ["cut"] + [overloaded] * 20, connections_max=1, queue_max=19)
+        self.gate.set()
+        threads_max, calls = threading.active_count() + 10, []
+        for id in range(1, 21):
+            calls.append(asyncio.create_task(client.create_transfer(payment(id))))
+            await until(lambda: len(self.requests) > id == len(client._dispatcher()._paused))
+        self.assertLess(threading.active_count(), threads_max)
+        with self.assertRaisesRegex(jangbu.Overloaded, "queue is full"):
+            await client.create_transfer(payment(21))
+        await client.close()
+        errors = await asyncio.gather(*calls, return_exceptions=True)
+        self.assertEqual(list(map(type, errors)), [jangbu.OutcomeUnknown] + [jangbu.Unavailable] * 19)
+
     async def test_a_request_that_an_interrupt_orphans_loses_its_slot_at_its_deadline(self):
         client = self.start(jangbu.Client, ["created"])
         self.gate.set()

@@ -249,10 +249,13 @@ const copyOf = (account) => account && { ...account, flags: account.flags?.slice
 /**
  * An open chain would take in the next call's events, and a request has only imported events or none. A node admits
  * a request of only posts, voids and control transfers first, and exempts a single control transfer from limits.
+ * At a quota, a neighbour's holds could refuse a part of a list with an expiring hold, which then can't be sent again.
  */
 function isBatchable(events) {
   if (events.every((event) => has(event, "post_pending_transfer") || has(event, "void_pending_transfer"))) return false;
   if (events.some((event) => ["imported", ...CONTROL_FLAGS].some((flag) => has(event, flag)))) return false;
+  const isOneChain = events.slice(0, -1).every((event) => has(event, "linked"));
+  if (!isOneChain && events.some((event) => has(event, "pending") && event.timeout > 0)) return false;
   return isSmall(events) && !has(events.at(-1), "linked");
 }
 

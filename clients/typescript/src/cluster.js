@@ -27,11 +27,11 @@ const AVOIDED_FOR_MS = 5_000;
 
 // An attempt that may be followed by another one.
 class Failed {
-  constructor(error, { inDoubt = false, reached = true, atFault = true } = {}) {
+  constructor(error, { inDoubt = false, reached = true, atFault = true, limit } = {}) {
     // `error`: the call's if this was the last attempt and nothing was done. `inDoubt`: whether the request may have
     // been carried out. `reached`: whether there was a connection. `atFault`: whether other calls should avoid the
-    // node.
-    Object.assign(this, { error, inDoubt, reached, atFault });
+    // node. `limit`: the one that an overloaded node names.
+    Object.assign(this, { error, inDoubt, reached, atFault, limit });
   }
 }
 
@@ -66,9 +66,10 @@ export class Cluster {
 
   /**
    * Resolves to `inDoubt` with the `value` that `parse` returns, or with an `error`; a final one has the HTTP `status`.
-   * `waitMs`: how long the node may wait for news before it responds.
+   * `waitMs`: how long the node may wait for news before it responds. `pause`: waits before a retry, perhaps longer
+   * than asked, until `signal` is aborted at the latest.
    */
-  async send({ method, path, body, parse, waitMs = 0 }, { endsAt, timeoutMs, signal, isBatch }) {
+  async send({ method, path, body, parse, waitMs = 0 }, { endsAt, timeoutMs, signal, isBatch, pause }) {
     // A retry without the time for a response could only put the call in doubt.
     const retriesEndAt = endsAt - Math.min(100, timeoutMs / 5);
     const data = body && JSON.stringify(body);
@@ -85,7 +86,7 @@ export class Cluster {
       let pauseMs;
       if (error instanceof Overloaded) {
         // One call's repeated id can reach this limit of the tenant for the whole batch.
-        if (isBatch && error.detail.includes("lookups of stored ids")) return { error, status: 429, inDoubt };
+        if (isBatch && outcome.limit === "tenant_lookups") return { error, status: 429, inDoubt };
         // Callers that were refused together must not return together.
         pauseMs = error.retryAfterMs * (1 + Math.random());
       } else {
@@ -95,7 +96,7 @@ export class Cluster {
       }
       const isLast = attempts >= ATTEMPTS_MAX || performance.now() + pauseMs >= retriesEndAt;
       if (!isLast && !signal.aborted) await pause(pauseMs, signal);
-      if (isLast || signal.aborted) return { error, inDoubt };
+      if (isLast || signal.aborted || performance.now() >= retriesEndAt) return { error, inDoubt };
     }
   }
 
@@ -153,14 +154,14 @@ export class Cluster {
 
 /** The error that a node reports: final, or `Failed`. */
 function errorOf(node, { status, type }, problem) {
-  const { reason, done, field = "" } = problem;
+  const { reason, done, limit, field = "" } = problem;
   if (type !== "application/problem+json" || !reason || !done) throw new TypeError("not a problem of ours");
   const message = problem.detail ?? problem.title ?? reason;
   if (done === "not_by_this_call") return new Refused(reason, message);
   const unavailable = new Unavailable(`${node.url.host}: ${message} (${reason})`);
   if (done !== "no") return new Failed(unavailable, { inDoubt: true, atFault: reason !== "OUTCOME_UNKNOWN" });
   if (reason === "OVERLOADED") {
-    return new Failed(new Overloaded(problem.retry_after_ms ?? PAUSE_MAX_MS, message), { atFault: false });
+    return new Failed(new Overloaded(problem.retry_after_ms ?? PAUSE_MAX_MS, message), { atFault: false, limit });
   }
   if (status >= 500 || status === 429 || status === 408) return new Failed(unavailable);
   if (status === 401 || status === 403) return new NotAllowed(reason, message);
@@ -181,17 +182,4 @@ function urlOf(address) {
 function pauseAfter(retriesAfterFirstRound) {
   if (retriesAfterFirstRound < 0) return 0;
   return Math.random() * Math.min(PAUSE_MAX_MS, PAUSE_MIN_MS * 2 ** retriesAfterFirstRound);
-}
-
-/** Ends early if the call is aborted. */
-function pause(milliseconds, signal) {
-  return new Promise((resolve) => {
-    const done = () => {
-      clearTimeout(timer);
-      signal.removeEventListener("abort", done);
-      resolve();
-    };
-    const timer = setTimeout(done, milliseconds);
-    signal.addEventListener("abort", done);
-  });
 }

@@ -171,7 +171,7 @@ export interface Settings {
   batchesMax?: number;
   /** The most requests in flight, and connections to each node, long polls aside: 16 if left out. */
   connectionsMax?: number;
-  /** The most calls that wait to be sent; more fail with `Overloaded`. 10,000 if left out. */
+  /** The most calls that wait to be sent or for a retry; more fail with `Overloaded`. 10,000 if left out. */
   queueMax?: number;
 }
 

@@ -2,7 +2,8 @@
 //
 //     call ─► waits with the others of its kind ─► a request, alone or as a batch ─► Cluster.send ─► its own result
 //
-// A call is sent at once if the bounds allow it. A request keeps its place among those in flight during its retries.
+// A call is sent at once if the bounds allow it. A request that pauses before a retry gives up its place among
+// those in flight, and takes the next free one afterwards.
 //
 // Invariants
 // * A call's result is what it would have been alone, and its events stay together in one request.
@@ -21,9 +22,12 @@ const ONE_CALLS_FAULT = [400, 403, 409, 413, 422, 429];
 export class Queue {
   #cluster;
   #settings;
-  // By kind: the calls that wait, oldest first, and the count of requests in flight. `undefined`: those sent alone.
-  #lanes = new Map([[undefined, { waiting: new Set(), inFlight: 0 }]]);
-  #inFlight = 0;
+  // By kind: the calls that wait, oldest first, and the requests in flight. `undefined`: those sent alone.
+  #lanes = new Map();
+  #inFlight = new Set();
+  // The requests that gave up their place, and those of them whose pause is over.
+  #paused = new Set();
+  #due = new Set();
   #calls = new Set();
   // One listener serves all calls of a signal: Node.js warns of more than ten.
   #bySignal = new Map();
@@ -46,9 +50,9 @@ export class Queue {
       if (this.#isClosed) throw new Unavailable("the client is closed");
       const lane = this.#lane(this.#settings.batching ? kind : undefined);
       const waitingCount = [...this.#lanes.values()].reduce((sum, { waiting }) => sum + waiting.size, 0);
-      if (!request.waitMs && !this.#hasRoom(lane) && waitingCount >= this.#settings.queueMax) {
-        throw new Overloaded(RETRY_AFTER_MS, "the client's queue is full (queueMax)");
-      }
+      // Paused requests leave room for new ones, which may pause too.
+      const isFull = this.#paused.size + (this.#hasRoom(lane) ? 0 : waitingCount + 1) > this.#settings.queueMax;
+      if (isFull && !request.waitMs) throw new Overloaded(RETRY_AFTER_MS, "the client's queue is full (queueMax)");
       const limitMs = timeoutMs + (request.waitMs ?? 0);
       const call = {
         request, ids, events, share, timeoutMs, signal, resolve, reject, lane,
@@ -84,30 +88,28 @@ export class Queue {
   #onAbort = ({ target: signal }) => this.#bySignal.get(signal).forEach((call) => this.#leave(call));
 
   #lane(kind) {
-    if (!this.#lanes.has(kind)) this.#lanes.set(kind, { kind, waiting: new Set(), inFlight: 0 });
+    if (!this.#lanes.has(kind)) this.#lanes.set(kind, { kind, waiting: new Set(), inFlight: new Set() });
     return this.#lanes.get(kind);
   }
 
   #hasRoom({ kind, inFlight }) {
-    return this.#inFlight < this.#settings.connectionsMax && (!kind || inFlight < this.#settings.batchesMax);
+    return this.#inFlight.size < this.#settings.connectionsMax && (!kind || inFlight.size < this.#settings.batchesMax);
   }
 
-  /** Starts requests while there is room, first for the kind with the oldest call. */
+  /** Starts requests while there is room, first the retries, then for the kind with the oldest call. */
   #dispatch() {
+    for (const flight of this.#due) {
+      if (!this.#hasRoom({})) return;
+      this.#inFlight.add(flight);
+      flight.resume();
+    }
     const oldest = ({ waiting: [call] }) => call.number;
     while (true) {
       const ready = [...this.#lanes.values()].filter((lane) => lane.waiting.size > 0 && this.#hasRoom(lane));
       const [lane] = ready.sort((a, b) => oldest(a) - oldest(b));
       if (!lane) return;
       const calls = this.#take(lane);
-      if (calls.length === 0) continue;
-      this.#inFlight++;
-      lane.inFlight++;
-      this.#send(calls, lane.kind).finally(() => {
-        this.#inFlight--;
-        lane.inFlight--;
-        this.#dispatch();
-      });
+      if (calls.length > 0) this.#send(calls, lane);
     }
   }
 
@@ -130,9 +132,11 @@ export class Queue {
   }
 
   /** Never rejects: nothing awaits it, so that would end the process. */
-  async #send(calls, kind) {
+  async #send(calls, lane) {
+    const flight = { calls: new Set(calls), abort: new AbortController(), lane, isBatch: calls.length > 1 };
+    if (lane) for (const places of [this.#inFlight, lane.inFlight]) places.add(flight);
     try {
-      await this.#exchange(calls, kind);
+      await this.#exchange(calls, flight);
     } catch (cause) {
       const error = new Unavailable(`the client failed: ${cause}`, { cause });
       for (const call of calls) {
@@ -140,16 +144,19 @@ export class Queue {
         if (this.#calls.has(call)) this.#end(call, { error });
       }
     }
+    this.#inFlight.delete(flight);
+    lane?.inFlight.delete(flight);
+    this.#dispatch();
   }
 
-  async #exchange(calls, kind) {
-    const flight = { calls: new Set(calls), abort: new AbortController() };
+  async #exchange(calls, flight) {
     for (const call of calls) call.flight = flight;
-    const isBatch = calls.length > 1;
-    const request = isBatch ? kind(calls.flatMap((call) => call.events)) : calls[0].request;
+    const { lane, isBatch } = flight;
+    const request = isBatch ? lane.kind(calls.flatMap((call) => call.events)) : calls[0].request;
     const { endsAt, timeoutMs } = calls.reduce((latest, call) => (call.endsAt > latest.endsAt ? call : latest));
     const { signal } = flight.abort;
-    const outcome = await this.#cluster.send(request, { endsAt, timeoutMs, signal, isBatch });
+    const pause = this.#pause.bind(this, flight);
+    const outcome = await this.#cluster.send(request, { endsAt, timeoutMs, signal, isBatch, pause });
     for (const call of calls) call.inDoubt ||= outcome.inDoubt;
     if (isBatch && outcome.error && ONE_CALLS_FAULT.includes(outcome.status) && !signal.aborted) {
       return this.#requeueSingly(flight.calls);
@@ -163,6 +170,32 @@ export class Queue {
     if (flight.calls.size > 0) this.#requeueSingly(flight.calls);
     // A call that left while the response arrived isn't sent again.
     if (signal.aborted) flight.calls.forEach((call) => this.#leave(call));
+  }
+
+  /** Resolves when the time has passed and the request has a place again, or when it is aborted. */
+  #pause(flight, milliseconds, signal) {
+    return new Promise((resolve) => {
+      flight.resume = () => {
+        clearTimeout(timer);
+        signal.removeEventListener("abort", flight.resume);
+        this.#paused.delete(flight);
+        this.#due.delete(flight);
+        resolve();
+      };
+      const onDue = () => {
+        this.#due.add(flight);
+        this.#dispatch();
+      };
+      // A long poll has no place to give up.
+      const givesWay = milliseconds > 0 && this.#inFlight.delete(flight);
+      const timer = setTimeout(givesWay ? onDue : flight.resume, milliseconds);
+      signal.addEventListener("abort", flight.resume);
+      if (!givesWay) return;
+      this.#paused.add(flight);
+      // A batch keeps its place among the batches: the next one would meet the same overload.
+      if (!flight.isBatch) flight.lane.inFlight.delete(flight);
+      this.#dispatch();
+    });
   }
 
   #requeueSingly(calls) {

@@ -26,7 +26,11 @@ async function start(t, settings) {
     const results = body?.transfers?.map(({ id }) => ({ id, status: "created" }));
     const respond = (answer) => response.end(JSON.stringify(answer));
     const create = () => respond(results ? { results } : { status: "created" });
-    return { body, ids: results?.map(({ id }) => id), create, respond };
+    const overload = (problem) => {
+      response.writeHead(429, { "Content-Type": "application/problem+json" });
+      respond({ reason: "OVERLOADED", done: "no", ...problem });
+    };
+    return { body, ids: results?.map(({ id }) => id), create, respond, overload };
   };
   return { client, next };
 }
@@ -56,6 +60,36 @@ test("close ends a write that was sent in doubt, and a waiting or later call as 
   client.close();
   const outcomes = await Promise.allSettled([...calls, client.getAccount(1n)]);
   assert.deepEqual(outcomes.map(({ reason }) => reason.name), ["OutcomeUnknown", "Unavailable", "Unavailable"]);
+});
+
+test("a pausing call holds no place, counts as waiting, and ends at abort or close", { timeout: 3_000 }, async (t) => {
+  const { client, next } = await start(t, { connectionsMax: 1, batchesMax: 1, queueMax: 2 });
+  const abort = new AbortController();
+  const calls = [];
+  for (const options of [{ signal: abort.signal }, {}, {}]) {
+    calls.push(client.createTransfer(payment(7n), options).catch((error) => error));
+    (await next()).overload({ retry_after_ms: 4_000 });
+  }
+  await assert.rejects(client.getAccount(1n), { name: "Overloaded", message: /queueMax/ });
+  abort.abort("stop");
+  assert.equal(await calls[0], "stop");
+  client.close();
+  assert.equal((await calls[1]).name, "Unavailable");
+});
+
+test("a retry waits for a place, and ends with the node's error if it gets none", { timeout: 3_000 }, async (t) => {
+  const { client, next } = await start(t, { connectionsMax: 1 });
+  const late = client.createTransfer(payment(1n), { timeoutMs: 600 });
+  const retried = client.createTransfer(payment(2n));
+  (await next()).overload({ retry_after_ms: 150 });
+  const second = await next();
+  const other = client.createTransfer(payment(3n));
+  second.overload({ retry_after_ms: 20 });
+  const held = await next();
+  await assert.rejects(late, { name: "Overloaded", retryAfterMs: 150 });
+  held.create();
+  (await next()).create();
+  await Promise.all([retried, other]);
 });
 
 test("a long poll takes no connection from payments", async (t) => {

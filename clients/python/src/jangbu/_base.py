@@ -46,7 +46,7 @@ class BaseClient:
         batching: whether concurrent transfers, and concurrent lookups of accounts, may share a request.
         batches_max: the most requests in flight for each of these two kinds of calls.
         connections_max: the most requests in flight, and connections to each node, long polls aside.
-        queue_max: the most calls that wait for a request; further ones raise `Overloaded`.
+        queue_max: the most calls that wait for a request or a retry; further ones raise `Overloaded`.
         """
         if key and not certificate:
             raise InvalidRequest("certificate", "is required with a key")

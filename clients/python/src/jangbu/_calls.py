@@ -158,6 +158,10 @@ def _may_be_batched(events: Sequence[Body]) -> bool:
     # A node admits a control transfer first, and a request that only resolves holds.
     flags = [set(event.get("flags", ())) for event in events]
     is_open, only_resolves = "linked" in flags[-1], all(each & _RESOLVING for each in flags)
+    # A neighbour's refused hold takes room in the quota, and a call of which a part stands can't be sent again singly.
+    has_parts = not all("linked" in each for each in flags[:-1])
+    if has_parts and any("pending" in each and event.get("timeout") for each, event in zip(flags, events)):
+        return False
     return not is_open and not only_resolves and not any(each & _NEVER_BATCHED for each in flags)
 
 

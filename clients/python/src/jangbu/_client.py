@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import threading
+import time
 from collections.abc import Iterator, Sequence
 from datetime import datetime
 from typing import Any, TypeVar
@@ -146,8 +147,8 @@ class Client(BaseClient):
         try:
             if request := dispatcher.submit(ticket):
                 dispatcher.run(request)  # in this thread, which saves a lone caller two context switches
-            else:
-                ended.acquire(timeout=self._timeout)
+            if not ticket.has_ended:
+                ended.acquire(timeout=max(0, ticket.ends_at - time.monotonic()))
         finally:
             if not ticket.has_ended:
                 dispatcher.leave(ticket)

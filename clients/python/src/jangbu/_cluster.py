@@ -43,6 +43,9 @@ _encode = json.JSONEncoder(ensure_ascii=False, separators=(",", ":")).encode
 class _Failed(Exception):
     """An attempt that may be followed by another one."""
 
+    #: The limit that an overloaded node names.
+    limit: str | None = None
+
     def __init__(
         self, error: Overloaded | Unavailable, *, in_doubt: bool = False, reached: bool = True, at_fault: bool = True
     ):
@@ -78,9 +81,14 @@ class Cluster:
         self._attempt_timeout = attempt_timeout
 
     def send(self, request: Request) -> Any:
-        """Blocks until the request has a result or an `Error`, and returns either. Sets `request.in_doubt`."""
-        tries = {node: 0 for node in self.nodes}
-        node, attempts = self._pick(tries), 0
+        """Blocks until the request has a result or an `Error`, and returns either. Sets `request.in_doubt`.
+
+        If it has called `request.pause`, the error isn't final: the request is to be sent again after the pause.
+        """
+        tries = request.tries
+        node = request.node or self._pick(tries)
+        if request.error and time.monotonic() >= request.retries_end_at():
+            return request.error  # it has waited too long for a slot
         while True:
             started = time.monotonic()
             limit = min(self._attempt_timeout + request.wait, request.ends_at() - started)
@@ -90,11 +98,11 @@ class Cluster:
             try:
                 return self._attempt(node, request, started + limit)
             except _Failed as failed:
-                attempts += failed.reached
+                request.attempts += failed.reached
                 request.in_doubt |= failed.in_doubt
                 if isinstance(failed.error, Overloaded):
                     # A tenant's limit, which one call with a repeated id can exceed for its neighbours.
-                    if len(request.tickets) > 1 and "lookups of stored ids" in failed.error.detail:
+                    if len(request.tickets) > 1 and failed.limit == "tenant_lookups":
                         request.status = 429
                         return failed.error
                     # Callers that were refused together must not return together.
@@ -104,13 +112,14 @@ class Cluster:
                     had_time = limit >= min(self._attempt_timeout, request.timeout) / 2
                     if failed.at_fault and had_time and not request.is_cancelled():
                         node.avoided_until = time.monotonic() + _AVOIDED_FOR * (0.5 + random.random())
-                    node, pause = self._pick(tries), _pause(sum(tries.values()) - len(tries))
-                # A retry without the time for a response could only put the request in doubt.
-                retries_end_at = request.ends_at() - min(0.1, request.timeout / 5)
-                if attempts >= _ATTEMPTS_MAX or time.monotonic() + pause >= retries_end_at:
-                    failed.error.__cause__ = failed.__cause__
+                    node, pause = self._pick(tries), _pause(sum(tries.values()) - len(self.nodes))
+                failed.error.__cause__ = failed.__cause__
+                if request.attempts >= _ATTEMPTS_MAX or time.monotonic() + pause >= request.retries_end_at():
                     return failed.error
+                request.node, request.error = node, failed.error
             request.pause(pause)
+            if pause:
+                return request.error
 
     def _pick(self, tries: Mapping[Node, int]) -> Node:
         """Of those that this request has tried least often, the first that isn't avoided."""
@@ -163,7 +172,9 @@ def _error(node: Node, status: int, content_type: str, problem: Mapping[str, Any
     if done != "no":
         raise _Failed(Unavailable(f"{node.address}: {message}"), in_doubt=True, at_fault=reason != "OUTCOME_UNKNOWN")
     if reason == "OVERLOADED":
-        raise _Failed(Overloaded(problem.get("retry_after_ms", 500) / 1000, message), at_fault=False)
+        failed = _Failed(Overloaded(problem.get("retry_after_ms", 500) / 1000, message), at_fault=False)
+        failed.limit = problem.get("limit")
+        raise failed
     if status >= 500 or status in (408, 429):
         raise _Failed(Unavailable(f"{node.address}: {message} ({reason})"))
     if status in (401, 403):

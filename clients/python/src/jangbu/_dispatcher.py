@@ -3,7 +3,8 @@
     call ─► submit ─► a queue for each kind ─► Request ─► Cluster.send ─► each call's outcome ─► its waiter
 
 A request blocks a thread: that of a blocking caller who found a free slot, or else a worker. There are about as many
-workers as requests in flight, and an idle one ends.
+workers as requests in flight, and an idle one ends. A request that pauses before a retry has no thread and no
+connection's slot; one timer thread resumes them all.
 
 Invariants
 * A call ends once, under the lock. If it ends before its request is sealed, it is never sent.
@@ -16,10 +17,11 @@ from __future__ import annotations
 
 import _thread
 import copy
+import heapq
 import queue
 import threading
 import time
-from collections import OrderedDict
+from collections import Counter, OrderedDict
 from collections.abc import Iterable
 from contextlib import suppress
 from typing import Any
@@ -27,6 +29,7 @@ from typing import Any
 from ._calls import LOOKUPS, SEND_ALONE, TRANSFERS, Call, batch
 from ._cluster import Absent, Cluster
 from ._errors import AT_LIMIT, Error, OutcomeUnknown, Overloaded, Refused, Unavailable
+from ._node import Node
 
 #: The most events of a batch: with full text, its body stays far below the 4 MiB that a node takes.
 _BATCH_EVENTS_MAX = 1000
@@ -34,8 +37,10 @@ _BATCH_EVENTS_MAX = 1000
 _RETRY_AFTER = 0.1
 #: How long an idle worker stays, in seconds, so that a client that is never closed leaves no threads.
 _WORKER_IDLE_MAX = 2.0
-#: How long `close` waits for the lock, and a pause for the next check of `is_closed`, in seconds.
+#: How long `close` waits for the lock, in seconds.
 _CLOSE_DELAY = 0.1
+#: How often the timer looks for pauses that have ended, in seconds: half of the shortest bound of a random pause.
+_TICK = 0.01
 
 
 class Ticket:
@@ -43,8 +48,10 @@ class Ticket:
 
     has_ended = False
     outcome: Any = None
-    #: Whether it is in a request that is sealed.
+    #: Whether it is in an attempt, or in a sealed batch, which may be sent again after the call has ended.
     is_sent = False
+    #: The error of its last attempt, from a pause until the next attempt.
+    error: Error | None = None
     #: Whether an attempt may have been carried out, also of a batch that was then refused as a whole.
     in_doubt = False
 
@@ -72,6 +79,14 @@ class Request:
         self.in_doubt = False
         #: The HTTP status of the final response; 0 if there was none.
         self.status = 0
+        #: The attempts that reached a node, and all attempts by node.
+        self.attempts = 0
+        self.tries: Counter[Node] = Counter()
+        #: The node of the next attempt, and the error of the last one.
+        self.node: Node | None = None
+        self.error: Error | None = None
+        #: When its pause ends; 0 unless it pauses.
+        self.resumes_at = 0.0
         self._dispatcher = dispatcher
         self._sealed: Call[Any] | None = None
 
@@ -79,24 +94,28 @@ class Request:
         """The latest deadline of the calls that haven't ended."""
         return max((ticket.ends_at for ticket in self.tickets if not ticket.has_ended), default=0.0)
 
+    def retries_end_at(self) -> float:
+        """A retry without the time for a response could only put the request in doubt."""
+        return self.ends_at() - min(0.1, self.timeout / 5)
+
     def is_cancelled(self) -> bool:
         """Whether to give up the connection. Other attempts run to their end, which shows whether the node works."""
         return self._dispatcher.is_closed or (bool(self.wait) and self.tickets[0].has_ended)
 
     def pause(self, seconds: float) -> None:
-        # No `Event`: it has a lock, on which `close` in a signal handler would deadlock.
-        ends_at = time.monotonic() + seconds
-        while not self._dispatcher.is_closed and (left := ends_at - time.monotonic()) > 0:
-            time.sleep(min(left, _CLOSE_DELAY))
+        self.resumes_at = seconds and time.monotonic() + seconds
+
+    def __lt__(self, other: Request) -> bool:
+        return self.resumes_at < other.resumes_at
 
     def seal(self) -> Call[Any] | None:
         """Returns what to send now, or `None` if all calls have ended. The first time, drops the ended ones."""
         with self._dispatcher.lock:
             now = time.monotonic()
             tickets = [ticket for ticket in self.tickets if not ticket.has_ended and ticket.ends_at > now]
+            for ticket in tickets:
+                ticket.is_sent, ticket.error = True, None
             if tickets and not self._sealed:
-                for ticket in tickets:
-                    ticket.is_sent = True
                 self.tickets, calls = tickets, [ticket.call for ticket in tickets]
                 self._sealed = batch(calls, self._dispatcher.read) if len(calls) > 1 else calls[0]
             return self._sealed if tickets else None
@@ -115,6 +134,9 @@ class Dispatcher:
         #: Ordered sets, so that a call can leave from the middle.
         self._queues: dict[str | None, OrderedDict[Ticket, None]] = {kind: OrderedDict() for kind in self._requests_max}
         self._requests: set[Request] = set()
+        #: A heap. Only the batches among them are also in `_requests`.
+        self._paused: list[Request] = []
+        self._has_timer = False
         self._for_workers: queue.SimpleQueue[Request] = queue.SimpleQueue()
         self._idle_workers = 0
 
@@ -130,9 +152,11 @@ class Dispatcher:
         with self.lock:
             if self.is_closed:
                 raise Unavailable("the client is closed")
-            if call.wait or self._has_slot(call.kind):
+            # Free slots alone would let the paused requests grow without a bound.
+            has_room = len(self._paused) < self._queue_max + self._connections_max
+            if call.wait or (has_room and self._has_slot(call.kind)):
                 return self._request([ticket])
-            if sum(map(len, self._queues.values())) >= self._queue_max:
+            if sum(map(len, self._queues.values())) + len(self._paused) >= self._queue_max:
                 raise Overloaded(_RETRY_AFTER, f"the client's queue is full (queue_max is {self._queue_max})")
             self._queues[call.kind][ticket] = None
             return None
@@ -155,7 +179,7 @@ class Dispatcher:
                 left += self._release(request)
 
     def run(self, request: Request) -> None:
-        """Sends the request, and ends its calls. Blocks until then."""
+        """Sends the request, and ends its calls or pauses it. Blocks until then."""
         self.start(*self._run(request))
 
     def leave(self, ticket: Ticket, why: str = "timed out") -> None:
@@ -180,7 +204,8 @@ class Dispatcher:
             tickets = [ticket for waiting in self._queues.values() for ticket in waiting]
             for waiting in self._queues.values():
                 waiting.clear()
-            tickets += [ticket for request in self._requests for ticket in request.tickets]
+            tickets += [ticket for request in (*self._requests, *self._paused) for ticket in request.tickets]
+            self._paused.clear()
             ended = _end((ticket, self._interrupted(ticket, "the client is closed")) for ticket in tickets)
         _wake(ended)
         for node in self._cluster.nodes:
@@ -192,11 +217,13 @@ class Dispatcher:
             del self._queues[ticket.call.kind][ticket]
             return Overloaded(_RETRY_AFTER, f"{why} in the client's queue")
         ticket.in_doubt |= ticket.is_sent
-        return Unavailable(why)
+        return ticket.error if ticket.error and not self.is_closed else Unavailable(why)
 
     def _has_slot(self, kind: str | None) -> bool:
-        kinds = [request.kind for request in self._requests if not request.wait]
-        return kinds.count(kind) < self._requests_max[kind] and len(kinds) < self._connections_max
+        requests = [request for request in self._requests if not request.wait]
+        of_kind = sum(request.kind == kind for request in requests)
+        connections = sum(not request.resumes_at for request in requests)
+        return of_kind < self._requests_max[kind] and connections < self._connections_max
 
     def _request(self, tickets: list[Ticket]) -> Request:
         request = Request(self, tickets)
@@ -210,7 +237,12 @@ class Dispatcher:
             return list(iter(self._next_request, None))
 
     def _next_request(self) -> Request | None:
-        """The request of the oldest call for which there is a slot."""
+        """A request whose pause has ended, or else that of the oldest call for which there is a slot."""
+        if self._paused and self._paused[0].resumes_at <= time.monotonic() and self._has_slot(None):
+            request = heapq.heappop(self._paused)
+            request.resumes_at = 0.0
+            self._requests.add(request)
+            return request
         ready = [waiting for kind, waiting in self._queues.items() if waiting and self._has_slot(kind)]
         if not ready:
             return None
@@ -247,18 +279,45 @@ class Dispatcher:
         try:
             outcome = self._cluster.send(request)
         except BaseException as error:  # such as KeyboardInterrupt, which a lone caller must get as it is
-            request.in_doubt = True
+            request.in_doubt, request.resumes_at = True, 0.0
             outcome = error if len(request.tickets) == 1 else Unavailable(f"the client failed: {error!r}")
             if outcome is error:
                 request.tickets[0].outcome = error  # even if the handler that raised it has closed the client
         with self.lock:
-            ended = self._settle(request, outcome)
-            self._requests.discard(request)
+            if request.resumes_at:
+                ended = []
+                self._pause(request)
+            else:
+                ended = self._settle(request, outcome)
+                self._requests.discard(request)
             successors = list(iter(self._next_request, None))
         _wake(ended)
         if self.is_closed:
             self._close()  # the request's connection
         return successors
+
+    def _pause(self, request: Request) -> None:
+        """A batch keeps its slot among the batches: its successors would meet the same overload."""
+        if len(request.tickets) == 1:
+            ticket, request.kind = request.tickets[0], None
+            ticket.in_doubt |= request.in_doubt
+            ticket.is_sent, ticket.error = False, request.error
+            self._requests.discard(request)
+        heapq.heappush(self._paused, request)
+        if not self._has_timer:
+            with suppress(RuntimeError, MemoryError):  # then the end of another request resumes it, or it times out
+                threading.Thread(target=self._resume, name="jangbu", daemon=True).start()
+                self._has_timer = True
+
+    def _resume(self) -> None:
+        """The timer. It polls, since `close` in a signal handler would deadlock on the lock of an `Event`."""
+        while True:
+            time.sleep(_TICK)
+            self.start(*self._release())
+            with self.lock:
+                if not self._paused:
+                    self._has_timer = False
+                    return
 
     def _settle(self, request: Request, outcome: Any) -> list[Ticket]:
         """Ends the calls of a request, or queues them again."""

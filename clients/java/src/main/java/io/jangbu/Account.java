@@ -1,11 +1,7 @@
 package io.jangbu;
 
 import java.math.BigInteger;
-import java.util.HashMap;
-import java.util.LinkedHashSet;
 import java.util.List;
-import java.util.Map;
-import java.util.Set;
 
 /**
  * An account. What isn't set is {@code null} or 0. The fields from {@code debitsPending} on are the ledger's.
@@ -26,63 +22,14 @@ public record Account(
         BigInteger creditsPending, BigInteger creditsPosted, BigInteger balance, BigInteger limit, long timestamp) {
 
     public static Builder builder(BigInteger id) {
-        return new Builder(id);
+        return new Builder().set("id", id);
     }
 
-    public static final class Builder {
-        private final Map<String, Object> fields = new HashMap<>();
-        private final Set<String> flags = new LinkedHashSet<>();
-
-        private Builder(BigInteger id) {
-            set("id", id);
-        }
-
-        public Builder ledger(long ledger) {
-            return set("ledger", ledger);
-        }
-
-        public Builder code(int code) {
-            return set("code", code);
-        }
-
-        /** Adds flags to those that it has. */
-        public Builder flags(String... flags) {
-            this.flags.addAll(List.of(flags));
-            return set("flags", List.copyOf(this.flags));
-        }
-
-        public Builder userData128(BigInteger userData) {
-            return set("userData128", userData);
-        }
-
-        public Builder userData64(BigInteger userData) {
-            return set("userData64", userData);
-        }
-
-        public Builder userData32(long userData) {
-            return set("userData32", userData);
-        }
-
-        public Builder reference(String reference) {
-            return set("reference", reference);
-        }
-
-        public Builder memo(String memo) {
-            return set("memo", memo);
-        }
-
-        /** Nanoseconds since 1970; only with the flag {@code imported}. */
-        public Builder timestamp(long timestamp) {
-            return set("timestamp", timestamp);
-        }
+    public static final class Builder extends EventBuilder<Builder> {
+        private Builder() {}
 
         public Account build() {
-            return Records.create(Account.class, fields);
-        }
-
-        private Builder set(String name, Object value) {
-            fields.put(name, value);
-            return this;
+            return Records.fromJson(Account.class, fields);
         }
     }
 }

@@ -13,7 +13,7 @@ import java.util.stream.Collectors;
 
 /** The calls that one request carries. Joins their events, and divides the response among them. */
 record Batch(List<Call<?, ?>> calls, Retries retries) {
-    /** Blocks until the response, or the latest deadline of the calls. A single call is sent as without batching. */
+    /** Blocks until the response, a pause or the calls' latest deadline. A single call is sent as if unbatched. */
     List<?> send(Reads reads) throws Failed {
         Call<?, ?> latest = Collections.max(calls, Comparator.comparingDouble(call -> call.endsAt));
         Request<? extends List<?>> request = calls.size() == 1 ? latest.operation.request() : joined(reads);
@@ -48,6 +48,10 @@ record Batch(List<Call<?, ?>> calls, Retries retries) {
             }
         }
         return own;
+    }
+
+    Batcher.Lane lane() {
+        return calls.get(0).lane;
     }
 
     private Kind kind() {

@@ -8,6 +8,7 @@ import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Comparator;
 import java.util.HashSet;
+import java.util.LinkedHashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
@@ -26,7 +27,9 @@ import java.util.function.Predicate;
  * long polls      ─► a request each, at once
  * </pre>
  *
- * Invariants
+ * A request that pauses before a retry has no thread and no connection. When it is due, it goes before waiting calls.
+ *
+ * <p>Invariants
  * <ul>
  *   <li>A call ends by its own deadline, whatever its batch does.
  *   <li>A call that ends in a queue is never sent: {@link #end} and {@link #dispatch} hold the same lock.
@@ -39,10 +42,10 @@ final class Batcher {
     /** The most events of a batch: its body stays far below a node's 4 MiB. */
     private static final int BATCH_EVENTS_MAX = 1_000;
 
-    /** A queue, with its requests in flight. */
+    /** A queue, with its requests in flight or paused. */
     static final class Lane {
         private final TreeSet<Call<?, ?>> waiting = new TreeSet<>(Comparator.comparingLong(call -> call.number));
-        private final Set<Batch> inFlight = new HashSet<>();
+        private final Set<Batch> started = new HashSet<>();
     }
 
     private final Lane transfers = new Lane();
@@ -50,6 +53,11 @@ final class Batcher {
     private final Lane alone = new Lane();
     private final Lane polls = new Lane();
     private final List<Lane> pooled = List.of(transfers, lookups, alone);
+    /** The requests that count towards connectionsMax. */
+    private final Set<Batch> connected = new HashSet<>();
+    /** The calls of paused requests, and those requests whose pause is over. */
+    private final Set<Call<?, ?>> paused = new HashSet<>();
+    private final Set<Batch> due = new LinkedHashSet<>();
     private final List<Node> nodes;
     private final Settings settings;
     final Reads reads;
@@ -83,10 +91,13 @@ final class Batcher {
         if (isClosed) {
             leave(call, closed());
         } else if (call.lane == polls) {
-            start(polls, List.of(call));
+            start(List.of(call));
         } else {
             call.lane.waiting.add(call);
-            dispatch();
+            // Calls that found a free connection and then paused would otherwise have no bound.
+            if (paused.size() <= settings.queueMax()) {
+                dispatch();
+            }
             if (call.batch == null && waitingCount() > settings.queueMax()) {
                 leave(call, overloaded(settings.queueMax() + " calls are waiting in the client (queueMax)"));
             }
@@ -131,16 +142,20 @@ final class Batcher {
         isClosed = true;
         for (Lane lane : List.of(transfers, lookups, alone, polls)) {
             List.copyOf(lane.waiting).forEach(call -> leave(call, closed()));
-            lane.inFlight.forEach(batch -> batch.calls().forEach(call -> leave(call, closed())));
+            List.copyOf(lane.started).forEach(batch -> batch.calls().forEach(call -> leave(call, closed())));
         }
     }
 
     /** Starts requests while calls wait and the bounds allow it. */
     private void dispatch() {
-        while (inFlightCount() < settings.connectionsMax()) {
+        while (!isClosed && connected.size() < settings.connectionsMax()) {
+            if (!due.isEmpty()) {
+                execute(due.iterator().next());
+                continue;
+            }
             Lane oldest = null;
             for (Lane lane : pooled) {
-                boolean hasRoom = lane == alone || lane.inFlight.size() < settings.batchesMax();
+                boolean hasRoom = lane == alone || lane.started.size() < settings.batchesMax();
                 boolean isReady = hasRoom && !lane.waiting.isEmpty();
                 if (isReady && (oldest == null || lane.waiting.first().number < oldest.waiting.first().number)) {
                     oldest = lane;
@@ -149,7 +164,7 @@ final class Batcher {
             if (oldest == null) {
                 return;
             }
-            start(oldest, oldest == alone ? List.of(alone.waiting.pollFirst()) : gather(oldest.waiting));
+            start(oldest == alone ? List.of(alone.waiting.pollFirst()) : gather(oldest.waiting));
         }
     }
 
@@ -162,41 +177,111 @@ final class Batcher {
         return calls;
     }
 
-    private void start(Lane lane, List<Call<?, ?>> calls) {
+    private void start(List<Call<?, ?>> calls) {
         Batch batch = new Batch(calls, new Retries(nodes, settings.attemptTimeout(), calls.size() > 1));
-        try {
-            Threads.POOL.execute(() -> run(lane, batch));
-        } catch (OutOfMemoryError noThread) {
-            calls.forEach(call -> leave(call, overloaded("the client can't start a thread: " + noThread)));
-            return;
+        batch.lane().started.add(batch);
+        if (execute(batch)) {
+            calls.forEach(call -> call.batch = batch); // in time: `run` needs the lock to finish
         }
-        // In time: `run` needs the lock to finish.
-        calls.forEach(call -> call.batch = batch);
-        lane.inFlight.add(batch);
     }
 
-    private void run(Lane lane, Batch batch) {
+    /** Gives the request a thread and a connection. Without a thread, ends its calls and returns false. */
+    private boolean execute(Batch batch) {
+        unpause(batch);
+        try {
+            Threads.POOL.execute(() -> run(batch));
+        } catch (OutOfMemoryError noThread) {
+            batch.lane().started.remove(batch);
+            batch.calls().forEach(call -> leave(call, overloaded("the client can't start a thread: " + noThread)));
+            return false;
+        }
+        return batch.lane() == polls || connected.add(batch);
+    }
+
+    private void run(Batch batch) {
         try {
             Map<Call<?, ?>, List<?>> records = batch.divide(batch.send(reads));
             // The other calls may have taken room at a limit that they didn't use.
             Predicate<Call<?, ?>> isResent = call -> batch.calls().size() > 1 && Call.isNotAdmitted(records.get(call));
-            finish(lane, batch, isResent);
+            finish(batch, isResent);
             batch.calls().stream().filter(isResent.negate()).forEach(call -> call.respond(records.get(call)));
         } catch (Failed failed) {
-            boolean isSplit = failed.why == Failed.Why.CONTENT && batch.calls().size() > 1;
-            finish(lane, batch, call -> isSplit);
-            if (!isSplit) {
-                batch.calls().forEach(call -> call.fail(failed.error));
+            batch.retries().last = failed;
+            if (batch.retries().pause > 0) {
+                pause(batch);
+            } else {
+                fail(batch);
             }
         } catch (RuntimeException | Error unexpected) {
             batch.calls().forEach(call -> leave(call, new Unavailable("the client failed: " + unexpected, unexpected)));
-            finish(lane, batch, call -> false);
+            finish(batch, call -> false);
+        }
+    }
+
+    /** Frees the request's connection until its retry. */
+    private synchronized void pause(Batch batch) {
+        if (batch.calls().size() == 1 && batch.lane() != polls) {
+            // The cause may be this call's own, so it holds up no batch either.
+            batch.lane().started.remove(batch);
+            batch.calls().get(0).lane = alone;
+            alone.started.add(batch);
+        }
+        connected.remove(batch);
+        paused.addAll(batch.calls());
+        Retries retries = batch.retries();
+        Future<?> resuming = Threads.after(retries.pause, () -> resume(batch));
+        Future<?> ending = Threads.after(retries.retriesEndAt - Threads.now(), () -> giveUp(batch));
+        retries.abandoned.thenRun(() -> {
+            resuming.cancel(false);
+            ending.cancel(false);
+            giveUp(batch);
+        });
+        dispatch();
+    }
+
+    private synchronized void resume(Batch batch) {
+        if (!isPaused(batch)) {
+            return;
+        }
+        if (batch.lane() == polls) {
+            execute(batch);
+        } else {
+            due.add(batch);
+            dispatch();
+        }
+    }
+
+    /** Ends a paused request with its last failure. */
+    private synchronized void giveUp(Batch batch) {
+        if (isPaused(batch)) {
+            unpause(batch);
+            fail(batch);
+        }
+    }
+
+    private boolean isPaused(Batch batch) {
+        return batch.calls().get(0).batch == batch && paused.contains(batch.calls().get(0));
+    }
+
+    private void unpause(Batch batch) {
+        batch.calls().forEach(paused::remove);
+        due.remove(batch);
+    }
+
+    private void fail(Batch batch) {
+        Failed failed = batch.retries().last;
+        boolean isSplit = failed.why == Failed.Why.CONTENT && batch.calls().size() > 1;
+        finish(batch, call -> isSplit);
+        if (!isSplit) {
+            batch.calls().forEach(call -> call.fail(failed.error));
         }
     }
 
     /** Frees the request's place. The calls for which {@code isResent} holds wait again, to be sent singly. */
-    private synchronized void finish(Lane lane, Batch batch, Predicate<Call<?, ?>> isResent) {
-        lane.inFlight.remove(batch);
+    private synchronized void finish(Batch batch, Predicate<Call<?, ?>> isResent) {
+        batch.lane().started.remove(batch);
+        connected.remove(batch);
+        batch.retries().abandoned.complete(null);
         for (Call<?, ?> call : batch.calls()) {
             call.inDoubt |= batch.retries().inDoubt;
             if (isResent.test(call) && !call.outcome.isDone()) {
@@ -209,11 +294,7 @@ final class Batcher {
     }
 
     private int waitingCount() {
-        return transfers.waiting.size() + lookups.waiting.size() + alone.waiting.size();
-    }
-
-    private int inFlightCount() {
-        return transfers.inFlight.size() + lookups.inFlight.size() + alone.inFlight.size();
+        return transfers.waiting.size() + lookups.waiting.size() + alone.waiting.size() + paused.size();
     }
 
     private static Overloaded overloaded(String message) {

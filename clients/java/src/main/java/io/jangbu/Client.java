@@ -125,7 +125,7 @@ public final class Client implements AutoCloseable {
             return this;
         }
 
-        /** The most calls that wait to be sent; more are {@code Overloaded}. 10,000 if left out. */
+        /** The most calls that wait to be sent or retried; more are {@code Overloaded}. 10,000 if left out. */
         public Builder queueMax(int count) {
             queueMax = Settings.atLeast(0, "queueMax", count);
             return this;

@@ -11,6 +11,8 @@ final class Failed extends Exception {
         NO_CONNECTION,
         /** The node says that it did nothing. */
         NOT_DONE,
+        /** The same, at the tenant's limit on lookups: one call's repeated id can reach it for a whole batch. */
+        TENANT_LOOKUPS,
         /** The node says that it doesn't know the outcome. */
         UNKNOWN,
         /** The time limit ended the attempt. */

@@ -164,7 +164,8 @@ final class Node {
         }
         if (reason.equals("OVERLOADED")) {
             Number delay = (Number) problem.getOrDefault("retry_after_ms", Retries.PAUSE_MAX_MS);
-            return new Failed(Why.NOT_DONE, new Overloaded(Duration.ofMillis(delay.longValue()), message));
+            Why why = "tenant_lookups".equals(problem.get("limit")) ? Why.TENANT_LOOKUPS : Why.NOT_DONE;
+            return new Failed(why, new Overloaded(Duration.ofMillis(delay.longValue()), message));
         }
         if (status >= 500 || status == 429 || status == 408) {
             return unavailable(Why.NOT_DONE, message + " (" + reason + ")", null);

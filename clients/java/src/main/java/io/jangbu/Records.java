@@ -12,7 +12,6 @@ import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
-import java.util.function.IntFunction;
 import java.util.regex.Pattern;
 
 /** Converts records to and from the ledger's JSON: snake_case there, with 64 and 128 bits as decimal strings. */
@@ -145,34 +144,24 @@ final class Records {
     }
 
     /**
-     * The record in a response. Fields that this version doesn't know are ignored. Throws if the response has another
-     * form.
+     * The record in a response or a builder. Fields that this version doesn't know are ignored. Throws if the
+     * response has another form.
      */
     static <R extends Record> R fromJson(Class<R> type, Object json) {
         Map<?, ?> fields = (Map<?, ?>) json;
-        List<String> names = SHAPES.get(type).names;
-        return create(type, index -> fields.get(names.get(index)));
-    }
-
-    static <R extends Record> List<R> listFromJson(Class<R> type, Object json) {
-        return ((List<?>) json).stream().map(each -> fromJson(type, each)).toList();
-    }
-
-    /** A record of the values of its components, by name; {@code null}: not set. */
-    static <R extends Record> R create(Class<R> type, Map<String, Object> values) {
-        RecordComponent[] components = SHAPES.get(type).components;
-        return create(type, index -> values.get(components[index].getName()));
-    }
-
-    private static <R extends Record> R create(Class<R> type, IntFunction<Object> values) {
         Shape shape = SHAPES.get(type);
         Object[] arguments = new Object[shape.components.length];
-        Arrays.setAll(arguments, index -> convert(shape.components[index].getGenericType(), values.apply(index)));
+        Arrays.setAll(arguments,
+                index -> convert(shape.components[index].getGenericType(), fields.get(shape.names.get(index))));
         try {
             return type.cast(shape.constructor.newInstance(arguments));
         } catch (ReflectiveOperationException impossible) {
             throw new AssertionError(impossible);
         }
+    }
+
+    static <R extends Record> List<R> listFromJson(Class<R> type, Object json) {
+        return ((List<?>) json).stream().map(each -> fromJson(type, each)).toList();
     }
 
     @SuppressWarnings("unchecked")

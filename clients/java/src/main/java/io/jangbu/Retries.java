@@ -10,10 +10,7 @@ import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.ExecutionException;
 import java.util.concurrent.ThreadLocalRandom;
-import java.util.concurrent.TimeUnit;
-import java.util.concurrent.TimeoutException;
 
 /**
  * The attempts of one request: on one node after another, until there is a response or no time left.
@@ -42,10 +39,18 @@ final class Retries {
     /** Whether the request carries several calls. */
     private final boolean isShared;
     private final Map<Node, Integer> tries = new HashMap<>();
+    private Node node;
+    private int attempts;
     /** Completed when no call waits for the response: ends the attempt or the pause. */
     final CompletableFuture<Void> abandoned = new CompletableFuture<>();
     /** Whether an attempt without a result may have been carried out. */
     boolean inDoubt;
+    /** What {@link #send} threw last. */
+    Failed last;
+    /** After a failure: the milliseconds until {@link #send} is to be called again; 0: never. */
+    double pause;
+    /** No retry starts later, by {@link Threads#now}: without the time for a response it could only add doubt. */
+    double retriesEndAt;
 
     Retries(List<Node> nodes, Duration attemptTimeout, boolean isShared) {
         this.nodes = nodes;
@@ -53,14 +58,16 @@ final class Retries {
         this.isShared = isShared;
     }
 
-    /** Blocks until {@code endsAt} at most, the end of a call's {@code timeout}. Throws the last attempt's failure. */
+    /**
+     * Makes attempts until a result, a {@link #pause} or {@code endsAt}, the end of a call's {@code timeout}. Throws
+     * the last attempt's failure.
+     */
     <R> R send(Request<R> request, double endsAt, Duration timeout) throws Failed {
-        // A retry without the time for a response could only put the call in doubt.
-        double retriesEndAt = endsAt - Math.min(100, timeout.toMillis() / 5);
+        retriesEndAt = endsAt - Math.min(100, timeout.toMillis() / 5);
         // With less time than this, because the call waited in the queue, silence isn't the node's fault.
         double fairLimit = Math.min(attemptTimeout.toMillis(), timeout.toMillis()) / 2.0;
-        Node node = pick();
-        int attempts = 0;
+        node = node == null ? pick() : node;
+        pause = 0;
         while (true) {
             double limit = Math.min(attemptTimeout.plus(request.poll()).toMillis(), endsAt - now());
             tries.merge(node, 1, Integer::sum);
@@ -77,15 +84,12 @@ final class Retries {
                     node.avoidedUntil = 0;
                     throw failed;
                 }
-                // One call's repeated id can reach this limit of the tenant for the whole batch.
-                if (isShared && failed.error instanceof Overloaded
-                        && failed.error.getMessage().contains("lookups of stored ids")) {
+                if (isShared && failed.why == Why.TENANT_LOOKUPS) {
                     throw new Failed(Why.CONTENT, failed.error);
                 }
                 attempts += failed.why == Why.NO_CONNECTION ? 0 : 1;
                 inDoubt |= failed.inDoubt();
                 double random = ThreadLocalRandom.current().nextDouble();
-                double pause;
                 if (failed.error instanceof Overloaded overloaded) {
                     // Callers that were refused together must not return together.
                     pause = overloaded.retryAfter().toMillis() * (1 + random);
@@ -98,8 +102,9 @@ final class Retries {
                     node = pick();
                     pause = pauseAfter(tries.values().stream().mapToInt(Integer::intValue).sum() - nodes.size());
                 }
-                boolean isLast = attempts >= ATTEMPTS_MAX || now() + pause >= retriesEndAt || !sleep(pause);
-                if (isLast) {
+                boolean isLast = attempts >= ATTEMPTS_MAX || now() + pause >= retriesEndAt || abandoned.isDone();
+                if (isLast || pause > 0) {
+                    pause = isLast ? 0 : pause;
                     throw failed;
                 }
             }
@@ -122,17 +127,5 @@ final class Retries {
         }
         double bound = Math.min(PAUSE_MAX_MS, PAUSE_MIN_MS * Math.pow(2, retriesAfterFirstRound));
         return ThreadLocalRandom.current().nextDouble() * bound;
-    }
-
-    /** Whether it slept to the end, and the request wasn't abandoned. */
-    private boolean sleep(double milliseconds) {
-        try {
-            abandoned.get((long) milliseconds, TimeUnit.MILLISECONDS);
-            return false;
-        } catch (TimeoutException slept) {
-            return true;
-        } catch (InterruptedException | ExecutionException other) {
-            return false;
-        }
     }
 }

@@ -2,10 +2,8 @@ package io.jangbu;
 
 import java.math.BigInteger;
 import java.util.ArrayList;
-import java.util.HashMap;
 import java.util.LinkedHashSet;
 import java.util.List;
-import java.util.Map;
 import java.util.Set;
 
 /**
@@ -50,7 +48,7 @@ public record Transfer(
     public record Hold(String state, BigInteger by, BigInteger amount, long expiresAt) {}
 
     public static Builder builder(BigInteger id) {
-        return new Builder(id);
+        return new Builder().set("id", id);
     }
 
     /** Reserves an amount until it is posted, voided, or {@code timeout} seconds have passed (0: never). */
@@ -111,20 +109,15 @@ public record Transfer(
         return flags != null && flags.contains(flag);
     }
 
-    public static final class Builder {
-        private final Map<String, Object> fields = new HashMap<>();
-        private final Set<String> flags = new LinkedHashSet<>();
-
-        private Builder(BigInteger id) {
-            set("id", id);
-        }
+    public static final class Builder extends EventBuilder<Builder> {
+        private Builder() {}
 
         public Builder debitAccountId(BigInteger id) {
-            return set("debitAccountId", id);
+            return set("debit_account_id", id);
         }
 
         public Builder creditAccountId(BigInteger id) {
-            return set("creditAccountId", id);
+            return set("credit_account_id", id);
         }
 
         public Builder amount(BigInteger amount) {
@@ -135,60 +128,16 @@ public record Transfer(
             return amount(BigInteger.valueOf(amount));
         }
 
-        public Builder ledger(long ledger) {
-            return set("ledger", ledger);
-        }
-
-        public Builder code(int code) {
-            return set("code", code);
-        }
-
-        /** Adds flags to those that it has. */
-        public Builder flags(String... flags) {
-            this.flags.addAll(List.of(flags));
-            return set("flags", List.copyOf(this.flags));
-        }
-
         public Builder pendingId(BigInteger id) {
-            return set("pendingId", id);
+            return set("pending_id", id);
         }
 
         public Builder timeout(long seconds) {
             return set("timeout", seconds);
         }
 
-        public Builder userData128(BigInteger userData) {
-            return set("userData128", userData);
-        }
-
-        public Builder userData64(BigInteger userData) {
-            return set("userData64", userData);
-        }
-
-        public Builder userData32(long userData) {
-            return set("userData32", userData);
-        }
-
-        public Builder reference(String reference) {
-            return set("reference", reference);
-        }
-
-        public Builder memo(String memo) {
-            return set("memo", memo);
-        }
-
-        /** Nanoseconds since 1970; only with the flag {@code imported}. */
-        public Builder timestamp(long timestamp) {
-            return set("timestamp", timestamp);
-        }
-
         public Transfer build() {
-            return Records.create(Transfer.class, fields);
-        }
-
-        private Builder set(String name, Object value) {
-            fields.put(name, value);
-            return this;
+            return Records.fromJson(Transfer.class, fields);
         }
     }
 }

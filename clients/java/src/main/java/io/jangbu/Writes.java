@@ -50,10 +50,13 @@ final class Writes {
 
     /**
      * An open chain would include the next call's transfer; a request is imported as a whole or not at all. A node
-     * admits control transfers, posts and voids first, but only in a request without other transfers.
+     * admits control transfers, posts and voids first, but only in a request without other transfers. Near a quota,
+     * other calls' holds can take the room of one that expires, and only a single chain can be sent again as a whole.
      */
     private static boolean isBatchable(List<Transfer> transfers) {
         return Batcher.isSmall(transfers)
+                && (transfers.stream().limit(transfers.size() - 1).allMatch(each -> each.has("linked"))
+                        || transfers.stream().noneMatch(each -> each.has("pending") && each.timeout() > 0))
                 && !transfers.get(transfers.size() - 1).has("linked")
                 && transfers.stream()
                         .noneMatch(each -> hasAny(each, "imported", "freezing", "unfreezing", "setting_limit"))

@@ -133,6 +133,61 @@ final class ClientTest {
         expect(1);
     }
 
+    public void pausingCallsHoldNoConnectionAndEndWithTheClient() throws Exception {
+        List<CompletableFuture<Created>> pausing = new ArrayList<>();
+        for (int id = 1; id <= 40; id++) {
+            pausing.add(pay(id));
+            overload(expect(id), 20_000);
+        }
+        pay(41);
+        expect(41);
+        client.close();
+        for (CompletableFuture<Created> call : pausing) {
+            assert error(call) instanceof OutcomeUnknown;
+        }
+    }
+
+    public void aPausingBatchHoldsNoConnectionAndCancellingItFreesItsPlace() throws Exception {
+        pay(1);
+        List<CompletableFuture<Created>> pausing = new ArrayList<>(List.of(pay(2), pay(3)));
+        respond(expect(1));
+        HttpExchange first = next();
+        pausing.addAll(List.of(pay(4), pay(5)));
+        overload(first, 20_000);
+        overload(next(), 20_000);
+        pay(6);
+        client.async().createTransfer(payment(7).flags("freezing").build());
+        respond(expect(7));
+        pausing.forEach(call -> call.cancel(true));
+        expect(6);
+    }
+
+    public void aRetryWithoutAConnectionEndsWithItsLastFailure() throws Exception {
+        var late = client.async().withTimeout(Duration.ofSeconds(2)).createTransfer(payment(1).build());
+        pay(2);
+        overload(expect(1), 20);
+        HttpExchange other = expect(2);
+        assert error(late) instanceof Overloaded overloaded && overloaded.retryAfter().toMillis() == 20;
+        assert requests.isEmpty();
+        respond(other);
+        pay(3);
+        expect(3);
+    }
+
+    public void pausingCallsCountTowardsTheQueue() throws Exception {
+        String address = "http://127.0.0.1:" + node.getAddress().getPort();
+        try (Client small = Client.builder(address).queueMax(0).timeout(Duration.ofMinutes(1)).build()) {
+            CompletableFuture<Created> pausing = small.async().createTransfer(payment(1).build());
+            overload(expect(1), 20_000);
+            AsyncClient hasty = small.async().withTimeout(Duration.ofMillis(50));
+            double end = Threads.now() + PATIENCE_SECONDS * 1e3;
+            while (!error(hasty.getTransfer(BigInteger.ONE)).getMessage().contains("queueMax")) {
+                assert Threads.now() < end : "new calls are still sent";
+            }
+            assert !pausing.isDone();
+        }
+    }
+
     public void closeEndsEachCallTruthfully() throws Exception {
         CompletableFuture<Created> sent = pay(1);
         CompletableFuture<Created> waiting = pay(2);
@@ -273,6 +328,16 @@ final class ClientTest {
         byte[] response = Json.write(Map.of("status", "created", "results", results)).getBytes();
         request.sendResponseHeaders(200, response.length);
         request.getResponseBody().write(response);
+        request.close();
+    }
+
+    private static void overload(HttpExchange request, int retryAfterMs) throws IOException {
+        request.getRequestBody().readAllBytes();
+        byte[] problem =
+                Json.write(Map.of("reason", "OVERLOADED", "done", "no", "retry_after_ms", retryAfterMs)).getBytes();
+        request.getResponseHeaders().set("Content-Type", "application/problem+json");
+        request.sendResponseHeaders(429, problem.length);
+        request.getResponseBody().write(problem);
         request.close();
     }
 
