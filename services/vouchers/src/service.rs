@@ -152,9 +152,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         let log_time = first.at.timestamp;
         // After its transfers: see `Credits`.
         let accounts = self.ledger.accounts(&self.with_own_accounts(id)).await?;
-        if let Some(frozen) = frozen_own_account(&accounts) {
-            return Err(Failure::Unexpected(format!("the service's own account {} is frozen", frozen.id)));
-        }
+        check_unfrozen(&accounts)?;
         let account = match accounts.into_iter().find(|account| account.id == id) {
             Some(found) => self.checked_wallet(found)?,
             None => {
@@ -189,7 +187,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         let (filter, ids) = (newest_credits(id), self.with_own_accounts(id));
         let (page, found) = tokio::try_join!(biased; self.ledger.statement(&filter), self.ledger.balances(&ids))?;
         // Not older than its transfers: see `Credits`.
-        let is_usable = found.at.log_index >= page.at.log_index && frozen_own_account(&found.value).is_none();
+        let is_usable = found.at.log_index >= page.at.log_index && check_unfrozen(&found.value).is_ok();
         let Some(account) = found.value.iter().find(|account| is_usable && account.id == id) else {
             return Ok(None);
         };
@@ -202,6 +200,12 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
     fn with_own_accounts(&self, wallet: AccountId) -> [AccountId; 6] {
         let chart = &self.chart;
         [wallet, chart.trust, chart.subsidy, chart.payable, chart.marks, chart.claims]
+    }
+
+    /// Fails if one of those own accounts is frozen. Precedes a write with a derived id that reads no wallet.
+    async fn check_own_accounts(&self) -> Result<(), Failure> {
+        let [_, own @ ..] = self.with_own_accounts(self.chart.nonexistent);
+        check_unfrozen(&self.ledger.accounts(&own).await?)
     }
 
     /// Checks that an account is a wallet as the service opens it: an import may have created it.
@@ -329,8 +333,12 @@ fn is_closed(status: Status) -> bool {
     matches!(status, Status::DebitAccountAlreadyClosed | Status::CreditAccountAlreadyClosed)
 }
 
-fn frozen_own_account(accounts: &[Account]) -> Option<&Account> {
-    accounts.iter().find(|it| Kind::of(it.id) == Some(Kind::Own) && it.flags.contains(AccountFlags::FROZEN))
+/// Fails if one of the service's own accounts among these is frozen.
+fn check_unfrozen(accounts: &[Account]) -> Result<(), Failure> {
+    match accounts.iter().find(|it| Kind::of(it.id) == Some(Kind::Own) && it.flags.contains(AccountFlags::FROZEN)) {
+        Some(frozen) => Err(Failure::Unexpected(format!("the service's own account {} is frozen", frozen.id))),
+        None => Ok(()),
+    }
 }
 
 fn newest_credits(account_id: AccountId) -> AccountFilter {

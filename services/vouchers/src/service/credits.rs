@@ -38,6 +38,9 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
             match self.credit(wallet, &credit).await {
                 Ok(()) => Ok(None),
                 Err(Failure::Refused(refusal)) => Ok(Some((wallet, refusal))),
+                Err(Failure::Conflict(reason)) => {
+                    Ok(Some((wallet, Refusal { reason, detail: "this wallet needs a compensation with a new id" })))
+                }
                 // Others may be paid.
                 Err(error) => Err(error.partly_done()),
             }
@@ -48,9 +51,11 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
     /// Binds the id of a compensation to its amount and its set of wallets.
     async fn claim_campaign(&self, id: u128, wallets: &[u128], amount: u128) -> Result<(), Failure> {
         let claim = self.chart.claim(self.chart.campaign_id(id), self.chart.digest("body", &body(wallets, amount)?));
+        self.check_own_accounts().await?;
         match self.create(&claim).await? {
             Status::Created | Status::Exists => Ok(()),
             Status::ExistsWithDifferentUserData128 => Err(Failure::Conflict("exists_with_different_fields")),
+            Status::IdAlreadyFailed => Err(Failure::Conflict(Status::IdAlreadyFailed.name())),
             status => Err(Failure::unexpected(&claim, status)),
         }
     }
@@ -70,6 +75,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
             };
             match self.create_chain(&transfers).await? {
                 Ok(()) | Err((0, Status::Exists)) => return Ok(()),
+                Err((0, status @ Status::IdAlreadyFailed)) => return Err(Failure::Conflict(status.name())),
                 Err((1, Status::ExceedsCredits)) if credit.code == code::RETURN => return Err(MERCHANT_SHORT.into()),
                 Err((1, Status::ExceedsCredits)) => return Err(BUDGET_USED_UP.into()),
                 // The client library has retried a refusal; the next attempt learns its reason.

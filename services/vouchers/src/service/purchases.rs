@@ -155,6 +155,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
             Err((index, status)) => return Err(Failure::unexpected(&both[index], status)),
         }
         self.bank.give_back(purchase.id.0, wallet, Purchase::of(purchase, false).price()).await?;
+        self.check_own_accounts().await?;
         self.record(self.chart.pay_out(purchase, 0)).await
     }
 
@@ -206,6 +207,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         if self.bank.pay_out(refund.id.0, wallet, amount).await.is_err() {
             return Ok(Refunded { amount, is_paid_out: false });
         }
+        self.check_own_accounts().await?;
         self.record(self.chart.pay_out(refund, amount)).await?;
         Ok(Refunded { amount, is_paid_out: true })
     }

@@ -29,11 +29,13 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         for accounts in accounts.chunks(EVENTS_MAX) {
             self.open_accounts(accounts).await?;
         }
+        self.check_own_accounts().await?;
         for budget in &self.scheme.budgets {
             let id = chart.budget_id(&budget.name);
             let transfer = chart.transfer(id, chart.trust, chart.subsidy, budget.amount.into(), code::BUDGET);
             match self.create(&transfer).await? {
                 Status::Created | Status::Exists => {}
+                Status::IdAlreadyFailed => return Err(Failure::Conflict("a budget was refused, and needs a new name")),
                 status if is_taken(status) => return Err(Failure::Conflict("a budget's amount can't be changed")),
                 status => return Err(Failure::unexpected(&transfer, status)),
             }

@@ -294,6 +294,52 @@ async fn a_frozen_account_of_the_service_only_delays_cancels_and_purchases() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_frozen_account_of_the_service_only_delays_compensations_and_payouts() {
+    let (world, service) = world().await;
+    let chart = &service.chart;
+    world.behave(Manners { bank_is_silent: true, ..Manners::default() });
+    service.refund(ANN, 1).await.expect("it is owed");
+    world.behave(Manners::default());
+    for (id, account) in [(10, chart.claims), (20, chart.payable)] {
+        plant(&world, control(chart, id, account, chart.trust, TransferFlags::FREEZING)).await;
+    }
+    assert!(matches!(service.compensate(Actor::Operator, 5, &[7], 1_000).await, Err(Failure::Unexpected(_))));
+    assert!(matches!(service.refund(ANN, 1).await, Err(Failure::Unexpected(_))));
+    for (id, account) in [(11, chart.claims), (21, chart.payable)] {
+        plant(&world, control(chart, id, account, chart.trust, TransferFlags::UNFREEZING)).await;
+    }
+    assert!(service.compensate(Actor::Operator, 5, &[7], 1_000).await.expect("no id is burnt").is_empty());
+    assert!(service.refund(ANN, 1).await.expect("no id is burnt").is_paid_out);
+    assert_eq!(world.bank_statement().paid_out, 45_000);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_frozen_trust_account_only_delays_a_budget() {
+    let world = World::new(0);
+    let service = world.instance(&Secret::new([1; 32]));
+    let chart = &service.chart;
+    world.create_accounts(&[chart.account(Kind::Own, 1), chart.account(Kind::Own, 2)]).await.expect("it answers");
+    plant(&world, control(chart, 1, chart.trust, chart.subsidy, TransferFlags::FREEZING)).await;
+    assert!(matches!(service.set_up(&[]).await, Err(Failure::Unexpected(_))));
+    plant(&world, control(chart, 2, chart.trust, chart.subsidy, TransferFlags::UNFREEZING)).await;
+    service.set_up(&[]).await.expect("no id is burnt");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_burnt_id_of_a_compensation_gets_a_final_response() {
+    let (world, service) = world().await;
+    let chart = &service.chart;
+    let burnt = [chart.campaign_id(5), chart.compensation_id(chart.wallet(7), 6)];
+    let refused = burnt.map(|id| chart.transfer(id, chart.nonexistent, chart.marks, 0, code::CLAIM));
+    world.create_transfers(&refused).await.expect("it answers");
+    let campaign = service.compensate(Actor::Operator, 5, &[7], 1_000).await;
+    assert!(matches!(campaign, Err(Failure::Conflict("id_already_failed"))));
+    let unpaid = service.compensate(Actor::Operator, 6, &[7, 8], 1_000).await.expect("the other wallet is paid");
+    assert!(matches!(&unpaid[..], [(7, refusal)] if refusal.reason == "id_already_failed"));
+    assert_eq!(available(&service, 8).await, 1_000);
+}
+
+#[tokio::test(start_paused = true)]
 async fn control_transfers_that_credit_a_wallet_hide_nothing_and_are_reported() {
     let (world, service) = world().await;
     let (chart, wallet) = (&service.chart, service.chart.wallet(7));
