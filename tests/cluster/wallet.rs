@@ -77,6 +77,7 @@ async fn only_a_controller_sets_limits_and_a_frozen_account_names_its_freeze() {
     for status in ["created", "exists"] {
         freezer.shows(WELL, &format!("{freeze} --id 20 --memo stolen"), &[&format!("20  {status}  froze account 2")]);
     }
+    assert!(freezer.json(&format!("{freeze} --id 20 --memo stolen")).get("superseded").is_none());
     writer.shows(CONFLICT, &payment(12, 1), &["debit_account_frozen", "jangbu account show"]);
     // The freeze is no longer the newest control transfer.
     controller.run(WELL, "account set-limit 2 --limit 60 --against 1");
@@ -89,6 +90,7 @@ async fn only_a_controller_sets_limits_and_a_frozen_account_names_its_freeze() {
 
     freezer.shows(WELL, "account unfreeze 2 --against 1", &["unfroze account 2"]);
     freezer.shows(WELL, &format!("{freeze} --id 20 --memo stolen"), &["exists", "account 2 is not frozen now"]);
+    freezer.shows(WELL, &format!("{freeze} --id 20 --memo stolen -o json"), &[r#""superseded": true"#]);
     freezer.shows(CONFLICT, "account unfreeze 2 --against 1", &["debit_account_not_frozen"]);
     assert_eq!(freezer.json("account show 2")[0]["available"], "40");
     writer.run(WELL, &payment(13, 40));
@@ -108,7 +110,10 @@ async fn a_payment_is_found_by_its_reference_and_refunded_up_to_its_amount() {
     writer.shows(CONFLICT, "transfer refund 11 --all", &["original_not_refundable"]);
     writer.shows(WELL, "transfer refund 12 --id 13 --amount 30 --memo bruised", &["13  created  30 refunded"]);
     writer.shows(CONFLICT, "transfer refund 12 --amount 51", &["exceeds_refundable_amount", "jangbu transfer show"]);
+    let reused = "transfer refund 12 --id 13 --all --memo bruised -o json";
+    writer.shows(WELL, reused, &[r#""refundable": "50""#, "50 of transfer 12 is still refundable"]);
     writer.shows(WELL, "transfer refund 12 --id 14 --all", &["50 refunded"]);
+    assert!(writer.json("transfer refund 12 --id 14 --all").get("refundable").is_none());
     reader.shows(WELL, "transfer show 12", &["A-17", "apples", "80 of 80 refunded", "bruised"]);
     let shown = reader.json("transfer show 12");
     assert_eq!([&shown[0]["refunded"], &shown[0]["refunds"][0]["id"]], ["80", "14"]);

@@ -164,6 +164,12 @@ struct CreateView {
     timestamp: String,
     /// Transferred, reserved or, by a void, released. Null: nothing was recorded, or it can't be read.
     amount: Option<String>,
+    /// Only for a repeated control transfer that a later one has undone.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    superseded: bool,
+    /// What is left to refund. Only for a refund of all whose id is that of an earlier, partial refund.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    refundable: Option<String>,
 }
 
 #[derive(Serialize)]
@@ -320,16 +326,23 @@ pub(crate) async fn create(client: &Client, transfer: Transfer, global: &Global)
     let result = created.results.first().ok_or_else(|| Failure::general("the reply holds no result"))?;
     let is_recorded = matches!(result.status, CreateTransferStatus::Created | CreateTransferStatus::Exists);
     let recorded = if is_recorded { as_recorded(client, &transfer).await } else { Vec::new() };
+    let repeats = |flags| result.status == CreateTransferStatus::Exists && transfer.flags.intersects(flags);
+    let (repeats_control, repeats_refund) = (repeats(TransferFlags::CONTROL), repeats(TransferFlags::REFUND));
+    let superseded = repeats_control && warn_if_superseded(client, &transfer).await;
+    let refundable = if repeats_refund && transfer.amount == Amount::MAX {
+        warn_if_refundable(client, &transfer).await
+    } else {
+        None
+    };
     let view = CreateView {
         id: transfer.id.to_string(),
         status: result.status.name(),
         timestamp: result.timestamp.to_string(),
         amount: recorded.first().map(|transfer| transfer.amount.to_string()),
+        superseded,
+        refundable: refundable.map(|amount| amount.to_string()),
     };
     output::show(global.output, &view, |view| format!("{}  {}{}", view.id, view.status, effect(&recorded)))?;
-    if result.status == CreateTransferStatus::Exists && transfer.flags.intersects(TransferFlags::CONTROL) {
-        warn_if_superseded(client, &transfer).await;
-    }
     if is_recorded {
         return Ok(());
     }
@@ -337,24 +350,44 @@ pub(crate) async fn create(client: &Client, transfer: Transfer, global: &Global)
         .advise(advice(result.status)))
 }
 
-/// Warns if a later control transfer has undone a repeated one.
-async fn warn_if_superseded(client: &Client, control: &Transfer) {
+/// Warns if a later control transfer has undone a repeated one, and returns whether it has.
+async fn warn_if_superseded(client: &Client, control: &Transfer) -> bool {
     let id = control.debit_account_id;
     let found = match client.lookup_accounts(&[id]).await {
         Ok(found) => found.value,
         Err(error) => {
-            return output::note(format!("the account can't be read ({error}); see jangbu account show {id}"));
+            output::note(format!("the account can't be read ({error}); see jangbu account show {id}"));
+            return false;
         }
     };
-    let Some(account) = found.first() else { return };
+    let Some(account) = found.first() else { return false };
     let is_frozen = account.flags.contains(AccountFlags::FROZEN);
     let state = match control.new_limit() {
         Some(limit) if limit != account.limit => format!("has the limit {}", account.limit),
         None if is_frozen && control.flags.contains(TransferFlags::UNFREEZING) => "is frozen".to_owned(),
         None if !is_frozen && control.flags.contains(TransferFlags::FREEZING) => "is not frozen".to_owned(),
-        _ => return,
+        _ => return false,
     };
     output::note(format!("warning: account {id} {state} now, by a later transfer; to change it again, use a new --id"));
+    true
+}
+
+/// Warns if a repeated refund has left a part of its original, and returns that part.
+async fn warn_if_refundable(client: &Client, refund: &Transfer) -> Option<Amount> {
+    let id = refund.pending_id;
+    let original = match client.get_transfer(id).await {
+        Ok(found) => found.value?,
+        Err(error) => {
+            output::note(format!("the original can't be read ({error}); see jangbu transfer show {id}"));
+            return None;
+        }
+    };
+    let rest = original.transfer.amount.saturating_sub(original.refunded);
+    if rest == Amount::ZERO {
+        return None;
+    }
+    output::note(format!("warning: {rest} of transfer {id} is still refundable; to refund it, use a new --id"));
+    Some(rest)
 }
 
 /// A post, void or refund could inherit its ledger, but a credential for some ledgers must state it.

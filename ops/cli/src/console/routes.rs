@@ -10,7 +10,12 @@
 //! * A page of another site can't read or ask anything here, also not under a name that it points at this machine.
 //! * Nothing is loaded from other hosts, and no cookie is set.
 
-use std::{collections::HashMap, str::FromStr, sync::Arc, time::Duration};
+use std::{
+    collections::{HashMap, HashSet},
+    str::FromStr,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use futures_util::{FutureExt as _, future::BoxFuture};
@@ -32,7 +37,7 @@ use super::{
     ledger::{self, EventFilter, Period, STATEMENT_ROWS_MAX},
     lists,
     names::Names,
-    viewers::{Viewer, Viewers},
+    viewers::{Viewer, Viewers, lock},
 };
 use crate::{
     connection::{self, Global},
@@ -54,9 +59,39 @@ pub struct Console {
     viewers: Viewers,
     names: Names,
     /// One recount at a time, however many people ask for it.
-    verifying: tokio::sync::Mutex<()>,
+    verifying: Queue,
     /// Likewise one trial balance, which has all accounts in memory.
-    summing: tokio::sync::Mutex<()>,
+    summing: Queue,
+}
+
+/// Requests that run one at a time. Each identity has one place, so that none can delay the others by a flood.
+#[derive(Default)]
+struct Queue {
+    /// Of the requests that run or wait.
+    identities: Mutex<HashSet<String>>,
+    running: tokio::sync::Mutex<()>,
+}
+
+/// A place in a queue. Dropping frees it, also when the browser cancels its request.
+struct Place<'a> {
+    queue: &'a Queue,
+    identity: String,
+}
+
+impl Queue {
+    fn join(&self, identity: &str) -> Result<Place<'_>, Problem> {
+        if !lock(&self.identities).insert(identity.to_owned()) {
+            let message = "such a request of this identity is in progress: repeat this one when it has ended";
+            return Err(Problem::new(StatusCode::TOO_MANY_REQUESTS, "busy", message));
+        }
+        Ok(Place { queue: self, identity: identity.to_owned() })
+    }
+}
+
+impl Drop for Place<'_> {
+    fn drop(&mut self) {
+        lock(&self.queue.identities).remove(&self.identity);
+    }
 }
 
 /// Why there is no response, for a person.
@@ -64,7 +99,7 @@ pub struct Console {
 struct Problem {
     #[serde(skip)]
     status: StatusCode,
-    /// `sign_in`, `denied`, `absent`, `unavailable`, `too_long` or `error`.
+    /// `sign_in`, `denied`, `absent`, `unavailable`, `busy`, `too_long` or `error`.
     kind: &'static str,
     message: String,
 }
@@ -173,7 +208,7 @@ struct Permissions {
 
 impl Console {
     pub fn new(viewers: Viewers, names: Names) -> Console {
-        Console { viewers, names, verifying: tokio::sync::Mutex::default(), summing: tokio::sync::Mutex::default() }
+        Console { viewers, names, verifying: Queue::default(), summing: Queue::default() }
     }
 
     /// A browser says from which site a request comes, and by which name it has found this one.
@@ -288,8 +323,9 @@ impl Console {
 
     async fn trial_balance(&self, viewer: &Viewer, ledger: u32, at: Option<u64>) -> Answer {
         let client = viewer.reader().await?;
+        let _place = self.summing.join(&viewer.identity)?;
         let sum = async {
-            let _alone = self.summing.lock().await;
+            let _alone = self.summing.running.lock().await;
             lists::trial_balance(&client, ledger, at).await
         };
         match tokio::time::timeout(TRIAL_BALANCE_TIMEOUT, sum).await {
@@ -308,7 +344,8 @@ impl Console {
             problems: Vec<String>,
             took_ms: u64,
         }
-        let _alone = self.verifying.lock().await;
+        let _place = self.verifying.join(&viewer.identity)?;
+        let _alone = self.verifying.running.lock().await;
         let began = std::time::Instant::now();
         let replicas = replicas::ask(&Global { timeout: VERIFY_TIMEOUT, ..viewer.global.clone() }).await?;
         ok(&Verified {
@@ -425,6 +462,20 @@ mod tests {
         assert!(!check(&[("host", "127.0.0.1:7480"), ("origin", "http://127.0.0.1:80")]));
         assert!(!check(&[("host", "127.0.0.1:7480"), ("origin", "null")]));
         assert!(!check(&[("host", "127.0.0.1:7480"), ("sec-fetch-site", "cross-site")]));
+    }
+
+    #[tokio::test]
+    async fn an_identity_has_one_place_in_a_queue_until_its_request_ends() {
+        let console = console();
+        let viewer = console.viewers.find(None).expect("it needs no token").expect("it is the command's own");
+        let _running = console.verifying.running.lock().await;
+        let mut waiting = Box::pin(console.verify(&viewer));
+        assert!(waiting.as_mut().now_or_never().is_none());
+        let second = console.verify(&viewer).now_or_never().expect("it doesn't wait");
+        assert_eq!(second.err().map(|problem| problem.status), Some(StatusCode::TOO_MANY_REQUESTS));
+        assert!(console.verifying.join("other").is_ok());
+        drop(waiting);
+        assert!(console.verifying.join(&viewer.identity).is_ok(), "a cancelled request frees its place");
     }
 
     #[test]

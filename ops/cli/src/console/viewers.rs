@@ -41,6 +41,8 @@ pub enum Viewers {
 
 /// What one credential reads with, and the samples that it has taken.
 pub struct Viewer {
+    /// The token's name, without its secret; empty for the command's own credentials. Unproven until a node accepts it.
+    pub identity: String,
     pub global: Global,
     pub watch: tokio::sync::Mutex<Watch>,
     client: Client,
@@ -58,7 +60,7 @@ pub fn no_authority() -> Failure {
 
 impl Viewers {
     pub fn with_own_credentials(global: &Global) -> Result<Viewers, Failure> {
-        Ok(Viewers::Own(Arc::new(Viewer::new(global)?)))
+        Ok(Viewers::Own(Arc::new(Viewer::new(global, String::new())?)))
     }
 
     pub fn with_tokens(global: &Global) -> Result<Viewers, Failure> {
@@ -73,7 +75,7 @@ impl Viewers {
             Viewers::Tokens { global, known } => (global, known),
         };
         let Some(token) = token.and_then(|token| BearerToken::parse(token.trim()).ok()) else { return Ok(None) };
-        let token = token.to_secret();
+        let (identity, token) = (token.id().to_owned(), token.to_secret());
         let mut known = lock(known);
         if let Some(viewer) = known.get(token.reveal()) {
             *lock(&viewer.used_at) = Instant::now();
@@ -85,16 +87,17 @@ impl Viewers {
                 known.remove(&token);
             }
         }
-        let viewer = Arc::new(Viewer::new(&global.with_token(token.clone())?)?);
+        let viewer = Arc::new(Viewer::new(&global.with_token(token.clone())?, identity)?);
         known.insert(token.reveal().to_owned(), viewer.clone());
         Ok(Some(viewer))
     }
 }
 
 impl Viewer {
-    fn new(global: &Global) -> Result<Viewer, Failure> {
+    fn new(global: &Global, identity: String) -> Result<Viewer, Failure> {
         let global = Global { timeout: global.timeout.min(TIMEOUT_MAX), ..global.clone() };
         Ok(Viewer {
+            identity,
             client: global.client()?,
             global,
             watch: tokio::sync::Mutex::default(),
@@ -161,6 +164,6 @@ async fn check(client: &Client) -> Result<u64, ClientError> {
     Ok(client.lookup_accounts(&[AccountId(1)]).await?.at.log_index)
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -468,6 +468,15 @@ test("the trial balance of a day balances, and leads to the accounts of each kin
   await end();
 });
 
+test("a trial balance that gets 429 is asked for again", async () => {
+  const { page, words, visit, see, end } = await open(await serve("--port", "0"));
+  await page.route("**/api/trial-balance*", (route) => route.fulfill({ status: 429, json: { kind: "busy" } }), { times: 2 });
+  await visit("trial-balance");
+  await page.getByRole("button", { name: words["trial.sum"] }).click();
+  await see(words["trial.well"]);
+  await end();
+});
+
 test("a transfer shows what became of it", async () => {
   const { page, words, visit, see, end } = await open(await serve("--port", "0"));
   const title = async (id) => {

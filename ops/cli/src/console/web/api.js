@@ -2,6 +2,9 @@
 
 let token = "";
 
+/** Short beside a trial balance or a recount. */
+const BUSY_PAUSE_MS = 500;
+
 export function signIn(text) {
   token = text.trim();
 }
@@ -25,5 +28,10 @@ export async function call(path, { method = "GET", signal } = {}) {
   }
   const body = await answer.json().catch(() => ({}));
   if (answer.ok) return body;
+  if (body.kind === "busy") {
+    // The place in the queue is taken by another tab, or by a cancelled request that the console hasn't dropped yet.
+    await new Promise((resolve) => setTimeout(resolve, BUSY_PAUSE_MS));
+    return call(path, { method, signal });
+  }
   throw new Problem(body.kind ?? "error", body.message ?? answer.statusText);
 }
