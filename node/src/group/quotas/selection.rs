@@ -198,12 +198,14 @@ impl Room {
 pub(super) fn select(events: &[Event], used: &UsedIds, mut room: Room) -> Refused {
     let mut refused = Refused::default();
     let (mut refused_ids, mut refused_import) = (BTreeMap::new(), None);
-    let mut first = 0;
+    // An id may be in a refused chain and in an admitted one, and then it can be named.
+    let (mut admitted_ids, mut first) = (BTreeSet::new(), 0);
     for chain in events.chunk_by(|event, _| event.is_linked) {
         room.taken_by_chain.clear();
         let new_count = chain.iter().take_while(|event| !used.contains_key(&event.id)).count();
         let cause = chain[..new_count].iter().enumerate().find_map(|(place, event)| {
-            let of_named = event.pending_id.or(event.original_id).and_then(|id| refused_ids.get(&id).copied());
+            let named = event.pending_id.or(event.original_id).filter(|id| !admitted_ids.contains(id));
+            let of_named = named.and_then(|id| refused_ids.get(&id).copied());
             let limit = refused_import.or(of_named).or_else(|| room.take(event, used).err());
             limit.map(|limit| (place, limit))
         });
@@ -215,6 +217,8 @@ pub(super) fn select(events: &[Event], used: &UsedIds, mut room: Room) -> Refuse
                 refused_ids.insert(event.id, limit);
             }
             refused_import = refused_import.or((is_new_chain && chain[0].is_imported).then_some(limit));
+        } else if new_count == chain.len() {
+            admitted_ids.extend(chain.iter().map(|event| event.id));
         }
         first += chain.len();
     }
@@ -357,6 +361,12 @@ mod tests {
     #[test]
     fn the_post_of_a_refused_hold_does_not_burn_its_id() {
         assert_eq!(refused(&[hold(1), post(2, 1), post(3, 99)], 0, false), [(0, FULL), (1, FULL)]);
+    }
+
+    #[test]
+    fn a_hold_that_is_both_refused_and_admitted_can_be_posted() {
+        assert_eq!(refused(&[linked(hold(1)), hold(2), hold(1), post(3, 1)], 1, false), [(0, None), (1, FULL)]);
+        assert_eq!(refused(&[hold(1), linked(hold(1)), hold(2), post(3, 1)], 1, false), [(1, None), (2, FULL)]);
     }
 
     #[test]
