@@ -51,5 +51,9 @@ for field, call in [
     with TestCase().assertRaisesRegex(jangbu.InvalidRequest, f": {field}: "):
         call()
 
+for value in (1_769_871_600, 1_769_871_600_000, 1_769_871_600.5, "2026-02-01T00:00:00Z"):
+    with TestCase().assertRaisesRegex(jangbu.InvalidRequest, "at: must be a datetime .* nanoseconds"):
+        client.get_balance_at(1, value)
+
 code, id = IntEnum("Code", "FEE").FEE, Enum("Id", "BANK", type=int).BANK
 assert jangbu.Account(id, 700, code).to_json() == {"id": "1", "ledger": 700, "code": 1}

@@ -14,6 +14,12 @@ for block in re.finditer(r"^```python\n(.*?)^```", text, re.M | re.S):
     # Blank lines in the place of the prose give a traceback the page's line numbers.
     exec(compile("\n" * text.count("\n", 0, block.start(1)) + block[1], str(readme), "exec"), program)
 
+# A node's refusal has its status and its advice once.
+client, Refused = program["client"], program["jangbu"].Refused
+with TestCase().assertRaisesRegex(Refused, r"^refused \(exceeds_refundable_amount\): [a-z ]+; less is left[^;]+$"):
+    client.refund(client.next_id(), program["post"], 700, 1)
+assert "a new limit" in str(Refused("exceeds_credits", ""))
+
 
 def store(events, next_after):
     if events:

@@ -14,7 +14,7 @@
 
 import { Connections } from "#platform";
 
-import { InvalidRequest, NotAllowed, Overloaded, Refused, Unavailable } from "./errors.js";
+import { InvalidRequest, NotAllowed, Overloaded, Unavailable, refusal } from "./errors.js";
 import { fromJson } from "./records.js";
 
 // The most attempts of a call that reach a node: one for each of a small cluster.
@@ -157,7 +157,7 @@ function errorOf(node, { status, type }, problem) {
   const { reason, done, limit, field = "" } = problem;
   if (type !== "application/problem+json" || !reason || !done) throw new TypeError("not a problem of ours");
   const message = problem.detail ?? problem.title ?? reason;
-  if (done === "not_by_this_call") return new Refused(reason, message);
+  if (done === "not_by_this_call") return refusal(reason, message);
   const unavailable = new Unavailable(`${node.url.host}: ${message} (${reason})`);
   if (done !== "no") return new Failed(unavailable, { inDoubt: true, atFault: reason !== "OUTCOME_UNKNOWN" });
   if (reason === "OVERLOADED") {

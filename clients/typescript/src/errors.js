@@ -29,6 +29,13 @@ export class Refused extends JangbuError {
   }
 }
 
+/** The refusal that a node reports, without the parts of `detail` that `Refused` says itself. */
+export function refusal(status, detail) {
+  if (status.startsWith("exists_with_different_")) return new Refused(status, detail.split(":")[0]);
+  const isAdvised = ["id_already_failed", "exceeds_refundable_amount", "debit_account_frozen"].includes(status);
+  return new Refused(status, isAdvised ? "the rules of the ledger refuse it" : detail.replace(`: ${status}`, ""));
+}
+
 /** The statuses of events that a node didn't admit at a limit of the cluster. */
 export const AT_LIMIT = ["quota_exceeded", "low_disk_space"];
 
@@ -53,6 +60,10 @@ function advice(status) {
   }
   if (status.startsWith("imported_event_")) {
     return "see the rules for imports: docs/reference/ledger.md#importing-history";
+  }
+  if (status === "exceeds_credits" || status === "exceeds_debits") {
+    return "the account would exceed its limit, or a new limit is below what is drawn; "
+      + "what was refused had no effect: to try again on purpose, use a new id";
   }
   if (BURNING.includes(status)) return "what was refused had no effect: to try again on purpose, use a new id";
   return "what was refused had no effect";

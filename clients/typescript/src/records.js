@@ -143,6 +143,13 @@ export function toDecimal(name, value) {
     if (Number.isNaN(value.getTime())) throw new InvalidRequest(name, "is an invalid Date");
     return (BigInt(value.getTime()) * 1_000_000n).toString();
   }
+  if (TIMES.has(name)) {
+    const expected = "must be a Date, or a bigint of nanoseconds since 1970";
+    if (typeof value !== "bigint") throw new InvalidRequest(name, `${expected}, and is ${value}`);
+    // A node refuses these too, but advises RFC 3339. An imported record may have any timestamp.
+    const unit = { 10: "seconds", 13: "milliseconds", 16: "microseconds" }[String(value).length];
+    if (unit && name !== "timestamp") throw new InvalidRequest(name, `${expected}, and looks like ${unit}`);
+  }
   // A number may have been rounded already.
   if (typeof value !== "bigint") throw new InvalidRequest(name, `must be a bigint such as 5n, and is ${value}`);
   if (value < 0n || value > ALL) throw new InvalidRequest(name, "must be from 0 to 2^128 - 1");

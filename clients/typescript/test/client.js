@@ -8,6 +8,7 @@ import { createServer } from "node:http";
 import { json } from "node:stream/consumers";
 import { test } from "node:test";
 
+import { refusal } from "../src/errors.js";
 import { ALL, Client, OutcomeUnknown } from "../src/index.js";
 import { Queue } from "../src/queue.js";
 import { toJson } from "../src/records.js";
@@ -90,6 +91,19 @@ test("a retry waits for a place, and ends with the node's error if it gets none"
   held.create();
   (await next()).create();
   await Promise.all([retried, other]);
+});
+
+test("a time of another type or unit is refused with the advice to pass a Date", async (t) => {
+  const { client } = await start(t);
+  for (const at of [Date.now(), BigInt(Date.now()), "2026-02-01T00:00:00Z"]) {
+    await assert.rejects(client.getBalanceAt(1n, at), { field: "at", message: /must be a Date, or .* nanoseconds/ });
+  }
+});
+
+test("a refusal has its status and its advice once", () => {
+  const message = (status, more = "") => refusal(status, `the rules of the ledger refuse it: ${status}${more}`).message;
+  assert.match(message("exceeds_refundable_amount", "; GET the original"), /\): [a-z ]+; less is left[^;]+$/);
+  assert.match(message("exceeds_credits"), /\): [a-z ]+; .*a new limit/);
 });
 
 test("a long poll takes no connection from payments", async (t) => {

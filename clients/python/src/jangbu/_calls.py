@@ -97,7 +97,7 @@ def create(name: str, record: Account | Transfer) -> Call[Created]:
         result = results[0]
         if result.stands:
             return Created(result.id, result.status, result.timestamp, int(event.get("amount", 0)))
-        return Refused(result.status, f"the rules of the ledger refuse it: {result.status}")
+        return Refused(result.status, "the rules of the ledger refuse it")
 
     event = _event(name, record)
     body = dict(event)

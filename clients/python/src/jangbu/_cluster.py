@@ -24,7 +24,7 @@ from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 from ._calls import milliseconds
-from ._errors import Error, InvalidRequest, NotAllowed, Overloaded, Refused, Unavailable
+from ._errors import Error, InvalidRequest, NotAllowed, Overloaded, Unavailable, refusal
 from ._node import Node, NotSent
 
 if TYPE_CHECKING:
@@ -168,7 +168,7 @@ def _error(node: Node, status: int, content_type: str, problem: Mapping[str, Any
         raise ValueError("the content type")
     message = problem.get("detail") or problem.get("title") or reason
     if done == "not_by_this_call":
-        return Refused(reason, message)
+        return refusal(reason, message)
     if done != "no":
         raise _Failed(Unavailable(f"{node.address}: {message}"), in_doubt=True, at_fault=reason != "OUTCOME_UNKNOWN")
     if reason == "OVERLOADED":

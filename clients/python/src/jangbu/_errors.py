@@ -49,6 +49,15 @@ class Refused(Error):
         self.results = results
 
 
+def refusal(status: str, detail: str) -> Refused:
+    """The refusal that a node reports, without the parts of `detail` that `Refused` says itself."""
+    if status.startswith("exists_with_different_"):
+        detail = detail.partition(":")[0]
+    elif status in ("id_already_failed", "exceeds_refundable_amount", "debit_account_frozen"):
+        detail = "the rules of the ledger refuse it"
+    return Refused(status, detail.replace(f": {status}", ""))
+
+
 # The statuses that burn a transfer's id.
 _BURNING = (
     "debit_account_not_found",
@@ -78,6 +87,11 @@ def _advice(status: str) -> str:
         return "the id belongs to another record, which stands in the ledger: look it up before you choose a new id"
     if status.startswith("imported_event_"):
         return "see the rules for imports: docs/reference/ledger.md#importing-history"
+    if status in ("exceeds_credits", "exceeds_debits"):
+        return (
+            "the account would exceed its limit, or a new limit is below what is drawn; "
+            "what was refused had no effect: to try again on purpose, use a new id"
+        )
     if status in _BURNING:
         return "what was refused had no effect: to try again on purpose, use a new id"
     return "what was refused had no effect"

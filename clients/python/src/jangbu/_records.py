@@ -104,7 +104,13 @@ def checked_text(name: str, value: object) -> str:
 def nanoseconds(name: str, value: object) -> int:
     """A time for a URL: a `datetime`, or nanoseconds since 1970."""
     if not isinstance(value, datetime):
-        return checked_int(name, value)
+        expected = "must be a datetime with a time zone, or an int of nanoseconds since 1970"
+        if not isinstance(value, int) or isinstance(value, bool):
+            raise InvalidRequest(name, f"{expected}, and is {value!r}")
+        # A node refuses these too, but advises RFC 3339.
+        if unit := {10: "seconds", 13: "milliseconds", 16: "microseconds"}.get(len(str(checked_int(name, value)))):
+            raise InvalidRequest(name, f"{expected}, and looks like {unit}")
+        return int(value)
     if value.utcoffset() is None:
         raise InvalidRequest(name, "must have a time zone")
     return (value - datetime(1970, 1, 1, tzinfo=timezone.utc)) // timedelta(microseconds=1) * 1000

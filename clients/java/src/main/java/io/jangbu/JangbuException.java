@@ -68,6 +68,16 @@ public abstract sealed class JangbuException extends RuntimeException implements
             this.results = results;
         }
 
+        /** The refusal that a node reports, without the parts of {@code detail} that the constructor says itself. */
+        static Refused reported(String status, String detail) {
+            if (status.startsWith("exists_with_different_")) {
+                detail = detail.split(":", 2)[0];
+            } else if (List.of("id_already_failed", "exceeds_refundable_amount", "debit_account_frozen").contains(status)) {
+                detail = "the rules of the ledger refuse it";
+            }
+            return new Refused(status, detail.replace(": " + status, ""), List.of());
+        }
+
         /** The first reason, as in docs/reference/ledger.md. */
         public String status() {
             return status;
@@ -108,6 +118,10 @@ public abstract sealed class JangbuException extends RuntimeException implements
             }
             if (status.startsWith("imported_event_")) {
                 return "see the rules for imports: docs/reference/ledger.md#importing-history";
+            }
+            if (status.equals("exceeds_credits") || status.equals("exceeds_debits")) {
+                return "the account would exceed its limit, or a new limit is below what is drawn; "
+                        + "what was refused had no effect: to try again on purpose, use a new id";
             }
             if (BURNING.contains(status)) {
                 return "what was refused had no effect: to try again on purpose, use a new id";

@@ -156,7 +156,7 @@ final class Node {
         check(type.equals("application/problem+json") && reason != null && done != null, "not a problem of ours");
         String message = String.valueOf(problem.getOrDefault("detail", problem.getOrDefault("title", reason)));
         if (done.equals("not_by_this_call")) {
-            return new Failed(Why.CONTENT, new Refused(reason, message, List.of()));
+            return new Failed(Why.CONTENT, Refused.reported(reason, message));
         }
         if (!done.equals("no")) {
             Why why = reason.equals("OUTCOME_UNKNOWN") ? Why.UNKNOWN : Why.BROKEN;

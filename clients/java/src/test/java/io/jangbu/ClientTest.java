@@ -287,6 +287,14 @@ final class ClientTest {
         assert chain.get(1).flags().isEmpty();
     }
 
+    public void aRefusalHasItsStatusAndItsAdviceOnce() {
+        String rules = "the rules of the ledger refuse it: ", status = "exceeds_refundable_amount";
+        String message = JangbuException.Refused.reported(status, rules + status + "; GET the original").getMessage();
+        assert message.matches("[^:]+: [a-z ]+; less is left[^;]+") : message;
+        message = JangbuException.Refused.reported("exceeds_credits", rules + "exceeds_credits").getMessage();
+        assert message.matches("[^:]+: [a-z ]+; .*a new limit.*") : message;
+    }
+
     public void aPartlyRefusedListSaysThatTheOthersAreInTheLedger() throws Exception {
         var result = Writes.createTransfers(List.of(payment(1).build(), payment(2).build())).result();
         for (String status : List.of("created", "exists", "linked_event_failed")) {
