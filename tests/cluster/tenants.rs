@@ -350,6 +350,9 @@ async fn the_console_shows_a_token_only_its_names_and_an_invented_token_nothing(
     let (status, session) = browse(&address, &bearer("own"), "session").await;
     assert!(status == 200 && session.contains("own cash") && !session.contains("foreign"), "{session}");
     assert!(browse(&address, &bearer("all"), "session").await.1.contains("foreign cash"));
+    for (ledger, status) in [(OWN, 200), (LEDGER, 403), (0, 403)] {
+        assert_eq!(browse(&address, &bearer("own"), &format!("trial-balance?ledger={ledger}")).await.0, status);
+    }
     let invented = bearer("invented");
     assert_eq!(browse(&address, &invented, "status").await.0, 401);
 

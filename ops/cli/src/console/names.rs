@@ -104,7 +104,7 @@ impl Names {
 }
 
 /// Whether a client was granted a ledger (0: all), by a query that matches nothing.
-async fn may_read(client: &Client, ledger: u32) -> Result<bool, ClientError> {
+pub async fn may_read(client: &Client, ledger: u32) -> Result<bool, ClientError> {
     let filter = QueryFilter { ledger, timestamp_min: TIMESTAMP_MAX, limit: 1, ..QueryFilter::default() };
     match client.query_transfers(&filter).await {
         Ok(_) => Ok(true),

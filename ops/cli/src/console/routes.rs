@@ -9,6 +9,7 @@
 //! Invariants
 //! * A page of another site can't read or ask anything here, also not under a name that it points at this machine.
 //! * Nothing is loaded from other hosts, and no cookie is set.
+//! * No request waits here for one of another ledger.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -36,7 +37,7 @@ use super::{
     assets,
     ledger::{self, EventFilter, Period, STATEMENT_ROWS_MAX},
     lists,
-    names::Names,
+    names::{Names, may_read},
     viewers::{Viewer, Viewers, lock},
 };
 use crate::{
@@ -58,39 +59,19 @@ const TRIAL_BALANCE_TIMEOUT: Duration = Duration::from_secs(60);
 pub struct Console {
     viewers: Viewers,
     names: Names,
-    /// One recount at a time, however many people ask for it.
-    verifying: Queue,
-    /// Likewise one trial balance, which has all accounts in memory.
-    summing: Queue,
+    /// The ledgers (0: all) whose trial balance is being computed. Each has its accounts in memory.
+    summing: Mutex<HashSet<u32>>,
 }
 
-/// Requests that run one at a time. Each identity has one place, so that none can delay the others by a flood.
-#[derive(Default)]
-struct Queue {
-    /// Of the requests that run or wait.
-    identities: Mutex<HashSet<String>>,
-    running: tokio::sync::Mutex<()>,
+/// A ledger's entry in `Console::summing`. Dropping removes it, also when the browser cancels its request.
+struct Summing<'a> {
+    ledgers: &'a Mutex<HashSet<u32>>,
+    ledger: u32,
 }
 
-/// A place in a queue. Dropping frees it, also when the browser cancels its request.
-struct Place<'a> {
-    queue: &'a Queue,
-    identity: String,
-}
-
-impl Queue {
-    fn join(&self, identity: &str) -> Result<Place<'_>, Problem> {
-        if !lock(&self.identities).insert(identity.to_owned()) {
-            let message = "such a request of this identity is in progress: repeat this one when it has ended";
-            return Err(Problem::new(StatusCode::TOO_MANY_REQUESTS, "busy", message));
-        }
-        Ok(Place { queue: self, identity: identity.to_owned() })
-    }
-}
-
-impl Drop for Place<'_> {
+impl Drop for Summing<'_> {
     fn drop(&mut self) {
-        lock(&self.queue.identities).remove(&self.identity);
+        lock(self.ledgers).remove(&self.ledger);
     }
 }
 
@@ -208,7 +189,7 @@ struct Permissions {
 
 impl Console {
     pub fn new(viewers: Viewers, names: Names) -> Console {
-        Console { viewers, names, verifying: Queue::default(), summing: Queue::default() }
+        Console { viewers, names, summing: Mutex::default() }
     }
 
     /// A browser says from which site a request comes, and by which name it has found this one.
@@ -323,17 +304,26 @@ impl Console {
 
     async fn trial_balance(&self, viewer: &Viewer, ledger: u32, at: Option<u64>) -> Answer {
         let client = viewer.reader().await?;
-        let _place = self.summing.join(&viewer.identity)?;
-        let sum = async {
-            let _alone = self.summing.running.lock().await;
-            lists::trial_balance(&client, ledger, at).await
-        };
-        match tokio::time::timeout(TRIAL_BALANCE_TIMEOUT, sum).await {
+        // Before `sum`: a viewer could otherwise keep a ledger busy that it may not read.
+        if !may_read(&client, ledger).await? {
+            return Err(Problem::new(StatusCode::FORBIDDEN, "denied", "choose a ledger that you may read"));
+        }
+        self.sum(&client, ledger, at).await
+    }
+
+    async fn sum(&self, client: &Client, ledger: u32, at: Option<u64>) -> Answer {
+        if !lock(&self.summing).insert(ledger) {
+            let message = "a trial balance of this ledger is in progress: repeat this request when it has ended";
+            return Err(Problem::new(StatusCode::TOO_MANY_REQUESTS, "busy", message));
+        }
+        let _summing = Summing { ledgers: &self.summing, ledger };
+        match tokio::time::timeout(TRIAL_BALANCE_TIMEOUT, lists::trial_balance(client, ledger, at)).await {
             Ok(trial) => ok(&trial?),
             Err(_) => Err(Problem::new(StatusCode::GATEWAY_TIMEOUT, "too_long", "use `jangbu balances --by code`")),
         }
     }
 
+    /// The nodes limit and pace recounts, those of tenants apart from those of all ledgers.
     async fn verify(&self, viewer: &Viewer) -> Answer {
         #[derive(Serialize)]
         struct Verified {
@@ -344,10 +334,12 @@ impl Console {
             problems: Vec<String>,
             took_ms: u64,
         }
-        let _place = self.verifying.join(&viewer.identity)?;
-        let _alone = self.verifying.running.lock().await;
         let began = std::time::Instant::now();
         let replicas = replicas::ask(&Global { timeout: VERIFY_TIMEOUT, ..viewer.global.clone() }).await?;
+        // Refusals of all nodes must not be shown as books that differ.
+        if replicas.replicas.is_empty() {
+            return Err(Problem::new(StatusCode::BAD_GATEWAY, "error", replicas.absent.join("; ")));
+        }
         ok(&Verified {
             digests_are_equal: replicas.digests_are_equal(),
             debits_equal_credits: replicas.debits_equal_credits(),
@@ -465,17 +457,21 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_identity_has_one_place_in_a_queue_until_its_request_ends() {
+    async fn a_trial_balance_excludes_only_those_of_its_ledger() {
         let console = console();
         let viewer = console.viewers.find(None).expect("it needs no token").expect("it is the command's own");
-        let _running = console.verifying.running.lock().await;
-        let mut waiting = Box::pin(console.verify(&viewer));
-        assert!(waiting.as_mut().now_or_never().is_none());
-        let second = console.verify(&viewer).now_or_never().expect("it doesn't wait");
-        assert_eq!(second.err().map(|problem| problem.status), Some(StatusCode::TOO_MANY_REQUESTS));
-        assert!(console.verifying.join("other").is_ok());
-        drop(waiting);
-        assert!(console.verifying.join(&viewer.identity).is_ok(), "a cancelled request frees its place");
+        let client = viewer.global.client().expect("it connects later");
+        // `None`: it runs, and waits for the node.
+        let refusal = |ledger: u32| {
+            let answer = console.sum(&client, ledger, None).now_or_never();
+            answer.and_then(Result::err).map(|problem| problem.status)
+        };
+        let mut running = Box::pin(console.sum(&client, 1, None));
+        assert!(running.as_mut().now_or_never().is_none());
+        let busy = Some(StatusCode::TOO_MANY_REQUESTS);
+        assert_eq!([refusal(1), refusal(2), refusal(0), refusal(1)], [busy, None, None, busy]);
+        drop(running);
+        assert_eq!(refusal(1), None, "a cancelled request frees its ledger");
     }
 
     #[test]

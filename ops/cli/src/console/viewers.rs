@@ -41,8 +41,6 @@ pub enum Viewers {
 
 /// What one credential reads with, and the samples that it has taken.
 pub struct Viewer {
-    /// The token's name, without its secret; empty for the command's own credentials. Unproven until a node accepts it.
-    pub identity: String,
     pub global: Global,
     pub watch: tokio::sync::Mutex<Watch>,
     client: Client,
@@ -60,7 +58,7 @@ pub fn no_authority() -> Failure {
 
 impl Viewers {
     pub fn with_own_credentials(global: &Global) -> Result<Viewers, Failure> {
-        Ok(Viewers::Own(Arc::new(Viewer::new(global, String::new())?)))
+        Ok(Viewers::Own(Arc::new(Viewer::new(global)?)))
     }
 
     pub fn with_tokens(global: &Global) -> Result<Viewers, Failure> {
@@ -75,7 +73,7 @@ impl Viewers {
             Viewers::Tokens { global, known } => (global, known),
         };
         let Some(token) = token.and_then(|token| BearerToken::parse(token.trim()).ok()) else { return Ok(None) };
-        let (identity, token) = (token.id().to_owned(), token.to_secret());
+        let token = token.to_secret();
         let mut known = lock(known);
         if let Some(viewer) = known.get(token.reveal()) {
             *lock(&viewer.used_at) = Instant::now();
@@ -87,17 +85,16 @@ impl Viewers {
                 known.remove(&token);
             }
         }
-        let viewer = Arc::new(Viewer::new(&global.with_token(token.clone())?, identity)?);
+        let viewer = Arc::new(Viewer::new(&global.with_token(token.clone())?)?);
         known.insert(token.reveal().to_owned(), viewer.clone());
         Ok(Some(viewer))
     }
 }
 
 impl Viewer {
-    fn new(global: &Global, identity: String) -> Result<Viewer, Failure> {
+    fn new(global: &Global) -> Result<Viewer, Failure> {
         let global = Global { timeout: global.timeout.min(TIMEOUT_MAX), ..global.clone() };
         Ok(Viewer {
-            identity,
             client: global.client()?,
             global,
             watch: tokio::sync::Mutex::default(),

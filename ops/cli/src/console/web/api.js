@@ -2,7 +2,7 @@
 
 let token = "";
 
-/** Short beside a trial balance or a recount. */
+/** Short beside a trial balance. */
 const BUSY_PAUSE_MS = 500;
 
 export function signIn(text) {
@@ -29,7 +29,7 @@ export async function call(path, { method = "GET", signal } = {}) {
   const body = await answer.json().catch(() => ({}));
   if (answer.ok) return body;
   if (body.kind === "busy") {
-    // The place in the queue is taken by another tab, or by a cancelled request that the console hasn't dropped yet.
+    // This ledger is being summed for another tab, or for a cancelled request that the console hasn't dropped yet.
     await new Promise((resolve) => setTimeout(resolve, BUSY_PAUSE_MS));
     return call(path, { method, signal });
   }
