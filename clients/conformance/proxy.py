@@ -5,6 +5,7 @@ import os
 import contextlib
 import http.client
 import json
+import resource
 import socket
 import ssl
 import subprocess
@@ -18,21 +19,24 @@ import jangbu
 CERTS = Path(os.environ["CLUSTER"]) / "certs"
 
 
-def configuration(address, directory):
+def configuration(address, inner_address, directory):
     """The shipped file with this cluster's names and paths, for an unprivileged nginx that writes only to `directory`."""
     text = (Path(__file__).parent / "../../ops/deploy/nginx/jangbu.conf").read_text()
+    kinds = ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")
+    paths = "".join(f"{kind}_temp_path {directory}/{kind} 1;" for kind in kinds)
     for example, actual in {
         **{f"node{number}.example.org:7403": node for number, node in enumerate(cluster.NODES, 1)},
         "listen 443": f"listen {address}",
+        "127.0.0.1:7443": inner_address,
+        "worker_connections 16384": "worker_connections 1100",  # for one address at its limit, and a few clients
+        "http {": f"http {{ access_log off; {paths}",
         "ledger.example.org": "localhost",
         "/etc/nginx/jangbu/proxy": f"{CERTS}/node-1-client-port",
         "/etc/nginx/jangbu": str(CERTS),
     }.items():
         assert example in text, example
         text = text.replace(example, actual)
-    kinds = ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")
-    paths = "".join(f"{kind}_temp_path {directory}/{kind} 1;" for kind in kinds)
-    return f"daemon off; master_process off; pid {directory}/pid; events {{}} http {{ access_log off; {paths}\n{text}}}"
+    return f"daemon off; master_process off; pid {directory}/pid;\n{text}"
 
 
 def send_too_many_headers(address):
@@ -57,6 +61,22 @@ def check_unread_response(address, temporary, ids):
     assert not any(temporary.iterdir()), "nginx has written a response to its disk"
 
 
+def check_stalled_handshakes(address, account_id):
+    """One address begins more TLS handshakes than nginx has connections. Another one is served at its first attempt."""
+    host, port = address.split(":")
+    with contextlib.ExitStack() as flood:
+        for _ in range(1700):
+            stalled = flood.enter_context(socket.create_connection((host, port), source_address=("127.0.0.2", 0)))
+            with contextlib.suppress(OSError):  # nginx may have closed it
+                stalled.send(b"\x16")
+            time.sleep(0.0005)  # a full backlog would pause the flood until its first connections have timed out
+        context = ssl.create_default_context(cafile=cluster.SETTINGS["ca"])
+        connection = flood.enter_context(contextlib.closing(http.client.HTTPSConnection(address, context=context)))
+        headers = {"Authorization": f"Bearer {cluster.SETTINGS['token']}"}
+        connection.request("GET", f"/v1/accounts/{account_id}", headers=headers)
+        assert connection.getresponse().status == 200
+
+
 def check(address, directory):
     settings = {**cluster.SETTINGS, "nodes": [address], "timeout": 60, "attempt_timeout": 20}
     with jangbu.Client(**settings) as client:  # it retries until nginx listens
@@ -72,6 +92,7 @@ def check(address, directory):
         for _ in cluster.NODES:
             send_too_many_headers(address)
         assert client.with_timeout(5).get_account(payee), "nginx must not take the nodes for dead"
+        check_stalled_handshakes(address, payee)
         (follower, *_) = (node["id"] for node in cluster.dev("status")["nodes"] if node["role"] != "Leader")
         cluster.dev("kill", str(follower))
         for _ in range(6):
@@ -81,11 +102,13 @@ def check(address, directory):
 
 
 def main():
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        address = "%s:%d" % free.getsockname()
+    _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))  # for the flood, here and in nginx
+    with socket.create_server(("127.0.0.1", 0)) as first, socket.create_server(("127.0.0.1", 0)) as second:
+        address, inner_address = ("%s:%d" % free.getsockname() for free in (first, second))
     with tempfile.TemporaryDirectory() as directory:
         path, log = Path(directory, "nginx.conf"), Path(directory, "log")
-        path.write_text(configuration(address, directory))
+        path.write_text(configuration(address, inner_address, directory))
         with subprocess.Popen(["nginx", "-c", path, "-e", log]) as nginx:
             try:
                 check(address, directory)
