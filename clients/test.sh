@@ -107,7 +107,7 @@ scripts_python() {
     planted python src/jangbu/_cluster.py 's/request.pause(pause)/&; request.seal().path += "0"/' 02
     planted python src/jangbu/_calls.py 's/results = iter(/results = reversed(/' 30
     planted python src/jangbu/_calls.py 's/return not is_open and/return/' 31
-    planted python src/jangbu/_dispatcher.py 's/ticket.call.kind, ticket.is_sent = None, False/&; ticket.in_doubt = False/' 32
+    planted python src/jangbu/_dispatcher.py 's/ticket.call.kind, ticket.is_sent = _RESENT, False/&; ticket.in_doubt = False/' 32
 }
 
 scripts_typescript() {
@@ -151,6 +151,7 @@ test_benchmark() {
 test_proxy() {
     say "nginx in front of the cluster"
     need nginx
+    [ -e /usr/lib/nginx/modules/ngx_stream_module.so ] || install_packages libnginx-mod-stream
     start_cluster
     PATH=$PATH:/usr/sbin conformance/proxy.py
 }

@@ -150,11 +150,52 @@ class Client(unittest.IsolatedAsyncioTestCase):
 
     async def test_the_calls_of_a_refused_batch_are_sent_concurrently(self):
         client = self.start(jangbu.AsyncClient, ["created", {"status": 403, "reason": "X", "done": "no"}, "hang", "hang"])
-        self.gate.set()
         calls = asyncio.gather(*(client.create_transfer(payment(id)) for id in (1, 2, 3)), return_exceptions=True)
+        await until(lambda: self.requests)
+        self.gate.set()
         await until(lambda: len(self.requests) == 4)
         await client.close()
         await calls
+
+    async def test_the_calls_of_a_refused_batch_leave_half_of_the_connections_to_others(self):
+        forbidden = {"status": 403, "reason": "X", "done": "no"}
+        overloaded = {"status": 429, "reason": "OVERLOADED", "done": "no", "retry_after_ms": 50}
+        answers = {f"PUT /v1/transfers/{id}": [overloaded, "hang"] for id in (2, 3)}
+        answers |= {f"PUT /v1/transfers/{id}": ["created"] for id in (1, 4)} | {"POST /v1/transfers 2 3": [forbidden]}
+        client = self.start(jangbu.AsyncClient, answers, connections_max=2)
+        calls = asyncio.gather(*(client.create_transfer(payment(id)) for id in (1, 2, 3)), return_exceptions=True)
+        await until(lambda: self.requests)
+        self.gate.set()
+        await until(lambda: len(self.requests) >= 5)
+        await until(lambda: all(each.resumes_at < time.monotonic() - 0.1 for each in client._dispatcher()._paused))
+        await client.with_timeout(3).create_transfer(payment(4))
+        await client.close()
+        await calls
+
+    async def test_cancelled_calls_that_pause_leave_the_queue(self):
+        overloaded = {"status": 429, "reason": "OVERLOADED", "done": "no", "retry_after_ms": 10_000}
+        client = self.start(jangbu.AsyncClient, [overloaded] * 2 + ["created"], connections_max=1, queue_max=1)
+        self.gate.set()
+        for id in (1, 2):
+            call = asyncio.create_task(client.create_transfer(payment(id)))
+            await until(lambda: any(request.tickets[0].call.ids[0] == id for request in client._dispatcher()._paused))
+            call.cancel()
+            await asyncio.wait([call])
+        await client.create_transfer(payment(3))
+
+    async def test_a_paused_batch_frees_its_slot_when_its_last_call_is_cancelled(self):
+        overloaded = {"status": 429, "reason": "OVERLOADED", "done": "no", "retry_after_ms": 10_000}
+        client = self.start(jangbu.AsyncClient, ["created", overloaded, "created"])
+        calls = [asyncio.create_task(client.create_transfer(payment(id))) for id in (1, 2, 3)]
+        await until(lambda: self.requests)
+        self.gate.set()
+        await until(lambda: client._dispatcher()._paused)
+        successor = asyncio.create_task(client.with_timeout(3).create_transfer(payment(4)))
+        calls[1].cancel()
+        await asyncio.wait([calls[1]])
+        self.assertTrue(client._dispatcher()._paused)
+        calls[2].cancel()
+        await successor
 
     async def test_a_long_poll_takes_no_slot_and_hangs_up_when_cancelled(self):
         client = self.start(jangbu.AsyncClient, ["hang", "created"], connections_max=1)

@@ -24,6 +24,8 @@ export class Queue {
   #settings;
   // By kind: the calls that wait, oldest first, and the requests in flight. `undefined`: those sent alone.
   #lanes = new Map();
+  // The lane of calls sent again singly. They are many and the oldest, so they get only half of the connections.
+  #resent = { waiting: new Set(), inFlight: new Set() };
   #inFlight = new Set();
   // The requests that gave up their place, and those of them whose pause is over.
   #paused = new Set();
@@ -37,6 +39,7 @@ export class Queue {
   constructor(cluster, settings) {
     this.#cluster = cluster;
     this.#settings = settings;
+    this.#lanes.set("resent", this.#resent);
   }
 
   /**
@@ -93,13 +96,19 @@ export class Queue {
   }
 
   #hasRoom({ kind, inFlight }) {
-    return this.#inFlight.size < this.#settings.connectionsMax && (!kind || inFlight.size < this.#settings.batchesMax);
+    const { connectionsMax, batchesMax } = this.#settings;
+    if (inFlight === this.#resent.inFlight && inFlight.size >= Math.max(1, connectionsMax >> 1)) return false;
+    return this.#inFlight.size < connectionsMax && (!kind || inFlight.size < batchesMax);
   }
 
   /** Starts requests while there is room, first the retries, then for the kind with the oldest call. */
   #dispatch() {
     for (const flight of this.#due) {
       if (!this.#hasRoom({})) return;
+      if (flight.lane === this.#resent) {
+        if (!this.#hasRoom(flight.lane)) continue;
+        flight.lane.inFlight.add(flight);
+      }
       this.#inFlight.add(flight);
       flight.resume();
     }
@@ -199,7 +208,7 @@ export class Queue {
   }
 
   #requeueSingly(calls) {
-    const lane = this.#lane(undefined);
+    const lane = this.#resent;
     for (const call of calls) Object.assign(call, { lane, flight: undefined });
     lane.waiting = new Set([...calls, ...lane.waiting].sort((a, b) => a.number - b.number));
   }

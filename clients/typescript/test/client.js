@@ -93,6 +93,23 @@ test("a retry waits for a place, and ends with the node's error if it gets none"
   await Promise.all([retried, other]);
 });
 
+test("calls sent again singly take half of the connections, also when they retry", async () => {
+  const sent = [];
+  const send = ({ id }, { isBatch, signal, pause }) => isBatch
+    ? { error: new Error("forbidden"), status: 403 }
+    : new Promise((resolve) => sent.push({ id, resolve, pause: () => pause(1, signal) }));
+  const queue = new Queue({ send }, { connectionsMax: 2, batchesMax: 1, queueMax: 9, batching: true });
+  const kind = () => ({});
+  const call = (id) => queue.call({ request: { id }, kind, events: [id] }, { timeoutMs: 1_000 }).catch(() => {});
+  for (const id of [1, 2, 3, 4]) call(id);
+  sent[0].resolve({});
+  await new Promise(setImmediate);
+  sent[1].pause();
+  await new Promise((resolve) => setTimeout(resolve, 1)); // fires after the pause's timer
+  call(5);
+  assert.deepEqual(sent.map(({ id }) => id), [1, 2, 3, 5]);
+});
+
 test("a time of another type or unit is refused with the advice to pass a Date", async (t) => {
   const { client } = await start(t);
   for (const at of [Date.now(), BigInt(Date.now()), "2026-02-01T00:00:00Z"]) {

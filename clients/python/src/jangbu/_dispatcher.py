@@ -16,14 +16,15 @@ Invariants
 from __future__ import annotations
 
 import _thread
+import bisect
 import copy
-import heapq
 import queue
 import threading
 import time
 from collections import Counter, OrderedDict
 from collections.abc import Iterable
 from contextlib import suppress
+from itertools import takewhile
 from typing import Any
 
 from ._calls import LOOKUPS, SEND_ALONE, TRANSFERS, Call, batch
@@ -31,6 +32,8 @@ from ._cluster import Absent, Cluster
 from ._errors import AT_LIMIT, Error, OutcomeUnknown, Overloaded, Refused, Unavailable
 from ._node import Node
 
+#: The kind of the calls that are sent again singly after a batch. They may be thousands, and older than all others.
+_RESENT = "resent"
 #: The most events of a batch: with full text, its body stays far below the 4 MiB that a node takes.
 _BATCH_EVENTS_MAX = 1000
 #: The `retry_after` of the client's own `Overloaded`, in seconds: the time of several requests.
@@ -54,6 +57,8 @@ class Ticket:
     error: Error | None = None
     #: Whether an attempt may have been carried out, also of a batch that was then refused as a whole.
     in_doubt = False
+    #: The last request in which it has paused.
+    paused_in: Request | None = None
 
     def __init__(self, call: Call[Any], timeout: float, waiter: Any):
         self.call, self.timeout, self.waiter = call, timeout, waiter
@@ -131,10 +136,11 @@ class Dispatcher:
         self._cluster, self._batching = cluster, batching
         self._connections_max, self._queue_max = connections_max, queue_max
         self._requests_max = {TRANSFERS: batches_max, LOOKUPS: batches_max, None: connections_max}
+        self._requests_max[_RESENT] = max(1, connections_max // 2)
         #: Ordered sets, so that a call can leave from the middle.
         self._queues: dict[str | None, OrderedDict[Ticket, None]] = {kind: OrderedDict() for kind in self._requests_max}
         self._requests: set[Request] = set()
-        #: A heap. Only the batches among them are also in `_requests`.
+        #: Sorted by `resumes_at`. Only the batches among them are also in `_requests`.
         self._paused: list[Request] = []
         self._has_timer = False
         self._for_workers: queue.SimpleQueue[Request] = queue.SimpleQueue()
@@ -186,7 +192,10 @@ class Dispatcher:
         """Ends a call at its deadline or its cancellation, unless it has ended."""
         with self.lock:
             ended = _end([(ticket, self._interrupted(ticket, why))])
+            dropped = self._drop_paused(ticket.paused_in)
         _wake(ended)
+        if dropped:
+            self.start(*self._release(dropped))
 
     def close(self) -> None:
         """May be called from a signal handler, whose own thread may hold the lock: then another thread does the work."""
@@ -219,6 +228,13 @@ class Dispatcher:
         ticket.in_doubt |= ticket.is_sent
         return ticket.error if ticket.error and not self.is_closed else Unavailable(why)
 
+    def _drop_paused(self, request: Request | None) -> Request | None:
+        """Removes and returns the request if it pauses and all of its calls have ended."""
+        if request and request.resumes_at and not request.ends_at():
+            with suppress(ValueError):  # it is about to pause, or the client is closed
+                return self._paused.pop(self._paused.index(request, bisect.bisect_left(self._paused, request)))
+        return None
+
     def _has_slot(self, kind: str | None) -> bool:
         requests = [request for request in self._requests if not request.wait]
         of_kind = sum(request.kind == kind for request in requests)
@@ -238,18 +254,21 @@ class Dispatcher:
 
     def _next_request(self) -> Request | None:
         """A request whose pause has ended, or else that of the oldest call for which there is a slot."""
-        if self._paused and self._paused[0].resumes_at <= time.monotonic() and self._has_slot(None):
-            request = heapq.heappop(self._paused)
-            request.resumes_at = 0.0
-            self._requests.add(request)
-            return request
+        if self._paused and self._has_slot(None):
+            now, may_resend = time.monotonic(), self._has_slot(_RESENT)
+            for request in takewhile(lambda request: request.resumes_at <= now, self._paused):
+                if may_resend or request.kind != _RESENT:
+                    self._paused.remove(request)
+                    request.resumes_at = 0.0
+                    self._requests.add(request)
+                    return request
         ready = [waiting for kind, waiting in self._queues.items() if waiting and self._has_slot(kind)]
         if not ready:
             return None
         waiting = min(ready, key=lambda waiting: next(iter(waiting)).started)
         first, _ = waiting.popitem(last=False)
         tickets, events = [first], len(first.call.events)
-        while waiting and first.call.kind:
+        while waiting and first.call.kind in (TRANSFERS, LOOKUPS):
             events += len(next(iter(waiting)).call.events)
             if events > _BATCH_EVENTS_MAX:
                 break
@@ -284,7 +303,7 @@ class Dispatcher:
             if outcome is error:
                 request.tickets[0].outcome = error  # even if the handler that raised it has closed the client
         with self.lock:
-            if request.resumes_at:
+            if request.resumes_at and request.ends_at():
                 ended = []
                 self._pause(request)
             else:
@@ -299,11 +318,14 @@ class Dispatcher:
     def _pause(self, request: Request) -> None:
         """A batch keeps its slot among the batches: its successors would meet the same overload."""
         if len(request.tickets) == 1:
-            ticket, request.kind = request.tickets[0], None
+            ticket = request.tickets[0]
             ticket.in_doubt |= request.in_doubt
             ticket.is_sent, ticket.error = False, request.error
+            request.kind = _RESENT if request.kind == _RESENT else None
             self._requests.discard(request)
-        heapq.heappush(self._paused, request)
+        for ticket in request.tickets:
+            ticket.paused_in = request
+        bisect.insort(self._paused, request)
         if not self._has_timer:
             with suppress(RuntimeError, MemoryError):  # then the end of another request resumes it, or it times out
                 threading.Thread(target=self._resume, name="jangbu", daemon=True).start()
@@ -331,12 +353,10 @@ class Dispatcher:
                 return _end((ticket, _copy(outcome)) for ticket in tickets)
             outcome = [SEND_ALONE] * len(tickets)  # refused as a whole, perhaps for the fault of one call
         ended = _end((ticket, own) for ticket, own in zip(tickets, outcome) if own is not SEND_ALONE)
-        # Sent alone, the others may use all connections.
-        for ticket in reversed(tickets):
+        for ticket in tickets:
             if not ticket.has_ended:
-                ticket.call.kind, ticket.is_sent = None, False
-                self._queues[None][ticket] = None
-                self._queues[None].move_to_end(ticket, last=False)
+                ticket.call.kind, ticket.is_sent = _RESENT, False
+                self._queues[_RESENT][ticket] = None
         return ended
 
 

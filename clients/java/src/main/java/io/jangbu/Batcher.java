@@ -23,7 +23,8 @@ import java.util.function.Predicate;
  * <pre>
  * transfers       ─► up to batchesMax requests ─┐
  * account lookups ─► up to batchesMax requests ─┼─► up to connectionsMax in all, the oldest call first
- * other calls     ─► a request each            ─┘
+ * other calls     ─► a request each            ─┤
+ * resent calls    ─► a request each            ─┘   up to half of connectionsMax: they are many, and the oldest
  * long polls      ─► a request each, at once
  * </pre>
  *
@@ -51,8 +52,9 @@ final class Batcher {
     private final Lane transfers = new Lane();
     private final Lane lookups = new Lane();
     private final Lane alone = new Lane();
+    private final Lane resent = new Lane();
     private final Lane polls = new Lane();
-    private final List<Lane> pooled = List.of(transfers, lookups, alone);
+    private final List<Lane> pooled = List.of(transfers, lookups, alone, resent);
     /** The requests that count towards connectionsMax. */
     private final Set<Batch> connected = new HashSet<>();
     /** The calls of paused requests, and those requests whose pause is over. */
@@ -140,7 +142,7 @@ final class Batcher {
     /** Ends all calls. */
     synchronized void close() {
         isClosed = true;
-        for (Lane lane : List.of(transfers, lookups, alone, polls)) {
+        for (Lane lane : List.of(transfers, lookups, alone, resent, polls)) {
             List.copyOf(lane.waiting).forEach(call -> leave(call, closed()));
             List.copyOf(lane.started).forEach(batch -> batch.calls().forEach(call -> leave(call, closed())));
         }
@@ -149,13 +151,17 @@ final class Batcher {
     /** Starts requests while calls wait and the bounds allow it. */
     private void dispatch() {
         while (!isClosed && connected.size() < settings.connectionsMax()) {
-            if (!due.isEmpty()) {
-                execute(due.iterator().next());
+            long resentCount = connected.stream().filter(batch -> batch.lane() == resent).count();
+            boolean mayResend = resentCount < Math.max(1, settings.connectionsMax() / 2);
+            Batch retry = due.stream().filter(batch -> mayResend || batch.lane() != resent).findFirst().orElse(null);
+            if (retry != null) {
+                execute(retry);
                 continue;
             }
             Lane oldest = null;
             for (Lane lane : pooled) {
-                boolean hasRoom = lane == alone || lane.started.size() < settings.batchesMax();
+                boolean hasRoom =
+                        lane == resent ? mayResend : lane == alone || lane.started.size() < settings.batchesMax();
                 boolean isReady = hasRoom && !lane.waiting.isEmpty();
                 if (isReady && (oldest == null || lane.waiting.first().number < oldest.waiting.first().number)) {
                     oldest = lane;
@@ -164,7 +170,7 @@ final class Batcher {
             if (oldest == null) {
                 return;
             }
-            start(oldest == alone ? List.of(alone.waiting.pollFirst()) : gather(oldest.waiting));
+            start(oldest == alone || oldest == resent ? List.of(oldest.waiting.pollFirst()) : gather(oldest.waiting));
         }
     }
 
@@ -220,7 +226,7 @@ final class Batcher {
 
     /** Frees the request's connection until its retry. */
     private synchronized void pause(Batch batch) {
-        if (batch.calls().size() == 1 && batch.lane() != polls) {
+        if (batch.calls().size() == 1 && batch.lane() != polls && batch.lane() != resent) {
             // The cause may be this call's own, so it holds up no batch either.
             batch.lane().started.remove(batch);
             batch.calls().get(0).lane = alone;
@@ -286,15 +292,15 @@ final class Batcher {
             call.inDoubt |= batch.retries().inDoubt;
             if (isResent.test(call) && !call.outcome.isDone()) {
                 call.batch = null;
-                call.lane = alone;
-                alone.waiting.add(call);
+                call.lane = resent;
+                resent.waiting.add(call);
             }
         }
         dispatch();
     }
 
     private int waitingCount() {
-        return transfers.waiting.size() + lookups.waiting.size() + alone.waiting.size() + paused.size();
+        return pooled.stream().mapToInt(lane -> lane.waiting.size()).sum() + paused.size();
     }
 
     private static Overloaded overloaded(String message) {

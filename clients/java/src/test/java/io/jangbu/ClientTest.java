@@ -188,6 +188,22 @@ final class ClientTest {
         }
     }
 
+    public void callsSentAgainSinglyTakeHalfOfTheConnectionsAlsoWhenTheyRetry() throws Exception {
+        String address = "http://127.0.0.1:" + node.getAddress().getPort();
+        try (Client two = Client.builder(address).connectionsMax(2).batchesMax(1).build()) {
+            for (int id = 1; id <= 4; id++) {
+                two.async().createTransfer(payment(id).build());
+            }
+            respond(expect(1));
+            refuse(next(), 403, Map.of("reason", "LEDGER_NOT_GRANTED", "done", "no"));
+            overload(expect(2), 1);
+            expect(3);
+            assert requests.poll(300, TimeUnit.MILLISECONDS) == null : "a resent call took the last connection";
+            two.async().createTransfer(payment(5).build());
+            expect(5);
+        }
+    }
+
     public void closeEndsEachCallTruthfully() throws Exception {
         CompletableFuture<Created> sent = pay(1);
         CompletableFuture<Created> waiting = pay(2);
@@ -340,11 +356,14 @@ final class ClientTest {
     }
 
     private static void overload(HttpExchange request, int retryAfterMs) throws IOException {
+        refuse(request, 429, Map.of("reason", "OVERLOADED", "done", "no", "retry_after_ms", retryAfterMs));
+    }
+
+    private static void refuse(HttpExchange request, int status, Map<String, ?> fields) throws IOException {
         request.getRequestBody().readAllBytes();
-        byte[] problem =
-                Json.write(Map.of("reason", "OVERLOADED", "done", "no", "retry_after_ms", retryAfterMs)).getBytes();
+        byte[] problem = Json.write(fields).getBytes();
         request.getResponseHeaders().set("Content-Type", "application/problem+json");
-        request.sendResponseHeaders(429, problem.length);
+        request.sendResponseHeaders(status, problem.length);
         request.getResponseBody().write(problem);
         request.close();
     }
