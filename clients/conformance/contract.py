@@ -24,10 +24,11 @@ import schemathesis.cli
 URL = f"https://{cluster.NODES[0]}"
 AUTHORIZATION = f"Bearer {cluster.SETTINGS['token']}"
 #: Why a request that fits the document may be malformed. JSON Schema can't bound a number in a string, compare
-#: two fields, tell 1.0 from 1, count a string's bytes, or know an account's flags.
+#: two fields, tell 1.0 from 1, count a string's bytes, or know an account's flags or which transfers exist.
 BEYOND_SCHEMAS = re.compile(
     r"`\d{20,}…?` is no|^(at|since|until|after): must|^id: must (not be|name)|within 1ms and 60m"
     r"|is not the id of the URL|is a fraction|bytes of UTF-8"
+    r"|^cursor: (is no cursor|give only one)|^transfer_id: there is no such"
 )
 
 

@@ -132,13 +132,21 @@ def check_other_calls(runner):
         chain = {"call": "create_transfers", "transfers": [hold.to_json(), void.to_json()]}
         made, repeated = runner.run(chain, chain)
         assert set(made) <= {"created", "exists"} and repeated == ["exists", "exists"], (made, repeated)
-        at = client.get_transfer(void.id).timestamp
+        at = client.get_transfer(hold.id).timestamp
+        held, voided = next(client.events(after=at - 1)).events
+        assert (held.transfer.id, voided.transfer.id) == (hold.id, void.id), (held, voided)
+    # The void's number with the hold's timestamp: that is how a cursor looks whose event a restore has replaced.
+    lost = f"{voided.cursor.partition('-')[0]}-{at}"
     reports = runner.run(
         {"call": "get_transfer", "id": str(hold.id)},
         {"call": "get_transfer", "id": str(void.id + 1)},
-        {"call": "events", "after": str(at - 1), "polls": 1},
+        {"call": "events", "cursor": held.cursor, "polls": 1},
+        {"call": "events", "cursor": "0-0", "filter": {"after": str(at), "ledger": 700}, "polls": 1},
+        {"call": "events", "cursor": lost, "polls": 1},
     )
-    assert reports == [{"id": str(hold.id), "amount": "7", "state": "voided"}, "absent", [[[str(at)], str(at)]]], reports
+    pages = [[[[voided.cursor, str(voided.timestamp)]], voided.cursor, False]]
+    changed = {"error": "HistoryChanged", "last_common": held.cursor}
+    assert reports == [{"id": str(hold.id), "amount": "7", "state": "voided"}, "absent", pages, pages, changed], reports
 
     (report,) = runner.run(chain, nodes=[leader()["client"]], timeout_ms=1000)
     assert report["error"] in ("InvalidRequest", "Unavailable"), f"the gRPC port: {report}"

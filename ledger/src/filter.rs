@@ -8,13 +8,13 @@
 //! Not here: how the matching records are found, ordered and limited (the store).
 
 use alloc::string::String;
-use core::fmt;
+use core::{fmt, str::FromStr};
 
 use crate::flags::flags;
 use crate::text::check_reference;
 use crate::{
     Account, AccountFlags, AccountId, AccountRecord, Balances, JournalEvent, Slot, TIMESTAMP_MAX, Transfer,
-    TransferFlags,
+    TransferFlags, TransferId,
 };
 
 /// The most events of one request, and the most results of one answer: what fits in 1 MiB of 128-byte records beside a header.
@@ -170,26 +170,92 @@ impl QueryFilter {
     }
 }
 
+/// A position in the change events: behind the event with this number and timestamp. Written `NUMBER-TIMESTAMP`.
+///
+/// After a restore that lost events their numbers are used again, but with other timestamps, so a node can tell that a cursor
+/// isn't of its history.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub struct Cursor {
+    /// The events of all ledgers are numbered together, from 0.
+    pub number: u64,
+    pub timestamp: u64,
+}
+
+impl Cursor {
+    /// Before the first event: `0-0`.
+    pub const START: Cursor = Cursor { number: 0, timestamp: 0 };
+
+    /// The number of the next event, and so the count of events up to here.
+    pub fn next_number(self) -> u64 {
+        if self == Cursor::START { 0 } else { self.number.saturating_add(1) }
+    }
+
+    fn is_valid(self) -> bool {
+        self == Cursor::START || (1..=TIMESTAMP_MAX).contains(&self.timestamp)
+    }
+}
+
+impl fmt::Display for Cursor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{}", self.number, self.timestamp)
+    }
+}
+
+impl FromStr for Cursor {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Cursor, Self::Err> {
+        let number = |digits: &str| digits.parse().ok().filter(|_| !digits.starts_with('+'));
+        let parts = text.split_once('-').and_then(|(first, second)| number(first).zip(number(second)));
+        let cursor = parts.map(|(number, timestamp)| Cursor { number, timestamp });
+        cursor.filter(|cursor| cursor.is_valid()).ok_or(NO_CURSOR)
+    }
+}
+
+const NO_CURSOR: &str = "is no cursor: NUMBER-TIMESTAMP as a response or an event has it, or 0-0 for the start";
+
+/// Where a read of change events begins.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum EventsStart {
+    /// Behind this cursor, which must be of the cluster's history.
+    After(Cursor),
+    /// At the event with this number. All before it must exist.
+    Number(u64),
+    /// At the event that recorded this transfer, which must exist.
+    Transfer(TransferId),
+}
+
+impl Default for EventsStart {
+    fn default() -> EventsStart {
+        EventsStart::After(Cursor::START)
+    }
+}
+
 /// Selects change events, oldest first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ChangeEventsFilter {
+    pub start: EventsStart,
     /// Inclusive; the time of the event, not of the transfer.
     pub timestamp_min: u64,
     /// Inclusive; the time of the event, not of the transfer.
     pub timestamp_max: u64,
+    pub ledger: u32,
     /// 1 to `EVENTS_MAX`.
     pub limit: u32,
 }
 
 impl ChangeEventsFilter {
-    pub fn validate(&self) -> Result<(), Invalid> {
-        validate_range(self.timestamp_min, self.timestamp_max)?;
-        validate_limit(self.limit)
+    /// All events behind a cursor, in pages of the largest size.
+    pub fn after(cursor: Cursor) -> ChangeEventsFilter {
+        ChangeEventsFilter { start: EventsStart::After(cursor), limit: EVENTS_MAX as u32, ..Default::default() }
     }
 
-    /// `timestamp` is that of the change event.
-    pub fn matches(&self, timestamp: u64) -> bool {
-        within(timestamp, self.timestamp_min, self.timestamp_max)
+    pub fn validate(&self) -> Result<(), Invalid> {
+        if matches!(self.start, EventsStart::After(cursor) if !cursor.is_valid()) {
+            return invalid("cursor", NO_CURSOR);
+        }
+        validate_range(self.timestamp_min, self.timestamp_max)?;
+        validate_limit(self.limit)
     }
 }
 
@@ -293,15 +359,35 @@ mod tests {
 
     #[test]
     fn the_bounds_themselves_are_within() {
-        let bounds = |timestamp_min, timestamp_max, limit| ChangeEventsFilter { timestamp_min, timestamp_max, limit };
+        let bounds = |timestamp_min, timestamp_max, limit| ChangeEventsFilter {
+            timestamp_min,
+            timestamp_max,
+            limit,
+            ..Default::default()
+        };
         assert_eq!(bounds(TIMESTAMP_MAX, TIMESTAMP_MAX, EVENTS_MAX as u32).validate(), Ok(()));
         assert_eq!(field(bounds(0, 0, EVENTS_MAX as u32 + 1).validate()), "limit");
         // Zero is no bound, so it does not come before the other one.
         assert_eq!(bounds(7, 0, 1).validate(), Ok(()));
-        let matches = |min, max| [4, 5, 6, 7, 8].map(|timestamp| bounds(min, max, 1).matches(timestamp));
+        let matches = |min, max| [4, 5, 6, 7, 8].map(|timestamp| within(timestamp, min, max));
         assert_eq!(matches(5, 7), [false, true, true, true, false]);
         assert_eq!(matches(0, 5), [true, true, false, false, false]);
         assert_eq!(matches(7, 0), [false, false, false, true, true]);
+    }
+
+    #[test]
+    fn a_cursor_is_the_start_or_has_a_timestamp() {
+        for (number, timestamp, next_number) in [(0, 0, 0), (0, 5, 1), (u64::MAX, TIMESTAMP_MAX, u64::MAX)] {
+            let cursor = Cursor { number, timestamp };
+            assert_eq!(alloc::format!("{cursor}").parse(), Ok(cursor));
+            assert_eq!((ChangeEventsFilter::after(cursor).validate(), cursor.next_number()), (Ok(()), next_number));
+        }
+        for text in ["", "7", "7-", "-7", "7-0", "+7-5", "7-+5", "7-5-3", " 7-5", "7-9223372036854775808"] {
+            assert!(text.parse::<Cursor>().is_err(), "{text}");
+        }
+        for timestamp in [0, TIMESTAMP_MAX + 1] {
+            assert_eq!(field(ChangeEventsFilter::after(Cursor { number: 7, timestamp }).validate()), "cursor");
+        }
     }
 
     #[test]

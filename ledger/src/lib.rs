@@ -53,8 +53,8 @@ pub use amount::Amount;
 pub use books::{Books, TIMESTAMP_MAX};
 pub use digest::Digest;
 pub use filter::{
-    AccountBalance, AccountFilter, AccountFilterFlags, ChangeEventsFilter, EVENTS_MAX, Invalid, QueryFilter,
-    QueryFilterFlags,
+    AccountBalance, AccountFilter, AccountFilterFlags, ChangeEventsFilter, Cursor, EVENTS_MAX, EventsStart, Invalid,
+    QueryFilter, QueryFilterFlags,
 };
 pub use hash::{HashKey, IdHash, RecordKind};
 pub use head::Head;

@@ -252,6 +252,10 @@ impl Authorization {
         self.credential.as_ref().map_or(Ok(()), |credential| credential.verify_again())
     }
 
+    pub fn has_token(&self) -> bool {
+        self.credential.as_ref().is_some_and(|credential| credential.is_token())
+    }
+
     pub fn is_authenticated(&self) -> bool {
         self.credential.is_some()
     }

@@ -11,6 +11,7 @@ use jangbu_proto::identity::Identity;
 use jangbu_raft_store::{LogConfig, StateConfig, control::VERSION_MAX};
 use jangbu_transport::{ClientAuth, Http2Settings, descriptors_max, is_loopback};
 use serde::Deserialize;
+use tracing_subscriber::filter::Targets;
 
 /// The prefix of environment variables.
 pub const ENVIRONMENT_PREFIX: &str = "JANGBU__";
@@ -469,9 +470,17 @@ impl Storage {
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Logging {
-    /// What is written: a tracing filter such as `info` or `jangbu_node=debug,info`.
+    /// What is written: levels by target, such as `info` or `jangbu_node=debug,info`.
     pub filter: String,
     pub format: LogFormat,
+}
+
+impl Logging {
+    pub fn targets(&self) -> Result<Targets, String> {
+        self.filter.parse().map_err(|error| {
+            format!("logging.filter = \"{}\" is no list of LEVEL and TARGET=LEVEL: {error}", self.filter)
+        })
+    }
 }
 
 impl Default for Logging {
@@ -622,6 +631,7 @@ impl NodeConfig {
         if let Some(bytes) = storage.block_cache_bytes {
             within("storage.block_cache_bytes", bytes as u64, 8 << 20, 1 << 40)?;
         }
+        self.logging.targets()?;
         self.tracing.check()
     }
 
@@ -873,6 +883,13 @@ mod tests {
         let keys = |port: &str| format!("\n[tls.{port}]\ncertificate = \"a\"\nkey = \"b\"\nauthority = \"c\"");
         let whole = read(&(on + &keys("client") + &keys("peer"))).unwrap();
         assert_eq!(whole.tls.accepted_cluster().as_deref(), Some("demo"));
+    }
+
+    #[test]
+    fn an_invalid_log_filter_is_refused_by_name() {
+        let with = |filter: &str| read(&format!("{SMALLEST}\n[logging]\nfilter = \"{filter}\""));
+        assert!(with("warn,jangbu_node=debug").is_ok());
+        assert!(with("jangbu_node=loud").unwrap_err().contains("logging.filter"));
     }
 
     #[test]

@@ -18,7 +18,7 @@ use jangbu_proto::{
 use jangbu_raft_store::StateReader;
 use jangbu_transport::{CertificateInfo, ConnectionInfo};
 
-use crate::{environment::Clock, error::CallError};
+use crate::{environment::Clock, error::CallError, group::read_index::Reader};
 
 /// The tokens that a replica knows, and its log time.
 pub trait Tokens: Send + Sync + 'static {
@@ -26,15 +26,26 @@ pub trait Tokens: Send + Sync + 'static {
     fn token(&self, id: &str) -> Option<Token>;
     /// Nanoseconds since the Unix epoch, of the last applied entry.
     fn log_time_ns(&self) -> u64;
+    /// Whether it has been current since the node started. Until then it may lack any token, not only new ones.
+    fn has_caught_up(&self) -> bool;
 }
 
-impl Tokens for StateReader {
+pub struct ReplicaTokens {
+    pub state: StateReader,
+    pub reader: Arc<Reader>,
+}
+
+impl Tokens for ReplicaTokens {
     fn token(&self, id: &str) -> Option<Token> {
-        StateReader::token(self, id)
+        self.state.token(id)
     }
 
     fn log_time_ns(&self) -> u64 {
-        self.applied().timestamp
+        self.state.applied().timestamp
+    }
+
+    fn has_caught_up(&self) -> bool {
+        self.reader.staleness().is_some()
     }
 }
 
@@ -77,6 +88,11 @@ impl Credentials {
     fn token(&self, shown: &BearerToken) -> Result<Token, CallError> {
         let known = self.tokens.token(shown.id()).filter(|known| known.secret_hash[..] == shown.hash());
         let Some(known) = known else {
+            // Clients give up at a refusal, although other nodes would accept them.
+            if !self.tokens.has_caught_up() {
+                let message = "this node doesn't know the token, and hasn't joined a cluster or caught up with it yet";
+                return Err(CallError::unavailable(reason::NOT_READY, message));
+            }
             let message = "this node doesn't know the token; if the token is new, try again in a moment";
             return Err(CallError::unauthenticated(reason::NO_IDENTITY, message));
         };
@@ -106,6 +122,10 @@ enum Credential {
 }
 
 impl VerifiedCredential {
+    pub fn is_token(&self) -> bool {
+        matches!(self.credential, Credential::Token(_))
+    }
+
     pub fn verify_again(&self) -> Result<(), CallError> {
         let Credentials { cluster, clock, .. } = &*self.credentials;
         match &self.credential {

@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use jangbu_ledger::Cursor;
 use jangbu_proto::Malformed;
 use jangbu_raft_store::{LogId, StoreError};
 
@@ -40,6 +41,12 @@ pub enum CallError {
     /// The cluster's state doesn't allow it: an operator's action, or a write at a limit of the state. Nothing was done.
     #[error("{message}")]
     Precondition { reason: Reason, message: String },
+    /// A read of change events starts behind an event that the cluster doesn't have.
+    #[error(
+        "the cluster doesn't have the event that this read continues from: a restore has removed it, or it is of another \
+         cluster; the last common event is {last_common}"
+    )]
+    HistoryChanged { last_common: Cursor },
     /// The store or the Raft core has failed. If they can't be trusted any more, the process ends for the same reason (node.rs); a
     /// snapshot's file that couldn't be read ends the call alone. The log of this node shows which.
     #[error("internal error: {message}")]
@@ -83,7 +90,7 @@ impl CallError {
             Self::NotProposed | Self::OutcomeUnknown { .. } => "DeadlineExceeded",
             Self::Unauthenticated { .. } => "Unauthenticated",
             Self::Denied { .. } | Self::Removed { .. } => "PermissionDenied",
-            Self::Precondition { .. } => "FailedPrecondition",
+            Self::Precondition { .. } | Self::HistoryChanged { .. } => "FailedPrecondition",
             Self::Internal { .. } => "Internal",
         }
     }

@@ -35,12 +35,13 @@ use tokio_util::sync::CancellationToken;
 use tracing::{Event, Subscriber};
 use tracing_appender::non_blocking::{NonBlockingBuilder, WorkerGuard};
 use tracing_subscriber::{
-    EnvFilter,
     fmt::{
         FmtContext, FormatEvent, FormatFields,
         format::{Format, Json, Writer},
     },
+    layer::SubscriberExt as _,
     registry::LookupSpan,
+    util::SubscriberInitExt as _,
 };
 
 /// Log lines that may wait to be written: a few seconds of a busy node, and a few megabytes.
@@ -281,11 +282,14 @@ fn log_to_stderr(logging: &Logging, node_id: u64, term: Term) -> (WorkerGuard, L
     let builder = NonBlockingBuilder::default().buffered_lines_limit(LOG_LINES_MAX).lossy(true);
     let (writer, guard) = builder.thread_name("log").finish(std::io::stderr());
     let lost = writer.error_counter();
-    let filter = EnvFilter::try_new(&logging.filter).unwrap_or_else(|_| EnvFilter::new("info"));
-    let subscriber = tracing_subscriber::fmt().with_env_filter(filter).with_writer(writer);
+    let filter = logging.targets().expect("the configuration was checked");
+    let (subscriber, lines) =
+        (tracing_subscriber::registry().with(filter), tracing_subscriber::fmt::layer().with_writer(writer));
     match logging.format {
-        LogFormat::Text => subscriber.with_ansi(false).init(),
-        LogFormat::Json => subscriber.json().map_event_format(|json| NodeFormat { json, node_id, term }).init(),
+        LogFormat::Text => subscriber.with(lines.with_ansi(false)).init(),
+        LogFormat::Json => {
+            subscriber.with(lines.json().map_event_format(|json| NodeFormat { json, node_id, term })).init()
+        }
     }
     (guard, Arc::new(move || lost.dropped_lines() as u64))
 }

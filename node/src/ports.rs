@@ -27,7 +27,7 @@ use crate::{
     },
     authorization::ClientAuthorizer,
     config::NodeConfig,
-    credentials::Credentials,
+    credentials::{Credentials, ReplicaTokens},
     environment::Environment,
     error::NodeError,
     group::{Group, verification::Verifier},
@@ -143,7 +143,7 @@ fn client_authorizer(process: &Process, group: &Group) -> ClientAuthorizer {
     let credentials = process.config.tls.accepted_cluster().map(|cluster| Credentials {
         cluster,
         clock: process.environment.clock.clone(),
-        tokens: Arc::new(group.state.clone()),
+        tokens: Arc::new(ReplicaTokens { state: group.state.clone(), reader: group.reader.clone() }),
     });
     ClientAuthorizer::new(credentials, process.config.limits.identity_calls_per_second)
 }

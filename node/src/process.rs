@@ -19,11 +19,15 @@ use crate::{
     environment::Environment,
     error::NodeError,
     identity::Identity,
+    identity_limit::IdentityLimit,
     metrics::Metrics,
     peers::{PeerNotice, Peers},
     tenant_reads::TenantReads,
     tls::TlsIdentity,
 };
+
+/// Of one identity. Each reads again whenever entries were applied, and a consumer needs one.
+const LONG_POLLS_MAX: usize = 16;
 
 pub struct Process {
     pub config: NodeConfig,
@@ -34,6 +38,8 @@ pub struct Process {
     pub admission: Arc<Admission>,
     pub concurrency: Arc<ConcurrencyLimit>,
     pub tenant_reads: Arc<TenantReads>,
+    /// Of both protocols together.
+    pub long_polls: Arc<IdentityLimit>,
     pub clock_skew: Arc<ClockSkew>,
     /// While true, this node reports that it isn't ready and transfers its leadership away.
     pub draining: watch::Sender<bool>,
@@ -65,6 +71,7 @@ impl Process {
             admission: Arc::new(Admission::new(limits, environment.entropy.clone(), metrics.clone())),
             concurrency: ConcurrencyLimit::new(latency_target, environment.entropy.clone(), metrics.clone()),
             tenant_reads: Arc::default(),
+            long_polls: Arc::new(IdentityLimit::new(LONG_POLLS_MAX, "long polls of this identity")),
             clock_skew: Arc::new(ClockSkew::new(clock, metrics.clone(), limits.clock_skew_max())),
             draining: watch::Sender::new(false),
             end,

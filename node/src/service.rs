@@ -12,25 +12,27 @@
 //!
 //! Not here: what a caller may do (`authorization.rs`), what the accounting rules refuse, which is in the replies.
 
+mod change_events;
 mod repeated_chain;
 
 use std::sync::Arc;
 
 use futures_util::future::try_join_all;
 use jangbu_ledger::{
-    Account, AccountBalance, AccountFilter, AccountFilterFlags, AccountId, Balances, ChangeEventsFilter,
-    CreateAccountStatus, CreateTransferStatus, PendingState, QueryFilter, TIMESTAMP_MAX, Transfer, TransferId,
+    Account, AccountBalance, AccountFilter, AccountFilterFlags, AccountId, Balances, CreateAccountStatus,
+    CreateTransferStatus, PendingState, QueryFilter, TIMESTAMP_MAX, Transfer, TransferId,
 };
 use jangbu_proto::{
     Malformed,
     batch::{BatchBuilder, Operation, ReplyView},
-    convert::{ChangeEvents, Consistency, CreateStatus as _, PostedBalance, Refusal, TransferDetails},
+    convert::{Consistency, CreateStatus as _, PostedBalance, Refusal, TransferDetails},
     identity::{Role, Roles},
     reason,
     request::{PackedRequest, Priority},
 };
 use jangbu_raft_store::{Page, Read, StateReader, StoreError};
 use tokio::time::{Instant, timeout_at};
+use tokio_util::sync::CancellationToken;
 
 use crate::{
     admission::Admission,
@@ -45,7 +47,7 @@ use crate::{
         read_index::{ReadAt, ReadPermit, Reader},
         write::batcher::Batcher,
     },
-    identity_limit::{IdentityLimit, IdentityPermit},
+    identity_limit::IdentityLimit,
     process::Process,
     tenant_reads::TenantReads,
     traces::TraceContext,
@@ -63,9 +65,6 @@ const EVENTS_PER_FREE_LOOKUP: usize = 16;
 /// So few ids share no pages of filters on disk, and cost about as much new as stored: a payment needn't wait to be told apart.
 const UNCHECKED_IDS_MAX: usize = 16;
 
-/// Of one identity. Each reads again whenever entries were applied, and a consumer needs one.
-const LONG_POLLS_MAX: usize = 16;
-
 #[derive(Clone)]
 pub struct LedgerService {
     admission: Arc<Admission>,
@@ -78,6 +77,8 @@ pub struct LedgerService {
     at_leader: LeaderLookup,
     long_polls: Arc<IdentityLimit>,
     clock: Arc<ClockSkew>,
+    /// Ends long polls when the node stops.
+    stop: CancellationToken,
 }
 
 /// The response to a request that was applied. Refused events are in the reply, too.
@@ -135,8 +136,9 @@ impl LedgerService {
             reader: group.reader.clone(),
             state: group.state.clone(),
             at_leader: LeaderLookup { peers: process.peers.clone(), leadership: group.leadership.clone() },
-            long_polls: Arc::new(IdentityLimit::new(LONG_POLLS_MAX, "long polls of this identity")),
+            long_polls: process.long_polls.clone(),
             clock: process.clock_skew.clone(),
+            stop: process.clients.stop.clone(),
         }
     }
 
@@ -158,6 +160,11 @@ impl LedgerService {
         let (operation, packed) = (request.operation, request.packed.clone());
         let outcome_unknown = || CallError::OutcomeUnknown { ids: packed.ids().collect() };
         let refused = self.quotas.admit(&mut request, call.deadline).await?;
+        if call.caller.has_token() && self.reader.staleness().is_none() {
+            // After a start the state may be from before a revocation, even one that this node had applied. Boxed, so that the usual
+            // write doesn't carry its state.
+            Box::pin(self.reader.check(call.deadline)).await?;
+        }
         call.caller.check_credential()?;
         let applied = self.batcher.submit(vec![request], permit, call.deadline, call.trace.clone()).await;
         let applied = applied.map_err(|error| match error {
@@ -371,35 +378,6 @@ impl LedgerService {
     ) -> Result<(ReadAt, Page<Transfer>), CallError> {
         call.caller.check_query(filter.ledger)?;
         self.read(call, consistency, QUERY_ITEMS, self.state.query_transfers(filter)).await
-    }
-
-    /// The change events of the ledgers that the caller was granted, with a cursor that advances over those of others.
-    pub async fn get_change_events(
-        &self,
-        call: &CallContext,
-        consistency: Consistency,
-        filter: ChangeEventsFilter,
-    ) -> Result<(ReadAt, ChangeEvents), CallError> {
-        let ledgers = call.caller.ledgers().map(<[u32]>::to_vec);
-        let (at, page) = self.read(call, consistency, QUERY_ITEMS, self.state.change_events(filter, ledgers)).await?;
-        let reached = match (page.scanned_to, page.items.last()) {
-            // Every event of that state was examined, and later ones have later timestamps.
-            (0, None) => at.timestamp.max(filter.timestamp_min.saturating_sub(1)),
-            (0, Some(last)) => last.timestamp,
-            (scanned_to, _) => scanned_to,
-        };
-        let next_after = if filter.timestamp_max == 0 { reached } else { reached.min(filter.timestamp_max) };
-        Ok((at, ChangeEvents { events: page.items, next_after }))
-    }
-
-    /// Admits a call that waits for change events.
-    pub fn start_long_poll(&self, caller: &Authorization) -> Result<IdentityPermit<'_>, CallError> {
-        self.long_polls.acquire(caller)
-    }
-
-    /// Waits until an entry after `log_index` is applied here.
-    pub async fn applied_past(&self, log_index: u64) {
-        self.reader.applied_past(log_index).await;
     }
 
     /// Returns an account, if it exists in a ledger that the caller was granted.

@@ -21,6 +21,7 @@
 //! |                     | GONE_BY, HISTORY_DIFFERS, SNAPSHOT_UNUSABLE,           |              |                           |
 //! |                     | WRONG_VERSION, REFUSED                                 |              |                           |
 //! | FAILED_PRECONDITION | QUOTA_EXCEEDED, LOW_DISK_SPACE                         | no           | an operator must make room|
+//! | FAILED_PRECONDITION | HISTORY_CHANGED (with the last common event)           | no           | an operator must look     |
 //! | INTERNAL            | INTERNAL                                               | maybe        | an operator must look     |
 //! | any                 | none: from a gRPC library or a proxy                   | maybe        | retry with the same ids   |
 //!
@@ -33,7 +34,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
-use jangbu_ledger::CreateTransferStatus;
+use jangbu_ledger::{CreateTransferStatus, Cursor};
 use prost::Message;
 use prost_types::Any;
 use tonic::{Code, Status};
@@ -51,6 +52,9 @@ pub const OVERLOADED: &str = "OVERLOADED";
 pub const QUOTA_EXCEEDED: &str = "QUOTA_EXCEEDED";
 /// No quorum has the disk space for new accounts and transfers.
 pub const LOW_DISK_SPACE: &str = "LOW_DISK_SPACE";
+
+/// A cursor names a change event that the cluster doesn't have: a restore has removed it, or it is of another cluster.
+pub const HISTORY_CHANGED: &str = "HISTORY_CHANGED";
 
 /// No leader is known.
 pub const NO_LEADER: &str = "NO_LEADER";
@@ -162,6 +166,12 @@ pub fn removed(message: impl Into<String>, removal: &cluster::v1::Removal) -> St
     compose(Code::PermissionDenied, message.into(), details)
 }
 
+/// FAILED_PRECONDITION, with the cursor in ErrorInfo's metadata.
+pub fn history_changed(message: impl Into<String>, last_common: Cursor) -> Status {
+    let metadata = BTreeMap::from([(LAST_COMMON.to_owned(), last_common.to_string())]);
+    compose(Code::FailedPrecondition, message.into(), vec![error_info(HISTORY_CHANGED, metadata)])
+}
+
 /// RESOURCE_EXHAUSTED, with the delay in RetryInfo.
 pub fn overloaded(message: impl Into<String>, retry_after: Duration) -> Status {
     let retry_delay =
@@ -206,6 +216,8 @@ pub struct ErrorDetails {
     pub field: Option<Malformed>,
     /// Of NOT_A_MEMBER, if the sender was removed.
     pub removal: Option<cluster::v1::Removal>,
+    /// Of HISTORY_CHANGED.
+    pub last_common: Option<Cursor>,
 }
 
 /// Decodes the details of a status. Those that can't be decoded are left out.
@@ -213,7 +225,11 @@ pub fn details(status: &Status) -> ErrorDetails {
     let mut details = ErrorDetails::default();
     for detail in pb::Status::decode(status.details()).map(|status| status.details).unwrap_or_default() {
         match detail.type_url.as_str() {
-            ERROR_INFO => details.reason = decoded::<ErrorInfo>(&detail).filter(is_ours).unwrap_or_default().reason,
+            ERROR_INFO => {
+                let info = decoded::<ErrorInfo>(&detail).filter(is_ours).unwrap_or_default();
+                details.last_common = info.metadata.get(LAST_COMMON).and_then(|cursor| cursor.parse().ok());
+                details.reason = info.reason;
+            }
             RETRY_INFO => details.retry_after = decoded(&detail).and_then(retry_delay),
             BAD_REQUEST => details.field = decoded(&detail).and_then(first_violation),
             REMOVAL => details.removal = decoded(&detail),
@@ -244,6 +260,8 @@ fn first_violation(bad_request: pb::BadRequest) -> Option<Malformed> {
     let violation = bad_request.field_violations.into_iter().next()?;
     Some(Malformed::new(violation.field, violation.description))
 }
+
+const LAST_COMMON: &str = "last_common";
 
 const ERROR_INFO: &str = "type.googleapis.com/google.rpc.ErrorInfo";
 const RETRY_INFO: &str = "type.googleapis.com/google.rpc.RetryInfo";

@@ -63,7 +63,7 @@ pub use jangbu_raft_log::{
     LogStats, LogStore, StoreError, SyncHistogram, TypeConfig, Vote, blocking, log, log_id, manifest, panics,
     responder, runtime, type_config, vfs,
 };
-pub use reader::{Page, Read, StateReader, VerifyReport};
+pub use reader::{MissingStart, Page, Read, StateReader, VerifyReport};
 pub use snapshot::{
     SnapshotData,
     receive::{Incoming, Offered, ReceiveError, SnapshotReceiver},

@@ -35,7 +35,7 @@ use jangbu_raft_log::{
     error::{Fatal, StoreError},
     type_config::LogId,
 };
-pub use scan::EXAMINED_MAX;
+pub use scan::{EXAMINED_MAX, MissingStart};
 use tokio::{
     sync::{Mutex, watch},
     task::yield_now,

@@ -4,6 +4,7 @@
 //!
 //! Not here: which requests clients send (`workload.rs`), which faults there are (`cluster.rs`).
 
+pub mod consumer;
 pub mod deposition;
 mod operator_api;
 pub mod repeated_chains;
@@ -434,7 +435,8 @@ async fn finish(
     hold_ends(recorder, &client_of(&members, "holder")).await;
     resolve_unknown(recorder, &client_of(&members, "resolver"), workload).await?;
     agree(recorder, &members).await?;
-    read_books(recorder, seed, &members).await
+    read_books(recorder, seed, &members).await?;
+    consumer::catch_up(recorder, &client_of(&members, "consumer calls")).await
 }
 
 async fn within(what: &str, is_so: impl Fn() -> bool) -> Result<(), String> {
@@ -479,7 +481,7 @@ async fn hold_ends(recorder: &Recorder, client: &Client) {
             let op = Op::ChangeEvents(EventsFilter { timestamp_min, limit: PAGE, ..EventsFilter::default() });
             let answer = ask(recorder, client, 4_000, op, Level::Linearizable, true).await;
             let is_it = |event: &ChangeEvent| event.kind == EXPIRED && event.transfer.id == hold.id;
-            if matches!(answer, Answer::Read { rows: Rows::Events(rows), .. } if rows.iter().any(is_it)) {
+            if matches!(answer, Answer::Read { rows: Rows::Events(page), .. } if page.events.iter().any(is_it)) {
                 return;
             }
             sleep(Duration::from_millis(100)).await;
@@ -635,8 +637,8 @@ async fn read_events(client: &Client, events: &mut Vec<ChangeEvent>) -> Result<u
         let timestamp_min = events.last().map_or(0, |event| event.timestamp + 1);
         let filter = EventsFilter { timestamp_min, limit: PAGE, ..EventsFilter::default() };
         match client_adapter::call(client, &Op::ChangeEvents(filter), Level::Linearizable).await {
-            Answer::Read { rows: Rows::Events(rows), .. } if rows.is_empty() => return Ok(events.len() - before),
-            Answer::Read { rows: Rows::Events(rows), .. } => events.extend(rows),
+            Answer::Read { rows: Rows::Events(page), .. } if page.events.is_empty() => return Ok(events.len() - before),
+            Answer::Read { rows: Rows::Events(page), .. } => events.extend(page.events),
             answer => return Err(crate::auditor::describe(&answer)),
         }
     }

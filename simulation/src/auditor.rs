@@ -442,7 +442,11 @@ fn describe_difference(actual: &Rows, expected: &Rows) -> String {
         (Rows::Transfers(actual), Rows::Transfers(expected)) => first(actual, expected),
         (Rows::Details(actual), Rows::Details(expected)) => first(actual, expected),
         (Rows::Balances(actual), Rows::Balances(expected)) => first(actual, expected),
-        (Rows::Events(actual), Rows::Events(expected)) => first(actual, expected),
+        (Rows::Events(actual), Rows::Events(expected)) if actual.events == expected.events => format!(
+            "cursor {:?} and has_more {}, should be {:?} and {}",
+            actual.cursor, actual.has_more, expected.cursor, expected.has_more
+        ),
+        (Rows::Events(actual), Rows::Events(expected)) => first(&actual.events, &expected.events),
         _ => "rows of another kind".into(),
     }
 }

@@ -7,15 +7,15 @@
 use std::time::Duration;
 
 use jangbu_client::{
-    AppliedAt, Client, ClientError, Consistency, Page, PostedBalance, Read, StreamConfig, TransferDetails,
+    AppliedAt, ChangeEvents, Client, ClientError, Consistency, Page, PostedBalance, Read, StreamConfig, TransferDetails,
 };
 use jangbu_ledger as product;
 use jangbu_ledger::{CreateAccountStatus, CreateResult, CreateTransferStatus};
 use jangbu_proto::convert::CreateStatus;
 
 use crate::auditor::records::{
-    Account, AccountFilter, Answer, Balance, ChangeEvent, Details, EventsFilter, Level, Op, Outcome, QueryFilter, Rows,
-    Text, Transfer,
+    Account, AccountFilter, Answer, Balance, ChangeEvent, Details, EventsFilter, EventsPage, Level, Op, Outcome,
+    QueryFilter, Rows, Text, Transfer,
 };
 
 /// Makes a call and returns its response.
@@ -63,10 +63,7 @@ pub async fn try_call(client: &Client, op: &Op, level: Level) -> Result<Answer, 
         Op::QueryTransfers(filter) => {
             client.query_transfers(&query_filter(filter)).await.map(|answer| page(answer, transfers))
         }
-        Op::ChangeEvents(filter) => {
-            let answer = client.get_change_events(&events_filter(filter)).await;
-            answer.map(|Read { at, value }| read(Read { at, value: value.events }, events))
-        }
+        Op::ChangeEvents(filter) => client.get_change_events(&events_filter(filter)).await.map(events),
     }
 }
 
@@ -174,15 +171,22 @@ fn balances(rows: &[product::AccountBalance]) -> Rows {
     Rows::Balances(rows.iter().map(row).collect())
 }
 
-fn events(rows: &[jangbu_client::ChangeEvent]) -> Rows {
-    let row = |row: &jangbu_client::ChangeEvent| ChangeEvent {
-        timestamp: row.timestamp,
-        kind: row.kind as u8,
-        transfer: transfer_in(&row.transfer),
-        debit_account: account_in(&row.debit_account),
-        credit_account: account_in(&row.credit_account),
-    };
-    Rows::Events(rows.iter().map(row).collect())
+fn events(Read { at, value }: Read<ChangeEvents>) -> Answer {
+    let (cursor, has_more) = ((value.cursor.number, value.cursor.timestamp), value.has_more);
+    read(Read { at, value: value.events }, |rows| {
+        Rows::Events(EventsPage { events: rows.iter().map(event_in).collect(), cursor, has_more })
+    })
+}
+
+pub fn event_in(event: &jangbu_client::ChangeEvent) -> ChangeEvent {
+    ChangeEvent {
+        number: event.number,
+        timestamp: event.timestamp,
+        kind: event.kind as u8,
+        transfer: transfer_in(&event.transfer),
+        debit_account: account_in(&event.debit_account),
+        credit_account: account_in(&event.credit_account),
+    }
 }
 
 /// Both sides agree on the 128-byte record by contract, so conversions go through it.
@@ -380,5 +384,6 @@ fn events_filter(filter: &EventsFilter) -> product::ChangeEventsFilter {
         timestamp_min: filter.timestamp_min,
         timestamp_max: filter.timestamp_max,
         limit: filter.limit,
+        ..product::ChangeEventsFilter::default()
     }
 }

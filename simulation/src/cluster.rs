@@ -36,7 +36,7 @@ use tokio::sync::mpsc;
 
 use crate::{
     actors::{
-        self, CallerConfig,
+        self, CallerConfig, consumer,
         deposition::{self, Split},
         repeated_chains, shared_client,
     },
@@ -174,6 +174,11 @@ impl<'a> Cluster<'a> {
             // Only a retry makes the library look a chain up.
             let config = CallerConfig { attempts_max: 6, ..self.caller_config(CHAIN_CALLERS, &mut rng) };
             self.caller(config.host(), repeated_chains::callers(self.recorder.clone(), config));
+        }
+        // A crowd's load is a multiple of the measured capacity, of which a consumer would take a varying share.
+        if self.plan.crowd.is_none() {
+            let config = self.caller_config(consumer::NUMBER, &mut rng);
+            self.caller(config.host(), consumer::consumer(self.recorder.clone(), config));
         }
         let deposes = |fault: &Fault| matches!(fault.kind, Kind::LeaderDeposed | Kind::LeaderDeposedGrowing { .. });
         if self.plan.faults.iter().any(deposes) {

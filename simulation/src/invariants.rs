@@ -1,7 +1,7 @@
 //! The invariants that are checked during a run, on every replica: one file each, and a table of them all.
 //!
 //! They see what operators see: the status of each node, polled all the time. What needs the clients' responses is in the auditor, and
-//! in `payments_go_on.rs`.
+//! in `payments_go_on.rs` and `each_event_arrives_once.rs`.
 //!
 //! To add an invariant: a file with a type that implements [`Invariant`], and a line in [`all`] and [`TABLE`].
 
@@ -9,6 +9,7 @@ mod a_loading_node_does_not_lead;
 mod applied_is_monotone;
 mod committed_is_durable;
 mod digests_agree;
+pub mod each_event_arrives_once;
 mod indexes_are_ordered;
 mod leader_ids_rise;
 mod log_time_is_right;
@@ -172,6 +173,10 @@ pub const TABLE: &[Entry] = &[
     Entry { name: "one_result_per_event", about: "as many results as events" },
     Entry { name: "every_result_is_right", about: "each result is that of the auditor's own ledger" },
     Entry { name: "every_read_is_right", about: "each read shows the state at the log index that it names" },
+    Entry {
+        name: each_event_arrives_once::NAME,
+        about: "a consumer gets each matching change event once, in order, and never HISTORY_CHANGED",
+    },
     Entry { name: "no_phantom", about: "nothing is in the state that no request asked for" },
     Entry { name: "nothing_done_means_nothing_done", about: "after 'unavailable' nothing has happened, or ever will" },
     Entry { name: "holds_end", about: "faults lifted, a pending transfer expires in time, whatever the clocks did" },

@@ -235,8 +235,10 @@ fn find(name: &str) -> anyhow::Result<Scenario> {
 /// For debugging: `JANGBU_SIM_LOG` is a filter for what nodes and clients log.
 fn log_if_asked() {
     if let Ok(filter) = std::env::var("JANGBU_SIM_LOG") {
-        let filter = tracing_subscriber::EnvFilter::new(filter);
-        tracing_subscriber::fmt().with_env_filter(filter).without_time().with_ansi(false).init();
+        use tracing_subscriber::{filter::Targets, prelude::*};
+        let filter: Targets = filter.parse().expect("JANGBU_SIM_LOG is a filter such as `jangbu_node=debug,info`");
+        let lines = tracing_subscriber::fmt::layer().without_time().with_ansi(false);
+        tracing_subscriber::registry().with(filter).with(lines).init();
     }
 }
 

@@ -16,7 +16,7 @@ use jangbu_proto::cluster::v1::StatusReply;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    actors::deposition::Deposition,
+    actors::{consumer::Consumed, deposition::Deposition},
     auditor::{Books, describe, records::*},
     coverage::{self, Lasted},
     invariants::{self, AcknowledgedMember, Invariant, Notice, Observation, payments_go_on::Healthy},
@@ -99,6 +99,8 @@ pub struct RunData {
     /// A binary was refused as too old for the cluster's version.
     pub older_refused: bool,
     pub books: Option<Books>,
+    /// What the consumer of change events has stored, if the run has one.
+    pub consumed: Option<Consumed>,
     /// The bank's books and the responses of the voucher service, if people used it.
     pub vouchers: Option<crate::vouchers::Record>,
     /// Requests with an unknown outcome, as indexes of `history`.

@@ -13,7 +13,7 @@ use crate::{
     auditor::{self, records::*},
     cluster::Cluster,
     coverage::{self, Coverage, Lasted},
-    invariants::payments_go_on,
+    invariants::{each_event_arrives_once, payments_go_on},
     marks,
     plan::Plan,
     printer::Verbosity,
@@ -68,9 +68,9 @@ pub fn run(plan: &Plan, verbosity: Verbosity) -> Story {
     let recorder = Recorder::new(verbosity, plan.needs_relay());
     let mut cluster = Cluster::new(plan, recorder.clone());
     let ran = cluster.run();
-    let (history, books, vouchers) = {
+    let (history, books, vouchers, consumed) = {
         let mut data = recorder.data();
-        (std::mem::take(&mut data.history), data.books.take(), data.vouchers.take())
+        (std::mem::take(&mut data.history), data.books.take(), data.vouchers.take(), data.consumed.take())
     };
     let verdict = auditor::judge(&history, books.as_ref().unwrap_or(&auditor::Books::default()));
     if books.is_some() {
@@ -84,6 +84,11 @@ pub fn run(plan: &Plan, verbosity: Verbosity) -> Story {
     }
     if let (Some(books), Some(vouchers)) = (&books, vouchers) {
         vouchers.check(books, &recorder);
+    }
+    if let (Some(books), Some(consumed)) = (&books, consumed)
+        && let Some(text) = each_event_arrives_once::check(consumed.ledger, &consumed.events, &books.events)
+    {
+        recorder.violation(each_event_arrives_once::NAME, text);
     }
     let pauses = {
         let data = recorder.data();

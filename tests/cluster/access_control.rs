@@ -16,7 +16,7 @@ use jangbu_proto::{
     token::BearerToken,
 };
 use jangbu_tests::{
-    ACCOUNTS, Addresses, Certs, Cluster, Consistency, LEDGER, NodeClient, Settings, Workload, check_history,
+    ACCOUNTS, Addresses, Certs, Cluster, Consistency, LEDGER, NodeClient, Settings, Signal, Workload, check_history,
     open_accounts, payment, until,
 };
 use jangbu_transport::{CertificateFiles, Channel, Http2Settings, Transport, channel};
@@ -396,6 +396,52 @@ async fn endless_unauthenticated_connections_fill_no_log() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_has_just_started_admits_no_write_of_a_token_that_was_revoked_meanwhile() {
+    let mut cluster = Cluster::start_with(SECURED).await;
+    let certs = cluster.certs.clone().expect("it is secured");
+    knows_tokens(&cluster).await;
+    open_accounts(&cluster, 1).await;
+    let leader = cluster.leader().await;
+    let (away, admin) = (cluster.other_than(&[leader]), cluster.client(leader).clone());
+    let others = [leader, cluster.other_than(&[leader, away])];
+    let (token, patience) = (bearer("shop"), Duration::from_secs(20));
+    create(&admin, &token, "writer", vec![], 0).await;
+    let shop = NodeClient::new(certs.transport_with_token(&token), &cluster.node(away).addresses.client);
+    // The second one records in the node's log that the token is committed.
+    for _ in 0..2 {
+        until("the token pays", async || shop.create_transfers(&[payment(1)], patience).await.ok()).await;
+    }
+    cluster.node_mut(away).kill();
+    admin.operator().revoke_token(RevokeTokenRequest { token_id: "shop".into() }).await.expect("it is revoked");
+
+    others.iter().for_each(|id| cluster.node(*id).signal(Signal::Pause));
+    cluster.node_mut(away).start();
+    until("the old state is served", async || shop.accounts(&ACCOUNTS, Consistency::Local).await.ok()).await;
+    let resume = async {
+        // A round trip behind the payment on the same connection, so that the payment has arrived.
+        shop.accounts(&ACCOUNTS, Consistency::Local).await.expect("the old state is served");
+        others.iter().for_each(|id| cluster.node(*id).signal(Signal::Resume));
+    };
+    let (paid, ()) = tokio::join!(biased; async { shop.create_transfers(&[payment(1)], patience).await }, resume);
+    paid.expect_err("the token is revoked");
+    cluster.kill_all();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_has_not_joined_sends_a_client_with_a_token_to_another() {
+    let mut cluster = Cluster::not_started(ONE);
+    cluster.start_all();
+    let transport = cluster.certs.as_ref().expect("it is secured").transport_with_token(&bearer("shop"));
+    let client = NodeClient::new(transport, &cluster.node(1).addresses.client);
+    let reason = until("the node answers", async || {
+        let refused = client.operator().status(cluster::StatusRequest {}).await.err()?;
+        Some(reason::details(&refused).reason).filter(|reason| !reason.is_empty())
+    });
+    assert_eq!(reason.await, reason::NOT_READY);
+    cluster.kill_all();
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_token_without_tls_is_refused() {
     let mut cluster = Cluster::start_with(Settings { tls: false, ..ONE }).await;
     let mut request = Request::new(cluster::StatusRequest {});
@@ -542,7 +588,7 @@ async fn a_client_granted_one_ledger_neither_changes_nor_sees_another() {
         assert_eq!((accounts.is_ok(), transfers.is_ok()), (is_granted, is_granted), "ledger {ledger}");
     }
     let filter = Some(wire::ChangeEventsFilter { limit: 10, ..Default::default() });
-    let events = shop.ledger().get_change_events(wire::GetChangeEventsRequest { filter, read: None }).await;
+    let events = shop.ledger().get_change_events(wire::GetChangeEventsRequest { filter, read: None, wait_ms: 0 }).await;
     let events = events.unwrap().into_inner().events;
     assert!(
         !events.is_empty() && events.iter().all(|event| event.transfer.as_ref().unwrap().ledger == LEDGER),

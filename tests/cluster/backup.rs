@@ -84,7 +84,7 @@ fn ask(environment: &[(&str, String)], expected: i32, more: &[(&str, &str)], arg
 
 /// A complete S3 server (`s3s-fs`) over a directory, and the environment of a command that uses its bucket `money`. It ends with the
 /// runtime.
-async fn signing_storage(directory: &Path) -> [(&'static str, String); 5] {
+pub(crate) async fn signing_storage(directory: &Path) -> [(&'static str, String); 5] {
     fs::create_dir_all(directory.join("money")).expect("the test's directory takes directories");
     let mut service = S3ServiceBuilder::new(FileSystem::new(directory).expect("it is there"));
     service.set_auth(SimpleAuth::from_single("shop", "between us"));

@@ -126,7 +126,7 @@ async fn every_call_refuses_malformed_input_and_names_the_field() {
     refuses!(query_transfers, "filter.limit", transfers(Some(wire::QueryFilter { limit: too_many as u32, ..all() })));
     refuses!(query_transfers, "filter.code", transfers(Some(wire::QueryFilter { code: 65_536, ..all() })));
 
-    let events = |filter| wire::GetChangeEventsRequest { filter, read: None };
+    let events = |filter| wire::GetChangeEventsRequest { filter, read: None, wait_ms: 0 };
     refuses!(get_change_events, "filter", events(None));
     refuses!(get_change_events, "filter.limit", events(Some(wire::ChangeEventsFilter::default())));
 

@@ -261,12 +261,18 @@ async fn a_call_whose_body_arrives_after_the_revocation_of_its_token_is_refused(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_cursor_of_change_events_advances_over_other_ledgers() {
+async fn change_events_of_other_ledgers_advance_the_cursor_but_cannot_be_selected() {
     let bank = Bank::open().await;
     let reader = bank.token("own", "reader", &[OWN]).await;
     bank.pay(10).await;
-    let (_, body) = bank.get(&reader, "/v1/events?after=0").await;
-    assert_eq!((&body["events"], &body["next_after"]), (&json!([]), &body["read_at"]["timestamp"]));
+    let (_, all) = bank.get(&bank.token("all", "reader", &[]).await, "/v1/events").await;
+    let (_, body) = bank.get(&reader, "/v1/events").await;
+    assert_eq!((&body["events"], &body["cursor"]), (&json!([]), &all["cursor"]));
+    assert_eq!(bank.get(&reader, &format!("/v1/events?ledger={LEDGER}")).await.0, 403);
+    let foreign = all["events"][0]["transfer"]["id"].as_str().expect("an id");
+    let refused = bank.get(&reader, &format!("/v1/events?transfer_id={foreign}")).await;
+    assert_eq!((refused.0, &refused.1["field"]), (400, &json!("transfer_id")));
+    assert_eq!(refused, bank.get(&reader, "/v1/events?transfer_id=987654321").await, "as if it didn't exist");
 }
 
 #[tokio::test(flavor = "multi_thread")]

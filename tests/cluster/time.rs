@@ -88,8 +88,8 @@ async fn change_events(cluster: &Cluster, id: u64) -> Vec<ChangeEvent> {
     loop {
         let from = events.last().map_or(0, |last| last.timestamp + 1);
         let page = until(format!("node {id} tells what happened"), async || {
-            let filter = Some(ChangeEventsFilter { timestamp_min: from, timestamp_max: 0, limit: 100 });
-            let request = GetChangeEventsRequest { filter, read: None };
+            let filter = Some(ChangeEventsFilter { timestamp_min: from, limit: 100, ..Default::default() });
+            let request = GetChangeEventsRequest { filter, read: None, wait_ms: 0 };
             Some(cluster.client(id).ledger().get_change_events(request).await.ok()?.into_inner())
         })
         .await;

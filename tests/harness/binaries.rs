@@ -20,6 +20,11 @@ pub fn jangbu_lab() -> PathBuf {
     binary("jangbu-lab")
 }
 
+/// The transparency log.
+pub fn jangbu_tlog() -> PathBuf {
+    binary("jangbu-tlog")
+}
+
 /// The directory for the nodes' data: beside the build, on a real disk. The system's directory for temporary files is memory on many
 /// machines, and what is "synced" there proves nothing.
 pub fn scratch_dir() -> PathBuf {

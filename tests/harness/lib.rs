@@ -39,7 +39,7 @@ mod s3;
 mod wait;
 mod workload;
 
-pub use binaries::{jangbu, jangbu_lab, jangbud, scratch_dir};
+pub use binaries::{jangbu, jangbu_lab, jangbu_tlog, jangbud, scratch_dir};
 pub use certs::{CLUSTER, Certs};
 pub use checker::{check_history, replicas_agree};
 pub use cluster::{Cluster, Settings};

@@ -254,7 +254,10 @@ impl Caller {
         };
         self.history.trouble(error.to_string());
         match error {
-            ClientError::InvalidRequest(_) | ClientError::NotAllowed { .. } | ClientError::InvalidReply(_) => {
+            ClientError::InvalidRequest(_)
+            | ClientError::NotAllowed { .. }
+            | ClientError::InvalidReply(_)
+            | ClientError::HistoryChanged { .. } => {
                 panic!("a lawful request was answered: {error}")
             }
             ClientError::OutcomeUnknown { .. } => {}

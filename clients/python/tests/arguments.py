@@ -19,7 +19,8 @@ for field, call in [
     ("id", client.account_transfers),
     ("ids", lambda value: client.lookup_accounts([value])),
     ("at", lambda value: client.get_balance_at(1, value)),
-    ("after", lambda value: next(client.events(value))),
+    ("after", lambda value: next(client.events(after=value))),
+    ("ledger", lambda value: next(client.events(ledger=value))),
     ("since", lambda value: client.query_transfers(since=value)),
     ("limit", lambda value: client.query_transfers(limit=value)),
 ]:
@@ -35,6 +36,7 @@ for field, call in [
     ("nodes", lambda: jangbu.Client(["a:65536"])),
     ("batches_max", lambda: jangbu.Client(["a:1"], batches_max=0)),
     ("timeout", lambda: client.with_timeout(float("nan"))),
+    ("cursor", lambda: next(client.events(None))),
     ("refrence", lambda: client.query_transfers(refrence="A-17")),
     ("code", lambda: client.hold(7, 1, 2, 5, 700, 2**16)),
     ("user_data_64", lambda: client.void(8, 7, 700, user_data_64=0.0)),

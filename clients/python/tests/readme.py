@@ -21,9 +21,9 @@ with TestCase().assertRaisesRegex(Refused, r"^refused \(exceeds_refundable_amoun
 assert "a new limit" in str(Refused("exceeds_credits", ""))
 
 
-def store(events, next_after):
+def store(events, cursor):
     if events:
         raise StopIteration
 
 
-TestCase().assertRaises(StopIteration, program["follow"], SimpleNamespace(next_after=0, store=store))
+TestCase().assertRaises(StopIteration, program["follow"], SimpleNamespace(cursor="0-0", store=store))

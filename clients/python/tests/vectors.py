@@ -111,7 +111,7 @@ async def report(client, call):
         return await make(client, call)
     except jangbu.Error as error:
         report = {"error": type(error).__name__}
-        for name in ("status", "reason", "field"):
+        for name in ("status", "reason", "field", "last_common"):
             if hasattr(error, name):
                 report[name] = getattr(error, name)
         if isinstance(error, jangbu.Refused) and error.results:
@@ -157,8 +157,9 @@ async def make(client, call):
         rows = client.account_transfers(int(call["id"]), until=call["until"], limit=call["limit"], **call.get("filter", {}))
         return [[str(row.id), str(row.balance_after)] for row in await listed(rows)]
     assert name == "events", name
-    pages = await listed(client.events(int(call["after"])), call["polls"])
-    return [[[str(event.timestamp) for event in page.events], str(page.next_after)] for page in pages]
+    filters = {name: int(value) for name, value in call.get("filter", {}).items()}
+    pages = await listed(client.events(call["cursor"], **filters), call["polls"])
+    return [[[[each.cursor, str(each.timestamp)] for each in page.events], page.cursor, page.has_more] for page in pages]
 
 
 def ids(call):

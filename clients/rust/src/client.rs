@@ -1,6 +1,7 @@
 //! A client of a cluster: the operations of the ledger, with retries.
 
 mod batching;
+mod follower;
 mod packed_stream;
 mod streamed;
 
@@ -34,6 +35,7 @@ use crate::{
     retry::{FailedCall, Reply, Retrier, RetryPolicy},
 };
 use batching::Batcher;
+pub use follower::Follower;
 pub use packed_stream::{PackedReply, PackedStream, PendingReply, StreamConfig};
 use streamed::ReceivedPage;
 
@@ -403,17 +405,14 @@ impl Client {
     }
 
     /// All changes of balances in the ledgers that the client may access, gap-free and in the order in which they happened.
-    /// To follow them, continue from [`ChangeEvents::next_after`] + 1.
+    /// One page; [`follow`](Self::follow) reads on.
     pub async fn get_change_events(&self, filter: &ChangeEventsFilter) -> Result<Read<ChangeEvents>, ClientError> {
         let filter = Some(convert::change_events_filter_to_wire(filter));
         let send = |node: Arc<Endpoint>, limit: TimeLimit, read| {
-            let request = limit.request(v1::GetChangeEventsRequest { filter, read });
+            let request = limit.request(v1::GetChangeEventsRequest { filter, read, wait_ms: 0 });
             async move { stub(&node).get_change_events(request).await }
         };
-        let page = |v1::ChangeEventsReply { read_at, events, next_after }: v1::ChangeEventsReply| {
-            (read_at, convert::change_events(&events).map(|events| ChangeEvents { events, next_after }))
-        };
-        self.read(send, page).await
+        self.read(send, |reply| (reply.read_at, convert::change_events(&reply))).await
     }
 
     /// Whether transfers of unknown outcome exist, in the order of `ids`. Always linearizable.

@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use jangbu_ledger::Cursor;
 use jangbu_proto::Malformed;
 
 /// Why a call has no result, and whether it may have been carried out.
@@ -31,6 +32,13 @@ pub enum ClientError {
     #[error("not allowed: {message}")]
     NotAllowed { reason: String, message: String },
 
+    /// A read of change events starts behind an event that the cluster doesn't have: a restore has removed it, or it is of another
+    /// cluster. What was processed after `last_common` is no longer in the ledger; a retry is useless. Check that you have seen
+    /// `last_common`: if an abandoned history was restored, the last common event is an earlier one.
+    #[error(
+        "the history has changed: the cluster doesn't have the cursor's event; the last common event is {last_common}"
+    )]
+    HistoryChanged { last_common: Cursor },
     /// The reply can't be decoded: client and node have incompatible versions. A write was carried out.
     #[error("invalid reply: {0}")]
     InvalidReply(Malformed),
@@ -59,6 +67,11 @@ impl ClientError {
             }
             other => other,
         }
+    }
+
+    /// Whether the same call may succeed later, without anything being corrected.
+    pub fn is_transient(&self) -> bool {
+        matches!(self, Self::Overloaded { .. } | Self::Unavailable { .. } | Self::OutcomeUnknown { .. })
     }
 
     /// Whether it is certain that the request was not carried out.

@@ -15,10 +15,12 @@ use futures_util::{
     future::BoxFuture,
     stream::{self, BoxStream},
 };
-use jangbu_ledger::{Account, AccountId, Amount, Books, HashKey, Transfer, TransferId};
+use jangbu_ledger::{
+    Account, AccountId, Amount, Books, Cursor, EventNumber, EventsStart, HashKey, Transfer, TransferId,
+};
 use jangbu_proto::{
     batch::{Operation, Packed, Replies, RepliesBuilder, ReplyView},
-    convert,
+    convert::{self, ChangeEvent, ChangeEvents},
     jangbu::v1::{
         self,
         ledger_server::{Ledger, LedgerServer},
@@ -27,7 +29,11 @@ use jangbu_proto::{
     reason,
 };
 use jangbu_transport::{Http2Settings, Io, Listener, Transport, serve, server};
-use tokio::{sync::mpsc, task::JoinHandle, time::sleep};
+use tokio::{
+    sync::mpsc,
+    task::JoinHandle,
+    time::{Instant, sleep},
+};
 use tonic::{Code, Request, Response, Status, Streaming, metadata::MetadataMap};
 
 use crate::{Client, ClientConfig};
@@ -144,6 +150,8 @@ struct NodeState {
     acts: VecDeque<Act>,
     received: Vec<Received>,
     lookups_count: usize,
+    /// The reply to each read of change events, instead of the true one.
+    events_reply: Option<v1::ChangeEventsReply>,
     /// It answers no more payments and lookups for now.
     is_silent: bool,
     /// Log indexes that this node is behind.
@@ -245,9 +253,13 @@ impl Node {
         self.lock().received.clone()
     }
 
-    /// How many account lookups reached it.
+    /// How many account lookups and reads of change events reached it.
     pub(crate) fn lookups_count(&self) -> usize {
         self.lock().lookups_count
+    }
+
+    pub(crate) fn set_events_reply(&self, reply: v1::ChangeEventsReply) {
+        self.lock().events_reply = Some(reply);
     }
 
     pub(crate) fn lags(&self, indexes: u64) {
@@ -351,6 +363,20 @@ impl Node {
         (convert::applied_at(*log_index, 1, &reply), reply)
     }
 
+    /// A page of at most one event.
+    fn event_after(&self, cursor: Cursor) -> ChangeEvents {
+        let guard = self.books.lock().unwrap();
+        let (number, end) = (cursor.next_number(), guard.books.head().next_event.0);
+        let event = (number < end).then(|| {
+            let event = guard.books.recent_event(EventNumber(number)).expect("all are in memory");
+            let (timestamp, kind, transfer) = (event.timestamp, event.kind, event.transfer.clone());
+            let (debit_account, credit_account) = (Account::default(), Account::default());
+            ChangeEvent { number, timestamp, kind, transfer, debit_account, credit_account }
+        });
+        let cursor = event.as_ref().map_or(cursor, ChangeEvent::cursor);
+        ChangeEvents { events: Vec::from_iter(event), cursor, has_more: number + 1 < end }
+    }
+
     fn read_at(&self) -> v1::ReadAt {
         let log_index = self.books.lock().unwrap().log_index - self.lock().lag;
         v1::ReadAt { log_index, term: 1, timestamp: 0, staleness_ns: 0 }
@@ -448,10 +474,17 @@ impl Ledger for Node {
 
     async fn get_change_events(
         &self,
-        _: Request<v1::GetChangeEventsRequest>,
+        request: Request<v1::GetChangeEventsRequest>,
     ) -> Result<Response<v1::ChangeEventsReply>, Status> {
-        // A node of another version.
-        Ok(Response::new(v1::ChangeEventsReply::default()))
+        self.lock().lookups_count += 1;
+        let filter = convert::change_events_filter(request.get_ref().filter.as_ref()).unwrap();
+        let EventsStart::After(cursor) = filter.start else { panic!("the tests start at a cursor") };
+        let wait_until = Instant::now() + Duration::from_millis(request.get_ref().wait_ms.into());
+        while self.event_after(cursor).events.is_empty() && Instant::now() < wait_until {
+            sleep(Duration::from_millis(10)).await;
+        }
+        let reply = convert::change_events_reply(self.read_at(), &self.event_after(cursor));
+        Ok(Response::new(self.lock().events_reply.clone().unwrap_or(reply)))
     }
 
     type SubmitStream = BoxStream<'static, Result<v1::SubmitReply, Status>>;

@@ -11,6 +11,7 @@
 //! |---|---|
 //! | [`Client`] | the operations of the ledger; tries another node if one fails, and batches concurrent calls |
 //! | [`PackedStream`] | many requests in flight, for high throughput |
+//! | [`Follower`] | the change events, page by page, as they happen |
 //! | [`IdGenerator`], [`id`] | time-ordered ids |
 //!
 //! A service chooses the id of a transfer, stores it, and only then sends the request. From then on a retry is always safe.
@@ -40,15 +41,16 @@ mod retry;
 mod session;
 
 pub use client::{
-    Client, ClientConfig, Created, PackedReply, PackedStream, Page, PendingReply, Read, Resolution, StreamConfig,
+    Client, ClientConfig, Created, Follower, PackedReply, PackedStream, Page, PendingReply, Read, Resolution,
+    StreamConfig,
 };
 pub use environment::{Clock, Entropy, system_clock, system_entropy};
 pub use error::ClientError;
 pub use id_generator::{IdGenerator, id};
 pub use jangbu_ledger::{
     Account, AccountBalance, AccountFilter, AccountFilterFlags, AccountFlags, AccountId, Amount, Balances,
-    ChangeEventsFilter, CreateAccountStatus, CreateResult, CreateTransferStatus, EventKind, Invalid, PendingState,
-    QueryFilter, QueryFilterFlags, Text, Transfer, TransferFlags, TransferId,
+    ChangeEventsFilter, CreateAccountStatus, CreateResult, CreateTransferStatus, Cursor, EventKind, EventsStart,
+    Invalid, PendingState, QueryFilter, QueryFilterFlags, Text, Transfer, TransferFlags, TransferId,
 };
 pub use jangbu_proto::{
     Malformed, Secret,

@@ -116,6 +116,7 @@ fn message_of(error: &ClientError) -> String {
         | ClientError::OutcomeUnknown { message, .. }
         | ClientError::NotAllowed { message, .. } => message.clone(),
         ClientError::InvalidRequest(malformed) | ClientError::InvalidReply(malformed) => malformed.to_string(),
+        ClientError::HistoryChanged { .. } => error.to_string(),
     }
 }
 
@@ -427,6 +428,9 @@ pub(crate) fn classify(status: &Status) -> FailedAttempt {
     let message = status.message().to_owned();
     let field = |name: &str| details.field.clone().unwrap_or_else(|| Malformed::new(name, &message));
     let unavailable = || ClientError::Unavailable { reason: details.reason.clone(), message: message.clone() };
+    if let Some(last_common) = details.last_common {
+        return FailedAttempt::nothing_done(Next::Stop, ClientError::HistoryChanged { last_common });
+    }
     match (status.code(), details.reason.as_str()) {
         (_, reason::OUTCOME_UNKNOWN) => FailedAttempt::maybe_done(Next::AnyNode, unavailable()),
         (_, reason::INTERNAL) => FailedAttempt::maybe_done(Next::OtherNode, unavailable()),

@@ -177,17 +177,19 @@ export class Client {
     return this.#list("/v1/transfers", "transfers", filter, options);
   }
 
-  async *events(after = 0n, { waitMs = 10_000, ...options } = {}) {
+  async *events(cursor = "0-0", { after, ledger, waitMs = 10_000, ...options } = {}) {
     checkWhole({ waitMs }, 0);
+    if (!hasCursor({ cursor })) throw new InvalidRequest("cursor", 'must be that of a page or an event, or "0-0"');
     const parse = (page) => {
-      if (!(page.nextAfter >= after)) throw new TypeError("the cursor went back");
-      return { events: page.events.map(withId("transfer")), nextAfter: page.nextAfter };
+      if (![page, ...page.events].every(hasCursor)) throw new TypeError("the cursor is missing");
+      return { events: page.events.map(withId("transfer")), cursor: page.cursor, hasMore: page.hasMore };
     };
     while (true) {
-      const path = `/v1/events?after=${toDecimal("after", after)}&wait=${waitMs}ms&read=${this.#settings.read}`;
+      const query = new URLSearchParams(toQuery({ cursor, after, ledger }));
+      const path = `/v1/events?${query}&wait=${waitMs}ms&read=${this.#settings.read}`;
       const page = await this.#call({ request: { method: "GET", path, parse, waitMs } }, options);
       yield page;
-      after = page.nextAfter;
+      cursor = page.cursor;
     }
   }
 
@@ -237,6 +239,7 @@ export class Client {
   }
 }
 
+const hasCursor = ({ cursor }) => typeof cursor === "string" && cursor !== "";
 const stands = ({ status }) => status === "created" || status === "exists";
 const has = (event, flag) => event.flags?.includes(flag);
 const withFlag = (event, flag) => (has(event, flag) ? event : { ...event, flags: [...(event.flags ?? []), flag] });

@@ -14,7 +14,7 @@
 
 import { Connections } from "#platform";
 
-import { InvalidRequest, NotAllowed, Overloaded, Unavailable, refusal } from "./errors.js";
+import { HistoryChanged, InvalidRequest, NotAllowed, Overloaded, Unavailable, refusal } from "./errors.js";
 import { fromJson } from "./records.js";
 
 // The most attempts of a call that reach a node: one for each of a small cluster.
@@ -163,6 +163,7 @@ function errorOf(node, { status, type }, problem) {
   if (reason === "OVERLOADED") {
     return new Failed(new Overloaded(problem.retry_after_ms ?? PAUSE_MAX_MS, message), { atFault: false, limit });
   }
+  if (reason === "HISTORY_CHANGED") return new HistoryChanged(problem.last_common, message);
   if (status >= 500 || status === 429 || status === 408) return new Failed(unavailable);
   if (status === 401 || status === 403) return new NotAllowed(reason, message);
   return status === 404 && problem.read_at ? new Absent("id", message) : new InvalidRequest(field, message);

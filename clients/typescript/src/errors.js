@@ -69,6 +69,13 @@ function advice(status) {
   return "what was refused had no effect";
 }
 
+export class HistoryChanged extends JangbuError {
+  constructor(lastCommon, message) {
+    super(`history changed: ${message}`);
+    this.lastCommon = lastCommon;
+  }
+}
+
 export class Overloaded extends JangbuError {
   constructor(retryAfterMs, message) {
     super(`overloaded: ${message}; nothing was done by this call: retry in ${retryAfterMs} ms`);

@@ -139,6 +139,8 @@ export interface Created {
 
 /** A change of balances, with both accounts as it left them. */
 export interface ChangeEvent {
+  /** The position after this event. */
+  cursor: string;
   timestamp: bigint;
   type: "single_phase" | "two_phase_pending" | "two_phase_posted" | "two_phase_voided" | "two_phase_expired";
   transfer: Transfer;
@@ -148,8 +150,18 @@ export interface ChangeEvent {
 
 export interface Events {
   events: ChangeEvent[];
-  /** The cursor. Store it together with what you made of the events, and go on from there. */
-  nextAfter: bigint;
+  /** The position after this page, an opaque string. Store it in one transaction with the effects of the events. */
+  cursor: string;
+  /** Whether the node has more events to examine. If not, the consumer has caught up. */
+  hasMore: boolean;
+}
+
+export interface EventsOptions extends CallOptions {
+  /** Selects the events later than this time. */
+  after?: bigint | Date;
+  ledger?: number;
+  /** The longest wait for an event; 10,000 if left out. */
+  waitMs?: number;
 }
 
 export interface Settings {
@@ -250,11 +262,11 @@ export class Client {
   queryTransfers(filter?: QueryFilter, options?: CallOptions): AsyncGenerator<Transfer>;
 
   /**
-   * All changes of balances after the cursor `after`, in order and without gaps, and then new ones as they happen.
-   * Yields at least every `waitMs` (10,000 if left out), perhaps without events. After an error, go on from the last
-   * `nextAfter`.
+   * All changes of balances after `cursor` (by default from the start), in order and without gaps, and then new ones as
+   * they happen. Yields at least every `waitMs`, perhaps without events. After an error, call it again with the last
+   * page's `cursor`, unless the error is `HistoryChanged`.
    */
-  events(after?: bigint, options?: CallOptions & { waitMs?: number }): AsyncGenerator<Events>;
+  events(cursor?: string, options?: EventsOptions): AsyncGenerator<Events>;
 }
 
 /** Time-ordered ids. `clock`: milliseconds since 1970; `randomness`: as many random bytes as it is asked for. */
@@ -281,6 +293,12 @@ events. */
 export class Refused extends JangbuError {
   readonly status: string;
   readonly results: Created[];
+}
+
+/** The cursor's event isn't in the cluster's history, as after a restore that lost it; a retry is useless. */
+export class HistoryChanged extends JangbuError {
+  /** The cursor of the last common event, unless an abandoned history was restored: check that you have seen it. */
+  readonly lastCommon: string;
 }
 
 /** The cluster or the client's queue has more load than capacity, and this call did nothing. */

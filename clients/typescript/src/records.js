@@ -7,11 +7,11 @@ export const ALL = 2n ** 128n - 1n;
 const WIDE = new Set([
   "id", "debit_account_id", "credit_account_id", "amount", "pending_id", "user_data_128", "user_data_64",
   "debits_pending", "debits_posted", "credits_pending", "credits_posted", "balance", "balance_after", "timestamp", "by",
-  "expires_at", "next_after", "since", "until", "at", "log_index", "limit", "refunded", "original_id",
+  "expires_at", "after", "since", "until", "at", "log_index", "limit", "refunded", "original_id",
 ]);
 
 // What may be given as a Date.
-const TIMES = new Set(["since", "until", "at", "timestamp"]);
+const TIMES = new Set(["after", "since", "until", "at", "timestamp"]);
 
 // The fields that a request may have.
 const COMMON = ["id", "ledger", "code", "flags", "user_data_128", "user_data_64", "user_data_32", "reference", "memo"];

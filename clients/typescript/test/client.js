@@ -261,9 +261,10 @@ test("a read checks its arguments as a write does", async () => {
     await refused("id", client.getTransfer(id));
     await refused("id", client.accountTransfers(id).next());
     await refused("ids", client.lookupAccounts([id]));
-    await refused("after", client.events(id).next());
+    await refused("after", client.events("0-0", { after: id }).next());
   }
-  await refused("waitMs", client.events(0n, { waitMs: "1ms#" }).next());
+  await refused("cursor", client.events(null).next());
+  await refused("waitMs", client.events("0-0", { waitMs: "1ms#" }).next());
   assert.throws(() => new Client("127.0.0.1:1", { read: "local#" }), { name: "InvalidRequest", field: "read" });
 });
 

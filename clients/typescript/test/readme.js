@@ -11,4 +11,4 @@ const program = blocks
   .replace('"ca.pem"', JSON.stringify(process.env.JANGBU_CA))
   .replace('"…"', "process.env.JANGBU_TOKEN");
 // What the last block, which follows the change events for ever, leaves to its reader.
-console.log(`const cursor = 0n;\nconst store = async (events, nextAfter) => process.exit(0);\n${program}`);
+console.log(`const stored = "0-0";\nconst store = async (events, cursor) => process.exit(0);\n${program}`);

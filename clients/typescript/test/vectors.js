@@ -64,10 +64,10 @@ const calls = {
     }
     return rows;
   },
-  async events(client, { after, polls }) {
+  async events(client, { cursor, filter = {}, polls }) {
     const pages = [];
-    for await (const page of client.events(BigInt(after))) {
-      pages.push([page.events.map(({ timestamp }) => timestamp), page.nextAfter]);
+    for await (const page of client.events(cursor, fromJson(filter))) {
+      pages.push([page.events.map((each) => [each.cursor, wide(each.timestamp)]), page.cursor, page.hasMore]);
       if (pages.length === polls) return pages;
     }
   },
@@ -110,9 +110,10 @@ async function report(client, call) {
   } catch (error) {
     if (!(error instanceof JangbuError)) throw error;
     if (error.ids && error.message.includes("nothing was done by this call")) throw error;
-    const { name, status, reason, field, ids, retryAfterMs, results } = error;
+    const { name, status, reason, field, ids, retryAfterMs, lastCommon, results } = error;
     const statuses = results?.length ? results.map((result) => result.status) : undefined;
-    return plain({ error: name, status, reason, field, ids, retry_after_ms: retryAfterMs, results: statuses });
+    const renamed = { retry_after_ms: retryAfterMs, last_common: lastCommon, results: statuses };
+    return plain({ error: name, status, reason, field, ids, ...renamed });
   }
 }
 

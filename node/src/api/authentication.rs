@@ -226,6 +226,9 @@ mod tests {
         fn log_time_ns(&self) -> u64 {
             self.log_time_ns
         }
+        fn has_caught_up(&self) -> bool {
+            true
+        }
     }
 
     fn bearer() -> BearerToken {

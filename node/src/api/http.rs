@@ -89,7 +89,7 @@ impl HttpApi {
             waits_for_capacity: head.version < Version::HTTP_2,
         };
         let call = Call { operation: route.operation, context, id, parameters, body };
-        let answer = operations::answer(&self.service, &self.process.clients.stop, call).await;
+        let answer = operations::answer(&self.service, call).await;
         measured.end(&answer, span_error);
         Ok(answer?)
     }

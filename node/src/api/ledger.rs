@@ -182,10 +182,12 @@ impl Ledger for LedgerApi {
     ) -> Result<Response<v1::ChangeEventsReply>, Status> {
         let work = async |call: CallContext, asked: v1::GetChangeEventsRequest| {
             let filter = convert::change_events_filter(asked.filter.as_ref())?;
-            let (at, page) = self.service.get_change_events(&call, consistency(asked.read.as_ref())?, filter).await?;
-            Ok(convert::change_events_reply(at.into(), &page.events, page.next_after))
+            let (consistency, wait) = (consistency(asked.read.as_ref())?, Duration::from_millis(asked.wait_ms.into()));
+            let (at, page) = self.service.get_change_events(call, consistency, filter, wait).await?;
+            Ok(convert::change_events_reply(at.into(), &page))
         };
-        self.answer("get_change_events", request, work).await
+        let method = if request.get_ref().wait_ms == 0 { "get_change_events" } else { "follow_change_events" };
+        self.answer(method, request, work).await
     }
 
     async fn submit(

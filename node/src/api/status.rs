@@ -13,7 +13,7 @@ pub fn code(error: &CallError) -> Code {
         CallError::NotProposed | CallError::OutcomeUnknown { .. } => Code::DeadlineExceeded,
         CallError::Unauthenticated { .. } => Code::Unauthenticated,
         CallError::Denied { .. } | CallError::Removed { .. } => Code::PermissionDenied,
-        CallError::Precondition { .. } => Code::FailedPrecondition,
+        CallError::Precondition { .. } | CallError::HistoryChanged { .. } => Code::FailedPrecondition,
         CallError::Internal { .. } => Code::Internal,
     }
 }
@@ -29,6 +29,7 @@ pub fn to_status(error: CallError) -> Status {
     match error {
         CallError::Malformed(malformed) => reason::malformed(&malformed),
         CallError::Overloaded { retry_after, .. } => reason::overloaded(message, retry_after),
+        CallError::HistoryChanged { last_common } => reason::history_changed(message, last_common),
         CallError::NotProposed => reason::status(code, reason::NOT_PROPOSED, message),
         CallError::OutcomeUnknown { ids } => reason::outcome_unknown(message, ids.into_iter()),
         CallError::Unavailable { reason, .. }

@@ -210,14 +210,15 @@ async fn change_events_are_long_polled_and_resume_at_the_cursor() {
         sleep(Duration::from_millis(300)).await;
         cluster.http(1, "PUT", "/v1/transfers/1", Some(&payment)).await
     };
-    let (event, paid) = tokio::join!(cluster.http(1, "GET", "/v1/events?after=0&wait=60s", None), pay);
+    let (event, paid) = tokio::join!(cluster.http(1, "GET", "/v1/events?cursor=0-0&wait=60s", None), pay);
     assert_eq!(paid.status, 201);
     assert!(began.elapsed() < PATIENCE / 2, "the event ends the waiting");
     assert_eq!(event.body["events"][0]["transfer"]["id"], "1", "{event:?}");
     assert_eq!(event.body["events"][0]["credit_account"]["balance"], "50");
-    let after = event.body["next_after"].as_str().expect("a time");
-    let rest = cluster.http(1, "GET", &format!("/v1/events?after={after}&wait=10ms"), None).await;
-    assert_eq!((&rest.body["events"], &rest.body["next_after"]), (&json!([]), &json!(after)));
+    let cursor = event.body["cursor"].as_str().expect("a cursor");
+    assert_eq!(event.body["events"][0]["cursor"], cursor);
+    let rest = cluster.http(1, "GET", &format!("/v1/events?cursor={cursor}&wait=10ms"), None).await;
+    assert_eq!((&rest.body["events"], &rest.body["cursor"]), (&json!([]), &json!(cursor)));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -237,6 +238,9 @@ async fn a_malformed_request_is_refused_by_the_name_of_its_field() {
     assert_eq!(refused("GET", "/v1/transfers?limit=8190", None).await, named(400, "limit"));
     assert_eq!(refused("GET", "/v1/transfers?since=5&until=4", None).await, named(400, "until"));
     assert_eq!(refused("GET", &format!("/v1/events?after={TIMESTAMP_MAX}"), None).await, named(400, "after"));
+    assert_eq!(refused("GET", "/v1/events?cursor=7", None).await, named(400, "cursor"));
+    assert_eq!(refused("GET", "/v1/events?cursor=0-0&number_min=0", None).await, named(400, "cursor"));
+    assert_eq!(refused("GET", "/v1/events?transfer_id=7", None).await, named(400, "transfer_id"));
     assert_eq!(refused("GET", "/v1/events?wait=61s", None).await, named(400, "wait"));
     assert_eq!(refused("PUT", "/v1/transfers/1?timeout=2", Some(transfer(1, 2, 1))).await, named(400, "timeout"));
     let numeric = with(transfer(1, 2, 1), "amount", json!(100));

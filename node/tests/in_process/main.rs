@@ -5,6 +5,7 @@
 #![allow(unreachable_pub, reason = "a test binary has no outside")]
 
 mod administration;
+mod change_events;
 mod clocks;
 mod deployment;
 mod digests;

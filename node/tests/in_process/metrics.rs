@@ -11,6 +11,9 @@ use tokio::time::{Instant, sleep};
 
 use crate::harness::{Cluster, PATIENCE};
 
+/// Of the metrics of `jangbu-publish`, which `services/publish/tests` compares with a running publisher.
+const PUBLISHER_PREFIX: &str = "jangbu_publish_";
+
 /// Name and type, as told by any of the nodes.
 async fn exported(cluster: &Cluster) -> BTreeMap<String, String> {
     let mut families = BTreeMap::new();
@@ -51,6 +54,7 @@ async fn exported_under_load() -> BTreeMap<String, String> {
 async fn the_table_of_metrics_is_what_a_running_cluster_exports() {
     let table = fs::read_to_string(repository().join("docs/reference/metrics.md")).expect("the table is there");
     let cells = table.lines().filter_map(|line| line.strip_prefix("| `")?.split_once("` | "));
+    let cells = cells.filter(|(name, _)| !name.starts_with(PUBLISHER_PREFIX));
     let described: BTreeMap<String, String> =
         cells.map(|(name, rest)| (name.to_owned(), rest.split(" |").next().expect("a type").to_owned())).collect();
     assert_eq!(exported_under_load().await, described);
@@ -64,7 +68,7 @@ async fn every_metric_in_an_alert_or_on_a_dashboard_is_exported_by_a_running_clu
         let text = fs::read_to_string(&file).expect("it can be read");
         let names = names_in(&text);
         assert!(!names.is_empty(), "{} asks for nothing", file.display());
-        asked.extend(names);
+        asked.extend(names.into_iter().filter(|name| !name.starts_with(PUBLISHER_PREFIX)));
     }
     let unknown: Vec<&String> = asked.iter().filter(|name| !exported.contains_key(base_of(name, &exported))).collect();
     assert!(unknown.is_empty(), "nobody tells {unknown:?}; told are {:?}", exported.keys());

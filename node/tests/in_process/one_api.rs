@@ -2,7 +2,7 @@
 //!
 //! Each protocol writes to a cluster of its own. Both then read the same cluster, so that timestamps are equal too.
 
-use jangbu_ledger::{AccountId, CreateAccountStatus, CreateTransferStatus};
+use jangbu_ledger::{AccountId, ChangeEventsFilter, CreateAccountStatus, CreateTransferStatus, Cursor, EventsStart};
 use jangbu_proto::{
     convert,
     jangbu::v1,
@@ -106,12 +106,32 @@ async fn grpc_and_http_give_the_same_responses() {
     let reply = grpc.query_transfers(v1::QueryTransfersRequest { filter, read: None }).await;
     same("/v1/transfers?ledger=700", transfers(ok(reply))).await;
 
-    for (until, events_count, cursor) in [(0, 4, by.timestamp), (hold.timestamp, 3, hold.timestamp), (1, 0, 1)] {
-        let filter = Some(v1::ChangeEventsFilter { timestamp_min: 1, timestamp_max: until, limit: 100 });
-        let reply = ok(grpc.get_change_events(v1::GetChangeEventsRequest { filter, read: None }).await);
-        assert_eq!((reply.events.len(), reply.next_after), (events_count, cursor));
-        let events = views::<_, ChangeEventView>(&convert::change_events(&reply.events).expect("events"));
-        same(&format!("/v1/events?until={until}"), json!({"events": events, "next_after": cursor.to_string()})).await;
+    let (held, end) = (Cursor { number: 2, timestamp: hold.timestamp }, Cursor { number: 3, timestamp: by.timestamp });
+    let all = ChangeEventsFilter::after(Cursor::START);
+    for (query, filter, expected) in [
+        ("ledger=700".to_owned(), ChangeEventsFilter { ledger: 700, ..all }, (4, end, false)),
+        ("ledger=701".to_owned(), ChangeEventsFilter { ledger: 701, ..all }, (0, end, false)),
+        ("limit=3".to_owned(), ChangeEventsFilter { limit: 3, ..all }, (3, held, true)),
+        (
+            format!("until={}", hold.timestamp),
+            ChangeEventsFilter { timestamp_max: hold.timestamp, ..all },
+            (3, held, false),
+        ),
+        (format!("cursor={held}"), ChangeEventsFilter::after(held), (1, end, false)),
+        ("number_min=1".to_owned(), ChangeEventsFilter { start: EventsStart::Number(1), ..all }, (3, end, false)),
+        (
+            format!("transfer_id={}", hold.id),
+            ChangeEventsFilter { start: EventsStart::Transfer(hold.id), ..all },
+            (2, end, false),
+        ),
+    ] {
+        let filter = Some(convert::change_events_filter_to_wire(&filter));
+        let reply = ok(grpc.get_change_events(v1::GetChangeEventsRequest { filter, ..Default::default() }).await);
+        let page = convert::change_events(&reply).expect("events");
+        assert_eq!((page.events.len(), page.cursor, page.has_more), expected, "{query}");
+        let events = views::<_, ChangeEventView>(&page.events);
+        let by_grpc = json!({"events": events, "cursor": page.cursor.to_string(), "has_more": page.has_more});
+        same(&format!("/v1/events?{query}"), by_grpc).await;
     }
 }
 

@@ -52,7 +52,10 @@ async fn a_malformed_request_names_its_field_on_every_call() {
     );
     assert_eq!(field!(ledger.query_transfers(QueryTransfersRequest { filter, read: None })), "filter.limit");
     let filter = Some(ChangeEventsFilter { limit: 0, ..ChangeEventsFilter::default() });
-    assert_eq!(field!(ledger.get_change_events(GetChangeEventsRequest { filter, read: None })), "filter.limit");
+    assert_eq!(
+        field!(ledger.get_change_events(GetChangeEventsRequest { filter, read: None, wait_ms: 0 })),
+        "filter.limit"
+    );
 
     let read = Some(ReadOptions { consistency: Some(Consistency::BoundedStaleness(BoundedStaleness { max_ms: 0 })) });
     let request = LookupAccountsRequest { ids: vec![number(1)], read };

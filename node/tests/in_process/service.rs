@@ -115,7 +115,8 @@ async fn the_service_pays_holds_and_reads_without_a_server() {
     assert_eq!(service.query_accounts(&call, fresh, of_ledger.clone()).await.expect("it is read").1.len(), 2);
     assert_eq!(service.query_transfers(&call, fresh, of_ledger).await.expect("it is read").1.items.len(), 2);
     let all = ChangeEventsFilter { limit: 10, ..ChangeEventsFilter::default() };
-    assert_eq!(service.get_change_events(&call, fresh, all).await.expect("it is read").1.events.len(), 2);
+    let (_, page) = service.get_change_events(call, fresh, all, Duration::ZERO).await.expect("it is read");
+    assert_eq!(page.events.len(), 2);
     process.background.stop.cancel();
 }
 

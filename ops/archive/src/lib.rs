@@ -1,21 +1,19 @@
-//! File formats and storage of `jangbu`: backups, exports, and files to import.
+//! File formats of `jangbu`: backups, exports, and files to import.
 //!
 //! ```text
 //!     backup    objects with checksum or encryption, in a directory or an S3 bucket
 //!     export    accounts, transfers and expiries as CSV or Parquet, with a manifest
 //!     import    CSV files of accounts and transfers
-//!     failure   errors with advice and exit code;  text: numbers, times and flags as people write them
 //! ```
 //!
 //! Invariants
-//! * Whatever bytes a file holds, reading it ends with a value or with a [`Failure`] that names the file and the field.
+//! * Whatever bytes a file holds, reading it ends with a value or with a [`Failure`](jangbu_shared::Failure) that names the file and the field.
 //!
-//! Not here: the commands, which talk to a cluster (`ops/cli/src`); the state inside a snapshot (`raft-store`).
+//! Not here: the commands, which talk to a cluster (`ops/cli/src`); the state inside a snapshot (`raft-store`);
+//! directories and buckets (`ops/shared`).
 
 pub mod backup;
 pub mod export;
-pub mod failure;
 pub mod import;
-pub mod text;
 
-pub use failure::Failure;
+use jangbu_shared::{failure, text};

@@ -7,7 +7,7 @@
 //!                                 interrupted before that: the next attempt removes the links, which it tells by their inodes
 //! ```
 //!
-//! Not here: files too long for memory (exports write into a directory that is renamed), objects of a backup (`archive/src/backup/storage.rs`).
+//! Not here: files too long for memory (exports write into a directory that is renamed), objects of a backup (`shared/src/storage.rs`).
 
 use std::{
     fs::{self, File},

@@ -3,13 +3,14 @@
 use std::{path::Path, time::Duration};
 
 use clap::Args;
-use jangbu_client::{Client, ClientConfig, ClientError};
-use jangbu_proto::{Secret, reason};
+use jangbu_client::Client;
+use jangbu_proto::Secret;
+pub use jangbu_shared::connection::{client, failure};
 
 use crate::{
     credentials::{self, Credentials, SharedTransport},
     dev::local_cluster::{self, LocalCluster},
-    error::{Failure, Kind},
+    error::Failure,
     operator::Operator,
     output::Output,
     text,
@@ -18,7 +19,8 @@ use crate::{
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Global options")]
 pub struct Global {
-    /// Client addresses of the nodes, host:port, separated by commas. Default: the cluster in ./jangbu-dev.
+    /// Client addresses of the nodes, host:port, separated by commas. Default: the cluster in ./jangbu-dev, with its
+    /// credentials.
     #[arg(long, global = true, value_name = "ADDRESSES", value_delimiter = ',', env = "JANGBU_ENDPOINTS")]
     pub endpoints: Vec<String>,
     /// Output format.
@@ -95,49 +97,4 @@ impl Global {
 
 fn local_cluster() -> Result<Option<LocalCluster>, Failure> {
     LocalCluster::open(Path::new(local_cluster::DEFAULT))
-}
-
-/// Prefers the first of `endpoints`, and falls back to the others.
-pub fn client(endpoints: &[String], timeout: Duration, transport: &SharedTransport) -> Result<Client, Failure> {
-    let config = ClientConfig { deadline: timeout, transport: transport.clone(), ..ClientConfig::default() };
-    Client::connect(endpoints, config).map_err(failure)
-}
-
-/// A client's error with advice and exit code.
-pub fn failure(error: ClientError) -> Failure {
-    let message = error.to_string();
-    match error {
-        ClientError::InvalidRequest(_) => Failure::usage(message),
-        ClientError::Overloaded { .. } => Failure::new(Kind::Unavailable, message)
-            .advise("nothing was done; try again in a moment, or with a longer --timeout"),
-        ClientError::Unavailable { .. } => {
-            credentials::unavailable(message, "nothing was done; see which nodes answer: jangbu cluster health")
-        }
-        ClientError::OutcomeUnknown { .. } => Failure::new(Kind::OutcomeUnknown, message)
-            .advise("it may have been done: repeat it with the same ids, which is always safe"),
-        ClientError::NotAllowed { .. } if message.contains("query is over all ledgers") => {
-            Failure::new(Kind::Denied, message).advise(
-                "add --ledger N with a granted ledger; a command without that option needs a grant of all ledgers",
-            )
-        }
-        ClientError::NotAllowed { reason, .. } if is_denial(&reason) => credentials::denied(message),
-        ClientError::NotAllowed { reason, .. } if reason == jangbu_client::reason::QUOTA_EXCEEDED => {
-            Failure::new(Kind::Conflict, message)
-                .advise("an operator can see the quota (jangbu quota show) and raise it; then repeat this")
-        }
-        ClientError::NotAllowed { .. } => Failure::new(Kind::Conflict, message),
-        ClientError::InvalidReply(_) => Failure::general(message)
-            .advise("this program doesn't understand the node's reply: compare their versions (jangbu version)"),
-    }
-}
-
-fn is_denial(reason: &str) -> bool {
-    [
-        reason::NO_IDENTITY,
-        reason::IDENTITY_EXPIRED,
-        reason::IDENTITY_REVOKED,
-        reason::ROLE_MISSING,
-        reason::LEDGER_NOT_GRANTED,
-    ]
-    .contains(&reason)
 }

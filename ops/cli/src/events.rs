@@ -1,19 +1,17 @@
 //! `jangbu events`: lists or follows change events, in order and without gaps.
 //!
 //! Invariants
-//! * A reader that continues after the last printed timestamp misses nothing, and sees nothing twice.
-
-use std::time::Duration;
+//! * A reader that continues from the printed cursor misses nothing, and sees nothing twice.
 
 use clap::Args;
 use jangbu_client::{ChangeEvent, Client};
-use jangbu_ledger::{ChangeEventsFilter, EVENTS_MAX, Transfer, TransferFlags};
+use jangbu_ledger::{ChangeEventsFilter, Cursor, EVENTS_MAX, TIMESTAMP_MAX, Transfer, TransferFlags};
 use jangbu_proto::json::{ChangeEventView, event_kind_name};
 
 use crate::{
     connection,
     connection::Global,
-    error::{Failure, Kind},
+    error::Failure,
     interruption,
     output::{self, Output},
     query::ReadConsistency,
@@ -25,75 +23,103 @@ use crate::{
   jangbu events --limit 20
   # until Ctrl-C
   jangbu events --follow
-  # one JSON value per line
-  jangbu events --follow -o json --since 1763838000000000001")]
+  # one JSON value per line, after the event with this cursor
+  jangbu events --follow -o json --ledger 410 --cursor 70006-1763838000000000001
+
+Exit code 7 if the cluster doesn't have the cursor's event, as after a restore that lost it.")]
 pub struct Arguments {
-    /// First timestamp (RFC 3339, or nanoseconds since 1970): to continue, one more than the last that you have seen.
+    /// Continue after this cursor: that of an event in JSON, or the one printed at the end. Default: from the first event.
+    #[arg(long, value_name = "CURSOR", default_value = "0-0", hide_default_value = true)]
+    cursor: Cursor,
+    /// Skip the events before this time (RFC 3339, or nanoseconds since 1970).
     #[arg(long, value_name = "TIME", value_parser = text::timestamp, default_value = "0", hide_default_value = true)]
     since: u64,
+    /// Only the events of this ledger. Default: of all that are granted.
+    #[arg(long, value_name = "N", default_value_t = 0, hide_default_value = true)]
+    ledger: u32,
     /// Maximum number of events. Default: all.
     #[arg(long, value_name = "N")]
     limit: Option<u64>,
     /// Wait for new events.
     #[arg(long)]
     follow: bool,
+    /// Print only the cursor of the latest event, for a consumer that begins now.
+    #[arg(long, conflicts_with_all = ["cursor", "since", "ledger", "limit", "follow"])]
+    latest_cursor: bool,
     #[command(flatten)]
     consistency: ReadConsistency,
 }
 
-/// Between two requests of `--follow` when there are no new events.
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
-
 impl Arguments {
     pub async fn run(self, global: &Global) -> Result<(), Failure> {
-        let client = self.consistency.client(global)?;
-        let mut since = self.since;
-        let mut left = self.limit.unwrap_or(u64::MAX);
+        if self.latest_cursor {
+            // No event is this late, so the page is empty and has the cursor of the last one.
+            let filter =
+                ChangeEventsFilter { timestamp_min: TIMESTAMP_MAX, ..ChangeEventsFilter::after(Cursor::START) };
+            let read = self.consistency.client(global)?.get_change_events(&filter).await;
+            return output::show(
+                global.output,
+                &read.map_err(connection::failure)?.value.cursor.to_string(),
+                String::clone,
+            );
+        }
+        let (mut cursor, mut left, mut has_more) = (self.cursor, self.limit.unwrap_or(u64::MAX), true);
+        let limit = left.min(EVENTS_MAX as u64) as u32;
+        let filter = ChangeEventsFilter {
+            timestamp_min: self.since,
+            ledger: self.ledger,
+            limit,
+            ..ChangeEventsFilter::after(cursor)
+        };
+        let mut follower = self.consistency.client(global)?.follow(filter);
         let mut shutdown = interruption::graceful_shutdown("");
-        while left > 0 {
+        while left > 0 && (has_more || self.follow) {
             let page = tokio::select! {
                 biased;
                 () = shutdown.requested() => break,
-                page = page(&client, &mut since, left) => page,
+                page = follower.next_page() => page,
             };
-            let events = match page {
+            let page = match page {
                 // `--follow` continues after an election.
-                Err(failure) if self.follow && failure.kind == Kind::Unavailable => {
-                    output::note(format!("waiting: {failure}"));
-                    Vec::new()
+                Err(error) if self.follow && error.is_transient() => {
+                    output::note(format!("waiting: {error}"));
+                    continue;
                 }
-                other => other?,
+                other => other.map_err(connection::failure)?,
             };
-            for event in &events {
-                print(global.output, event)?;
-            }
-            left -= events.len() as u64;
-            match events.last() {
-                Some(_) => {}
-                None if self.follow => _ = shutdown.requested_within(POLL_INTERVAL).await,
-                None => break,
-            }
+            let shown = &page.events[..left.min(page.events.len() as u64) as usize];
+            shown.iter().try_for_each(|event| print(global.output, event))?;
+            left -= shown.len() as u64;
+            (cursor, has_more) = match shown.last() {
+                Some(last) if shown.len() < page.events.len() => (last.cursor(), true),
+                _ => (page.cursor, page.has_more),
+            };
         }
-        let mut ahead = since;
         if matches!(global.output, Output::Table) {
-            output::note(format!("to continue from here: jangbu events --since {since}"));
-        } else if left == 0 && page(&client, &mut ahead, 1).await.is_ok_and(|next| !next.is_empty()) {
-            output::note_more(global.output, "", &format!("--since {since}"));
+            output::note(format!("to continue from here: jangbu events {}", self.continuation(cursor)));
+        } else if left == 0 && has_more {
+            output::note_more(global.output, "", &self.continuation(cursor));
         }
         // Only a signal ends `--follow`: that is success.
         if self.follow { Ok(()) } else { shutdown.check() }
     }
+
+    /// The options that select the events after `cursor`.
+    fn continuation(&self, cursor: Cursor) -> String {
+        let since = if cursor.timestamp < self.since { format!(" --since {}", self.since) } else { String::new() };
+        let ledger = if self.ledger == 0 { String::new() } else { format!(" --ledger {}", self.ledger) };
+        format!("--cursor {cursor}{since}{ledger}")
+    }
 }
 
-/// Returns the next events from `since` on, and advances it past them and those of other ledgers. Empty at the end.
-pub async fn page(client: &Client, since: &mut u64, limit: u64) -> Result<Vec<ChangeEvent>, Failure> {
-    let limit = limit.min(EVENTS_MAX as u64) as u32;
+/// Passes all events up to now to `each_page`, in order.
+pub async fn read_all(client: &Client, mut each_page: impl FnMut(&[ChangeEvent])) -> Result<(), Failure> {
+    let mut follower = client.follow(ChangeEventsFilter::after(Cursor::START));
     loop {
-        let filter = ChangeEventsFilter { timestamp_min: *since, timestamp_max: 0, limit };
-        let read = client.get_change_events(&filter).await.map_err(connection::failure)?;
-        *since = read.value.next_after + 1;
-        if !read.value.events.is_empty() || *since > read.at.timestamp {
-            return Ok(read.value.events);
+        let page = follower.next_page().await.map_err(connection::failure)?;
+        each_page(&page.events);
+        if !page.has_more {
+            return Ok(());
         }
     }
 }

@@ -29,7 +29,6 @@ pub mod clock;
 pub mod cluster;
 pub mod connection;
 pub mod console;
-pub mod credentials;
 pub mod demo;
 pub mod dev;
 pub mod events;
@@ -65,7 +64,7 @@ use std::process::ExitCode;
 
 use clap::Parser;
 use error::{Failure, Kind};
-pub use jangbu_archive::{failure as error, text};
+pub use jangbu_shared::{credentials, failure as error, text};
 
 /// Parses the command line and runs the command that `run` makes of it, until it ends or a signal ends it.
 pub fn main<C: Parser, F: Future<Output = Result<(), Failure>>>(run: impl FnOnce(C) -> F) -> ExitCode {

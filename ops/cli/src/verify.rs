@@ -123,15 +123,11 @@ async fn audited(client: &Client, acknowledged: Vec<Transfer>, events: u64) -> R
     audit.reserve(events);
     let bar = progress::spinner("checking all events");
     loop {
-        let mut since = 0;
-        loop {
-            let events = events::page(client, &mut since, u64::MAX).await?;
-            if events.is_empty() {
-                break;
-            }
+        events::read_all(client, |events| {
             events.iter().for_each(|event| audit.event(event));
             bar.set_message(format!("{} events checked", text::grouped(audit.events_count)));
-        }
+        })
+        .await?;
         if !audit.finish_pass() {
             break;
         }

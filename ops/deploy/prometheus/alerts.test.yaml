@@ -620,3 +620,25 @@ tests:
             exp_annotations:
               summary: "node 1 of jangbu uses 90% of its memory"
               runbook_url: docs/operating/runbook/JangbuMemoryShort.md
+
+  - name: a publisher that stays behind or is down fires, and is not taken for a cluster
+    interval: 30s
+    input_series:
+      - { series: 'jangbu_publish_lag_seconds{job="publish",instance="stuck"}', values: '0+30x8' }
+      - { series: 'up{job="publish",instance="stuck"}', values: '1x8' }
+      - { series: 'jangbu_publish_lag_seconds{job="publish",instance="recovers"}', values: '0 0 30 60 90 0 0 0 0' }
+      - { series: 'up{job="publish-shop",instance="exited"}', values: '1 1 1 0 0 0 0 0 0' }
+    alert_rule_test:
+      - { alertname: JangbuPublisherBehind, eval_time: 2m, exp_alerts: [] }
+      - alertname: JangbuPublisherBehind
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: publish, instance: stuck }
+            exp_annotations:
+              summary: "the publisher stuck of publish is more than a minute behind, or down"
+              runbook_url: docs/operating/runbook/JangbuPublisherBehind.md
+          - exp_labels: { severity: warning, job: publish-shop, instance: exited }
+            exp_annotations:
+              summary: "the publisher exited of publish-shop is more than a minute behind, or down"
+              runbook_url: docs/operating/runbook/JangbuPublisherBehind.md
+      - { alertname: JangbuNoLeader, eval_time: 4m, exp_alerts: [] }

@@ -5,6 +5,7 @@
 #
 # Each alert links to its runbook page. The rules treat each `job` as one
 # cluster: scrape two clusters as two jobs. Thresholds fit nodes in one metropolis; for a continent raise the two latencies.
+# The names of clusters' jobs begin with `jangbu`, those of publishers' jobs with `publish`.
 #
 #   promtool check rules alerts.yaml && promtool test rules alerts.test.yaml
 groups:
@@ -135,6 +136,15 @@ groups:
         annotations:
           summary: "the newest backup of {{ $labels.job }} is more than a day old, or there is none"
           runbook_url: docs/operating/runbook/JangbuBackupOld.md
+
+      - alert: JangbuPublisherBehind
+        # A publisher that has exited, as after a restore, exports no lag.
+        expr: jangbu_publish_lag_seconds > 60 or up{job=~"publish.*"} == 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "the publisher {{ $labels.instance }} of {{ $labels.job }} is more than a minute behind, or down"
+          runbook_url: docs/operating/runbook/JangbuPublisherBehind.md
 
   - name: jangbu-load
     rules:

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use jangbu_ledger::{
-    AccountFilter, AccountFilterFlags, AccountId, ChangeEventsFilter, Invalid, QueryFilter, QueryFilterFlags,
-    TransferId,
+    AccountFilter, AccountFilterFlags, AccountId, ChangeEventsFilter, Cursor, EventsStart, Invalid, QueryFilter,
+    QueryFilterFlags, TransferId,
 };
 
 use super::{
@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{
     Malformed,
-    jangbu::v1::{self, read_options},
+    jangbu::v1::{self, change_events_filter::Start, read_options},
 };
 
 /// The highest bound of a read with bounded staleness: an hour. Beyond it use [`Consistency::Local`].
@@ -180,18 +180,36 @@ pub fn query_filter_to_wire(filter: &QueryFilter) -> v1::QueryFilter {
 }
 
 pub fn change_events_filter(filter: Option<&v1::ChangeEventsFilter>) -> Result<ChangeEventsFilter, Malformed> {
-    let wire = present(filter)?;
-    let filter =
-        ChangeEventsFilter { timestamp_min: wire.timestamp_min, timestamp_max: wire.timestamp_max, limit: wire.limit };
+    let v1::ChangeEventsFilter { start, timestamp_min, timestamp_max, ledger, limit } = *present(filter)?;
+    let start = start.map_or_else(EventsStart::default, |start| match start {
+        Start::Cursor(cursor) => EventsStart::After(cursor.into()),
+        Start::NumberMin(number) => EventsStart::Number(number),
+        Start::TransferId(id) => EventsStart::Transfer(TransferId(u128_from_wire(&Some(id)))),
+    });
+    let filter = ChangeEventsFilter { start, timestamp_min, timestamp_max, ledger, limit };
     filter.validate().map_err(in_filter)?;
     Ok(filter)
 }
 
 pub fn change_events_filter_to_wire(filter: &ChangeEventsFilter) -> v1::ChangeEventsFilter {
-    v1::ChangeEventsFilter {
-        timestamp_min: filter.timestamp_min,
-        timestamp_max: filter.timestamp_max,
-        limit: filter.limit,
+    let ChangeEventsFilter { start, timestamp_min, timestamp_max, ledger, limit } = *filter;
+    let start = match start {
+        EventsStart::After(cursor) => Start::Cursor(cursor.into()),
+        EventsStart::Number(number) => Start::NumberMin(number),
+        EventsStart::Transfer(id) => Start::TransferId(uint128(id.0)),
+    };
+    v1::ChangeEventsFilter { start: Some(start), timestamp_min, timestamp_max, ledger, limit }
+}
+
+impl From<v1::Cursor> for Cursor {
+    fn from(v1::Cursor { number, timestamp }: v1::Cursor) -> Cursor {
+        Cursor { number, timestamp }
+    }
+}
+
+impl From<Cursor> for v1::Cursor {
+    fn from(Cursor { number, timestamp }: Cursor) -> v1::Cursor {
+        v1::Cursor { number, timestamp }
     }
 }
 

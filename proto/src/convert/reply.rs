@@ -1,8 +1,8 @@
 //! Replies: results, records, balances, change events.
 
 use jangbu_ledger::{
-    Account, AccountBalance, Amount, Balances, CreateAccountStatus, CreateResult, CreateTransferStatus, EventKind,
-    PendingState, Transfer, TransferId,
+    Account, AccountBalance, Amount, Balances, CreateAccountStatus, CreateResult, CreateTransferStatus, Cursor,
+    EventKind, PendingState, Transfer, TransferId,
 };
 
 use super::{
@@ -43,6 +43,8 @@ impl CreateStatus for CreateTransferStatus {
 /// One change of balances, with both accounts as they were right after it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ChangeEvent {
+    /// The events of all ledgers are numbered together, from 0.
+    pub number: u64,
     /// When it happened; unique and increasing over all events.
     pub timestamp: u64,
     pub kind: EventKind,
@@ -52,13 +54,22 @@ pub struct ChangeEvent {
     pub credit_account: Account,
 }
 
+impl ChangeEvent {
+    /// The position behind this event.
+    pub fn cursor(&self) -> Cursor {
+        Cursor { number: self.number, timestamp: self.timestamp }
+    }
+}
+
 /// A page of change events, oldest first.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ChangeEvents {
     /// May be empty before the end, if only events of other ledgers were examined.
     pub events: Vec<ChangeEvent>,
-    /// The cursor: every event up to this timestamp was returned, or is of another ledger.
-    pub next_after: u64,
+    /// Of the last event that was examined: each up to it was returned, or doesn't match.
+    pub cursor: Cursor,
+    /// Whether the replica has further events to examine.
+    pub has_more: bool,
 }
 
 /// The most refunds that [`TransferDetails`] lists. The others are in the statements of the two accounts.
@@ -252,13 +263,14 @@ fn balance_to_wire(balance: &AccountBalance) -> v1::AccountBalance {
     }
 }
 
-pub fn change_events_reply(read_at: v1::ReadAt, events: &[ChangeEvent], next_after: u64) -> v1::ChangeEventsReply {
-    let events = events.iter().map(change_event_to_wire).collect();
-    v1::ChangeEventsReply { read_at: Some(read_at), events, next_after }
+pub fn change_events_reply(read_at: v1::ReadAt, page: &ChangeEvents) -> v1::ChangeEventsReply {
+    let events = page.events.iter().map(change_event_to_wire).collect();
+    v1::ChangeEventsReply { read_at: Some(read_at), events, cursor: Some(page.cursor.into()), has_more: page.has_more }
 }
 
 fn change_event_to_wire(event: &ChangeEvent) -> v1::ChangeEvent {
     v1::ChangeEvent {
+        number: event.number,
         timestamp: event.timestamp,
         r#type: event.kind.code().into(),
         transfer: Some(transfer_to_wire(&event.transfer)),
@@ -317,8 +329,13 @@ pub fn balance_at(reply: &v1::BalanceAtReply) -> Option<PostedBalance> {
     })
 }
 
-pub fn change_events(wire: &[v1::ChangeEvent]) -> Result<Vec<ChangeEvent>, Malformed> {
-    read_list("events", wire, read_change_event)
+pub fn change_events(reply: &v1::ChangeEventsReply) -> Result<ChangeEvents, Malformed> {
+    let cursor = reply.cursor.ok_or_else(|| Malformed::new("cursor", "is missing"))?.into();
+    Ok(ChangeEvents {
+        events: read_list("events", &reply.events, read_change_event)?,
+        cursor,
+        has_more: reply.has_more,
+    })
 }
 
 fn read_list<W, T>(list: &str, wire: &[W], read: impl Fn(&W) -> Result<T, Malformed>) -> Result<Vec<T>, Malformed> {
@@ -344,6 +361,7 @@ fn read_change_event(wire: &v1::ChangeEvent) -> Result<ChangeEvent, Malformed> {
         .and_then(EventKind::from_code)
         .ok_or_else(|| Malformed::new("type", format!("unknown type {}", wire.r#type)))?;
     Ok(ChangeEvent {
+        number: wire.number,
         timestamp: wire.timestamp,
         kind,
         transfer: read_part("transfer", &wire.transfer, transfer_from_wire)?,

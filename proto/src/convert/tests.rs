@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use jangbu_ledger::{
     Account, AccountBalance, AccountFilter, AccountFilterFlags, AccountFlags, AccountId, Amount, Balances,
-    ChangeEventsFilter, CreateAccountStatus, CreateResult, CreateTransferStatus, EventKind, QueryFilter,
-    QueryFilterFlags, Text, Transfer, TransferFlags, TransferId,
+    ChangeEventsFilter, CreateAccountStatus, CreateResult, CreateTransferStatus, Cursor, EventKind, EventsStart,
+    QueryFilter, QueryFilterFlags, Text, Transfer, TransferFlags, TransferId,
 };
 use proptest::{collection::vec, prelude::*};
 
@@ -77,8 +77,9 @@ fn transfer() -> impl Strategy<Value = Transfer> {
 }
 
 fn change_event() -> impl Strategy<Value = ChangeEvent> {
-    (any::<u64>(), 0u8..5, transfer(), account(), account()).prop_map(
-        |(timestamp, kind, transfer, debit_account, credit_account)| ChangeEvent {
+    (any::<(u64, u64)>(), 0u8..5, transfer(), account(), account()).prop_map(
+        |((number, timestamp), kind, transfer, debit_account, credit_account)| ChangeEvent {
+            number,
             timestamp,
             kind: EventKind::from_code(kind).expect("it is one of the five"),
             transfer,
@@ -135,9 +136,10 @@ proptest! {
     }
 
     #[test]
-    fn change_events_round_trip(events in vec(change_event(), 0..8)) {
-        let reply = over_the_wire(change_events_reply(READ_AT, &events, 0));
-        prop_assert_eq!(change_events(&reply.events), Ok(events));
+    fn change_events_round_trip(events in vec(change_event(), 0..8), has_more in any::<bool>()) {
+        let page = ChangeEvents { events, cursor: Cursor { number: 3, timestamp: 4 }, has_more };
+        let reply = over_the_wire(change_events_reply(READ_AT, &page));
+        prop_assert_eq!(change_events(&reply), Ok(page));
     }
 
     #[test]
@@ -210,9 +212,12 @@ fn filters_round_trip() {
     let wire = over_the_wire(query_filter_to_wire(&query_filter));
     assert_eq!(super::query_filter(Some(&wire)), Ok(query_filter));
 
-    let events_filter = ChangeEventsFilter { timestamp_min: 1, timestamp_max: 0, limit: 1 };
-    let wire = over_the_wire(change_events_filter_to_wire(&events_filter));
-    assert_eq!(change_events_filter(Some(&wire)), Ok(events_filter));
+    let after = EventsStart::After(Cursor { number: 3, timestamp: 4 });
+    for start in [EventsStart::default(), after, EventsStart::Number(0), EventsStart::Transfer(TransferId(1 << 70))] {
+        let events_filter = ChangeEventsFilter { start, timestamp_min: 1, timestamp_max: 2, ledger: 5, limit: 6 };
+        let wire = over_the_wire(change_events_filter_to_wire(&events_filter));
+        assert_eq!(change_events_filter(Some(&wire)), Ok(events_filter));
+    }
 }
 
 #[test]
@@ -280,13 +285,15 @@ fn the_largest_messages_stay_within_their_bounds() {
     let request = accounts_to_wire(&vec![account.clone(); EVENTS_MAX]);
     assert!(request.encoded_len() < CLIENT_MESSAGE_BYTES_MAX, "{}", request.encoded_len());
     let event = ChangeEvent {
+        number: u64::MAX,
         timestamp: u64::MAX,
         kind: EventKind::Expired,
         transfer,
         debit_account: account.clone(),
         credit_account: account,
     };
-    let reply = change_events_reply(READ_AT, &vec![event; EVENTS_MAX], u64::MAX);
+    let page = ChangeEvents { cursor: event.cursor(), events: vec![event; EVENTS_MAX], has_more: true };
+    let reply = change_events_reply(READ_AT, &page);
     assert!(reply.encoded_len() < CLIENT_REPLY_BYTES_MAX, "{}", reply.encoded_len());
 }
 
@@ -428,7 +435,8 @@ fn each_field_of_a_query_filter_is_checked() {
 #[test]
 fn each_field_of_a_change_events_filter_is_checked() {
     let check = |timestamp_min, timestamp_max, limit| {
-        refused(change_events_filter(Some(&v1::ChangeEventsFilter { timestamp_min, timestamp_max, limit })))
+        let filter = v1::ChangeEventsFilter { timestamp_min, timestamp_max, limit, ..Default::default() };
+        refused(change_events_filter(Some(&filter)))
     };
     assert_eq!(check(1 << 63, 0, 1), "filter.timestamp_min");
     assert_eq!(check(3, 2, 1), "filter.timestamp_max");
@@ -523,10 +531,11 @@ fn an_incomplete_change_event_is_refused() {
         ..Default::default()
     };
     let check = |alter: fn(&mut v1::ChangeEvent)| {
-        let mut event = whole.clone();
-        assert!(change_events(std::slice::from_ref(&event)).is_ok());
-        alter(&mut event);
-        refused(change_events(&[event]))
+        let (events, cursor) = (vec![whole.clone()], Some(v1::Cursor::default()));
+        let mut reply = v1::ChangeEventsReply { events, cursor, ..Default::default() };
+        assert!(change_events(&reply).is_ok());
+        alter(&mut reply.events[0]);
+        refused(change_events(&reply))
     };
     assert_eq!(check(|event| event.r#type = 5), "events[0].type");
     assert_eq!(check(|event| event.r#type = -1), "events[0].type");

@@ -168,6 +168,7 @@ impl PendingView {
 
 #[derive(Debug, Serialize)]
 pub struct ChangeEventView {
+    pub cursor: String,
     pub timestamp: String,
     #[serde(rename = "type")]
     pub kind: &'static str,
@@ -179,6 +180,7 @@ pub struct ChangeEventView {
 impl From<&ChangeEvent> for ChangeEventView {
     fn from(event: &ChangeEvent) -> ChangeEventView {
         ChangeEventView {
+            cursor: event.cursor().to_string(),
             timestamp: event.timestamp.to_string(),
             kind: event_kind_name(event.kind),
             transfer: TransferView::from(&event.transfer),
@@ -216,7 +218,14 @@ mod tests {
         let account = Account::default();
         assert_eq!(serde_json::to_value(AccountView::from(&account)).unwrap()["limit"], "0");
         let (transfer, debit_account, credit_account) = (Transfer::default(), account.clone(), account);
-        let event = ChangeEvent { timestamp: 1, kind: EventKind::SinglePhase, transfer, debit_account, credit_account };
+        let event = ChangeEvent {
+            number: 0,
+            timestamp: 1,
+            kind: EventKind::SinglePhase,
+            transfer,
+            debit_account,
+            credit_account,
+        };
         assert!(!serde_json::to_string(&ChangeEventView::from(&event)).unwrap().contains("limit"));
     }
 

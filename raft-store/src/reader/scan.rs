@@ -1,13 +1,17 @@
 //! Scans the journal for transfers and change events that match a filter.
 
-use std::sync::Arc;
-
-use jangbu_ledger::{Amount, ChangeEventsFilter, EventNumber, JournalEvent, QueryFilter, Side, Transfer};
-use jangbu_proto::convert::ChangeEvent;
+use jangbu_ledger::{
+    Amount, ChangeEventsFilter, Cursor, EventNumber, EventsStart, JournalEvent, QueryFilter, Side, Transfer,
+};
+use jangbu_proto::convert::{ChangeEvent, ChangeEvents};
 use jangbu_raft_log::error::StoreError;
 
 use super::{Page, Read, StateReader, event_in_memory};
-use crate::{flushed_state::FlushedState, journal, state::ReplicaState};
+use crate::{
+    flushed_state::{FlushedState, FoundId},
+    journal,
+    state::ReplicaState,
+};
 
 /// Events that one query examines at most: about 0.1 s of work.
 pub const EXAMINED_MAX: usize = 65_536;
@@ -21,6 +25,15 @@ const DISK_CHUNK: usize = 4_096;
 /// A page of change events ends with this much text. Each event has that of its transfer and of both accounts, and a full page of the longest
 /// would take several times as long to encode as any other response.
 const PAGE_TEXT_BYTES_MAX: usize = 1 << 20;
+
+/// Why a read of change events can't begin where its filter says.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum MissingStart {
+    /// There is no such transfer.
+    Transfer,
+    /// This replica doesn't have the event before the start. If that `is_beyond_end`, a stale replica may still get it.
+    Event { last_common: Cursor, is_beyond_end: bool },
+}
 
 impl StateReader {
     pub async fn query_transfers(&self, filter: QueryFilter) -> Result<Read<Page<Transfer>>, StoreError> {
@@ -42,37 +55,71 @@ impl StateReader {
         Ok(Read { at, value: page.map(|event| event.transfer) })
     }
 
-    /// The change events of these ledgers (`None`: of all), oldest first. `scanned_to` is the time of an event, not of a transfer.
+    /// The change events that match, oldest first. A transfer of a ledger that isn't granted is no start.
     pub async fn change_events(
         &self,
         filter: ChangeEventsFilter,
-        ledgers: Option<Vec<u32>>,
-    ) -> Result<Read<Page<ChangeEvent>>, StoreError> {
+        is_granted: impl Fn(u32) -> bool + Clone + Send + 'static,
+    ) -> Result<Read<Result<ChangeEvents, MissingStart>>, StoreError> {
+        let start = match filter.start {
+            EventsStart::After(cursor) => Some(EventNumber(cursor.next_number())),
+            EventsStart::Number(number) => Some(EventNumber(number)),
+            EventsStart::Transfer(id) => match self.find_ids(&[id]).await?.value.remove(&id) {
+                Some(FoundId::Event(number, transfer)) if is_granted(transfer.ledger) => Some(number),
+                _ => None,
+            },
+        };
         let (at, end) = {
             let state = self.loaded_state();
             (state.point(), state.books.head().next_event)
         };
-        let first = self.first_event_at(filter.timestamp_min, end).await?;
-        let ledgers = ledgers.map(Arc::new);
-        let matches = move |event: &JournalEvent| {
-            filter.matches(event.timestamp)
-                && ledgers.as_ref().is_none_or(|ledgers| ledgers.contains(&event.transfer.ledger))
-        };
-        let scan = self.run_scan(first, end, false, filter.limit as usize, matches).await?;
-        let mut scanned_to = if scan.has_stopped_early() { scan.last_event_timestamp } else { 0 };
-        let state = self.loaded_state();
-        let (mut items, mut text_bytes) = (Vec::<ChangeEvent>::with_capacity(scan.items.len()), 0);
-        for event in scan.items {
-            if text_bytes >= PAGE_TEXT_BYTES_MAX {
-                scanned_to = items[items.len() - 1].timestamp;
-                break;
-            }
-            let event = change_event(&state, event);
-            let texts = [&event.transfer.text, &event.debit_account.text, &event.credit_account.text];
-            text_bytes += texts.iter().map(|text| text.reference().len() + text.memo().len()).sum::<usize>();
-            items.push(event);
+        let Some(start) = start else { return Ok(Read { at, value: Err(MissingStart::Transfer) }) };
+        if let Some(missing) = self.check_start(filter.start, start, end).await? {
+            return Ok(Read { at, value: Err(missing) });
         }
-        Ok(Read { at, value: Page { items, scanned_to } })
+        let (min, max) = (filter.timestamp_min, filter.timestamp_max);
+        let first = if min == 0 { start } else { self.first_event_at(min, end).await?.max(start) };
+        let last = if max == 0 { end } else { self.first_event_at(max + 1, end).await? };
+        let matches = move |event: &JournalEvent| {
+            is_granted(event.transfer.ledger) && (filter.ledger == 0 || filter.ledger == event.transfer.ledger)
+        };
+        let scan = self.run_scan(first, last, false, filter.limit as usize, matches).await?;
+        let (events, cut_at) = with_accounts(&self.loaded_state(), scan.items);
+        let next = cut_at.unwrap_or(scan.first);
+        let cursor = self.cursor_before(next).await?;
+        Ok(Read { at, value: Ok(ChangeEvents { events, cursor, has_more: next < last }) })
+    }
+
+    /// Checks that all events before `number`, where `start` points, are in this history of `end` events.
+    async fn check_start(
+        &self,
+        start: EventsStart,
+        number: EventNumber,
+        end: EventNumber,
+    ) -> Result<Option<MissingStart>, StoreError> {
+        let is_beyond_end = number > end;
+        let common_end = match start {
+            EventsStart::After(cursor) if is_beyond_end || self.cursor_before(number).await? != cursor => {
+                self.first_event_at(cursor.timestamp + 1, end).await?
+            }
+            _ if is_beyond_end => end,
+            _ => return Ok(None),
+        };
+        Ok(Some(MissingStart::Event { last_common: self.cursor_before(common_end).await?, is_beyond_end }))
+    }
+
+    /// The cursor of the event before `next`, which exists.
+    async fn cursor_before(&self, next: EventNumber) -> Result<Cursor, StoreError> {
+        let Some(number) = next.0.checked_sub(1) else { return Ok(Cursor::START) };
+        let flushed = {
+            let state = self.loaded_state();
+            if let Some(event) = state.books.recent_event(EventNumber(number)) {
+                return Ok(Cursor { number, timestamp: event.timestamp });
+            }
+            state.flushed.clone()
+        };
+        let event = self.on_disk(move || flushed.event(EventNumber(number))).await?;
+        Ok(Cursor { number, timestamp: event.timestamp })
     }
 
     /// Scans the events of [first, end) in either direction, on disk and in memory, until `limit` match.
@@ -87,7 +134,7 @@ impl StateReader {
         let scan = self.run_scan(first, end, reversed, limit, matches).await?;
         let scanned_to = if scan.has_stopped_early() { scan.last_timestamp } else { 0 };
         assert_eq!(scanned_to != 0, scan.has_stopped_early(), "a scan begins at a transfer");
-        Ok(Page { items: scan.items, scanned_to })
+        Ok(Page { items: scan.items.into_iter().map(|(_, event)| event).collect(), scanned_to })
     }
 
     async fn run_scan(
@@ -98,9 +145,7 @@ impl StateReader {
         limit: usize,
         matches: impl Fn(&JournalEvent) -> bool + Clone + Send + 'static,
     ) -> Result<Scan, StoreError> {
-        let (last_timestamp, last_event_timestamp) = (0, 0);
-        let items = Vec::new();
-        let mut scan = Scan { first, end, reversed, limit, examined: 0, items, last_timestamp, last_event_timestamp };
+        let mut scan = Scan { first, end, reversed, limit, examined: 0, items: Vec::new(), last_timestamp: 0 };
         while !scan.is_done() {
             let flushed = {
                 let state = self.loaded_state();
@@ -193,11 +238,9 @@ struct Scan {
     reversed: bool,
     limit: usize,
     examined: usize,
-    items: Vec<JournalEvent>,
-    /// Of the last transfer that was examined, …
+    items: Vec<(EventNumber, JournalEvent)>,
+    /// Of the last transfer that was examined.
     last_timestamp: u64,
-    /// … and of the last event.
-    last_event_timestamp: u64,
 }
 
 impl Scan {
@@ -217,13 +260,12 @@ impl Scan {
 
     fn look(&mut self, event: &JournalEvent, matches: &impl Fn(&JournalEvent) -> bool) {
         if matches(event) {
-            self.items.push(event.clone());
+            self.items.push((self.next(), event.clone()));
         }
         // An expiry's transfer is older, and its timestamp says nothing about how far the scan got.
         if event.kind.records_transfer() {
             self.last_timestamp = event.transfer.timestamp;
         }
-        self.last_event_timestamp = event.timestamp;
         self.examined += 1;
         if self.reversed { self.end.0 -= 1 } else { self.first.0 += 1 }
     }
@@ -264,7 +306,25 @@ impl Scan {
     }
 }
 
-fn change_event(state: &ReplicaState, event: JournalEvent) -> ChangeEvent {
+/// Returns the change events, and the number of the first one that is left out because of the page's text.
+fn with_accounts(
+    state: &ReplicaState,
+    found: Vec<(EventNumber, JournalEvent)>,
+) -> (Vec<ChangeEvent>, Option<EventNumber>) {
+    let (mut events, mut text_bytes) = (Vec::with_capacity(found.len()), 0);
+    for (number, event) in found {
+        if text_bytes >= PAGE_TEXT_BYTES_MAX {
+            return (events, Some(number));
+        }
+        let event = change_event(state, number, event);
+        let texts = [&event.transfer.text, &event.debit_account.text, &event.credit_account.text];
+        text_bytes += texts.iter().map(|text| text.reference().len() + text.memo().len()).sum::<usize>();
+        events.push(event);
+    }
+    (events, None)
+}
+
+fn change_event(state: &ReplicaState, number: EventNumber, event: JournalEvent) -> ChangeEvent {
     let account_after = |side: &Side| {
         let mut account = *state.books.record_at(side.slot);
         account.set_side(side);
@@ -272,6 +332,7 @@ fn change_event(state: &ReplicaState, event: JournalEvent) -> ChangeEvent {
         account.with(Amount::ZERO, state.books.account_text(side.slot))
     };
     ChangeEvent {
+        number: number.0,
         timestamp: event.timestamp,
         kind: event.kind,
         transfer: event.transfer,

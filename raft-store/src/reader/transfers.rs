@@ -68,7 +68,7 @@ impl StateReader {
     }
 
     /// Finds the ids that are used: by a transfer, or burnt.
-    async fn find_ids(&self, ids: &[TransferId]) -> Result<Read<BTreeMap<TransferId, FoundId>>, StoreError> {
+    pub(super) async fn find_ids(&self, ids: &[TransferId]) -> Result<Read<BTreeMap<TransferId, FoundId>>, StoreError> {
         let (mut found, mut unknown) = (BTreeMap::new(), Vec::new());
         let (at, flushed) = {
             let state = self.loaded_state();

@@ -5,8 +5,8 @@ use std::{ops::Range, pin::pin};
 
 use futures_util::FutureExt as _;
 use jangbu_ledger::{
-    Account, AccountFilter, AccountFilterFlags, AccountFlags, AccountId, EVENTS_MAX, QueryFilter, QueryFilterFlags,
-    Transfer, TransferFlags, TransferId,
+    Account, AccountFilter, AccountFilterFlags, AccountFlags, AccountId, ChangeEventsFilter, Cursor, EVENTS_MAX,
+    QueryFilter, QueryFilterFlags, Transfer, TransferFlags, TransferId,
 };
 use jangbu_raft_store::{StateConfig, reader::EXAMINED_MAX};
 
@@ -203,11 +203,9 @@ fn a_page_of_change_events_with_much_text_ends_early_at_a_cursor() {
     let long = text(&"r".repeat(64), &"m".repeat(255));
     let replica = &mut replica(&[1, 2].map(|id| Account { text: long.clone(), ..account(id) }));
     create(replica, 2 * SECOND, 10..2_010, |id| Transfer { text: long.clone(), ..transfer(id, 1, 2, 1) });
-    let mut page = |timestamp_min| {
-        let filter = jangbu_ledger::ChangeEventsFilter { timestamp_min, timestamp_max: 0, limit: 8_189 };
-        now(replica.store().reader.change_events(filter, None)).unwrap().value
-    };
-    let first = page(0);
-    let second = page(first.scanned_to + 1);
-    assert_eq!((first.items.len(), second.items.len(), second.scanned_to), (1_096, 904, 0));
+    let reader = replica.store().reader.clone();
+    let page = |cursor| now(reader.change_events(ChangeEventsFilter::after(cursor), |_| true)).unwrap().value.unwrap();
+    let first = page(Cursor::START);
+    let second = page(first.cursor);
+    assert_eq!((first.events.len(), first.has_more, second.events.len(), second.has_more), (1_096, true, 904, false));
 }

@@ -50,7 +50,7 @@ fn run_every_query(replica: &mut Replica) -> Option<StoreError> {
     let everything = async {
         let head = store.reader.head();
         store.reader.verify(None).await?;
-        store.reader.change_events(ChangeEventsFilter { limit: 8_189, ..Default::default() }, None).await?;
+        store.reader.change_events(ChangeEventsFilter { limit: 8_189, ..Default::default() }, |_| true).await?;
         store.reader.lookup_transfers((1..=600).map(TransferId).collect()).await?;
         for id in 1..=40 {
             let flags = jangbu_ledger::AccountFilterFlags(3);

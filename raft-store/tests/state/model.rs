@@ -10,7 +10,7 @@ use jangbu_proto::{
 };
 use jangbu_raft_store::{
     testing::Dice,
-    {StateConfig, state_machine::PULSE_EXPIRIES_MAX},
+    {MissingStart, StateConfig, StateReader, state_machine::PULSE_EXPIRIES_MAX},
 };
 use openraft::{EntryPayload, storage::RaftStateMachine};
 
@@ -509,12 +509,29 @@ impl Trial {
 
     fn compare_change_events(&mut self) {
         let (timestamp_min, timestamp_max) = self.some_range();
-        let filter = ChangeEventsFilter { timestamp_min, timestamp_max, limit: 1 + self.work.dice.below(300) as u32 };
-        let answer = now(self.replica.store().reader.change_events(filter, None)).unwrap();
-        let expected: Vec<&JournalEvent> =
-            self.model.events().filter(|event| filter.matches(event.timestamp)).take(filter.limit as usize).collect();
-        assert_eq!(answer.value.items.len(), expected.len(), "{filter:?}");
-        for (event, expected) in answer.value.items.iter().zip(expected) {
+        let mut dice = Dice(self.work.dice.roll());
+        let events: Vec<&JournalEvent> = self.model.events().collect();
+        let start_at = if dice.one_in(3) { 0 } else { dice.below(events.len() as u64 + 1) as usize };
+        let start = match (dice.below(3), events.get(start_at)) {
+            (0, Some(event)) if event.kind.records_transfer() => EventsStart::Transfer(event.transfer.id),
+            (1, _) => EventsStart::Number(start_at as u64),
+            _ => EventsStart::After(cursor_before(&events, start_at)),
+        };
+        let (ledger, limit) = (dice.below(3) as u32, 1 + dice.below(300) as usize);
+        let filter = ChangeEventsFilter { start, timestamp_min, timestamp_max, ledger, limit: limit as u32 };
+        let reader = self.replica.store().reader.clone();
+        compare_missing_starts(&reader, &events, &mut dice);
+        let page = now(reader.change_events(filter, |_| true)).unwrap().value.unwrap();
+
+        let first = events.partition_point(|event| event.timestamp < timestamp_min).max(start_at);
+        let end = events.partition_point(|event| timestamp_max == 0 || event.timestamp <= timestamp_max);
+        let matches = |number: &usize| ledger == 0 || events[*number].transfer.ledger == ledger;
+        let numbers: Vec<usize> = (first..end).filter(matches).take(limit).collect();
+        let next = numbers.get(limit - 1).map_or(first.max(end), |last| last + 1);
+        assert_eq!(page.events.iter().map(|event| event.number as usize).collect::<Vec<_>>(), numbers, "{filter:?}");
+        assert_eq!((page.cursor, page.has_more), (cursor_before(&events, next), next < end), "{filter:?}");
+        for event in &page.events {
+            let expected = events[event.number as usize];
             assert_eq!(
                 (event.timestamp, event.kind, &event.transfer),
                 (expected.timestamp, expected.kind, &expected.transfer)
@@ -526,6 +543,33 @@ impl Trial {
             assert_eq!(event.debit_account.text, self.model.books.account_text(expected.debit.slot));
             assert_eq!(event.debit_account.limit, Amount::ZERO);
         }
+    }
+}
+
+fn cursor_before(events: &[&JournalEvent], next: usize) -> Cursor {
+    let behind = |number: usize| Cursor { number: number as u64, timestamp: events[number].timestamp };
+    next.checked_sub(1).map_or(Cursor::START, behind)
+}
+
+/// Starts of another history, of a longer one, and at transfers that the caller can't see.
+fn compare_missing_starts(reader: &StateReader, events: &[&JournalEvent], dice: &mut Dice) {
+    let missing = |start| {
+        let filter = ChangeEventsFilter { start, limit: 1, ..Default::default() };
+        now(reader.change_events(filter, |ledger| ledger == 1)).unwrap().value.err()
+    };
+    let count = events.len() as u64;
+    let last_common = cursor_before(events, dice.below(count + 1) as usize);
+    let number = last_common.next_number() + dice.below(count + 1);
+    let cursor = Cursor { number, timestamp: last_common.timestamp.max(1) };
+    let is_beyond_end = number >= count;
+    assert_eq!(missing(EventsStart::After(cursor)), Some(MissingStart::Event { last_common, is_beyond_end }));
+
+    let last_common = cursor_before(events, events.len());
+    assert_eq!(missing(EventsStart::Number(count + 1)), Some(MissingStart::Event { last_common, is_beyond_end: true }));
+
+    let foreign = events.iter().map(|event| &event.transfer).find(|transfer| transfer.ledger == 2);
+    for id in foreign.map(|transfer| transfer.id).into_iter().chain([TransferId(u128::MAX - 9)]) {
+        assert_eq!(missing(EventsStart::Transfer(id)), Some(MissingStart::Transfer));
     }
 }
 

@@ -43,8 +43,9 @@ async fn read_until(done: Arc<AtomicBool>, reader: StateReader, answers: Arc<Ato
         let expected = (read.at.log_index.saturating_sub(1) * TRANSFERS_PER_ENTRY).min(8_189);
         assert_eq!(read.value.items.len() as u64, expected);
 
-        let read = reader.change_events(ChangeEventsFilter { limit: 8_189, ..Default::default() }, None).await.unwrap();
-        assert!(read.value.items.windows(2).all(|pair| pair[0].timestamp < pair[1].timestamp));
+        let read =
+            reader.change_events(ChangeEventsFilter { limit: 8_189, ..Default::default() }, |_| true).await.unwrap();
+        assert!(read.value.unwrap().events.windows(2).all(|pair| pair[0].timestamp < pair[1].timestamp));
 
         let known = reader.applied().log_index.saturating_sub(1) * TRANSFERS_PER_ENTRY;
         let ids: Vec<TransferId> = (1..=u128::from(known)).step_by(7).map(TransferId).collect();

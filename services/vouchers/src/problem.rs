@@ -100,7 +100,9 @@ impl From<Failure> for Problem {
                 ClientError::Unavailable { reason, .. } | ClientError::NotAllowed { reason, .. } => {
                     unavailable(if reason.is_empty() { "UNAVAILABLE" } else { &reason })
                 }
-                ClientError::OutcomeUnknown { .. } | ClientError::InvalidReply(_) => unknown(),
+                ClientError::OutcomeUnknown { .. }
+                | ClientError::InvalidReply(_)
+                | ClientError::HistoryChanged { .. } => unknown(),
             },
         }
     }

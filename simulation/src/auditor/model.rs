@@ -756,7 +756,7 @@ impl Model {
     pub fn event(&self, index: usize) -> ChangeEvent {
         let Entry { timestamp, kind, transfer, debit, credit } = self.entries[index];
         let [debit_account, credit_account] = [debit, credit].map(|account| Account { limit: 0, ..account });
-        ChangeEvent { timestamp, kind, transfer, debit_account, credit_account }
+        ChangeEvent { number: index as u64, timestamp, kind, transfer, debit_account, credit_account }
     }
 
     /// The rows of a complete response. `scanned_to`: how far the response says that it looked; 0: all the way.
@@ -784,17 +784,19 @@ impl Model {
                 filter.limit,
                 |transfer| matches_query(filter, transfer) && seen(transfer.timestamp, scanned_to, filter.reversed),
             )),
-            Op::ChangeEvents(filter) => {
-                let first = self.entries.partition_point(|entry| entry.timestamp < filter.timestamp_min);
-                let last = if filter.timestamp_max == 0 { u64::MAX } else { filter.timestamp_max };
-                Rows::Events(
-                    (first..self.entries.len())
-                        .take_while(|&index| self.entries[index].timestamp <= last)
-                        .take(filter.limit as usize)
-                        .map(|index| self.event(index))
-                        .collect(),
-                )
-            }
+            Op::ChangeEvents(filter) => Rows::Events(self.events_page(filter)),
+        }
+    }
+
+    fn events_page(&self, filter: &EventsFilter) -> EventsPage {
+        let max = if filter.timestamp_max == 0 { u64::MAX } else { filter.timestamp_max };
+        let first = self.entries.partition_point(|entry| entry.timestamp < filter.timestamp_min);
+        let end = self.entries.partition_point(|entry| entry.timestamp <= max);
+        let next = end.min(first + filter.limit as usize);
+        EventsPage {
+            events: (first..next).map(|index| self.event(index)).collect(),
+            cursor: next.checked_sub(1).map_or((0, 0), |last| (last as u64, self.entries[last].timestamp)),
+            has_more: next < end,
         }
     }
 

@@ -121,12 +121,21 @@ pub const EXPIRED: u8 = 4;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ChangeEvent {
+    pub number: u64,
     pub timestamp: u64,
     pub kind: u8,
     pub transfer: Transfer,
     /// Right after the event, without its limit.
     pub debit_account: Account,
     pub credit_account: Account,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct EventsPage {
+    pub events: Vec<ChangeEvent>,
+    /// Number and timestamp of the event before the next page; zeros if there is none.
+    pub cursor: (u64, u64),
+    pub has_more: bool,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -254,7 +263,7 @@ pub enum Rows {
     Transfers(Vec<Transfer>),
     Details(Vec<Details>),
     Balances(Vec<Balance>),
-    Events(Vec<ChangeEvent>),
+    Events(EventsPage),
 }
 
 impl Rows {
@@ -264,7 +273,7 @@ impl Rows {
             Rows::Transfers(rows) => rows.len(),
             Rows::Details(rows) => rows.len(),
             Rows::Balances(rows) => rows.len(),
-            Rows::Events(rows) => rows.len(),
+            Rows::Events(page) => page.events.len(),
         }
     }
 }

@@ -5,11 +5,12 @@ Choose a transfer's id and store it before the first attempt. From then on, the 
 
 from ._async_client import AsyncClient
 from ._client import Client
-from ._errors import Error, InvalidRequest, NotAllowed, OutcomeUnknown, Overloaded, Refused, Unavailable
+from ._errors import Error, HistoryChanged, InvalidRequest, NotAllowed, OutcomeUnknown, Overloaded, Refused, Unavailable
 from ._ids import IdGenerator
 from ._records import ALL, Account, BalanceAt, ChangeEvent, Created, Events, Hold, Transfer
 
 __all__ = [
-    "ALL", "Account", "AsyncClient", "BalanceAt", "ChangeEvent", "Client", "Created", "Error", "Events", "Hold",
-    "IdGenerator", "InvalidRequest", "NotAllowed", "OutcomeUnknown", "Overloaded", "Refused", "Transfer", "Unavailable",
+    "ALL", "Account", "AsyncClient", "BalanceAt", "ChangeEvent", "Client", "Created", "Error", "Events",
+    "HistoryChanged", "Hold", "IdGenerator", "InvalidRequest", "NotAllowed", "OutcomeUnknown", "Overloaded", "Refused",
+    "Transfer", "Unavailable",
 ]  # fmt: skip

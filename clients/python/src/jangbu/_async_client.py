@@ -88,11 +88,13 @@ class AsyncClient(BaseClient):
     def query_transfers(self, *, limit: int | None = None, **filters: Filter) -> AsyncIterator[Transfer]:
         return self._list(_calls.pages("/v1/transfers", Transfer, limit, filters, self._read))
 
-    async def events(self, after: int = 0, *, wait: float = 10.0) -> AsyncIterator[Events]:
+    async def events(
+        self, cursor: str = "0-0", *, after: int | datetime | None = None, ledger: int | None = None, wait: float = 10.0
+    ) -> AsyncIterator[Events]:
         while True:
-            page = await self._call(_calls.poll(after, wait, self._read))
+            page = await self._call(_calls.poll(cursor, after, ledger, wait, self._read))
             yield page
-            after = page.next_after
+            cursor = page.cursor
 
     async def _list(self, page: Call[Any] | None) -> AsyncIterator[Any]:
         while page:

@@ -269,16 +269,15 @@ def pages(path: str, record: type[R], limit: int | None, filters: Mapping[str, F
     return page(f"{path}?{urlencode({**query, 'read': read})}", limit)
 
 
-def poll(after: int, wait: float, read: str) -> Call[Events]:
-    def parse(body: Body) -> Events:
-        events = Events.from_json(body)
-        if events.next_after < after:
-            raise ValueError("the cursor went back")
-        return events
-
+def poll(cursor: str, after: int | datetime | None, ledger: int | None, wait: float, read: str) -> Call[Events]:
+    query: dict[str, Any] = {"cursor": checked_text("cursor", cursor)}
+    if after is not None:
+        query["after"] = nanoseconds("after", after)
+    if ledger is not None:
+        query["ledger"] = checked_int("ledger", ledger, 32)
     if type(wait) not in (int, float) or not 0 <= wait <= 60:
         raise InvalidRequest("wait", "must be from 0 to 60 seconds")
-    call = Call("GET", f"/v1/events?after={checked_int('after', after)}&wait={milliseconds(wait)}&read={read}", parse)
+    call = Call("GET", f"/v1/events?{urlencode(query)}&wait={milliseconds(wait)}&read={read}", Events.from_json)
     call.wait = wait
     return call
 

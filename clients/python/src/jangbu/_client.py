@@ -123,17 +123,19 @@ class Client(BaseClient):
         """Transfers by the same filters as `query_accounts`."""
         return self._list(_calls.pages("/v1/transfers", Transfer, limit, filters, self._read))
 
-    def events(self, after: int = 0, *, wait: float = 10.0) -> Iterator[Events]:
-        """All changes of balances after the cursor `after`, in order and without gaps, and then new ones as they
-        happen.
+    def events(
+        self, cursor: str = "0-0", *, after: int | datetime | None = None, ledger: int | None = None, wait: float = 10.0
+    ) -> Iterator[Events]:
+        """All changes of balances after `cursor` (by default from the start), in order and without gaps, and then new
+        ones as they happen. `after` selects those later than a time, and `ledger` those of one ledger.
 
         Yields at least every `wait` seconds, perhaps without events. After an error, call it again with the last
-        `next_after`.
+        page's `cursor`, unless the error is `HistoryChanged`.
         """
         while True:
-            page = self._call(_calls.poll(after, wait, self._read))
+            page = self._call(_calls.poll(cursor, after, ledger, wait, self._read))
             yield page
-            after = page.next_after
+            cursor = page.cursor
 
     def _list(self, page: Call[Any] | None) -> Iterator[Any]:
         while page:

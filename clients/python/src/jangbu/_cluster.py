@@ -24,7 +24,7 @@ from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 from ._calls import milliseconds
-from ._errors import Error, InvalidRequest, NotAllowed, Overloaded, Unavailable, refusal
+from ._errors import Error, HistoryChanged, InvalidRequest, NotAllowed, Overloaded, Unavailable, refusal
 from ._node import Node, NotSent
 
 if TYPE_CHECKING:
@@ -175,6 +175,8 @@ def _error(node: Node, status: int, content_type: str, problem: Mapping[str, Any
         failed = _Failed(Overloaded(problem.get("retry_after_ms", 500) / 1000, message), at_fault=False)
         failed.limit = problem.get("limit")
         raise failed
+    if reason == "HISTORY_CHANGED":
+        return HistoryChanged(problem["last_common"], message)
     if status >= 500 or status in (408, 429):
         raise _Failed(Unavailable(f"{node.address}: {message} ({reason})"))
     if status in (401, 403):

@@ -97,6 +97,17 @@ def _advice(status: str) -> str:
     return "what was refused had no effect"
 
 
+class HistoryChanged(Error):
+    """The cursor's event isn't in the cluster's history, as after a restore that lost it; a retry is useless.
+
+    `last_common`: the cursor of the last common event, unless an abandoned history was restored: check that you have seen it.
+    """
+
+    def __init__(self, last_common: str, message: str):
+        super().__init__(f"history changed: {message}")
+        self.last_common = last_common
+
+
 class Overloaded(Error):
     """The cluster or the client's queue has more load than capacity, and this call did nothing. Retry after
     `retry_after` seconds.

@@ -259,6 +259,8 @@ class Created(_Record):
 class ChangeEvent(_Record):
     """A change of balances, with both accounts as it left them."""
 
+    #: The position after this event.
+    cursor: str
     timestamp: int
     #: `single_phase`, or `two_phase_pending`, `_posted`, `_voided`, `_expired`.
     type: str
@@ -272,13 +274,23 @@ class Events(_Record):
     """Change events in their order, perhaps none."""
 
     events: Sequence[ChangeEvent]
-    #: The cursor. Store it together with what you made of the events, and go on from there.
-    next_after: int
+    #: The position after this page, an opaque string. Store it in one transaction with the effects of the events.
+    cursor: str
+    #: Whether the node has more events to examine. If not, the consumer has caught up.
+    has_more: bool
+
+
+def _cursor(value: object) -> str:
+    if not (value and isinstance(value, str)):
+        raise ValueError("the cursor is missing")
+    return value
 
 
 #: The fields that aren't numbers.
 _DECODERS: dict[str, Callable[[Any], object]] = {
     **dict.fromkeys(("status", "state", "type", *_TEXTS), str),
+    "cursor": _cursor,
+    "has_more": bool,
     "flags": tuple,
     "pending": Hold.from_json,
     "transfer": Transfer.from_json,

@@ -3,7 +3,7 @@
 use std::{ops::RangeInclusive, time::Duration};
 
 use futures_util::future::join_all;
-use jangbu_ledger::{AccountFilterFlags, Amount, TransferFlags};
+use jangbu_ledger::{AccountFilterFlags, Amount, Cursor, TransferFlags};
 use jangbu_proto::batch::EVENTS_MAX;
 use tokio::time::{Instant, sleep};
 
@@ -623,9 +623,47 @@ async fn unknown_outcomes_can_be_resolved() {
 #[tokio::test(start_paused = true)]
 async fn an_incomplete_reply_is_invalid() {
     let cluster = Cluster::start(1).await;
-    let filter = ChangeEventsFilter { limit: 1, ..Default::default() };
-    let error = cluster.client().get_change_events(&filter).await.unwrap_err();
-    assert_eq!(error, ClientError::InvalidReply(Malformed::new("read_at", "is missing")));
+    let mut follower = cluster.client().follow(ChangeEventsFilter::after(Cursor::START));
+    // A node without cursors would ignore the start, and send the first page again and again.
+    for (read_at, field) in [(None, "read_at"), (Some(ReadAt::default()), "cursor")] {
+        cluster.nodes[0].set_events_reply(v1::ChangeEventsReply { read_at, ..Default::default() });
+        let error = follower.next_page().await.unwrap_err();
+        assert_eq!(error, ClientError::InvalidReply(Malformed::new(field, "is missing")));
+    }
+}
+
+async fn next_ids(follower: &mut Follower) -> Vec<u128> {
+    follower.next_page().await.unwrap().events.iter().map(|event| event.transfer.id.0).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_long_poll_is_not_hedged() {
+    let cluster = Cluster::start(3).await;
+    let client = cluster.client();
+    let mut follower = client.follow(ChangeEventsFilter::after(Cursor::START));
+    assert!(next_ids(&mut follower).await.is_empty());
+    let pay = async {
+        sleep(Duration::from_millis(1_900)).await;
+        client.create_transfers(&[payment(1, 1)]).await.unwrap();
+    };
+    assert_eq!(tokio::join!(next_ids(&mut follower), pay).0, [1]);
+    assert_eq!(cluster.nodes.iter().map(|node| node.lookups_count()).collect::<Vec<_>>(), [2, 0, 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_continues_at_its_cursor_when_its_node_dies() {
+    let cluster = Cluster::start(2).await;
+    let client = cluster.client();
+    client.create_transfers(&[payment(1, 1), payment(2, 1)]).await.unwrap();
+    let mut follower = client.follow(ChangeEventsFilter::after(Cursor::START));
+    assert_eq!([next_ids(&mut follower).await, next_ids(&mut follower).await], [[1], [2]]);
+    let die = async {
+        sleep(Duration::from_millis(100)).await;
+        cluster.nodes[0].die();
+    };
+    assert!(tokio::join!(next_ids(&mut follower), die).0.is_empty());
+    client.create_transfers(&[payment(3, 1)]).await.unwrap();
+    assert_eq!(next_ids(&mut follower).await, [3]);
 }
 
 #[test]

@@ -6,8 +6,6 @@
 //!
 //! Not here: what the operations do (`service.rs`), the records' JSON (`proto::json`).
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use http::{
     HeaderValue, Response, StatusCode,
@@ -25,8 +23,6 @@ use jangbu_proto::{
     request::PackedRequest,
 };
 use serde::Serialize;
-use tokio::time::{Instant, sleep, sleep_until};
-use tokio_util::sync::CancellationToken;
 
 use super::{
     parameters::{Parameters, Window},
@@ -38,13 +34,6 @@ use crate::{
     group::read_index::ReadAt,
     service::{CallContext, EventOutcome, LedgerService},
 };
-
-/// The longest that a request for change events waits.
-const WAIT_MAX: Duration = Duration::from_secs(60);
-
-/// After something was applied: events that come together are answered together, and a node under load isn't asked at
-/// each entry.
-const EVENTS_PAUSE: Duration = Duration::from_millis(10);
 
 const DOCUMENT: &str = include_str!("openapi.json");
 const PAGE: &str = include_str!("index.html");
@@ -61,8 +50,7 @@ pub struct Call {
 
 type Answer = Result<Response<Bytes>, CallError>;
 
-/// `stop`: ends requests that only wait.
-pub async fn answer(service: &LedgerService, stop: &CancellationToken, call: Call) -> Answer {
+pub async fn answer(service: &LedgerService, call: Call) -> Answer {
     let Call { operation, context, id, mut parameters, body } = call;
     match operation {
         Operation::CreateAccount | Operation::CreateTransfer => {
@@ -110,7 +98,7 @@ pub async fn answer(service: &LedgerService, stop: &CancellationToken, call: Cal
         Operation::GetBalanceAt => get_balance_at(service, &context, parameters, id).await,
         Operation::QueryAccounts => query_accounts(service, &context, parameters).await,
         Operation::QueryTransfers => query_transfers(service, &context, parameters).await,
-        Operation::GetChangeEvents => get_change_events(service, context, parameters, stop).await,
+        Operation::GetChangeEvents => get_change_events(service, context, parameters).await,
         Operation::Document => {
             parameters.end()?;
             Ok(response(StatusCode::OK, "application/json", DOCUMENT))
@@ -471,53 +459,30 @@ async fn query_transfers(service: &LedgerService, call: &CallContext, mut parame
 #[derive(Serialize)]
 struct ChangeEvents {
     events: Vec<ChangeEventView>,
-    /// Continue with `after=` this.
-    next_after: String,
+    cursor: String,
+    has_more: bool,
     read_at: ReadAtView,
 }
 
-/// Answers as soon as there are events after `after`, or when `wait` is over; also after a scan that has reached its
-/// limit, so that each such scan counts as a call.
-async fn get_change_events(
-    service: &LedgerService,
-    mut call: CallContext,
-    mut parameters: Parameters,
-    stop: &CancellationToken,
-) -> Answer {
+async fn get_change_events(service: &LedgerService, call: CallContext, mut parameters: Parameters) -> Answer {
     let consistency = parameters.consistency()?;
-    let mut after = parameters.cursor()?;
-    let (until, limit) = (parameters.time("until")?, parameters.limit()?);
+    let filter = ChangeEventsFilter {
+        start: parameters.events_start()?,
+        timestamp_min: parameters.after()?.map_or(0, |after| after.saturating_add(1)),
+        timestamp_max: parameters.time("until")?,
+        ledger: parameters.number("ledger")?,
+        limit: parameters.limit()?,
+    };
     let wait = parameters.duration("wait")?.unwrap_or_default();
     parameters.end()?;
-    if wait > WAIT_MAX {
-        return Err(Malformed::new("wait", format!("is longer than {WAIT_MAX:?}")).into());
-    }
-    let _polling = (!wait.is_zero()).then(|| service.start_long_poll(&call.caller)).transpose()?;
-    let arrived = Instant::now();
-    let (wait_until, time_limit) = (arrived + wait, call.deadline.saturating_duration_since(arrived));
-    loop {
-        // Each read has the time limit of a call, however long the request has waited.
-        call.deadline = Instant::now() + time_limit;
-        let filter = ChangeEventsFilter { timestamp_min: after.saturating_add(1), timestamp_max: until, limit };
-        filter.validate().map_err(|invalid| match invalid.field {
-            "timestamp_min" => Malformed::new("after", invalid.reason),
-            "timestamp_max" => Malformed::new("until", "must be above `after`, and below 2^63"),
-            _ => of_parameter(invalid),
-        })?;
-        let (at, page) = service.get_change_events(&call, consistency, filter).await?;
-        after = page.next_after;
-        let may_wait = page.events.is_empty() && after >= at.timestamp && (until == 0 || after < until);
-        if !may_wait || Instant::now() >= wait_until || stop.is_cancelled() {
-            let next_after = after.to_string();
-            return Ok(ok(&ChangeEvents { events: views(&page.events), next_after, read_at: at.into() }));
-        }
-        tokio::select! {
-            biased;
-            () = stop.cancelled() => {}
-            () = sleep_until(wait_until) => {}
-            () = service.applied_past(at.log_index) => sleep(EVENTS_PAUSE).await,
-        }
-    }
+    filter.validate().map_err(|invalid| match invalid.field {
+        "timestamp_min" => Malformed::new("after", invalid.reason),
+        "timestamp_max" => Malformed::new("until", "must be above `after`, and below 2^63"),
+        _ => of_parameter(invalid),
+    })?;
+    let (at, page) = service.get_change_events(call, consistency, filter, wait).await?;
+    let (events, cursor) = (views(&page.events), page.cursor.to_string());
+    Ok(ok(&ChangeEvents { events, cursor, has_more: page.has_more, read_at: at.into() }))
 }
 
 #[cfg(test)]

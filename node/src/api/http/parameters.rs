@@ -4,7 +4,7 @@ use std::{str::FromStr, time::Duration};
 
 use axum::extract::Query;
 use http::Uri;
-use jangbu_ledger::AccountFilterFlags;
+use jangbu_ledger::{AccountFilterFlags, EventsStart, TransferId};
 use jangbu_proto::{
     Malformed,
     convert::{Consistency, STALENESS_MAX},
@@ -82,9 +82,22 @@ impl Parameters {
         Ok(time_ns)
     }
 
-    /// `after`: a time, or any number that a response has had as its cursor; 0 if it isn't given.
-    pub fn cursor(&mut self) -> Result<u64, Malformed> {
-        Ok(self.parse("after", nanoseconds)?.unwrap_or_default())
+    /// `after`: an exclusive bound in time.
+    pub fn after(&mut self) -> Result<Option<u64>, Malformed> {
+        self.parse("after", nanoseconds)
+    }
+
+    pub fn events_start(&mut self) -> Result<EventsStart, Malformed> {
+        let starts = [
+            self.parse("cursor", |text| text.parse().map_err(str::to_owned))?.map(EventsStart::After),
+            self.parse("number_min", parse_number)?.map(EventsStart::Number),
+            self.parse("transfer_id", parse_id)?.map(TransferId).map(EventsStart::Transfer),
+        ];
+        match Vec::from_iter(starts.into_iter().flatten())[..] {
+            [] => Ok(EventsStart::default()),
+            [start] => Ok(start),
+            _ => Err(Malformed::new("cursor", "give only one of `cursor`, `number_min` and `transfer_id`")),
+        }
     }
 
     /// Empty if it isn't given. An empty value is refused: it would select everything. No error repeats the value.
@@ -293,10 +306,10 @@ mod tests {
     }
 
     #[test]
-    fn a_time_in_another_unit_is_refused_but_never_that_of_a_next_page_or_a_cursor() {
+    fn a_time_in_another_unit_is_refused_but_never_that_of_a_next_page_or_of_after() {
         for number in [1_766_000_000_u64, 1_766_000_000_000, 1_766_000_000_000_000] {
             assert_eq!(parameters(&format!("/v1/transfers?until={number}")).window().unwrap_err().field, "until");
-            assert_eq!(parameters(&format!("/v1/events?after={number}")).cursor().unwrap(), number);
+            assert_eq!(parameters(&format!("/v1/events?after={number}")).after().unwrap(), Some(number));
             let mut first = parameters("/v1/transfers");
             let window = first.window().unwrap();
             assert_eq!(parameters(&first.next(&window, number)).window().unwrap().since, number);

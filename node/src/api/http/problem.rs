@@ -189,6 +189,8 @@ impl From<CallError> for Problem {
             CallError::Unavailable { reason, .. } | CallError::Precondition { reason, .. } => {
                 new(StatusCode::SERVICE_UNAVAILABLE, reason, Done::No).retry_after(UNAVAILABLE_RETRY)
             }
+            CallError::HistoryChanged { last_common } => new(StatusCode::CONFLICT, reason::HISTORY_CHANGED, Done::No)
+                .with(&serde_json::json!({ "last_common": last_common.to_string() })),
             CallError::NotProposed => {
                 new(StatusCode::SERVICE_UNAVAILABLE, reason::NOT_PROPOSED, Done::No).retry_after(UNAVAILABLE_RETRY)
             }

@@ -17,13 +17,10 @@
 
 use std::{collections::BTreeMap, path::Path, sync::Arc, time::Duration};
 
+use jangbu_shared::storage::{Storage, StorageError, unusable};
 use serde::{Deserialize, Serialize};
 
-use super::{
-    encryption::{self, Key, OVERHEAD_BYTES},
-    s3,
-    storage::{Storage, StorageError},
-};
+use super::encryption::{self, Key, OVERHEAD_BYTES};
 use crate::failure::{Failure, Kind};
 
 const MARKER: &str = "jangbu-backup";
@@ -54,17 +51,7 @@ impl Place {
     /// object.
     pub fn at(place: &str, key_file: Option<&Path>) -> Result<Place, Failure> {
         let key = key_file.map(Key::from_file).transpose()?;
-        let Some((scheme, rest)) = place.split_once("://") else {
-            if Path::new(place).is_file() {
-                return Err(unusable(place, "it is a file"));
-            }
-            return Ok(Place(Repository::over(Storage::Directory(place.into()), key, place)));
-        };
-        if scheme != "s3" {
-            return Err(unusable(place, format!("unknown storage `{scheme}`")));
-        }
-        let bucket = s3::bucket(rest).map_err(|error| unusable(place, error))?;
-        Ok(Place(Repository::over(bucket, key, place)))
+        Ok(Place(Repository::over(Storage::at(place)?, key, place)))
     }
 
     /// `None`: there are no backups here. Refuses a key other than the repository's.
@@ -272,10 +259,6 @@ impl Repository {
             if error.is_denied() { (Kind::Denied, DENIED_ADVICE) } else { (Kind::General, STORAGE_ADVICE) };
         Failure::new(kind, format!("{doing} {}: {error}", self.named(name))).advise(advice)
     }
-}
-
-fn unusable(place: &str, error: impl std::fmt::Display) -> Failure {
-    Failure::usage(format!("{place}: {error}")).advise("name a directory, or s3://BUCKET/PREFIX")
 }
 
 const STORAGE_ADVICE: &str =

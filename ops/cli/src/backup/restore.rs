@@ -147,7 +147,7 @@ fn text_of(restored: &Restored) -> String {
         ("took", format!("{:.1} s", restored.seconds)),
     ]);
     format!(
-        "{pairs}\n\nNext: node_id = {} and data_dir = \"{}\" in its configuration\n(and tls.client_certificates = \"optional\" if clients use tokens); start jangbud, then\n  jangbu verify --deep\n  jangbu token list                     tokens that were revoked after that entry are valid again: revoke them\n  jangbu member add PEER --promote      for each further node, with a new id above {} and an empty directory",
+        "{pairs}\n\nNext: node_id = {} and data_dir = \"{}\" in its configuration\n(and tls.client_certificates = \"optional\" if clients use tokens); start jangbud, then\n  jangbu verify --deep\n  jangbu token list                     tokens that were revoked after that entry are valid again: revoke them\n  jangbu member add PEER --promote      for each further node, with a new id above {} and an empty directory\nCertificates, a new backup, publishers and the transparency log: docs/operating/recovery.md",
         restored.node_id,
         restored.directory.display(),
         restored.node_id

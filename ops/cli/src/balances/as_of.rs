@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use jangbu_client::{ChangeEvent, Client, Consistency};
 use jangbu_ledger::{
-    Account, AccountId, ChangeEventsFilter, EVENTS_MAX, EventKind, QueryFilter, QueryFilterFlags, TIMESTAMP_MAX,
+    Account, AccountId, ChangeEventsFilter, Cursor, EVENTS_MAX, EventKind, QueryFilter, QueryFilterFlags, TIMESTAMP_MAX,
 };
 
 use crate::{
@@ -108,20 +108,23 @@ impl BalancesAsOf {
 
         // An imported transfer's timestamp precedes the last event of its request, but may follow its own event.
         let start = balances.at.min(log_time).saturating_sub(EVENTS_MAX as u64);
-        let mut filter = ChangeEventsFilter { timestamp_min: start, timestamp_max: 0, limit };
-        while filter.timestamp_min <= end {
-            let percent = u128::from(filter.timestamp_min - start) * 100 / u128::from(end - start + 1);
+        let mut cursor = Cursor::START;
+        loop {
+            let percent = u128::from(cursor.timestamp.saturating_sub(start)) * 100 / u128::from(end - start + 1);
             progress(format!(
                 "reading change events: {percent}% of the time since {}",
                 text::timestamp_text(balances.at)
             ));
+            let filter = ChangeEventsFilter { timestamp_min: start, ..ChangeEventsFilter::after(cursor) };
             let page = retry(patience, || client.get_change_events(&filter)).await?.value;
             page.events.iter().try_for_each(|event| balances.rewind(event))?;
             let is_later = |event: &ChangeEvent| event.timestamp <= log_time && event.transfer.timestamp > balances.at;
             balances.is_closed |= has_later_account && page.events.iter().any(is_later);
-            filter.timestamp_min = page.next_after + 1;
+            cursor = page.cursor;
+            if !page.has_more || cursor.timestamp >= end {
+                return Ok(balances);
+            }
         }
-        Ok(balances)
     }
 
     /// Takes a posting out of its accounts if it is after the cut. Fails if the event shows that `at` wasn't past.
@@ -170,7 +173,7 @@ mod tests {
     fn event(kind: EventKind, log_time: u64, timestamp: u64, posted: u128) -> ChangeEvent {
         let transfer = Transfer { timestamp, amount: Amount(5), ..Transfer::default() };
         let (debit_account, credit_account) = (account(1, posted, 0), account(2, 0, posted));
-        ChangeEvent { timestamp: log_time, kind, transfer, debit_account, credit_account }
+        ChangeEvent { number: 0, timestamp: log_time, kind, transfer, debit_account, credit_account }
     }
 
     /// Returns the sum of both accounts, whose pages show 30 and were read after log time 200.

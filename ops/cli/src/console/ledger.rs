@@ -12,7 +12,8 @@ use std::collections::BTreeSet;
 use jangbu_client::{Client, ClientError, PendingOutcome, ReadAt, Refusal};
 use jangbu_ledger::{
     Account, AccountFilter, AccountFilterFlags, AccountFlags, AccountId, Balances, ChangeEventsFilter,
-    CreateTransferStatus, EVENTS_MAX, QueryFilter, QueryFilterFlags, Transfer, TransferFlags, TransferId,
+    CreateTransferStatus, Cursor, EVENTS_MAX, QueryFilter, QueryFilterFlags, TIMESTAMP_MAX, Transfer, TransferFlags,
+    TransferId,
 };
 use jangbu_proto::json::{AccountView, ChangeEventView, TransferView, difference, pending_state_name};
 use serde::Serialize;
@@ -520,26 +521,31 @@ impl EventFilter {
 pub struct Events {
     /// Oldest first.
     events: Vec<ChangeEventView>,
-    /// Continue with `after` this.
-    next_after: String,
+    /// Where the next call continues.
+    cursor: String,
     /// Whether events were left out, because more happen than are read.
     skipped: bool,
     read_at: ReadAtView,
 }
 
-/// The change events after a time. Without one, the latest few.
-pub async fn events(client: &Client, after: Option<u64>, wanted: EventFilter) -> Result<Events, ClientError> {
-    let after = match after {
-        Some(after) => after,
-        None => before_the_latest(client).await?,
-    };
-    let filter = ChangeEventsFilter { timestamp_min: after + 1, timestamp_max: 0, limit: EVENTS_READ_MAX };
+/// The change events after a cursor. Without one, the latest few.
+pub async fn events(client: &Client, cursor: Option<Cursor>, wanted: EventFilter) -> Result<Events, ClientError> {
+    let mut filter =
+        ChangeEventsFilter { limit: EVENTS_READ_MAX, ..ChangeEventsFilter::after(cursor.unwrap_or_default()) };
+    if cursor.is_none() {
+        filter.timestamp_min = before_the_latest(client).await? + 1;
+    }
     let read = client.get_change_events(&filter).await?;
-    let (events, last) = (read.value.events, read.value.next_after);
-    let skipped = events.len() >= EVENTS_READ_MAX as usize && last + BEHIND_NS_MAX < read.at.timestamp;
+    let (events, mut cursor) = (read.value.events, read.value.cursor);
+    let skipped = read.value.has_more && cursor.timestamp + BEHIND_NS_MAX < read.at.timestamp;
+    if skipped {
+        // No event is that late, so the response's cursor is the end.
+        filter.timestamp_min = TIMESTAMP_MAX;
+        cursor = client.get_change_events(&filter).await?.value.cursor;
+    }
     Ok(Events {
         events: events.iter().filter(|event| wanted.matches(&event.transfer)).map(Into::into).collect(),
-        next_after: if skipped { read.at.timestamp } else { last }.to_string(),
+        cursor: cursor.to_string(),
         skipped,
         read_at: read.at.into(),
     })

@@ -118,6 +118,9 @@ impl From<ClientError> for Problem {
             ClientError::NotAllowed { reason, message } if NO_LONGER_VALID.contains(&reason.as_str()) => {
                 Problem::new(StatusCode::UNAUTHORIZED, "sign_in", message)
             }
+            ClientError::HistoryChanged { .. } => {
+                Problem::new(StatusCode::CONFLICT, "history_changed", error.to_string())
+            }
             _ => connection::failure(error).into(),
         }
     }
@@ -269,7 +272,7 @@ impl Console {
                     code: query.number("code")?.unwrap_or(0),
                     amount_min: query.number("amount")?.unwrap_or(0),
                 };
-                ok(&ledger::events(&viewer.reader().await?, query.time("after")?, wanted).await?)
+                ok(&ledger::events(&viewer.reader().await?, query.number("cursor")?, wanted).await?)
             }
             ("POST", ["verify"]) => self.verify(&viewer).await,
             _ => Err(Problem::malformed("there is no such call")),

@@ -59,6 +59,7 @@ pub(super) fn error_name(error: &ClientError) -> &'static str {
         ClientError::Unavailable { .. } => "unavailable",
         ClientError::OutcomeUnknown { .. } => "outcome_unknown",
         ClientError::NotAllowed { .. } => "not_allowed",
+        ClientError::HistoryChanged { .. } => "history_changed",
         ClientError::InvalidReply(_) => "invalid_reply",
     }
 }

@@ -32,14 +32,8 @@ impl Books {
     /// Reads all events of the ledger.
     pub async fn check(client: &Client, payments: &[Payment]) -> Result<Books, Failure> {
         let mut comparison = Comparison::new(payments);
-        let mut since = 0;
-        loop {
-            let events = events::page(client, &mut since, u64::MAX).await?;
-            if events.is_empty() {
-                return Ok(comparison.finish());
-            }
-            events.iter().for_each(|event| comparison.event(event));
-        }
+        events::read_all(client, |events| events.iter().for_each(|event| comparison.event(event))).await?;
+        Ok(comparison.finish())
     }
 }
 
@@ -93,7 +87,7 @@ mod tests {
         let transfer = Transfer { user_data_128: payment.id, amount, ..Transfer::default() };
         let account = |code, number: u64| Account { code, user_data_128: number.into(), ..Account::default() };
         let (debit_account, credit_account) = (account(1, payment.wallet), account(MERCHANT_CODE, payment.merchant));
-        ChangeEvent { timestamp: 1, kind: EventKind::SinglePhase, transfer, debit_account, credit_account }
+        ChangeEvent { number: 0, timestamp: 1, kind: EventKind::SinglePhase, transfer, debit_account, credit_account }
     }
 
     #[test]

@@ -286,6 +286,7 @@ export default {
   "events.title": "Change events",
   "events.how": "Every change of a balance, as it happens. Each second of watching makes one node read what is new; it stops by itself after ten minutes.",
   "events.skipped": "The event rate is too high to display: some events were skipped.",
+  "events.history_changed": "The history has changed: the cluster no longer has events that were shown here, as after a restore. The list has started again from the latest events.",
   "events.none": "Nothing yet.",
   "watch": "Watch",
   "pause": "Pause",

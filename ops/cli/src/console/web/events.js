@@ -11,16 +11,17 @@ const WATCHED_MS_MAX = 600_000;
 
 export function eventsPage(page) {
   let rows = [];
-  let after;
+  let cursor;
   let startedAt = 0;
   let skipped = false;
+  let hasHistoryChanged = false;
   let problem;
   let wanted = { account: "", ledger: "", code: "", amount: "" };
 
   const filter = () => {
     const account = parseId(wanted.account) ?? accountsNamed(wanted.account)[0] ?? "";
     const amount = wanted.amount && BigInt(wanted.amount) * 10n ** BigInt(decimals(wanted.ledger));
-    const values = { ...wanted, account, amount, after: after ?? "" };
+    const values = { ...wanted, account, amount, cursor: cursor ?? "" };
     return Object.entries(values)
       .filter(([, value]) => value !== "")
       .map(([name, value]) => `${name}=${value}`)
@@ -37,16 +38,18 @@ export function eventsPage(page) {
       problem = undefined;
       // Paused in the meantime.
       if (!startedAt) return;
-      after = read.next_after;
+      cursor = read.cursor;
       skipped ||= read.skipped;
       rows = [...read.events.reverse(), ...rows].slice(0, ROWS_MAX);
     } catch (failure) {
-      problem = failure;
+      // The rows may show events that the ledger no longer has.
+      if (failure.kind === "history_changed") [cursor, rows, hasHistoryChanged] = [undefined, [], true];
+      else problem = failure;
     }
     page.update();
   };
   const start = () => {
-    [startedAt, after, skipped, rows] = [Date.now(), undefined, false, []];
+    [startedAt, cursor, skipped, hasHistoryChanged, rows] = [Date.now(), undefined, false, false, []];
     page.update();
     step();
   };
@@ -72,6 +75,7 @@ export function eventsPage(page) {
       <button type="button" @click=${startedAt ? pause : start}>${t(startedAt ? "pause" : "watch")}</button>
     </form>
     ${problemText(problem)}
+    ${hasHistoryChanged ? html`<p class="note bad" role="status">${t("events.history_changed")}</p>` : nothing}
     ${skipped ? html`<p class="note">${t("events.skipped")}</p>` : nothing}
     ${rows.length ? table(rows) : startedAt ? html`<p class="quiet" role="status">${t("events.none")}</p>` : nothing}
     <p class="quiet">${zones()}</p>`;

@@ -91,9 +91,9 @@ public final class AsyncClient {
         return start(() -> page.next.orElseThrow(() -> new InvalidRequest("page", "is the last one")));
     }
 
-    /** One page of change events, within 10 seconds and perhaps empty. Go on with its {@code nextAfter}. */
-    public CompletableFuture<Events> events(long after) {
-        return start(() -> batcher.reads.events(after));
+    /** One page of change events, within 10 seconds and perhaps empty. Go on with its {@code cursor}. */
+    public CompletableFuture<Events> events(String cursor, Map<String, ?> filter) {
+        return start(() -> batcher.reads.events(cursor, filter));
     }
 
     private <T> CompletableFuture<T> start(Supplier<Operation<?, T>> operation) {

@@ -260,13 +260,16 @@ public final class Client implements AutoCloseable {
     }
 
     /**
-     * All changes of balances after the cursor {@code after}, in order and without gaps, and then new ones as they
-     * happen. Returns a page at least every 10 seconds, perhaps without events. After an error, call it again with the
-     * last {@code nextAfter}.
+     * All changes of balances after {@code cursor} ({@code "0-0"}: from the start), in order and without gaps, and then
+     * new ones as they happen. Returns a page at least every 10 seconds, perhaps without events. After an error, call it
+     * again with the last page's {@code cursor}, unless the error is {@code HistoryChanged}.
+     *
+     * @param filter {@code after} (an {@code Instant}, or nanoseconds since 1970) selects the events later than a time,
+     *     and {@code ledger} those of one ledger
      */
-    public Iterable<Events> events(long after) {
+    public Iterable<Events> events(String cursor, Map<String, ?> filter) {
         return () -> new Iterator<>() {
-            private long cursor = after;
+            private String position = cursor;
 
             @Override
             public boolean hasNext() {
@@ -275,8 +278,8 @@ public final class Client implements AutoCloseable {
 
             @Override
             public Events next() {
-                Events page = call(batcher.reads.events(cursor));
-                cursor = page.nextAfter();
+                Events page = call(batcher.reads.events(position, filter));
+                position = page.cursor();
                 return page;
             }
         };

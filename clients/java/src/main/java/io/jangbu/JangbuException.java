@@ -130,6 +130,21 @@ public abstract sealed class JangbuException extends RuntimeException implements
         }
     }
 
+    /** The cursor's event isn't in the cluster's history, as after a restore that lost it; a retry is useless. */
+    public static final class HistoryChanged extends JangbuException {
+        private final String lastCommon;
+
+        HistoryChanged(String lastCommon, String message) {
+            super("history changed: " + message, null);
+            this.lastCommon = lastCommon;
+        }
+
+        /** The cursor of the last common event, unless an abandoned history was restored: check that you have seen it. */
+        public String lastCommon() {
+            return lastCommon;
+        }
+    }
+
     /** The cluster or the client's queue has more load than capacity, and this call did nothing. */
     public static final class Overloaded extends JangbuException {
         private final Duration retryAfter;

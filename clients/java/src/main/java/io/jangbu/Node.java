@@ -3,6 +3,7 @@ package io.jangbu;
 import static io.jangbu.Request.check;
 
 import io.jangbu.Failed.Why;
+import io.jangbu.JangbuException.HistoryChanged;
 import io.jangbu.JangbuException.InvalidRequest;
 import io.jangbu.JangbuException.NotAllowed;
 import io.jangbu.JangbuException.Overloaded;
@@ -166,6 +167,9 @@ final class Node {
             Number delay = (Number) problem.getOrDefault("retry_after_ms", Retries.PAUSE_MAX_MS);
             Why why = "tenant_lookups".equals(problem.get("limit")) ? Why.TENANT_LOOKUPS : Why.NOT_DONE;
             return new Failed(why, new Overloaded(Duration.ofMillis(delay.longValue()), message));
+        }
+        if (reason.equals("HISTORY_CHANGED")) {
+            return new Failed(Why.CALLER, new HistoryChanged((String) problem.get("last_common"), message));
         }
         if (status >= 500 || status == 429 || status == 408) {
             return unavailable(Why.NOT_DONE, message + " (" + reason + ")", null);

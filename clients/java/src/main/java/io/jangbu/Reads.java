@@ -15,6 +15,7 @@ import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
+import java.util.TreeSet;
 import java.util.function.Function;
 import java.util.stream.Collectors;
 
@@ -66,11 +67,21 @@ record Reads(String consistency) {
         return list("/v1/transfers", "transfers", Transfer.class, filter);
     }
 
-    Operation<?, Events> events(long after) {
-        String path = "/v1/events?after=" + after + "&wait=" + POLL.toMillis() + "ms&read=" + consistency;
-        return get(path, POLL, answer -> {
+    Operation<?, Events> events(String cursor, Map<String, ?> filter) {
+        if (!isCursor(cursor)) {
+            throw new InvalidRequest("cursor", "must be that of a page or an event, or \"0-0\"");
+        }
+        String path = "/v1/events?cursor=" + encoded(cursor);
+        for (String name : new TreeSet<>(filter.keySet())) {
+            if (!name.equals("after") && !name.equals("ledger")) {
+                throw new InvalidRequest(name, "is no filter");
+            }
+            path += "&" + name + "=" + encoded(filter.get(name));
+        }
+        return get(path + "&wait=" + POLL.toMillis() + "ms&read=" + consistency, POLL, answer -> {
             Events events = Records.fromJson(Events.class, answer);
-            check(events.nextAfter() >= after, "the cursor went back");
+            check(isCursor(events.cursor()) && events.events().stream().allMatch(event -> isCursor(event.cursor())),
+                    "the cursor is missing");
             return events;
         });
     }
@@ -138,6 +149,10 @@ record Reads(String consistency) {
 
     private static <R> Optional<R> first(List<R> records) {
         return records.stream().findFirst();
+    }
+
+    private static boolean isCursor(String text) {
+        return text != null && !text.isEmpty();
     }
 
     private static String encoded(Object value) {

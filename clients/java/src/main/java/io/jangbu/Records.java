@@ -176,6 +176,9 @@ final class Records {
         if (type == int.class) {
             return value == null ? 0 : Integer.parseInt(value.toString());
         }
+        if (type == boolean.class) {
+            return Boolean.TRUE.equals(value);
+        }
         if (value == null) {
             return null;
         }

@@ -127,7 +127,7 @@ final class ClientTest {
     }
 
     public void aLongPollTakesNoConnectionFromPayments() throws Exception {
-        client.async().events(0);
+        client.async().events("0-0", Map.of());
         next();
         pay(1);
         expect(1);

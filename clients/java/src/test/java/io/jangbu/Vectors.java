@@ -53,6 +53,7 @@ final class Vectors {
                 case "timeout_ms" -> builder.timeout(Duration.ofMillis(((Number) value).longValue()));
                 case "attempt_timeout_ms" -> builder.attemptTimeout(Duration.ofMillis(((Number) value).longValue()));
                 case "token" -> builder.token((String) value);
+                case "read" -> builder.read((String) value);
                 case "ca" -> builder.ca(Path.of((String) value));
                 case "certificate" ->
                     builder.certificate(Path.of((String) value), Path.of((String) settings.get("key")));
@@ -80,6 +81,8 @@ final class Vectors {
                 if (!refused.results().isEmpty()) {
                     report.put("results", refused.results().stream().map(Created::status).toList());
                 }
+            } else if (error instanceof JangbuException.HistoryChanged changed) {
+                report.put("last_common", changed.lastCommon());
             } else if (error instanceof JangbuException.Overloaded overloaded) {
                 report.put("retry_after_ms", overloaded.retryAfter().toMillis());
             } else if (error instanceof JangbuException.OutcomeUnknown unknown) {
@@ -144,7 +147,7 @@ final class Vectors {
             case "account_transfers" -> {
                 Map<String, Object> filter = new LinkedHashMap<>();
                 filter.put("until", call.get("until"));
-                filter.putAll((Map<String, Object>) call.getOrDefault("filter", Map.of()));
+                filter.putAll(filter(call));
                 filter.put("limit", call.get("limit"));
                 return client.accountTransfers(id(call), filter)
                         .map(row -> List.of(row.id().toString(), row.balanceAfter().toString()))
@@ -152,7 +155,7 @@ final class Vectors {
             }
             case "events" -> {
                 List<Object> pages = new ArrayList<>();
-                for (Events page : client.events(Long.parseLong((String) call.get("after")))) {
+                for (Events page : client.events((String) call.get("cursor"), filter(call))) {
                     pages.add(page(page));
                     if (pages.size() == ((Number) call.get("polls")).intValue()) {
                         return pages;
@@ -194,7 +197,7 @@ final class Vectors {
             case "get_transfer" -> client.getTransfer(id(call)).thenApply(Vectors::hold);
             case "lookup_accounts" -> client.lookupAccounts(Load.ids(call.get("ids"))).thenApply(Vectors::found);
             case "events" ->
-                client.events(Long.parseLong((String) call.get("after"))).thenApply(page -> List.of(page(page)));
+                client.events((String) call.get("cursor"), filter(call)).thenApply(page -> List.of(page(page)));
             default -> throw new AssertionError(call.get("call"));
         };
     }
@@ -203,6 +206,10 @@ final class Vectors {
         return call.get("timeout_ms") instanceof Number ms
                 ? client.withTimeout(Duration.ofMillis(ms.longValue()))
                 : client;
+    }
+
+    private static Map<String, Object> filter(Map<String, Object> call) {
+        return (Map<String, Object>) call.getOrDefault("filter", Map.of());
     }
 
     private static BigInteger id(Map<String, Object> call) {
@@ -236,7 +243,8 @@ final class Vectors {
     }
 
     private static Object page(Events page) {
-        return List.of(page.events().stream().map(event -> "" + event.timestamp()).toList(), "" + page.nextAfter());
+        Object events = page.events().stream().map(event -> List.of(event.cursor(), "" + event.timestamp())).toList();
+        return List.of(events, page.cursor(), page.hasMore());
     }
 
     private static List<String> ids(Map<String, Object> call) {

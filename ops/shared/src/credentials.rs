@@ -1,6 +1,6 @@
-//! Credentials of this command (certificate or token), and the connections that they open.
+//! Credentials of a program (certificate or token), and the connections that they open.
 //!
-//! Not here: what they allow (`node/src/authorization.rs`), how certificates are issued (`cert.rs`).
+//! Not here: what they allow (`node/src/authorization.rs`), how certificates are issued (`ops/cli/src/cert.rs`).
 
 use std::{path::PathBuf, sync::Arc};
 
@@ -8,7 +8,7 @@ use clap::Args;
 use jangbu_proto::{Secret, token::BearerToken};
 use jangbu_transport::{CertificateFiles, ClientAuth, TcpTransport, TlsCredentials, TlsFiles, TlsTransport, Transport};
 
-use crate::error::{Failure, Kind};
+use crate::failure::{Failure, Kind};
 
 /// TLS or plain text.
 pub type SharedTransport = Arc<dyn Transport>;
@@ -19,7 +19,7 @@ pub fn plain_text() -> SharedTransport {
 
 #[derive(Clone, Debug, Default, Args)]
 pub struct Credentials {
-    /// The certificate authority that signed the nodes' certificates (PEM). Default: that of the cluster in ./jangbu-dev.
+    /// The certificate authority that signed the nodes' certificates (PEM).
     #[arg(long, global = true, value_name = "FILE", env = "JANGBU_CA")]
     pub ca: Option<PathBuf>,
     /// Your client certificate (PEM).

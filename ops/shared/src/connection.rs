@@ -1,0 +1,82 @@
+//! Makes a client of a cluster from a program's options, and gives its errors advice and exit codes.
+
+use std::time::Duration;
+
+use clap::Args;
+use jangbu_client::{Client, ClientConfig, ClientError, reason};
+
+use crate::{
+    credentials::{self, Credentials, SharedTransport},
+    failure::{Failure, Kind},
+    text,
+};
+
+/// Which cluster, with which credentials.
+#[derive(Clone, Debug, Args)]
+#[command(next_help_heading = "Cluster")]
+pub struct Cluster {
+    /// Client addresses of the nodes, host:port, separated by commas. The first is preferred.
+    #[arg(long, value_name = "ADDRESSES", value_delimiter = ',', env = "JANGBU_ENDPOINTS", required = true)]
+    pub endpoints: Vec<String>,
+    /// Deadline of a call, as 500ms, 5s or 1m.
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = text::duration)]
+    pub timeout: Duration,
+    #[command(flatten)]
+    pub credentials: Credentials,
+}
+
+impl Cluster {
+    /// Uses TLS with these credentials; without any, plain text.
+    pub fn client(&self) -> Result<Client, Failure> {
+        client(&self.endpoints, self.timeout, &self.credentials.transport()?.unwrap_or_else(credentials::plain_text))
+    }
+}
+
+/// Prefers the first of `endpoints`, and falls back to the others.
+pub fn client(endpoints: &[String], timeout: Duration, transport: &SharedTransport) -> Result<Client, Failure> {
+    let config = ClientConfig { deadline: timeout, transport: transport.clone(), ..ClientConfig::default() };
+    Client::connect(endpoints, config).map_err(failure)
+}
+
+/// A client's error with advice and exit code.
+pub fn failure(error: ClientError) -> Failure {
+    let message = error.to_string();
+    match error {
+        ClientError::InvalidRequest(_) => Failure::usage(message),
+        ClientError::Overloaded { .. } => Failure::new(Kind::Unavailable, message)
+            .advise("nothing was done; try again in a moment, or with a longer --timeout"),
+        ClientError::Unavailable { .. } => {
+            credentials::unavailable(message, "nothing was done; see which nodes answer: jangbu cluster health")
+        }
+        ClientError::OutcomeUnknown { .. } => Failure::new(Kind::OutcomeUnknown, message)
+            .advise("it may have been done: repeat it with the same ids, which is always safe"),
+        ClientError::NotAllowed { .. } if message.contains("query is over all ledgers") => {
+            Failure::new(Kind::Denied, message).advise(
+                "add --ledger N with a granted ledger; a command without that option needs a grant of all ledgers",
+            )
+        }
+        ClientError::NotAllowed { reason, .. } if is_denial(&reason) => credentials::denied(message),
+        ClientError::NotAllowed { reason, .. } if reason == reason::QUOTA_EXCEEDED => {
+            Failure::new(Kind::Conflict, message)
+                .advise("an operator can see the quota (jangbu quota show) and raise it; then repeat this")
+        }
+        ClientError::NotAllowed { .. } => Failure::new(Kind::Conflict, message),
+        ClientError::HistoryChanged { last_common } => Failure::new(Kind::Conflict, message).advise(format!(
+            "check that this is the right cluster; after a restore, check that you have seen {last_common}, undo what was \
+             processed after it, and continue from that cursor"
+        )),
+        ClientError::InvalidReply(_) => Failure::general(message)
+            .advise("this program doesn't understand the node's reply: compare their versions (jangbu version)"),
+    }
+}
+
+fn is_denial(reason: &str) -> bool {
+    [
+        reason::NO_IDENTITY,
+        reason::IDENTITY_EXPIRED,
+        reason::IDENTITY_REVOKED,
+        reason::ROLE_MISSING,
+        reason::LEDGER_NOT_GRANTED,
+    ]
+    .contains(&reason)
+}

@@ -1,0 +1,18 @@
+//! What the programs beside the node have in common: `jangbu`, `jangbu-publish` and `jangbu-tlog`.
+//!
+//! ```text
+//!     connection   a client of the cluster that the options name;  credentials: certificate or token
+//!     storage      objects in a directory or a bucket;  s3: the HTTP client of a bucket
+//!     dialer       connections to other systems, by TCP and TLS 1.3
+//!     failure      errors with advice and exit code;  text: numbers, times and flags as people write them
+//! ```
+
+pub mod connection;
+pub mod credentials;
+pub mod dialer;
+pub mod failure;
+mod s3;
+pub mod storage;
+pub mod text;
+
+pub use failure::Failure;
