@@ -1,0 +1,107 @@
+//! Runs a command for each batch, with the messages as JSON lines on its standard input.
+//!
+//! Invariants
+//! * The input is an unlinked file that is complete before the command starts. With a pipe, a publisher that is killed would leave
+//!   the command a truncated line.
+//! * Only exit code 0 acknowledges a batch.
+
+use std::{
+    env,
+    ffi::{OsStr, OsString},
+    fs::File,
+    io::{self, BufWriter, Seek as _, Write as _},
+    os::unix::fs::PermissionsExt as _,
+    path::Path,
+    time::Duration,
+};
+
+use jangbu_shared::Failure;
+use tokio::{process::Command, time::timeout};
+
+use crate::{
+    position::{CursorFile, Position, Stored},
+    publisher::PAGE_EVENTS_MAX,
+    sink::{Message, Sink, SinkError},
+};
+
+pub(crate) struct Exec {
+    /// The binary, then its arguments.
+    command: Vec<OsString>,
+    /// Once it has, a failure to start it is transient: the binary may be in the middle of an upgrade.
+    has_started: bool,
+    time_limit: Duration,
+    file: CursorFile,
+}
+
+impl Exec {
+    pub(crate) fn new(command: Vec<OsString>, time_limit: Duration, file: CursorFile) -> Result<Exec, Failure> {
+        // The first batch may be hours away.
+        if !is_executable(&command[0]) {
+            return Err(Failure::usage(format!("{} can't be started: no such executable file", command[0].display())));
+        }
+        Ok(Exec { command, has_started: false, time_limit, file })
+    }
+}
+
+impl Sink for Exec {
+    const BATCH_EVENTS_MAX: usize = PAGE_EVENTS_MAX;
+
+    async fn load(&mut self) -> Result<Stored, SinkError> {
+        Ok(self.file.load()?)
+    }
+
+    async fn send(&mut self, batch: &[Message]) -> Result<bool, SinkError> {
+        let name = self.command[0].display();
+        let input =
+            input_file(batch).map_err(|error| SinkError::Transient(format!("writing a temporary file: {error}")))?;
+        // In a process group of its own, so that the time limit also ends the children of a script.
+        let started = Command::new(&self.command[0]).args(&self.command[1..]).stdin(input).process_group(0).spawn();
+        let mut child = started.map_err(|error| {
+            let cause = format!("{name} can't be started: {error}");
+            if self.has_started { SinkError::Transient(cause) } else { SinkError::Fatal(Failure::usage(cause)) }
+        })?;
+        self.has_started = true;
+        let ended = timeout(self.time_limit, child.wait()).await;
+        let cause = match ended {
+            Ok(Ok(status)) if status.success() => return Ok(true),
+            Ok(Ok(status)) => status.to_string(),
+            Ok(Err(error)) => error.to_string(),
+            Err(_) => {
+                if let Some(id) = child.id() {
+                    // SAFETY: kill takes only numbers. The child hasn't been reaped, so the group with its id is still its own.
+                    unsafe { libc::kill(-(id as libc::pid_t), libc::SIGKILL) };
+                }
+                // Reaps it, also if it has left its group.
+                let _ = child.kill().await;
+                format!("killed after {:?}", self.time_limit)
+            }
+        };
+        Err(SinkError::Transient(format!("{name}: {cause}")))
+    }
+
+    fn save(&self, position: Position) -> Result<(), Failure> {
+        self.file.save(position)
+    }
+}
+
+fn input_file(batch: &[Message]) -> io::Result<File> {
+    let mut writer = BufWriter::new(tempfile::tempfile()?);
+    for message in batch {
+        writer.write_all(&message.json)?;
+        writer.write_all(b"\n")?;
+    }
+    let mut file = writer.into_inner()?;
+    file.rewind()?;
+    Ok(file)
+}
+
+/// Searches as `execvp` does.
+fn is_executable(name: &OsStr) -> bool {
+    let is_found =
+        |path: &Path| path.metadata().is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o111 != 0);
+    if name.as_encoded_bytes().contains(&b'/') {
+        return is_found(Path::new(name));
+    }
+    let directories = env::var_os("PATH").unwrap_or_else(|| "/bin:/usr/bin".into());
+    env::split_paths(&directories).any(|directory| is_found(&directory.join(name)))
+}

@@ -1,0 +1,82 @@
+//! The publisher's Prometheus metrics, and the listener that serves them.
+
+use std::{
+    sync::{Arc, Mutex},
+    time::{Duration, Instant},
+};
+
+use axum::{Router, routing::get};
+use http::header::CONTENT_TYPE;
+use jangbu_shared::Failure;
+use prometheus_client::{
+    encoding::text::encode,
+    metrics::{counter::Counter, family::Family, gauge::Gauge},
+    registry::Registry,
+};
+use tokio::net::TcpListener;
+use tracing::info;
+
+const METRICS_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+
+/// Not counted as lag: an idle publisher learns only at the end of each long poll, every 2 seconds, that it is still caught up.
+const LAG_ALLOWANCE: Duration = Duration::from_secs(3);
+
+type Side = [(&'static str, &'static str); 1];
+
+#[derive(Clone)]
+pub(crate) struct Metrics {
+    pub(crate) events: Counter,
+    failures: Family<Side, Counter>,
+    lag: Gauge,
+    /// At first, the start of the process.
+    caught_up_at: Arc<Mutex<Instant>>,
+}
+
+impl Metrics {
+    /// Serves them at `address`, if there is one.
+    pub(crate) async fn start(address: Option<&str>) -> Result<Metrics, Failure> {
+        let metrics = Metrics {
+            events: Counter::default(),
+            failures: Family::default(),
+            lag: Gauge::default(),
+            caught_up_at: Arc::new(Mutex::new(Instant::now())),
+        };
+        let Some(address) = address else { return Ok(metrics) };
+        let listener = TcpListener::bind(address).await;
+        let listener = listener.map_err(|error| Failure::general(format!("--metrics-listen {address}: {error}")))?;
+        let address = listener.local_addr()?;
+        info!(%address, "serving metrics");
+        let served = metrics.clone();
+        let page = move || std::future::ready(([(CONTENT_TYPE, METRICS_TYPE)], served.text()));
+        let router: Router = Router::new().route("/metrics", get(page));
+        tokio::spawn(axum::serve(listener, router).into_future());
+        Ok(metrics)
+    }
+
+    /// The counter of the sink's or the cluster's failures.
+    pub(crate) fn failures(&self, side: &'static str) -> Counter {
+        self.failures.get_or_create_owned(&[("side", side)])
+    }
+
+    /// Records that the sink has every event that the cluster had at this time.
+    pub(crate) fn caught_up(&self, at: Instant) {
+        *self.caught_up_at.lock().expect("no holder panics") = at;
+    }
+
+    /// The lag is computed here, so that it grows while the publisher is blocked.
+    fn text(&self) -> String {
+        let behind = self.caught_up_at.lock().expect("no holder panics").elapsed();
+        self.lag.set(behind.saturating_sub(LAG_ALLOWANCE).as_secs() as i64);
+        let mut registry = Registry::with_prefix("jangbu_publish");
+        registry.register("events", "Events in the batches that the sink has acknowledged", self.events.clone());
+        registry.register("failures", "Failed attempts, by side: sink or cluster", self.failures.clone());
+        registry.register(
+            "lag_seconds",
+            "Time since the publisher was last known to be caught up, less 3 s",
+            self.lag.clone(),
+        );
+        let mut text = String::new();
+        encode(&mut text, &registry).expect("writing to a String cannot fail");
+        text
+    }
+}

@@ -1,0 +1,209 @@
+//! Stores each event as one message of a NATS JetStream stream. The headers of the last message are the position.
+//!
+//! A batch is pipelined, and the server stores a message only under two conditions:
+//! * `Nats-Expected-Last-Sequence`: the stream ends where this publisher believes. So of two publishers, one stores the event.
+//! * `Nats-Expected-Last-Msg-Id`, after the first of a batch: the last message is the one sent before it. The sequence alone would
+//!   also match if another client's message had taken that one's place.
+//!
+//! `Nats-Msg-Id` is random for each attempt, and serves only the second condition. If it named the event, the server would
+//! acknowledge without storing an event that is sent again after a purge or a rewind.
+//!
+//! Invariants
+//! * What the server stores of a batch is a first part of it, directly after the message that `load` or the last batch ended with.
+
+use std::{fmt::Display, fs, path::Path};
+
+use async_nats::{
+    ConnectOptions, ServerAddr,
+    jetstream::{
+        self, Context,
+        context::PublishErrorKind,
+        message::PublishMessage,
+        stream::{LastRawMessageErrorKind, RetentionPolicy},
+    },
+    rustls::ClientConfig,
+};
+use jangbu_client::Cursor;
+use jangbu_shared::{Failure, dialer};
+
+use crate::{
+    position::{Position, Stored},
+    publisher::PAGE_EVENTS_MAX,
+    sink::{Message, Sink, SinkError},
+};
+
+/// The cursor of the message's event.
+const CURSOR_HEADER: &str = "Jangbu-Cursor";
+/// The publisher's `--ledger`; 0 for all ledgers.
+const LEDGER_HEADER: &str = "Jangbu-Ledger";
+
+pub(crate) struct Nats {
+    servers: Vec<ServerAddr>,
+    /// A token, or USER:PASSWORD.
+    secret: Option<String>,
+    tls: ClientConfig,
+    stream: String,
+    subject: String,
+    ledger: u32,
+    /// Dropped at each failure, with all that it has buffered.
+    connection: Option<Context>,
+    /// Of the message that the next batch follows.
+    last_sequence: u64,
+}
+
+impl Nats {
+    /// Doesn't connect yet.
+    pub(crate) fn new(
+        servers: &str,
+        allow_plain_text: bool,
+        auth_file: Option<&Path>,
+        stream: String,
+        subject: String,
+        ledger: u32,
+    ) -> Result<Nats, Failure> {
+        let servers = servers.split(',').map(server).collect::<Option<Vec<_>>>().ok_or_else(|| {
+            Failure::usage("the address of a NATS server is invalid")
+                .advise("write nats://HOST:PORT or tls://HOST:PORT; credentials go in --nats-auth-file")
+        })?;
+        if !allow_plain_text && !servers.iter().all(ServerAddr::tls_required) {
+            return Err(Failure::usage("the credentials and the events could be sent in plain text (nats://)")
+                .advise("use tls://, or allow it with --allow-plain-text"));
+        }
+        let secret = auth_file.map(|path| fs::read_to_string(path).map_err(|error| Failure::unreadable(path, &error)));
+        let secret = secret.transpose()?.map(|text| text.trim().to_owned());
+        Ok(Nats { servers, secret, tls: dialer::tls()?, stream, subject, ledger, connection: None, last_sequence: 0 })
+    }
+
+    /// Takes the connection, or opens one. The caller puts it back if it has worked.
+    async fn take_connection(&mut self) -> Result<Context, SinkError> {
+        if let Some(connection) = self.connection.take() {
+            return Ok(connection);
+        }
+        let options = ConnectOptions::new()
+            .name("jangbu-publish")
+            .tls_client_config(self.tls.clone())
+            // The publisher retries. A client that did so for ever would outlive its last use.
+            .max_reconnects(self.servers.len());
+        let is_tls = self.servers.iter().any(ServerAddr::tls_required);
+        let options = if is_tls { options.require_tls(true) } else { options.tls_optional() };
+        let options = match self.secret.as_deref().map(|secret| secret.split_once(':').ok_or(secret)) {
+            Some(Ok((user, password))) => options.user_and_password(user.to_owned(), password.to_owned()),
+            Some(Err(token)) => options.token(token.to_owned()),
+            None => options,
+        };
+        let client = options.connect(self.servers.clone()).await.map_err(|error| self.failed(error))?;
+        Ok(jetstream::new(client))
+    }
+
+    async fn read_position(&mut self, connection: &Context) -> Result<Stored, SinkError> {
+        let stream = connection.get_stream(&self.stream).await.map_err(|error| self.failed(error))?;
+        let info = stream.cached_info();
+        if !matches!(info.config.retention, RetentionPolicy::Limits) {
+            let message =
+                format!("stream {} has work-queue or interest retention, which deletes the position", self.stream);
+            return Err(Failure::usage(message).advise("use a stream with retention by limits").into());
+        }
+        self.last_sequence = info.state.last_sequence;
+        if self.last_sequence == 0 {
+            return Ok(Stored::Nothing);
+        }
+        let last = match stream.get_raw_message(self.last_sequence).await {
+            Ok(last) => last,
+            Err(error) if error.kind() == LastRawMessageErrorKind::NoMessageFound => return Ok(Stored::Lost),
+            Err(error) => return Err(self.failed(error)),
+        };
+        let cursor = last.headers.get(CURSOR_HEADER).and_then(|value| value.as_str().parse::<Cursor>().ok());
+        let ledger = last.headers.get(LEDGER_HEADER).and_then(|value| value.as_str().parse::<u32>().ok());
+        match cursor.zip(ledger) {
+            Some((cursor, ledger)) if last.subject.as_str() == self.subject => {
+                Ok(Stored::At(Position::after(cursor, ledger)))
+            }
+            _ => {
+                let message = format!(
+                    "the last message of stream {} (sequence {}) is not from jangbu-publish with subject {}",
+                    self.stream, self.last_sequence, self.subject
+                );
+                let advice = "check --stream and --subject; or delete that message, and start with --from CURSOR: the stream's \
+                              last event";
+                Err(Failure::usage(message).advise(advice).into())
+            }
+        }
+    }
+
+    async fn write_batch(&mut self, connection: &Context, batch: &[Message]) -> Result<bool, SinkError> {
+        let attempt = rand::random::<u64>();
+        let id = |sequence: u64| format!("{attempt:016x}-{sequence}");
+        let mut acknowledgements = Vec::with_capacity(batch.len());
+        for (last_sequence, message) in (self.last_sequence..).zip(batch) {
+            let mut publish = PublishMessage::build()
+                .payload(message.json.clone())
+                .header(CURSOR_HEADER, message.cursor.to_string())
+                .header(LEDGER_HEADER, self.ledger.to_string())
+                .message_id(id(last_sequence + 1))
+                .expected_stream(&self.stream)
+                .expected_last_sequence(last_sequence);
+            if last_sequence != self.last_sequence {
+                publish = publish.expected_last_message_id(id(last_sequence));
+            }
+            let sent = connection.send_publish(self.subject.clone(), publish).await;
+            acknowledgements.push(sent.map_err(|error| self.failed(error))?);
+        }
+        for acknowledgement in acknowledgements {
+            if let Err(error) = acknowledgement.await {
+                return match error.kind() {
+                    PublishErrorKind::WrongLastSequence | PublishErrorKind::WrongLastMessageId => Ok(false),
+                    _ => Err(self.failed(error)),
+                };
+            }
+        }
+        self.last_sequence += batch.len() as u64;
+        Ok(true)
+    }
+
+    fn failed(&self, error: impl Display) -> SinkError {
+        SinkError::Transient(format!("NATS stream {}: {error}", self.stream))
+    }
+}
+
+impl Sink for Nats {
+    const BATCH_EVENTS_MAX: usize = PAGE_EVENTS_MAX;
+
+    async fn load(&mut self) -> Result<Stored, SinkError> {
+        let connection = self.take_connection().await?;
+        let stored = self.read_position(&connection).await?;
+        self.connection = Some(connection);
+        Ok(stored)
+    }
+
+    async fn send(&mut self, batch: &[Message]) -> Result<bool, SinkError> {
+        let connection = self.take_connection().await?;
+        let is_stored = self.write_batch(&connection, batch).await?;
+        self.connection = Some(connection);
+        Ok(is_stored)
+    }
+
+    fn save(&self, _: Position) -> Result<(), Failure> {
+        Ok(())
+    }
+}
+
+/// Refuses credentials: every user of a machine can read a command line.
+fn server(address: &str) -> Option<ServerAddr> {
+    let server: ServerAddr = address.parse().ok()?;
+    (!address.contains('@') && !server.is_websocket() && !server.host().is_empty()).then_some(server)
+}
+
+pub(crate) fn stream_name(text: &str) -> Result<String, &'static str> {
+    is_token(text).then(|| text.to_owned()).ok_or("a stream's name has no spaces, dots or wildcards")
+}
+
+pub(crate) fn subject(text: &str) -> Result<String, &'static str> {
+    text.split('.')
+        .all(is_token)
+        .then(|| text.to_owned())
+        .ok_or("a subject is words with dots between them, without wildcards")
+}
+
+fn is_token(text: &str) -> bool {
+    !text.is_empty() && !text.contains(|c: char| c.is_whitespace() || c.is_control() || matches!(c, '.' | '*' | '>'))
+}

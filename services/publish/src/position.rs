@@ -1,0 +1,130 @@
+//! How far a publisher has come, and the cursor file that stores it.
+//!
+//! The file is one line of JSON: `{"cursor":"9-1700","previous":"7-1500","ledger":410}`. It is replaced atomically.
+
+use std::{
+    fs::{self, File, TryLockError},
+    io,
+    path::PathBuf,
+};
+
+use jangbu_client::Cursor;
+use jangbu_shared::{Failure, failure::During as _, storage::put_file};
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Position {
+    /// Of the last event that was examined, which may be of another ledger. Reading continues after it.
+    pub(crate) cursor: Cursor,
+    /// The next message's `previous`: the filter's last event up to `cursor`, or where the publisher began.
+    pub(crate) previous: Cursor,
+    /// The filter; 0 for all ledgers.
+    pub(crate) ledger: u32,
+}
+
+/// What a sink knows of its position.
+pub(crate) enum Stored {
+    At(Position),
+    /// It never had one.
+    Nothing,
+    /// It had one, in a message that is gone.
+    Lost,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct PositionView {
+    cursor: String,
+    previous: String,
+    ledger: u32,
+}
+
+impl Position {
+    pub(crate) fn after(cursor: Cursor, ledger: u32) -> Position {
+        Position { cursor, previous: cursor, ledger }
+    }
+
+    /// Refuses a position that was reached with another filter: consumers would miss events without seeing a gap.
+    pub(crate) fn check_ledger(self, ledger: u32) -> Result<Position, Failure> {
+        let name = |ledger: u32| if ledger == 0 { "all ledgers".to_owned() } else { format!("ledger {ledger}") };
+        if self.ledger == ledger {
+            return Ok(self);
+        }
+        Err(Failure::usage(format!("the stored position is for {}, not for {}", name(self.ledger), name(ledger)))
+            .advise("give the same --ledger as before, or use another cursor file or stream"))
+    }
+
+    fn to_line(self) -> String {
+        let (cursor, previous) = (self.cursor.to_string(), self.previous.to_string());
+        let view = PositionView { cursor, previous, ledger: self.ledger };
+        serde_json::to_string(&view).expect("a view has only strings as keys") + "\n"
+    }
+
+    fn from_line(line: &str) -> Option<Position> {
+        let view: PositionView = serde_json::from_str(line).ok()?;
+        Some(Position { cursor: view.cursor.parse().ok()?, previous: view.previous.parse().ok()?, ledger: view.ledger })
+    }
+}
+
+/// A cursor file that no other publisher uses.
+pub(crate) struct CursorFile {
+    path: PathBuf,
+    /// Another file, since the cursor file is replaced by renaming, and a lock on it would go with it.
+    _lock: File,
+}
+
+impl CursorFile {
+    pub(crate) fn lock(path: PathBuf) -> Result<CursorFile, Failure> {
+        let mut lock_path = path.clone().into_os_string();
+        lock_path.push(".lock");
+        let lock = File::options().create(true).append(true).open(&lock_path);
+        let lock = lock.map_err(|error| Failure::usage(format!("{} can't be opened: {error}", lock_path.display())))?;
+        match lock.try_lock() {
+            Ok(()) => Ok(CursorFile { path, _lock: lock }),
+            Err(TryLockError::WouldBlock) => {
+                Err(Failure::general(format!("{} is locked by another publisher", path.display()))
+                    .advise("give each publisher its own --cursor-file"))
+            }
+            Err(TryLockError::Error(error)) => {
+                Err(Failure::general(format!("{} can't be locked: {error}", lock_path.display())))
+            }
+        }
+    }
+
+    pub(crate) fn load(&self) -> Result<Stored, Failure> {
+        match fs::read_to_string(&self.path) {
+            Ok(line) => Position::from_line(&line).map(Stored::At).ok_or_else(|| {
+                Failure::usage(format!("{} is no cursor file", self.path.display())).advise(
+                    "name another; or remove it, and start with --from CURSOR: the last event that the consumer has applied",
+                )
+            }),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Stored::Nothing),
+            Err(error) => Err(Failure::unreadable(&self.path, &error)),
+        }
+    }
+
+    /// Blocks on the disk.
+    pub(crate) fn save(&self, position: Position) -> Result<(), Failure> {
+        put_file(&self.path, position.to_line().as_bytes()).during(|| format!("writing {}", self.path.display()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn cursor(number: u64) -> Cursor {
+        Cursor { number, timestamp: number * 100 }
+    }
+
+    #[test]
+    fn the_format_of_a_position_is_fixed() {
+        let line = "{\"cursor\":\"9-900\",\"previous\":\"7-700\",\"ledger\":410}\n";
+        let position = Position { cursor: cursor(9), previous: cursor(7), ledger: 410 };
+        assert_eq!(position.to_line(), line);
+        assert_eq!(Position::from_line(line), Some(position));
+        for damaged in ["", "9-900", &line[..30], &line.replace("7-700", "7"), &line.replace(",\"ledger\":410", "")] {
+            assert_eq!(Position::from_line(damaged), None, "{damaged}");
+        }
+    }
+}

@@ -1,0 +1,406 @@
+//! The loop that all sinks share: reads a page of change events, sends it in batches, and stores the position.
+//!
+//! The first row that matches says what a consumer does with a message. It *knows* the cursors that it has applied, and all at or
+//! before its own start.
+//!
+//! | | the message | the consumer |
+//! |---|---|---|
+//! | it has undone `cursor` | is late, or an abandoned history is back | refuses it |
+//! | it knows `cursor` | is a duplicate | acknowledges and drops it |
+//! | it knows `previous` | is the next | undoes the events after `previous` (only after a restore), and applies it |
+//! | neither | follows a gap, or a wrong rewind | refuses it |
+//!
+//! Invariants
+//! * One batch is in flight. It is retried until the sink acknowledges it, and only then does the position advance.
+//! * `previous` depends on the events and on `--from`, not on pages, batches or restarts: publishers with the same `--from` agree.
+//! * At most one page is in memory.
+
+use std::{
+    str::FromStr,
+    time::{Duration, Instant},
+};
+
+use clap::Args;
+use jangbu_client::{
+    ChangeEvent, ChangeEvents, ChangeEventsFilter, Client, ClientError, Cursor, EventsStart, Follower,
+};
+use jangbu_shared::{
+    Failure,
+    connection::{self, Cluster},
+    failure::Kind,
+};
+use prometheus_client::metrics::counter::Counter;
+use tokio::{
+    signal::unix::{Signal, SignalKind, signal},
+    time::sleep,
+};
+use tracing::{info, warn};
+
+use crate::{
+    metrics::Metrics,
+    position::{Position, Stored},
+    sink::{Message, Sink, SinkError},
+};
+
+/// About 2 MB of messages: enough that one read and one sync for each page cost little.
+pub(crate) const PAGE_EVENTS_MAX: usize = 2_000;
+
+/// The position is stored after each page with events, and this often within a page or among other ledgers' events.
+const SAVE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// After another publisher was faster: lets it finish its batch.
+const OVERTAKEN_PAUSE: Duration = Duration::from_millis(10);
+
+/// The pause after a failure doubles, from the first to the second.
+const BACKOFF_MIN: Duration = Duration::from_millis(50);
+const BACKOFF_MAX: Duration = Duration::from_secs(5);
+
+/// Between two log lines about the failures of one side. The metrics count them all.
+const LOG_INTERVAL: Duration = Duration::from_secs(30);
+
+/// The options of all sinks.
+#[derive(Args)]
+pub(crate) struct Options {
+    /// Send only the events of this ledger. It is stored with the position, and can't be changed later.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    ledger: Option<u32>,
+    /// Where to begin if no position is stored: start, or after a cursor. Ignored once there is a position.
+    ///
+    /// Give the consumer and all its publishers the same. A NATS stream that has lost its last message takes only a cursor.
+    #[arg(long, value_name = "start|CURSOR")]
+    from: Option<Start>,
+    /// After a restore has removed events (exit code 7): continue after this cursor.
+    ///
+    /// It is the event that the error named, or an earlier one. The next new message's `previous` tells consumers to undo all later
+    /// events. Remove the option then: it has no effect while the history is unchanged, but would apply at a start after the next restore.
+    #[arg(long, value_name = "CURSOR")]
+    rewind_to: Option<Cursor>,
+    /// Serve Prometheus metrics at this address, by plain HTTP, at /metrics.
+    #[arg(long, value_name = "HOST:PORT")]
+    metrics_listen: Option<String>,
+    /// Exit when caught up, instead of waiting for more events.
+    #[arg(long)]
+    once: bool,
+    #[command(flatten)]
+    cluster: Cluster,
+}
+
+impl Options {
+    /// 0 for all ledgers.
+    pub(crate) fn ledger(&self) -> u32 {
+        self.ledger.unwrap_or(0)
+    }
+}
+
+#[derive(Clone, Copy)]
+enum Start {
+    Beginning,
+    After(Cursor),
+}
+
+impl FromStr for Start {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Start, Self::Err> {
+        match text {
+            "start" => Ok(Start::Beginning),
+            _ => text.parse().map(Start::After).map_err(|_| "write start, or a cursor: NUMBER-TIMESTAMP"),
+        }
+    }
+}
+
+/// Publishes until a signal, a failure that no retry can cure, or, with `--once`, the end of the events.
+pub(crate) async fn run<S: Sink>(sink: S, options: Options) -> Result<(), Failure> {
+    let metrics = Metrics::start(options.metrics_listen.as_deref()).await?;
+    let mut publisher = Publisher {
+        sink,
+        client: options.cluster.client()?,
+        position: Position::after(Cursor::START, options.ledger()),
+        saved: None,
+        stop: Stop { terminate: signal(SignalKind::terminate())?, interrupt: signal(SignalKind::interrupt())? },
+        sink_backoff: Backoff::new("sink", &metrics),
+        cluster_backoff: Backoff::new("cluster", &metrics),
+        metrics,
+        options,
+    };
+    let ended = publisher.publish().await;
+    let saved = match publisher.saved {
+        Some((saved, _)) if saved != publisher.position => publisher.sink.save(publisher.position),
+        _ => Ok(()),
+    };
+    match ended {
+        Err(stop) if matches!(stop.kind, Kind::Terminated | Kind::Interrupted) && !publisher.options.once => saved,
+        ended => ended.and(saved),
+    }
+}
+
+struct Publisher<S> {
+    sink: S,
+    client: Client,
+    options: Options,
+    /// The sink has acknowledged every event up to here.
+    position: Position,
+    /// What was stored last, and when. `None` until the cluster has accepted the cursor: a mistyped one must not be stored.
+    saved: Option<(Position, Instant)>,
+    stop: Stop,
+    sink_backoff: Backoff,
+    cluster_backoff: Backoff,
+    metrics: Metrics,
+}
+
+impl<S: Sink> Publisher<S> {
+    async fn publish(&mut self) -> Result<(), Failure> {
+        let first = self.first_position().await?;
+        info!(cursor = %first.cursor, previous = %first.previous, "publishing");
+        let mut follower = self.continue_at(first);
+        loop {
+            let page = match self.read(&mut follower).await? {
+                Ok(page) => page,
+                Err(ClientError::HistoryChanged { last_common }) => {
+                    follower = self.rewind(last_common).await?;
+                    continue;
+                }
+                Err(error) => return Err(connection::failure(error)),
+            };
+            let read_at = Instant::now();
+            self.check_complete(&page)?;
+            // It was meant for the restore before this start, not for one while the publisher runs.
+            self.options.rewind_to = None;
+            // Also before the first event is sent, so that `run` stores the progress at a signal.
+            self.save_if_older(SAVE_INTERVAL).await?;
+            if self.send(&page.events).await? {
+                self.position.cursor = page.cursor;
+                self.save_if_older(if page.events.is_empty() { SAVE_INTERVAL } else { Duration::ZERO }).await?;
+            } else {
+                follower = self.continue_at_sink().await?;
+                if page.events.last().is_some_and(|last| self.position.previous.timestamp < last.timestamp) {
+                    continue;
+                }
+            }
+            if !page.has_more {
+                self.metrics.caught_up(read_at);
+                if self.options.once {
+                    return Ok(());
+                }
+            }
+        }
+    }
+
+    async fn first_position(&mut self) -> Result<Position, Failure> {
+        let cursor = match (self.load().await?, self.options.from) {
+            (Stored::At(position), _) => return Ok(position),
+            (_, Some(Start::After(cursor))) => cursor,
+            (Stored::Lost, _) => return Err(position_lost()),
+            (Stored::Nothing, Some(Start::Beginning)) => Cursor::START,
+            (Stored::Nothing, None) => {
+                return Err(Failure::usage("no position is stored yet")
+                    .advise("say where to begin: --from start, or --from CURSOR"));
+            }
+        };
+        Ok(Position::after(cursor, self.options.ledger()))
+    }
+
+    /// Refuses a credential that hides ledgers: it would be a filter that the position doesn't record.
+    fn check_complete(&self, page: &ChangeEvents) -> Result<(), Failure> {
+        let examined = self.position.cursor.next_number()..page.cursor.next_number();
+        if self.options.ledger.is_some() || page.events.iter().map(|event| event.number).eq(examined) {
+            return Ok(());
+        }
+        Err(Failure::new(Kind::Denied, "the events have gaps: the credential may not read all ledgers")
+            .advise("use one that may, or run a publisher with --ledger for each of its ledgers, and one consumer state for each filter"))
+    }
+
+    /// Continues after `--rewind-to`, unless that is certainly not an event of both histories.
+    async fn rewind(&mut self, last_common: Cursor) -> Result<Follower, Failure> {
+        let from = self.position.cursor;
+        let may_be_common =
+            |to: &Cursor| to.timestamp <= last_common.timestamp && to.next_number() < from.next_number();
+        if let Some(cursor) = self.options.rewind_to.filter(may_be_common) {
+            let mut follower = self.client.follow(self.filter(cursor));
+            if self.read(&mut follower).await?.is_ok() {
+                let previous = self.last_match(cursor).await?;
+                warn!(%from, to = %cursor, %previous, "the history has changed: rewinding");
+                return Ok(self.continue_at(Position { cursor, previous, ..self.position }));
+            }
+        }
+        let advice = if may_be_common(&last_common) {
+            format!("--rewind-to {last_common}, or an earlier event of the cluster")
+        } else {
+            format!("--rewind-to the last event that cluster and consumer both have; {last_common} is not common")
+        };
+        Err(Failure::new(Kind::Conflict, format!("the history has changed: the cluster doesn't have event {from}"))
+            .advise(format!("check that this is the right cluster; after a restore, start again with {advice}")))
+    }
+
+    /// Waits for the filter's last event at or before `cursor`; `0-0` if there is none. Reads go only forwards, so the window doubles.
+    async fn last_match(&mut self, cursor: Cursor) -> Result<Cursor, Failure> {
+        let end = cursor.next_number();
+        let (mut last, mut first) = (Cursor::START, end);
+        while last == Cursor::START && first > 0 {
+            first = first.saturating_sub((end - first).max(1));
+            let (start, timestamp_max) = (EventsStart::Number(first), cursor.timestamp);
+            let mut follower = self.client.follow(ChangeEventsFilter { start, timestamp_max, ..self.filter(cursor) });
+            let mut has_more = true;
+            while has_more {
+                let page = self.read(&mut follower).await?.map_err(connection::failure)?;
+                last = page.events.last().map_or(last, ChangeEvent::cursor);
+                has_more = page.has_more;
+            }
+        }
+        Ok(last)
+    }
+
+    /// Continues after what another publisher, or a batch of unknown outcome, has stored in the sink.
+    async fn continue_at_sink(&mut self) -> Result<Follower, Failure> {
+        sleep(OVERTAKEN_PAUSE).await;
+        match self.load().await? {
+            Stored::At(position) => Ok(self.continue_at(position)),
+            Stored::Nothing | Stored::Lost => Err(position_lost()),
+        }
+    }
+
+    fn continue_at(&mut self, position: Position) -> Follower {
+        self.position = position;
+        self.saved = None;
+        self.client.follow(self.filter(position.cursor))
+    }
+
+    fn filter(&self, cursor: Cursor) -> ChangeEventsFilter {
+        let (ledger, limit) = (self.options.ledger(), PAGE_EVENTS_MAX as u32);
+        ChangeEventsFilter { ledger, limit, ..ChangeEventsFilter::after(cursor) }
+    }
+
+    /// Waits for the next page, or for an error of the cluster that isn't transient.
+    async fn read(&mut self, follower: &mut Follower) -> Result<Result<ChangeEvents, ClientError>, Failure> {
+        loop {
+            match self.stop.or(follower.next_page()).await? {
+                Err(error) if error.is_transient() => {
+                    self.stop.or(self.cluster_backoff.failed(&error.to_string())).await?;
+                }
+                Err(error) => return Ok(Err(error)),
+                Ok(page) => {
+                    self.cluster_backoff.succeeded();
+                    return Ok(Ok(page));
+                }
+            }
+        }
+    }
+
+    /// Waits until the sink has acknowledged all `events`. Returns false if the sink is at another position.
+    async fn send(&mut self, events: &[ChangeEvent]) -> Result<bool, Failure> {
+        for (index, events) in events.chunks(S::BATCH_EVENTS_MAX).enumerate() {
+            if index > 0 {
+                self.stop.or(std::future::ready(())).await?;
+                self.save_if_older(SAVE_INTERVAL).await?;
+            }
+            let batch = Message::chain(self.position.previous, self.position.ledger, events);
+            loop {
+                let sent = self.sink.send(&batch).await;
+                match self.settle(sent).await? {
+                    Some(true) => break,
+                    Some(false) => return Ok(false),
+                    None => {}
+                }
+            }
+            self.position = Position::after(batch[batch.len() - 1].cursor, self.position.ledger);
+            self.metrics.events.inc_by(batch.len() as u64);
+        }
+        Ok(true)
+    }
+
+    /// Waits for the sink's position.
+    async fn load(&mut self) -> Result<Stored, Failure> {
+        loop {
+            let loaded = self.stop.or(self.sink.load()).await?;
+            match self.settle(loaded).await? {
+                Some(Stored::At(position)) => return position.check_ledger(self.options.ledger()).map(Stored::At),
+                Some(stored) => return Ok(stored),
+                None => {}
+            }
+        }
+    }
+
+    /// Waits until the position is stored, unless it is unchanged or the stored one is younger than `age`.
+    async fn save_if_older(&mut self, age: Duration) -> Result<(), Failure> {
+        if self.saved.is_some_and(|(saved, at)| saved == self.position || at.elapsed() < age) {
+            return Ok(());
+        }
+        while let Err(failure) = self.sink.save(self.position) {
+            self.stop.or(self.sink_backoff.failed(&failure.message)).await?;
+        }
+        self.saved = Some((self.position, Instant::now()));
+        Ok(())
+    }
+
+    /// Returns what a call of the sink has returned; or `None`, after a pause, if the call must be repeated.
+    async fn settle<T>(&mut self, result: Result<T, SinkError>) -> Result<Option<T>, Failure> {
+        match result {
+            Ok(value) => {
+                self.sink_backoff.succeeded();
+                Ok(Some(value))
+            }
+            Err(SinkError::Transient(cause)) => self.stop.or(self.sink_backoff.failed(&cause)).await.map(|()| None),
+            Err(SinkError::Fatal(failure)) => Err(failure),
+        }
+    }
+}
+
+fn position_lost() -> Failure {
+    Failure::usage(
+        "the stream has lost its last message, and so the position: it was purged, has expired, or was replaced",
+    )
+    .advise("start with --from CURSOR: the last event that all consumers have applied")
+}
+
+/// SIGTERM and SIGINT. They end only waits: the batch in flight is finished, so that an orderly restart repeats nothing.
+struct Stop {
+    terminate: Signal,
+    interrupt: Signal,
+}
+
+impl Stop {
+    /// Waits for `future`, or fails at a signal.
+    async fn or<T>(&mut self, future: impl Future<Output = T>) -> Result<T, Failure> {
+        let kind = tokio::select! {
+            biased;
+            _ = self.terminate.recv() => Kind::Terminated,
+            _ = self.interrupt.recv() => Kind::Interrupted,
+            value = future => return Ok(value),
+        };
+        Err(Failure::new(kind, "stopped before all events were sent").advise("run it again to continue"))
+    }
+}
+
+/// Counts and logs the failures of one side, and pauses after each.
+struct Backoff {
+    side: &'static str,
+    failures: Counter,
+    pause: Duration,
+    logged_at: Option<Instant>,
+    /// Whether the last log line reported a failure.
+    is_reported: bool,
+}
+
+impl Backoff {
+    fn new(side: &'static str, metrics: &Metrics) -> Backoff {
+        Backoff { side, failures: metrics.failures(side), pause: BACKOFF_MIN, logged_at: None, is_reported: false }
+    }
+
+    async fn failed(&mut self, cause: &str) {
+        self.failures.inc();
+        if self.logged_at.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
+            warn!(cause, "the {} failed; retrying", self.side);
+            self.logged_at = Some(Instant::now());
+            self.is_reported = true;
+        }
+        sleep(self.pause.mul_f64(0.5 + rand::random::<f64>() / 2.0)).await;
+        self.pause = (self.pause * 2).min(BACKOFF_MAX);
+    }
+
+    fn succeeded(&mut self) {
+        self.pause = BACKOFF_MIN;
+        if std::mem::take(&mut self.is_reported) {
+            info!("the {} is available again", self.side);
+        }
+    }
+}

@@ -1,0 +1,68 @@
+//! What the publisher requires of a sink, and the messages that it sends there.
+
+use bytes::Bytes;
+use jangbu_client::{ChangeEvent, Cursor};
+use jangbu_proto::json::ChangeEventView;
+use jangbu_shared::Failure;
+use serde::Serialize;
+
+use crate::position::{Position, Stored};
+
+/// A destination of events, with the place where its position is stored. Each call ends within a time limit.
+pub(crate) trait Sink {
+    const BATCH_EVENTS_MAX: usize;
+
+    /// Reads the stored position.
+    async fn load(&mut self) -> Result<Stored, SinkError>;
+
+    /// Sends a batch that isn't empty, and waits for the acknowledgement. Returns false if the sink has moved since `load` and this
+    /// publisher's last batch: it may then have stored a first part of the batch, and `load` says where to continue.
+    async fn send(&mut self, batch: &[Message]) -> Result<bool, SinkError>;
+
+    /// Stores the position durably, unless `send` does. Blocks on the disk.
+    fn save(&self, position: Position) -> Result<(), Failure>;
+}
+
+pub(crate) enum SinkError {
+    /// The call is repeated. The cause is logged, so it holds no secret and nothing of an event.
+    Transient(String),
+    /// The publisher exits.
+    Fatal(Failure),
+}
+
+impl From<Failure> for SinkError {
+    fn from(failure: Failure) -> SinkError {
+        SinkError::Fatal(failure)
+    }
+}
+
+/// One event as it is sent.
+pub(crate) struct Message {
+    pub(crate) cursor: Cursor,
+    /// One line, without its end.
+    pub(crate) json: Bytes,
+}
+
+#[derive(Serialize)]
+struct MessageView {
+    #[serde(flatten)]
+    event: ChangeEventView,
+    previous: String,
+    /// `--ledger`; 0 for all ledgers.
+    ledger_filter: u32,
+}
+
+impl Message {
+    /// The messages of `events`, each naming the one before it; the first names `previous`.
+    pub(crate) fn chain(mut previous: Cursor, ledger_filter: u32, events: &[ChangeEvent]) -> Vec<Message> {
+        let mut messages = Vec::with_capacity(events.len());
+        for event in events {
+            let view =
+                MessageView { event: ChangeEventView::from(event), previous: previous.to_string(), ledger_filter };
+            let json = serde_json::to_vec(&view).expect("a view has only strings as keys");
+            messages.push(Message { cursor: event.cursor(), json: json.into() });
+            previous = event.cursor();
+        }
+        messages
+    }
+}

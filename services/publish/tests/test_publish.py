@@ -1,0 +1,406 @@
+"""End-to-end tests of jangbu-publish. run.sh runs them."""
+
+import contextlib
+import json
+import os
+import re
+import signal
+import sqlite3
+import ssl
+import subprocess
+import unittest
+from pathlib import Path
+
+from harness import GUIDE, ROOT, Nats, World, execute, free_port, is_listening, metrics, wait_for, webhook
+from standardwebhooks import Webhook
+
+PAYMENTS = int(os.environ.get("PAYMENTS", 2_000))
+KILLS = int(os.environ.get("KILLS", 4))
+
+
+class Case(unittest.TestCase):
+    nodes = 1
+
+    def setUp(self):
+        self.world = World(self.nodes).__enter__()
+        self.addCleanup(self.world.close)
+
+    def assert_chain(self, messages, events, first="0-0", ledger=0):
+        """Checks that the messages are these events, each once and in order, and that each names the one before."""
+        self.assertTrue(events)
+        for message, event in zip(messages, events):
+            self.assertEqual(message, event | {"previous": first, "ledger_filter": ledger})
+            first = event["cursor"]
+        self.assertEqual(len(messages), len(events))
+
+
+class Kills(Case):
+    """Two publishers deliver to one consumer, while publishers, the sink and the leader are killed in turn."""
+
+    nodes = 3
+
+    def deliver(self, publishers, kill_sink, count):
+        """Returns the cluster's events once the sink has as many."""
+        world = self.world
+
+        def wait_for_count(wanted):
+            def has_enough():
+                for publisher in publishers:
+                    publisher.check_running()
+                return count() >= wanted
+
+            wait_for(f"{wanted} events in the sink", has_enough)
+
+        def kill_leader():
+            world.jangbu("dev", "kill", "leader")
+            world.jangbu("dev", "restart")
+
+        # The load lasts until after the last kill, however slow the machine is.
+        rate = ["--rate", 50, "--batch", min(PAYMENTS // 100, 50), "--patience", "30s", "--clients", 1]
+        load = world.spawn("jangbu", "load", *rate, "--duration", "1h", "--accounts", 100)
+        kills = [publishers[0].crash_and_restart, kill_sink, publishers[1].crash_and_restart, kill_leader]
+        for index in range(KILLS):
+            wait_for_count(max(count() + 1, PAYMENTS * (index + 1) // (KILLS + 1)))
+            load.check_running()
+            kills[index % len(kills)]()
+        wait_for_count(max(count() + 1, PAYMENTS))
+        load.stop()
+        events = []
+
+        def has_all():
+            events[:] = world.events()
+            wait_for_count(len(events))
+            return len(world.events()) == len(events)  # or a request was still in flight
+
+        wait_for("the last event", has_all)
+        return events
+
+    def assert_consumer_has(self, events, processes):
+        self.assert_chain(self.world.applied(), events)
+        for process in processes:
+            self.assertNotRegex(process.output(), "gap before|undoing")
+
+    def test_a_webhook_consumer_gets_each_event_once_in_order(self):
+        world, port = self.world, free_port()
+        receiver = world.spawn("python3", "receiver.py", port)
+        url = f"http://127.0.0.1:{port}/events"
+        publishers = [world.publisher(*webhook(url, "--from", "start", cursor_file=f"{n}.cursor"), preferred=n) for n in (0, 1)]
+        events = self.deliver(publishers, receiver.crash_and_restart, world.applied_count)
+        self.assert_consumer_has(events, [receiver])
+
+    def test_a_command_gets_each_event_once_in_order(self):
+        world = self.world
+        publishers = [world.publisher(*execute("--from", "start", cursor_file=f"{n}.cursor"), preferred=n) for n in (0, 1)]
+
+        def kill_command():
+            for children in Path(f"/proc/{publishers[0].child.pid}/task").glob("*/children"):
+                with contextlib.suppress(OSError):  # it has just ended
+                    for child in children.read_text().split():
+                        os.kill(int(child), signal.SIGKILL)
+                        return True
+
+        events = self.deliver(publishers, lambda: wait_for("a running command", kill_command), world.applied_count)
+        self.assert_consumer_has(events, publishers)
+
+    def test_a_stream_stores_each_event_once_in_order(self):
+        nats = Nats(self.world)
+        publishers = [self.world.publisher(*nats.sink("--from", "start"), preferred=n) for n in (0, 1)]
+        events = self.deliver(publishers, nats.server.crash_and_restart, nats.count)
+        self.assert_chain(nats.messages(), events)
+
+
+class Sinks(Case):
+    def test_failed_webhooks_are_retried_and_signed_with_both_secrets_and_redirects_are_not_followed(self):
+        world, requests, statuses = self.world, [], [307, 302, 500]
+
+        def respond(request, body):
+            status = statuses.pop(0) if statuses else 204
+            requests.append((status, request.path, dict(request.headers), body))
+            return status
+
+        world.pay(250)
+        options = ["--secret-file", "next.secret", "--from", "start", "--once"]
+        world.publisher(*webhook(world.receiver(respond), *options)).finish()
+        delivered = []
+        for status, path, headers, body in requests:
+            self.assertEqual(path, "/events")
+            for name in ("webhook.secret", "next.secret"):
+                payload = Webhook((world.directory / name).read_text().strip()).verify(body, headers)
+            self.assertEqual(payload["type"], "jangbu.events")
+            self.assertLessEqual(len(payload["data"]), 100)
+            delivered += payload["data"] if status == 204 else []
+        self.assert_chain(delivered, world.events())
+
+    def test_https_needs_a_trusted_certificate_and_tls_1_3(self):
+        world, bodies = self.world, []
+        world.pay(3)
+        certs = world.directory / "jangbu-dev/certs"
+
+        def publish(name, authority, version):
+            tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+            tls.load_cert_chain(certs / "node-1-client-port.crt", certs / "node-1-client-port.key")
+            tls.maximum_version = version
+            url = world.receiver(lambda _, body: bodies.append(body) or 204, tls)
+            sink = webhook(url, "--from", "start", "--once", cursor_file=name)
+            return world.publisher(*sink, SSL_CERT_FILE=str(certs / f"{authority}-authority.crt"))
+
+        untrusted = publish("untrusted", "peer", ssl.TLSVersion.TLSv1_3)
+        outdated = publish("outdated", "client", ssl.TLSVersion.TLSv1_2)
+        wait_for("both failures", lambda: "sink failed" in untrusted.output() and "sink failed" in outdated.output())
+        self.assertEqual(bodies, [])
+        publish("trusted", "client", ssl.TLSVersion.TLSv1_3).finish()
+        self.assert_chain(json.loads(bodies[0])["data"], world.events())
+
+    def test_a_ledger_filter_needs_only_that_grant_and_cannot_change(self):
+        world, nats = self.world, Nats(self.world)
+        world.jangbu("token", "create", "won", "--role", "reader", "--ledgers", 410, "--out", "won.token")
+        for sink, messages in ((execute, world.applied), (nats.sink, nats.messages)):
+            for _ in range(2):  # the second run continues behind events of the other ledger
+                world.pay(3, ledger=410)
+                world.pay(3, ledger=840)
+                world.publisher(*sink("--from", "start", "--once", "--ledger", 410), token="won.token", LEDGER="410").finish()
+            for other in (["--ledger", 840], []):
+                self.assertIn("--ledger", world.publisher(*sink("--once", *other)).finish(2))
+            self.assert_chain(messages(), world.events(410), ledger=410)
+        foreign = execute("--from", "start", "--once", "--ledger", 840, cursor_file="840.cursor")
+        world.publisher(*foreign, token="won.token").finish(5)
+        unfiltered = execute("--from", "start", "--once", cursor_file="all.cursor")
+        self.assertIn("all ledgers", world.publisher(*unfiltered, token="won.token").finish(5))
+
+    def test_nats_needs_tls_unless_plain_text_is_allowed(self):
+        world, nats = self.world, Nats(self.world)
+        world.pay(3)
+        (world.directory / "auth").write_text("publisher:secret\n")
+        options = ["--stream", "EVENTS", "--subject", "jangbu", "--nats-auth-file", "auth", "--from", "start", "--once"]
+        self.assertIn("--allow-plain-text", world.publisher("nats", nats.url, *options).finish(2))
+        secure = ["nats", f"tls://127.0.0.1:{nats.port}", *options]
+        publisher = world.publisher(*secure, SSL_CERT_FILE="jangbu-dev/certs/client-authority.crt")
+        wait_for("the refusal of a server without TLS", lambda: "sink failed" in publisher.output())
+        self.assertEqual(nats.count(), 0)
+
+        def restart(command):
+            nats.server.command = command
+            nats.server.crash_and_restart()
+
+        plain, files = nats.server.command, "jangbu-dev/certs/node-1-client-port"
+        restart([*plain, "--tls", "--tlscert", f"{files}.crt", "--tlskey", f"{files}.key", "--user", "publisher", "--pass", "secret"])
+        publisher.finish()
+        restart(plain)
+        self.assert_chain(nats.messages(), world.events())
+
+    def test_sigterm_ends_the_wait_for_the_position(self):
+        nats = Nats(self.world)
+        nats.server.child.send_signal(signal.SIGSTOP)
+        publisher = self.world.publisher(*nats.sink("--from", "start"))
+        status, both = Path(f"/proc/{publisher.child.pid}/status"), 1 << signal.SIGTERM - 1 | 1 << signal.SIGINT - 1
+        wait_for("its signal handlers", lambda: int(re.search(r"SigCgt:\s*(\w+)", status.read_text())[1], 16) & both == both)
+        publisher.child.terminate()
+        nats.server.child.send_signal(signal.SIGCONT)
+        self.assertNotIn("publishing", publisher.finish())
+
+    def test_a_new_sink_needs_a_start_and_the_present_cursor_skips_the_past(self):
+        world = self.world
+        world.pay(3)
+        self.assertIn("--from", world.publisher(*execute("--once")).finish(2))
+        now = world.now()
+        world.pay(2)
+        world.publisher(*execute("--from", now, "--once"), START=now).finish()
+        events = world.events()
+        self.assert_chain(world.applied(), events[3:], first=events[2]["cursor"])
+
+    def test_a_purged_stream_continues_only_from_an_explicit_cursor(self):
+        world, nats = self.world, Nats(self.world)
+        world.pay(3)
+        world.publisher(*nats.sink("--from", "start", "--once")).finish()
+        nats.call("STREAM.PURGE.EVENTS")
+        world.pay(2)
+        for start in ([], ["--from", "start"]):
+            self.assertIn("--from", world.publisher(*nats.sink("--once", *start)).finish(2))
+        events = world.events()
+        world.publisher(*nats.sink("--from", events[2]["cursor"], "--once")).finish()
+        self.assert_chain(nats.messages(), events[3:], first=events[2]["cursor"])
+
+    def test_a_stream_that_deletes_consumed_messages_is_refused(self):
+        self.world.pay(1)
+        for retention in ("workqueue", "interest"):
+            nats = Nats(self.world, retention)
+            self.assertIn("retention", self.world.publisher(*nats.sink("--from", "start", "--once")).finish(2))
+            self.assertEqual(nats.call("STREAM.INFO.EVENTS")["state"]["last_seq"], 0)
+
+    def test_the_documented_metrics_are_exported_and_show_a_failing_sink(self):
+        world, port, failing = self.world, free_port(), free_port()
+        world.pay(3)
+        for listen, url in ((port, world.receiver(lambda *_: 204)), (failing, world.receiver(lambda *_: 503))):
+            options = ["--from", "start", "--metrics-listen", f"127.0.0.1:{listen}"]
+            world.publisher(*webhook(url, *options, cursor_file=f"{listen}.cursor"))
+            metrics(listen)  # so the healthy one is the older
+        lag, events = "jangbu_publish_lag_seconds", "jangbu_publish_events_total"
+        failures = 'jangbu_publish_failures_total{side="sink"}'
+        wait_for("the failing publisher's lag", lambda: metrics(failing)[lag] > 0 and metrics(failing)[failures] > 0)
+        wait_for("the idle publisher to have no lag", lambda: metrics(port)[lag] == 0 and metrics(port)[events] == 3)
+        self.assertEqual((metrics(failing)[events], metrics(port)[failures]), (0, 0))
+        exported = {sample.split("{")[0] for sample in metrics(port)}
+
+        def names_in(path):
+            return set(re.findall(r"jangbu_publish_\w+", (ROOT / path).read_text("utf-8")))
+
+        self.assertEqual(names_in("docs/reference/metrics.md"), exported)
+        for path in ("ops/deploy/prometheus/alerts.yaml", "docs/operating/runbook/JangbuPublisherBehind.md"):
+            self.assertTrue(set() < names_in(path) <= exported, path)
+
+
+class Restores(Case):
+    def test_a_lossless_restore_goes_unnoticed(self):
+        world = self.world
+        world.pay(5)
+        world.jangbu("backup", "run", "backup")
+        publisher = world.publisher(*execute("--from", "start"))
+        wait_for("the events before the restore", lambda: world.applied_count() == 5)
+        world.restore("backup", node=2)
+        world.pay(3)
+        wait_for("the events after the restore", lambda: publisher.check_running() or world.applied_count() == 8)
+        self.assert_chain(world.applied(), world.events())
+
+    def test_a_lost_tail_stops_the_publisher_until_it_is_rewound_to_the_last_common_event(self):
+        world, nats = self.world, Nats(self.world)
+        world.pay(5)
+        world.jangbu("backup", "run", "backup")
+        world.pay(3)
+        lost = world.events()
+        common, sinks = lost[4]["cursor"], (execute, nats.sink)
+        running = [world.publisher(*sink("--from", "start")) for sink in sinks]
+        wait_for("the events that get lost", lambda: world.applied_count() == nats.count() == 8)
+        world.restore("backup", node=2)
+        for publisher in running:
+            self.assertIn(common, publisher.finish(7))
+
+        world.pay(6)  # reuses the lost numbers
+        for sink in sinks:
+            for rewind in ([], *(["--rewind-to", cursor] for cursor in ("2-1", lost[5]["cursor"], world.events()[5]["cursor"]))):
+                self.assertIn(common, world.publisher(*sink("--once", *rewind)).finish(7))
+        self.assert_chain(world.applied(), lost)
+
+        for sink in sinks:
+            world.publisher(*sink("--once", "--rewind-to", common)).finish()
+        world.pay(1)
+        for sink in sinks:  # left in a unit, the option rewinds nothing again
+            world.publisher(*sink("--once", "--rewind-to", common)).finish()
+        events, stream = world.events(), nats.messages()
+        self.assert_chain(world.applied(), events)
+        self.assert_chain(stream[:8], lost)
+        self.assert_chain(stream[8:], events[5:], first=common)
+
+    def test_a_restore_of_an_abandoned_history_skips_no_event(self):
+        world, nats = self.world, Nats(self.world)
+        sinks = (execute, nats.sink)
+
+        def publish(*options, code=0):
+            return [world.publisher(*sink("--once", *options)).finish(code) for sink in sinks]
+
+        world.pay(5)
+        world.jangbu("backup", "run", "old")
+        world.pay(3)
+        world.jangbu("backup", "run", "new")
+        cursors = [event["cursor"] for event in world.events()]
+        common, named = cursors[4], cursors[7]
+        node = world.restore("old", node=2)
+        world.pay(2)
+        world.publisher(*execute("--from", "start", "--once", cursor_file="short.cursor")).finish()
+        world.pay(2)
+        publish("--from", "start")
+        abandoned = world.events()
+        node.stop()
+        world.restore("new", node=3)
+        world.pay(1)
+        events = world.events()
+
+        # At number 6, a publisher can tell that it never had the named number 7. At number 8 only the consumer can.
+        short = execute("--once", "--rewind-to", named, cursor_file="short.cursor", command=["true"])
+        self.assertIn(f"{named} is not common", world.publisher(*short).finish(7))
+        wrong = world.publisher(*execute("--rewind-to", named))
+        wait_for("the consumer's refusal", lambda: "gap before" in wrong.output())
+        wrong.stop()
+        self.assert_chain(world.applied(), abandoned)
+        world.publisher(*nats.sink("--once", "--rewind-to", named)).finish()
+
+        (world.directory / "exec.cursor").unlink()
+        nats.call("STREAM.PURGE.EVENTS")
+        publish("--from", common)
+        self.assert_chain(world.applied(), events)
+        self.assert_chain(nats.messages(), events[5:], first=common)
+
+        earlier = execute("--once", "--rewind-to", common, cursor_file="short.cursor", command=["sh", "-c", "cat >lines"])
+        world.publisher(*earlier).finish()
+        lines = (world.directory / "lines").read_text().splitlines()
+        self.assert_chain([json.loads(line) for line in lines], events[5:], first=common)
+
+    def test_after_a_rewind_previous_is_an_event_of_the_filter(self):
+        world, nats = self.world, Nats(self.world)
+        sinks = {410: execute, 840: nats.sink}  # 840 has no event before the backup
+
+        def pay_and_publish(*options):
+            for ledger, sink in sinks.items():
+                world.pay(2, ledger=ledger)
+                world.publisher(*sink("--once", "--ledger", ledger, *options), LEDGER="410").finish()
+
+        world.pay(3, ledger=410)
+        world.pay(9)
+        world.jangbu("backup", "run", "backup")
+        common = world.events()[-1]["cursor"]
+        pay_and_publish("--from", "start")
+        world.restore("backup", node=2)
+        pay_and_publish("--rewind-to", common)
+        self.assert_chain(world.applied(), world.events(410), ledger=410)
+        self.assert_chain(nats.messages()[2:], world.events(840), ledger=840)
+
+
+class Guide(Case):
+    def test_its_commands_deliver_to_every_sink(self):
+        world, nats = self.world, Nats(self.world)
+        # librdkafka's mock cluster lives as long as this client, and announces its addresses in the log.
+        mock = ["-b", "unused", "-X", "test.mock.num.brokers=3", "-d", "mock"]
+        kafka = world.spawn("kcat", "-C", *mock, "-t", "events", "-p", 0)
+        brokers = wait_for("the mock cluster", lambda: re.search(r"bootstrap\.servers=(\S+)\n", kafka.output()))[1]
+        world.pay(250)
+        script = "".join(re.findall(r"^```sh\n(.*?)^```", GUIDE, re.M | re.S))
+        world.spawn("bash", "-euc", script, PORT=str(free_port()), NATS=nats.url, BROKERS=brokers).finish()
+
+        events = world.events()
+        self.assert_chain(world.applied(), events)
+        self.assert_chain(nats.messages(), events)
+        read = ["kcat", "-C", "-b", brokers, "-t", "events", "-p", "0", "-e", "-q", "-X", "fetch.wait.max.ms=10"]
+        topic = subprocess.run(read, check=True, stdout=subprocess.PIPE, timeout=60).stdout
+        self.assert_chain([json.loads(line) for line in topic.splitlines()], events)
+
+    def test_its_consumer_applies_an_undone_event_only_after_the_operator_allows_it(self):
+        world = self.world
+
+        def consume(*links, code=0):
+            lines = [json.dumps(dict(previous=previous, cursor=cursor, ledger_filter=0)) + "\n" for previous, cursor in links]
+            (world.directory / "batch").write_text("".join(lines))
+            output = world.spawn("sh", "-c", "python3 consumer.py <batch").finish(code)
+            return [message["cursor"] for message in world.applied()], output
+
+        lost = ("1-2", "2-3")
+        consume(("0-0", "0-1"), ("0-1", "1-2"), lost)
+        consume(("1-2", "2-4"), ("2-4", "3-5"))
+        cursors, output = consume(lost, code=1)
+        self.assertEqual(cursors, ["0-1", "1-2", "2-4", "3-5"])
+        self.assertIn("RuntimeError: undone before: 2-3", output)
+
+        with contextlib.closing(sqlite3.connect(world.directory / "events.db")) as database, database:
+            database.execute(re.search(r"`(DELETE .*?)`", GUIDE)[1])
+        self.assertEqual(consume(lost)[0], ["0-1", "1-2", "2-3"])
+
+    def test_its_receiver_refuses_a_gap_and_another_filter(self):
+        world, port = self.world, free_port()
+        world.pay(3)
+        receiver = world.spawn("python3", "receiver.py", port)
+        wait_for("the receiver", lambda: is_listening(port))
+        cases = {"gap before": ["--from", world.events()[0]["cursor"]], "another filter": ["--from", "start", "--ledger", 700]}
+        for refusal, options in cases.items():
+            publisher = world.publisher(*webhook(f"http://127.0.0.1:{port}/events", *options, cursor_file=refusal))
+            wait_for("a refusal", lambda: "sink failed" in publisher.output() or world.applied())
+            self.assertIn("status 500", publisher.output())
+            self.assertIn(f"RuntimeError: {refusal}", receiver.output())
+        self.assertEqual(world.applied(), [])
