@@ -25,6 +25,7 @@
 //!     interrupted_changes    … also while a change is under way whose outcome it doesn't know
 //!     backup                 a restored backup has the digest that it had, or is refused by name
 //!     export                 an export is consistent as of one moment, and imports with the same balances
+//!     tlog                   the transparency log works in a bucket, and a full audit finds an altered old event
 //!     balances               balances as of a time are exact while writes go on
 //!     wallet                 text, limits, freezes and refunds by command, each with the least privilege
 //!     older_version          files that an older binary wrote are read as before
@@ -69,5 +70,6 @@ mod skip_entry;
 mod streams;
 mod tenants;
 mod time;
+mod tlog;
 mod traces;
 mod wallet;

@@ -1,0 +1,118 @@
+//! The files of a log, in a directory or a bucket.
+//!
+//! Invariants
+//! * A tile is never changed: it is created if absent, and must be equal otherwise.
+//! * A checkpoint replaces only the one that its writer has read.
+//! * Nothing that is read here is trusted: checkpoints are checked by their signatures, tiles by their readers.
+
+use bytes::Bytes;
+use futures_util::future::try_join_all;
+use jangbu_shared::{
+    Failure,
+    failure::Kind,
+    storage::{Storage, StorageError},
+};
+
+use crate::{
+    files,
+    note::{Policy, Signed},
+    tree::{File, Hash, Tile},
+};
+
+const CHECKPOINT: &str = "checkpoint";
+
+/// Evidence that the ledger's history, or the log, isn't what was signed.
+pub(crate) fn alarm(message: impl Into<String>) -> Failure {
+    Failure::new(Kind::Unhealthy, message).advise(
+        "check that cluster, key and salt file are those of this log. If they are, a restore has lost events, or the history or \
+         the log was tampered with: keep all files, and see \"After exit code 3\" in docs/guides/transparency-log.md",
+    )
+}
+
+pub(crate) struct Log {
+    pub(crate) place: String,
+    storage: Storage,
+}
+
+/// A checkpoint, and the note that it was read from.
+pub(crate) struct Stored {
+    pub(crate) checkpoint: Signed,
+    pub(crate) note: Bytes,
+}
+
+impl Log {
+    pub(crate) fn at(place: &str) -> Result<Log, Failure> {
+        Ok(Log { place: place.to_owned(), storage: Storage::at(place)? })
+    }
+
+    pub(crate) async fn checkpoint(&self, policy: &Policy) -> Result<Option<Stored>, Failure> {
+        let note = self.storage.get(CHECKPOINT, files::BYTES_MAX).await.map_err(self.failed(CHECKPOINT))?;
+        let open = |note: Bytes| policy.open(&note).map(|checkpoint| Stored { checkpoint, note });
+        note.map(open).transpose().map_err(|reason| alarm(format!("{}: {reason}", self.place)))
+    }
+
+    /// Returns false if the checkpoint is no longer `old`.
+    pub(crate) async fn replace_checkpoint(&self, old: Option<Stored>, new: &Signed) -> Result<bool, Failure> {
+        let stored = self.storage.put_if(CHECKPOINT, old.map(|old| old.note), new.to_string().into());
+        stored.await.map_err(self.failed(CHECKPOINT))
+    }
+
+    /// The hashes of [`Tile::above`].
+    pub(crate) async fn tiles_above(&self, leaf: u64, size: u64) -> Result<Vec<Vec<Hash>>, Failure> {
+        let tiles = try_join_all(Tile::above(leaf, size).map(|tile| self.read(tile))).await?;
+        Ok(tiles.iter().map(|bytes| bytes.as_chunks().0.to_vec()).collect())
+    }
+
+    /// Fails unless the stored tile has this content.
+    pub(crate) async fn compare(&self, (tile, content): File) -> Result<(), Failure> {
+        let stored = self.read(tile).await?;
+        let Some(offset) = stored.iter().zip(content).position(|(stored, byte)| *stored != byte) else { return Ok(()) };
+        Err(alarm(format!(
+            "{}/{tile} differs from the cluster's history at event {}",
+            self.place,
+            tile.leaf_at(offset)
+        )))
+    }
+
+    pub(crate) async fn create(&self, (tile, content): File) -> Result<(), Failure> {
+        let name = tile.to_string();
+        let is_new = self.storage.put_if(&name, None, content.clone().into()).await.map_err(self.failed(&name))?;
+        if is_new { Ok(()) } else { self.compare((tile, content)).await }
+    }
+
+    /// Removes the partial forms of a tile that is full.
+    pub(crate) async fn remove_partial(&self, tile: Tile) -> Result<(), Failure> {
+        let directory = format!("{}.p", tile.full());
+        for (name, _) in self.storage.list(&directory).await.map_err(self.failed(&directory))? {
+            self.storage.remove(&name).await.map_err(self.failed(&name))?;
+        }
+        Ok(())
+    }
+
+    /// A partial tile that was removed is the start of the full one.
+    async fn read(&self, tile: Tile) -> Result<Bytes, Failure> {
+        if tile.width == 0 {
+            return Ok(Bytes::new());
+        }
+        for form in [tile, tile.full()] {
+            let name = form.to_string();
+            match self.storage.get(&name, form.bytes() as u64).await.map_err(self.failed(&name))? {
+                Some(bytes) if bytes.len() == form.bytes() => return Ok(bytes.slice(..tile.bytes())),
+                Some(_) => return Err(alarm(format!("{}/{name} is truncated", self.place))),
+                None => {}
+            }
+        }
+        Err(alarm(format!("{}/{tile} is missing", self.place)))
+    }
+
+    fn failed(&self, name: &str) -> impl FnOnce(StorageError) -> Failure {
+        move |error| {
+            let message = format!("{}/{name}: {error}", self.place);
+            match error {
+                StorageError::TooLarge(_) | StorageError::NotAFile => alarm(message),
+                _ if error.is_denied() => Failure::new(Kind::Denied, message),
+                _ => Failure::new(Kind::Unavailable, message),
+            }
+        }
+    }
+}

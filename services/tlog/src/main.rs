@@ -1,0 +1,401 @@
+//! `jangbu-tlog`: a transparency log of the change events, its audit, and receipts.
+//!
+//! ```text
+//!     change events ─► record ─► tree ─► tiles, and a signed checkpoint          write
+//!     a replica's events ─► the same tree ─► equal? ─► a cosigned checkpoint     audit
+//!     one event + tiles + checkpoint ─► receipt ─► checked offline               receipt, verify
+//! ```
+//!
+//! Formats: docs/reference/tlog.md. Any of these may be killed at any time, so signals aren't handled.
+
+mod files;
+mod log;
+mod note;
+mod receipt;
+mod record;
+mod replay;
+mod rounds;
+mod tree;
+
+use std::{
+    fs::{self, File},
+    io::{self, Write as _},
+    os::unix::fs::OpenOptionsExt as _,
+    path::{Path, PathBuf},
+    process::ExitCode,
+    time::Duration,
+};
+
+use base64::{Engine as _, prelude::BASE64_STANDARD};
+use clap::{Args, Parser, Subcommand, ValueEnum};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use jangbu_client::{AccountFilter, AccountFilterFlags, AccountId, EVENTS_MAX, TransferId};
+use jangbu_proto::json::{TransferView, event_kind_name};
+use jangbu_shared::{
+    Failure,
+    connection::{self, Cluster},
+    failure::{During as _, Kind},
+    text,
+};
+use serde_json::json;
+
+use crate::{
+    log::Log,
+    note::{Policy, Role, Signed, Signer},
+    receipt::{Issuer, Proven},
+    record::Salts,
+    replay::Source,
+    rounds::{Auditor, Outcome},
+};
+
+/// Receipts of an account that are made at once: each waits for several reads.
+const RECEIPTS_AT_ONCE: usize = 8;
+
+/// A tamper-evident log of Jangbu's change events, and receipts that prove a transfer offline.
+#[derive(Parser)]
+#[command(
+    version,
+    after_help = "Examples:
+  jangbu-tlog keygen ledger.example/1 --out log.key
+  jangbu-tlog keygen auditor.example --out auditor.key --cosigner
+  jangbu-tlog saltgen --out salt
+  cat log.key.pub auditor.key.pub > policy
+  jangbu-tlog write log --signing-key log.key --salt-file salt --every 1s
+  jangbu-tlog audit log --policy policy --signing-key auditor.key --salt-file salt --out cosigned --init
+  jangbu-tlog receipt log --policy policy --salt-file salt --checkpoint cosigned --transfer 77
+  jangbu-tlog verify --policy policy 77.tlog-proof
+
+Exit codes:
+  0  success
+  1  error
+  2  invalid command line or input file
+  3  the history or the log isn't what was signed, or a receipt is invalid
+  4  the cluster or the storage is unavailable, or there is no checkpoint yet
+  5  not authenticated or not authorized"
+)]
+struct Cli {
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Subcommand)]
+enum Command {
+    /// Create a signing key, and print its verifier key.
+    Keygen {
+        /// The key's name; that of a log's key is the log's origin. Like ledger.example/1.
+        #[arg(value_parser = note::key_name)]
+        name: String,
+        /// The private key is written to FILE, the verifier key to FILE.pub. Neither may exist.
+        #[arg(long, value_name = "FILE")]
+        out: PathBuf,
+        /// Create an auditor's key instead of a log's.
+        #[arg(long)]
+        cosigner: bool,
+    },
+    /// Create the secret that salts the log's records. Back it up: audits and receipts need it.
+    Saltgen {
+        /// It must not exist.
+        #[arg(long, value_name = "FILE")]
+        out: PathBuf,
+    },
+    /// Append the cluster's events to the log, and sign checkpoints. Prints the size and root of each.
+    Write {
+        /// The log's private key.
+        #[arg(long, value_name = "FILE")]
+        signing_key: PathBuf,
+        #[command(flatten)]
+        repeat: Repeat,
+        #[command(flatten)]
+        source: SourceArgs,
+    },
+    /// Check the log against the cluster's events, and cosign its checkpoint. Prints the size and root of each.
+    Audit {
+        /// A file with verifier keys. The log must have signed; with --checkpoint, the other auditors too.
+        #[arg(long, value_name = "FILE")]
+        policy: PathBuf,
+        /// The auditor's private key.
+        #[arg(long, value_name = "FILE")]
+        signing_key: PathBuf,
+        /// Where the cosigned checkpoint is kept. It is the auditor's memory: the operator may only read it.
+        #[arg(long, value_name = "PLACE")]
+        out: String,
+        /// This is the first audit: --out has no cosigned checkpoint yet.
+        #[arg(long, conflicts_with = "every")]
+        init: bool,
+        /// Cosign the checkpoint in another auditor's --out, keeping the cosignatures that the policy names.
+        #[arg(long, value_name = "PLACE")]
+        checkpoint: Option<String>,
+        /// Check all events, not only the new ones. Only this finds an old event that was altered.
+        #[arg(long)]
+        full: bool,
+        #[command(flatten)]
+        repeat: Repeat,
+        #[command(flatten)]
+        source: SourceArgs,
+    },
+    /// Write the receipt of a transfer, or of each transfer of an account. Prints the files' paths.
+    Receipt(ReceiptArgs),
+    /// Check receipts offline, and print what each proves.
+    Verify {
+        /// A file with the verifier keys of the log and of auditors, one on each line. All must have signed.
+        #[arg(long, value_name = "FILE")]
+        policy: PathBuf,
+        /// Output format.
+        #[arg(short, long, value_enum, default_value = "text")]
+        output: Output,
+        /// Files that `receipt` has written.
+        #[arg(required = true)]
+        receipts: Vec<PathBuf>,
+    },
+}
+
+#[derive(Args)]
+struct SourceArgs {
+    /// The log: a directory, or s3://BUCKET/PREFIX.
+    place: String,
+    /// The file that `saltgen` has written.
+    #[arg(long, value_name = "FILE")]
+    salt_file: PathBuf,
+    #[command(flatten)]
+    cluster: Cluster,
+}
+
+#[derive(Args)]
+struct Repeat {
+    /// Go on for ever, with this pause between rounds, as 500ms or 2s, and wait out outages. Default: exit when caught up.
+    #[arg(long, value_name = "DURATION", value_parser = text::duration)]
+    every: Option<Duration>,
+}
+
+#[derive(Args)]
+struct ReceiptArgs {
+    /// A file with the verifier keys that must have signed the receipts.
+    #[arg(long, value_name = "FILE")]
+    policy: PathBuf,
+    /// Take the checkpoint from an auditor's --out. Default: the log's, which has no cosignature.
+    #[arg(long, value_name = "PLACE")]
+    checkpoint: Option<String>,
+    /// The transfer's id.
+    #[arg(long, value_name = "ID", value_parser = text::id, required_unless_present = "account")]
+    transfer: Option<u128>,
+    /// The account's id: a receipt for each row of its statement.
+    #[arg(long, value_name = "ID", value_parser = text::id, conflicts_with = "transfer")]
+    account: Option<u128>,
+    /// The statement's first time (RFC 3339, or nanoseconds since 1970).
+    #[arg(long, value_name = "TIME", value_parser = text::timestamp, conflicts_with = "transfer")]
+    since: Option<u64>,
+    /// The statement's last time.
+    #[arg(long, value_name = "TIME", value_parser = text::timestamp, conflicts_with = "transfer")]
+    until: Option<u64>,
+    /// The directory for the receipts, each named ID.tlog-proof.
+    #[arg(long, value_name = "DIRECTORY", default_value = ".")]
+    out: PathBuf,
+    /// How long to wait for a checkpoint that covers a transfer.
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = text::duration)]
+    wait: Duration,
+    #[command(flatten)]
+    source: SourceArgs,
+}
+
+#[derive(Clone, Copy, ValueEnum)]
+enum Output {
+    Text,
+    Json,
+}
+
+#[tokio::main]
+async fn main() -> ExitCode {
+    run(Cli::parse().command).await.map_or_else(|failure| failure.report(), |()| ExitCode::SUCCESS)
+}
+
+async fn run(command: Command) -> Result<(), Failure> {
+    match command {
+        Command::Keygen { name, out, cosigner } => {
+            let signer = Signer::new(name, if cosigner { Role::Cosigner } else { Role::Log }, secret()?);
+            files::create(&out, 0o600, &signer.private_text())?;
+            files::create(&out.with_added_extension("pub"), 0o644, &signer.verifier.to_string())?;
+            print(&signer.verifier.to_string())
+        }
+        Command::Saltgen { out } => files::create(&out, 0o600, &BASE64_STANDARD.encode(secret()?)),
+        Command::Write { signing_key, repeat, source } => {
+            let (signer, source) = (Signer::read(&signing_key, Role::Log)?, source.open()?);
+            repeat.run(async || rounds::write(&source, &signer).await).await
+        }
+        Command::Audit { policy, signing_key, out, init, checkpoint, mut full, repeat, source } => {
+            let (signer, policy) = (Signer::read(&signing_key, Role::Cosigner)?, Policy::read(&policy)?);
+            let auditor = Auditor {
+                policy: policy.with_cosigners(|key| checkpoint.is_some() && *key != signer.verifier),
+                signer,
+                offered: Log::at(checkpoint.as_ref().unwrap_or(&source.place))?,
+                cosigned: Log::at(&out)?,
+                is_new: init,
+            };
+            let source = source.open()?;
+            repeat.run(async || auditor.audit(&source, full).await.inspect(|_| full = false)).await
+        }
+        Command::Receipt(args) => args.run().await,
+        Command::Verify { policy, output, receipts } => verify(&Policy::read(&policy)?, &receipts, output),
+    }
+}
+
+impl SourceArgs {
+    fn open(&self) -> Result<Source, Failure> {
+        Ok(Source { log: Log::at(&self.place)?, salts: Salts::read(&self.salt_file)?, client: self.cluster.client()? })
+    }
+}
+
+impl Repeat {
+    async fn run(self, mut round: impl AsyncFnMut() -> Result<Outcome, Failure>) -> Result<(), Failure> {
+        let print_root = |signed: &Signed| print(&format!("{} {}", signed.size, BASE64_STANDARD.encode(signed.root)));
+        loop {
+            let is_done = match round().await {
+                Ok(Outcome::Unchanged(checkpoint)) if self.every.is_none() => return print_root(&checkpoint),
+                Ok(Outcome::Unchanged(_)) => true,
+                Ok(Outcome::Stored { checkpoint, has_more }) => print_root(&checkpoint).map(|()| !has_more)?,
+                Ok(Outcome::Overtaken) => self.every.is_some(),
+                Err(failure) if failure.kind == Kind::Unavailable && self.every.is_some() => {
+                    eprintln!("waiting: {}", text::printable(&failure.message));
+                    true
+                }
+                Err(failure) => return Err(failure),
+            };
+            match self.every {
+                Some(pause) if is_done => tokio::time::sleep(pause).await,
+                None if is_done => return Ok(()),
+                _ => {}
+            }
+        }
+    }
+}
+
+impl ReceiptArgs {
+    async fn run(self) -> Result<(), Failure> {
+        let signed = Log::at(self.checkpoint.as_ref().unwrap_or(&self.source.place))?;
+        let issuer =
+            Issuer { source: self.source.open()?, policy: Policy::read(&self.policy)?, signed, wait: self.wait };
+        if self.checkpoint.is_none() && issuer.policy.has_cosigners() {
+            let failure =
+                Failure::usage("the policy names an auditor, and the log's own checkpoint has no cosignature");
+            return Err(failure.advise("add --checkpoint with the auditor's --out"));
+        }
+        let Some(account_id) = self.account.map(AccountId) else {
+            return self.write_receipts(&issuer, self.transfer.map(TransferId)).await;
+        };
+        let client = &issuer.source.client;
+        let found = client.lookup_accounts(&[account_id]).await.map_err(connection::failure)?;
+        if found.value.is_empty() {
+            return Err(Failure::general(format!("there is no account {account_id}")));
+        }
+        let mut filter = AccountFilter {
+            account_id,
+            timestamp_min: self.since.unwrap_or(0),
+            // Up to now, or a busy account would never end. 0 would be no bound.
+            timestamp_max: self.until.unwrap_or(u64::MAX).min(found.at.timestamp).max(1),
+            limit: EVENTS_MAX as u32,
+            flags: AccountFilterFlags::DEBITS.with(AccountFilterFlags::CREDITS),
+            ..AccountFilter::default()
+        };
+        if self.until.is_some_and(|until| until < filter.timestamp_min) {
+            return Err(Failure::usage("--until is before --since"));
+        }
+        let mut count = 0;
+        while filter.timestamp_min <= filter.timestamp_max {
+            let page = client.get_account_transfers(&filter).await.map_err(connection::failure)?.value;
+            self.write_receipts(&issuer, page.items.iter().map(|transfer| transfer.id)).await?;
+            count += page.items.len();
+            match page.items.last().map_or(0, |last| last.timestamp).max(page.scanned_to) {
+                0 => break,
+                reached => filter.timestamp_min = reached + 1,
+            }
+        }
+        eprintln!("receipts of account {account_id}: {count}");
+        Ok(())
+    }
+
+    async fn write_receipts(&self, issuer: &Issuer, ids: impl IntoIterator<Item = TransferId>) -> Result<(), Failure> {
+        fs::create_dir_all(&self.out).during(|| format!("creating {}", self.out.display()))?;
+        let receipts = stream::iter(ids).map(async |id| issuer.receipt(id).await.map(|receipt| (id, receipt)));
+        let mut receipts = std::pin::pin!(receipts.buffered(RECEIPTS_AT_ONCE));
+        while let Some((id, receipt)) = receipts.try_next().await? {
+            let path = self.out.join(format!("{id}.tlog-proof"));
+            let file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&path);
+            file.and_then(|mut file| file.write_all(&receipt)).during(|| format!("writing {}", path.display()))?;
+            print(&path.display().to_string())?;
+        }
+        Ok(())
+    }
+}
+
+fn verify(policy: &Policy, paths: &[PathBuf], output: Output) -> Result<(), Failure> {
+    let mut invalid_count = 0;
+    for path in paths {
+        let receipt = files::read(path).map_err(|failure| failure.message);
+        match receipt.and_then(|receipt| receipt::verify(receipt.as_bytes(), policy)) {
+            Ok(proven) => print(&describe(path, &proven, output))?,
+            Err(reason) => {
+                invalid_count += 1;
+                eprintln!("{}", text::printable(&format!("{:?}: INVALID: {reason}", path.display())));
+            }
+        }
+    }
+    match invalid_count {
+        0 => Ok(()),
+        count => Err(Failure::new(Kind::Unhealthy, format!("{count} of {} receipts are invalid", paths.len()))),
+    }
+}
+
+fn describe(path: &Path, Proven { number, record, checkpoint }: &Proven, output: Output) -> String {
+    let (transfer, kind) = (TransferView::from(&record.transfer), event_kind_name(record.kind));
+    let time_text = |seconds: u64| text::timestamp_text(seconds.saturating_mul(1_000_000_000));
+    let cosignatures = checkpoint.cosignatures().map(|(name, time)| (name, time_text(time)));
+    if let Output::Json = output {
+        let view = json!({
+            "file": path.display().to_string(),
+            "origin": checkpoint.origin,
+            "number": number.to_string(),
+            "timestamp": record.timestamp.to_string(),
+            "type": kind,
+            "transfer": transfer,
+            "tree_size": checkpoint.size.to_string(),
+            "cosignatures": Vec::from_iter(cosignatures.map(|(name, time)| json!({"name": name, "time": time}))),
+        });
+        return view.to_string();
+    }
+    let cosigned = Vec::from_iter(cosignatures.map(|(name, time)| format!("{name} at {time}"))).join(", ");
+    let TransferView { id, amount, debit_account_id: from, credit_account_id: to, ledger, code, .. } = &transfer;
+    let rows = [
+        ("transfer", format!("{id}: {amount} from account {from} to account {to}, in ledger {ledger}, code {code}")),
+        ("type", format!("{kind}: {}", meaning(record))),
+        ("flags", transfer.flags.join(", ")),
+        ("refers to", Some(transfer.pending_id.clone()).filter(|id| id != "0").unwrap_or_default()),
+        ("reference", transfer.reference.clone()),
+        ("memo", transfer.memo.clone()),
+        ("recorded", format!("{}, as event {number} of {}", text::timestamp_text(record.timestamp), checkpoint.origin)),
+        (
+            "cosigned",
+            if cosigned.is_empty() { "not checked: the policy names no auditor".to_owned() } else { cosigned },
+        ),
+    ];
+    let rows =
+        rows.iter().filter(|(_, value)| !value.is_empty()).map(|(name, value)| format!("\n  {name:<10} {value}"));
+    format!("{:?}: valid{}", path.display(), String::from_iter(rows))
+}
+
+/// A hold and a void have an amount too, and must not pass for payments.
+fn meaning(record: &record::Record) -> &'static str {
+    use jangbu_client::EventKind::*;
+    match record.kind {
+        SinglePhase | Posted => "the amount has moved",
+        Pending => "the amount was reserved, NOT paid",
+        Voided | Expired => "the amount was released, NOT paid",
+    }
+}
+
+fn secret() -> Result<[u8; 32], Failure> {
+    let random = ring::rand::generate(&ring::rand::SystemRandom::new());
+    random.map(ring::rand::Random::expose).map_err(|_| Failure::general("the system has no random numbers"))
+}
+
+fn print(line: &str) -> Result<(), Failure> {
+    writeln!(io::stdout(), "{}", text::printable(line)).during(|| "writing to standard output".to_owned())
+}

@@ -1,0 +1,102 @@
+//! Receipts (c2sp.org/tlog-proof): a record with its text, its inclusion proof, and a signed checkpoint.
+//!
+//! Invariants
+//! * A receipt is issued only if it passes [`verify`].
+
+use std::time::Duration;
+
+use base64::{Engine as _, prelude::BASE64_STANDARD};
+use jangbu_client::{ChangeEventsFilter, ClientError, EventsStart, TransferId};
+use jangbu_shared::{Failure, connection, failure::Kind};
+use tokio::time::{Instant, sleep};
+
+use crate::{
+    log::{Log, Stored, alarm},
+    note::{self, Policy, Signed},
+    record::Record,
+    replay::Source,
+    tree::{self, Hash},
+};
+
+/// Between two looks at a checkpoint that doesn't cover an event yet.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// What a valid receipt proves.
+pub(crate) struct Proven {
+    pub(crate) number: u64,
+    pub(crate) record: Record,
+    pub(crate) checkpoint: Signed,
+}
+
+/// Checks a receipt. Needs neither the cluster nor the log.
+pub(crate) fn verify(receipt: &[u8], policy: &Policy) -> Result<Proven, String> {
+    // Mail may have changed the line ends.
+    let text = str::from_utf8(receipt).map_err(|_| MALFORMED)?.replace("\r\n", "\n");
+    let (head, note) = text.split_once("\n\n").ok_or(MALFORMED)?;
+    let (record, number, proof) = parse_head(head).ok_or(MALFORMED)?;
+    let checkpoint = policy.open(note.as_bytes())?;
+    if tree::root_by_proof(&record.entry(), number, checkpoint.size, &proof) != Some(checkpoint.root) {
+        return Err("the inclusion proof doesn't lead to the signed root".to_owned());
+    }
+    Ok(Proven { number, record, checkpoint })
+}
+
+const MALFORMED: &str = "it isn't a receipt, or is damaged";
+
+fn head(record: &Record, number: u64, proof: &[Hash]) -> String {
+    let head = format!("c2sp.org/tlog-proof@v1\nextra {}\nindex {number}", BASE64_STANDARD.encode(record.encode()));
+    proof.iter().fold(head, |head, hash| head + "\n" + &BASE64_STANDARD.encode(hash))
+}
+
+/// Accepts exactly what `head` returns.
+fn parse_head(text: &str) -> Option<(Record, u64, Vec<Hash>)> {
+    let mut lines = text.split('\n').skip(1);
+    let record = Record::decode(&BASE64_STANDARD.decode(lines.next()?.strip_prefix("extra ")?).ok()?)?;
+    let number = lines.next()?.strip_prefix("index ")?.parse().ok()?;
+    let proof: Vec<Hash> = lines.map(note::hash).collect::<Option<_>>()?;
+    (head(&record, number, &proof) == text).then_some((record, number, proof))
+}
+
+pub(crate) struct Issuer {
+    pub(crate) source: Source,
+    pub(crate) policy: Policy,
+    /// Has the checkpoint: the log, or an auditor's output.
+    pub(crate) signed: Log,
+    /// For a checkpoint that covers an event.
+    pub(crate) wait: Duration,
+}
+
+impl Issuer {
+    /// Returns the receipt of the event that recorded a transfer.
+    pub(crate) async fn receipt(&self, id: TransferId) -> Result<Vec<u8>, Failure> {
+        let Source { log, client, salts } = &self.source;
+        let filter = ChangeEventsFilter { start: EventsStart::Transfer(id), limit: 1, ..ChangeEventsFilter::default() };
+        let event = match client.get_change_events(&filter).await {
+            Err(ClientError::InvalidRequest(_)) => None,
+            page => page.map_err(connection::failure)?.value.events.pop(),
+        };
+        let event = event.ok_or_else(|| Failure::general(format!("there is no transfer {id}")))?;
+        let Stored { checkpoint: Signed { size, .. }, note } = self.checkpoint_with(event.number).await?;
+        let (tiles, edge) = tokio::try_join!(log.tiles_above(event.number, size), log.tiles_above(size, size))?;
+        let head = head(&salts.record(&event), event.number, &tree::prove(event.number, &tiles, &edge));
+        let receipt = [head.as_bytes(), b"\n\n", &note].concat();
+        let differs = |reason| alarm(format!("transfer {id}, event {}, isn't in the log: {reason}", event.number));
+        verify(&receipt, &self.policy).map_err(differs)?;
+        Ok(receipt)
+    }
+
+    async fn checkpoint_with(&self, number: u64) -> Result<Stored, Failure> {
+        let deadline = Instant::now() + self.wait;
+        loop {
+            if let Some(stored) = self.signed.checkpoint(&self.policy).await?.filter(|it| it.checkpoint.size > number) {
+                return Ok(stored);
+            }
+            if Instant::now() >= deadline {
+                let message = format!("{} has no checkpoint that covers event {number} yet", self.signed.place);
+                let advice = "check that `write` and `audit` are running; then repeat this, or set a longer --wait";
+                return Err(Failure::new(Kind::Unavailable, message).advise(advice));
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+}

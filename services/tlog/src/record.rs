@@ -1,0 +1,117 @@
+//! The record of a change event, whose hash is the log's entry. Its format is fixed: docs/reference/tlog.md.
+//!
+//! | bytes | |
+//! |---|---|
+//! | 1 | version: 1 |
+//! | 1 | the event's type |
+//! | 16 | salt: without it, an entry could be found by guessing a payment |
+//! | 8 | the event's timestamp |
+//! | 128 | the transfer |
+//! | 32 | SHA-256 of the transfer's reference and memo |
+
+use std::path::Path;
+
+use base64::{Engine as _, prelude::BASE64_STANDARD};
+use jangbu_client::{ChangeEvent, EventKind, Text, Transfer};
+use jangbu_shared::Failure;
+use ring::hmac;
+
+use crate::{
+    files,
+    tree::{Hash, sha256},
+};
+
+const VERSION: u8 = 1;
+const SALT_BYTES: usize = 16;
+const RECORD_BYTES: usize = 2 + SALT_BYTES + 8 + Transfer::BYTES + size_of::<Hash>();
+
+/// The secret from which the salt of each record is derived.
+pub(crate) struct Salts(hmac::Key);
+
+impl Salts {
+    pub(crate) fn read(path: &Path) -> Result<Salts, Failure> {
+        let invalid =
+            || Failure::usage(format!("{}: not 32 bytes in base64, as `saltgen` writes them", path.display()));
+        Salts::parse(files::read(path)?.trim()).ok_or_else(invalid)
+    }
+
+    fn parse(text: &str) -> Option<Salts> {
+        let secret = BASE64_STANDARD.decode(text).ok().filter(|secret| secret.len() == 32)?;
+        Some(Salts(hmac::Key::new(hmac::HMAC_SHA256, &secret)))
+    }
+
+    pub(crate) fn record(&self, event: &ChangeEvent) -> Record {
+        let tag = hmac::sign(&self.0, [event.number.to_le_bytes(), event.timestamp.to_le_bytes()].as_flattened());
+        let salt = *tag.as_ref().first_chunk().expect("a tag has 32 bytes");
+        Record { kind: event.kind, salt, timestamp: event.timestamp, transfer: event.transfer.clone() }
+    }
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Record {
+    pub(crate) kind: EventKind,
+    salt: [u8; SALT_BYTES],
+    pub(crate) timestamp: u64,
+    pub(crate) transfer: Transfer,
+}
+
+impl Record {
+    pub(crate) fn entry(&self) -> Hash {
+        sha256(&[&self.encode()[..RECORD_BYTES]])
+    }
+
+    /// The record, followed by the text that it covers.
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        let (mut transfer, mut text) = ([0; Transfer::BYTES], Vec::new());
+        self.transfer.encode(&mut transfer);
+        self.transfer.text.encode(&mut text);
+        let head = [VERSION, self.kind.code()];
+        [&head[..], &self.salt, &self.timestamp.to_le_bytes(), &transfer, &sha256(&[&text]), &text].concat()
+    }
+
+    /// Accepts exactly what `encode` returns.
+    pub(crate) fn decode(bytes: &[u8]) -> Option<Record> {
+        let ([_, kind], rest) = bytes.split_first_chunk()?;
+        let (salt, rest) = rest.split_first_chunk()?;
+        let (timestamp, rest) = rest.split_first_chunk()?;
+        let text = Text::decode(&mut bytes.get(RECORD_BYTES..)?).ok()?;
+        let transfer = Transfer { text, ..Transfer::decode(rest.first_chunk()?) };
+        let (kind, timestamp) = (EventKind::from_code(*kind)?, u64::from_le_bytes(*timestamp));
+        Some(Record { kind, salt: *salt, timestamp, transfer }).filter(|record| record.encode() == bytes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use jangbu_client::Account;
+    use jangbu_proto::json::{TransferView, event_kind_name};
+    use jangbu_shared::text::hex;
+    use serde_json::Value;
+
+    use super::*;
+
+    #[test]
+    fn records_match_the_published_vectors() {
+        let vectors: Vec<Value> = serde_json::from_str(include_str!("../tests/vectors.json")).unwrap();
+        assert!(vectors.len() >= 4);
+        for vector in vectors {
+            let field = |name: &str| vector[name].as_str().unwrap();
+            let byte = |index: usize| u8::from_str_radix(&field("transfer_record")[2 * index..][..2], 16).unwrap();
+            let [reference, memo] = ["reference", "memo"].map(|name| vector["transfer"][name].as_str().unwrap());
+            let text = Text::new(reference, memo).unwrap();
+            let event = ChangeEvent {
+                number: field("number").parse().unwrap(),
+                timestamp: field("timestamp").parse().unwrap(),
+                kind: (0..).map_while(EventKind::from_code).find(|it| event_kind_name(*it) == field("type")).unwrap(),
+                transfer: Transfer { text, ..Transfer::decode(&std::array::from_fn(byte)) },
+                debit_account: Account::default(),
+                credit_account: Account::default(),
+            };
+            assert_eq!(serde_json::to_value(TransferView::from(&event.transfer)).unwrap(), vector["transfer"]);
+            let record = Salts::parse(field("secret")).unwrap().record(&event);
+            assert_eq!(hex(&record.encode()[..RECORD_BYTES]), field("record"));
+            assert_eq!(hex(&record.entry()), field("entry"));
+            assert_eq!(Record::decode(&record.encode()), Some(record));
+        }
+    }
+}

@@ -1,0 +1,124 @@
+//! Builds the tree from the cluster's change events, for the writer and the auditor.
+//!
+//! Neither keeps a state between rounds. Each round resumes at the last tile of a signed checkpoint, reads that tile's events again,
+//! and must reach the signed root. That one comparison checks the stored right edge, the salt, and that the cluster's history
+//! still ends as it did.
+
+use std::mem;
+
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use jangbu_client::{ChangeEventsFilter, Client, ClientError, EVENTS_MAX, EventsStart};
+use jangbu_shared::{Failure, connection, failure::Kind, text::grouped};
+
+use crate::{
+    log::{Log, alarm},
+    note::Signed,
+    record::Salts,
+    tree::{File, Tree, WIDTH},
+};
+
+/// Tiles that are read or written at once: each waits for a sync or a round trip.
+const FILES_AT_ONCE: usize = 16;
+
+/// Between two reports of progress: some seconds of work.
+const PROGRESS_EVENTS: u64 = 1_000_000;
+
+/// A log, and what its entries are made from.
+pub(crate) struct Source {
+    pub(crate) log: Log,
+    pub(crate) client: Client,
+    pub(crate) salts: Salts,
+}
+
+pub(crate) struct Replay<'a> {
+    source: &'a Source,
+    pub(crate) tree: Tree,
+    /// Of the next event. After the first it is a cursor, so the events are of one history.
+    start: EventsStart,
+}
+
+impl<'a> Replay<'a> {
+    pub(crate) fn from_start(source: &'a Source) -> Replay<'a> {
+        Replay { source, tree: Tree::default(), start: EventsStart::Number(0) }
+    }
+
+    /// Resumes at a checkpoint; with `is_full`, by reading all events up to it.
+    pub(crate) async fn at(source: &'a Source, checkpoint: &Signed, is_full: bool) -> Result<Replay<'a>, Failure> {
+        let first = if is_full { 0 } else { checkpoint.size.saturating_sub(1) / WIDTH as u64 * WIDTH as u64 };
+        let tree = Tree::resume(first, source.log.tiles_above(first, checkpoint.size).await?);
+        let mut replay = Replay { source, tree, start: EventsStart::Number(first) };
+        replay.check_up_to(checkpoint).await?;
+        Ok(replay)
+    }
+
+    /// Advances to a checkpoint, and fails unless the events give the stored tiles and the signed root.
+    pub(crate) async fn check_up_to(&mut self, checkpoint: &Signed) -> Result<(), Failure> {
+        let (log, size) = (&self.source.log, checkpoint.size);
+        self.advance(size, |file| log.compare(file)).await?;
+        if self.tree.size() < size {
+            let count = self.tree.size();
+            return Err(alarm(format!("the cluster has {count} events, and a checkpoint was signed for {size}")));
+        }
+        for file in self.tree.partial_tiles() {
+            log.compare(file).await?;
+        }
+        if self.tree.root() != checkpoint.root {
+            return Err(alarm(format!("the first {size} events don't have the root that was signed for them")));
+        }
+        Ok(())
+    }
+
+    /// Appends events until the tree has `size_max`, or the cluster has no more. Each tile that fills is passed to `handle`.
+    pub(crate) async fn advance<F>(&mut self, size_max: u64, handle: impl Fn(File) -> F) -> Result<(), Failure>
+    where
+        F: Future<Output = Result<(), Failure>>,
+    {
+        let handle_all = |files| for_each_file(files, &handle);
+        let limit = (size_max - self.tree.size()).min(EVENTS_MAX as u64) as u32;
+        let filter = ChangeEventsFilter { start: self.start, limit, ..ChangeEventsFilter::default() };
+        let mut follower = self.source.client.follow(filter);
+        let (mut filled, mut has_more) = (Vec::new(), true);
+        while has_more && self.tree.size() < size_max {
+            let page = async { follower.next_page().await.map_err(failure) };
+            let (page, ()) = tokio::try_join!(page, handle_all(mem::take(&mut filled)))?;
+            let numbers = self.tree.size()..page.cursor.next_number();
+            if !page.events.iter().map(|event| event.number).eq(numbers) {
+                let failure = Failure::new(Kind::Denied, "the events have gaps: the log covers all ledgers");
+                return Err(failure.advise("use a credential that may read all ledgers"));
+            }
+            if page.has_more && page.events.is_empty() {
+                return Err(alarm(format!("the cluster withholds event {}", self.tree.size())));
+            }
+            for event in page.events.iter().take_while(|event| event.number < size_max) {
+                if matches!(self.start, EventsStart::After(last) if event.timestamp <= last.timestamp) {
+                    return Err(alarm(format!("event {} is dated before the one that it follows", event.number)));
+                }
+                self.tree.append(&self.source.salts.record(event).entry(), &mut filled);
+                self.start = EventsStart::After(event.cursor());
+                if page.events.len() > WIDTH && self.tree.size().is_multiple_of(PROGRESS_EVENTS) {
+                    eprintln!("at event {}", grouped(self.tree.size()));
+                }
+            }
+            has_more = page.has_more;
+        }
+        handle_all(filled).await
+    }
+}
+
+pub(crate) async fn for_each_file<F>(files: Vec<File>, handle: impl Fn(File) -> F) -> Result<(), Failure>
+where
+    F: Future<Output = Result<(), Failure>>,
+{
+    // In order, so that the first difference is reported.
+    stream::iter(files).map(handle).buffered(FILES_AT_ONCE).try_collect().await
+}
+
+fn failure(error: ClientError) -> Failure {
+    match error {
+        ClientError::HistoryChanged { last_common } => alarm(format!(
+            "the cluster has lost events: its history ends or differs from event {}",
+            last_common.next_number()
+        )),
+        error => connection::failure(error),
+    }
+}

@@ -1,0 +1,248 @@
+//! The Merkle tree of RFC 6962, in the tiles of c2sp.org/tlog-tiles. Pure.
+//!
+//! A tile holds up to 256 hashes: at level 0 those of leaves, above it the roots of the full tiles one level down. The last tile of
+//! each level may be partial. These partial tiles, the tree's right edge, are all that appending and the root need.
+//!
+//! ```text
+//!     level 1   [ a b ]                       a and b are the roots of the full tiles
+//!     level 0   [ 256 → a ][ 256 → b ][ 7 ]   519 leaves
+//! ```
+
+use std::{fmt, mem};
+
+use ring::digest::{Context, SHA256};
+
+pub(crate) type Hash = [u8; 32];
+
+/// The hashes or entries of a full tile.
+pub(crate) const WIDTH: usize = 1 << HEIGHT;
+const HEIGHT: usize = 8;
+
+/// In a bundle, an entry follows its length (big-endian).
+const ENTRY_LENGTH: [u8; 2] = (size_of::<Hash>() as u16).to_be_bytes();
+
+pub(crate) fn sha256(parts: &[&[u8]]) -> Hash {
+    let mut context = Context::new(&SHA256);
+    parts.iter().for_each(|part| context.update(part));
+    context.finish().as_ref().try_into().expect("SHA-256 has 32 bytes")
+}
+
+/// A file of the log. It is displayed as its path.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Tile {
+    /// `None`: a bundle of the entries themselves.
+    level: Option<usize>,
+    index: u64,
+    /// 0 to [`WIDTH`].
+    pub(crate) width: usize,
+}
+
+impl Tile {
+    /// The tile of each level above a leaf, in a tree of `size` leaves. With `leaf == size`, the right edge.
+    pub(crate) fn above(leaf: u64, size: u64) -> impl Iterator<Item = Tile> {
+        let levels = (0..u64::BITS as usize / HEIGHT).take_while(move |level| size >> (HEIGHT * level) > 0);
+        levels.map(move |level| Tile::at(level, leaf, size))
+    }
+
+    fn at(level: usize, leaf: u64, size: u64) -> Tile {
+        let index = leaf >> (HEIGHT * level) >> HEIGHT;
+        let width = ((size >> (HEIGHT * level)) - (index << HEIGHT)).min(WIDTH as u64) as usize;
+        Tile { level: Some(level), index, width }
+    }
+
+    pub(crate) fn full(self) -> Tile {
+        Tile { width: WIDTH, ..self }
+    }
+
+    pub(crate) fn bytes(self) -> usize {
+        self.width * self.item_bytes()
+    }
+
+    fn item_bytes(self) -> usize {
+        size_of::<Hash>() + if self.level.is_none() { ENTRY_LENGTH.len() } else { 0 }
+    }
+
+    /// The first leaf that the byte at `offset` depends on.
+    pub(crate) fn leaf_at(self, offset: usize) -> u64 {
+        ((self.index << HEIGHT) + (offset / self.item_bytes()) as u64) << (HEIGHT * self.level.unwrap_or(0))
+    }
+}
+
+impl fmt::Display for Tile {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (mut index, mut path) = (self.index / 1_000, format!("{:03}", self.index % 1_000));
+        while index > 0 {
+            (index, path) = (index / 1_000, format!("x{:03}/{path}", index % 1_000));
+        }
+        write!(f, "tile/{}/{path}", self.level.map_or("entries".to_owned(), |level| level.to_string()))?;
+        if self.width < WIDTH { write!(f, ".p/{}", self.width) } else { Ok(()) }
+    }
+}
+
+/// A tile with its content.
+pub(crate) type File = (Tile, Vec<u8>);
+
+/// The right edge of a tree.
+#[derive(Default)]
+pub(crate) struct Tree {
+    size: u64,
+    /// The partial tile of each level.
+    edge: Vec<Vec<Hash>>,
+    bundle: Vec<u8>,
+}
+
+impl Tree {
+    /// The tree of the first `size` leaves, a multiple of [`WIDTH`], from the tiles above leaf `size` of a larger tree.
+    pub(crate) fn resume(size: u64, mut tiles: Vec<Vec<Hash>>) -> Tree {
+        assert!(size.is_multiple_of(WIDTH as u64), "the bundle begins empty");
+        tiles.iter_mut().enumerate().for_each(|(level, tile)| tile.truncate(place(size, level)));
+        Tree { size, edge: tiles, bundle: Vec::new() }
+    }
+
+    pub(crate) fn size(&self) -> u64 {
+        self.size
+    }
+
+    /// Appends an entry, and adds the tiles that it fills to `filled`.
+    pub(crate) fn append(&mut self, entry: &Hash, filled: &mut Vec<File>) {
+        let leaf = self.size;
+        self.size += 1;
+        self.bundle.extend(ENTRY_LENGTH.iter().chain(entry));
+        if self.size.is_multiple_of(WIDTH as u64) {
+            filled.push((Tile { level: None, ..Tile::at(0, leaf, self.size) }, mem::take(&mut self.bundle)));
+        }
+        let mut hash = leaf_hash(entry);
+        for level in 0.. {
+            self.edge.resize(self.edge.len().max(level + 1), Vec::new());
+            self.edge[level].push(hash);
+            if self.edge[level].len() < WIDTH {
+                return;
+            }
+            let hashes = mem::take(&mut self.edge[level]);
+            hash = root_of(&hashes);
+            filled.push((Tile::at(level, leaf, self.size), hashes.into_flattened()));
+        }
+    }
+
+    pub(crate) fn partial_tiles(&self) -> Vec<File> {
+        let bundle = (Tile { level: None, ..Tile::at(0, self.size, self.size) }, self.bundle.clone());
+        let tiles = Tile::above(self.size, self.size).zip(self.edge.iter().map(|hashes| hashes.concat()));
+        tiles.chain([bundle]).filter(|(tile, _)| tile.width > 0).collect()
+    }
+
+    pub(crate) fn root(&self) -> Hash {
+        root_of(&with_unfinished(&self.edge).pop().unwrap_or_default())
+    }
+}
+
+/// The inclusion proof of a leaf, from the tiles above it and those of the right edge.
+pub(crate) fn prove(leaf: u64, tiles: &[Vec<Hash>], edge: &[Vec<Hash>]) -> Vec<Hash> {
+    let mut proof = Vec::new();
+    for (level, (tile, last)) in tiles.iter().zip(with_unfinished(edge)).enumerate() {
+        push_siblings(if tile.len() == WIDTH { tile } else { &last }, place(leaf, level), &mut proof);
+    }
+    proof
+}
+
+/// The root that an inclusion proof leads to. `None`: it doesn't fit this leaf and size.
+pub(crate) fn root_by_proof(entry: &Hash, leaf: u64, size: u64, proof: &[Hash]) -> Option<Hash> {
+    if size <= 1 {
+        return (leaf < size && proof.is_empty()).then(|| leaf_hash(entry));
+    }
+    let ((sibling, below), left) = (proof.split_last()?, left_count(size));
+    Some(match leaf.checked_sub(left) {
+        None => node_hash(&root_by_proof(entry, leaf, left, below)?, sibling),
+        Some(leaf) => node_hash(sibling, &root_by_proof(entry, leaf, size - left, below)?),
+    })
+}
+
+/// Appends to each tile of an edge the root of what is unfinished below it.
+fn with_unfinished(edge: &[Vec<Hash>]) -> Vec<Vec<Hash>> {
+    let mut levels: Vec<Vec<Hash>> = Vec::new();
+    for tile in edge {
+        let unfinished = levels.last().filter(|below| !below.is_empty()).map(|below| root_of(below));
+        levels.push(tile.iter().copied().chain(unfinished).collect());
+    }
+    levels
+}
+
+fn push_siblings(hashes: &[Hash], place: usize, proof: &mut Vec<Hash>) {
+    if hashes.len() > 1 {
+        let (left, right) = hashes.split_at(left_count(hashes.len() as u64) as usize);
+        let (own, place, other) =
+            if place < left.len() { (left, place, right) } else { (right, place - left.len(), left) };
+        push_siblings(own, place, proof);
+        proof.push(root_of(other));
+    }
+}
+
+fn root_of(hashes: &[Hash]) -> Hash {
+    match hashes {
+        [] => sha256(&[]),
+        [hash] => *hash,
+        _ => {
+            let (left, right) = hashes.split_at(left_count(hashes.len() as u64) as usize);
+            node_hash(&root_of(left), &root_of(right))
+        }
+    }
+}
+
+/// The place in its tile of the hash above a leaf.
+fn place(leaf: u64, level: usize) -> usize {
+    (leaf >> (HEIGHT * level)) as usize % WIDTH
+}
+
+/// The leaves of the left subtree: the largest power of two below `size`.
+fn left_count(size: u64) -> u64 {
+    1 << (size - 1).ilog2()
+}
+
+fn leaf_hash(entry: &Hash) -> Hash {
+    sha256(&[&[0], entry])
+}
+
+fn node_hash(left: &Hash, right: &Hash) -> Hash {
+    sha256(&[&[1], left, right])
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+
+    fn entry(leaf: u64) -> Hash {
+        sha256(&[&leaf.to_le_bytes()])
+    }
+
+    fn grown(mut tree: Tree, size: u64) -> (Hash, BTreeMap<String, Vec<u8>>) {
+        let mut files = Vec::new();
+        (tree.size..size).for_each(|leaf| tree.append(&entry(leaf), &mut files));
+        files.extend(tree.partial_tiles());
+        assert!(files.iter().all(|(tile, content)| tile.bytes() == content.len()));
+        (tree.root(), files.into_iter().map(|(tile, content)| (tile.to_string(), content)).collect())
+    }
+
+    #[test]
+    fn tiles_give_the_root_and_the_proofs_of_the_plain_tree() {
+        for size in [1, 2, 3, 255, 256, 257, 511, 512, 519, 65_535, 65_536, 65_537, 65_800] {
+            let (root, files) = grown(Tree::default(), size);
+            assert_eq!(root, root_of(&Vec::from_iter((0..size).map(|leaf| leaf_hash(&entry(leaf))))), "{size}");
+            let read = |tile: Tile| files.get(&tile.to_string()).map_or(Vec::new(), |file| file.as_chunks().0.to_vec());
+            let above = |leaf| Vec::from_iter(Tile::above(leaf, size).map(read));
+            for leaf in [0, size / 2, size.saturating_sub(257), size - 1] {
+                let proof = prove(leaf, &above(leaf), &above(size));
+                assert_eq!(root_by_proof(&entry(leaf), leaf, size, &proof), Some(root), "{leaf} of {size}");
+                assert_ne!(root_by_proof(&entry(leaf), leaf + 1, size, &proof), Some(root), "{leaf} of {size}");
+            }
+            let first = (size - 1) / 256 * 256;
+            assert_eq!(grown(Tree::resume(first, above(first)), size).0, root, "{size}");
+        }
+    }
+
+    #[test]
+    fn a_tiles_path_has_groups_of_three_digits() {
+        assert_eq!(Tile { level: Some(0), index: 1_234_067, width: WIDTH }.to_string(), "tile/0/x001/x234/067");
+        assert_eq!(Tile { level: None, index: 1_000, width: 7 }.to_string(), "tile/entries/x001/000.p/7");
+    }
+}

@@ -1,0 +1,196 @@
+"""Clusters of one node with TLS, and logs of their events. Each command has the least privilege for its job."""
+
+import base64
+import contextlib
+import json
+import os
+import re
+import shutil
+import ssl
+import subprocess
+import tempfile
+import time
+import urllib.request
+from pathlib import Path
+
+from record import record
+
+#: For what takes a second on an idle machine.
+DEADLINE_SECONDS = 60
+LEDGER, OTHER_LEDGER = 700, 701
+ORIGIN, AUDITOR = "ledger.example/1", "auditor.example"
+#: The roles and ledgers of each client certificate.
+CLIENTS = {
+    "shop": ("writer", f"{LEDGER},{OTHER_LEDGER}"),
+    "reader": ("reader", "all"),
+    "tenant": ("reader", str(LEDGER)),
+    "operator": ("operator", "all"),
+}
+
+
+def run(*command, code=0, env=None, cwd=None):
+    """Runs a command, which must end with this exit code."""
+    command = [str(word) for word in command]
+    ended = subprocess.run(command, env=env, cwd=cwd, capture_output=True, text=True, timeout=5 * DEADLINE_SECONDS)
+    assert ended.returncode == code, (
+        f"exit code {ended.returncode} instead of {code}: {' '.join(command[:20])}\n{ended.stdout[-2000:]}{ended.stderr[-2000:]}"
+    )
+    return ended
+
+
+def until(what, look):
+    """Returns the first true result of `look`."""
+    deadline = time.monotonic() + DEADLINE_SECONDS
+    while not (found := look()):
+        assert time.monotonic() < deadline, f"waited in vain until {what}"
+        time.sleep(0.005)
+    return found
+
+
+class World(contextlib.ExitStack):
+    """A directory with keys, a salt and a policy. At its end, its processes are ended and its files removed."""
+
+    def __init__(self):
+        super().__init__()
+        self.path = Path(self.enter_context(tempfile.TemporaryDirectory()))
+        self.log_key = self.tlog("keygen", ORIGIN, "--out", "log.key").stdout.strip()
+        self.auditor_key = self.tlog("keygen", AUDITOR, "--out", "auditor.key", "--cosigner").stdout.strip()
+        self.tlog("saltgen", "--out", "salt")
+        (self.path / "policy").write_text(f"{self.log_key}\n{self.auditor_key}\n")
+
+    def tlog(self, *words, code=0, env=None):
+        return run("jangbu-tlog", *words, code=code, env=env, cwd=self.path)
+
+    def start(self, *command, env=None, output=subprocess.DEVNULL):
+        process = subprocess.Popen([str(word) for word in command], env=env, cwd=self.path, stdout=output)
+        self.callback(process.wait)
+        self.callback(process.kill)
+        return process
+
+    def verify(self, *files, policy="policy", code=0):
+        """Returns the JSON of the valid receipts."""
+        lines = self.tlog("verify", "--policy", policy, "-o", "json", *files, code=code).stdout.splitlines()
+        return [json.loads(line) for line in lines]
+
+    def files(self, directory):
+        """The content of each object, by name. Files with a leading dot are locks and unfinished writes."""
+        root = self.path / directory
+        return {str(path.relative_to(root)): path.read_bytes() for path in root.rglob("[!.]*") if path.is_file()}
+
+
+class Cluster:
+    """Has the accounts 1, 2 and 3 in `LEDGER`, and 11 and 12 in `OTHER_LEDGER`."""
+
+    def __init__(self, world, name="cluster", nodes_count=1):
+        self.world, self.path, self.last_id = world, world.path / name, 0
+        self.certs = self.path / "certs"
+        world.callback(subprocess.run, ["jangbu", "dev", "stop", "--dir", self.path], capture_output=True)
+        started = run("jangbu", "dev", "start", "--dir", self.path, "--nodes", nodes_count, "--timeout", "60s", "-o", "json")
+        self.nodes = json.loads(started.stdout)["nodes"]
+        for client, (roles, ledgers) in CLIENTS.items():
+            run("jangbu", "cert", "client", client, "--roles", roles, "--ledgers", ledgers, "--dir", self.certs)
+        self.tls = ssl.create_default_context(cafile=self.certs / "client-authority.crt")
+        self.tls.load_cert_chain(self.certs / "client-shop.crt", self.certs / "client-shop.key")
+        ledgers = {1: LEDGER, 2: LEDGER, 3: LEDGER, 11: OTHER_LEDGER, 12: OTHER_LEDGER}
+        self.post("accounts", [{"id": str(id), "ledger": ledger, "code": 1} for id, ledger in ledgers.items()])
+
+    def env(self, client):
+        return os.environ | {
+            "JANGBU_ENDPOINTS": ",".join(node["client"] for node in self.nodes),
+            "JANGBU_CA": str(self.certs / "client-authority.crt"),
+            "JANGBU_CERT": str(self.certs / f"client-{client}.crt"),
+            "JANGBU_KEY": str(self.certs / f"client-{client}.key"),
+        }
+
+    def jangbu(self, client, *words):
+        return run("jangbu", *words, "--timeout", "60s", "-o", "json", env=self.env(client)).stdout
+
+    def post(self, kind, items):
+        url, body = f"https://{self.nodes[0]['api']}/v1/{kind}?timeout=30s", json.dumps({kind: items}).encode()
+        request = urllib.request.Request(url, body, {"content-type": "application/json"})
+        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=self.tls))
+        with opener.open(request, timeout=DEADLINE_SECONDS) as response:
+            results = json.load(response)
+        assert results["refused_count"] == 0, results
+
+    def pay(self, count=1, **fields):
+        """Makes transfers from account 1 to 2, unless `fields` say otherwise. Returns the id of the last."""
+        plain = {"debit_account_id": "1", "credit_account_id": "2", "amount": "100", "ledger": LEDGER, "code": 1}
+        ids = range(self.last_id + 1, self.last_id + 1 + count)
+        for first in range(0, count, 8000):
+            self.post("transfers", [plain | {"id": str(id)} | fields for id in ids[first : first + 8000]])
+        self.last_id += count
+        return fields.get("id", str(self.last_id))
+
+    def pay_in_every_way(self):
+        """Makes 8 events of account 3: with text and user data, holds, a post, a void, an expiry, a refund."""
+        own = {"debit_account_id": "3"}
+        expiring = self.pay(**own, flags=["pending"], timeout=1, memo="expires")
+        paid = self.pay(**own, reference="주문-17", memo="사과 3kg", user_data_128=str(2**127 + 5), user_data_64="6", user_data_32=7)
+        self.pay(**own, pending_id=self.pay(**own, flags=["pending"]), flags=["post_pending_transfer"], amount="60", memo="part")
+        self.pay(**own, pending_id=self.pay(**own, flags=["pending"], reference="A-18"), flags=["void_pending_transfer"])
+        self.pay(debit_account_id="2", credit_account_id="3", pending_id=paid, flags=["refund"], amount="30")
+        until("the hold expires", lambda: '"expired"' in self.jangbu("reader", "transfer", "show", expiring))
+
+    def events(self):
+        """Without their accounts, which are most of the JSON and no part of a record."""
+        return [json.loads(line.partition(',"debit_account":')[0] + "}") for line in self.jangbu("reader", "events").splitlines()]
+
+    def records(self):
+        secret = base64.b64decode((self.world.path / "salt").read_text())
+        return [record(secret, number, event) for number, event in enumerate(self.events())]
+
+    def restore(self, backup):
+        """Replaces the node with one that is restored from a backup, at the same addresses."""
+        node, data = self.nodes[0], self.path / "node-1" / "data"
+        run("jangbu", "dev", "kill", "1", "--dir", self.path)
+        shutil.rmtree(data)
+        addresses = ["--peer-address", node["peer"], "--client-address", node["client"]]
+        run("jangbu", "backup", "restore", backup, "--into", data, "--node-id", 2, *addresses)
+        run("jangbu", "cert", "node", 2, "--host", "127.0.0.1", "--dir", self.certs)
+        config = data.with_name("config.toml")
+        config.write_text(re.sub(r"(node_id = |certs/node-)1", r"\g<1>2", config.read_text()))
+        run("jangbu", "dev", "restart", "--dir", self.path, "--timeout", "60s")
+        self.jangbu("reader", "account", "show", 1)
+
+
+class Log:
+    """The commands of one log, in the directory `place`, with cosigned checkpoints in `cosigned`."""
+
+    def __init__(self, cluster, place="log", cosigned="cosigned", salt="salt", key="log.key", client="reader"):
+        self.world, self.place, self.cosigned, self.env = cluster.world, place, cosigned, cluster.env(client)
+        common = [place, "--salt-file", salt]
+        self.commands = {
+            "write": ["write", *common, "--signing-key", key],
+            "audit": ["audit", *common, "--policy", "policy", "--signing-key", "auditor.key", "--out", cosigned],
+            "receipt": ["receipt", *common, "--policy", "policy", "--checkpoint", cosigned, "--out", f"{place}-receipts"],
+        }
+
+    def run(self, command, *words, code=0):
+        """Adds --init to a first audit."""
+        if command == "audit" and not (self.world.path / self.cosigned / "checkpoint").exists():
+            words += ("--init",)
+        return self.world.tlog(*self.commands[command], *words, code=code, env=self.env)
+
+    def follow(self, command, every, output=subprocess.DEVNULL):
+        return self.world.start("jangbu-tlog", *self.commands[command], "--every", every, env=self.env, output=output)
+
+    def publish(self):
+        """Writes and audits up to now. Returns the line `SIZE ROOT`."""
+        written, audited = (self.run(command).stdout.splitlines()[-1] for command in ["write", "audit"])
+        assert written == audited, (written, audited)
+        return written
+
+    def receipts(self, *words):
+        return [self.world.path / line for line in self.run("receipt", *words).stdout.splitlines()]
+
+    def checkpoint(self):
+        """The stored checkpoint's size and root; `None` if there is none."""
+        with contextlib.suppress(FileNotFoundError):
+            _, size, root = (self.world.path / self.place / "checkpoint").read_text().splitlines()[:3]
+            return int(size), root
+
+    def superseded_tiles(self):
+        """The full tiles and bundles of which a partial one is still stored."""
+        names = self.world.files(self.place)
+        return {name.split(".p/")[0] for name in names if ".p/" in name} & names.keys()
