@@ -7,10 +7,11 @@
 #       lint       clippy, rustdoc and its examples, licences and duplicates of dependencies, alert rules
 #       cluster    end-to-end tests with real processes; as root also partitions, and full and hanging disks
 #       clients    the libraries for Python, TypeScript and Java, the recipes, and the OpenAPI document
+#       events     the publisher with its sinks, the transparency log, and their guides
 #       web        the console and the voucher page, in a browser
 #       budget     instructions, allocations and bytes written for each transfer
 #       sim        every scenario of the simulation, and four minutes of seeds
-#   ops/test.sh all        the default and all of these, as CI runs them; 17 minutes
+#   ops/test.sh all        the default and all of these, as CI runs them; 25 minutes
 #   ops/test.sh nightly    advisories, all faults, fuzzing, planted bugs, fresh seeds with openraft's assertions; hours, as root
 #
 # One test: cargo test --release -p CRATE NAME. The exit code is 1 if a stage failed, 2 for an unknown suite.
@@ -40,6 +41,7 @@ suite_lint() {
     stage "licences, duplicate and banned crates" deny licenses bans sources
     build_for --bins --tests
     stage "shared features" check_features
+    stage "the node's dependencies" check_node
     stage "examples in the documentation" cargo test --release --locked --workspace --doc --no-fail-fast
     stage "alert rules" check_alerts
 }
@@ -57,6 +59,12 @@ suite_cluster() {
 suite_clients() {
     build_for --bins
     stage "libraries" retried clients/test.sh
+}
+
+suite_events() {
+    build_for --bins
+    stage "publisher" retried services/publish/tests/run.sh
+    stage "transparency log" retried services/tlog/tests/run.sh
 }
 
 suite_web() {
@@ -79,7 +87,7 @@ suite_sim() {
 
 suite_all() {
     local suite
-    for suite in default lint cluster clients web budget sim; do "suite_$suite"; done
+    for suite in default lint cluster clients events web budget sim; do "suite_$suite"; done
 }
 
 suite_nightly() {
@@ -118,6 +126,14 @@ check_client() {
     inherited=$(cargo tree --locked -p jangbu-client --edges normal --prefix none | grep -E '^(workspace-hack|openraft|opentelemetry)' || true)
     [ -z "$inherited" ] || fail "jangbu-client depends on $inherited"
     cargo check --release --locked -p jangbu-client
+}
+
+# Features are united over the workspace, so a dependency of any program can change the node.
+check_node() {
+    local found
+    found=$(cargo tree --locked --workspace --prefix none --format '{p} {f}' | grep -E '^(tokio-)?rustls v.*(tls12|aws.lc)' || true)
+    found+=$(cargo tree --locked -p jangbu-node --edges normal --prefix none | grep -E '^(async-nats|object_store|regex|jangbu-shared)' || true)
+    [ -z "$found" ] || fail "jangbud would be built with $found"
 }
 
 deny() {
