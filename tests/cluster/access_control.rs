@@ -402,7 +402,9 @@ async fn a_node_that_has_just_started_admits_no_write_of_a_token_that_was_revoke
     knows_tokens(&cluster).await;
     open_accounts(&cluster, 1).await;
     let leader = cluster.leader().await;
-    let (away, admin) = (cluster.other_than(&[leader]), cluster.client(leader).clone());
+    let away = cluster.other_than(&[leader]);
+    let admin = certs.transport(Some(certs.client("boss", "admin", "all")));
+    let admin = NodeClient::new(admin, &cluster.node(leader).addresses.client);
     let others = [leader, cluster.other_than(&[leader, away])];
     let (token, patience) = (bearer("shop"), Duration::from_secs(20));
     create(&admin, &token, "writer", vec![], 0).await;

@@ -7,14 +7,12 @@ use std::{
     sync::LazyLock,
 };
 
-use jangbu_archive::{
-    Failure,
-    export::{
-        columns::{Expiry, Kind, Record},
-        table::{Format, csv},
-    },
+use jangbu_archive::export::{
+    columns::{Expiry, Kind, Record},
+    table::{Format, csv},
 };
 use jangbu_ledger::{Account, Transfer};
+use jangbu_shared::Failure;
 
 /// Of this process, in memory if possible.
 static DIRECTORY: LazyLock<PathBuf> = LazyLock::new(|| {
