@@ -28,9 +28,6 @@ use tokio::{sync::Notify, time::Instant};
 
 use crate::{config::Limits, environment::Entropy, error::CallError, metrics::Metrics};
 
-/// The one overload that depends on which ids a request has: other requests of the same caller may pass.
-pub const TENANT_LOOKUPS: &str = "lookups of stored ids for this ledger";
-
 /// Tenths of the capacity that requests of a priority may help to fill.
 fn share_tenths(priority: Priority) -> usize {
     match priority {
@@ -188,7 +185,7 @@ impl Admission {
         self.metrics.shed(priority.name());
         // An earlier retry would be refused again, so jitter only adds to the delay.
         let retry_after = debt - LOOKUPS_BURST + self.retry_after(Duration::ZERO);
-        Err(CallError::Overloaded { what: TENANT_LOOKUPS, retry_after })
+        Err(CallError::TenantLookups { retry_after })
     }
 
     /// Capacity for requests that another node has admitted and forwards. They are never refused for overload: their callers would
@@ -288,7 +285,7 @@ mod tests {
         let admission = Admission::new(&Limits::default(), Environment::production().entropy, Metrics::new(1));
         let admit = || admission.admit_lookups(Priority::Start, 700, 2 * EVENTS_MAX);
         assert!(admit().is_ok());
-        let Err(CallError::Overloaded { retry_after, .. }) = admit() else { panic!("it isn't refused") };
+        let Err(CallError::TenantLookups { retry_after }) = admit() else { panic!("it isn't refused") };
         tokio::time::advance(retry_after).await;
         assert!(admit().is_ok(), "after {retry_after:?}");
     }

@@ -252,8 +252,12 @@ impl Authorization {
         self.credential.as_ref().map_or(Ok(()), |credential| credential.verify_again())
     }
 
-    pub fn has_token(&self) -> bool {
-        self.credential.as_ref().is_some_and(|credential| credential.is_token())
+    /// The same before a change. Blocks on a quorum if the caller has a token and this node hasn't caught up since its start.
+    pub async fn check_credential_for_change(&self, deadline: Instant) -> Result<(), CallError> {
+        match &self.credential {
+            Some(credential) => credential.verify_for_change(deadline).await,
+            None => Ok(()),
+        }
     }
 
     pub fn is_authenticated(&self) -> bool {

@@ -11,7 +11,7 @@ use jangbu_proto::identity::Identity;
 use jangbu_raft_store::{LogConfig, StateConfig, control::VERSION_MAX};
 use jangbu_transport::{ClientAuth, Http2Settings, descriptors_max, is_loopback};
 use serde::Deserialize;
-use tracing_subscriber::filter::Targets;
+use tracing_subscriber::filter::{LevelFilter, Targets};
 
 /// The prefix of environment variables.
 pub const ENVIRONMENT_PREFIX: &str = "JANGBU__";
@@ -477,9 +477,14 @@ pub struct Logging {
 
 impl Logging {
     pub fn targets(&self) -> Result<Targets, String> {
-        self.filter.parse().map_err(|error| {
-            format!("logging.filter = \"{}\" is no list of LEVEL and TARGET=LEVEL: {error}", self.filter)
-        })
+        let refused =
+            |why: String| format!("logging.filter = \"{}\" is no list of LEVEL and TARGET=LEVEL: {why}", self.filter);
+        // The parser takes such a word for a target, so a misspelt level would switch the log off.
+        let is_no_level = |word: &&str| !word.contains('=') && word.parse::<LevelFilter>().is_err();
+        if let Some(word) = self.filter.split(',').find(is_no_level) {
+            return Err(refused(format!("`{word}` is none of off, error, warn, info, debug, trace")));
+        }
+        self.filter.parse::<Targets>().map_err(|error| refused(error.to_string()))
     }
 }
 
@@ -889,7 +894,9 @@ mod tests {
     fn an_invalid_log_filter_is_refused_by_name() {
         let with = |filter: &str| read(&format!("{SMALLEST}\n[logging]\nfilter = \"{filter}\""));
         assert!(with("warn,jangbu_node=debug").is_ok());
-        assert!(with("jangbu_node=loud").unwrap_err().contains("logging.filter"));
+        for filter in ["jangbu_node=loud", "inof", "info,jangbu_node"] {
+            assert!(with(filter).unwrap_err().contains("logging.filter"), "{filter}");
+        }
     }
 
     #[test]

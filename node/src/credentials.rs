@@ -2,6 +2,7 @@
 //!
 //! Invariants
 //! * A credential is valid for as long as it isn't expired or revoked: also on a connection, and in a stream, that began before.
+//! * A token changes nothing at a node that hasn't caught up since its start. Reads and certificates never wait for that.
 //! * A caller that sends a token is authenticated by it alone, whatever its certificate; an invalid token is an error.
 //!
 //! Not here: signatures of certificates (`transport`), the form of both (`proto::identity`, `proto::token`), how tokens are
@@ -9,6 +10,7 @@
 
 use std::{fmt, sync::Arc};
 
+use futures_util::future::BoxFuture;
 use jangbu_proto::{
     cluster::v1::{self, Token},
     identity::{Grant, Identity, Ledgers, Role, Roles},
@@ -17,6 +19,7 @@ use jangbu_proto::{
 };
 use jangbu_raft_store::StateReader;
 use jangbu_transport::{CertificateInfo, ConnectionInfo};
+use tokio::time::Instant;
 
 use crate::{environment::Clock, error::CallError, group::read_index::Reader};
 
@@ -28,6 +31,8 @@ pub trait Tokens: Send + Sync + 'static {
     fn log_time_ns(&self) -> u64;
     /// Whether it has been current since the node started. Until then it may lack any token, not only new ones.
     fn has_caught_up(&self) -> bool;
+    /// Waits until it is current. Blocks on a quorum.
+    fn catch_up(&self, deadline: Instant) -> BoxFuture<'_, Result<(), CallError>>;
 }
 
 pub struct ReplicaTokens {
@@ -46,6 +51,10 @@ impl Tokens for ReplicaTokens {
 
     fn has_caught_up(&self) -> bool {
         self.reader.staleness().is_some()
+    }
+
+    fn catch_up(&self, deadline: Instant) -> BoxFuture<'_, Result<(), CallError>> {
+        Box::pin(self.reader.check(deadline))
     }
 }
 
@@ -122,8 +131,23 @@ enum Credential {
 }
 
 impl VerifiedCredential {
-    pub fn is_token(&self) -> bool {
-        matches!(self.credential, Credential::Token(_))
+    /// Verifies it before a change. For a token, blocks on a quorum until the node has caught up once: after a start the state may
+    /// be from before a revocation, even one that this node had applied.
+    pub async fn verify_for_change(&self, deadline: Instant) -> Result<(), CallError> {
+        let tokens = &self.credentials.tokens;
+        if matches!(self.credential, Credential::Token(_)) && !tokens.has_caught_up() {
+            tokens.catch_up(deadline).await.map_err(|error| match error {
+                CallError::Unavailable { reason, message } => {
+                    let message = format!(
+                        "this node can't check a token for a change until it has caught up ({message}); use another \
+                         node, or a certificate"
+                    );
+                    CallError::unavailable(reason, message)
+                }
+                error => error,
+            })?;
+        }
+        self.verify_again()
     }
 
     pub fn verify_again(&self) -> Result<(), CallError> {

@@ -17,6 +17,9 @@ pub enum CallError {
     /// More load than capacity. Nothing was done; retry after `retry_after`.
     #[error("overloaded: {what}; retry in {retry_after:?}")]
     Overloaded { what: &'static str, retry_after: Duration },
+    /// The one overload that depends on which ids a request has: other requests of the same caller may pass.
+    #[error("overloaded: lookups of stored ids for this ledger; retry in {retry_after:?}")]
+    TenantLookups { retry_after: Duration },
     /// The cluster can't answer now. Nothing was done; retry, here or at another node.
     #[error("{message}")]
     Unavailable { reason: Reason, message: String },
@@ -85,7 +88,7 @@ impl CallError {
     pub fn kind(&self) -> &'static str {
         match self {
             Self::Malformed(_) => "InvalidArgument",
-            Self::Overloaded { .. } => "ResourceExhausted",
+            Self::Overloaded { .. } | Self::TenantLookups { .. } => "ResourceExhausted",
             Self::Unavailable { .. } => "Unavailable",
             Self::NotProposed | Self::OutcomeUnknown { .. } => "DeadlineExceeded",
             Self::Unauthenticated { .. } => "Unauthenticated",

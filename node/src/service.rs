@@ -160,12 +160,7 @@ impl LedgerService {
         let (operation, packed) = (request.operation, request.packed.clone());
         let outcome_unknown = || CallError::OutcomeUnknown { ids: packed.ids().collect() };
         let refused = self.quotas.admit(&mut request, call.deadline).await?;
-        if call.caller.has_token() && self.reader.staleness().is_none() {
-            // After a start the state may be from before a revocation, even one that this node had applied. Boxed, so that the usual
-            // write doesn't carry its state.
-            Box::pin(self.reader.check(call.deadline)).await?;
-        }
-        call.caller.check_credential()?;
+        call.caller.check_credential_for_change(call.deadline).await?;
         let applied = self.batcher.submit(vec![request], permit, call.deadline, call.trace.clone()).await;
         let applied = applied.map_err(|error| match error {
             CallError::OutcomeUnknown { .. } => outcome_unknown(),

@@ -12,19 +12,23 @@
 //!     text_…        four of these stages, on transfers with a reference of 20 bytes and a memo of 40
 //! ```
 //!
-//! Calls shipped code in the way the node does. Not here: gRPC, Raft, the network.
+//! Calls shipped code in the way the node does. Not here: gRPC, Raft, the network, and RocksDB's own compactions: how far
+//! they get before a stage ends is chance.
 
 use std::path::Path;
 use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use jangbu_ledger::{Account, AccountId, Amount, Books, CreateTransferStatus, HashKey, Text, Transfer, TransferId};
 use jangbu_proto::batch::{Batch, BatchBuilder, EventResult, Operation, Packed, Replies, RepliesBuilder};
 use jangbu_proto::convert;
 use jangbu_proto::jangbu::v1;
+use jangbu_raft_store::blocking::{Blocking, Lane, Lanes, Work};
+use jangbu_raft_store::engine::rocks::RocksEngines;
 use jangbu_raft_store::{
     ChecksumKey, Command, Entry, Fatal, Keys, LogConfig, LogSetup, LogStore, StateConfig, Store, StoreConfig, StoreEnv,
-    TypeConfig, blocking::Lanes, log_id, vfs::StdVfs,
+    TypeConfig, log_id, vfs::StdVfs,
 };
 use openraft::EntryPayload;
 use openraft::storage::{IOFlushed, RaftLogStorage as _, RaftSnapshotBuilder as _, RaftStateMachine as _};
@@ -40,6 +44,8 @@ const FLUSH_EVENTS: usize = 16 << 10;
 const TWO_FLUSHES_ROUNDS: u64 = 2 * FLUSH_EVENTS as u64 / TRANSFERS_PER_ROUND;
 /// More than are in memory between two flushes, so that the index by reference meets few of them twice.
 const TEXTS_COUNT: u64 = 4 * FLUSH_EVENTS as u64;
+/// As in `StoreEnv::production`.
+const CACHE_BYTES: usize = 64 << 20;
 const TIME: u64 = 1_700_000_000_000_000_000;
 
 #[derive(Clone, Copy)]
@@ -232,6 +238,20 @@ async fn repeated_ids(rounds: u64) {
     }
 }
 
+/// Runs each flush in the calling thread. In the background it would end at another entry in each run, and the last one perhaps
+/// not before the process does.
+struct SynchronousFlush(Lanes);
+
+impl Blocking for SynchronousFlush {
+    fn run(&self, lane: Lane, work: Work) -> BoxFuture<'static, ()> {
+        if lane != Lane::Flush {
+            return self.0.run(lane, work);
+        }
+        work();
+        Box::pin(std::future::ready(()))
+    }
+}
+
 /// Opens a new store, and creates the accounts.
 async fn open(directory: &Path, filter_bytes: usize) -> Store {
     let config = StoreConfig {
@@ -243,7 +263,13 @@ async fn open(directory: &Path, filter_bytes: usize) -> Store {
         log: LogConfig::default(),
         state: StateConfig { flush_events: FLUSH_EVENTS, filter_bytes, ..StateConfig::default() },
     };
-    let mut store = jangbu_raft_store::open(config, StoreEnv::production()).await.expect("a store");
+    let env = StoreEnv {
+        log_vfs: Arc::new(StdVfs),
+        state_vfs: Arc::new(StdVfs),
+        engines: Arc::new(RocksEngines::new(CACHE_BYTES).without_compaction()),
+        blocking: Arc::new(SynchronousFlush(Lanes::new("budget"))),
+    };
+    let mut store = jangbu_raft_store::open(config, env).await.expect("a store");
     let accounts: Vec<Account> = (0..ACCOUNTS_COUNT).map(account).collect();
     for accounts in accounts.chunks(1_000) {
         apply_next(&mut store, body(Operation::CreateAccounts, accounts, Account::encode)).await;

@@ -396,7 +396,7 @@ async fn endless_unauthenticated_connections_fill_no_log() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_has_just_started_admits_no_write_of_a_token_that_was_revoked_meanwhile() {
+async fn a_node_that_has_just_started_admits_no_change_by_a_token_that_was_revoked_meanwhile() {
     let mut cluster = Cluster::start_with(SECURED).await;
     let certs = cluster.certs.clone().expect("it is secured");
     knows_tokens(&cluster).await;
@@ -407,25 +407,47 @@ async fn a_node_that_has_just_started_admits_no_write_of_a_token_that_was_revoke
     let admin = NodeClient::new(admin, &cluster.node(leader).addresses.client);
     let others = [leader, cluster.other_than(&[leader, away])];
     let (token, patience) = (bearer("shop"), Duration::from_secs(20));
+    create(&admin, &bearer("ops"), "admin", vec![], 0).await;
     create(&admin, &token, "writer", vec![], 0).await;
     let shop = NodeClient::new(certs.transport_with_token(&token), &cluster.node(away).addresses.client);
-    // The second one records in the node's log that the token is committed.
+    let ops = NodeClient::new(certs.transport_with_token(&bearer("ops")), &cluster.node(away).addresses.client);
+    // The second one records in the node's log that the tokens are committed.
     for _ in 0..2 {
         until("the token pays", async || shop.create_transfers(&[payment(1)], patience).await.ok()).await;
     }
     cluster.node_mut(away).kill();
-    admin.operator().revoke_token(RevokeTokenRequest { token_id: "shop".into() }).await.expect("it is revoked");
+    for name in ["shop", "ops"] {
+        admin.operator().revoke_token(RevokeTokenRequest { token_id: name.into() }).await.expect("it is revoked");
+    }
 
     others.iter().for_each(|id| cluster.node(*id).signal(Signal::Pause));
     cluster.node_mut(away).start();
     until("the old state is served", async || shop.accounts(&ACCOUNTS, Consistency::Local).await.ok()).await;
+    let status = async || ops.operator().status(cluster::StatusRequest {}).await;
+    until("the status needs no quorum", async || status().await.ok()).await;
+    // One call that the node does itself, and one that it forwards to the leader.
+    let (mut drain, mut move_leader) =
+        (Request::new(cluster::DrainRequest::default()), Request::new(cluster::MoveLeaderRequest::default()));
+    drain.set_timeout(patience);
+    move_leader.set_timeout(patience);
     let resume = async {
-        // A round trip behind the payment on the same connection, so that the payment has arrived.
+        // A round trip behind the changes on each connection, so that they have arrived.
+        status().await.expect("the status needs no quorum");
         shop.accounts(&ACCOUNTS, Consistency::Local).await.expect("the old state is served");
         others.iter().for_each(|id| cluster.node(*id).signal(Signal::Resume));
     };
-    let (paid, ()) = tokio::join!(biased; async { shop.create_transfers(&[payment(1)], patience).await }, resume);
+    let (paid, drained, moved, ()) = tokio::join!(
+        biased;
+        async { shop.create_transfers(&[payment(1)], patience).await },
+        async { ops.operator().drain(drain).await.map(drop) },
+        async { ops.operator().move_leader(move_leader).await.map(drop) },
+        resume
+    );
     paid.expect_err("the token is revoked");
+    for refused in [drained, moved] {
+        let refused = refused.expect_err("the token is revoked");
+        assert_eq!(reason::details(&refused).reason, reason::IDENTITY_REVOKED, "{refused:?}");
+    }
     cluster.kill_all();
 }
 

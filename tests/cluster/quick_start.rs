@@ -219,7 +219,7 @@ async fn a_dev_cluster_accepts_a_token_alone_and_refuses_a_client_without_creden
     assert!(said(&well(&["dev", "status"])).contains(variables["JANGBU_NODES"].as_str().expect("the HTTP address")));
     let in_another_directory = r#"eval "$("$0" dev env)" && cd / && "$0" cluster status"#;
     let mut shell = Command::new("sh");
-    let ended = shell.args(["-c", in_another_directory]).arg(binary).current_dir(directory.path()).output();
+    let ended = shell.args(["-c", in_another_directory]).arg(&binary).current_dir(directory.path()).output();
     assert_eq!(ended.expect("the shell starts").status.code(), Some(WELL));
     well(&["upgrade", "finalize"]);
     well(&["token", "create", "shop", "--role", "reader", "--ledgers", "7", "--out", "shop.token"]);
@@ -231,6 +231,14 @@ async fn a_dev_cluster_accepts_a_token_alone_and_refuses_a_client_without_creden
     well(&[&["--token-file", "shop.token"][..], &ask].concat());
     let not_granted = jangbu(&["--token-file", "shop.token", "account", "list", "--ledger", "8"]);
     assert_eq!(not_granted.status.code(), Some(DENIED), "only the authority is a default");
+    well(&["cert", "client", "eight", "--roles", "reader", "--ledgers", "8", "--dir", "jangbu-dev/certs"]);
+    let certificate = ["--cert", "jangbu-dev/certs/client-eight.crt", "--key", "jangbu-dev/certs/client-eight.key"];
+    for (token, code) in [(&[][..], WELL), (&["--token-file", "shop.token"][..], DENIED)] {
+        let mut command = Command::new(&binary);
+        command.env_clear().env("JANGBU_TOKEN_FILE", "shop.token").current_dir(directory.path());
+        let ended = command.args(["account", "list", "--ledger", "8"]).args(certificate).args(token).output();
+        assert_eq!(ended.expect("it starts").status.code(), Some(code), "--cert overrides only the variable");
+    }
     let elsewhere = jangbu(&[&["--endpoints", "127.0.0.1:1", "--token-file", "shop.token"][..], &ask].concat());
     assert_eq!(elsewhere.status.code(), Some(USAGE), "{}", complaint(&elsewhere));
     // The first has the name of the nodes' authority and another key; the second has another name.

@@ -15,7 +15,7 @@ use std::{
 
 use jangbu_ledger::{
     Account, AccountBalance, AccountFilter, AccountId, Balances, ChangeEventsFilter, CreateAccountStatus, CreateResult,
-    CreateTransferStatus, QueryFilter, Transfer, TransferFlags, TransferId,
+    CreateTransferStatus, Cursor, QueryFilter, TIMESTAMP_MAX, Transfer, TransferFlags, TransferId,
 };
 use jangbu_proto::{
     CLIENT_REPLY_BYTES_MAX, Malformed,
@@ -35,7 +35,7 @@ use crate::{
     retry::{FailedCall, Reply, Retrier, RetryPolicy},
 };
 use batching::Batcher;
-pub use follower::Follower;
+pub use follower::{Follower, has_gaps};
 pub use packed_stream::{PackedReply, PackedStream, PendingReply, StreamConfig};
 use streamed::ReceivedPage;
 
@@ -413,6 +413,13 @@ impl Client {
             async move { stub(&node).get_change_events(request).await }
         };
         self.read(send, |reply| (reply.read_at, convert::change_events(&reply))).await
+    }
+
+    /// The cursor of the latest change event, of whichever ledger: the start for a consumer that begins now.
+    pub async fn latest_cursor(&self) -> Result<Cursor, ClientError> {
+        // No event is this late, so the page is empty and has the cursor of the last one.
+        let filter = ChangeEventsFilter { timestamp_min: TIMESTAMP_MAX, ..ChangeEventsFilter::after(Cursor::START) };
+        Ok(self.get_change_events(&filter).await?.value.cursor)
     }
 
     /// Whether transfers of unknown outcome exist, in the order of `ids`. Always linearizable.

@@ -42,7 +42,7 @@ mod session;
 
 pub use client::{
     Client, ClientConfig, Created, Follower, PackedReply, PackedStream, Page, PendingReply, Read, Resolution,
-    StreamConfig,
+    StreamConfig, has_gaps,
 };
 pub use environment::{Clock, Entropy, system_clock, system_entropy};
 pub use error::ClientError;

@@ -18,6 +18,7 @@ use jangbu_proto::{
     token::{self, BearerToken},
 };
 use jangbu_transport::{Authorizer, CallKind, ConnectionInfo, Messages};
+use tokio::time::Instant;
 use tonic::{
     Request, Status,
     metadata::{MetadataMap, MetadataValue},
@@ -63,6 +64,16 @@ pub fn authorization_of<T>(request: &Request<T>) -> Authorization {
 pub fn valid_authorization_of<T>(request: &Request<T>) -> Result<Authorization, Status> {
     let authorization = authorization_of(request);
     authorization.check_credential().map_err(to_status)?;
+    Ok(authorization)
+}
+
+/// The same for a call that changes something. May block on a quorum: see [`Authorization::check_credential_for_change`].
+pub async fn authorization_for_change<T: Sync>(
+    request: &Request<T>,
+    deadline: Instant,
+) -> Result<Authorization, Status> {
+    let authorization = authorization_of(request);
+    authorization.check_credential_for_change(deadline).await.map_err(to_status)?;
     Ok(authorization)
 }
 
@@ -199,6 +210,7 @@ impl Authorizer for PeerAuthorizer {
 
 #[cfg(test)]
 mod tests {
+    use futures_util::future::BoxFuture;
     use jangbu_proto::cluster::v1::{Role, Token};
 
     use super::*;
@@ -228,6 +240,9 @@ mod tests {
         }
         fn has_caught_up(&self) -> bool {
             true
+        }
+        fn catch_up(&self, _deadline: Instant) -> BoxFuture<'_, Result<(), CallError>> {
+            unreachable!("it has caught up")
         }
     }
 

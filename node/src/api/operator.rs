@@ -21,7 +21,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{
-    authentication::{forward_for, valid_authorization_of},
+    authentication::{authorization_for_change, forward_for, valid_authorization_of},
     backup::BackupApi,
     deadline,
     status::to_status,
@@ -57,7 +57,7 @@ pub struct OperatorApi {
 macro_rules! at_the_leader {
     ($service:ident, $request:ident, $method:ident, |$caller:ident, $asked:ident, $deadline:ident| $here:expr) => {{
         let $deadline = deadline($request.metadata(), &$service.process.config.limits);
-        let access = valid_authorization_of(&$request)?;
+        let access = authorization_for_change(&$request, $deadline).await?;
         match $service.route(&access).map_err(to_status)? {
             None => {
                 let $caller = actor(&access);
@@ -130,7 +130,7 @@ impl Operator for OperatorApi {
         request: Request<v1::InitializeRequest>,
     ) -> Result<Response<v1::MembershipReply>, Status> {
         let deadline = deadline(request.metadata(), &self.process.config.limits);
-        let access = valid_authorization_of(&request)?;
+        let access = authorization_for_change(&request, deadline).await?;
         let (caller, addresses) = (actor(&access), request.into_inner().peer_addresses);
         self.group.membership.initialize(&addresses, deadline).await.map_err(to_status)?;
         // A new cluster has no older version to return to.
@@ -179,7 +179,7 @@ impl Operator for OperatorApi {
         request: Request<v1::LocateMembersRequest>,
     ) -> Result<Response<v1::LocateMembersReply>, Status> {
         let deadline = deadline(request.metadata(), &self.process.config.limits);
-        let caller = actor(&valid_authorization_of(&request)?);
+        let caller = actor(&authorization_for_change(&request, deadline).await?);
         let addresses = request.into_inner().peer_addresses;
         self.group.membership.locate(&addresses, deadline).await.map_err(to_status)?;
         tracing::info!(caller = caller.name, ?addresses, "members are reached at new addresses");
@@ -298,7 +298,7 @@ impl Operator for OperatorApi {
 
     async fn drain(&self, request: Request<v1::DrainRequest>) -> Result<Response<v1::DrainReply>, Status> {
         let deadline = deadline(request.metadata(), &self.process.config.limits);
-        let caller = actor(&valid_authorization_of(&request)?);
+        let caller = actor(&authorization_for_change(&request, deadline).await?);
         let undrain = request.into_inner().undrain;
         let action = if undrain { "node undrain" } else { "node drain" };
         let drained = self
@@ -329,7 +329,7 @@ impl Operator for OperatorApi {
         request: Request<v1::TakeSnapshotRequest>,
     ) -> Result<Response<v1::TakeSnapshotReply>, Status> {
         let deadline = deadline(request.metadata(), &self.process.config.limits);
-        let caller = actor(&valid_authorization_of(&request)?);
+        let caller = actor(&authorization_for_change(&request, deadline).await?);
         check_loaded(&self.group.state).map_err(to_status)?;
         let taken = self
             .group
@@ -377,8 +377,8 @@ impl Operator for OperatorApi {
         &self,
         request: Request<v1::RecordBackupRequest>,
     ) -> Result<Response<v1::AuditRecord>, Status> {
-        let access = valid_authorization_of(&request)?;
         let deadline = deadline(request.metadata(), &self.process.config.limits);
+        let access = authorization_for_change(&request, deadline).await?;
         let v1::RecordBackupRequest { log_index, place } = request.into_inner();
         let recorded = self.group.administration.record_backup(&actor(&access), log_index, &place, deadline).await;
         recorded.map(Response::new).map_err(to_status)

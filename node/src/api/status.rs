@@ -8,7 +8,7 @@ use crate::{error::CallError, peers::convert::log_id_to_wire, traces::SpanError}
 pub fn code(error: &CallError) -> Code {
     match error {
         CallError::Malformed(_) => Code::InvalidArgument,
-        CallError::Overloaded { .. } => Code::ResourceExhausted,
+        CallError::Overloaded { .. } | CallError::TenantLookups { .. } => Code::ResourceExhausted,
         CallError::Unavailable { .. } => Code::Unavailable,
         CallError::NotProposed | CallError::OutcomeUnknown { .. } => Code::DeadlineExceeded,
         CallError::Unauthenticated { .. } => Code::Unauthenticated,
@@ -28,7 +28,9 @@ pub fn to_status(error: CallError) -> Status {
     let (code, message) = (code(&error), error.to_string());
     match error {
         CallError::Malformed(malformed) => reason::malformed(&malformed),
-        CallError::Overloaded { retry_after, .. } => reason::overloaded(message, retry_after),
+        CallError::Overloaded { retry_after, .. } | CallError::TenantLookups { retry_after } => {
+            reason::overloaded(message, retry_after)
+        }
         CallError::HistoryChanged { last_common } => reason::history_changed(message, last_common),
         CallError::NotProposed => reason::status(code, reason::NOT_PROPOSED, message),
         CallError::OutcomeUnknown { ids } => reason::outcome_unknown(message, ids.into_iter()),

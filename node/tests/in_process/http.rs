@@ -238,6 +238,7 @@ async fn a_malformed_request_is_refused_by_the_name_of_its_field() {
     assert_eq!(refused("GET", "/v1/transfers?limit=8190", None).await, named(400, "limit"));
     assert_eq!(refused("GET", "/v1/transfers?since=5&until=4", None).await, named(400, "until"));
     assert_eq!(refused("GET", &format!("/v1/events?after={TIMESTAMP_MAX}"), None).await, named(400, "after"));
+    assert_eq!(refused("GET", "/v1/events?after=1766000000", None).await, named(400, "after"));
     assert_eq!(refused("GET", "/v1/events?cursor=7", None).await, named(400, "cursor"));
     assert_eq!(refused("GET", "/v1/events?cursor=0-0&number_min=0", None).await, named(400, "cursor"));
     assert_eq!(refused("GET", "/v1/events?transfer_id=7", None).await, named(400, "transfer_id"));

@@ -56,13 +56,13 @@ async fn a_panic_in_a_query_aborts_only_its_call() {
 
     bug.is_armed.store(true, Ordering::Relaxed);
     ledger.get_change_events(events).await.expect_err("the query panics");
-    assert!(cluster.try_http(1, "GET", "/v1/events?after=0", None).await.is_none(), "the query panics");
+    assert!(cluster.try_http(1, "GET", "/v1/events?after=1", None).await.is_none(), "the query panics");
     cluster.pay(1, 1, 5).await;
     cluster.operator(1).await.take_snapshot(TakeSnapshotRequest {}).await.expect("the state is flushed");
     bug.is_armed.store(false, Ordering::Relaxed);
 
     assert_eq!(ledger.get_change_events(events).await.expect("the connection is open").into_inner().events.len(), 1);
-    assert_eq!(cluster.try_http(1, "GET", "/v1/events?after=0", None).await.map(|answer| answer.status), Some(200));
+    assert_eq!(cluster.try_http(1, "GET", "/v1/events?after=1", None).await.map(|answer| answer.status), Some(200));
     let queued = bug.queued.lock().unwrap();
     let of = |wanted: Lane| queued.iter().filter(move |(lane, _)| *lane == wanted).map(|(_, is_critical)| *is_critical);
     assert_eq!(of(Lane::Read).collect::<Vec<_>>(), [false, false], "the tasks of the two calls");

@@ -11,7 +11,7 @@
 //! Invariants
 //! * Nothing is overwritten without `--renew`, and an authority never is: everything it signed would become invalid.
 //! * Only the owner can read a key (0600), from the moment it exists.
-//! * The files of a command are created completely or not at all (`atomic_file.rs`). Renewed files are replaced one by one; after an
+//! * The files of a command are created completely or not at all (`atomic_file`). Renewed files are replaced one by one; after an
 //!   interruption, renew them again.
 //!
 //! Not here: what an identity contains (`proto::identity`), how a node reloads certificates (`node/src/tls.rs`).

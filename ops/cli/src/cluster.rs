@@ -83,7 +83,11 @@ fn status_text(nodes: &[Node]) -> String {
             node.member.as_ref().map_or_else(|| "?".into(), |(id, _)| id.to_string()),
             node.member.as_ref().map_or_else(|| "-".into(), |(_, data_center)| data_center.clone()),
             node.endpoint.clone(),
-            format!("no response: {}", node.error.as_deref().unwrap_or("")),
+            match &node.refusal {
+                Some(refusal) if refusal.kind == Kind::Denied => format!("denied: {refusal}"),
+                Some(refusal) => format!("refused: {refusal}"),
+                None => format!("no response: {}", node.error.as_deref().unwrap_or("")),
+            },
         ],
     });
     output::table(
@@ -249,6 +253,12 @@ mod tests {
         let text = status_text(&[Node { member: Some((3, "busan".into())), ..gone("a") }, gone("b")]);
         let words = text.split_whitespace().collect::<Vec<_>>().join(" ");
         assert!(words.contains("3 busan a no response") && words.contains("? - b no response"), "{text}");
+    }
+
+    #[test]
+    fn the_status_shows_a_denial_as_one() {
+        let text = status_text(&[Node { refusal: Some(Failure::new(Kind::Denied, "revoked")), ..gone("a") }]);
+        assert!(text.contains("denied: revoked") && !text.contains("no response"), "{text}");
     }
 
     #[test]

@@ -5,7 +5,7 @@
 
 use clap::Args;
 use jangbu_client::{ChangeEvent, Client};
-use jangbu_ledger::{ChangeEventsFilter, Cursor, EVENTS_MAX, TIMESTAMP_MAX, Transfer, TransferFlags};
+use jangbu_ledger::{ChangeEventsFilter, Cursor, EVENTS_MAX, Transfer, TransferFlags};
 use jangbu_proto::json::{ChangeEventView, event_kind_name};
 
 use crate::{
@@ -53,15 +53,8 @@ pub struct Arguments {
 impl Arguments {
     pub async fn run(self, global: &Global) -> Result<(), Failure> {
         if self.latest_cursor {
-            // No event is this late, so the page is empty and has the cursor of the last one.
-            let filter =
-                ChangeEventsFilter { timestamp_min: TIMESTAMP_MAX, ..ChangeEventsFilter::after(Cursor::START) };
-            let read = self.consistency.client(global)?.get_change_events(&filter).await;
-            return output::show(
-                global.output,
-                &read.map_err(connection::failure)?.value.cursor.to_string(),
-                String::clone,
-            );
+            let cursor = self.consistency.client(global)?.latest_cursor().await.map_err(connection::failure)?;
+            return output::show(global.output, &cursor.to_string(), String::clone);
         }
         let (mut cursor, mut left, mut has_more) = (self.cursor, self.limit.unwrap_or(u64::MAX), true);
         let limit = left.min(EVENTS_MAX as u64) as u32;

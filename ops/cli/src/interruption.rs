@@ -15,7 +15,7 @@
 //!   (`YIELD_MAX`), or after ten more if it still has to clean up (`CLEANUP_MAX`).
 //! * A signal that the parent process had ignored (`nohup`, a script's background job) stays ignored.
 //!
-//! Not here: what a killed process leaves behind. Files and directories get their final names by linking or renaming (`atomic_file.rs`).
+//! Not here: what a killed process leaves behind. Files and directories get their final names by linking or renaming (`atomic_file`).
 
 use std::{
     io,

@@ -7,7 +7,7 @@
 //!     connection    global options: which cluster, with which credentials;  operator: client of one node's operator API
 //!     nodes         asks all nodes, any node, or the leader
 //!     output        table or JSON;  progress: progress bars;  query: shared options and views of accounts and transfers
-//!     interruption  signal handling;  atomic_file, temporary_directory: what an interrupted command leaves
+//!     interruption  signal handling;  temporary_directory: what an interrupted command leaves
 //! ```
 //!
 //! Invariants
@@ -19,7 +19,6 @@
 //! (`tests/lab`). Files of a stopped node are read by the node's own code (`raft-store`).
 
 pub mod account;
-pub mod atomic_file;
 pub mod audit;
 pub mod backup;
 pub mod balances;
@@ -64,7 +63,7 @@ use std::process::ExitCode;
 
 use clap::Parser;
 use error::{Failure, Kind};
-pub use jangbu_shared::{credentials, failure as error, text};
+pub use jangbu_shared::{atomic_file, credentials, failure as error, text};
 
 /// Parses the command line and runs the command that `run` makes of it, until it ends or a signal ends it.
 pub fn main<C: Parser, F: Future<Output = Result<(), Failure>>>(run: impl FnOnce(C) -> F) -> ExitCode {

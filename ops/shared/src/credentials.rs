@@ -4,7 +4,7 @@
 
 use std::{path::PathBuf, sync::Arc};
 
-use clap::Args;
+use clap::{ArgMatches, Args, Command, FromArgMatches, parser::ValueSource};
 use jangbu_proto::{Secret, token::BearerToken};
 use jangbu_transport::{CertificateFiles, ClientAuth, TcpTransport, TlsCredentials, TlsFiles, TlsTransport, Transport};
 
@@ -19,10 +19,13 @@ pub fn plain_text() -> SharedTransport {
 
 #[derive(Clone, Debug, Default, Args)]
 pub struct Credentials {
+    // The first field: clap forgets the source of a value when it fills that value's field.
+    #[command(flatten)]
+    pub precedence: Precedence,
     /// The certificate authority that signed the nodes' certificates (PEM).
     #[arg(long, global = true, value_name = "FILE", env = "JANGBU_CA")]
     pub ca: Option<PathBuf>,
-    /// Your client certificate (PEM).
+    /// Your client certificate (PEM). This option overrides JANGBU_TOKEN_FILE.
     #[arg(long, global = true, value_name = "FILE", env = "JANGBU_CERT")]
     pub cert: Option<PathBuf>,
     /// Its private key (PEM).
@@ -36,9 +39,38 @@ pub struct Credentials {
     pub token: Option<Secret>,
 }
 
+/// Lets `--cert` override `JANGBU_TOKEN_FILE`. Otherwise both are sent, and the node takes the token's identity.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Precedence {
+    is_token_file_overridden: bool,
+}
+
+impl FromArgMatches for Precedence {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Precedence, clap::Error> {
+        let is_option = |id: &str| matches.value_source(id) == Some(ValueSource::CommandLine);
+        Ok(Precedence { is_token_file_overridden: is_option("cert") && !is_option("token_file") })
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        *self = Precedence::from_arg_matches(matches)?;
+        Ok(())
+    }
+}
+
+/// It has no options of its own.
+impl Args for Precedence {
+    fn augment_args(command: Command) -> Command {
+        command
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        command
+    }
+}
+
 impl Credentials {
     pub fn are_none(&self) -> bool {
-        let Credentials { ca, cert, key, token_file, token } = self;
+        let Credentials { ca, cert, key, token_file, token, precedence: _ } = self;
         [ca, cert, key, token_file].iter().all(|file| file.is_none()) && token.is_none()
     }
 
@@ -77,7 +109,8 @@ impl Credentials {
         if self.token.is_some() {
             return Ok(self.token.clone());
         }
-        let Some(path) = &self.token_file else { return Ok(None) };
+        let path = self.token_file.as_ref().filter(|_| !self.precedence.is_token_file_overridden);
+        let Some(path) = path else { return Ok(None) };
         let text = std::fs::read_to_string(path).map_err(|error| Failure::unreadable(path, &error))?;
         match BearerToken::parse(text.trim()) {
             Ok(token) => Ok(Some(token.to_secret())),
@@ -97,6 +130,8 @@ pub fn unavailable(message: String, advice: &str) -> Failure {
 
 /// The node doesn't accept these credentials, or they don't allow the call.
 pub fn denied(message: String) -> Failure {
-    Failure::new(Kind::Denied, message)
-        .advise("use another certificate with --cert and --key (jangbu cert show FILE shows its roles), or a token with --token-file")
+    Failure::new(Kind::Denied, message).advise(
+        "use another certificate with --cert and --key (jangbu cert show FILE shows its roles), or a token with --token-file; \
+         JANGBU_CERT counts only if JANGBU_TOKEN_FILE is unset",
+    )
 }

@@ -3,10 +3,12 @@
 //! ```text
 //!     connection   a client of the cluster that the options name;  credentials: certificate or token
 //!     storage      objects in a directory or a bucket;  s3: the HTTP client of a bucket
+//!     atomic_file  files that are complete or absent
 //!     dialer       connections to other systems, by TCP and TLS 1.3
 //!     failure      errors with advice and exit code;  text: numbers, times and flags as people write them
 //! ```
 
+pub mod atomic_file;
 pub mod connection;
 pub mod credentials;
 pub mod dialer;

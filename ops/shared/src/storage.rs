@@ -8,7 +8,7 @@
 
 use std::{
     fs::{self, File},
-    io::{self, Read as _, Write as _},
+    io::{self, Read as _},
     os::unix::fs::OpenOptionsExt as _,
     path::{Path, PathBuf},
     sync::Arc,
@@ -18,7 +18,7 @@ use bytes::Bytes;
 use futures_util::TryStreamExt as _;
 use object_store::{ObjectStore, ObjectStoreExt as _, PutMode, UpdateVersion, path};
 
-use crate::{Failure, s3};
+use crate::{Failure, atomic_file, s3};
 
 pub enum Storage {
     Directory(PathBuf),
@@ -235,7 +235,7 @@ fn put_file_if(path: &Path, expected: Option<&[u8]>, object: &[u8]) -> io::Resul
         };
     };
     // Not the object itself: it is replaced, and whoever may read it could lock it.
-    let lock = File::options().create(true).append(true).mode(0o600).open(beside(path, "lock")?)?;
+    let lock = File::options().create(true).append(true).mode(0o600).open(atomic_file::beside(path, "lock")?)?;
     lock.lock()?;
     if found(fs::read(path))?.as_deref() != Some(expected) {
         return Ok(false);
@@ -243,26 +243,15 @@ fn put_file_if(path: &Path, expected: Option<&[u8]>, object: &[u8]) -> io::Resul
     put_file(path, object).map(|()| true)
 }
 
-/// No object's name begins with a dot, so such a file is never listed.
-fn beside(path: &Path, extension: impl std::fmt::Display) -> io::Result<PathBuf> {
-    let name = path.file_name().ok_or_else(|| io::Error::other("an object has a name"))?;
-    Ok(path.with_file_name(format!(".{}.{extension}", name.display())))
-}
-
-/// `name`: gives the synced file its name.
+/// Also creates the directories of `path`. `name`: gives the synced file its name.
 fn write_aside(path: &Path, object: &[u8], name: impl FnOnce(&Path) -> io::Result<()>) -> io::Result<()> {
-    // Not the process id: writers in two containers have the same.
-    let aside = beside(&std::path::absolute(path)?, rand::random::<u64>())?;
-    let parent = aside.parent().expect("it has a name");
-    let is_new = |directory: &&Path| !directory.exists();
-    // Each new directory is an entry of its parent. One more: another writer may have made `parent` a moment ago.
-    let changed_count = 1 + parent.ancestors().take_while(is_new).count().max(1);
+    let path = std::path::absolute(path)?;
+    let parent = path.parent().unwrap_or(&path);
+    // Each new directory is an entry of its parent. At least one: another writer may have made `parent` a moment ago.
+    let new_count = parent.ancestors().take_while(|directory| !directory.exists()).count().max(1);
     fs::create_dir_all(parent)?;
-    let mut file = File::create_new(&aside)?;
-    let named = file.write_all(object).and_then(|()| file.sync_all()).and_then(|()| name(&aside));
-    found(fs::remove_file(&aside))?;
-    named?;
-    parent.ancestors().take(changed_count).try_for_each(|directory| File::open(directory)?.sync_all())
+    atomic_file::write_aside(&path, object, 0o666, name)?;
+    parent.ancestors().skip(1).take(new_count).try_for_each(|directory| File::open(directory)?.sync_all())
 }
 
 fn remove_file(path: &Path) -> io::Result<()> {

@@ -4,13 +4,14 @@
 //! * The input is an unlinked file that is complete before the command starts. With a pipe, a publisher that is killed would leave
 //!   the command a truncated line.
 //! * Only exit code 0 acknowledges a batch.
+//! * The command doesn't outlive the publisher. The processes that it starts may.
 
 use std::{
     env,
     ffi::{OsStr, OsString},
     fs::File,
     io::{self, BufWriter, Seek as _, Write as _},
-    os::unix::fs::PermissionsExt as _,
+    os::unix::{fs::PermissionsExt as _, process::parent_id},
     path::Path,
     time::Duration,
 };
@@ -54,9 +55,11 @@ impl Sink for Exec {
         let name = self.command[0].display();
         let input =
             input_file(batch).map_err(|error| SinkError::Transient(format!("writing a temporary file: {error}")))?;
+        let mut command = Command::new(&self.command[0]);
         // In a process group of its own, so that the time limit also ends the children of a script.
-        let started = Command::new(&self.command[0]).args(&self.command[1..]).stdin(input).process_group(0).spawn();
-        let mut child = started.map_err(|error| {
+        command.args(&self.command[1..]).stdin(input).process_group(0);
+        kill_with_publisher(&mut command);
+        let mut child = command.spawn().map_err(|error| {
             let cause = format!("{name} can't be started: {error}");
             if self.has_started { SinkError::Transient(cause) } else { SinkError::Fatal(Failure::usage(cause)) }
         })?;
@@ -82,6 +85,21 @@ impl Sink for Exec {
     fn save(&self, position: Position) -> Result<(), Failure> {
         self.file.save(position)
     }
+}
+
+/// Makes the kernel kill the command when the *thread* that spawns it ends, so that must be the main thread.
+fn kill_with_publisher(command: &mut Command) {
+    let publisher_id = std::process::id();
+    let request_signal = move || {
+        // SAFETY: this prctl takes only numbers.
+        if unsafe { libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL as libc::c_ulong) } != 0 {
+            return Err(io::Error::last_os_error());
+        }
+        // No signal comes if the publisher has ended before that call.
+        if parent_id() == publisher_id { Ok(()) } else { Err(io::Error::from_raw_os_error(libc::ESRCH)) }
+    };
+    // SAFETY: between fork and exec, the closure only makes system calls. It neither allocates nor locks.
+    unsafe { command.pre_exec(request_signal) };
 }
 
 fn input_file(batch: &[Message]) -> io::Result<File> {

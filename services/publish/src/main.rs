@@ -39,7 +39,7 @@ Exit codes:
   0  stopped by SIGTERM or Ctrl-C; with --once: caught up
   1  error, such as a cursor file that another publisher has locked
   2  invalid command line or file, or a stream or stored position that doesn't fit it
-  5  not authenticated or not authorized by the cluster
+  5  not authenticated or not authorized by the cluster, or credentials that NATS refuses
   7  the cluster's history has changed: see --rewind-to
   130, 143  with --once: stopped by Ctrl-C or SIGTERM before it had caught up
 
@@ -115,7 +115,8 @@ struct Delivery {
     sink_timeout: Duration,
 }
 
-// The publisher runs on the main thread, where it may block on the disk. The worker serves the connections and the metrics.
+// The publisher runs on the main thread, which may block on the disk and outlives every command (`exec.rs`). The worker serves the
+// connections and the metrics.
 #[tokio::main(worker_threads = 1)]
 async fn main() -> ExitCode {
     // SAFETY: umask only sets a number of this process.

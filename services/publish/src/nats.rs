@@ -14,7 +14,7 @@
 use std::{fmt::Display, fs, path::Path};
 
 use async_nats::{
-    ConnectOptions, ServerAddr,
+    ConnectErrorKind, ConnectOptions, ServerAddr,
     jetstream::{
         self, Context,
         context::PublishErrorKind,
@@ -24,7 +24,7 @@ use async_nats::{
     rustls::ClientConfig,
 };
 use jangbu_client::Cursor;
-use jangbu_shared::{Failure, dialer};
+use jangbu_shared::{Failure, dialer, failure::Kind};
 
 use crate::{
     position::{Position, Stored},
@@ -91,8 +91,16 @@ impl Nats {
             Some(Err(token)) => options.token(token.to_owned()),
             None => options,
         };
-        let client = options.connect(self.servers.clone()).await.map_err(|error| self.failed(error))?;
-        Ok(jetstream::new(client))
+        match options.connect(self.servers.clone()).await {
+            Ok(client) => Ok(jetstream::new(client)),
+            Err(error) if error.kind() == ConnectErrorKind::AuthorizationViolation => {
+                let failure = Failure::new(Kind::Denied, "the NATS server refuses the credentials");
+                Err(failure
+                    .advise("put a valid token, or USER:PASSWORD, in the file that --nats-auth-file names")
+                    .into())
+            }
+            Err(error) => Err(self.failed(error)),
+        }
     }
 
     async fn read_position(&mut self, connection: &Context) -> Result<Stored, SinkError> {

@@ -22,7 +22,7 @@ use std::{
 
 use clap::Args;
 use jangbu_client::{
-    ChangeEvent, ChangeEvents, ChangeEventsFilter, Client, ClientError, Cursor, EventsStart, Follower,
+    ChangeEvent, ChangeEvents, ChangeEventsFilter, Client, ClientError, Cursor, EventsStart, Follower, has_gaps,
 };
 use jangbu_shared::{
     Failure,
@@ -202,8 +202,7 @@ impl<S: Sink> Publisher<S> {
 
     /// Refuses a credential that hides ledgers: it would be a filter that the position doesn't record.
     fn check_complete(&self, page: &ChangeEvents) -> Result<(), Failure> {
-        let examined = self.position.cursor.next_number()..page.cursor.next_number();
-        if self.options.ledger.is_some() || page.events.iter().map(|event| event.number).eq(examined) {
+        if self.options.ledger.is_some() || !has_gaps(page, self.position.cursor.next_number()) {
             return Ok(());
         }
         Err(Failure::new(Kind::Denied, "the events have gaps: the credential may not read all ledgers")

@@ -4,6 +4,7 @@ import contextlib
 import json
 import os
 import re
+import select
 import signal
 import sqlite3
 import ssl
@@ -11,7 +12,7 @@ import subprocess
 import unittest
 from pathlib import Path
 
-from harness import GUIDE, ROOT, Nats, World, execute, free_port, is_listening, metrics, wait_for, webhook
+from harness import GUIDE, PATIENCE_S, ROOT, Nats, World, execute, free_port, is_listening, metrics, wait_for, webhook
 from standardwebhooks import Webhook
 
 PAYMENTS = int(os.environ.get("PAYMENTS", 2_000))
@@ -187,6 +188,24 @@ class Sinks(Case):
         publisher.finish()
         restart(plain)
         self.assert_chain(nats.messages(), world.events())
+
+    def test_a_wrong_nats_password_ends_the_publisher(self):
+        world, nats = self.world, Nats(self.world)
+        nats.server.command += ["--user", "publisher", "--pass", "secret"]
+        nats.server.crash_and_restart()
+        (world.directory / "auth").write_text("publisher:wrong\n")
+        self.assertIn("--nats-auth-file", world.publisher(*nats.sink("--nats-auth-file", "auth", "--from", "start")).finish(5))
+
+    def test_a_command_ends_with_a_killed_publisher(self):
+        world = self.world
+        world.pay(1)
+        publisher = world.publisher(*execute("--from", "start", command=["sh", "-c", "echo pid $$; exec sleep 1000"]))
+        command = os.pidfd_open(int(wait_for("the command", lambda: re.search(r"^pid (\d+)\n", publisher.output(), re.M))[1]))
+        self.addCleanup(os.close, command)
+        publisher.child.kill()
+        if not select.select([command], [], [], PATIENCE_S)[0]:
+            signal.pidfd_send_signal(command, signal.SIGKILL)
+            self.fail("the command has outlived the publisher")
 
     def test_sigterm_ends_the_wait_for_the_position(self):
         nats = Nats(self.world)

@@ -1,13 +1,8 @@
 //! Reads and creates the small files that the command line names.
 
-use std::{
-    fs::File,
-    io::{Read as _, Write as _},
-    os::unix::fs::OpenOptionsExt as _,
-    path::Path,
-};
+use std::{fs::File, io::Read as _, path::Path};
 
-use jangbu_shared::Failure;
+use jangbu_shared::{Failure, atomic_file};
 
 /// Of a key, a policy, a checkpoint or a receipt: enough for hundreds of cosigners.
 pub(crate) const BYTES_MAX: u64 = 64 << 10;
@@ -23,7 +18,6 @@ pub(crate) fn read(path: &Path) -> Result<String, Failure> {
 
 /// Writes a line to a file that must not exist yet, and syncs it.
 pub(crate) fn create(path: &Path, mode: u32, line: &str) -> Result<(), Failure> {
-    let file = File::options().write(true).create_new(true).mode(mode).open(path);
-    let written = file.and_then(|mut file| writeln!(file, "{line}").and_then(|()| file.sync_all()));
+    let written = atomic_file::create(path, format!("{line}\n").as_bytes(), mode);
     written.map_err(|error| Failure::usage(format!("{} can't be created: {error}", path.display())))
 }

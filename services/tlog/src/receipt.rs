@@ -30,8 +30,9 @@ pub(crate) struct Proven {
 
 /// Checks a receipt. Needs neither the cluster nor the log.
 pub(crate) fn verify(receipt: &[u8], policy: &Policy) -> Result<Proven, String> {
-    // Mail may have changed the line ends.
+    // Mail or an editor may have changed the line ends, and the number of them after the last signature. Neither is signed.
     let text = str::from_utf8(receipt).map_err(|_| MALFORMED)?.replace("\r\n", "\n");
+    let text = format!("{}\n", text.trim_end_matches('\n'));
     let (head, note) = text.split_once("\n\n").ok_or(MALFORMED)?;
     let (record, number, proof) = parse_head(head).ok_or(MALFORMED)?;
     let checkpoint = policy.open(note.as_bytes())?;

@@ -7,7 +7,7 @@
 use std::mem;
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use jangbu_client::{ChangeEventsFilter, Client, ClientError, EVENTS_MAX, EventsStart};
+use jangbu_client::{ChangeEventsFilter, Client, ClientError, EVENTS_MAX, EventsStart, has_gaps};
 use jangbu_shared::{Failure, connection, failure::Kind, text::grouped};
 
 use crate::{
@@ -81,8 +81,7 @@ impl<'a> Replay<'a> {
         while has_more && self.tree.size() < size_max {
             let page = async { follower.next_page().await.map_err(failure) };
             let (page, ()) = tokio::try_join!(page, handle_all(mem::take(&mut filled)))?;
-            let numbers = self.tree.size()..page.cursor.next_number();
-            if !page.events.iter().map(|event| event.number).eq(numbers) {
+            if has_gaps(&page, self.tree.size()) {
                 let failure = Failure::new(Kind::Denied, "the events have gaps: the log covers all ledgers");
                 return Err(failure.advise("use a credential that may read all ledgers"));
             }

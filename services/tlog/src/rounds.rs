@@ -97,7 +97,8 @@ impl Auditor {
         let offered =
             offered.ok_or_else(|| Failure::new(Kind::Unavailable, format!("{place} has no checkpoint yet")))?;
         replay.check_up_to(&offered).await?;
-        if old.as_ref().is_some_and(|old| old.checkpoint.size == offered.size) {
+        // One of the same size may lack the cosignatures of the other auditors.
+        if old.as_ref().is_some_and(|old| old.checkpoint.size == offered.size && self.policy.open(&old.note).is_ok()) {
             return Ok(Outcome::Unchanged(offered));
         }
         let checkpoint = self.signer.cosign(offered, SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs());

@@ -171,7 +171,7 @@ class Receipts(WithCluster):
         (self.world.path / "policy").write_text(f"{self.world.log_key}\n# {self.world.auditor_key}\n")
         self.assertEqual(self.world.verify(receipt, code=USAGE), [])
 
-    def test_verify_names_the_type_accepts_crlf_and_goes_on_after_an_unreadable_file(self):
+    def test_verify_names_the_type_accepts_other_line_ends_and_goes_on_after_an_unreadable_file(self):
         id = self.cluster.pay(flags=["pending"])
         self.log.publish()
         [receipt] = self.log.receipts("--transfer", id)
@@ -184,6 +184,11 @@ class Receipts(WithCluster):
             padded = (receipt.read_bytes() + "— ".encode()).ljust(65_537 - 6, b"x") + b" AAAA\n"
             (self.world.path / "long").write_bytes(padded + b"anything")
             self.assertEqual(self.world.verify("long", code=TAMPERED), [])
+        with self.subTest("blank lines at the end"):
+            receipt.write_bytes(receipt.read_bytes() + b"\n\n")
+            self.assertEqual(self.world.verify(receipt), proven)
+            (self.world.path / "continued").write_bytes(receipt.read_bytes() + b"paid twice\n")
+            self.assertEqual(self.world.verify("continued", code=TAMPERED), [])
         with self.subTest("CRLF"):
             receipt.write_bytes(receipt.read_bytes().replace(b"\n", b"\r\n"))
             self.assertEqual(self.world.verify(receipt), proven)
@@ -196,7 +201,12 @@ class Receipts(WithCluster):
             policy.write(second_key)
         second = ["--policy", "policy", "--signing-key", "second.key", "--salt-file", "salt", "--out", "both"]
         self.world.tlog("audit", "log", *second, "--checkpoint", "log", "--init", env=self.log.env, code=TAMPERED)
-        self.world.tlog("audit", "log", *second, "--checkpoint", "cosigned", "--init", env=self.log.env)
+        # By itself first, so that the size is one that it has cosigned already.
+        self.world.tlog("audit", "log", *second, "--init", env=self.log.env)
+        self.world.tlog("audit", "log", *second, "--checkpoint", "cosigned", env=self.log.env)
+        stored = (self.world.path / "both/checkpoint").stat().st_ino
+        self.world.tlog("audit", "log", *second, "--checkpoint", "cosigned", env=self.log.env)
+        self.assertEqual((self.world.path / "both/checkpoint").stat().st_ino, stored, "it isn't cosigned again")
         [proven] = self.world.verify(*Log(self.cluster, cosigned="both").receipts("--transfer", id))
         self.assertEqual([cosignature["name"] for cosignature in proven["cosignatures"]], [AUDITOR, "second.example"])
 

@@ -57,6 +57,13 @@ impl Client {
     }
 }
 
+/// Whether a page that was read from event `first_number` on leaves out an event.
+///
+/// Without a filter, that means that the credential may not read all ledgers.
+pub fn has_gaps(page: &ChangeEvents, first_number: u64) -> bool {
+    !page.events.iter().map(|event| event.number).eq(first_number..page.cursor.next_number())
+}
+
 impl Follower {
     /// Returns the next page, which may be empty. After one without `has_more`, it waits up to 2 seconds for an event.
     ///

@@ -468,7 +468,10 @@ async fn get_change_events(service: &LedgerService, call: CallContext, mut param
     let consistency = parameters.consistency()?;
     let filter = ChangeEventsFilter {
         start: parameters.events_start()?,
-        timestamp_min: parameters.after()?.map_or(0, |after| after.saturating_add(1)),
+        timestamp_min: match parameters.time("after")? {
+            0 => 0,
+            after => after.saturating_add(1),
+        },
         timestamp_max: parameters.time("until")?,
         ledger: parameters.number("ledger")?,
         limit: parameters.limit()?,

@@ -82,11 +82,6 @@ impl Parameters {
         Ok(time_ns)
     }
 
-    /// `after`: an exclusive bound in time.
-    pub fn after(&mut self) -> Result<Option<u64>, Malformed> {
-        self.parse("after", nanoseconds)
-    }
-
     pub fn events_start(&mut self) -> Result<EventsStart, Malformed> {
         let starts = [
             self.parse("cursor", |text| text.parse().map_err(str::to_owned))?.map(EventsStart::After),
@@ -306,10 +301,10 @@ mod tests {
     }
 
     #[test]
-    fn a_time_in_another_unit_is_refused_but_never_that_of_a_next_page_or_of_after() {
+    fn a_time_in_another_unit_is_refused_but_never_that_of_a_next_page() {
         for number in [1_766_000_000_u64, 1_766_000_000_000, 1_766_000_000_000_000] {
             assert_eq!(parameters(&format!("/v1/transfers?until={number}")).window().unwrap_err().field, "until");
-            assert_eq!(parameters(&format!("/v1/events?after={number}")).after().unwrap(), Some(number));
+            assert_eq!(parameters(&format!("/v1/events?after={number}")).time("after").unwrap_err().field, "after");
             let mut first = parameters("/v1/transfers");
             let window = first.window().unwrap();
             assert_eq!(parameters(&first.next(&window, number)).window().unwrap().since, number);

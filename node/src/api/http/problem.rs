@@ -19,7 +19,7 @@ use serde::Serialize;
 use serde_json::{Map, Value};
 
 use super::routes::NoRoute;
-use crate::{admission::TENANT_LOOKUPS, error::CallError, service::EventOutcome};
+use crate::{error::CallError, service::EventOutcome};
 
 /// There is no such account, transfer or route.
 const NOT_FOUND: &str = "NOT_FOUND";
@@ -177,9 +177,9 @@ impl From<CallError> for Problem {
         let new = |status, reason, done| Self::new(status, reason, detail.clone(), done);
         match error {
             CallError::Malformed(malformed) => malformed.into(),
-            CallError::Overloaded { what, retry_after } => {
+            CallError::Overloaded { retry_after, .. } | CallError::TenantLookups { retry_after } => {
                 let problem = new(StatusCode::TOO_MANY_REQUESTS, reason::OVERLOADED, Done::No).retry_after(retry_after);
-                let limit = (what == TENANT_LOOKUPS).then_some("tenant_lookups");
+                let limit = matches!(error, CallError::TenantLookups { .. }).then_some("tenant_lookups");
                 Self { retry_after_ms: Some(retry_after.as_millis() as u64), limit, ..problem }
             }
             // Clients retry 429 and 5xx, which is useless until an operator has made room.
@@ -284,8 +284,9 @@ mod tests {
 
     #[test]
     fn only_the_limit_on_a_tenants_lookups_is_named() {
-        let limit = |what| problem(CallError::Overloaded { what, retry_after: Duration::ZERO }).1["limit"].clone();
-        assert_eq!([limit(TENANT_LOOKUPS), limit("calls")], [Value::from("tenant_lookups"), Value::Null]);
+        let retry_after = Duration::ZERO;
+        let errors = [CallError::TenantLookups { retry_after }, CallError::Overloaded { what: "calls", retry_after }];
+        assert_eq!(errors.map(|error| problem(error).1["limit"].clone()), [Value::from("tenant_lookups"), Value::Null]);
     }
 
     #[test]

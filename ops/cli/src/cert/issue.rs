@@ -336,7 +336,7 @@ mod tests {
         assert_ne!(fs::read(&files.key).unwrap(), before);
         assert_eq!(fs::read(Files::client_authority(&dir).key).unwrap(), authority);
         let left: Vec<_> = fs::read_dir(&dir).unwrap().map(|entry| entry.unwrap().file_name()).collect();
-        assert!(left.iter().all(|name| !name.to_string_lossy().contains(".new-")), "{left:?}");
+        assert!(left.iter().all(|name| !name.to_string_lossy().starts_with('.')), "{left:?}");
         fs::remove_dir_all(dir).unwrap();
     }
 

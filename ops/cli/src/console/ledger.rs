@@ -12,8 +12,7 @@ use std::collections::BTreeSet;
 use jangbu_client::{Client, ClientError, PendingOutcome, ReadAt, Refusal};
 use jangbu_ledger::{
     Account, AccountFilter, AccountFilterFlags, AccountFlags, AccountId, Balances, ChangeEventsFilter,
-    CreateTransferStatus, Cursor, EVENTS_MAX, QueryFilter, QueryFilterFlags, TIMESTAMP_MAX, Transfer, TransferFlags,
-    TransferId,
+    CreateTransferStatus, Cursor, EVENTS_MAX, QueryFilter, QueryFilterFlags, Transfer, TransferFlags, TransferId,
 };
 use jangbu_proto::json::{AccountView, ChangeEventView, TransferView, difference, pending_state_name};
 use serde::Serialize;
@@ -539,9 +538,7 @@ pub async fn events(client: &Client, cursor: Option<Cursor>, wanted: EventFilter
     let (events, mut cursor) = (read.value.events, read.value.cursor);
     let skipped = read.value.has_more && cursor.timestamp + BEHIND_NS_MAX < read.at.timestamp;
     if skipped {
-        // No event is that late, so the response's cursor is the end.
-        filter.timestamp_min = TIMESTAMP_MAX;
-        cursor = client.get_change_events(&filter).await?.value.cursor;
+        cursor = client.latest_cursor().await?;
     }
     Ok(Events {
         events: events.iter().filter(|event| wanted.matches(&event.transfer)).map(Into::into).collect(),

@@ -7,7 +7,7 @@
 //!                                 interrupted before that: the next attempt removes the links, which it tells by their inodes
 //! ```
 //!
-//! Not here: files too long for memory (exports write into a directory that is renamed), objects of a backup (`shared/src/storage.rs`).
+//! Not here: files too long for memory (exports write into a directory that is renamed), objects of a backup (`storage.rs`).
 
 use std::{
     fs::{self, File},
@@ -19,7 +19,7 @@ use std::{
 /// Creates a file; fails if there is one. Durable when it returns.
 pub fn create(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
     // A link never replaces a file, as renaming would.
-    write_aside(path, bytes, mode, |new| fs::hard_link(new, path).and_then(|()| fs::remove_file(new)))
+    write_aside(path, bytes, mode, |new| fs::hard_link(new, path))
 }
 
 /// Creates or replaces a file, through symbolic links. Durable when it returns. A pipe or a device is written to directly.
@@ -102,15 +102,25 @@ fn remove_directory(directory: &Path) -> io::Result<()> {
     }
 }
 
-fn write_aside(path: &Path, bytes: &[u8], mode: u32, name: impl FnOnce(&Path) -> io::Result<()>) -> io::Result<()> {
-    let mut new = path.as_os_str().to_owned();
-    new.push(format!(".new-{}", std::process::id()));
-    let new = PathBuf::from(new);
+/// A hidden file in the same directory. A storage never lists it as an object.
+pub(crate) fn beside(path: &Path, extension: impl std::fmt::Display) -> io::Result<PathBuf> {
+    let name = path.file_name().ok_or_else(|| io::Error::other("the path has no file name"))?;
+    Ok(path.with_file_name(format!(".{}.{extension}", name.display())))
+}
+
+/// `name`: gives the synced file its name.
+pub(crate) fn write_aside(
+    path: &Path,
+    bytes: &[u8],
+    mode: u32,
+    name: impl FnOnce(&Path) -> io::Result<()>,
+) -> io::Result<()> {
+    // Not the process id: writers in two containers have the same.
+    let new = beside(&std::path::absolute(path)?, rand::random::<u64>())?;
     let written = write(&new, bytes, mode).and_then(|()| name(&new));
-    if written.is_err() {
-        let _ = fs::remove_file(&new); // it may not even be there
-    }
-    written
+    let _ = fs::remove_file(&new); // it may not even be there
+    written?;
+    File::open(new.parent().expect("it has a name"))?.sync_all()
 }
 
 fn write(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
@@ -134,7 +144,7 @@ mod tests {
         replace(Path::new("/dev/null"), b"fourth", 0o600).unwrap();
         let name = path.file_name().unwrap().to_string_lossy().into_owned();
         let beside = fs::read_dir(path.parent().unwrap()).unwrap().filter_map(Result::ok);
-        let left: Vec<_> = beside.filter(|one| one.file_name().to_string_lossy().starts_with(&name)).collect();
+        let left: Vec<_> = beside.filter(|one| one.file_name().to_string_lossy().contains(&name)).collect();
         assert_eq!(left.len(), 1, "nothing is left beside it");
         fs::remove_file(path).unwrap();
     }
