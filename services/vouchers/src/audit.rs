@@ -18,6 +18,7 @@ use crate::{
     bank::Statement,
     chart::{Chart, Kind, code},
     json::number,
+    opening::Origin,
     terms::{Day, Scheme},
 };
 
@@ -86,6 +87,8 @@ struct Lot {
     /// Less what was refunded.
     amount: u128,
     rest: u128,
+    /// Of an imported purchase: what was spent before the import. It is no part of `amount`.
+    used_before: u128,
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -175,7 +178,10 @@ impl<'a> Audit<'a> {
         self.paid_in += if is_posted && matches!(transfer.code, code::BUDGET | code::OPENING) { amount } else { 0 };
         if is_wallet(to) {
             let past = self.wallets.entry(to).or_default();
-            return if from == self.chart.marks { past.mark(transfer) } else { past.credit(transfer, self.scheme) };
+            return match from == self.chart.marks {
+                true => past.mark(transfer),
+                false => past.credit(transfer, Origin::of(self.chart, transfer), self.scheme),
+            };
         }
         match transfer.code {
             // Of 0 for a purchase that was given up.
@@ -243,7 +249,7 @@ impl Past {
         rule(is_next, "the marks of the wallet have a gap")
     }
 
-    fn credit(&mut self, transfer: &Transfer, scheme: &Scheme) -> Checked {
+    fn credit(&mut self, transfer: &Transfer, origin: Option<Origin>, scheme: &Scheme) -> Checked {
         let (amount, day, phase) = (transfer.amount.0, Day(transfer.user_data_32), Phase::of(transfer));
         let has_expired = |purchase: &Transfer| purchase.expires_at().is_some_and(|at| at <= transfer.timestamp);
         self.reserved.retain(|purchase| purchase.id != transfer.pending_id && !has_expired(purchase));
@@ -259,13 +265,18 @@ impl Past {
             Phase::Post => {
                 *self.bought.entry(day.month()).or_default() += amount;
                 let rest = self.repay(amount);
-                self.lots.push(Lot { purchase: Some(transfer.user_data_128), day, amount, rest });
+                self.lots.push(Lot { purchase: Some(transfer.user_data_128), day, amount, rest, used_before: 0 });
                 Ok(())
             }
             Phase::Single if transfer.code == code::RETURN => self.take_back(transfer),
             Phase::Single => {
                 let rest = self.repay(amount);
-                self.lots.push(Lot { purchase: None, day, amount, rest });
+                let mut lot = Lot { purchase: None, day, amount, rest, used_before: 0 };
+                if let Some(origin) = origin {
+                    *self.bought.entry(day.month()).or_default() += origin.amount;
+                    (lot.purchase, lot.used_before) = (Some(transfer.user_data_128), origin.amount - amount);
+                }
+                self.lots.push(lot);
                 self.check_cap(transfer.timestamp, scheme)
             }
         }
@@ -327,8 +338,8 @@ impl Past {
         let lot = lot.ok_or("what is refunded isn't there")?;
         let (terms, rest, used) = (scheme.on(lot.day), lot.rest, lot.amount - lot.rest);
         let day = Day::at(refund.timestamp.saturating_sub(DECISION_MAX_NS));
-        let is_new = used == 0 && day <= lot.day.plus_days(terms.full_refund_days);
-        let is_allowed = is_new || used >= terms.used_before_refund(lot.amount);
+        let is_new = lot.used_before + used == 0 && day <= lot.day.plus_days(terms.full_refund_days);
+        let is_allowed = is_new || lot.used_before + used >= terms.used_before_refund(lot.used_before + lot.amount);
         (lot.purchase, lot.amount, lot.rest) = (None, used, 0);
         self.discount_due = rest.saturating_sub(refund.amount.0);
         rule(is_allowed && refund.amount.0 <= rest, "the refund isn't by the terms")

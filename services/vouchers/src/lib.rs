@@ -11,6 +11,7 @@
 //!   │    recovery               finishes what interrupted operations left
 //!   └──► statement              balance and history, also without a quorum
 //! audit                         checks the rules over the whole ledger
+//! opening                       converts the lots of another operator, for an import
 //! chart, secret                 accounts, codes, and the ids that are derived from the secret
 //! actor, terms                  who calls; the dated terms of the scheme
 //! ```
@@ -24,6 +25,7 @@ pub mod bank;
 pub mod chart;
 pub mod json;
 pub mod ledger;
+pub mod opening;
 pub mod problem;
 pub mod recovery;
 pub mod rules;

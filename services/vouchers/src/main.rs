@@ -13,15 +13,17 @@ use std::{
 
 use clap::{Args, Parser, Subcommand};
 use futures_util::future::try_join_all;
-use jangbu_client::{
-    CertificateFiles, Client, ClientAuth, ClientConfig, ClientError, EVENTS_MAX, QueryFilter, TcpTransport,
-    TlsCredentials, TlsFiles, TlsTransport, Transport, system_clock, system_entropy,
+use jangbu_client::{Client, ClientConfig, ClientError, EVENTS_MAX, QueryFilter, system_clock, system_entropy};
+use jangbu_proto::json::parse_number;
+use jangbu_shared::{
+    atomic_file,
+    credentials::{Credentials, plain_text},
 };
-use jangbu_proto::{json::parse_number, token::BearerToken};
 use jangbu_vouchers::{
     api::{self, Access, Api},
     audit::Audit,
     bank::http::{self, HttpBank},
+    opening::Import,
     recovery::ABANDONED_AFTER,
     secret::Secret,
     service::{Failure, PURCHASES_MAX, Vouchers},
@@ -78,6 +80,18 @@ enum Command {
         cluster: Cluster,
         #[command(flatten)]
         options: ServeOptions,
+    },
+    /// Converts the lots of another operator to accounts.csv and transfers.csv for `jangbu import`, and counts those that aren't
+    /// refundable. Changes nothing in the ledger.
+    PrepareImport {
+        #[command(flatten)]
+        cluster: Cluster,
+        /// CSV with the header wallet,lot,remaining,purchase_amount,subsidy,purchase_day; `-`: standard input. A lot whose last
+        /// three cells are empty isn't refundable.
+        lots: PathBuf,
+        /// The directory for the two files. It must not exist yet.
+        #[arg(long)]
+        out: PathBuf,
     },
     /// Prints the ledger's ids of wallets or merchants as CSV, for imports and settlement.
     Ids {
@@ -145,19 +159,8 @@ struct Cluster {
     /// Client addresses of the nodes, host:port, separated by commas; the first is preferred.
     #[arg(long, required = true, value_delimiter = ',', env = "JANGBU_ENDPOINTS")]
     endpoints: Vec<String>,
-    /// The certificate authority that signed the nodes' certificates (PEM). Default: plain text.
-    #[arg(long, env = "JANGBU_CA")]
-    ca: Option<PathBuf>,
-    /// The service's client certificate (PEM), for the role writer of the vouchers' ledger; `audit` and `ids`
-    /// need only reader.
-    #[arg(long, requires_all = ["ca", "key"], env = "JANGBU_CERT")]
-    cert: Option<PathBuf>,
-    /// Its private key (PEM).
-    #[arg(long, requires = "cert", env = "JANGBU_KEY")]
-    key: Option<PathBuf>,
-    /// A file with a bearer token, to use instead of a certificate.
-    #[arg(long, requires = "ca", env = "JANGBU_TOKEN_FILE")]
-    token_file: Option<PathBuf>,
+    #[command(flatten)]
+    credentials: Credentials,
     /// The deadline of each call to the ledger, in milliseconds; inquiries have two seconds. Under overload it bounds
     /// payment latency. Default: 1,000 to serve, else 10,000.
     #[arg(long)]
@@ -179,23 +182,10 @@ impl Cluster {
         let config = ClientConfig {
             deadline,
             batching: !self.no_batching,
-            transport: self.transport()?,
+            transport: self.credentials.transport()?.unwrap_or_else(plain_text),
             ..ClientConfig::default()
         };
         Ok(Client::connect(&self.endpoints, config)?)
-    }
-
-    fn transport(&self) -> Result<Arc<dyn Transport>, Error> {
-        let plain = Arc::new(TcpTransport);
-        let Some(authority) = self.ca.clone() else { return Ok(plain) };
-        let own = self.cert.clone().zip(self.key.clone());
-        let own = own.map(|(certificate, key)| CertificateFiles { certificate, key });
-        let credentials = TlsCredentials::open(TlsFiles { authority, own }, ClientAuth::Optional, None)?;
-        let tls = TlsTransport::to_hosts(plain, credentials);
-        Ok(match &self.token_file {
-            Some(path) => Arc::new(tls.with_token(BearerToken::parse(read(path)?.trim())?.to_secret())),
-            None => Arc::new(tls),
-        })
     }
 
     fn scheme(&self) -> Result<Scheme, Error> {
@@ -233,6 +223,7 @@ async fn run(command: Command) -> Result<ExitCode, Error> {
             println!("{} merchants and the accounts of the service are open", merchants.len());
         }
         Command::Serve { cluster, options } => serve(cluster, options).await?,
+        Command::PrepareImport { cluster, lots, out } => prepare_import(&cluster, &lots, &out).await?,
         Command::Ids { cluster, wallets, merchants } => print_ids(&cluster, wallets, merchants).await?,
         Command::Audit { cluster, bank } => return audit(&cluster, bank).await,
         Command::Bank { listen } => http::serve(bind(resolve(&listen).await?, "")?, system_entropy()).await?,
@@ -318,6 +309,26 @@ async fn recover(api: Arc<Api>) {
             Err(error) => tracing::warn!(%error, "recovery will be tried again"),
         }
     }
+}
+
+async fn prepare_import(cluster: &Cluster, lots: &Path, out: &Path) -> Result<(), Error> {
+    let vouchers = cluster.vouchers("")?;
+    vouchers.check_secret().await?;
+    let invalid = |problems: Vec<String>| {
+        format!("{} is invalid, and nothing was written:\n{}", lots.display(), problems.join("\n"))
+    };
+    let import = Import::read(&read(lots)?, &vouchers.chart, &vouchers.scheme, vouchers.today()).map_err(invalid)?;
+    let above_cap = vouchers.lots_above_cap(&import).await?;
+    if !above_cap.is_empty() {
+        return Err(invalid(above_cap).into());
+    }
+    let write = |name: &str, csv: String| atomic_file::create(&out.join(name), csv.as_bytes(), 0o600);
+    std::fs::create_dir(out)
+        .and_then(|()| write("accounts.csv", import.accounts_csv()))
+        .and_then(|()| write("transfers.csv", import.transfers_csv()))
+        .map_err(|error| format!("{}: {error}", out.display()))?;
+    println!("{}", import.summary());
+    Ok(())
 }
 
 async fn print_ids(cluster: &Cluster, wallets: Option<PathBuf>, merchants: Option<PathBuf>) -> Result<(), Error> {

@@ -23,6 +23,7 @@ use jangbu_client::{Account, AccountId, Transfer, TransferFlags, TransferId};
 
 use crate::{
     chart::{Chart, chain, code, is_foreign},
+    opening::Origin,
     terms::{Day, Scheme, Terms},
 };
 
@@ -59,6 +60,7 @@ pub struct Lot {
     /// The caller's id, if this is a purchase that hasn't been refunded.
     pub purchase: Option<u128>,
     pub day: Day,
+    /// Of an imported purchase: with what was spent before the import.
     pub amount: u128,
     /// The state's share of `amount`.
     pub subsidy: u128,
@@ -127,6 +129,10 @@ impl<'a> Wallet<'a> {
             } else if credit.code != code::RETURN {
                 posted.insert(credit.pending_id);
                 let mut lot = Lot::of(credit);
+                if let Some(Origin { day, amount, subsidy }) = Origin::of(chart, credit) {
+                    lot = Lot { purchase: Some(credit.user_data_128), day, amount, subsidy, ..lot };
+                    wallet.bought_this_month += if day.month() == today.month() { amount } else { 0 };
+                }
                 // What was spent of a lot before its refund can still come back, by a cancel.
                 if let Some(taken) = lot.purchase.and_then(|id| refunded.get(&id)) {
                     lot = Lot { purchase: None, rest: lot.rest - taken, ..lot };

@@ -18,6 +18,7 @@
 //! Here is what they share; the operations are in `service/`. Not here: HTTP (`api.rs`).
 
 mod credits;
+mod imports;
 mod payments;
 mod purchases;
 mod setup;
@@ -297,7 +298,12 @@ impl Found {
         }
     }
 
-    /// The same, for a transfer that is known to exist.
+    /// Whether an imported lot has the id of this purchase (`opening.rs`).
+    pub(crate) fn is_imported(&self, purchase: &Transfer) -> bool {
+        matches!(self.get(&Transfer { code: code::OPENING, ..purchase.clone() }), Ok(Some(_)))
+    }
+
+    /// The same as `get`, for a transfer that is known to exist.
     pub(crate) fn require(&self, expected: &Transfer) -> Result<Transfer, Failure> {
         self.get(expected)?.ok_or_else(|| Failure::Unexpected(format!("transfer {} is missing", expected.id)))
     }

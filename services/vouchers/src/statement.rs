@@ -31,7 +31,7 @@ pub struct Balance {
 /// One line of a history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Movement {
-    /// The caller's id of the operation; 0 for an opening balance.
+    /// The caller's id of the operation; for an opening balance that of its lot, or 0.
     pub id: u128,
     pub kind: &'static str,
     pub is_credit: bool,

@@ -63,6 +63,12 @@ impl Day {
         Day::of(utc.to_offset(korea).date())
     }
 
+    /// Reads a date such as 2025-03-01.
+    pub(crate) fn parse(text: &str) -> Option<Day> {
+        let day = Day(text.replace('-', "").parse().ok()?);
+        (day.date()?.to_string() == text).then_some(day)
+    }
+
     fn of(date: Date) -> Day {
         Day(date.year() as u32 * 10_000 + u32::from(u8::from(date.month())) * 100 + u32::from(date.day()))
     }

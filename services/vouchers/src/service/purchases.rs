@@ -119,6 +119,9 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         let expected = [asked.clone(), post, refund];
         let found = self.look_up(&expected).await.map_err(|error| Failure::from(error).partly_done())?;
         let [_, post, refund] = expected;
+        if found.is_imported(asked) {
+            return Err(Failure::Conflict("exists_with_different_fields"));
+        }
         let purchase = found.require(asked)?;
         if purchase.amount != asked.amount {
             return Err(Failure::Conflict("exists_with_different_fields"));
@@ -171,7 +174,9 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         let [purchase, refund, paid_out] = &expected;
         for _ in 0..ATTEMPTS_MAX {
             let found = self.look_up(&expected).await?;
-            found.get(purchase)?.ok_or(Failure::NotFound)?;
+            if !found.is_imported(purchase) {
+                found.get(purchase)?.ok_or(Failure::NotFound)?;
+            }
             match (found.get(refund)?, found.get(paid_out)?) {
                 (Some(refund), Some(_)) => return Ok(Refunded { amount: refund.amount.0, is_paid_out: true }),
                 (Some(refund), None) => return self.pay_out(&refund, wallet).await.map_err(Failure::partly_done),

@@ -281,6 +281,14 @@ test("a wallet that is imported under the printed ids can pay", { timeout: DEADL
   assert.equal((await expect(200, "person:40", "GET /v1/wallets/40")).balance, "2000");
 });
 
+test("a purchase that is imported from a file of lots is refunded", { timeout: DEADLINE_MS }, async () => {
+  const year = new Date().getFullYear() - 1;
+  const lots = ["wallet,lot,remaining,purchase_amount,subsidy,purchase_day", `41,1,40000,100000,15000,${year}-01-15`, "41,2,5000,,,", `41,3,0,10000,1000,${year}-01-02`];
+  assert.match(succeed(["prepare-import", "-", "--out", file("opening"), ...ledger("reader")], lots.join("\n")), /not refundable.*: 1 \(5000 won\)/);
+  jangbu("import", file("opening/transfers.csv"), "--format", "csv", "--accounts", file("opening/accounts.csv"), ...credential("writer"));
+  assert.equal((await expect(200, "person:41", "POST /v1/purchases/1/refund")).amount, "34000");
+});
+
 test("a payment outlives its service and its quorum, and the balance is always there", { timeout: 5 * DEADLINE_MS }, async () => {
   const { page, submit, shows, end } = await signedIn("en-US", "9");
   await submit("buy", { amount: "50000" });

@@ -9,6 +9,8 @@ use std::{error::Error, fmt::Write as _, path::Path, time::Duration};
 use goldenscript::{ArgumentConsumer, Command, Context};
 use jangbu_vouchers::{
     actor::Actor,
+    ledger::Ledger,
+    opening::{HEADER, Import},
     recovery::ABANDONED_AFTER,
     service::{Failure, Made, Payment, PaymentKey},
 };
@@ -59,6 +61,20 @@ impl Script {
                     true => format!("{}refunded", again(made)),
                     false => format!("{}paid {}, discount {}", again(made), purchase.price(), purchase.subsidy),
                 }))
+            }
+            // import L1 ann 40000; with its purchase's amount, subsidy and day: import L1 ann 40000 100000 15000 20250115
+            "import" => {
+                let (lot, wallet, remaining) = (name(&mut words)?, name(&mut words)?, number(&mut words)?);
+                let mut purchase = ",,".to_string();
+                if command.args.len() > 3 {
+                    let (amount, subsidy, day) = (number(&mut words)?, number(&mut words)?, number(&mut words)?);
+                    purchase = format!("{amount},{subsidy},{}-{:02}-{:02}", day / 10_000, day / 100 % 100, day % 100);
+                }
+                let (csv, service) = (format!("{HEADER}\n{wallet},{lot},{remaining},{purchase}"), &self.service);
+                let import = Import::read(&csv, &service.chart, &service.scheme, service.today());
+                let import = import.map_err(|problems| problems.concat())?;
+                self.world.create_accounts(&import.accounts).await?;
+                self.world.create_transfers(&import.transfers).await?[0].name().to_string()
             }
             // pay T1 ann 3000; card T1 ann 3000
             "pay" | "card" => {

@@ -1,0 +1,161 @@
+//! Opening balances: converts the lots of another operator to the files that `jangbu import` reads.
+//!
+//! Each lot is one transfer of its remaining amount from the trust account, with the code `OPENING`:
+//!
+//! | field | value |
+//! |---|---|
+//! | `id` | that of a purchase with the lot's id |
+//! | `user_data_128` | the lot's id |
+//! | `user_data_64` | the purchase's amount in the high half, its subsidy in the low half; 0 if they weren't given |
+//! | `user_data_32` | the purchase's day; 0 if it wasn't given |
+//!
+//! Invariants
+//! * User data gives a refund right only under that id, which the secret derives. Other opening balances may hold any user data.
+//! * The id doesn't depend on the purchase's details, so a lot that is imported again with other details isn't credited twice.
+
+use std::collections::BTreeMap;
+
+use jangbu_client::{Account, Transfer, TransferId};
+use jangbu_proto::json::parse_number;
+
+use crate::{
+    chart::{Chart, Kind, code},
+    terms::{Day, Scheme},
+};
+
+/// The day is last, so that a truncated file is invalid and doesn't lower a subsidy.
+pub const HEADER: &str = "wallet,lot,remaining,purchase_amount,subsidy,purchase_day";
+
+/// The purchase, from another operator, of which an opening balance is the rest.
+pub(crate) struct Origin {
+    pub(crate) day: Day,
+    pub(crate) amount: u128,
+    /// The state's share of `amount`.
+    pub(crate) subsidy: u128,
+}
+
+impl Origin {
+    /// `None`: the transfer is no opening balance with a refund right.
+    pub(crate) fn of(chart: &Chart, credit: &Transfer) -> Option<Origin> {
+        let (amount, subsidy) = (u128::from(credit.user_data_64 >> 32), u128::from(credit.user_data_64 as u32));
+        let is_valid = credit.code == code::OPENING
+            && amount >= credit.amount.0.max(subsidy).max(1)
+            && credit.id == chart.purchase_id(credit.credit_account_id, credit.user_data_128);
+        is_valid.then_some(Origin { day: Day(credit.user_data_32), amount, subsidy })
+    }
+}
+
+/// What a file of lots adds to the ledger.
+#[derive(Debug)]
+pub struct Import {
+    pub accounts: Vec<Account>,
+    /// In the order in which they are spent: those without a purchase, then by the purchase's day.
+    pub transfers: Vec<Transfer>,
+    /// Each transfer's line in the file.
+    pub(crate) lines: BTreeMap<TransferId, u64>,
+}
+
+impl Import {
+    /// Reads lines of unquoted cells below [`HEADER`]. The error names each invalid row, by line and field.
+    pub fn read(csv: &str, chart: &Chart, scheme: &Scheme, today: Day) -> Result<Import, Vec<String>> {
+        let mut lines = csv.trim_start_matches('\u{feff}').lines();
+        if lines.next() != Some(HEADER) {
+            return Err(vec![format!("line 1: the header must be {HEADER}")]);
+        }
+        let cap = u128::from(scheme.on(today).holding_cap);
+        let (mut holdings, mut numbers) = (BTreeMap::<u128, u128>::new(), BTreeMap::new());
+        let (mut transfers, mut problems) = (Vec::new(), Vec::new());
+        for (line, number) in lines.zip(2_u64..).filter(|(line, _)| !line.is_empty()) {
+            let checked = parse_row(line, chart, scheme, today).and_then(|(wallet, transfer)| {
+                if numbers.insert(transfer.id, number).is_some() {
+                    return Err("lot: an earlier row has this wallet and lot".to_string());
+                }
+                let holding = holdings.entry(wallet).or_default();
+                *holding += transfer.amount.0;
+                if *holding > cap {
+                    return Err(format!("remaining: the wallet would hold {holding}, and the holding cap is {cap}"));
+                }
+                Ok(transfer)
+            });
+            match checked {
+                Ok(transfer) => transfers.push(transfer),
+                Err(problem) => problems.push(format!("line {number}, {problem}")),
+            }
+        }
+        if !problems.is_empty() {
+            return Err(problems);
+        }
+        transfers.sort_by_key(|transfer| transfer.user_data_32);
+        let accounts = holdings.keys().map(|wallet| chart.account(Kind::Wallet, *wallet)).collect();
+        Ok(Import { accounts, transfers, lines: numbers })
+    }
+
+    /// Counts the lots and their won, and those that aren't refundable.
+    pub fn summary(&self) -> String {
+        let total: u128 = self.transfers.iter().map(|lot| lot.amount.0).sum();
+        let plain = self.transfers.iter().filter(|lot| lot.user_data_64 == 0);
+        let (plain_count, plain_total) = (plain.clone().count(), plain.map(|lot| lot.amount.0).sum::<u128>());
+        format!(
+            "wallets: {}\nlots: {} ({total} won)\n\
+             not refundable, for lack of purchase_amount, subsidy and purchase_day: {plain_count} ({plain_total} won)",
+            self.accounts.len(),
+            self.transfers.len(),
+        )
+    }
+
+    pub fn accounts_csv(&self) -> String {
+        let mut csv = String::from("id,ledger,code,flags,user_data_128\n");
+        for Account { id, ledger, code, user_data_128, .. } in &self.accounts {
+            csv += &format!("{id},{ledger},{code},debits_must_not_exceed_credits,{user_data_128}\n");
+        }
+        csv
+    }
+
+    pub fn transfers_csv(&self) -> String {
+        let mut csv = String::from(
+            "id,debit_account_id,credit_account_id,amount,ledger,code,user_data_128,user_data_64,user_data_32\n",
+        );
+        for transfer in &self.transfers {
+            let Transfer { id, debit_account_id: from, credit_account_id: to, ledger, code, .. } = transfer;
+            let Transfer { amount, user_data_128: lot, user_data_64: purchase, user_data_32: day, .. } = transfer;
+            csv += &format!("{id},{from},{to},{},{ledger},{code},{lot},{purchase},{day}\n", amount.0);
+        }
+        csv
+    }
+}
+
+/// Returns the wallet's number and the lot's transfer. An error begins with its field.
+fn parse_row(line: &str, chart: &Chart, scheme: &Scheme, today: Day) -> Result<(u128, Transfer), String> {
+    let cells: Vec<&str> = line.split(',').collect();
+    let [wallet, lot, remaining, amount, subsidy, day] = cells[..] else {
+        return Err(format!("cells: there are {}, and the header has 6", cells.len()));
+    };
+    let (wallet, lot): (u128, u128) = (cell("wallet", wallet)?, cell("lot", lot)?);
+    let remaining: u32 = cell("remaining", remaining)?;
+    let plain = Transfer { code: code::OPENING, ..chart.purchase(chart.wallet(wallet), lot, remaining.into()) };
+    if [amount, subsidy, day] == [""; 3] {
+        return Ok((wallet, plain));
+    }
+    let (amount, subsidy): (u32, u32) = (cell("purchase_amount", amount)?, cell("subsidy", subsidy)?);
+    let day = Day::parse(day).filter(|day| *day <= today);
+    let day = day.ok_or("purchase_day: must be a date such as 2025-03-01, and not in the future")?;
+    let valid_years = scheme.on(day).valid_years;
+    if day.plus_years(valid_years) < today {
+        return Err(format!("purchase_day: the voucher has expired; it was valid for {valid_years} years"));
+    }
+    if amount < remaining.max(1) {
+        return Err("purchase_amount: must be above 0, and at least the remaining amount".into());
+    }
+    if subsidy > amount {
+        return Err("subsidy: must be at most the purchase's amount".into());
+    }
+    let user_data_64 = (u64::from(amount) << 32) | u64::from(subsidy);
+    Ok((wallet, Transfer { user_data_64, user_data_32: day.0, ..plain }))
+}
+
+fn cell<T: std::str::FromStr>(field: &str, text: &str) -> Result<T, String> {
+    match text {
+        "" => Err(format!("{field}: is empty")),
+        _ => parse_number(text).map_err(|error| format!("{field}: {error}")),
+    }
+}

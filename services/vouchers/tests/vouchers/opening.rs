@@ -1,0 +1,87 @@
+//! Files of lots, and opening balances that were written by hand. The refunds of imported lots are in `tests/scripts/`.
+
+use jangbu_client::{CreateTransferStatus, Transfer};
+use jangbu_vouchers::{
+    actor::Actor,
+    ledger::Ledger,
+    opening::{HEADER, Import},
+    service::Failure,
+};
+
+use crate::world::{Service, World};
+
+fn read(service: &Service, rows: &[&str]) -> Result<Import, Vec<String>> {
+    let csv = format!("{HEADER}\r\n{}\r\n", rows.join("\r\n"));
+    Import::read(&csv, &service.chart, &service.scheme, service.today())
+}
+
+#[tokio::test]
+async fn lots_are_written_oldest_first_and_those_without_a_purchase_are_counted() {
+    let service = World::new(0).service().await;
+    let import = read(&service, &["7,1,30,100,10,2025-02-01", "7,2,20,100,15,2025-01-15", "7,3,5,,,"]).unwrap();
+    let summary = import.summary();
+    assert!(summary.contains("lots: 3 (55 won)\nnot refundable") && summary.ends_with(": 1 (5 won)"), "{summary}");
+    let (chart, wallet) = (&service.chart, service.chart.wallet(7));
+    let row = |lot: u128, amount: u32, details: &str| {
+        format!("{},{},{wallet},{amount},410,6,{lot},{details}", chart.purchase_id(wallet, lot), chart.trust)
+    };
+    let rows = [row(3, 5, "0,0"), row(2, 20, "429496729615,20250115"), row(1, 30, "429496729610,20250201")];
+    assert_eq!(import.transfers_csv().lines().skip(1).collect::<Vec<_>>(), rows);
+    assert!(import.accounts_csv().ends_with(&format!("\n{wallet},410,1,debits_must_not_exceed_credits,7\n")));
+}
+
+#[tokio::test]
+async fn an_invalid_row_is_refused_by_line_and_field() {
+    let service = World::new(0).service().await;
+    for (row, field) in [
+        ("7,2,30", "cells"),
+        ("ann,2,30,,,", "wallet"),
+        ("7,1,30,,,", "lot"),
+        ("7,2,-30,,,", "remaining"),
+        ("7,2,1000001,,,", "remaining"),
+        ("7,2,30,29,0,2025-02-01", "purchase_amount"),
+        ("7,2,0,0,0,2025-02-01", "purchase_amount"),
+        ("7,2,30,4294967396,10,2025-02-01", "purchase_amount"),
+        ("7,2,30,100,,2025-02-01", "subsidy"),
+        ("7,2,30,100,101,2025-02-01", "subsidy"),
+        ("7,2,30,100,10,", "purchase_day"),
+        ("7,2,30,100,10,2025-02-1", "purchase_day"),
+        ("7,2,30,100,10,2025-02-30", "purchase_day"),
+        ("7,2,30,100,10,2025-03-02", "purchase_day"),
+        ("7,2,30,100,10,2020-02-28", "purchase_day"),
+        ("7,2,30,100,10,0000-01-01", "purchase_day"),
+    ] {
+        let problems = read(&service, &["7,1,1000000,,,", "", row]).expect_err(row);
+        assert!(problems.len() == 1 && problems[0].starts_with(&format!("line 4, {field}: ")), "{row}: {problems:?}");
+    }
+}
+
+#[tokio::test]
+async fn the_holding_cap_counts_the_balance_and_each_lot_once() {
+    let world = World::new(0);
+    let service = world.service().await;
+    let first = read(&service, &["7,1,1500000,,,"]).unwrap();
+    world.create_accounts(&first.accounts).await.unwrap();
+    assert_eq!(world.create_transfers(&first.transfers).await.unwrap(), [CreateTransferStatus::Created]);
+
+    let again = read(&service, &["7,1,1500000,,,", "7,2,500000,,,"]).unwrap();
+    assert_eq!(service.lots_above_cap(&again).await.unwrap(), Vec::<String>::new());
+    let second = read(&service, &["8,1,2000000,,,", "7,2,500001,,,"]).unwrap();
+    let problems = service.lots_above_cap(&second).await.unwrap();
+    assert!(problems.len() == 1 && problems[0].starts_with("line 3, remaining: "), "{problems:?}");
+}
+
+#[tokio::test]
+async fn the_user_data_of_another_opening_balance_is_no_purchase() {
+    let world = World::new(0);
+    let service = world.service().await;
+    let import = read(&service, &["7,1,10000,2000000,0,2025-03-01"]).unwrap();
+    let by_hand = Transfer { id: service.chart.opening_id(service.chart.wallet(7)), ..import.transfers[0].clone() };
+    world.create_accounts(&import.accounts).await.unwrap();
+    assert_eq!(world.create_transfers(&[by_hand]).await.unwrap(), [CreateTransferStatus::Created]);
+
+    assert_eq!(service.read(7).await.unwrap().lots[0].purchase, None);
+    assert!(matches!(service.refund(Actor::Person(7), 1).await, Err(Failure::NotFound)));
+    service.purchase(Actor::Person(7), 2, 7, 10_000).await.expect("the monthly limit is unused");
+    assert_eq!(world.audit(&service, true).breaches, Vec::<String>::new());
+}
