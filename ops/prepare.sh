@@ -53,6 +53,41 @@ install_promtool() {
     rm -r "$download"
 }
 
+# Puts PostgreSQL's server and clients first on the PATH. If none is installed, Debian's packages are only unpacked:
+# installing them would also create a cluster and leave it running. Such a server has no LLVM, so it needs jit=off.
+install_postgresql() {
+    local directory
+    for directory in "$(dirname "$(realpath -m "$(command -v postgres || echo /postgres)")")" \
+        /usr/lib/postgresql/*/bin "$cache"/postgresql/usr/lib/postgresql/*/bin; do
+        [ -x "$directory/postgres" ] && [ -x "$directory/psql" ] && [ -x "$directory/pgbench" ] || continue
+        PATH=$directory:$PATH
+        return
+    done
+    has_apt || install_packages postgresql
+    say "fetching PostgreSQL"
+    local download
+    mkdir -p "$cache"
+    download=$(mktemp -d -p "$cache")
+    (
+        cd "$download"
+        download_postgresql || { as_root apt-get update -q && download_postgresql; }
+        for package in *.deb; do dpkg-deb --extract "$package" tree; done
+        if [ ! -d /usr/share/zoneinfo ] || [[ $(ldd tree/usr/lib/postgresql/*/bin/*) == *"not found"* ]]; then
+            # shellcheck disable=SC2046 # a word for each package
+            install_packages tzdata $(for package in *.deb; do dpkg-deb --field "$package" Depends; done | grep -oE '\blib[^ ,]+' | grep -v llvm)
+        fi
+        mv -T tree "$cache/postgresql"
+    )
+    rm -r "$download"
+    PATH=$(echo "$cache"/postgresql/usr/lib/postgresql/*/bin):$PATH
+}
+
+download_postgresql() {
+    local version
+    version=$(apt-cache depends postgresql | grep -oP 'postgresql-\K\d+$') &&
+        apt-get download -q "postgresql-$version" "postgresql-client-$version"
+}
+
 # From conda-forge where there is micromamba; building it takes minutes.
 install_cargo_deny() {
     PATH="$PATH:$cache/cargo-deny/bin"

@@ -8,6 +8,7 @@
 #       cluster    end-to-end tests with real processes; as root also partitions, and full and hanging disks
 #       clients    the libraries for Python, TypeScript and Java, the recipes, and the OpenAPI document
 #       events     the publisher with its sinks, the transparency log, and their guides
+#       migration  `jangbu migrate` and `jangbu reconcile`, on a temporary PostgreSQL
 #       web        the console and the voucher page, in a browser
 #       budget     instructions, allocations and bytes written for each transfer
 #       sim        every scenario of the simulation, and four minutes of seeds
@@ -67,6 +68,11 @@ suite_events() {
     stage "transparency log" retried services/tlog/tests/run.sh
 }
 
+suite_migration() {
+    build_for --bins
+    stage "migration" retried ops/cli/tests/migrate/run.sh
+}
+
 suite_web() {
     build_for --bins
     stage "console" retried ops/cli/tests/console/run.sh
@@ -87,7 +93,7 @@ suite_sim() {
 
 suite_all() {
     local suite
-    for suite in default lint cluster clients events web budget sim; do "suite_$suite"; done
+    for suite in default lint cluster clients events migration web budget sim; do "suite_$suite"; done
 }
 
 suite_nightly() {

@@ -121,7 +121,7 @@ async fn an_incomplete_or_altered_export_is_refused() {
         fs::write(out.join(table), &whole).expect("it was there");
     }
     let (_, refused) = code(USAGE, &[&import[..], &["--scale", "2"]].concat());
-    assert!(refused.contains("--scale doesn't apply to an export"), "{refused}");
+    assert!(refused.contains("the options for reading CSV don't apply"), "{refused}");
     let manifest = fs::read_to_string(out.join("manifest.json")).expect("it was written");
     let older = manifest.replace(r#""format_version": 2"#, r#""format_version": 1"#);
     fs::write(out.join("manifest.json"), older).expect("it was there");

@@ -35,8 +35,8 @@ const AT_ONCE: Duration = Duration::from_secs(5);
 
 /// How the interruption of a command is tested.
 enum Tried {
-    /// Run like this against a server that accepts connections and never answers; s3:// stands for one as well. The second is part of
-    /// its last message.
+    /// Run like this against a server that accepts connections and never answers; it stands for S3 and PostgreSQL as well. The
+    /// second is part of its last message.
     Waiting(&'static str, &'static str),
     /// It ends before it could be interrupted, for this reason.
     Instant(&'static str),
@@ -112,7 +112,12 @@ const COMMANDS: &[(&str, Tried)] = &[
     ("transfer list", Waiting("transfer list", UNCHANGED)),
     ("balances", Waiting("balances", UNCHANGED)),
     ("events", Waiting("events", UNCHANGED)),
-    ("import", Waiting("import DIRECTORY/payments.csv --format csv --accounts DIRECTORY/accounts.csv", PERHAPS)),
+    ("import", Waiting("import DIRECTORY/payments.csv --format csv --accounts DIRECTORY/accounts.csv", UNCHANGED)),
+    ("migrate assess", Waiting("migrate assess DIRECTORY/migrate.toml", UNCHANGED)),
+    ("migrate run", Waiting("migrate run DIRECTORY/migrate.toml", UNCHANGED)),
+    ("migrate cutover", Waiting("migrate cutover DIRECTORY/migrate.toml", UNCHANGED)),
+    ("migrate back", Waiting("migrate back DIRECTORY/migrate.toml", UNCHANGED)),
+    ("reconcile", Waiting("reconcile DIRECTORY/migrate.toml", UNCHANGED)),
     ("export", In("an_interrupted_backup_or_export_")),
     ("load", Waiting("load", PERHAPS)),
     ("top", Waiting("top --once", UNCHANGED)),
@@ -176,6 +181,9 @@ async fn waits_in_vain(line: &'static str, word: &'static str, signal: Signal, c
     fs::write(directory.path().join("payments.csv"), payments).expect("it is written");
     let silent = TcpListener::bind("127.0.0.1:0").await.expect("there are ports");
     let address = silent.local_addr().expect("it is bound").to_string();
+    let mapping = "accounts = 'TABLE accounts'\ntransfers = 'TABLE transfers'\nfence = ['accounts', 'transfers']";
+    let migration = format!("source = 'postgres://migrator@{address}/bank'\n{mapping}\n");
+    fs::write(directory.path().join("migrate.toml"), migration).expect("it is written");
     let environment = [
         ("JANGBU_ENDPOINTS", address.clone()),
         ("AWS_ENDPOINT", format!("http://{address}")),
@@ -200,7 +208,7 @@ async fn waits_in_vain(line: &'static str, word: &'static str, signal: Signal, c
     assert!(ended.output.contains("\n  -> "), "jangbu {line} doesn't say what to do next: {}", ended.output);
     let left: Vec<_> =
         fs::read_dir(directory.path()).expect("a directory").flatten().map(|entry| entry.file_name()).collect();
-    assert_eq!(left.len(), 2, "jangbu {line} leaves something behind: {left:?}");
+    assert_eq!(left.len(), 3, "jangbu {line} leaves something behind: {left:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

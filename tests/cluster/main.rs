@@ -25,8 +25,10 @@
 //!     interrupted_changes    … also while a change is under way whose outcome it doesn't know
 //!     backup                 a restored backup has the digest that it had, or is refused by name
 //!     export                 an export is consistent as of one moment, and imports with the same balances
+//!     import                 an import of CSV creates all rows or none, keeps their dates, and can be repeated
 //!     tlog                   the transparency log works in a bucket, and a full audit finds an altered old event
 //!     balances               balances as of a time are exact while writes go on
+//!     bank_statement         every difference between an account and a bank's statement is named
 //!     wallet                 text, limits, freezes and refunds by command, each with the least privilege
 //!     older_version          files that an older binary wrote are read as before
 //!     recover                after the loss of a majority, one survivor goes on with all that it has
@@ -43,6 +45,7 @@
 mod access_control;
 mod backup;
 mod balances;
+mod bank_statement;
 mod checker;
 mod chosen_ids;
 mod cli;
@@ -53,6 +56,7 @@ mod failover;
 mod hostile_clients;
 mod http;
 mod idempotency;
+mod import;
 mod inspect;
 mod interrupted_changes;
 mod interrupted_commands;

@@ -1,5 +1,5 @@
 //! The first commands of a new user, as they are typed: a cluster made and grown by hand, a pending transfer, an interrupted
-//! import, an interrupted demo.
+//! demo.
 
 use std::{
     fs,
@@ -107,72 +107,6 @@ async fn a_load_has_ids_of_the_chosen_kind_that_no_other_run_repeats() {
     }
     exits(WELL, &cluster, &["verify", "--acknowledged", acks]);
     assert_eq!(cluster.status(1).await.events_count, 300);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_killed_import_resumes_without_duplicates() {
-    const ROWS: u64 = 20_000;
-    let mut cluster = Cluster::start().await;
-    let directory = TempDir::new().expect("a temporary directory");
-    let (accounts, payments) = (directory.path().join("accounts.csv"), directory.path().join("payments.csv"));
-    fs::write(&accounts, format!("id,ledger,code,balance\n1,7,1,-{ROWS}.00\n2,7,1,{ROWS}.00\n"))
-        .expect("it is written");
-    let rows = (1..=ROWS).map(|row| format!("{},1,2,1.00,7,1\n", 1_000 + row));
-    let header = "nr,debit_account_id,credit_account_id,amount,ledger,code\n".to_owned();
-    fs::write(&payments, [header].into_iter().chain(rows).collect::<String>()).expect("it is written");
-    let (accounts, payments) = (accounts.display().to_string(), payments.display().to_string());
-
-    exits(USAGE, &cluster, &["import", &payments]);
-    let unnamed = exits(USAGE, &cluster, &["import", &payments, "--format", "csv"]);
-    assert!(said(&unnamed).contains("--map id=COLUMN"), "{}", said(&unnamed));
-    exits(USAGE, &cluster, &["import", "no-such-file", "--format", "csv"]);
-
-    let import = ["import", &payments, "--format", "csv", "--accounts", &accounts, "--scale", "2", "--map", "id=nr"];
-    let slowly = [&import[..], &["--batch", "5"]].concat();
-    let importing = cluster.start_command(&[1], &slowly, &directory.path().join("import.log"));
-    until("a part of it is there", async || (cluster.status(1).await.events_count >= 500).then_some(())).await;
-    importing.kill();
-    assert!(cluster.status(1).await.events_count < ROWS, "it was killed too late");
-
-    let report = json(&exits(WELL, &cluster, &[&import[..], &["-o", "json"]].concat()));
-    let loaded = |report: &Value, what: &str| report["loaded"][what].as_u64().expect("a number");
-    let (created, there) = (loaded(&report, "transfers_created"), loaded(&report, "transfers_already_there"));
-    assert_eq!(created + there, ROWS);
-    assert!(there >= 500 && created > 0, "{created} created, {there} already there");
-    assert_eq!(report["end_balances_that_differ"], Value::Array(Vec::new()));
-    let report = json(&exits(WELL, &cluster, &[&import[..], &["-o", "json"]].concat()));
-    assert_eq!(loaded(&report, "transfers_created"), 0, "all of it was there");
-    assert!(said(&exits(WELL, &cluster, &import)).contains("no transfer was created"));
-    cluster.until_serving().await;
-    assert_eq!(cluster.status(1).await.events_count, ROWS);
-    exits(WELL, &cluster, &["verify", "--audit", "--timeout", "60s"]);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn imports_into_active_accounts_report_only_true_differences() {
-    let cluster = Cluster::start().await;
-    let directory = TempDir::new().expect("a temporary directory");
-    let import = |transfers: &str, end: u32| {
-        let (accounts, payments) = (directory.path().join("accounts.csv"), directory.path().join("payments.csv"));
-        // Requests of two would end between the linked accounts.
-        let rows = format!("id,ledger,code,flags,balance\n40,1,1,,\n41,1,1,linked,-{end}\n42,1,1,,{end}\n");
-        fs::write(&accounts, rows).expect("it is written");
-        let header = "id,debit_account_id,credit_account_id,amount,ledger,code,flags";
-        fs::write(&payments, format!("{header}\n{transfers}")).expect("it is written");
-        let (accounts, payments) = (accounts.display().to_string(), payments.display().to_string());
-        let import = ["import", &payments, "--format", "csv", "--accounts", &accounts, "--batch", "2", "-o", "json"];
-        let report = json(&exits(WELL, &cluster, &import));
-        let there = report["loaded"]["transfers_already_there"].as_u64().expect("a number");
-        (there, report["end_balances_that_differ"].as_array().expect("a list").len())
-    };
-    let november = "1,41,42,30,1,1,linked\n2,41,42,70,1,1,\n";
-    assert_eq!(import(november, 100), (0, 0));
-    let payment = ["transfer", "create", "--from", "41", "--to", "42", "--amount", "5", "--ledger", "1", "--code", "1"];
-    exits(WELL, &cluster, &payment);
-    assert_eq!(import(november, 100), (2, 0), "typed again after a payment");
-    assert_eq!(import("3,41,42,50,1,1,\n", 155), (0, 0), "the next month");
-    assert_eq!(import("3,41,42,50,1,1,\n", 150), (1, 2), "both recorded balances are wrong");
-    assert_eq!(import(november, 100), (2, 0), "last month's once more");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,6 +1,16 @@
-//! Reads CSV files of accounts and transfers (`csv.rs`, with the amounts by `amount.rs`) into a plan of what to create
-//! (`plan.rs`).
+//! Reads accounts and transfers from CSV, as files and PostgreSQL's `COPY` have it.
+//!
+//! ```text
+//!     csv            the source's rows, one at a time
+//!     amount, date   the notations of their cells
+//!     extract        all valid rows in a temporary file, with an index in memory
+//!     problem        what is wrong with a row
+//! ```
+//!
+//! Not here: applying the ledger's rules to the rows, and creating them (`ops/cli/src/import`).
 
 pub mod amount;
 pub mod csv;
-pub mod plan;
+pub mod date;
+pub mod extract;
+mod problem;

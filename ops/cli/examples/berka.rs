@@ -1,8 +1,9 @@
 //! Converts the transaction file of the PKDD'99 Discovery Challenge (a Czech bank, 1993 to 1998) to CSV for `jangbu import`.
 //!
 //! ```text
-//!     berka trans.asc OUT        writes OUT/accounts.csv, OUT/transfers.csv and OUT/disagreements.csv
+//!     berka trans.asc OUT        writes accounts.csv, transfers.csv, disagreements.csv, with-balances.csv and migrate.toml
 //!     jangbu import OUT/transfers.csv --format csv --accounts OUT/accounts.csv
+//!     jangbu migrate assess OUT/migrate.toml        names the transfers of disagreements.csv
 //! ```
 //!
 //! Each row becomes one transfer between the customer's account and an account of the bank, in haléř (1/100 koruna). A customer's
@@ -18,11 +19,14 @@
 //!
 //! The file records a balance with each row, but not the order of an account's rows within a day. A row *agrees* if the balance
 //! before it plus its amount is its recorded balance. The converter searches the order in which most rows agree, writes the
-//! transfers in that order, and names every row that still disagrees (the bank rounded interest).
+//! transfers in that order, and names every row that still disagrees (the bank rounded interest). An import refuses such rows, so
+//! only with-balances.csv has the customer's balance after each transfer. The import of transfers.csv creates all rows, and
+//! exits with 3 if an account's last balance isn't the sum of its rows.
 
 use std::{collections::BTreeMap, env, fmt::Write as _, fs, path::Path, process};
 
 const COLUMNS: &str = "trans_id;account_id;date;type;operation;amount;balance;k_symbol;bank;account";
+const MIGRATION: &str = "accounts_file = \"accounts.csv\"\ntransfers_file = \"with-balances.csv\"\n";
 const LEDGER: u32 = 203;
 const SYMBOLS: [&str; 8] = ["", "UROK", "SANKC. UROK", "SLUZBY", "POJISTNE", "SIPO", "UVER", "DUCHOD"];
 
@@ -64,6 +68,8 @@ fn main() {
     let written = fs::create_dir_all(out)
         .and_then(|()| fs::write(Path::new(out).join("accounts.csv"), accounts_csv(&rows)))
         .and_then(|()| fs::write(Path::new(out).join("transfers.csv"), transfers_csv(&rows)))
+        .and_then(|()| fs::write(Path::new(out).join("with-balances.csv"), with_balances_csv(&rows)))
+        .and_then(|()| fs::write(Path::new(out).join("migrate.toml"), MIGRATION))
         .and_then(|()| fs::write(Path::new(out).join("disagreements.csv"), disagreements_csv(&disagreements)));
     written.unwrap_or_else(|error| fail(&format!("{out}: {error}")));
     eprintln!(
@@ -324,6 +330,12 @@ fn transfers_csv(rows: &[Row]) -> String {
     csv
 }
 
+fn with_balances_csv(rows: &[Row]) -> String {
+    let cells = |row: &Row| if row.change >= 0 { format!(",{}", row.balance) } else { format!("{},", row.balance) };
+    let balances = ["debit_balance_after,credit_balance_after".to_string()].into_iter().chain(rows.iter().map(cells));
+    transfers_csv(rows).lines().zip(balances).map(|(transfer, balances)| format!("{transfer},{balances}\n")).collect()
+}
+
 fn disagreements_csv(disagreements: &[Disagreement]) -> String {
     let koruna = |amount: i64| {
         let sign = if amount < 0 { "-" } else { "" };
@@ -351,6 +363,11 @@ fn line(csv: &mut String, line: std::fmt::Arguments<'_>) {
 
 #[cfg(test)]
 mod tests {
+    use jangbu_archive::import::{
+        csv::Reading,
+        extract::{Extract, Origin},
+    };
+
     use super::*;
 
     /// An account: opened with cash, paid from elsewhere, fee and interest at the month's end, in the wrong order.
@@ -386,6 +403,20 @@ mod tests {
         assert_eq!(rows.len(), 3);
         let named = disagreements_csv(&disagreements);
         assert!(named.ends_with("difference\n3,2,7,19930131,100.00,0.40,100.40,100.50,0.10\n"), "{named}");
+    }
+
+    #[test]
+    fn the_importer_names_the_rows_that_disagree_only_in_the_file_with_balances() {
+        let (rows, disagreements) = in_order(parsed(&MONTH.replace("1490.00", "1490.10")).unwrap());
+        let unbalanced = |csv: String| -> Vec<String> {
+            let extract =
+                Extract::read(csv.as_bytes(), None::<&[u8]>, &Reading::default(), Origin::File, true).unwrap();
+            assert_eq!(extract.problems, []);
+            extract.unbalanced.into_iter().map(|problem| problem.key).collect()
+        };
+        assert_eq!(disagreements.iter().map(|it| it.row.transaction).collect::<Vec<_>>(), [14, 15]);
+        assert_eq!(unbalanced(with_balances_csv(&rows)), ["14", "15"]);
+        assert!(unbalanced(transfers_csv(&rows)).is_empty());
     }
 
     #[test]

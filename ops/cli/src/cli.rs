@@ -12,14 +12,15 @@ use crate::{
     connection::Global,
     console, demo, dev,
     error::{EXIT_CODES, Failure},
-    events, export, import, inspect, leader, load, member, node, output, quota, recover, skip_entry, support_bundle,
-    token, top, transfer, upgrade, verify,
+    events, export, import, inspect, leader, load, member, migrate, node, output, quota, reconcile, recover,
+    skip_entry, support_bundle, token, top, transfer, upgrade, verify,
 };
 
 /// The sections of `jangbu --help`, by task. Every command is in exactly one.
 const GROUPS: &[(&str, &[&str])] = &[
     ("Development", &["dev", "demo", "load"]),
-    ("Ledger", &["account", "transfer", "balances", "events", "import", "export"]),
+    ("Ledger", &["account", "transfer", "balances", "events", "export"]),
+    ("Import and migration", &["import", "migrate", "reconcile"]),
     ("Cluster", &["cluster", "member", "node", "leader", "upgrade", "quota"]),
     ("Security", &["cert", "token", "audit"]),
     ("Monitoring and diagnosis", &["top", "console", "verify", "inspect", "support-bundle"]),
@@ -95,6 +96,11 @@ pub enum Command {
     Events(events::Arguments),
     /// Import accounts and transfers from CSV or an export.
     Import(import::Arguments),
+    /// Move a live ledger from PostgreSQL or CSV: assess, run, cutover, back.
+    #[command(subcommand)]
+    Migrate(migrate::Command),
+    /// Compare the ledger with a migration's source, or an account with a bank's statement.
+    Reconcile(reconcile::Arguments),
     /// Export accounts and transfers as of one moment, as CSV or Parquet.
     Export(export::Arguments),
     /// Generate load, and measure throughput and latency.
@@ -144,6 +150,8 @@ impl Cli {
             Command::Balances(arguments) => arguments.run(&global).await,
             Command::Events(arguments) => arguments.run(&global).await,
             Command::Import(arguments) => arguments.run(&global).await,
+            Command::Migrate(command) => command.run(&global).await,
+            Command::Reconcile(arguments) => arguments.run(&global).await,
             Command::Export(arguments) => arguments.run(&global).await,
             Command::Load(arguments) => arguments.run(&global).await,
             Command::Top(arguments) => arguments.run(&global).await,

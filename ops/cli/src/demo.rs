@@ -278,10 +278,11 @@ the cluster is still running; what to try next:
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 
 async fn import(directory: &Path, global: &Global) -> Result<Check, Failure> {
-    let arguments = import::Arguments::csv(directory.join("transfers.csv"), directory.join("accounts.csv"));
-    let report = arguments.report_of(global).await?;
-    if let Some(row) = report.rows_refused.first() {
-        return Err(Failure::usage(format!("{}: {row}", directory.display())));
+    let arguments = || import::Arguments::csv(directory.join("transfers.csv"), directory.join("accounts.csv"));
+    let predicted = import::Arguments { dry_run: true, ..arguments() }.report_of(global).await?;
+    let report = arguments().report_of(global).await?;
+    if let Some(problem) = report.problems.first() {
+        return Err(Failure::usage(format!("{}: {problem}", directory.display())));
     }
     let loaded = report.loaded.as_ref().ok_or_else(|| Failure::general("nothing was imported"))?;
     let totals = &report.control_totals;
@@ -292,14 +293,10 @@ async fn import(directory: &Path, global: &Global) -> Result<Check, Failure> {
         loaded.seconds
     ));
     Ok(Check {
-        what: "imported transfers; sums equal the file's",
-        found: format!(
-            "{}; {} of {} accounts",
-            text::grouped(loaded.transfers_created),
-            loaded.balances_compared - loaded.balances_different.len() as u64,
-            loaded.balances_compared
-        ),
-        good: loaded.is_complete() && loaded.transfers_created == totals.rows,
+        what: "imported transfers; balances as the file sums",
+        found: format!("{} of {}", text::grouped(loaded.transfers_created), text::grouped(totals.rows)),
+        // A recorded balance may be wrong; then it must be so by what the file's own rows give.
+        good: loaded.transfers_created == totals.rows && report.differing() == predicted.differing(),
     })
 }
 

@@ -3,7 +3,8 @@
 //! ```text
 //!     cli           the tree of commands, and every --help
 //!     one file per command: account · audit · backup · balances · cert · cluster · console · demo · dev · events · export · import ·
-//!                   inspect · leader · load · member · node · quota · recover · support_bundle · token · top · transfer · upgrade · verify
+//!                   inspect · leader · load · member · migrate · node · quota · reconcile · recover · support_bundle ·
+//!                   token · top · transfer · upgrade · verify
 //!     connection    global options: which cluster, with which credentials;  operator: client of one node's operator API
 //!     nodes         asks all nodes, any node, or the leader
 //!     output        table or JSON;  progress: progress bars;  query: shared options and views of accounts and transfers
@@ -40,6 +41,7 @@ pub mod interruption;
 pub mod leader;
 pub mod load;
 pub mod member;
+pub mod migrate;
 pub mod node;
 pub mod nodes;
 pub mod operator;
@@ -47,6 +49,7 @@ pub mod output;
 pub mod progress;
 pub mod query;
 pub mod quota;
+pub mod reconcile;
 pub mod recover;
 pub mod retry;
 pub mod skip_entry;

@@ -9,7 +9,7 @@ use tokio::task::JoinSet;
 use crate::{
     connection::Global,
     error::{Failure, Kind},
-    operator::Operator,
+    operator::{Operator, USE_A_CERTIFICATE},
     text,
 };
 
@@ -253,7 +253,7 @@ pub async fn ask_all(global: &Global) -> Result<Vec<Node>, Failure> {
             }
             Err(failure) => {
                 let error = Some(failure.message.clone());
-                let refusal = Some(failure).filter(|failure| matches!(failure.kind, Kind::Denied | Kind::Conflict));
+                let refusal = Some(failure).filter(is_refusal);
                 let member = members.get(&endpoint).cloned();
                 Some(Node { endpoint, status: None, error, refusal, member })
             }
@@ -263,11 +263,29 @@ pub async fn ask_all(global: &Global) -> Result<Vec<Node>, Failure> {
     Ok(nodes)
 }
 
+/// Whether a node that runs has refused to return its status.
+fn is_refusal(failure: &Failure) -> bool {
+    matches!(failure.kind, Kind::Denied | Kind::Conflict) || failure.advice.as_deref() == Some(USE_A_CERTIFICATE)
+}
+
 #[cfg(test)]
 pub mod tests {
+    use std::collections::HashMap;
+
     use jangbu_proto::cluster::v1::{MemberStatus, NodeInfo};
+    use tonic::{Code, Status};
+    use tonic_types::{ErrorDetails, StatusExt as _};
 
     use super::*;
+    use crate::operator::status_failure;
+
+    #[test]
+    fn a_node_that_does_not_know_a_token_yet_is_not_reported_as_down() {
+        let details = ErrorDetails::with_error_info("NOT_READY", "jangbu", HashMap::<String, String>::new());
+        let unknown = status_failure("a", &Status::with_error_details(Code::Unavailable, "unknown token", details));
+        assert!(is_refusal(&unknown) && unknown.kind == Kind::Unavailable, "{unknown:?}");
+        assert!(!is_refusal(&status_failure("a", &Status::unavailable("connection refused"))));
+    }
 
     pub fn node(id: u64, role: &str, digest: u8) -> Node {
         one_of(3, id, role, digest)

@@ -44,7 +44,8 @@ impl Operator {
     }
 
     pub async fn status(&self) -> Result<StatusReply, Failure> {
-        self.answer(self.client.clone().status(self.request(StatusRequest {})).await)
+        let answer = self.client.clone().status(self.request(StatusRequest {})).await;
+        answer.map(tonic::Response::into_inner).map_err(|status| status_failure(&self.address, &status))
     }
 
     pub async fn initialize(&self, peer_addresses: Vec<String>) -> Result<MembershipReply, Failure> {
@@ -191,6 +192,17 @@ impl Operator {
 
     fn answer<T>(&self, answer: Result<tonic::Response<T>, Status>) -> Result<T, Failure> {
         answer.map(tonic::Response::into_inner).map_err(|status| failure(&self.address, &status))
+    }
+}
+
+/// What to do at a node that can't check the caller's token.
+pub const USE_A_CERTIFICATE: &str = "use a certificate (--cert and --key), or start nodes until there is a quorum";
+
+/// As [`failure`], for the call `Status`. That needs no quorum, so `NOT_READY` means a token that the node doesn't know yet.
+pub fn status_failure(address: &str, status: &Status) -> Failure {
+    match status.get_details_error_info().is_some_and(|info| info.reason == "NOT_READY") {
+        true => failure(address, status).advise(USE_A_CERTIFICATE),
+        false => failure(address, status),
     }
 }
 

@@ -162,12 +162,20 @@ impl Window {
     }
 }
 
+/// An id, or `text:KEY` for the id that an import with text ids gave to a key.
+fn id(text: &str) -> Result<u128, String> {
+    match text.strip_prefix("text:") {
+        Some(key) => Ok(jangbu_archive::import::extract::text_id(key)),
+        None => text::id(text).map_err(|why| format!("{why}, or text:KEY for an imported text id")),
+    }
+}
+
 pub fn account_id(text: &str) -> Result<AccountId, String> {
-    text::id(text).map(AccountId).map_err(|why| format!("{why}; to search: jangbu account list --reference TEXT"))
+    id(text).map(AccountId).map_err(|why| format!("{why}; to search: jangbu account list --reference TEXT"))
 }
 
 pub fn transfer_id(text: &str) -> Result<TransferId, String> {
-    text::id(text).map(TransferId).map_err(|why| format!("{why}; to search: jangbu transfer list --reference TEXT"))
+    id(text).map(TransferId).map_err(|why| format!("{why}; to search: jangbu transfer list --reference TEXT"))
 }
 
 /// Returns how much more the account's limited side can take, its overdraft included. `None`: no side is limited.

@@ -92,13 +92,11 @@ pub fn ledgers(text: &str) -> Result<Ledgers, String> {
 
 fn expiry(text: &str) -> Result<Expiry, String> {
     let strange = |_| format!("`{text}`: write 90d, 12h, 2027-01-01T00:00:00Z or never");
-    let days = text.strip_suffix('d').and_then(|days| days.parse::<u32>().ok());
-    match days {
+    match text::duration(text) {
         _ if text == "never" => Ok(Expiry::Never),
-        Some(0) => Err("a token must be valid for some time".into()),
-        Some(days) => Ok(Expiry::After(Duration::from_secs(u64::from(days) * 24 * 3_600))),
-        None if text.contains('T') => text::timestamp(text).map(Expiry::At).map_err(strange),
-        None => text::duration(text).map(Expiry::After).map_err(strange),
+        _ if text.contains('T') => text::timestamp(text).map(Expiry::At).map_err(strange),
+        Ok(duration) if duration.is_zero() => Err("a token must be valid for some time".into()),
+        duration => duration.map(Expiry::After).map_err(strange),
     }
 }
 
@@ -309,7 +307,7 @@ mod tests {
         assert_eq!(at("12h"), 1_000 + day / 2);
         assert_eq!(at("2027-01-01T00:00:00Z"), 1_798_761_600_000_000_000);
         assert!(expiry("1970-01-01T00:00:00Z").unwrap().at(1_000).is_err(), "that has passed");
-        for text in ["", "0d", "soon", "90", "-1d", "1.5d"] {
+        for text in ["", "0d", "soon", "90", "-1d"] {
             assert!(expiry(text).is_err() || text == "90", "{text}");
         }
     }

@@ -91,7 +91,7 @@ fn a_dry_run_needs_no_cluster_and_names_each_balance_that_does_not_agree() {
     let accounts = Sample::new("accounts.csv", "id,ledger,code,balance\n10,203,10,\n7,203,1,100.50\n");
     let import = ["import", transfers.path(), "--format", "csv", "--accounts", accounts.path(), "--scale", "2"];
     let output = jangbu(&[&import[..], &["--dry-run", "-o", "json"]].concat());
-    assert_eq!(exit_code(&output), 0, "{}", stderr(&output));
+    assert_eq!(exit_code(&output), 3, "{}", stderr(&output));
     let report: serde_json::Value = serde_json::from_str(&stdout(&output)).expect("it is JSON");
     assert_eq!(report["control_totals"]["transfers"], 2);
     assert_eq!(report["control_totals"]["ledgers"][0]["amount"], "10040");
@@ -100,16 +100,25 @@ fn a_dry_run_needs_no_cluster_and_names_each_balance_that_does_not_agree() {
 }
 
 #[test]
-fn balances_that_are_not_recorded_or_not_known_are_reported_as_not_compared() {
-    let header = "id,debit_account_id,credit_account_id,amount,ledger,code,flags";
-    for (flags, accounts) in [("", "id,ledger,code\n7,1,1\n"), ("pending", "id,ledger,code,balance\n7,1,1,5\n")] {
-        let transfers = Sample::new("uncompared-transfers.csv", &format!("{header}\n1,10,7,5,1,1,{flags}\n"));
-        let accounts = Sample::new("uncompared-accounts.csv", accounts);
-        let import = ["import", transfers.path(), "--format", "csv", "--accounts", accounts.path(), "--dry-run"];
-        for (format, said) in [("table", "not compared"), ("json", r#""end_balances_that_differ": null"#)] {
-            let output = jangbu(&[&import[..], &["-o", format]].concat());
-            assert!(stdout(&output).contains(said), "{}{}", stdout(&output), stderr(&output));
-        }
+fn balances_that_are_not_recorded_are_reported_as_not_compared() {
+    let rows = "id,debit_account_id,credit_account_id,amount,ledger,code\n1,10,7,5,1,1\n";
+    let transfers = Sample::new("uncompared-transfers.csv", rows);
+    let accounts = Sample::new("uncompared-accounts.csv", "id,ledger,code\n7,1,1\n10,1,1\n");
+    let import = ["import", transfers.path(), "--format", "csv", "--accounts", accounts.path(), "--dry-run"];
+    for (format, said) in [("table", "not compared"), ("json", r#""end_balances_that_differ": null"#)] {
+        let output = jangbu(&[&import[..], &["-o", format]].concat());
+        assert_eq!(exit_code(&output), 0, "{}{}", stdout(&output), stderr(&output));
+        assert!(stdout(&output).contains(said), "{}", stdout(&output));
+    }
+}
+
+#[test]
+fn a_dry_run_without_a_cluster_applies_the_rules_as_in_an_empty_one() {
+    let file = Sample::new("alone.csv", "id,debit_account_id,credit_account_id,amount,ledger,code\n1,2,3,5,1,1\n");
+    let output = jangbu(&["import", file.path(), "--format", "csv", "--dry-run", "--endpoints", ""]);
+    assert_eq!(exit_code(&output), 7, "{}", stderr(&output));
+    for words in ["no cluster is named", "line 2, transfer 1: debit_account_not_found (account 2)"] {
+        assert!(stdout(&output).contains(words), "{}", stdout(&output));
     }
 }
 
@@ -130,14 +139,21 @@ fn the_bank_statement_of_the_help_text_is_loaded_by_its_command() {
     let (command, _) = rest.split_once("Where one column").expect("and another command");
     let statement: String = statement.lines().map(|line| format!("{}\n", line.trim())).collect();
     let file = Sample::new("statement.csv", &statement);
+    let accounts = Sample::new("statement-accounts.csv", "id,ledger,code\n41,700,1\n9000,700,1\n");
     let words = command.split_whitespace().filter(|word| *word != "\\").skip(1);
-    let words = words.map(|word| if word == "statement.csv" { file.path() } else { word });
+    let words = words.map(|word| match word {
+        "statement.csv" => file.path(),
+        "accounts.csv" => accounts.path(),
+        word => word,
+    });
     let output = jangbu(&words.chain(["--dry-run", "-o", "json"]).collect::<Vec<_>>());
     assert_eq!(exit_code(&output), 0, "{}{}", stdout(&output), stderr(&output));
     let report: serde_json::Value = serde_json::from_str(&stdout(&output)).expect("it is JSON");
     assert_eq!(report["control_totals"]["transfers"], 2);
     assert_eq!(report["control_totals"]["ledgers"][0]["amount"], "250450");
     assert_eq!(report["unused_columns"], serde_json::json!(["Text"]));
+    assert_eq!(report["end_balances_that_differ"], serde_json::json!([]));
+    assert_eq!(report["dates"], "kept");
 }
 
 #[test]

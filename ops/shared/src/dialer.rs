@@ -4,6 +4,7 @@
 
 use std::{
     io,
+    path::Path,
     sync::Arc,
     task::{Context, Poll},
     time::Duration,
@@ -26,16 +27,34 @@ use tokio::{
 };
 use tokio_rustls::{
     TlsConnector,
-    rustls::{ClientConfig, RootCertStore, crypto::ring, pki_types::ServerName, version::TLS13},
+    rustls::{
+        ClientConfig, RootCertStore,
+        crypto::ring,
+        pki_types::{CertificateDer, ServerName},
+        version::TLS13,
+    },
 };
 
 const CONNECT_LIMIT: Duration = Duration::from_secs(10);
 
 /// TLS 1.3, trusting the system's certificate authorities, or those that SSL_CERT_FILE names.
 pub fn tls() -> io::Result<ClientConfig> {
+    tls_trusting(rustls_native_certs::load_native_certs().certs)
+}
+
+/// TLS 1.3, trusting only the certificate authorities of a PEM file.
+pub fn tls_with_ca(path: &Path) -> io::Result<ClientConfig> {
+    let loaded = rustls_native_certs::load_certs_from_paths(Some(path), None);
+    match loaded.errors.into_iter().next() {
+        Some(error) => Err(io::Error::other(error)),
+        None => tls_trusting(loaded.certs),
+    }
+}
+
+fn tls_trusting(authorities: Vec<CertificateDer<'static>>) -> io::Result<ClientConfig> {
     let mut roots = RootCertStore::empty();
     // A certificate that can't be parsed is not trusted.
-    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+    roots.add_parsable_certificates(authorities);
     #[expect(deprecated, reason = "ring has no post-quantum key exchange; see \"Not defended\" in docs/security.md")]
     let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()));
     let builder = builder.with_protocol_versions(&[&TLS13]).map_err(io::Error::other)?;

@@ -62,7 +62,7 @@ pub fn id(text: &str) -> Result<u128, String> {
     parsed.map_err(|_| format!("`{text}` is no id: write a number, 0x and hexadecimal digits, or a UUID with hyphens"))
 }
 
-/// A duration such as `500ms`, `5s`, `2m` or `1h`; a bare number is seconds.
+/// A duration such as `500ms`, `5s`, `2m`, `1h` or `2d`; a bare number is seconds.
 pub fn duration(text: &str) -> Result<std::time::Duration, String> {
     let split = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
     let (digits, unit) = text.split_at(split);
@@ -71,9 +71,11 @@ pub fn duration(text: &str) -> Result<std::time::Duration, String> {
         "s" | "" => 1_000,
         "m" => 60_000,
         "h" => 3_600_000,
-        _ => return Err(format!("`{text}`: write a duration as 500ms, 5s, 2m or 1h")),
+        "d" => 86_400_000,
+        _ => return Err(format!("`{text}`: write a duration as 500ms, 5s, 2m, 1h or 2d")),
     };
-    let thousandths = decimal(digits, 3).map_err(|_| format!("`{text}`: write a duration as 500ms, 5s, 2m or 1h"))?;
+    let thousandths =
+        decimal(digits, 3).map_err(|_| format!("`{text}`: write a duration as 500ms, 5s, 2m, 1h or 2d"))?;
     let ms = thousandths.saturating_mul(scale_ms) / 1_000;
     u64::try_from(ms).map(std::time::Duration::from_millis).map_err(|_| format!("`{text}` is too long"))
 }
@@ -251,6 +253,7 @@ mod tests {
         assert_eq!(duration("250ms").unwrap().as_millis(), 250);
         assert_eq!(duration("1.5s").unwrap().as_millis(), 1_500);
         assert_eq!(duration("2m").unwrap().as_secs(), 120);
+        assert_eq!(duration("2d"), duration("48h"));
         assert!(duration("5 weeks").is_err());
         assert_eq!(share("10%"), Ok(100_000));
         assert_eq!(share("0.1"), Ok(100_000));

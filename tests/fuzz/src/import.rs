@@ -1,22 +1,35 @@
 //! Files that people import.
 
-use jangbu_archive::import::csv;
+use jangbu_archive::import::{
+    csv::Reading,
+    date,
+    extract::{Extract, Origin},
+};
 
-/// The first byte is the scale, and whether amounts have a comma before their decimals; a zero byte separates the transfers from
-/// the accounts.
+/// The first byte is the scale and a few options; a zero byte separates the transfers from the accounts.
 pub fn import_csv(bytes: &[u8]) {
-    let Some((scale, bytes)) = bytes.split_first() else { return };
-    let Ok(text) = std::str::from_utf8(bytes) else { return };
-    let (transfers, accounts) = text.split_once('\0').map_or((text, None), |(one, other)| (one, Some(other)));
-    let reading = csv::Reading {
-        notation: (*scale >= 128).then(|| "1.234,56".parse().expect("it is one")),
-        scale: u32::from(scale % 19),
-        ..csv::Reading::default()
+    let Some((&options, bytes)) = bytes.split_first() else { return };
+    let mut tables = bytes.splitn(2, |byte| *byte == 0);
+    let (transfers, accounts) = (tables.next().unwrap_or_default(), tables.next());
+    let reading = Reading {
+        notation: (options >= 128).then(|| "1.234,56".parse().expect("it is one")),
+        scale: u32::from(options % 19),
+        text_ids: options & 64 != 0,
+        newest_first: options & 32 != 0,
+        dates: date::Order::Dmy,
+        utc_offset: Some("+09:00".parse().expect("it is one")),
+        currency: Some("$".into()),
+        ..Reading::default()
     };
-    let plan = csv::plan(transfers, accounts, &reading);
-    assert!(plan.refused.iter().all(|row| !row.reason.is_empty()), "each refused row has a reason");
-    if plan.refused.is_empty() {
-        assert!(plan.transfers.len() as u64 >= plan.rows_count, "no row is lost");
-        let _ = (plan.control_totals(), plan.sums().map(|sums| plan.end_balances_that_differ(&sums)));
+    let extract = match Extract::read(transfers, accounts, &reading, Origin::File, true) {
+        Ok(extract) => extract,
+        Err(failure) => return assert!(failure.message.ends_with("isn't UTF-8"), "{failure}"),
+    };
+    assert!(extract.problems.iter().all(|problem| !problem.reason.is_empty()), "each invalid row has a reason");
+    for (index, row) in extract.rows().enumerate() {
+        let row = row.expect("a row is read as it was written");
+        assert_eq!(extract.find(row.transfer.id), Some(index), "each row has an id of its own");
     }
+    let totals = extract.control_totals();
+    assert_eq!(totals.ledgers.iter().map(|ledger| ledger.transfers).sum::<u64>(), totals.rows, "no row is lost");
 }

@@ -86,6 +86,14 @@ fn common(text: &str) -> String {
 
 /// An exact amount, in units of 10^-scale.
 pub fn read(text: &str, notation: Option<Notation>, scale: u32) -> Result<i128, String> {
+    // Most amounts have one reading, and trying every notation is slow. Only three digits can follow a separator of thousands.
+    let places = text.split_once('.').map(|(_, fraction)| fraction.len() as u32);
+    if notation.is_none()
+        && places.is_none_or(|places| places != 3 && (1..=scale).contains(&places))
+        && let Ok(amount) = text::decimal(text, scale)
+    {
+        return Ok(amount);
+    }
     let written = common(text);
     if let Some(notation) = notation {
         let plain =
@@ -107,7 +115,15 @@ pub fn read(text: &str, notation: Option<Notation>, scale: u32) -> Result<i128, 
     }
 }
 
-const PLAIN: &str = "write digits, with a minus in front if it is negative, and no currency or brackets";
+const PLAIN: &str =
+    "write digits, with a minus in front if it is negative, and no brackets; --currency names a currency sign";
+
+/// Removes one currency sign or code: `-$5`, `$-5` and `-5 $` are `-5`.
+pub(super) fn without_currency(text: &str, currency: &str) -> String {
+    let (sign, rest) = text.split_at(text.len() - text.trim_start_matches(['-', '+', '\u{2212}']).len());
+    let number = rest.strip_prefix(currency).or_else(|| rest.strip_suffix(currency));
+    format!("{sign}{}", number.map_or(rest, str::trim))
+}
 
 /// Refuses zeros beyond the scale, too: 100.00 at scale 0 can be 100, or 10000 of a smaller unit.
 fn without_notation(plain: &str, notation: Notation, scale: u32) -> Result<i128, String> {

@@ -29,13 +29,16 @@ use jangbu_archive::export::{
 };
 use jangbu_client::Client;
 use jangbu_ledger::{
-    Account, AccountFlags, AccountId, Amount, Balances, CreateAccountStatus, EVENTS_MAX, QueryFilter, Transfer,
-    TransferFlags, TransferId,
+    Account, AccountFlags, AccountId, Amount, Balances, CreateAccountStatus, CreateTransferStatus, EVENTS_MAX,
+    QueryFilter, Transfer, TransferFlags, TransferId,
 };
 use serde::Serialize;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::run::{Controls, Outcome, create_transfers, record_progress, request_length};
+use super::{
+    plan::Target,
+    run::{Controls, Requests, create_transfers, record_progress},
+};
 use crate::{
     error::{Failure, Kind},
     output::{self, Output},
@@ -258,12 +261,12 @@ impl Import<'_> {
         let mut requests =
             Requests::new(history(self.rows()?, self.rows()?, salt_of(self.manifest)), self.options.batch);
         while let Some(transfers) = requests.next(is_linked)? {
-            let outcomes = create_transfers(self.client, &transfers, self.options.patience).await?;
-            for (transfer, outcome) in transfers.iter().zip(outcomes) {
-                match outcome {
-                    Outcome::Created(_) => counts.created += 1,
-                    Outcome::Exists(_) => counts.exists += 1,
-                    Outcome::Refused(status) => return Err(refused("transfer", transfer.id.0, status)),
+            let target = Target { client: self.client, patience: self.options.patience };
+            for (transfer, result) in transfers.iter().zip(create_transfers(target, &transfers).await?) {
+                match result.status {
+                    CreateTransferStatus::Created => counts.created += 1,
+                    CreateTransferStatus::Exists => counts.exists += 1,
+                    status => return Err(refused("transfer", transfer.id.0, status.name())),
                 }
             }
             bar.inc(transfers.len() as u64);
@@ -370,33 +373,6 @@ fn void(expiry: &Expiry, salt: u64) -> Transfer {
         flags: TransferFlags::VOID_PENDING_TRANSFER.with(TransferFlags::IMPORTED),
         timestamp: expiry.timestamp,
         ..Transfer::default()
-    }
-}
-
-/// Groups events into requests, without splitting chains.
-struct Requests<I, E> {
-    events: I,
-    buffer: Vec<E>,
-    batch: usize,
-}
-
-impl<E, I: Iterator<Item = Result<E, Failure>>> Requests<I, E> {
-    fn new(events: I, batch: usize) -> Requests<I, E> {
-        Requests { events, buffer: Vec::new(), batch }
-    }
-
-    /// `None` at the end.
-    fn next(&mut self, is_linked: impl Fn(&E) -> bool) -> Result<Option<Vec<E>>, Failure> {
-        // One more than a request holds tells whether this is the end.
-        while self.buffer.len() <= self.batch {
-            match self.events.next() {
-                Some(event) => self.buffer.push(event?),
-                None if self.buffer.is_empty() => return Ok(None),
-                None => break,
-            }
-        }
-        let length = request_length(&self.buffer, self.batch, is_linked)?;
-        Ok(Some(self.buffer.drain(..length).collect()))
     }
 }
 

@@ -1,216 +1,230 @@
-//! Result of an import: control totals, what was created or refused, and balances that differ.
+//! The result of an import or an assessment: control totals, problems, what was created, and balances that differ.
 
-use std::collections::BTreeMap;
-
-use jangbu_archive::import::plan::{ControlTotals, EndBalance, File, Plan, RefusedRow, Sums};
+use jangbu_archive::import::extract::{ControlTotals, Extract, Problem, ProblemKind};
+use jangbu_ledger::AccountId;
 use serde::Serialize;
 
-use super::Arguments;
+use super::{
+    compare::{Sums, account_key, money},
+    plan::{Plan, Target},
+    run::Loaded,
+};
 use crate::{
     error::{Failure, Kind},
-    output, text,
+    output,
+    retry::retry,
+    text,
 };
 
 #[derive(Debug, Serialize)]
 pub struct Report {
-    pub file: String,
+    pub source: String,
     pub dry_run: bool,
     pub control_totals: ControlTotals,
-    /// Rows that can't be imported. With any, nothing is created.
-    pub rows_refused: Vec<RefusedRow>,
+    /// With any, nothing is created.
+    pub problems: Vec<Problem>,
     /// Columns of the transfers that aren't loaded.
     pub unused_columns: Vec<String>,
     /// An id with leading zeros, if there is one: the ledger's ids are numbers.
     pub padded_id: Option<String>,
-    /// Accounts whose recorded balance isn't the ledger's after the import. Of a dry run: isn't the sum of their transfers.
-    pub end_balances_that_differ: EndBalances,
-    /// `None` of a dry run, or if rows were refused.
+    pub warnings: Vec<String>,
+    /// Rows that wait for a later row.
+    pub held_back: u64,
+    /// `kept` or `not_kept`; `None` if no transfer is to be created.
+    pub dates: Option<&'static str>,
+    /// Transfers whose timestamp is more than a second later than their date.
+    pub dates_moved: u64,
+    /// Why dates that the source has can't be kept. With it, nothing is created.
+    #[serde(skip)]
+    pub dates_failure: Option<Failure>,
+    /// `None` if the source records no balance, or the rows weren't tried.
+    pub end_balances_that_differ: Option<Vec<EndBalance>>,
+    /// `None` of a dry run, or with problems.
     pub loaded: Option<Loaded>,
 }
 
-/// The result of comparing the recorded balances. In JSON a list, or null.
-#[derive(Debug, Serialize)]
-#[serde(untagged)]
-pub enum EndBalances {
-    Compared(Vec<EndBalance>),
-    NotCompared(#[serde(skip)] &'static str),
-}
-
-impl EndBalances {
-    /// `differing`: `None` if the balances aren't known.
-    pub fn of(plan: &Plan, differing: Option<Vec<EndBalance>>) -> EndBalances {
-        match differing {
-            _ if plan.recorded.is_empty() => Self::NotCompared("not compared: --accounts gives no `balance`"),
-            Some(differing) => Self::Compared(differing),
-            None => Self::NotCompared("not compared: they can't be computed from the file alone"),
-        }
-    }
-
-    pub fn differing(&self) -> &[EndBalance] {
-        match self {
-            Self::Compared(differing) => differing,
-            Self::NotCompared(_) => &[],
-        }
-    }
-}
-
-/// What was created.
-#[derive(Debug, Default, Serialize)]
-pub struct Loaded {
-    pub seconds: f64,
-    pub accounts_created: u64,
-    pub accounts_already_there: u64,
-    pub transfers_created: u64,
-    pub transfers_already_there: u64,
-    pub refused: Vec<RefusedEvent>,
-    /// Accounts whose sums were compared: what the ledger posted during the import with what the import created.
-    pub balances_compared: u64,
-    pub balances_different: Vec<DifferentBalance>,
-}
-
-#[derive(Debug, Serialize)]
-pub struct RefusedEvent {
-    pub file: File,
-    pub line: u64,
-    pub id: String,
-    pub status: &'static str,
-}
-
-/// An account to which the ledger posted less than the import created.
-#[derive(Debug, Serialize)]
-pub struct DifferentBalance {
+/// A recorded balance that isn't the account's after the source's last transfer. In the source's unit.
+#[derive(Debug, PartialEq, Serialize)]
+pub struct EndBalance {
     pub account_id: String,
-    pub ledger_debits: String,
-    pub ledger_credits: String,
-    pub file_debits: String,
-    pub file_credits: String,
-}
-
-impl Loaded {
-    /// Everything in the file is in the ledger, with the same sums.
-    pub fn is_complete(&self) -> bool {
-        self.refused.is_empty() && self.balances_different.is_empty()
-    }
+    pub key: String,
+    pub recorded: String,
+    pub balance: String,
+    pub difference: String,
 }
 
 impl Report {
-    pub fn of(plan: &Plan, arguments: &Arguments) -> Report {
-        let differ = |sums: BTreeMap<_, Sums>| plan.end_balances_that_differ(&sums);
+    pub fn of(extract: &Extract, source: String, dry_run: bool) -> Report {
         Report {
-            file: arguments.file.display().to_string(),
-            dry_run: arguments.dry_run,
-            control_totals: plan.control_totals(),
-            rows_refused: plan.refused.clone(),
-            unused_columns: plan.unused_columns.clone(),
-            padded_id: plan.padded_id.clone(),
-            end_balances_that_differ: EndBalances::of(plan, plan.sums().map(differ)),
+            source,
+            dry_run,
+            control_totals: extract.control_totals(),
+            problems: extract.problems.iter().chain(&extract.unbalanced).cloned().collect(),
+            unused_columns: extract.unused_columns.clone(),
+            padded_id: extract.padded_id.clone(),
+            warnings: Vec::new(),
+            held_back: 0,
+            dates: None,
+            dates_moved: 0,
+            dates_failure: None,
+            end_balances_that_differ: None,
             loaded: None,
         }
     }
 
-    pub fn check(&self) -> Result<(), Failure> {
-        if !self.rows_refused.is_empty() {
-            let count = self.rows_refused.len();
-            return Err(Failure::usage(format!("{count} row(s) are invalid; nothing was created"))
-                .advise("correct the rows listed above, then repeat the import"));
-        }
-        match &self.loaded {
-            Some(loaded) if !loaded.is_complete() => {
-                Err(Failure::new(Kind::Conflict, "the ledger doesn't contain everything as the file has it")
-                    .advise("see the rows and accounts listed above; what was created stays"))
+    /// Adds what the plan has found, and compares the balances that it predicts.
+    pub fn add_plan(&mut self, extract: &Extract, plan: &Plan) {
+        self.problems.extend(plan.problems.iter().cloned());
+        (self.held_back, self.dates_moved) = (plan.held_back, plan.dates_moved(extract));
+        self.dates = plan.transfers.first().map(|_| if plan.dated_after.is_some() { "kept" } else { "not_kept" });
+        let differing = recorded(extract).filter_map(|(id, recorded)| differs(extract, id, recorded, plan.balance(id)));
+        self.end_balances_that_differ = recorded(extract).next().map(|_| differing.collect());
+    }
+
+    /// Compares the recorded balances with the ledger's as of a timestamp (0: now), so that later payments make no
+    /// difference. Blocks on a quorum.
+    pub async fn compare_as_of(&mut self, extract: &Extract, target: Target<'_>, at: u64) -> Result<(), Failure> {
+        let accounts = target.accounts(recorded(extract).map(|(id, _)| id)).await?;
+        let mut differing = Vec::new();
+        for (id, recorded) in recorded(extract) {
+            let mut sums = accounts.get(&id).map(Sums::of).unwrap_or_default();
+            if sums.balance() != Some(recorded) && at != 0 {
+                let then = retry(target.patience, || target.client.get_balance_at(id, at)).await?.value;
+                sums = then
+                    .map(|it| Sums { debits: it.debits_posted.0, credits: it.credits_posted.0 })
+                    .unwrap_or_default();
             }
-            _ => Ok(()),
+            differing.extend(differs(extract, id, recorded, sums.balance()));
+        }
+        self.end_balances_that_differ = recorded(extract).next().map(|_| differing);
+        Ok(())
+    }
+
+    pub fn differing(&self) -> &[EndBalance] {
+        self.end_balances_that_differ.as_deref().unwrap_or_default()
+    }
+
+    pub fn check(&self) -> Result<(), Failure> {
+        check(&self.problems)?;
+        self.dates_failure.clone().map_or(Ok(()), Err)?;
+        let created = if self.loaded.is_some() { "the rows are in the ledger" } else { "nothing was created" };
+        match self.differing().len() {
+            0 => Ok(()),
+            count => Err(Failure::new(Kind::Unhealthy, format!("{count} end balance(s) differ; {created}"))
+                .advise("a row is missing, or the recorded balance is wrong; an opening balance is a row of its own")),
         }
     }
 
     pub fn text(&self) -> String {
         let totals = &self.control_totals;
-        let mut pairs = vec![
-            ("rows", text::grouped(totals.rows)),
-            ("accounts", text::grouped(totals.accounts)),
-            ("transfers", text::grouped(totals.transfers)),
-        ];
-        pairs.extend(
-            totals
-                .ledgers
-                .iter()
-                .map(|total| ("sum of amounts", format!("{} in ledger {}", total.amount, total.ledger))),
-        );
+        let mut pairs =
+            vec![("accounts", text::grouped(totals.accounts)), ("transfers", text::grouped(totals.transfers))];
+        let sums = totals.ledgers.iter().map(|total| format!("{} in ledger {}", total.amount, total.ledger));
+        pairs.extend(sums.map(|sum| ("sum in ledger units", sum)));
         if !self.unused_columns.is_empty() {
             pairs.push(("columns not loaded", self.unused_columns.join(", ")));
         }
         if let Some(id) = &self.padded_id {
             pairs.push(("leading zeros", format!("ids are numbers: `{id}` is {}", id.trim_start_matches('0'))));
         }
-        let condition = if self.dry_run { ", if the accounts are new" } else { "" };
+        if self.held_back > 0 {
+            pairs.push(("rows held back", format!("{}, until a later row covers them", text::grouped(self.held_back))));
+        }
+        pairs.extend(self.dates.map(|dates| ("dates", dates_text(dates == "kept", self.dates_moved))));
+        pairs.push(("rows with problems", text::grouped(self.problems.len() as u64)));
         pairs.push(match &self.end_balances_that_differ {
-            EndBalances::Compared(differing) => {
-                ("end balances that differ", format!("{}{condition}", text::grouped(differing.len() as u64)))
-            }
-            EndBalances::NotCompared(why) => ("end balances", (*why).to_string()),
+            Some(differing) => ("end balances that differ", text::grouped(differing.len() as u64)),
+            None => ("end balances", "not compared".into()),
         });
-        let mut lines: Vec<String> = self.rows_refused.iter().take(ROWS_SHOWN).map(RefusedRow::to_string).collect();
-        lines.extend(self.end_balances_that_differ.differing().iter().take(ROWS_SHOWN).map(|account| {
-            format!("account {}: the file records {}, not {}", account.account_id, account.recorded, account.balance)
-        }));
+        let counted =
+            |created: u64, there: u64| format!("{} ({} already there)", text::grouped(created), text::grouped(there));
         match &self.loaded {
-            Some(loaded) => {
-                pairs.extend(loaded.pairs());
-                lines.extend(loaded.lines());
-            }
+            Some(loaded) => pairs.extend([
+                ("accounts created", counted(loaded.accounts_created, loaded.accounts_already_there)),
+                ("transfers created", counted(loaded.transfers_created, loaded.transfers_already_there)),
+                ("took", format!("{:.2} s", loaded.seconds)),
+            ]),
             None if self.dry_run => pairs.push(("created", "nothing: this is a dry run".into())),
             None => pairs.push(("created", "nothing".into())),
         }
-        let hidden =
-            self.rows_refused.len().saturating_sub(ROWS_SHOWN) + self.loaded.as_ref().map_or(0, Loaded::hidden_count);
-        if hidden > 0 {
-            lines.push(format!("… and {hidden} more lines: -o json shows all"));
-        }
-        lines.insert(0, output::pairs(pairs));
+        let mut lines = vec![output::pairs(pairs)];
+        lines.extend(self.warnings.iter().map(|warning| format!("warning: {warning}")));
+        lines.extend(first_lines(self.problems.iter().map(Problem::to_string), "-o json shows all"));
+        let balance = |it: &EndBalance| {
+            format!(
+                "account {}: the source records {}, but its transfers add up to {}",
+                it.key, it.recorded, it.balance
+            )
+        };
+        lines.extend(first_lines(self.differing().iter().map(balance), "-o json shows all"));
         lines.join("\n")
     }
 }
 
-impl Loaded {
-    fn pairs(&self) -> [(&'static str, String); 4] {
-        let counted =
-            |created: u64, there: u64| format!("{} ({} already there)", text::grouped(created), text::grouped(there));
-        let (compared, different) = (text::grouped(self.balances_compared), self.balances_different.len());
-        let sums = match self.transfers_created {
-            0 => "none: no transfer was created".into(),
-            _ => format!("{compared} accounts, {different} different"),
-        };
-        [
-            ("accounts created", counted(self.accounts_created, self.accounts_already_there)),
-            ("transfers created", counted(self.transfers_created, self.transfers_already_there)),
-            ("sums compared", sums),
-            ("took", format!("{:.2} s", self.seconds)),
-        ]
-    }
-
-    /// Lines that `lines` leaves out.
-    fn hidden_count(&self) -> usize {
-        self.refused.len().saturating_sub(ROWS_SHOWN) + self.balances_different.len().saturating_sub(ROWS_SHOWN)
-    }
-
-    fn lines(&self) -> impl Iterator<Item = String> {
-        let refused = |event: &RefusedEvent| {
-            format!("{}: {} was refused: {}", event.file.line(event.line), event.id, event.status)
-        };
-        let different = |account: &DifferentBalance| {
-            format!(
-                "account {}: the ledger posted debits {} credits {}, the import created {} and {}",
-                account.account_id,
-                account.ledger_debits,
-                account.ledger_credits,
-                account.file_debits,
-                account.file_credits
-            )
-        };
-        let refused = self.refused.iter().take(ROWS_SHOWN).map(refused);
-        refused.chain(self.balances_different.iter().take(ROWS_SHOWN).map(different))
+pub fn dates_text(are_kept: bool, moved: u64) -> String {
+    match (are_kept, moved) {
+        (false, _) => "not kept: each row gets the time of its creation".into(),
+        (true, 0) => "kept".into(),
+        (true, _) => format!("kept, but {} row(s) are dated later, to stay in order", text::grouped(moved)),
     }
 }
 
-/// Enough to see the kind of problem; JSON has all.
-const ROWS_SHOWN: usize = 10;
+/// Fails if there are problems, with the exit code of the most basic kind.
+pub fn check(problems: &[Problem]) -> Result<(), Failure> {
+    let kinds = [
+        (ProblemKind::Invalid, Kind::Usage, "are invalid", "correct them, or the options that say how to read them"),
+        (
+            ProblemKind::BalanceAfter,
+            Kind::Unhealthy,
+            "don't add up to their balance",
+            "check the direction and --newest-first; to load them all the same, leave the balance column out",
+        ),
+        (
+            ProblemKind::Different,
+            Kind::Conflict,
+            "are in the ledger with other fields",
+            "a record never changes: correct the source",
+        ),
+        (
+            ProblemKind::Refused,
+            Kind::Conflict,
+            "would be refused",
+            "correct them, or add the accounts and rows that they lack",
+        ),
+    ];
+    for (problem_kind, kind, what, advice) in kinds {
+        let count = problems.iter().filter(|problem| problem.kind == problem_kind).count();
+        if count > 0 {
+            return Err(Failure::new(kind, format!("{count} row(s) {what}; nothing was created")).advise(advice));
+        }
+    }
+    Ok(())
+}
+
+/// Enough lines to see the kind of problem, and where the others are.
+pub fn first_lines(lines: impl ExactSizeIterator<Item = String>, others: &str) -> impl Iterator<Item = String> {
+    const SHOWN: usize = 20;
+    let rest =
+        (lines.len() > SHOWN).then(|| format!("… and {} more: {others}", text::grouped((lines.len() - SHOWN) as u64)));
+    lines.take(SHOWN).chain(rest)
+}
+
+/// The balances of the accounts' file, and those after each account's last row.
+fn recorded(extract: &Extract) -> impl Iterator<Item = (AccountId, i128)> {
+    let listed = extract.accounts.iter().filter_map(|row| Some((row.account.id, row.balance?)));
+    let mut recorded: Vec<_> =
+        listed.chain(extract.closing_balances.iter().map(|(id, balance)| (*id, *balance))).collect();
+    recorded.sort_unstable();
+    recorded.dedup();
+    recorded.into_iter()
+}
+
+fn differs(extract: &Extract, id: AccountId, recorded: i128, balance: Option<i128>) -> Option<EndBalance> {
+    (Some(recorded) != balance).then(|| EndBalance {
+        account_id: id.to_string(),
+        key: account_key(extract, id),
+        recorded: money(Some(recorded), extract.scale),
+        balance: money(balance, extract.scale),
+        difference: money(balance.and_then(|balance| recorded.checked_sub(balance)), extract.scale),
+    })
+}

@@ -255,13 +255,9 @@ impl Stage<'_> {
             let (arguments, planted) =
                 balances::write(&self.setting.dir, &format!("{name}-with-errors"), wallets, true)?;
             let report = arguments.report_of(&importer).await?;
-            let lines: Vec<u64> = report.rows_refused.iter().map(|row| row.line).collect();
+            let lines: Vec<u64> = report.problems.iter().map(|row| row.line).collect();
             let balance = planted.balance.map(|account| account.to_string());
-            let is_named = report
-                .end_balances_that_differ
-                .differing()
-                .iter()
-                .any(|found| Some(&found.account_id) == balance.as_ref());
+            let is_named = report.differing().iter().any(|found| Some(&found.account_id) == balance.as_ref());
             if lines != planted.lines || !is_named {
                 return Err(Failure::new(
                     Kind::Unhealthy,
@@ -273,8 +269,7 @@ impl Stage<'_> {
         }
         let (arguments, _) = balances::write(&self.setting.dir, name, wallets, false)?;
         let report: import::report::Report = arguments.report_of(&importer).await?;
-        let is_complete = report.loaded.as_ref().is_some_and(import::report::Loaded::is_complete);
-        if !is_complete || !report.end_balances_that_differ.differing().is_empty() {
+        if report.check().is_err() {
             return Err(Failure::new(
                 Kind::Unhealthy,
                 format!("the import of {name} isn't complete:\n{}", report.text()),

@@ -1,0 +1,272 @@
+//! Parses the cells of one row into an account or a transfer.
+
+use jangbu_ledger::{Account, AccountFlags, AccountId, Amount, Text, Transfer, TransferFlags, TransferId};
+use ring::digest::{Context, SHA256};
+
+use super::{
+    AMOUNTS, Field, Origin, Table,
+    columns::{Columns, Place},
+    records::Cells,
+};
+use crate::{
+    import::{amount, date},
+    text,
+};
+
+pub(crate) struct Row<'a> {
+    pub(super) cells: &'a Cells,
+    pub(super) columns: &'a Columns,
+    pub(super) table: Table<'a>,
+}
+
+/// A transfer, and what else its row has. The pairs are of the transfer's debit and credit account.
+pub(crate) struct Parsed<'a> {
+    pub(crate) transfer: Transfer,
+    pub(crate) date: u64,
+    pub(crate) account_keys: [&'a str; 2],
+    pub(crate) balances_after: [Option<i128>; 2],
+}
+
+impl Row<'_> {
+    pub(crate) fn line(&self) -> u64 {
+        self.table.origin.choose(self.cells.line, 0)
+    }
+
+    /// The id as the source writes it; empty if it is derived.
+    pub(crate) fn key(&self) -> &str {
+        if self.columns.id_from.is_empty() { self.text(Field::Id) } else { "" }
+    }
+
+    /// The account, and its recorded balance.
+    /// With its recorded balance and pending debits.
+    pub(crate) fn account(&self) -> Result<(Account, [Option<i128>; 2]), String> {
+        let account = Account {
+            id: AccountId(self.id(Field::Id)?),
+            user_data_128: self.parsed(Field::UserData128, text::id)?.unwrap_or_default(),
+            user_data_64: self.number(Field::UserData64)?,
+            user_data_32: self.number(Field::UserData32)?,
+            ledger: self.not_zero(Field::Ledger)?,
+            code: self.not_zero(Field::Code)?,
+            flags: self.parsed(Field::Flags, text::account_flags)?.unwrap_or_default(),
+            text: self.reference_and_memo()?,
+            ..Account::default()
+        };
+        if account.flags.contains(AccountFlags::FROZEN) {
+            return Err("flags: an account can't be created `frozen`; add a transfer with the flag `freezing`".into());
+        }
+        Ok((account, [self.money(Field::Balance)?, self.money(Field::DebitsPending)?]))
+    }
+
+    pub(crate) fn transfer(&self) -> Result<Parsed<'_>, String> {
+        let (amount, is_reverse) = self.amount()?;
+        let mut sides =
+            [(Field::DebitAccountId, Field::DebitBalanceAfter), (Field::CreditAccountId, Field::CreditBalanceAfter)];
+        if self.is_reverse(is_reverse)? {
+            sides.reverse();
+        }
+        let [(debit, debit_balance), (credit, credit_balance)] = sides;
+        let flags = self.parsed(Field::Flags, text::transfer_flags)?.unwrap_or_default();
+        if flags.contains(TransferFlags::LINKED) && self.table.origin == Origin::Query {
+            return Err("flags: leave `linked` out: the next row can be of another transaction".into());
+        }
+        if flags.contains(TransferFlags::SETTING_LIMIT) && self.text(Field::UserData128).is_empty() {
+            return Err("user_data_128: `setting_limit` needs the new limit here, in the ledger's unit".into());
+        }
+        let transfer = Transfer {
+            id: TransferId(self.transfer_id()?),
+            debit_account_id: AccountId(self.id(debit)?),
+            credit_account_id: AccountId(self.id(credit)?),
+            amount,
+            pending_id: TransferId(self.id_or_zero(Field::PendingId)?),
+            user_data_128: self.parsed(Field::UserData128, text::id)?.unwrap_or_default(),
+            user_data_64: self.number(Field::UserData64)?,
+            user_data_32: self.number(Field::UserData32)?,
+            timeout: self.number(Field::Timeout)?,
+            ledger: self.not_zero(Field::Ledger)?,
+            code: self.not_zero(Field::Code)?,
+            flags,
+            timestamp: 0,
+            text: self.reference_and_memo()?,
+        };
+        let is_empty = |field: &Field| self.has(*field) && self.text(*field).is_empty();
+        if let Some(field) = [Field::Timestamp, Field::Position].into_iter().find(is_empty) {
+            return Err(format!("{}: this row has none", field.name()));
+        }
+        let reading = self.table.reading;
+        let advice = self.table.origin.choose("name it with --utc-offset", "add AT TIME ZONE 'ZONE' to the column");
+        let date =
+            self.parsed(Field::Timestamp, |text| date::read(text, reading.dates, reading.utc_offset.ok_or(advice)))?;
+        Ok(Parsed {
+            transfer,
+            date: date.unwrap_or_default(),
+            account_keys: [self.text(debit), self.text(credit)],
+            balances_after: [self.money(debit_balance)?, self.money(credit_balance)?],
+        })
+    }
+
+    fn has(&self, field: Field) -> bool {
+        !matches!(self.columns.places[field as usize], Place::Absent)
+    }
+
+    fn text(&self, field: Field) -> &str {
+        self.text_at(&self.columns.places[field as usize])
+    }
+
+    fn text_at<'s>(&'s self, place: &'s Place) -> &'s str {
+        match place {
+            Place::Absent => "",
+            Place::Column(column) => self.cells.get(*column),
+            Place::Value(value) => value,
+        }
+    }
+
+    /// `None` where the text is empty.
+    fn parsed<T>(&self, field: Field, parse: impl Fn(&str) -> Result<T, String>) -> Result<Option<T>, String> {
+        let text = self.text(field);
+        if text.is_empty() {
+            return Ok(None);
+        }
+        parse(text).map(Some).map_err(|reason| match self.table.reading.map.get(field.name()) {
+            Some(column) => format!("{} (`{column}`): {reason}", field.name()),
+            None => format!("{}: {reason}", field.name()),
+        })
+    }
+
+    fn number<N: TryFrom<u128> + Default>(&self, field: Field) -> Result<N, String> {
+        let parse = |text: &str| N::try_from(text::number(text)?).map_err(|_| format!("{text} is out of range"));
+        Ok(self.parsed(field, parse)?.unwrap_or_default())
+    }
+
+    fn not_zero<N: TryFrom<u128> + Default + PartialEq>(&self, field: Field) -> Result<N, String> {
+        let number: N = self.number(field)?;
+        if number == N::default() { Err(format!("{}: must not be zero", field.name())) } else { Ok(number) }
+    }
+
+    fn id_or_zero(&self, field: Field) -> Result<u128, String> {
+        let parse = |text: &str| match canonical_id(text) {
+            Some(id) => Ok(id),
+            None if self.table.reading.text_ids => Ok(text_id(text)),
+            // `1_23` and `12_3` would be one id.
+            None => text::id(text).ok().filter(|_| !text.contains(['_', '+'])).ok_or_else(|| {
+                let option = self.table.origin.choose("--text-ids", "`text_ids = true`");
+                format!("`{text}` is no id: write a number or a UUID with hyphens; ids that are text need {option}")
+            }),
+        };
+        Ok(self.parsed(field, parse)?.unwrap_or_default())
+    }
+
+    fn id(&self, field: Field) -> Result<u128, String> {
+        match self.id_or_zero(field)? {
+            0 | u128::MAX => Err(format!("{}: must lie between 1 and 2^128 - 2", field.name())),
+            id => Ok(id),
+        }
+    }
+
+    /// The id, or the hash of the cells that it is derived from. It depends on nothing else: a row that is imported again with
+    /// other flags is refused, and not created twice.
+    fn transfer_id(&self) -> Result<u128, String> {
+        let parts = &self.columns.id_from;
+        if parts.is_empty() {
+            return self.id(Field::Id);
+        }
+        // A row of totals has no time or balance. One of two amounts is always empty.
+        match parts.iter().position(|(place, is_amount)| !is_amount && self.text_at(place).is_empty()) {
+            Some(empty) => Err(format!("`{}` is empty, and --id-from needs it", self.table.reading.id_from[empty])),
+            None => Ok(hash(parts.iter().map(|(place, _)| self.text_at(place)))),
+        }
+    }
+
+    fn money(&self, field: Field) -> Result<Option<i128>, String> {
+        let reading = self.table.reading;
+        self.parsed(field, |text| match (self.table.origin, &reading.currency) {
+            // PostgreSQL writes numbers in one notation, with as many zeros as their type has places.
+            (Origin::Query, _) => text::decimal(text, reading.scale)
+                .map_err(|reason| format!("{reason}; an amount is a number with at most `scale = N` decimal places")),
+            (Origin::File, None) => amount::read(text, reading.notation, reading.scale),
+            (Origin::File, Some(currency)) => {
+                amount::read(&amount::without_currency(text, currency), reading.notation, reading.scale)
+            }
+        })
+    }
+
+    /// The amount, and whether its sign or its column moves it from the credit to the debit account.
+    fn amount(&self) -> Result<(Amount, bool), String> {
+        let mut amounts = Vec::with_capacity(AMOUNTS.len());
+        for field in AMOUNTS {
+            amounts.extend(self.money(field)?.map(|amount| (field, amount)));
+        }
+        if amounts.len() > 1 {
+            amounts.retain(|(_, amount)| *amount != 0);
+        }
+        match amounts[..] {
+            [(field, amount)] if amount >= 0 || field == Field::SignedAmount => {
+                Ok((Amount(amount.unsigned_abs()), amount < 0 || field == Field::ReverseAmount))
+            }
+            [(field, _)] if self.has(Field::ReverseAmount) && self.table.origin == Origin::File => Err(format!(
+                "{}: must not be negative. If what was paid out has a minus: --map signed_amount=OUT --map amount=IN, with \
+                 the statement's account as credit_account_id",
+                field.name()
+            )),
+            [(field, _)] => Err(format!("{}: must not be negative; only a `signed_amount` can be", field.name())),
+            [] => Err("amount: this row has none".into()),
+            _ => Err("amount: this row has more than one".into()),
+        }
+    }
+
+    /// Whether the row moves from the credit to the debit account: by the direction column, if there is one.
+    fn is_reverse(&self, is_reverse_by_amount: bool) -> Result<bool, String> {
+        let Some(column) = self.columns.direction else { return Ok(is_reverse_by_amount) };
+        let (reading, cell) = (self.table.reading, self.cells.get(column));
+        let is_in = |values: &[(String, String)]| values.iter().any(|(_, value)| value.trim() == cell);
+        match (is_in(&reading.reverse_if), is_in(&reading.forward_if)) {
+            _ if is_reverse_by_amount => {
+                Err("amount: it has a direction of its own: leave --reverse-if and --forward-if out".into())
+            }
+            (is_reverse, is_forward) if is_reverse != is_forward => Ok(is_reverse),
+            _ => Err(format!("the direction `{cell}` must be a value of either --reverse-if or --forward-if")),
+        }
+    }
+
+    fn reference_and_memo(&self) -> Result<Text, String> {
+        let text = Text::new(self.text(Field::Reference), self.text(Field::Memo));
+        text.map_err(|invalid| format!("{}: {}", invalid.field, invalid.reason))
+    }
+}
+
+/// The id that a key has where ids are text.
+pub fn text_id(key: &str) -> u128 {
+    canonical_id(key).unwrap_or_else(|| hash([key]))
+}
+
+/// A valid id that is written as a database writes a number or a UUID.
+fn canonical_id(text: &str) -> Option<u128> {
+    let id: Option<u128> = match text.contains('-') {
+        true => text::id(text).ok().filter(|_| !text.bytes().any(|byte| byte.is_ascii_uppercase())),
+        false => text.parse().ok().filter(|_| !text.starts_with(['0', '+'])),
+    };
+    id.filter(|id| (1..u128::MAX).contains(id))
+}
+
+/// The first half of the SHA-256 of the cells, each after its length.
+fn hash<'a>(cells: impl IntoIterator<Item = &'a str>) -> u128 {
+    let mut context = Context::new(&SHA256);
+    for cell in cells {
+        context.update(&(cell.len() as u64).to_be_bytes());
+        context.update(cell.as_bytes());
+    }
+    first_half(context)
+}
+
+/// The id of the `count`th row, from 2 on, whose cells derive `id`.
+pub(crate) fn repeated_id(id: u128, count: u64) -> u128 {
+    let mut context = Context::new(&SHA256);
+    // No cell has this length, so no cells give the same id.
+    context.update(&u64::MAX.to_be_bytes());
+    context.update(&id.to_be_bytes());
+    context.update(&count.to_be_bytes());
+    first_half(context)
+}
+
+fn first_half(context: Context) -> u128 {
+    u128::from_be_bytes(context.finish().as_ref()[..16].try_into().expect("SHA-256 has 32 bytes"))
+}

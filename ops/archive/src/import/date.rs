@@ -1,0 +1,175 @@
+//! Reads the dates and times of a source as nanoseconds since the Unix epoch.
+//!
+//! Invariants
+//! * Nothing is guessed: not the order of day and month, not the century, not the time zone, not the unit of an integer.
+
+use std::{fmt, str::FromStr};
+
+use time::{Date, Month};
+
+use crate::text;
+
+const SECOND_NS: i128 = 1_000_000_000;
+/// The start of 2262, during which nanoseconds outgrow the 63 bits of a ledger's timestamp.
+const END_NS: i128 = 9_214_646_400 * SECOND_NS;
+/// The least integer of 19 digits, in 2001. Shorter ones may be in another unit, or a compact time such as yyyyMMddHHmmssSSS.
+const INTEGER_NS_MIN: i128 = 10_i128.pow(18);
+
+/// The order of year, month and day. A date such as `2026-12-24` is read under each.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Order {
+    #[default]
+    Ymd,
+    Dmy,
+    Mdy,
+}
+
+impl FromStr for Order {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Order, String> {
+        let found = [Order::Ymd, Order::Dmy, Order::Mdy].into_iter().find(|order| order.to_string() == text);
+        found.ok_or_else(|| "write ymd, dmy or mdy".into())
+    }
+}
+
+impl fmt::Display for Order {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(["ymd", "dmy", "mdy"][*self as usize])
+    }
+}
+
+/// A local time's offset from UTC: `+09:00`, `+0900`, `+09`, `Z` or `UTC`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Offset(i32);
+
+impl Offset {
+    /// Positive east of Greenwich.
+    pub fn seconds(self) -> i32 {
+        self.0
+    }
+}
+
+impl FromStr for Offset {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Offset, String> {
+        let seconds = || {
+            let (hours, rest) = text.strip_prefix(['+', '-'])?.split_at_checked(2)?;
+            let minutes = if rest.is_empty() { "00" } else { rest.strip_prefix(':').unwrap_or(rest) };
+            let (hours, minutes): (i32, i32) = (digits(hours)?, digits(minutes).filter(|_| minutes.len() == 2)?);
+            let sign = if text.starts_with('-') { -1 } else { 1 };
+            (hours < 24 && minutes < 60).then_some(sign * (hours * 3_600 + minutes * 60))
+        };
+        let seconds = if matches!(text, "Z" | "UTC") { Some(0) } else { seconds() };
+        seconds.map(Offset).ok_or_else(|| "write an offset such as +09:00".into())
+    }
+}
+
+/// Reads a date with an optional time and offset, or an integer of nanoseconds. The result is not 0. `offset` is that of values
+/// without one, or the advice to give for them.
+pub(super) fn read(text: &str, order: Order, offset: Result<Offset, &str>) -> Result<u64, String> {
+    let is_compact_time = || date(&text[..8], order).is_some_and(|day| (1970..2262).contains(&day.year()));
+    let nanoseconds = match digits(text).filter(|integer: &i128| *integer >= INTEGER_NS_MIN && !is_compact_time()) {
+        Some(integer) => integer,
+        None => {
+            let (day, rest) = text.split_once(['T', ' ']).unwrap_or((text, "0:00"));
+            let (clock, zone) = rest.split_at(rest.find(['+', '-', 'Z', 'U']).unwrap_or(rest.len()));
+            let day = date(day, order).ok_or_else(|| {
+                format!("`{text}` is no date in the order {order} with a year of four digits; --dates names the order")
+            })?;
+            let clock = clock_ns(clock.trim()).ok_or_else(|| format!("`{text}` has no time such as 23:59:59"))?;
+            let offset: Offset = match zone {
+                "" => offset.map_err(|advice| format!("`{text}` has no offset from UTC: {advice}"))?,
+                zone => zone.parse().map_err(|reason| format!("`{text}`: {reason}"))?,
+            };
+            (i128::from(day.midnight().assume_utc().unix_timestamp()) - i128::from(offset.0)) * SECOND_NS + clock
+        }
+    };
+    match nanoseconds {
+        0..END_NS => Ok(nanoseconds.max(1) as u64),
+        _ => Err(format!("`{text}` isn't in the years 1970 to 2261")),
+    }
+}
+
+fn date(text: &str, order: Order) -> Option<Date> {
+    let parts: Vec<&str> = match order {
+        _ if text.len() != 8 || digits::<u32>(text).is_none() => text.split(['-', '.', '/']).collect(),
+        Order::Ymd => vec![&text[..4], &text[4..6], &text[6..]],
+        Order::Dmy | Order::Mdy => vec![&text[..2], &text[2..4], &text[4..]],
+    };
+    let (year, month, day) = match (&parts[..], order) {
+        (&[year, month, day], _) if year.len() == 4 => (year, month, day),
+        (&[day, month, year], Order::Dmy) | (&[month, day, year], Order::Mdy) if year.len() == 4 => (year, month, day),
+        _ => return None,
+    };
+    Date::from_calendar_date(digits(year)?, Month::try_from(digits::<u8>(month)?).ok()?, digits(day)?).ok()
+}
+
+/// `9:30`, `09:30:15` or `09:30:15.123`, since midnight.
+fn clock_ns(clock: &str) -> Option<i128> {
+    let (hours, rest) = clock.split_once(':')?;
+    let (minutes, seconds) = rest.split_once(':').unwrap_or((rest, "0"));
+    let (hours, minutes): (i128, i128) = (digits(hours)?, digits(minutes)?);
+    let nanoseconds = text::decimal(seconds, 9).ok()?;
+    let is_valid = hours < 24 && minutes < 60 && nanoseconds < 60 * SECOND_NS;
+    is_valid.then(|| (hours * 60 + minutes) * 60 * SECOND_NS + nanoseconds)
+}
+
+/// A number without a sign.
+fn digits<N: FromStr>(text: &str) -> Option<N> {
+    text.parse().ok().filter(|_| !text.starts_with(['+', '-']))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn in_seoul(text: &str, order: &str) -> Result<u64, String> {
+        read(text, order.parse().unwrap(), Ok("+09:00".parse().unwrap()))
+    }
+
+    #[test]
+    fn dates_are_read_in_the_named_order_and_offset() {
+        for (written, order, utc) in [
+            ("2026-12-24 10:00:00.123+00", "ymd", "2026-12-24T10:00:00.123Z"),
+            ("2026-12-24T10:00:00.000000001Z", "dmy", "2026-12-24T10:00:00.000000001Z"),
+            ("2026-12-24 10:00:00 -0330", "ymd", "2026-12-24T13:30:00Z"),
+            ("2026.12.24 9:30", "ymd", "2026-12-24T00:30:00Z"),
+            ("20261224", "ymd", "2026-12-23T15:00:00Z"),
+            ("02.12.2026", "dmy", "2026-12-01T15:00:00Z"),
+            ("02122026", "dmy", "2026-12-01T15:00:00Z"),
+            ("12/2/2026", "mdy", "2026-12-01T15:00:00Z"),
+            ("2261-12-31 23:59:59Z", "ymd", "2261-12-31T23:59:59Z"),
+            ("1000000000000000000", "ymd", "2001-09-09T01:46:40Z"),
+        ] {
+            assert_eq!(in_seoul(written, order).map(text::timestamp_text).as_deref(), Ok(utc), "{written}");
+        }
+    }
+
+    #[test]
+    fn a_date_that_needs_a_guess_or_does_not_exist_is_refused() {
+        for (written, order) in [
+            ("02.12.2026", "ymd"),
+            ("02.12.26", "dmy"),
+            ("26-12-02", "ymd"),
+            ("12/24/2026", "dmy"),
+            ("2026-02-29", "ymd"),
+            ("2026-12-24 24:00", "ymd"),
+            ("2026-12-24 1:00 PM", "ymd"),
+            ("2026-12-24 10:00+9", "ymd"),
+            ("2026-12-24 10:00:00+00 BC", "ymd"),
+            ("1969-12-31", "ymd"),
+            ("2262-01-01 00:00Z", "ymd"),
+            ("1798106400", "ymd"),
+            ("1798106400000000", "ymd"),
+            ("20261201103000123", "ymd"),
+            ("2026120110300012345", "ymd"),
+            ("infinity", "ymd"),
+        ] {
+            assert!(in_seoul(written, order).is_err(), "{written}");
+        }
+        let local = read("2026-12-24", Order::Ymd, Err("name it"));
+        assert_eq!(local, Err("`2026-12-24` has no offset from UTC: name it".into()));
+    }
+}

@@ -1,0 +1,510 @@
+//! Plans an import: which rows are new, in which order the ledger accepts them, and with which timestamps.
+//!
+//! ```text
+//!     look up    the accounts and transfers that exist already are compared, and left out
+//!     order      the source's; by date if the dates are far from that order
+//!     rehearse   a row that lacks money or its pending transfer is held back, and tried again when that comes
+//!     date       each record gets its date, or the next free nanosecond
+//! ```
+//!
+//! Invariants
+//! * Planning only reads.
+//! * The ledger accepts every row of a plan, unless another client has written to its accounts since; with dates, to the cluster.
+//!   That needs a credential for all ledgers.
+
+use std::{
+    collections::{HashMap, VecDeque},
+    io,
+    ops::Range,
+    time::Duration,
+};
+
+use jangbu_archive::import::extract::{Extract, Problem, ProblemKind, TransferRow, posted};
+use jangbu_client::Client;
+use jangbu_ledger::{
+    Account, AccountFlags, AccountId, CreateTransferStatus as Status, EVENTS_MAX, QueryFilter, QueryFilterFlags,
+    Transfer, TransferFlags, TransferId,
+};
+
+use super::{
+    compare::{self, Field, Sums},
+    rehearsal::{Original, Rehearsal},
+    run::{Controls, chain_too_long},
+};
+use crate::{
+    clock,
+    error::{Failure, Kind},
+    retry::retry,
+    text,
+};
+
+const SECOND: u64 = 1_000_000_000;
+
+/// How far dates may be from the source's order, or ahead of this machine's clock. A row's date is often the start of its
+/// transaction, and its place in the order the end.
+const DATES_SLACK: u64 = 60 * SECOND;
+
+/// A cluster, and how long to wait while it is unavailable.
+#[derive(Clone, Copy)]
+pub struct Target<'a> {
+    pub client: &'a Client,
+    pub patience: Duration,
+}
+
+impl Target<'_> {
+    /// Those of the accounts that exist. Blocks on a quorum.
+    pub async fn accounts(self, ids: impl Iterator<Item = AccountId>) -> Result<HashMap<AccountId, Account>, Failure> {
+        let (ids, mut found): (Vec<AccountId>, _) = (ids.collect(), HashMap::new());
+        for ids in ids.chunks(EVENTS_MAX) {
+            let accounts = retry(self.patience, || self.client.lookup_accounts(ids)).await?.value;
+            found.extend(accounts.into_iter().map(|account| (account.id, account)));
+        }
+        Ok(found)
+    }
+
+    /// Whether the credential is granted all ledgers. Blocks on a quorum.
+    pub async fn sees_all_ledgers(self) -> Result<bool, Failure> {
+        let filter = QueryFilter { limit: 1, ..QueryFilter::default() };
+        match retry(self.patience, || self.client.query_accounts(&filter)).await {
+            Err(failure) if failure.kind == Kind::Denied => Ok(false),
+            read => read.map(|_| true),
+        }
+    }
+}
+
+pub const OTHER_LEDGERS: &str = "the credential isn't granted all ledgers, so it can't see whether others have used these ids \
+    or have later records; then a row is refused, and the rows that need its money burn their ids";
+
+/// What to create. Rows are named by their indexes in the extract.
+#[derive(Default)]
+pub struct Plan {
+    pub accounts: Vec<usize>,
+    /// In the order of creation.
+    pub transfers: Vec<usize>,
+    pub accounts_there: u64,
+    pub transfers_there: u64,
+    /// The latest timestamp of the transfers that exist already.
+    pub newest_there: u64,
+    /// Rows that are created later than the source has them.
+    pub held_back: u64,
+    /// Rows that the ledger would refuse, or has with other fields. They aren't in the plan.
+    pub problems: Vec<Problem>,
+    pub controls: Controls,
+    longest_chain: usize,
+    /// The timestamp before the first record. `None`: the cluster gives the timestamps.
+    pub dated_after: Option<u64>,
+    rehearsal: Rehearsal,
+    /// What the refused rows would have posted.
+    refused: HashMap<AccountId, Sums>,
+}
+
+/// Rows that are linked; most are one row.
+type Chain = Range<usize>;
+
+/// What a refused chain waits for.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+enum Need {
+    Balance(AccountId),
+    Original(TransferId),
+}
+
+impl Plan {
+    /// Plans without dates, for a cluster or, without one, for an empty cluster. Blocks on a quorum and on the disk.
+    pub async fn of(extract: &Extract, target: Option<Target<'_>>) -> Result<Plan, Failure> {
+        let mut plan = Plan::default();
+        if let Some(target) = target {
+            plan.rehearsal.accounts = target.accounts(extract.account_keys.keys().copied()).await?;
+        }
+        plan.add_accounts(extract);
+        let mut chains = plan.new_chains(extract, target).await?;
+        plan.longest_chain = chains.iter().map(Chain::len).fold(plan.longest_chain, usize::max);
+        let mut latest = 0;
+        let is_far_from_order = chains.iter().map(|chain| extract.date(chain.start)).any(|date| {
+            latest = latest.max(date);
+            latest - date > DATES_SLACK
+        });
+        if is_far_from_order {
+            chains.sort_by_key(|chain| extract.date(chain.start));
+        }
+        tokio::task::block_in_place(|| plan.add_transfers(extract, chains))?;
+        plan.problems.sort_by_key(|problem| (problem.record, problem.line));
+        Ok(plan)
+    }
+
+    /// Fails unless each chain fits into a request of `batch` events.
+    pub fn check_chains(&self, batch: usize) -> Result<(), Failure> {
+        if self.longest_chain > batch { Err(chain_too_long()) } else { Ok(()) }
+    }
+
+    /// Whether a row names a pending transfer with this id, and that has a timeout.
+    pub fn may_expire(&self, id: TransferId) -> bool {
+        self.rehearsal.originals.get(&id).is_some_and(|original| original.transfer.timeout != 0)
+    }
+
+    /// An account's balance if all new rows were created, the refused ones too.
+    pub fn balance(&self, id: AccountId) -> Option<i128> {
+        let booked = self.rehearsal.accounts.get(&id).map(Sums::of).unwrap_or_default();
+        booked.plus(self.refused.get(&id).copied().unwrap_or_default()).balance()
+    }
+
+    fn add_accounts(&mut self, extract: &Extract) {
+        let mut end = 0;
+        for rows in extract.accounts.split_inclusive(|row| !row.account.flags.contains(AccountFlags::LINKED)) {
+            end += rows.len();
+            self.longest_chain = self.longest_chain.max(rows.len());
+            let mut absent = Vec::new();
+            for row in rows {
+                match self.rehearsal.accounts.get(&row.account.id) {
+                    Some(found) => match different(compare::accounts(extract, &row.account, found)) {
+                        Some(reason) => self.problems.push(row.problem(ProblemKind::Different, reason)),
+                        None => self.accounts_there += 1,
+                    },
+                    None => absent.push(row),
+                }
+            }
+            if absent.len() < rows.len() {
+                self.problems.extend(absent.iter().map(|row| row.problem(ProblemKind::Refused, PART_OF_CHAIN)));
+                continue;
+            }
+            let chain: Vec<Account> = rows.iter().map(|row| row.account.clone()).collect();
+            match self.rehearsal.create_accounts(&chain) {
+                Ok(()) => self.accounts.extend(end - rows.len()..end),
+                Err((index, status)) => self.problems.push(rows[index].problem(ProblemKind::Refused, status.name())),
+            }
+        }
+    }
+
+    /// Returns the chains that aren't in the cluster, and loads the transfers there that they name.
+    async fn new_chains(&mut self, extract: &Extract, target: Option<Target<'_>>) -> Result<Vec<Chain>, Failure> {
+        let (mut chains, mut chain, mut absent) = (Vec::new(), 0..0, Vec::new());
+        let mut originals = Vec::new();
+        for start in (0..extract.len()).step_by(EVENTS_MAX) {
+            let rows = read(extract, start..extract.len().min(start + EVENTS_MAX))?;
+            let used = used_ids(&rows, target).await?;
+            for row in rows {
+                chain.end += 1;
+                let is_last = !row.transfer.flags.contains(TransferFlags::LINKED) || chain.end == extract.len();
+                match used.get(&row.transfer.id) {
+                    Some(Some(found)) => self.compare(extract, &row, found),
+                    Some(None) => {
+                        self.problems.push(row.problem(ProblemKind::Refused, BURNT));
+                        self.note_refused(&row.transfer);
+                    }
+                    None => {
+                        self.controls.note(&row.transfer);
+                        originals.extend(Some(row.transfer.pending_id).filter(|id| *id != TransferId::ZERO));
+                        absent.push(row);
+                    }
+                }
+                if is_last {
+                    match absent.len() == chain.len() {
+                        true => chains.push(chain.clone()),
+                        false => self
+                            .problems
+                            .extend(absent.iter().map(|it| it.problem(ProblemKind::Refused, PART_OF_CHAIN))),
+                    }
+                    absent.clear();
+                    chain.start = chain.end;
+                }
+            }
+        }
+        let Some(target) = target else { return Ok(chains) };
+        let is_new = |index: usize| {
+            chains.get(chains.partition_point(|it| it.end <= index)).is_some_and(|it| it.contains(&index))
+        };
+        originals.retain(|id| !extract.find(*id).is_some_and(is_new));
+        for id in originals {
+            if let Some(found) = retry(target.patience, || target.client.get_transfer(id)).await?.value {
+                let state = found.outcome.map(|outcome| outcome.state);
+                self.rehearsal
+                    .originals
+                    .insert(id, Original { transfer: found.transfer, state, refunded: found.refunded });
+            }
+        }
+        Ok(chains)
+    }
+
+    fn compare(&mut self, extract: &Extract, row: &TransferRow, found: &Transfer) {
+        self.newest_there = self.newest_there.max(found.timestamp);
+        match different(compare::transfers(extract, &row.transfer, found)) {
+            Some(reason) => self.problems.push(row.problem(ProblemKind::Different, reason)),
+            None => self.transfers_there += 1,
+        }
+    }
+
+    fn add_transfers(&mut self, extract: &Extract, chains: Vec<Chain>) -> io::Result<()> {
+        let mut held: HashMap<Need, VecDeque<Chain>> = HashMap::new();
+        let mut supplied = Vec::new();
+        for chain in chains {
+            if let Some(need) = self.attempt(extract, &chain, false, &mut supplied)? {
+                self.held_back += chain.len() as u64;
+                held.entry(need).or_default().push_back(chain);
+            }
+            // Only the first of each queue is tried again, which keeps the work linear if an account never gets enough.
+            while let Some(need) = supplied.pop() {
+                while let Some(chain) = held.get_mut(&need).and_then(VecDeque::pop_front) {
+                    match self.attempt(extract, &chain, false, &mut supplied)? {
+                        None => {}
+                        Some(next) if next != need => held.entry(next).or_default().push_back(chain),
+                        Some(_) => {
+                            held.entry(need).or_default().push_front(chain);
+                            break;
+                        }
+                    }
+                }
+            }
+        }
+        // What was queued behind a row that stays may pass. The round after the last success names what is left.
+        let mut rest: Vec<Chain> = held.into_values().flatten().collect();
+        rest.sort_by_key(|chain| chain.start);
+        let mut is_last_round = false;
+        while !rest.is_empty() {
+            let planned = self.transfers.len();
+            for chain in std::mem::take(&mut rest) {
+                rest.extend(self.attempt(extract, &chain, is_last_round, &mut Vec::new())?.map(|_| chain));
+            }
+            is_last_round = self.transfers.len() == planned;
+        }
+        Ok(())
+    }
+
+    /// Adds a chain to the plan or to the problems, or returns what it needs. Notes what it has `supplied`.
+    fn attempt(
+        &mut self,
+        extract: &Extract,
+        chain: &Chain,
+        is_final: bool,
+        supplied: &mut Vec<Need>,
+    ) -> io::Result<Option<Need>> {
+        let rows = read(extract, chain.clone())?;
+        let transfers: Vec<Transfer> = rows.iter().map(|row| row.transfer.clone()).collect();
+        let Err((index, status)) = self.rehearsal.create_transfers(&transfers, &extract.originals) else {
+            self.transfers.extend(chain.clone());
+            supplied.extend(transfers.iter().flat_map(|it| {
+                [Need::Balance(it.debit_account_id), Need::Balance(it.credit_account_id), Need::Original(it.id)]
+            }));
+            return Ok(None);
+        };
+        let refused = &transfers[index];
+        let (debit, credit) = (refused.debit_account_id, refused.credit_account_id);
+        let (need, account) = match status {
+            Status::ExceedsCredits => (Some(Need::Balance(debit)), Some(debit)),
+            Status::ExceedsDebits => (Some(Need::Balance(credit)), Some(credit)),
+            Status::PendingTransferNotFound | Status::OriginalNotFound => {
+                (Some(Need::Original(refused.pending_id)), None)
+            }
+            _ if status.name().starts_with("debit_account") => (None, Some(debit)),
+            _ if status.name().starts_with("credit_account") => (None, Some(credit)),
+            _ => (None, None),
+        };
+        if need.is_some() && !is_final {
+            return Ok(need);
+        }
+        let account = account.map(|id| format!(" (account {})", compare::account_key(extract, id)));
+        self.problems
+            .push(rows[index].problem(ProblemKind::Refused, format!("{status}{}", account.unwrap_or_default())));
+        transfers.iter().for_each(|transfer| self.note_refused(transfer));
+        Ok(None)
+    }
+
+    fn note_refused(&mut self, transfer: &Transfer) {
+        for (id, sums) in Sums::postings(transfer, posted(transfer)) {
+            let refused = self.refused.entry(id).or_default();
+            *refused = refused.plus(sums);
+        }
+    }
+}
+
+const BURNT: &str =
+    "id_already_failed: the ledger has refused this id before, and never takes it again; the row needs another id";
+const PART_OF_CHAIN: &str = "the id of another row of its linked chain is used already";
+
+/// Dates.
+impl Plan {
+    /// Gives the records their dates, if the source has any and the cluster's records aren't later. Blocks on a quorum.
+    pub async fn keep_dates(&mut self, extract: &Extract, target: Option<Target<'_>>) -> Result<(), Failure> {
+        let first = self.transfers.first().filter(|_| extract.transfer_fields.contains("timestamp"));
+        let Some(first) = first.map(|index| extract.date(*index)) else { return Ok(()) };
+        let (account, transfer) = match target {
+            Some(target) => latest_records(extract, target).await?,
+            None => (None, None),
+        };
+        let is_continued = transfer.as_ref().is_some_and(|transfer| extract.find(transfer.id).is_some());
+        let own_account = account.as_ref().filter(|it| is_continued && extract.account_keys.contains_key(&it.id));
+        if (is_continued && transfer.as_ref().is_some_and(|it| !it.flags.contains(TransferFlags::IMPORTED)))
+            || own_account.is_some_and(|it| !it.flags.contains(AccountFlags::IMPORTED))
+        {
+            // Rows of this source have the cluster's timestamps already.
+            return Ok(());
+        }
+        let is_own_account = own_account.is_some();
+        let records = [
+            account.map(|account| ("account", account.id.0, account.timestamp, is_own_account)),
+            transfer.map(|transfer| ("transfer", transfer.id.0, transfer.timestamp, is_continued)),
+        ];
+        let mut after = first.min(clock::now_ns() - SECOND).saturating_sub(self.accounts.len() as u64 + 1);
+        for (record, id, timestamp, is_own) in records.into_iter().flatten() {
+            if !is_own && timestamp > first + SECOND {
+                let (timestamp, first) = (text::timestamp_text(timestamp), text::timestamp_text(first));
+                let message = format!(
+                    "dates can't be kept: the cluster has {record} {id} of {timestamp}, and the rows begin at {first}"
+                );
+                return Err(Failure::new(Kind::Conflict, message).advise(NO_DATES));
+            }
+            after = after.max(timestamp);
+        }
+        self.dated_after = Some(after);
+
+        let future = clock::now_ns() + DATES_SLACK;
+        let has_timeouts = extract.transfer_fields.contains("timeout");
+        for index in self.transfers.iter().filter(|index| has_timeouts || extract.date(**index) > future) {
+            let row = extract.row(*index)?;
+            if row.date > future {
+                self.problems.push(row.problem(ProblemKind::Refused, "timestamp: is in the future"));
+            } else if row.transfer.timeout != 0 {
+                self.problems.push(row.problem(ProblemKind::Refused, "timeout: must be 0 where dates are kept"));
+            }
+        }
+        Ok(())
+    }
+
+    /// The timestamps of the accounts and then of the transfers; 0 without dates.
+    pub fn timestamps<'a>(&'a self, extract: &'a Extract) -> impl Iterator<Item = u64> + 'a {
+        // The ledger takes only the past.
+        let (mut last, past) = (self.dated_after, clock::now_ns() - SECOND);
+        let dates = self.accounts.iter().map(|_| 0).chain(self.transfers.iter().map(|index| extract.date(*index)));
+        dates.map(move |date| {
+            last = last.map(|last| date.min(past).max(last + 1));
+            last.unwrap_or(0)
+        })
+    }
+
+    /// How many transfers get a timestamp that is more than a second later than their date.
+    pub fn dates_moved(&self, extract: &Extract) -> u64 {
+        let timestamps = self.timestamps(extract).skip(self.accounts.len()).zip(&self.transfers);
+        timestamps.filter(|(timestamp, index)| *timestamp > extract.date(**index) + SECOND).count() as u64
+    }
+}
+
+pub const NO_DATES: &str = "timestamps are ordered over the whole cluster: use a cluster that nothing else writes to, or add \
+    --no-dates, which gives every row the time of its creation";
+
+/// The latest account and transfer of the cluster; of the source's ledgers, if the credential isn't granted all.
+async fn latest_records(extract: &Extract, target: Target<'_>) -> Result<(Option<Account>, Option<Transfer>), Failure> {
+    let Target { client, patience } = target;
+    let latest = |ledger| QueryFilter { ledger, limit: 1, flags: QueryFilterFlags::REVERSED, ..QueryFilter::default() };
+    let ledgers = if target.sees_all_ledgers().await? { [0].into() } else { super::ledgers(extract) };
+    let (mut accounts, mut transfers) = (Vec::new(), Vec::new());
+    for filter in ledgers.into_iter().map(latest) {
+        accounts.extend(retry(patience, || client.query_accounts(&filter)).await?.value);
+        transfers.extend(retry(patience, || client.query_transfers(&filter)).await?.value.items);
+    }
+    Ok((accounts.into_iter().max_by_key(|it| it.timestamp), transfers.into_iter().max_by_key(|it| it.timestamp)))
+}
+
+/// The ids of these rows that the cluster knows: with their transfer, or without one if the id is burnt.
+async fn used_ids(
+    rows: &[TransferRow],
+    target: Option<Target<'_>>,
+) -> Result<HashMap<TransferId, Option<Transfer>>, Failure> {
+    let Some(Target { client, patience }) = target else { return Ok(HashMap::new()) };
+    let mut ids: Vec<TransferId> = rows.iter().map(|row| row.transfer.id).collect();
+    let found = retry(patience, || client.lookup_transfers(&ids)).await?.value;
+    let mut used: HashMap<_, _> = found.into_iter().map(|transfer| (transfer.id, Some(transfer))).collect();
+    ids.retain(|id| !used.contains_key(id));
+    if !ids.is_empty() {
+        let refusals = retry(patience, || client.lookup_refusals(&ids)).await?.value;
+        let burnt = refusals.iter().filter(|it| it.status.is_transient() || it.status == Status::IdAlreadyFailed);
+        used.extend(burnt.map(|refusal| (refusal.transfer.id, None)));
+    }
+    Ok(used)
+}
+
+fn read(extract: &Extract, indexes: Range<usize>) -> io::Result<Vec<TransferRow>> {
+    indexes.map(|index| extract.row(index)).collect()
+}
+
+fn different(fields: Vec<Field>) -> Option<String> {
+    let Field { name, source, ledger } = fields.first()?;
+    Some(format!("exists_with_different_{name}: `{source}` here, `{ledger}` in the ledger"))
+}
+
+#[cfg(test)]
+mod tests {
+    use jangbu_archive::import::{csv::Reading, extract::Origin};
+
+    use super::*;
+
+    /// Account 1 has no limit; 2 and 3 must not be overdrawn. A row is id, debit, credit, amount, flags, pending id, second.
+    async fn plan(rows: &[&str]) -> (Extract, Plan) {
+        let accounts = "id,ledger,code,flags\n1,1,1,\n2,1,1,debits_must_not_exceed_credits\n3,1,1,debits_must_not_exceed_credits\n";
+        let mut transfers =
+            "ledger,code,id,debit_account_id,credit_account_id,amount,flags,pending_id,timestamp\n".to_owned();
+        for row in rows {
+            let (fields, time) = row.split_once('@').unwrap_or((row, "00:00"));
+            transfers += &format!("1,1,{fields},2020-01-01T00:{time}Z\n");
+        }
+        let extract =
+            Extract::read(transfers.as_bytes(), Some(accounts.as_bytes()), &Reading::default(), Origin::File, true);
+        let extract = extract.unwrap();
+        assert_eq!(extract.problems, []);
+        let mut plan = Plan::of(&extract, None).await.unwrap();
+        plan.keep_dates(&extract, None).await.unwrap();
+        (extract, plan)
+    }
+
+    fn refused(plan: &Plan) -> Vec<(&str, &str)> {
+        plan.problems.iter().map(|problem| (problem.key.as_str(), problem.reason.as_str())).collect()
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_row_is_held_back_until_its_credit_or_its_pending_transfer_has_come() {
+        let (_, plan) = plan(&["1,3,1,5,,", "2,2,3,5,post_pending_transfer,3", "3,2,3,5,pending,", "4,1,2,5,,"]).await;
+        assert_eq!((refused(&plan), &plan.transfers[..], plan.held_back), (vec![], &[3, 2, 1, 0][..], 3));
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_row_that_stays_refused_is_named_and_those_behind_it_are_not() {
+        let (_, plan) = plan(&["1,2,1,900,,", "2,2,1,5,,", "3,1,2,5,,", "4,1,9,5,,", "5,1,1,5,,"]).await;
+        let expected = [
+            ("1", "exceeds_credits (account 2)"),
+            ("4", "credit_account_not_found (account 9)"),
+            ("5", "accounts_must_be_different"),
+        ];
+        assert_eq!((refused(&plan), &plan.transfers[..]), (expected.to_vec(), &[2, 1][..]));
+        assert_eq!(plan.balance(AccountId(2)), Some(-900), "the sum of its rows");
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn chains_refunds_holds_freezes_and_limits_follow_the_ledgers_rules() {
+        let (_, plan) = plan(&[
+            "1,1,2,10,,",
+            "2,2,1,6,refund,1",
+            "3,1,2,10,linked,",
+            "4,2,1,6,refund,1",
+            "5,2,3,4,pending,",
+            "6,2,3,4,void_pending_transfer,5",
+            "7,2,3,4,post_pending_transfer,5",
+            "8,2,1,0,freezing,",
+            "9,2,1,1,,",
+        ])
+        .await;
+        let expected = [
+            ("4", "exceeds_refundable_amount"),
+            ("7", "pending_transfer_already_voided"),
+            ("9", "debit_account_frozen (account 2)"),
+        ];
+        assert_eq!((refused(&plan), &plan.transfers[..]), (expected.to_vec(), &[0, 1, 4, 5, 7][..]));
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn timestamps_increase_and_rows_are_sorted_only_if_their_dates_are_far_from_the_order() {
+        let start = 1_577_836_800 * SECOND;
+        let (extract, near) = plan(&["1,1,2,5,,@00:09", "2,1,2,5,,@00:00"]).await;
+        let timestamps: Vec<u64> = near.timestamps(&extract).map(|timestamp| timestamp - start).collect();
+        assert_eq!(timestamps, [9 * SECOND - 3, 9 * SECOND - 2, 9 * SECOND - 1, 9 * SECOND, 9 * SECOND + 1]);
+        assert_eq!(near.dates_moved(&extract), 1);
+        let (extract, far) = plan(&["1,1,2,5,,@09:00", "2,1,2,5,,@00:00"]).await;
+        assert_eq!((&far.transfers[..], far.dates_moved(&extract)), (&[1, 0][..], 0));
+    }
+}

@@ -1,0 +1,85 @@
+//! `jangbu migrate`: moves a ledger from PostgreSQL or CSV files, while the old system stays in use.
+//!
+//! ```text
+//!     config    migrate.toml;  postgres: connections, and the two queries read in one snapshot
+//!     assess    what is wrong in the source
+//!     follow    `run`: reads what is new, and creates it by the steps of `jangbu import`
+//!     cutover   fences the source, catches up, compares the balances;  fence: its SQL
+//!     back      applies the ledger's change events to the fenced source
+//! ```
+//!
+//! Invariants
+//! * Only `cutover` and `back` open a connection that can write to the source.
+//! * Every command can be killed and run again.
+//!
+//! Not here: the comparison of both sides (`reconcile.rs`).
+
+pub mod assess;
+pub mod back;
+pub mod config;
+pub mod cutover;
+pub mod fence;
+pub mod follow;
+pub mod postgres;
+
+use std::time::Duration;
+
+use clap::Subcommand;
+
+use crate::{
+    connection::Global,
+    error::{Failure, Kind},
+    output,
+};
+
+#[derive(Debug, Subcommand)]
+#[command(after_help = r#"A migration is described by a file:
+  source    = "postgres://migrator@old/bank"   # the password comes from PGPASSWORD
+  accounts  = "SELECT id, 410 AS ledger, 1 AS code, balance FROM wallets"
+  transfers = """SELECT id, payer AS debit_account_id, payee AS credit_account_id, amount,
+    410 AS ledger, 1 AS code, created_at AS timestamp, seq AS position FROM payments"""
+  scale     = 2
+  fence     = ["wallets", "payments"]
+  [back]
+  transfer  = "SELECT apply_payment($1::numeric, $2::bigint, $3::bigint, $4::numeric)"
+
+The steps (docs/guides/migrate.md):
+  jangbu migrate assess migrate.toml
+  jangbu migrate run migrate.toml
+  jangbu reconcile migrate.toml
+  jangbu migrate cutover migrate.toml
+  jangbu migrate back migrate.toml"#)]
+pub enum Command {
+    /// Name what is wrong in the source, row by row. Writes nothing.
+    Assess(assess::Arguments),
+    /// Copy the source, then follow it until the cut-over.
+    Run(follow::Arguments),
+    /// Fence the source against writes, if the ledger has all its rows and balances.
+    Cutover(cutover::Arguments),
+    /// Keep the fenced source current, so that one can return to it.
+    Back(back::Arguments),
+}
+
+impl Command {
+    pub async fn run(self, global: &Global) -> Result<(), Failure> {
+        match self {
+            Command::Assess(arguments) => arguments.run(global).await,
+            Command::Run(arguments) => arguments.run(global).await,
+            Command::Cutover(arguments) => arguments.run(global).await,
+            Command::Back(arguments) => arguments.run(global).await,
+        }
+    }
+}
+
+/// Starts the work again whenever the source or the cluster was unavailable.
+async fn persist(mut work: impl AsyncFnMut() -> Result<(), Failure>) -> Result<(), Failure> {
+    loop {
+        match work().await {
+            Err(failure) if matches!(failure.kind, Kind::Unavailable | Kind::OutcomeUnknown) => {
+                output::note(format!("trying again: {failure}"));
+                tokio::time::sleep(Duration::from_secs(1)).await;
+            }
+            ended => return ended,
+        }
+    }
+}

@@ -1,0 +1,325 @@
+//! `jangbu migrate back`: applies the ledger's changes to the fenced source, by the statements of migrate.toml.
+//!
+//! Invariants
+//! * Each change is applied once: its statement and the position commit together, and only if the position is the one read.
+//! * A statement commits only if the query of transfers then returns the payment.
+//! * A change without a statement for its kind stops the command. Nothing after it is applied.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::PathBuf,
+    time::Duration,
+};
+
+use clap::Args;
+use jangbu_archive::import::extract::{Extract, posted};
+use jangbu_client::{ChangeEvent, Follower};
+use jangbu_ledger::{Account, AccountId, ChangeEventsFilter, EventKind, Transfer, TransferFlags, TransferId};
+use jangbu_proto::json::{AccountView, ChangeEventView};
+use serde::Serialize;
+use tokio_postgres::{Statement, types::Type};
+
+use super::{
+    config::{Change, Migration},
+    fence::{self, Position},
+    persist,
+    postgres::{self, Connection, Scope, within},
+};
+use crate::{
+    connection::{self, Global},
+    error::{Failure, Kind},
+    import::{self, PATIENCE, plan::Target, report},
+    interruption,
+    output::{self, Output},
+    reconcile::{self, difference::Accepted, source},
+    text,
+};
+
+/// Events per transaction, which holds the locks of their rows.
+const PAGE: u32 = 500;
+
+#[derive(Debug, Args)]
+#[group(id = "back")]
+#[command(after_help = "Examples:
+  # from the cut-over on
+  jangbu migrate back migrate.toml
+  # to return: revoke the application's credential, then
+  jangbu migrate back migrate.toml --finish
+
+[back] in migrate.toml has a statement for each kind of change that the application makes: transfer, refund,
+pending, post, void, expiry, control. Its parameters are text: $1 id, $2 debit account, $3 credit account,
+$4 amount, $5 pending id, $6 the change event as JSON. For `account`: $1 id, $2 the account as JSON.
+A change without a statement stops it with exit code 7, and so does a restore that lost events.")]
+pub struct Arguments {
+    /// The migration's file.
+    config: PathBuf,
+    /// Catch up, reconcile, and drop the fence. Nothing may write to the ledger any more.
+    #[arg(long)]
+    finish: bool,
+    /// Known differences: a file of `jangbu reconcile`, with a reason in each row.
+    #[arg(long, value_name = "FILE", requires = "finish")]
+    accept: Option<PathBuf>,
+    /// Only print the SQL.
+    #[arg(long)]
+    dry_run: bool,
+}
+
+/// A line of progress.
+#[derive(Serialize)]
+struct Applied {
+    accounts: usize,
+    events: usize,
+    cursor: String,
+}
+
+impl Arguments {
+    pub async fn run(self, global: &Global) -> Result<(), Failure> {
+        let migration = Migration::read(&self.config)?;
+        migration.postgres()?;
+        if self.dry_run {
+            let statements =
+                migration.back.iter().map(|(change, sql)| format!("-- for each {}:\n{sql};\n", change.name()));
+            let update = "UPDATE jangbu_migration.state SET cursor = …, log_time = …;";
+            let drop = if self.finish { fence::DROP } else { "" };
+            return output::line(&format!("BEGIN;\n{update}\n{}COMMIT;\n{drop}", statements.collect::<String>()));
+        }
+        let (client, accepted) = (global.client()?, Accepted::read(self.accept.as_deref())?);
+        let target = Target { client: &client, patience: PATIENCE };
+        let mut has_seen_fence = false;
+        persist(async || {
+            let Some(mut back) = Back::start(&migration, target, global.output).await? else {
+                output::note("there is no fence: the source takes writes");
+                return match has_seen_fence || self.finish {
+                    true => Ok(()),
+                    false => Err(Failure::new(Kind::Conflict, "the way back begins at the cut-over")
+                        .advise("run `jangbu migrate cutover` first")),
+                };
+            };
+            has_seen_fence = true;
+            while back.apply_page().await?.has_more || !self.finish {}
+            reconcile::require_agreement(&migration, target, Duration::ZERO, &accepted).await?;
+            if back.apply_page().await?.has_changes {
+                return Err(Failure::new(Kind::Conflict, "the ledger is still written to; the fence stands")
+                    .advise("revoke the application's credential, and run the command again"));
+            }
+            interruption::track("dropping the fence", back.writer.execute(fence::DROP)).await?;
+            let finished = serde_json::json!({ "fenced": false, "ledgers": back.ledgers, "cursor": back.position.cursor.to_string() });
+            output::show(global.output, &finished, |_| {
+                let ledgers: Vec<String> = back.ledgers.iter().map(u32::to_string).collect();
+                format!("both sides agree, and the fence is dropped: the source takes writes\nledgers compared: {}", ledgers.join(", "))
+            })
+        })
+        .await
+    }
+}
+
+struct Back<'a> {
+    writer: Connection<'a>,
+    target: Target<'a>,
+    output: Output,
+    statements: BTreeMap<Change, Statement>,
+    events: Follower,
+    ledgers: BTreeSet<u32>,
+    position: Position,
+    /// Of the source's transfers.
+    highest: Option<String>,
+    /// The source at the start, for the text of its ids and for which it has.
+    extract: Extract,
+    /// Whether the ids of its accounts, and of its transfers, are UUIDs.
+    has_uuids: [bool; 2],
+}
+
+struct Page {
+    has_changes: bool,
+    has_more: bool,
+}
+
+impl<'a> Back<'a> {
+    /// `None` if there is no fence.
+    async fn start(migration: &'a Migration, target: Target<'a>, output: Output) -> Result<Option<Back<'a>>, Failure> {
+        let postgres = migration.postgres()?;
+        let reader = postgres.connect().await?;
+        let Some(position) = fence::standing(&reader, &migration.fence).await? else { return Ok(None) };
+        let (writer, mut statements) = (postgres.connect_to_write().await?, BTreeMap::new());
+        for (change, sql) in &migration.back {
+            let types = vec![Type::TEXT; if *change == Change::Account { 2 } else { 6 }];
+            let statement = writer.client.prepare_typed(sql, &types).await.map_err(postgres::failure);
+            statements.insert(*change, statement.map_err(within(&format!("back.{}", change.name())))?);
+        }
+        let mut has_uuids = [false; 2];
+        for (has_uuids, query) in has_uuids.iter_mut().zip([&postgres.accounts, &postgres.transfers]) {
+            let ids =
+                reader.client.prepare(&format!("SELECT source.id FROM {query}")).await.map_err(postgres::failure)?;
+            *has_uuids = *ids.columns()[0].type_() == Type::UUID;
+        }
+        let extract = reader.read(Scope::ALL).await?.extract;
+        if extract.accounts.is_empty() {
+            report::check(&extract.problems)?;
+        }
+        let (ledgers, highest) = (import::ledgers(&extract), reader.highest_position(None).await?);
+        let events =
+            target.client.follow(ChangeEventsFilter { limit: PAGE, ..source::events(&ledgers, position.cursor) });
+        Ok(Some(Back { writer, target, output, statements, events, ledgers, position, highest, extract, has_uuids }))
+    }
+
+    /// Applies the next change events, and the accounts created before them. Waits a moment if there are none.
+    async fn apply_page(&mut self) -> Result<Page, Failure> {
+        let mut page =
+            self.events.next_page().await.map_err(connection::failure).map_err(|failure| match failure.kind {
+                Kind::Conflict => {
+                    failure.advise("the source has payments that this cluster lacks: `jangbu reconcile` names them")
+                }
+                _ => failure,
+            })?;
+        page.events.retain(|event| self.ledgers.contains(&event.transfer.ledger));
+        let (mut accounts, log_time) = (Vec::new(), source::now(self.target).await?.0.log_time);
+        source::each_account(self.target, &self.ledgers, self.position.log_time + 1..=log_time, |it| accounts.push(it))
+            .await?;
+
+        let mut next = Position { cursor: page.cursor, log_time };
+        let unknown = page.events.iter().position(|event| !self.statements.contains_key(&change_of(event)));
+        let events = &page.events[..unknown.unwrap_or(page.events.len())];
+        if unknown.is_some() {
+            next.cursor = events.last().map_or(self.position.cursor, ChangeEvent::cursor);
+        }
+        self.begin(next).await?;
+        // What the source has already was missing at the cut-over, and was booked in the ledger by hand.
+        for account in accounts.iter().filter(|account| !self.extract.account_keys.contains_key(&account.id)) {
+            self.apply_account(account).await?;
+        }
+        for event in
+            events.iter().filter(|it| !it.kind.records_transfer() || self.extract.find(it.transfer.id).is_none())
+        {
+            self.apply_event(event).await?;
+        }
+        self.check_booked(events).await?;
+        self.writer.execute("COMMIT").await?;
+        self.position = next;
+
+        let applied = Applied { accounts: accounts.len(), events: events.len(), cursor: next.cursor.to_string() };
+        let has_changes = applied.accounts + applied.events > 0;
+        interruption::progress(format!("the source has the ledger's events up to {}", applied.cursor));
+        match self.output {
+            _ if !has_changes => {}
+            Output::Json => output::json_line(&applied)?,
+            Output::Table => {
+                output::line(&format!(
+                    "applied {} accounts and {} events, up to {}",
+                    applied.accounts, applied.events, applied.cursor
+                ))?;
+            }
+        }
+        match unknown.map(|index| &page.events[index]) {
+            Some(event) => Err(no_statement(change_of(event), event.transfer.id.0)),
+            None => Ok(Page { has_changes, has_more: page.has_more }),
+        }
+    }
+
+    /// Begins a transaction that moves the position. Fails, to start again, if another `back` has moved it or has finished.
+    async fn begin(&self, next: Position) -> Result<(), Failure> {
+        let Position { cursor, log_time } = self.position;
+        self.writer.execute("BEGIN").await?;
+        let update = format!("{} WHERE cursor = '{cursor}' AND log_time = {log_time} RETURNING 1", next.update());
+        match self.writer.rows(&update, &[]).await {
+            Ok(rows) if !rows.is_empty() => Ok(()),
+            Err(failure) if failure.kind != Kind::Usage => Err(failure),
+            _ => Err(Failure::new(
+                Kind::Unavailable,
+                "another `jangbu migrate back` has moved the position, or has finished",
+            )),
+        }
+    }
+
+    /// Fails unless the query of transfers now returns each event that moved money, with its id, accounts and amount.
+    async fn check_booked(&mut self, events: &[ChangeEvent]) -> Result<(), Failure> {
+        let moved = events.iter().filter(|event| event.kind.records_transfer() && posted(&event.transfer) > 0);
+        let mut unseen: Vec<&ChangeEvent> = moved.collect();
+        let movement = |it: &Transfer| (it.debit_account_id, it.credit_account_id, posted(it));
+        // The new rows are after the highest position, unless the statement chooses its own.
+        for after in [self.highest.as_deref(), None] {
+            if !unseen.is_empty() {
+                let rows = self.writer.read_transfers(after).await?;
+                let row = |id| rows.find(id).and_then(|index| rows.row(index).ok());
+                unseen.retain(|it| {
+                    row(it.transfer.id).is_none_or(|row| movement(&row.transfer) != movement(&it.transfer))
+                });
+            }
+        }
+        if let Some(event) = unseen.first() {
+            let (name, id) = (change_of(event).name(), event.transfer.id);
+            let message =
+                format!("back.{name}: afterwards the query doesn't return transfer {id} with its accounts and amount");
+            return Err(Failure::new(Kind::Conflict, message).advise(
+                "it was rolled back; the statement must store $1 as the id, the query must return that id, and no other row may have it",
+            ));
+        }
+        self.highest = self.writer.highest_position(self.highest.as_deref()).await?.or(self.highest.take());
+        Ok(())
+    }
+
+    async fn apply_account(&self, account: &Account) -> Result<(), Failure> {
+        let json = serde_json::to_string(&AccountView::from(account)).map_err(std::io::Error::other)?;
+        self.execute(Change::Account, account.id.0, &[Some(self.account_key(account.id)), Some(json)]).await
+    }
+
+    async fn apply_event(&self, event: &ChangeEvent) -> Result<(), Failure> {
+        let transfer = &event.transfer;
+        let amount = i128::try_from(transfer.amount.0);
+        let amount = amount.map_err(|_| {
+            Failure::new(Kind::Conflict, format!("transfer {}: its amount is beyond 127 bits", transfer.id))
+        })?;
+        let parameters = [
+            Some(self.transfer_key(transfer.id)?),
+            Some(self.account_key(transfer.debit_account_id)),
+            Some(self.account_key(transfer.credit_account_id)),
+            Some(text::decimal_text(amount, self.extract.scale)),
+            (transfer.pending_id != TransferId::ZERO).then(|| self.transfer_key(transfer.pending_id)).transpose()?,
+            Some(serde_json::to_string(&ChangeEventView::from(event)).map_err(std::io::Error::other)?),
+        ];
+        self.execute(change_of(event), transfer.id.0, &parameters).await
+    }
+
+    async fn execute(&self, change: Change, id: u128, parameters: &[Option<String>]) -> Result<(), Failure> {
+        let statement = self.statements.get(&change).ok_or_else(|| no_statement(change, id))?;
+        let rows = self.writer.client.execute_raw(statement, parameters).await.map_err(postgres::failure);
+        let applied = rows.and_then(|rows| match rows {
+            0 => Err(Failure::new(Kind::Conflict, "the statement neither changed nor returned a row")),
+            _ => Ok(()),
+        });
+        applied.map_err(|failure| within(&format!("back.{}, for id {id}", change.name()))(failure))
+    }
+
+    fn account_key(&self, id: AccountId) -> String {
+        self.extract.account_keys.get(&id).cloned().unwrap_or_else(|| id_text(id.0, self.has_uuids[0]))
+    }
+
+    fn transfer_key(&self, id: TransferId) -> Result<String, Failure> {
+        match self.extract.find(id) {
+            Some(index) => Ok(self.extract.row(index)?.key),
+            None => Ok(id_text(id.0, self.has_uuids[1])),
+        }
+    }
+}
+
+fn change_of(event: &ChangeEvent) -> Change {
+    match event.kind {
+        EventKind::SinglePhase if event.transfer.flags.intersects(TransferFlags::CONTROL) => Change::Control,
+        EventKind::SinglePhase if event.transfer.flags.contains(TransferFlags::REFUND) => Change::Refund,
+        EventKind::SinglePhase => Change::Transfer,
+        EventKind::Pending => Change::Pending,
+        EventKind::Posted => Change::Post,
+        EventKind::Voided => Change::Void,
+        EventKind::Expired => Change::Expiry,
+    }
+}
+
+fn no_statement(change: Change, id: u128) -> Failure {
+    let name = change.name();
+    Failure::new(Kind::Conflict, format!("[back] has no statement `{name}`, which id {id} needs"))
+        .advise(format!("add `{name} = \"…\"`, and run the command again: it continues here"))
+}
+
+fn id_text(id: u128, is_uuid: bool) -> String {
+    let hex = format!("{id:032x}");
+    if is_uuid { [&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]].join("-") } else { id.to_string() }
+}

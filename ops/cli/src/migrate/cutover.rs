@@ -1,0 +1,210 @@
+//! `jangbu migrate cutover`: ends the writes to the source, if the ledger has all its rows and balances.
+//!
+//! ```text
+//!     reconcile ─► catch up ─► BEGIN, create the fence ─► catch up ─► compare all balances ─► COMMIT
+//!                              └──────────────── the source's writers wait ────────────────────────┘
+//! ```
+//!
+//! Invariants
+//! * The fence is committed only with equal balances. After anything else it is absent, and the source takes writes.
+
+use std::{
+    path::PathBuf,
+    time::{Duration, Instant},
+};
+
+use clap::Args;
+use jangbu_archive::import::extract::Extract;
+use jangbu_ledger::ChangeEventsFilter;
+use serde::Serialize;
+use tokio::time::timeout;
+
+use super::{
+    config::Migration,
+    fence::{self, Creation, Position},
+    follow::{Follower, Loader},
+    postgres::within,
+};
+use crate::{
+    connection::Global,
+    error::{Failure, Kind},
+    import::{PATIENCE, compare::Sums, plan::Target},
+    interruption, output,
+    reconcile::{
+        self,
+        difference::{Accepted, Difference},
+        source::{self, Balances},
+    },
+    retry::retry,
+    text,
+};
+
+#[derive(Debug, Args)]
+#[group(id = "cutover")]
+#[command(after_help = "Examples:
+  jangbu migrate cutover migrate.toml --dry-run
+  jangbu migrate cutover migrate.toml --pause-max 2s
+
+Run it beside `jangbu migrate run`. It reconciles both sides first. Then, in one transaction, it creates
+triggers that refuse writes to the tables of `fence`, copies the last rows and compares all balances.
+
+Exit code 0: the fence stands; switch the application to Jangbu. 6: it may stand; run it again until it
+ends with 0, or says that there is no fence. With any other code this run has changed nothing in the source:
+3 after a difference, 4 if the time didn't suffice.")]
+pub struct Arguments {
+    /// The migration's file.
+    config: PathBuf,
+    /// The longest that the source's writers wait, 100ms to 1h. PostgreSQL enforces it.
+    #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = pause)]
+    pause_max: Duration,
+    /// Known differences: a file of `jangbu reconcile`, with a reason in each row.
+    #[arg(long, value_name = "FILE")]
+    accept: Option<PathBuf>,
+    /// Only print the SQL.
+    #[arg(long)]
+    dry_run: bool,
+}
+
+fn pause(text: &str) -> Result<Duration, String> {
+    let bounds = Duration::from_millis(100)..=Duration::from_secs(3_600);
+    Some(text::duration(text)?).filter(|pause| bounds.contains(pause)).ok_or_else(|| "must be 100ms to 1h".into())
+}
+
+#[derive(Default, Serialize)]
+struct Report {
+    fenced: bool,
+    /// The fence stood before this command, which compared nothing.
+    already: bool,
+    pause_ms: u64,
+    accounts_compared: u64,
+    accounts_with_holds: u64,
+    /// The source has the ledger's change events up to here.
+    cursor: String,
+}
+
+impl Arguments {
+    pub async fn run(self, global: &Global) -> Result<(), Failure> {
+        let migration = Migration::read(&self.config)?;
+        let mut follower = Follower::connect(&migration).await?;
+        let creation = Creation::of(&follower.source, &migration.fence, self.pause_max).await?;
+        if self.dry_run {
+            let Creation { prepare, raise } = creation;
+            let rest = "-- The last rows are copied, all balances compared, and the ledger's cursor is stored in the state.\nCOMMIT;";
+            return output::line(&format!("{prepare}\n{raise}\n{rest}"));
+        }
+        let (client, accepted) = (global.client()?, Accepted::read(self.accept.as_deref())?);
+        let target = Target { client: &client, patience: PATIENCE };
+        if fence::standing(&follower.source, &migration.fence).await?.is_none() {
+            reconcile::require_agreement(&migration, target, source::WAIT, &accepted).await?;
+        }
+        // Another cut-over holds this lock until its transaction has ended.
+        follower.lock().await?;
+        let report = match fence::standing(&follower.source, &migration.fence).await? {
+            Some(Position { cursor, .. }) => {
+                // The fence must be this cluster's.
+                let filter = ChangeEventsFilter { limit: 1, ..ChangeEventsFilter::after(cursor) };
+                retry(PATIENCE, || client.get_change_events(&filter)).await?;
+                Report { fenced: true, already: true, cursor: cursor.to_string(), ..Report::default() }
+            }
+            None => self.cut_over(&mut follower, &creation, target, &accepted).await?,
+        };
+        output::show(global.output, &report, Report::text)
+    }
+
+    async fn cut_over(
+        &self,
+        follower: &mut Follower<'_>,
+        creation: &Creation,
+        target: Target<'_>,
+        accepted: &Accepted,
+    ) -> Result<Report, Failure> {
+        // After the second pass only the rows of a moment are left.
+        let mut loader = Loader::new(target, false);
+        follower.pass(&mut loader, false).await?;
+        follower.pass(&mut loader, false).await?;
+        follower.accounts_count = None;
+        let writer = follower.source.source.connect_to_write().await?;
+        interruption::progress("there is no fence");
+        writer.execute(&creation.prepare).await.map_err(within("there is no fence"))?;
+
+        let began = Instant::now();
+        let compared = timeout(self.pause_max, async {
+            writer.execute(&creation.raise).await.map_err(|failure| match failure.kind {
+                Kind::Unavailable => failure.advise(
+                    "a long transaction is writing, or `fence` doesn't list the tables in the order in which they are written; try again",
+                ),
+                _ => failure,
+            })?;
+            let (extract, _) = follower.pass(&mut loader, false).await?;
+            let position = source::now(target).await?.0;
+            Ok::<_, Failure>((position, compare_balances(&extract, target, accepted).await?))
+        });
+        let compared = compared.await.ok().filter(|_| began.elapsed() < self.pause_max).unwrap_or_else(|| {
+            Err(Failure::new(
+                Kind::Unavailable,
+                format!("catching up and comparing took more than {:?}", self.pause_max),
+            )
+            .advise("try again when no long transaction is open, or with a longer --pause-max"))
+        });
+        // Dropping the connection rolls its transaction back.
+        let (position, report) = compared.map_err(|failure| Failure {
+            message: format!("there is no fence, and the source takes writes: {failure}"),
+            kind: if failure.kind == Kind::OutcomeUnknown { Kind::Unavailable } else { failure.kind },
+            ..failure
+        })?;
+
+        interruption::progress("the balances were equal");
+        let commit = format!("{}; COMMIT", position.update());
+        let committed = timeout(self.pause_max, interruption::track("the fence", writer.execute(&commit))).await;
+        committed.unwrap_or_else(|_| Err(Failure::general("no response"))).map_err(|failure| {
+            Failure::new(Kind::OutcomeUnknown, format!("the fence may or may not stand: {failure}"))
+                .advise("run the command again: it says whether the fence stands, or tries anew")
+        })?;
+        Ok(Report { pause_ms: began.elapsed().as_millis() as u64, cursor: position.cursor.to_string(), ..report })
+    }
+}
+
+/// Fails unless each account has the balance, and the pending debits, that the source records.
+async fn compare_balances(extract: &Extract, target: Target<'_>, accepted: &Accepted) -> Result<Report, Failure> {
+    if let Some(row) = extract.accounts.iter().find(|row| row.balance.is_none()) {
+        return Err(Failure::usage(format!("account {} has no `balance` to compare", row.key))
+            .advise("give every account one in the query, if need be as the sum of its rows"));
+    }
+    let found = target.accounts(extract.accounts.iter().map(|row| row.account.id)).await?;
+    let mut differences = Vec::new();
+    for row in &extract.accounts {
+        let account = found.get(&row.account.id).cloned().unwrap_or_default();
+        let posted = Balances { recorded: row.balance, rows: None, ledger: Sums::of(&account).balance() };
+        differences.extend(posted.difference(extract, row.account.id));
+        if row.debits_pending.is_some() {
+            let held =
+                Balances { recorded: row.debits_pending, rows: None, ledger: account.debits_pending.0.try_into().ok() };
+            let difference = held.difference(extract, row.account.id);
+            differences.extend(difference.map(|it| Difference { kind: "held", field: "debits_pending".into(), ..it }));
+        }
+    }
+    accepted.remove_from(&mut differences);
+    reconcile::fail_with(&differences)?;
+    let has_holds = found.values().filter(|it| !it.debits_pending.is_zero() || !it.credits_pending.is_zero());
+    let (accounts_compared, accounts_with_holds) = (extract.accounts.len() as u64, has_holds.count() as u64);
+    Ok(Report { fenced: true, accounts_compared, accounts_with_holds, ..Report::default() })
+}
+
+impl Report {
+    fn text(&self) -> String {
+        if self.already {
+            return format!("the fence stands already; the source has the ledger's events up to {}", self.cursor);
+        }
+        let (accounts, pause) = (text::grouped(self.accounts_compared), self.pause_ms as f64 / 1e3);
+        let holds = match self.accounts_with_holds {
+            0 => String::new(),
+            count => format!(
+                "{count} account(s) have pending transfers, which the application must post or void in Jangbu\n"
+            ),
+        };
+        format!(
+            "the fence stands: {accounts} balances were compared, and writes paused for {pause:.2} s\n{holds}\
+             next: start `jangbu migrate back`, and switch the application to Jangbu"
+        )
+    }
+}

@@ -1,0 +1,184 @@
+//! The fence: triggers that refuse every write to the source's tables, except those of `jangbu migrate back`.
+//!
+//! It is a trigger because `REVOKE` doesn't stop a table's owner. All of it depends on the schema `jangbu_migration`, which
+//! also has the position of `back`, so it is created in one transaction and dropped by one statement.
+//!
+//! Invariants
+//! * From the first lock on, PostgreSQL itself ends the transaction after `pause_max`, whatever happens to this process.
+
+use std::{fmt::Write as _, time::Duration};
+
+use jangbu_ledger::Cursor;
+
+use super::postgres::{Connection, literal, within};
+use crate::{
+    error::{Failure, Kind},
+    output,
+};
+
+/// Dropping a trigger locks out readers too, so it doesn't wait long.
+pub const DROP: &str = "BEGIN;\nSET LOCAL lock_timeout = '1s';\nDROP SCHEMA jangbu_migration CASCADE;\nCOMMIT;";
+
+/// Up to where the ledger's changes are in the source.
+#[derive(Clone, Copy, PartialEq)]
+pub struct Position {
+    pub cursor: Cursor,
+    /// Accounts have no change events: those up to this log time are in the source.
+    pub log_time: u64,
+}
+
+impl Position {
+    /// `None` if there is no fence. Trusts the schema only if its owner could write to these tables anyway: its `state`
+    /// could be a view that runs that role's code as this one.
+    pub async fn read(source: &Connection<'_>, fence: &[String]) -> Result<Option<Position>, Failure> {
+        let query = "SELECT pg_get_userbyid(nspowner)::text, EXISTS (SELECT FROM pg_class WHERE oid = to_regclass($1::text)::oid \
+                AND pg_has_role(nspowner, relowner, 'MEMBER')) FROM pg_namespace WHERE nspname = 'jangbu_migration'";
+        let Some(schema) = source.rows(query, &[&fence.first()]).await?.pop() else { return Ok(None) };
+        if !schema.get::<_, bool>(1) {
+            let message = format!(
+                "the schema jangbu_migration belongs to {}, who doesn't own the tables of `fence`",
+                schema.get::<_, &str>(0)
+            );
+            return Err(Failure::new(Kind::Conflict, message)
+                .advise("a database has one migration at a time: see who created it"));
+        }
+        let state = source.rows("SELECT cursor, log_time FROM jangbu_migration.state", &[]).await?.pop();
+        let position = state.and_then(|row| {
+            let (cursor, log_time) = (row.try_get::<_, &str>(0).ok()?, row.try_get::<_, i64>(1).ok()?);
+            Some(Position { cursor: cursor.parse().ok()?, log_time: log_time.try_into().ok()? })
+        });
+        position.map(Some).ok_or_else(|| Failure::general("jangbu_migration.state has no valid position"))
+    }
+
+    /// The statement that stores it.
+    pub fn update(self) -> String {
+        format!("UPDATE jangbu_migration.state SET cursor = '{}', log_time = {}", self.cursor, self.log_time)
+    }
+}
+
+/// The position, if the fence stands. Fails if there is one that doesn't cover these tables.
+pub async fn standing(source: &Connection<'_>, fence: &[String]) -> Result<Option<Position>, Failure> {
+    let Some(position) = Position::read(source, fence).await? else { return Ok(None) };
+    let tables = tables(source, fence).await?;
+    match tables.iter().find(|table| !table.is_fenced) {
+        None => Ok(Some(position)),
+        Some(table) => {
+            let message = format!("the database has a fence, but table {} takes writes", table.name);
+            Err(Failure::new(Kind::Conflict, message).advise(
+                "a database has one migration at a time; if this is its file, a trigger was dropped or disabled: run `jangbu reconcile`",
+            ))
+        }
+    }
+}
+
+struct Table {
+    /// Quoted as SQL needs it.
+    name: String,
+    /// A partition, which gets its row triggers from its parent.
+    inherits_triggers: bool,
+    is_fenced: bool,
+}
+
+/// The tables of the setting `fence`, each followed by its partitions and children.
+async fn tables(source: &Connection<'_>, fence: &[String]) -> Result<Vec<Table>, Failure> {
+    if fence.is_empty() {
+        return Err(Failure::usage("fence: no table is named")
+            .advise(r#"name those that hold money: fence = ["wallets", "payments"]"#));
+    }
+    let query = "WITH RECURSIVE tree (oid, is_child) AS (
+            SELECT $1::text::regclass::oid, false UNION SELECT inhrelid, true FROM pg_inherits, tree WHERE inhparent = tree.oid)
+        SELECT oid::regclass::text, is_child AND relispartition,
+            EXISTS (SELECT FROM pg_trigger WHERE tgrelid = tree.oid AND tgname = 'jangbu_fence' AND tgenabled IN ('A', 'O'))
+        FROM tree JOIN pg_class USING (oid) ORDER BY is_child";
+    let mut tables = Vec::new();
+    for name in fence {
+        let rows = source.rows(query, &[name]).await.map_err(within("fence"))?;
+        tables.extend(rows.iter().map(|row| Table {
+            name: row.get(0),
+            inherits_triggers: row.get(1),
+            is_fenced: row.get(2),
+        }));
+    }
+    Ok(tables)
+}
+
+/// The statements that create a fence, without their `COMMIT`.
+pub struct Creation {
+    /// Blocks neither readers nor writers.
+    pub prepare: String,
+    /// Blocks the writers of the tables. It is one statement, so that no time is left to the client without a timeout.
+    pub raise: String,
+}
+
+impl Creation {
+    pub async fn of(source: &Connection<'_>, fence: &[String], pause_max: Duration) -> Result<Creation, Failure> {
+        let tables = tables(source, fence).await?;
+        check_covers(source, &tables).await?;
+        let role = literal(&source.value::<String>("SELECT session_user::text").await?);
+        let pause_ms = pause_max.as_millis();
+        // Below PostgreSQL's default deadlock_timeout, so that in a deadlock the cut-over gives up, and not a payment.
+        let (lock_ms, statement_ms) = ((pause_ms / 4).min(800), pause_ms / 2);
+        let names = tables.iter().map(|table| table.name.as_str()).collect::<Vec<_>>().join(", ");
+        let prepare = format!(
+            "BEGIN;
+SET LOCAL idle_in_transaction_session_timeout = {pause_ms};
+-- Blocks no writer, and waits long enough for PostgreSQL to cancel an autovacuum.
+SET LOCAL lock_timeout = '5s';
+LOCK TABLE {names} IN SHARE UPDATE EXCLUSIVE MODE;
+SET LOCAL lock_timeout = {lock_ms};
+SET LOCAL statement_timeout = {statement_ms};
+CREATE SCHEMA jangbu_migration;
+CREATE TABLE jangbu_migration.state AS SELECT '0-0'::text AS cursor, 0::bigint AS log_time;
+ALTER TABLE jangbu_migration.state REPLICA IDENTITY FULL;
+GRANT USAGE ON SCHEMA jangbu_migration TO PUBLIC;
+GRANT SELECT ON jangbu_migration.state TO PUBLIC;
+CREATE FUNCTION jangbu_migration.fence() RETURNS trigger LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $fence$ BEGIN
+  IF session_user = {role} AND current_setting('jangbu.back', true) = 'on' THEN RETURN NULL; END IF;
+  RAISE object_not_in_prerequisite_state USING MESSAGE = format('table %s is fenced: this ledger has moved to Jangbu', TG_TABLE_NAME);
+END $fence$;"
+        );
+        let mut raise = "DO $fence$ BEGIN\n".to_owned();
+        for Table { name, inherits_triggers, .. } in &tables {
+            let row = ("jangbu_fence", "AFTER INSERT OR UPDATE OR DELETE", "ROW");
+            let truncate = ("jangbu_fence_truncate", "BEFORE TRUNCATE", "STATEMENT");
+            for (trigger, events, unit) in [row, truncate].into_iter().skip(usize::from(*inherits_triggers)) {
+                // Writing to a String can't fail. ALWAYS: also for logical replication.
+                let _ = writeln!(
+                    raise,
+                    "  CREATE TRIGGER {trigger} {events} ON {name} FOR EACH {unit} EXECUTE FUNCTION jangbu_migration.fence();
+  ALTER TABLE {name} ENABLE ALWAYS TRIGGER {trigger};"
+                );
+            }
+        }
+        raise += &format!(
+            "  SET LOCAL search_path = pg_catalog, pg_temp;
+  PERFORM set_config('idle_in_transaction_session_timeout',
+    greatest(1, {pause_ms} - 1000 * extract(epoch FROM clock_timestamp() - statement_timestamp()))::int::text, true);
+END $fence$;"
+        );
+        Ok(Creation { prepare, raise })
+    }
+}
+
+/// Refuses a fence around other tables than those of the transfers, and warns of each table of the queries that it leaves out.
+async fn check_covers(source: &Connection<'_>, fenced: &[Table]) -> Result<(), Failure> {
+    for (setting, query) in [("transfers", &source.source.transfers), ("accounts", &source.source.accounts)] {
+        // The locks of a query show which tables it reads.
+        source.execute("BEGIN").await?;
+        source.rows(&format!("SELECT * FROM {query} LIMIT 1"), &[]).await.map_err(within(setting))?;
+        let locked = "SELECT DISTINCT relation::regclass::text FROM pg_locks JOIN pg_class ON pg_class.oid = relation \
+            WHERE pid = pg_backend_pid() AND relkind IN ('r', 'p') AND relnamespace <> 'pg_catalog'::regnamespace::oid";
+        let mut open: Vec<String> = source.column(locked).await?;
+        source.execute("COMMIT").await?;
+        let covered_count = open.extract_if(.., |name| fenced.iter().any(|table| table.name == *name)).count();
+        if open.is_empty() {
+            continue;
+        }
+        let message = format!("fence: the query of {setting} reads {}, which would still take writes", open.join(", "));
+        if setting == "transfers" && covered_count == 0 {
+            return Err(Failure::usage(message).advise("add the tables that hold transfers to `fence`"));
+        }
+        output::note(format!("warning: {message}"));
+    }
+    Ok(())
+}

@@ -1,0 +1,384 @@
+//! `jangbu migrate run`: copies the source, then polls it for the rows after a watermark.
+//!
+//! A transaction draws its position before it commits, so a row can appear below the highest position that was read. The
+//! watermark therefore advances only behind a barrier:
+//!
+//! ```text
+//!     note the highest position, then the open transactions ─► all of them have ended ─► read once more ─► advance to it
+//! ```
+//!
+//! Meanwhile each pass reads from the old watermark, and leaves out the rows that the ledger has.
+//!
+//! Invariants
+//! * Every row up to the watermark is in the ledger, if positions come from an uncached sequence or from `now()`.
+//! * A stored watermark counts only for the same source and query, and for a cluster whose history has its cursor.
+//! * Passes never overlap, also between processes: each holds `PASS_LOCK`.
+
+use std::{
+    collections::{BTreeSet, HashSet},
+    io,
+    path::PathBuf,
+    time::{Duration, Instant},
+};
+
+use clap::Args;
+use jangbu_archive::import::extract::{Extract, Problem, ProblemKind};
+use jangbu_client::ClientError;
+use jangbu_ledger::{ChangeEventsFilter, EVENTS_MAX};
+use serde::{Deserialize, Serialize};
+use tokio::time::sleep;
+
+use super::{
+    config::{Migration, Source},
+    fence, persist,
+    postgres::{Connection, Scope},
+};
+use crate::{
+    atomic_file,
+    connection::{self, Global},
+    error::{During as _, Failure, Kind},
+    import::{
+        PATIENCE,
+        plan::{OTHER_LEDGERS, Plan, Target},
+        report,
+        run::{self, Loaded},
+    },
+    interruption,
+    output::{self, Output},
+    progress,
+    retry::retry,
+    text,
+};
+
+/// Keys of PostgreSQL's advisory locks: "jangbu" in ASCII, and a number.
+const FOLLOWER_LOCK: i64 = 0x6a61_6e67_6275_0001;
+const PASS_LOCK: i64 = 0x6a61_6e67_6275_0002;
+
+/// Between the lines of progress for people.
+const STATUS_INTERVAL: Duration = Duration::from_secs(5);
+
+#[derive(Debug, Args)]
+#[group(id = "follow")]
+#[command(after_help = "Examples:
+  jangbu migrate run migrate.toml
+  # adds rows that `jangbu reconcile` names as missing
+  jangbu migrate run migrate.toml --rescan --once
+
+It only reads the source, waits while the source or the cluster is unavailable, and ends after the cut-over.
+A row that is invalid or would be refused stops it before that row is sent. Its watermark is in
+migrate.toml.state; without that file it reads all rows again. Files are copied once.")]
+pub struct Arguments {
+    /// The migration's file.
+    config: PathBuf,
+    /// End when the rows that are there now are in the ledger.
+    #[arg(long)]
+    once: bool,
+    /// Give every row the time of its creation. Needed if the cluster has records that are later than the rows.
+    #[arg(long)]
+    no_dates: bool,
+    /// Read all rows again, and add those that are missing.
+    #[arg(long)]
+    rescan: bool,
+    /// The pause between polls.
+    #[arg(long, value_name = "DURATION", default_value = "200ms", value_parser = text::duration)]
+    interval: Duration,
+}
+
+/// A line of progress.
+#[derive(Default, Serialize)]
+struct Status {
+    accounts_created: u64,
+    transfers_created: u64,
+    rows_read: u64,
+    /// The longest that a row of this pass can have been in the source and not in the ledger, since the start of `run`.
+    lag_ms: u64,
+    watermark: Option<String>,
+}
+
+impl Arguments {
+    pub async fn run(self, global: &Global) -> Result<(), Failure> {
+        let (migration, client) = (Migration::read(&self.config)?, global.client()?);
+        let mut loader = Loader::new(Target { client: &client, patience: PATIENCE }, !self.no_dates);
+        if let Source::Files { .. } = migration.source {
+            let (began, (extract, _)) = (Instant::now(), migration.read_all().await?);
+            let loaded = loader.load(&extract, true).await?;
+            Status::of(&extract, &loaded, began, None).show(global.output)?;
+        } else if self.once {
+            self.follow(&migration, &mut loader, global.output).await?;
+        } else {
+            return persist(async || self.follow(&migration, &mut loader, global.output).await).await;
+        }
+        match loader.different.len() {
+            0 => Ok(()),
+            count => Err(Failure::new(Kind::Unhealthy, format!("{count} row(s) are in the ledger with other fields"))
+                .advise("the other rows were copied; `jangbu reconcile` shows the differences")),
+        }
+    }
+
+    async fn follow(&self, migration: &Migration, loader: &mut Loader<'_>, output: Output) -> Result<(), Failure> {
+        let mut follower = Follower::connect(migration).await?;
+        // The session of a follower that was just killed needs a moment to end.
+        if let Some(holder) = follower.try_lock(FOLLOWER_LOCK, Duration::from_secs(3)).await? {
+            // After a lost connection the lock may still be this command's own.
+            let kind = if loader.has_loaded { Kind::Unavailable } else { Kind::Conflict };
+            return Err(Failure::new(kind, format!("another `jangbu migrate run` follows this database: {holder}"))
+                .advise("end it first; the session of one that was cut off ends within half a minute"));
+        }
+        let (mut began, mut shown, mut sum) = (Instant::now(), None, Status::default());
+        loop {
+            follower.lock().await?;
+            if fence::standing(&follower.source, &migration.fence).await?.is_some() {
+                if self.rescan && !loader.has_loaded {
+                    return Err(Failure::new(Kind::Conflict, "the source is fenced, so nothing is copied any more")
+                        .advise("book a missing row in the ledger, with the id that `jangbu reconcile` names"));
+                }
+                output::note("the source is fenced: there is nothing more to follow");
+                return Ok(());
+            }
+            let previous = std::mem::replace(&mut began, Instant::now());
+            let (extract, loaded) = follower.pass(loader, self.rescan && !loader.has_loaded).await?;
+            follower.source.execute(&format!("SELECT pg_advisory_unlock({PASS_LOCK})")).await?;
+
+            let mut status = Status::of(&extract, &loaded, previous, follower.watermark.clone());
+            drop(extract);
+            status.accounts_created += sum.accounts_created;
+            status.transfers_created += sum.transfers_created;
+            status.lag_ms = status.lag_ms.max(sum.lag_ms);
+            let has_news = status.accounts_created + status.transfers_created > 0;
+            let is_due = |shown: Instant| has_news && (output == Output::Json || shown.elapsed() >= STATUS_INTERVAL);
+            sum = Status::default();
+            if shown.is_none_or(is_due) {
+                status.show(output)?;
+                shown = Some(Instant::now());
+            } else if has_news {
+                sum = status;
+            }
+            if self.once {
+                return Ok(());
+            }
+            interruption::progress("the ledger has the source's rows up to the last poll");
+            sleep(self.interval).await;
+        }
+    }
+}
+
+impl Status {
+    fn of(extract: &Extract, loaded: &Loaded, since: Instant, watermark: Option<String>) -> Status {
+        let Loaded { accounts_created, transfers_created, .. } = *loaded;
+        let (rows_read, lag_ms) = (extract.len() as u64, since.elapsed().as_millis() as u64);
+        Status { accounts_created, transfers_created, rows_read, lag_ms, watermark }
+    }
+
+    fn show(&self, output: Output) -> Result<(), Failure> {
+        if output == Output::Json {
+            return output::json_line(self);
+        }
+        let (accounts, transfers) = (text::grouped(self.accounts_created), text::grouped(self.transfers_created));
+        let watermark = self.watermark.as_ref().map(|at| format!(", watermark {at}")).unwrap_or_default();
+        let lag = self.lag_ms as f64 / 1e3;
+        output::line(&format!("created {accounts} accounts and {transfers} transfers; lag {lag:.1} s{watermark}"))
+    }
+}
+
+/// Plans and creates the rows of extracts.
+pub struct Loader<'a> {
+    target: Target<'a>,
+    keeps_dates: bool,
+    has_loaded: bool,
+    /// The rows that are in the ledger with other fields. They stop nothing, as no run can change them.
+    different: HashSet<String>,
+}
+
+impl<'a> Loader<'a> {
+    pub fn new(target: Target<'a>, keeps_dates: bool) -> Loader<'a> {
+        Loader { target, keeps_dates, has_loaded: false, different: HashSet::new() }
+    }
+
+    /// `is_all`: the extract has all rows of the source. Only then are dates kept.
+    async fn load(&mut self, extract: &Extract, is_all: bool) -> Result<Loaded, Failure> {
+        stop_at(&extract.problems)?;
+        let spinner = is_all.then(|| progress::spinner("trying the rows"));
+        let mut plan = Plan::of(extract, Some(self.target)).await?;
+        if is_all && self.keeps_dates {
+            match plan.keep_dates(extract, Some(self.target)).await {
+                // After the copy, rows get the cluster's time anyway.
+                Err(failure) if failure.kind == Kind::Conflict && self.has_loaded => {}
+                kept => kept?,
+            }
+        }
+        spinner.inspect(indicatif::ProgressBar::finish_and_clear);
+        for problem in plan.problems.extract_if(.., |problem| problem.kind == ProblemKind::Different) {
+            if self.different.insert(problem.to_string()) {
+                output::note(format!("warning: {problem}"));
+            }
+        }
+        stop_at(&plan.problems)?;
+        plan.check_chains(EVENTS_MAX)?;
+        if is_all && !self.has_loaded && !plan.transfers.is_empty() {
+            if !self.target.sees_all_ledgers().await? {
+                output::note(format!("warning: {OTHER_LEDGERS}"));
+            }
+            let dates = report::dates_text(plan.dated_after.is_some(), plan.dates_moved(extract));
+            output::note(format!("copying {} transfers; dates {dates}", text::grouped(plan.transfers.len() as u64)));
+        }
+        let loaded = run::run(extract, &plan, self.target, EVENTS_MAX).await?;
+        self.has_loaded = true;
+        Ok(loaded)
+    }
+}
+
+fn stop_at(problems: &[Problem]) -> Result<(), Failure> {
+    report::check(problems).map_err(|failure| {
+        let lines = report::first_lines(problems.iter().map(Problem::to_string), "`jangbu migrate assess` names all");
+        let message = [failure.message].into_iter().chain(lines).collect::<Vec<_>>().join("\n  ");
+        Failure::new(failure.kind, message).advise("correct the source or the queries, and run the command again")
+    })
+}
+
+/// Reads the source in passes.
+pub struct Follower<'a> {
+    pub source: Connection<'a>,
+    path: PathBuf,
+    watermark: Option<String>,
+    barrier: Option<Barrier>,
+    /// As of the last pass. Accounts have no position, so they are read again if their number changes.
+    pub accounts_count: Option<i64>,
+}
+
+/// A position that was the highest, and the transactions that can still add rows below it.
+struct Barrier {
+    position: String,
+    open: BTreeSet<String>,
+}
+
+/// The file beside migrate.toml.
+#[derive(Serialize, Deserialize)]
+struct Stored {
+    source: String,
+    watermark: String,
+    /// The ledger's latest change event when the watermark advanced.
+    cursor: String,
+}
+
+impl<'a> Follower<'a> {
+    pub async fn connect(migration: &'a Migration) -> Result<Follower<'a>, Failure> {
+        let source = migration.postgres()?.connect().await?;
+        if source.value("SELECT pg_is_in_recovery()").await? {
+            return Err(Failure::usage("source: it is a standby, which doesn't show open transactions")
+                .advise("name the primary"));
+        }
+        let path = migration.path.with_added_extension("state");
+        Ok(Follower { source, path, watermark: None, barrier: None, accounts_count: None })
+    }
+
+    /// Waits for the pass of another process to end, and keeps out the next.
+    pub async fn lock(&self) -> Result<(), Failure> {
+        let Some(holder) = self.try_lock(PASS_LOCK, Duration::from_secs(10)).await? else { return Ok(()) };
+        Err(Failure::new(Kind::Unavailable, format!("the migration's lock is held by {holder}"))
+            .advise("wait for that copy or cut-over to end, or end its session with pg_terminate_backend"))
+    }
+
+    /// Takes an advisory lock, or returns who has it.
+    async fn try_lock(&self, key: i64, wait: Duration) -> Result<Option<String>, Failure> {
+        let wait_ms = wait.as_millis();
+        match self.source.execute(&format!("SET LOCAL lock_timeout = {wait_ms}; SELECT pg_advisory_lock({key})")).await
+        {
+            Err(failure) if failure.kind == Kind::Unavailable => {}
+            locked => return locked.map(|()| None),
+        }
+        // Fails in its turn if it was the connection that failed.
+        let query = "SELECT pid, usename::text FROM pg_locks JOIN pg_stat_activity USING (pid) WHERE locktype = 'advisory' \
+            AND granted AND datname = current_database() AND classid = $1 AND objid = $2";
+        let holder = self.source.rows(query, &[&((key >> 32) as u32), &(key as u32)]).await?.pop();
+        Ok(Some(holder.map_or("a session that has just ended".into(), |row| {
+            format!("session {} of role {}", row.get::<_, i32>(0), row.get::<_, Option<&str>>(1).unwrap_or_default())
+        })))
+    }
+
+    /// Creates what the source has and the ledger lacks. Call `lock` first. Blocks on the source and on a quorum.
+    pub async fn pass(&mut self, loader: &mut Loader<'_>, rescan: bool) -> Result<(Extract, Loaded), Failure> {
+        self.watermark = self.stored_watermark(loader.target).await?;
+        if self.watermark.is_some() && self.source.highest_position(self.watermark.as_deref()).await?.is_none() {
+            // The source was restored, and draws these positions again.
+            (self.watermark, self.barrier) = (None, None);
+        }
+        let after = self.watermark.clone().filter(|_| !rescan);
+        if self.barrier.is_none() {
+            self.barrier = self.note_barrier().await?;
+        }
+        // Waiting a moment is cheaper than reading all rows twice.
+        let deadline = Instant::now() + if after.is_none() { Duration::from_secs(2) } else { Duration::ZERO };
+        while !self.has_settled().await? && Instant::now() < deadline {
+            sleep(Duration::from_millis(20)).await;
+        }
+        let settled = self.barrier.take_if(|barrier| barrier.open.is_empty());
+        let read = loop {
+            let unless_accounts_count = self.accounts_count.filter(|_| after.is_some());
+            let snapshot = self.source.read(Scope { after: after.as_deref(), unless_accounts_count }).await?;
+            self.accounts_count = Some(snapshot.accounts_count);
+            if self.barrier.is_none() {
+                self.barrier = self.note_barrier().await?;
+            }
+            match loader.load(&snapshot.extract, after.is_none()).await {
+                // One account may have come, and another gone.
+                Err(failure) if failure.kind == Kind::Conflict && unless_accounts_count == self.accounts_count => {
+                    self.accounts_count = None;
+                }
+                loaded => break (snapshot.extract, loaded?),
+            }
+        };
+        if let Some(Barrier { position, .. }) = settled.filter(|it| Some(&it.position) != self.watermark.as_ref()) {
+            self.store_watermark(position, loader.target).await?;
+        }
+        Ok(read)
+    }
+
+    /// `None` while the source has no transfer.
+    async fn note_barrier(&self) -> Result<Option<Barrier>, Failure> {
+        let Some(position) = self.source.highest_position(self.watermark.as_deref()).await? else { return Ok(None) };
+        Ok(Some(Barrier { position, open: self.open_transactions().await? }))
+    }
+
+    /// By their locks: a transaction that has only drawn from a sequence is in no snapshot. Without those of other databases,
+    /// and of autovacuum, which has no user.
+    async fn open_transactions(&self) -> Result<BTreeSet<String>, Failure> {
+        let query = "SELECT virtualxid FROM pg_locks WHERE locktype = 'virtualxid' AND granted AND pid <> pg_backend_pid() \
+            AND pid NOT IN (SELECT pid FROM pg_stat_activity WHERE datname <> current_database() OR usesysid IS NULL)";
+        Ok(self.source.column(query).await?.into_iter().collect())
+    }
+
+    async fn has_settled(&mut self) -> Result<bool, Failure> {
+        let open = self.open_transactions().await?;
+        // One of the barrier's transactions may have been prepared, which releases its lock. Asked second, so that none is missed.
+        let prepared = "SELECT transaction::text FROM pg_prepared_xacts WHERE database = current_database()";
+        let prepared: Vec<String> = self.source.column(prepared).await?;
+        let Some(barrier) = &mut self.barrier else { return Ok(true) };
+        barrier.open.retain(|transaction| open.contains(transaction));
+        barrier.open.extend(prepared);
+        Ok(barrier.open.is_empty())
+    }
+
+    async fn stored_watermark(&self, target: Target<'_>) -> Result<Option<String>, Failure> {
+        let bytes = match std::fs::read(&self.path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            bytes => bytes.during(|| self.path.display().to_string())?,
+        };
+        let stored = serde_json::from_slice::<Stored>(&bytes).ok();
+        let stored = stored.filter(|stored| stored.source == self.source.source.fingerprint());
+        let Some((Ok(cursor), watermark)) = stored.map(|it| (it.cursor.parse(), it.watermark)) else { return Ok(None) };
+        let filter = ChangeEventsFilter { limit: 1, ..ChangeEventsFilter::after(cursor) };
+        match target.client.get_change_events(&filter).await {
+            Err(ClientError::HistoryChanged { .. }) => Ok(None),
+            read => read.map(|_| Some(watermark)).map_err(connection::failure),
+        }
+    }
+
+    async fn store_watermark(&mut self, watermark: String, target: Target<'_>) -> Result<(), Failure> {
+        let cursor = retry(target.patience, || target.client.latest_cursor()).await?.to_string();
+        let stored = Stored { source: self.source.source.fingerprint(), watermark, cursor };
+        let bytes = serde_json::to_vec(&stored).map_err(io::Error::other)?;
+        atomic_file::replace(&self.path, &bytes, 0o644).during(|| self.path.display().to_string())?;
+        self.watermark = Some(stored.watermark);
+        Ok(())
+    }
+}

@@ -1,0 +1,137 @@
+//! `jangbu reconcile`: compares the ledger with a migration's source, or an account with a bank's statement.
+//!
+//! ```text
+//!     source       all rows and balances of a migration's source
+//!     statement    the rows of one account and period
+//!     difference   a line of the result, its CSV file, and the file of accepted differences
+//! ```
+//!
+//! Invariants
+//! * It writes to neither side.
+
+pub mod difference;
+pub mod source;
+pub mod statement;
+
+use std::{path::PathBuf, time::Duration};
+
+use clap::Args;
+use serde::Serialize;
+
+use self::difference::{Accepted, Difference, IN_TRANSIT};
+use crate::{
+    connection::Global,
+    error::{Failure, Kind},
+    import::{PATIENCE, ReadingOptions, plan::Target, report::first_lines},
+    migrate::config::Migration,
+    output, text,
+};
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  jangbu reconcile migrate.toml --out differences.csv
+  jangbu reconcile migrate.toml -o json > manifest.json
+  jangbu reconcile statement.csv --account 41 --day 2026-12-24 --utc-offset +09:00 --grace 2d \\
+    --scale 2 --map id=Reference --map signed_amount=Amount --map timestamp=Date
+
+It names what is missing in the ledger, extra in the ledger or different, and each balance that differs; then
+the exit code is 3. It only reads, and both sides can stay in use.")]
+pub struct Arguments {
+    /// A migration's file; with --account, a bank's statement as CSV.
+    file: PathBuf,
+    /// Where to write the differences, as CSV. Default: differences.csv beside the file, if there are any.
+    #[arg(long, value_name = "FILE")]
+    out: Option<PathBuf>,
+    /// Known differences: rows of such a file, each with a reason.
+    #[arg(long, value_name = "FILE")]
+    accept: Option<PathBuf>,
+    /// How long to wait for `migrate run` or `migrate back` to make progress, before rows count as missing or extra.
+    #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = text::duration, conflicts_with = "account")]
+    wait: Duration,
+    #[command(flatten)]
+    statement: statement::Options,
+    #[command(flatten)]
+    reading: ReadingOptions,
+}
+
+#[derive(Serialize)]
+struct Report<S> {
+    #[serde(flatten)]
+    summary: S,
+    /// How many differences were left out, as known.
+    accepted: usize,
+    differences: Vec<Difference>,
+}
+
+impl Arguments {
+    pub async fn run(self, global: &Global) -> Result<(), Failure> {
+        let accepted = Accepted::read(self.accept.as_deref())?;
+        if self.statement.account.is_some() {
+            let compared =
+                statement::compare(&self.statement, &self.file, self.reading.reading()?, &global.client()?).await?;
+            return self.finish(global, compared.summary.pairs(), compared.summary, compared.differences, &accepted);
+        }
+        if self.reading != ReadingOptions::default()
+            || self.file.extension().is_some_and(|it| it.eq_ignore_ascii_case("csv"))
+        {
+            return Err(Failure::usage("a statement needs --account")
+                .advise("the options of a migration's files are in its `import_options`"));
+        }
+        let (migration, client) = (Migration::read(&self.file)?, global.client()?);
+        let (manifest, differences) =
+            source::compare(&migration, Target { client: &client, patience: PATIENCE }, self.wait).await?;
+        self.finish(global, manifest.pairs(), manifest, differences, &accepted)
+    }
+
+    fn finish(
+        &self,
+        global: &Global,
+        mut pairs: Vec<(&str, String)>,
+        summary: impl Serialize,
+        mut differences: Vec<Difference>,
+        accepted: &Accepted,
+    ) -> Result<(), Failure> {
+        let accepted = accepted.remove_from(&mut differences);
+        let count = differences.iter().filter(|difference| difference.kind != IN_TRANSIT).count();
+        let out = self.out.clone().unwrap_or_else(|| self.file.with_file_name("differences.csv"));
+        if self.out.is_some() || count > 0 || difference::is_unexplained(&out) {
+            difference::write(&out, &differences, [Some(&self.file), self.accept.as_ref()].into_iter().flatten())?;
+        }
+        pairs.extend((accepted > 0).then(|| ("accepted differences", text::grouped(accepted as u64))));
+        pairs.push(("differences", text::grouped(count as u64)));
+        output::show(global.output, &Report { summary, accepted, differences }, |report| {
+            let lines =
+                first_lines(report.differences.iter().map(Difference::to_string), "the file and -o json have all");
+            [output::pairs(pairs)].into_iter().chain(lines).collect::<Vec<_>>().join("\n")
+        })?;
+        match count {
+            0 => Ok(()),
+            _ => Err(Failure::new(Kind::Unhealthy, format!("{count} difference(s), listed in {}", out.display()))
+                .advise("correct them; to accept one, copy the header and its row to another file, fill in the reason, and pass that as --accept")),
+        }
+    }
+}
+
+/// Fails unless the source and the ledger agree. Blocks on both.
+pub async fn require_agreement(
+    migration: &Migration,
+    target: Target<'_>,
+    wait: Duration,
+    accepted: &Accepted,
+) -> Result<(), Failure> {
+    let (_, mut differences) = source::compare(migration, target, wait).await?;
+    accepted.remove_from(&mut differences);
+    fail_with(&differences)
+}
+
+/// Fails if there are differences, and names the first.
+pub fn fail_with(differences: &[Difference]) -> Result<(), Failure> {
+    if differences.is_empty() {
+        return Ok(());
+    }
+    let lines = first_lines(differences.iter().map(Difference::to_string), "`jangbu reconcile` names all");
+    let message = format!("the source and the ledger differ:\n  {}", lines.collect::<Vec<_>>().join("\n  "));
+    Err(Failure::new(Kind::Unhealthy, message).advise(
+        "only one side may be written to, and `jangbu migrate run` must follow until the cut-over; `jangbu reconcile` writes the file for --accept",
+    ))
+}

@@ -1,0 +1,358 @@
+//! Compares all rows and balances of a migration's source with the ledger, while both are in use.
+//!
+//! ```text
+//!     note the ledger's position ─► take a snapshot of the source ─► read the ledger's change events from the start
+//! ```
+//!
+//! Whatever the ledger had at that position must be in the snapshot, or it is extra. Whatever is in the snapshot must reach
+//! the ledger, or it is missing. A transfer that is in neither is later than both, and is taken out of the ledger's balances.
+//! So neither side needs a lock or a pause.
+//!
+//! Invariants
+//! * A side that lags can cause a difference, but never hide one.
+
+use std::{
+    collections::{BTreeSet, HashMap},
+    ops::RangeInclusive,
+    time::{Duration, Instant},
+};
+
+use jangbu_archive::import::extract::{ControlTotals, Extract, Record, posted};
+use jangbu_client::ChangeEvent;
+use jangbu_ledger::{Account, AccountId, ChangeEventsFilter, Cursor, EVENTS_MAX, QueryFilter, Transfer};
+use serde::Serialize;
+use tokio::time::sleep;
+use xxhash_rust::xxh3::Xxh3;
+
+use super::difference::Difference;
+use crate::{
+    error::Failure,
+    import::{
+        self,
+        compare::{self, Field, Sums, account_key, money},
+        plan::Target,
+    },
+    migrate::{
+        config::{Migration, Source},
+        fence::Position,
+    },
+    progress,
+    retry::retry,
+    text,
+};
+
+/// The default of `--wait`: a failover and a few polls.
+pub const WAIT: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// What was compared.
+#[derive(Serialize)]
+pub struct Manifest {
+    /// PostgreSQL's; `None` of files.
+    snapshot: Option<String>,
+    /// The ledger's position before the snapshot.
+    cursor: String,
+    log_index: u64,
+    control_totals: ControlTotals,
+    /// XXH3-128 of a line `ID BALANCE` for each account in the order of ids: the ledger's balances, in the source's unit.
+    balances_digest: String,
+}
+
+impl Manifest {
+    pub fn pairs(&self) -> Vec<(&'static str, String)> {
+        let totals = &self.control_totals;
+        let mut pairs =
+            vec![("accounts", text::grouped(totals.accounts)), ("transfers", text::grouped(totals.transfers))];
+        pairs.extend(
+            totals.ledgers.iter().map(|it| ("sum in ledger units", format!("{} in ledger {}", it.amount, it.ledger))),
+        );
+        pairs.extend(self.snapshot.clone().map(|snapshot| ("source's snapshot", snapshot)));
+        pairs.extend([("ledger's cursor", self.cursor.clone()), ("digest of balances", self.balances_digest.clone())]);
+        pairs
+    }
+}
+
+/// Blocks on the source and on a quorum. Waits for the side that lags until it has made no progress for `wait`.
+pub async fn compare(
+    migration: &Migration,
+    target: Target<'_>,
+    wait: Duration,
+) -> Result<(Manifest, Vec<Difference>), Failure> {
+    let (position, log_index) = now(target).await?;
+    let wait = match wait_for_back(migration, position, wait).await? {
+        true => wait,
+        false => Duration::ZERO,
+    };
+    let (extract, snapshot) = migration.read_all().await?;
+    if extract.accounts.is_empty() {
+        let why = extract.problems.first().map(|problem| format!(": {problem}")).unwrap_or_default();
+        return Err(Failure::usage(format!("the source has no account to compare{why}")));
+    }
+    let ledgers = import::ledgers(&extract);
+    let mut comparison = Comparison::new(&extract, position.cursor);
+    let (bar, mut cursor) = (progress::bar("comparing", extract.len() as u64), Cursor::START);
+    let (mut left, mut progressed) = (usize::MAX, Instant::now());
+    loop {
+        let filter = events(&ledgers, cursor);
+        let page = retry(target.patience, || target.client.get_change_events(&filter)).await?.value;
+        page.events
+            .iter()
+            .filter(|it| ledgers.contains(&it.transfer.ledger))
+            .try_for_each(|it| comparison.event(it))?;
+        bar.set_position((extract.len() - comparison.unseen_count) as u64);
+        cursor = page.cursor;
+        if page.has_more && cursor.next_number() < position.cursor.next_number() {
+            continue;
+        }
+        comparison.look_up_accounts(target).await?;
+        let now_left = comparison.unseen_count + comparison.unseen_accounts.len();
+        if now_left < left {
+            (left, progressed) = (now_left, Instant::now());
+        }
+        if left == 0 || progressed.elapsed() >= wait {
+            break;
+        }
+        if !page.has_more {
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+    bar.finish_and_clear();
+    let listed: BTreeSet<AccountId> = extract.accounts.iter().map(|row| row.account.id).collect();
+    each_account(target, &ledgers, 1..=position.log_time, |account| {
+        if !listed.contains(&account.id) {
+            comparison.differences.push(of_account("extra", &extract, account.id));
+        }
+    })
+    .await?;
+    let (differences, balances_digest) = comparison.finish()?;
+    let (cursor, control_totals) = (position.cursor.to_string(), extract.control_totals());
+    Ok((Manifest { snapshot, cursor, log_index, control_totals, balances_digest }, differences))
+}
+
+/// The ledger's position, and its log index. Blocks on a quorum.
+pub async fn now(target: Target<'_>) -> Result<(Position, u64), Failure> {
+    let cursor = retry(target.patience, || target.client.latest_cursor()).await?;
+    let at = retry(target.patience, || target.client.lookup_accounts(&[AccountId::ZERO])).await?.at;
+    Ok((Position { cursor, log_time: at.timestamp }, at.log_index))
+}
+
+/// If the source is fenced, waits for `back` to reach this position. Returns whether it is the ledger that may lag.
+async fn wait_for_back(migration: &Migration, goal: Position, wait: Duration) -> Result<bool, Failure> {
+    let Source::Postgres(postgres) = &migration.source else { return Ok(false) };
+    let (source, mut last, mut progressed) = (postgres.connect().await?, None, Instant::now());
+    while let Some(position) = Position::read(&source, &migration.fence).await? {
+        if last.replace(position) != Some(position) {
+            progressed = Instant::now();
+        }
+        let has_arrived =
+            position.cursor.next_number() >= goal.cursor.next_number() && position.log_time >= goal.log_time;
+        if has_arrived || progressed.elapsed() >= wait {
+            break;
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+    Ok(true)
+}
+
+/// Selects the change events of these ledgers; of several, those of others too.
+pub fn events(ledgers: &BTreeSet<u32>, after: Cursor) -> ChangeEventsFilter {
+    let ledger = ledgers.first().filter(|_| ledgers.len() == 1).copied().unwrap_or(0);
+    ChangeEventsFilter { ledger, ..ChangeEventsFilter::after(after) }
+}
+
+/// Visits the accounts of these ledgers that have one of these timestamps. Blocks on a quorum.
+pub async fn each_account(
+    target: Target<'_>,
+    ledgers: &BTreeSet<u32>,
+    timestamps: RangeInclusive<u64>,
+    mut visit: impl FnMut(Account),
+) -> Result<(), Failure> {
+    let (timestamp_min, timestamp_max) = timestamps.into_inner();
+    for ledger in ledgers.iter().copied() {
+        let mut filter =
+            QueryFilter { ledger, timestamp_min, timestamp_max, limit: EVENTS_MAX as u32, ..QueryFilter::default() };
+        while filter.timestamp_min <= timestamp_max {
+            let page = retry(target.patience, || target.client.query_accounts(&filter)).await?.value;
+            filter.timestamp_min = page.last().map_or(timestamp_max, |last| last.timestamp) + 1;
+            page.into_iter().for_each(&mut visit);
+        }
+    }
+    Ok(())
+}
+
+struct Comparison<'a> {
+    extract: &'a Extract,
+    /// The events before this number happened before the snapshot.
+    earlier_count: u64,
+    /// By the index of a transfer's row: whether the ledger has its id.
+    seen: Vec<bool>,
+    unseen_count: usize,
+    /// Indexes of accounts' rows.
+    unseen_accounts: Vec<usize>,
+    sums: HashMap<AccountId, AccountSums>,
+    differences: Vec<Difference>,
+}
+
+#[derive(Clone, Copy, Default)]
+struct AccountSums {
+    rows: Sums,
+    /// The account's own, after the last change event that was read.
+    ledger: Sums,
+    /// What transfers that are later than the snapshot have added to them.
+    later: Sums,
+}
+
+impl<'a> Comparison<'a> {
+    fn new(extract: &'a Extract, before_snapshot: Cursor) -> Comparison<'a> {
+        Comparison {
+            extract,
+            earlier_count: before_snapshot.next_number(),
+            seen: vec![false; extract.len()],
+            unseen_count: extract.len(),
+            unseen_accounts: (0..extract.accounts.len()).collect(),
+            sums: extract.account_keys.keys().map(|id| (*id, AccountSums::default())).collect(),
+            differences: Vec::new(),
+        }
+    }
+
+    fn event(&mut self, event: &ChangeEvent) -> Result<(), Failure> {
+        for account in [&event.debit_account, &event.credit_account] {
+            self.sums.entry(account.id).or_default().ledger = Sums::of(account);
+        }
+        let found = &event.transfer;
+        match self.extract.find(found.id) {
+            _ if !event.kind.records_transfer() => {}
+            Some(index) => {
+                let row = self.extract.row(index)?;
+                (self.seen[index], self.unseen_count) = (true, self.unseen_count - 1);
+                let fields = compare::transfers(self.extract, &row.transfer, found);
+                // A balancing row leaves its amount to the ledger.
+                self.post(if fields.is_empty() { found } else { &row.transfer }, |sums| &mut sums.rows);
+                let different =
+                    || Difference { key: row.key.clone(), line: row.line, ..of_transfer("different", found) };
+                self.differences.extend(fields.into_iter().map(|field| with_field(different(), field)));
+            }
+            None if event.number < self.earlier_count => {
+                let ledger = money(i128::try_from(found.amount.0).ok(), self.extract.scale);
+                self.differences.push(Difference { field: "amount".into(), ledger, ..of_transfer("extra", found) });
+            }
+            None => self.post(found, |sums| &mut sums.later),
+        }
+        Ok(())
+    }
+
+    fn post(&mut self, transfer: &Transfer, side: fn(&mut AccountSums) -> &mut Sums) {
+        for (id, added) in Sums::postings(transfer, posted(transfer)) {
+            let sums = side(self.sums.entry(id).or_default());
+            *sums = sums.plus(added);
+        }
+    }
+
+    async fn look_up_accounts(&mut self, target: Target<'_>) -> Result<(), Failure> {
+        let extract = self.extract;
+        for indexes in std::mem::take(&mut self.unseen_accounts).chunks(EVENTS_MAX) {
+            let found = target.accounts(indexes.iter().map(|index| extract.accounts[*index].account.id)).await?;
+            for (index, row) in indexes.iter().map(|index| (*index, &extract.accounts[*index])) {
+                let Some(found) = found.get(&row.account.id) else {
+                    self.unseen_accounts.push(index);
+                    continue;
+                };
+                let different = || Difference { line: row.line, ..of_account("different", extract, found.id) };
+                let fields = compare::accounts(extract, &row.account, found);
+                self.differences.extend(fields.into_iter().map(|field| with_field(different(), field)));
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds what is invalid or missing, and the balances. Returns the differences, and the digest of the ledger's balances.
+    fn finish(mut self) -> Result<(Vec<Difference>, String), Failure> {
+        let extract = self.extract;
+        self.differences.extend(extract.problems.iter().map(|problem| Difference {
+            kind: "invalid",
+            record: problem.record.name(),
+            key: problem.key.clone(),
+            line: problem.line,
+            source: problem.reason.clone(),
+            ..Difference::default()
+        }));
+        for row in self.unseen_accounts.iter().map(|index| &extract.accounts[*index]) {
+            self.differences.push(Difference { line: row.line, ..of_account("missing", extract, row.account.id) });
+        }
+        for (index, _) in std::mem::take(&mut self.seen).into_iter().enumerate().filter(|(_, is_seen)| !is_seen) {
+            let row = extract.row(index)?;
+            self.post(&row.transfer, |sums| &mut sums.rows);
+            let (field, source) = ("amount".into(), money(i128::try_from(row.transfer.amount.0).ok(), extract.scale));
+            self.differences.push(Difference {
+                key: row.key,
+                line: row.line,
+                field,
+                source,
+                ..of_transfer("missing", &row.transfer)
+            });
+        }
+
+        let recorded: HashMap<AccountId, i128> =
+            extract.accounts.iter().filter_map(|it| Some((it.account.id, it.balance?))).collect();
+        let (mut ids, mut digest): (Vec<AccountId>, _) = (self.sums.keys().copied().collect(), Xxh3::new());
+        ids.sort_unstable();
+        for id in ids {
+            let AccountSums { rows, ledger, later } = self.sums[&id];
+            let ledger = Sums {
+                debits: ledger.debits.saturating_sub(later.debits),
+                credits: ledger.credits.saturating_sub(later.credits),
+            };
+            let balances =
+                Balances { recorded: recorded.get(&id).copied(), rows: Some(rows), ledger: ledger.balance() };
+            self.differences.extend(balances.difference(extract, id));
+            if extract.account_keys.contains_key(&id) {
+                digest.update(format!("{id} {}\n", money(ledger.balance(), extract.scale)).as_bytes());
+            }
+        }
+        Ok((self.differences, format!("{:032x}", digest.digest128())))
+    }
+}
+
+/// The three balances of an account. Which of them agree shows whose error a difference is.
+pub struct Balances {
+    pub recorded: Option<i128>,
+    /// The sums of the source's rows; `None` if they weren't read.
+    pub rows: Option<Sums>,
+    /// `None` if it is beyond what a source can record.
+    pub ledger: Option<i128>,
+}
+
+impl Balances {
+    pub fn difference(&self, extract: &Extract, id: AccountId) -> Option<Difference> {
+        let (rows, money) = (self.rows.map(Sums::balance), |amount| money(amount, extract.scale));
+        let differs =
+            rows.is_some_and(|rows| rows != self.ledger) || self.recorded.is_some_and(|it| Some(it) != self.ledger);
+        differs.then(|| Difference {
+            source: rows.map(money).unwrap_or_default(),
+            ledger: money(self.ledger),
+            recorded: self.recorded.map(|recorded| money(Some(recorded))).unwrap_or_default(),
+            difference: money(
+                self.ledger.zip(self.recorded.or(rows.flatten())).and_then(|(ledger, it)| it.checked_sub(ledger)),
+            ),
+            ..of_account("balance", extract, id)
+        })
+    }
+}
+
+fn of_account(kind: &'static str, extract: &Extract, id: AccountId) -> Difference {
+    Difference {
+        kind,
+        record: Record::Account.name(),
+        key: account_key(extract, id),
+        id: id.to_string(),
+        ..Difference::default()
+    }
+}
+
+fn of_transfer(kind: &'static str, transfer: &Transfer) -> Difference {
+    Difference { kind, record: Record::Transfer.name(), id: transfer.id.to_string(), ..Difference::default() }
+}
+
+fn with_field(difference: Difference, Field { name, source, ledger }: Field) -> Difference {
+    Difference { field: name.into(), source, ledger, ..difference }
+}

@@ -1,0 +1,752 @@
+"""End-to-end tests of `jangbu migrate` and `jangbu reconcile`. run.sh runs them."""
+
+import csv
+import json
+import signal
+import tempfile
+import threading
+import time
+import unittest
+import uuid
+from pathlib import Path
+
+from bank import ACCOUNTS, BACK, LEDGER, TRANSFERS, Bank, Load, Proxy, Session, balance, postgres, reads, run
+from harness import wait_for
+
+#: Beyond 64 bits and a double's precision, like the ids of Jangbu's libraries.
+LARGE_ID = 2**127 + 1
+#: The margin is what a busy machine may add to a pause.
+PAUSE_MAX_S, MARGIN_S = 1, 1.5
+#: The statements by which `cutover` locks the tables, and commits.
+LOCKS, COMMIT = b"CREATE TRIGGER", b"CREATE TRIGGER.*COMMIT"
+#: The advisory lock that `cutover` takes after its reconciliation.
+PASS_LOCK = 0x6A61_6E67_6275_0002
+
+
+def wait_for_transfer(bank, follower, id):
+    wait_for(f"transfer {id} in the ledger", lambda: follower.check_running() or bank.has_transfer(id))
+
+
+def copy_under_faults(bank, kills, open_s=0):
+    """Copies and follows under load, while follower and leader are killed and a transaction holds an early position."""
+
+    def catch_up():
+        wait_for_transfer(bank, follower, load.wait_for_payments())
+
+    load, follower = Load(bank), bank.start("run")
+    wait_for_transfer(bank, follower, 1)
+    follower.crash_and_restart()  # with more history than a request holds, in the middle of the copy
+    catch_up()
+
+    # It has only drawn a position, so it has no transaction id and is in no snapshot.
+    slow, opened = Session(bank), time.monotonic()
+    (position,) = slow("BEGIN; SELECT nextval('positions')")
+    for _ in range(kills):
+        catch_up()
+        bank.jangbu("dev", "kill", "leader")
+        bank.jangbu("dev", "restart")
+        catch_up()
+        follower.crash_and_restart()
+    catch_up()
+    while time.monotonic() < opened + open_s:
+        catch_up()
+    catch_up()
+    slow(f"SELECT apply_payment({LARGE_ID}, 2, 3, 7, {position}); COMMIT")
+    wait_for_transfer(bank, follower, LARGE_ID)
+    assert reads(follower)[-1]["rows_read"] < bank.payments, "the watermark must spare the history"
+
+    follower.stop()
+    (bank.directory / "migrate.toml.state").unlink()
+    follower = bank.start("run")
+    catch_up()
+    load.stop()
+    follower.stop()
+    bank.copy()
+    bank.assert_equal(dated=bank.payments)
+
+
+def plant_errors(bank):
+    """Makes a complete copy differ in 100 transfers. Returns the lines that must be reported, as `named` does."""
+    others = bank.wallets - 1
+    doubled, off_by_one, swapped, raised = (range(first, first + 20) for first in range(others + 1, others + 81, 20))
+    dropped, raised = range(2**90, 2**90 + 20), raised[:10]
+    lowered = [id + others for id in raised]
+
+    def among(ids):
+        return f"id IN ({', '.join(map(str, ids))})"
+
+    bank.create(bank.sql(f"SELECT id + {2**100}, payer, payee, (amount * 100)::int FROM payments WHERE {among(doubled)}"))
+    for id in dropped:
+        bank.sql(f"SELECT apply_payment({id}, 2, 3, 1)")
+    bank.sql(f"UPDATE payments SET amount = amount + 0.01 WHERE {among([*off_by_one, *raised])}")
+    bank.sql(f"UPDATE payments SET amount = amount - 0.01 WHERE {among(lowered)}")
+    bank.sql(f"UPDATE payments SET payer = payee, payee = payer WHERE {among(swapped)}")
+
+    lines = [("missing", id, "") for id in dropped] + [("extra", id + 2**100, "") for id in doubled]
+    lines += [("different", id, "amount") for id in [*off_by_one, *raised, *lowered]]
+    lines += [("different", id, field) for id in swapped for field in ("debit_account_id", "credit_account_id")]
+    ledger = {row["id"]: str(balance(row)) for row in bank.export()("accounts")}
+    for row in bank.sql("SELECT id, (wallets.balance * 100)::bigint, (sums.balance * 100)::bigint FROM wallets JOIN sums USING (id)"):
+        id, recorded, summed = row.split(",")
+        if not recorded == summed == ledger[id]:
+            lines.append(("balance", int(id), ""))
+    return sorted(lines)
+
+
+def named(report):
+    return sorted(
+        (line["kind"], int(line["id"]), line["field"] if line["kind"] == "different" else "") for line in report["differences"]
+    )
+
+
+def listed(bank):
+    """The rows of differences.csv."""
+    return list(csv.DictReader((bank.directory / "differences.csv").read_text("utf-8-sig").splitlines()))
+
+
+def write_accepted(bank, rows, reason="known"):
+    """Returns the file for `--accept`."""
+    with open(bank.directory / "accepted.csv", "w", newline="") as file:
+        writer = csv.DictWriter(file, rows[0])
+        writer.writeheader()
+        writer.writerows(row | dict(reason=reason) for row in rows)
+    return file.name
+
+
+def pay_in_jangbu(bank, count, first=LARGE_ID):
+    others = bank.wallets - 1
+    bank.create(f"{first + n},{2 + n % others},{2 + (n + 1) % others},{1 + n % 199}" for n in range(count))
+
+
+def wait_for_count(bank, back, count):
+    wait_for(f"{count} payments in PostgreSQL", lambda: back.check_running() or bank.count() >= count)
+
+
+def cut_over_after(bank, action):
+    """Starts `cutover`, and calls `action` between its reconciliation and its fence."""
+    bank.sql(f"SELECT pg_advisory_lock({PASS_LOCK})")
+    cutover = bank.start("cutover")
+    wait_for("the wait for the lock", lambda: cutover.check_running() or bank.has_waiter("locktype = 'advisory'"))
+    action()
+    bank.sql(f"SELECT pg_advisory_unlock({PASS_LOCK})")
+    return cutover
+
+
+class Case(unittest.TestCase):
+    def bank(self, **options):
+        bank = Bank(**options)
+        self.addCleanup(bank.close)
+        return bank.__enter__()
+
+    def copied_bank(self, **options):
+        """With the role that may fence."""
+        bank = self.bank(**options)
+        bank.configure("owner")
+        bank.copy()
+        return bank
+
+    def assert_empty(self, bank):
+        self.assertEqual(json.loads(bank.jangbu("account", "list", "--ledger", LEDGER)), [])
+
+
+class Assess(Case):
+    def problems(self, report):
+        return sorted((problem["kind"], problem["record"], problem["key"]) for problem in report["problems"])
+
+    def test_each_wrong_row_and_balance_is_named_and_nothing_is_written(self):
+        bank = self.bank()
+        report = bank.assess()
+        self.assertEqual((report["problems"], report["end_balances_that_differ"], report["warnings"]), ([], [], []))
+        self.assertEqual((report["control_totals"]["accounts"], report["control_totals"]["transfers"]), (20, 100))
+
+        bank.sql("UPDATE wallets SET balance = balance + 0.01 WHERE id = 9")
+        (wrong,) = bank.assess(code=3)["end_balances_that_differ"]
+        self.assertEqual((wrong["key"], wrong["recorded"], wrong["balance"]), ("9", "100013.11", "100013.10"))
+
+        bank.sql(
+            """ALTER TABLE payments DROP CONSTRAINT payments_pkey;
+            INSERT INTO payments VALUES (901, 2, 3, 'NaN'), (50, 2, 3, 1), (903, 2, 77, 1), (904, 2, 2, 1), (905, 2, 3, 1e9)"""
+        )
+        before = bank.dump()
+        report = bank.assess(code=3)
+        self.assertEqual(sorted(key for _, _, key in self.problems(report)), ["50", "901", "903", "904", "905"])
+        problems = {problem["key"]: problem for problem in report["problems"]}
+        for key, kind, reason in [
+            ("50", "invalid", "id"),
+            ("901", "invalid", "NaN"),
+            ("903", "refused", "credit_account_not_found"),
+            ("905", "refused", "exceeds_credits"),
+        ]:
+            self.assertEqual(problems[key]["kind"], kind)
+            self.assertIn(reason, problems[key]["reason"])
+        self.assertEqual(bank.dump(), before)
+        self.assert_empty(bank)
+
+    def test_a_row_whose_balance_does_not_add_up_is_named(self):
+        bank = self.bank(payments=0)
+        bank.sql(
+            """ALTER TABLE payments ADD payee_balance numeric(20, 2);
+            INSERT INTO wallets VALUES (1, true, -15), (2, false, 15);
+            INSERT INTO payments (id, payer, payee, amount, payee_balance)
+            VALUES (1, 1, 2, 1, 1), (2, 1, 2, 2, 3), (3, 1, 2, 3, 6.01), (4, 1, 2, 4, 10.01), (5, 1, 2, 5, NULL)"""
+        )
+        bank.configure(transfers=TRANSFERS.replace(" FROM", ", payee_balance AS credit_balance_after FROM"))
+        report = bank.assess(code=3)
+        self.assertEqual(self.problems(report), [("balance_after", "transfer", "3")])
+        self.assertIn("6.01", report["problems"][0]["reason"])
+
+    def test_text_and_a_position_that_cannot_be_followed_well_are_warned_of(self):
+        bank = self.bank(payments=2_000)
+        memo = "CASE id WHEN 70 THEN repeat('가', 86) ELSE repeat('가', 85) END"  # 255 bytes fit
+        bank.configure(transfers=TRANSFERS.replace(" FROM", f", {memo} AS memo FROM"))
+        report = bank.assess(code=3)
+        self.assertEqual(self.problems(report), [("invalid", "transfer", "70")])
+        (warning,) = report["warnings"]
+        self.assertIn("erased", warning)
+
+        bank.configure()
+        bank.sql("DROP INDEX payments_by_seq")
+        (warning,) = bank.assess()["warnings"]
+        self.assertIn("index", warning)
+        bank.sql("CREATE INDEX ON payments (seq); ALTER SEQUENCE positions CACHE 50")
+        (warning,) = bank.assess()["warnings"]
+        self.assertIn("positions", warning)
+
+    def test_a_union_of_filtered_branches_needs_only_their_index(self):
+        bank = self.bank(payments=2_000)
+        bank.configure(transfers=f"{TRANSFERS} WHERE payer = 1 UNION ALL {TRANSFERS} WHERE payer <> 1")
+        self.assertEqual(bank.assess()["warnings"], [])
+        bank.sql("DROP INDEX payments_by_seq")
+        (warning,) = bank.assess()["warnings"]
+        self.assertIn("index", warning)
+
+
+class Source(Case):
+    def test_a_query_cannot_write_even_with_a_role_that_may(self):
+        bank = self.bank()
+        bank.sql("CREATE FUNCTION writes() RETURNS bool LANGUAGE sql AS 'UPDATE wallets SET balance = 0 RETURNING true'")
+        before = bank.dump()
+        bank.configure("owner", transfers=f"{TRANSFERS} WHERE (SELECT writes())")
+        for command in ("migrate assess", "migrate run --once", "reconcile", "migrate cutover"):
+            self.assertIn("read-only", bank.command("jangbu", *command.split(), "migrate.toml", code=None).stderr)
+        self.assertEqual(bank.dump(), before)
+
+    def test_a_malformed_source_never_shows_its_password(self):
+        for source in [
+            "host=127.0.0.1 password=Top Secret=x",
+            "postgresql+psycopg://bank:Secret@127.0.0.1/bank?sslmode=require",
+            " postgres://bank:Secret@127.0.0.1/bank?sslmode=require",
+        ]:
+            with self.subTest(source), tempfile.TemporaryDirectory() as directory:
+                Path(directory, "migrate.toml").write_text(f"source = '{source}'\naccounts = 'a'\ntransfers = 't'\n")
+                refused = run("jangbu", "migrate", "assess", "migrate.toml", code=2, cwd=directory)
+                self.assertNotIn("Secret", refused.stdout + refused.stderr)
+                self.assertIn("source", refused.stderr)
+
+    def test_a_linked_row_of_a_query_is_invalid(self):
+        bank = self.bank()
+        bank.configure(transfers=TRANSFERS.replace(" FROM", ", CASE id WHEN 70 THEN 'linked' END AS flags FROM"))
+        self.assertRegex(bank.copy(code=2).stderr, "transfer 70.*linked")
+        self.assert_empty(bank)
+
+    def test_tls_accepts_only_a_certificate_of_the_named_authority(self):
+        bank = self.bank()
+        own, other = (str(postgres().directory / f"{name}-ca.crt") for name in ("server", "other"))
+        bank.configure("remote", parameters="?sslmode=require")
+        self.assertEqual(bank.assess(PGSSLROOTCERT=own)["control_totals"]["transfers"], 100)
+        bank.configure("reader", parameters="?sslmode=require")  # PostgreSQL would let it fall back to plain text
+        self.assertIn("certificate", bank.migrate("assess", code=None, PGSSLROOTCERT=other).stderr)
+        bank.migrate("assess", code=None)
+
+    def test_csv_files_are_assessed_copied_and_reconciled(self):
+        bank = self.bank()
+
+        def dump_files():
+            for name, query in dict(a=ACCOUNTS, t=TRANSFERS.replace("SELECT id", "SELECT id AS nr")).items():
+                bank.sql(f"\\copy ({query} ORDER BY 1) TO '{bank.directory / name}.csv' CSV HEADER\n")
+
+        dump_files()
+        options = ["--map", "id=nr", "--map", "timestamp=timestamp"]
+        files = dict(accounts_file="a.csv", transfers_file="t.csv", import_options=options)
+        bank.configure(source=None, accounts=None, transfers=None, fence=None, back=None, **files)
+        self.assertEqual(bank.assess()["problems"], [])
+        bank.migrate("run")
+        bank.assert_equal(dated=100)
+        self.assertEqual(bank.reconcile()["differences"], [])
+
+        bank.sql("SELECT apply_payment(101, 2, 3, 1)")
+        dump_files()
+        report = bank.reconcile("--wait", "100ms", code=3)
+        self.assertEqual(named(report), [("balance", 2, ""), ("balance", 3, ""), ("missing", 101, "")])
+        self.assertEqual([line["line"] for line in report["differences"] if line["kind"] == "missing"], [102])
+
+
+class Run(Case):
+    def test_a_live_copy_survives_kills_and_a_long_transaction(self):
+        copy_under_faults(self.bank(wallets=200, payments=17_000, nodes=3), kills=1)
+
+    def test_a_row_is_held_back_until_its_credit_has_come(self):
+        bank = self.bank()
+        spend_then_earn = "INSERT INTO wallets VALUES ({0}); INSERT INTO payments VALUES ({0}1, {0}, 2, 5), ({0}2, 2, {0}, 5)"
+        bank.sql(spend_then_earn.format(50))
+        self.assertEqual(bank.assess()["held_back"], 1)
+        bank.copy()
+        bank.sql(spend_then_earn.format(60))
+        bank.copy()
+        bank.assert_equal(dated=100)
+
+    def test_a_refused_row_stops_the_follower_and_keeps_its_id_usable(self):
+        bank = self.bank()
+        follower = bank.start("run")
+        wait_for_transfer(bank, follower, 100)
+        bank.sql(
+            """BEGIN; INSERT INTO wallets VALUES (50); SELECT apply_payment(777001, 2, 3, 1);
+            INSERT INTO payments VALUES (777002, 50, 2, 5); COMMIT"""
+        )
+        self.assertIn("777002", follower.finish(7))
+        self.assertFalse(bank.has_transfer(777001))
+
+        bank.sql("INSERT INTO payments VALUES (777003, 2, 50, 'NaN')")
+        self.assertIn("777003", bank.copy(code=2).stderr)
+        bank.sql("UPDATE payments SET amount = 5 WHERE id = 777003")
+        bank.copy()
+        bank.assert_equal()
+
+    def test_a_second_follower_is_refused_and_a_rescan_finds_rows_below_the_watermark(self):
+        bank = self.bank()
+        follower = bank.start("run")
+        wait_for_transfer(bank, follower, 100)
+        wait_for("the watermark", (bank.directory / "migrate.toml.state").exists)
+        second = bank.migrate("run", code=7)
+        self.assertEqual(second.stdout, "", "a second follower must not read")
+        (session,) = bank.sql("SELECT DISTINCT pid FROM pg_locks WHERE locktype = 'advisory' AND granted")
+        self.assertIn(f"session {session} of role reader", second.stderr)
+        follower.stop()
+
+        bank.sql("SELECT apply_payment(777001, 2, 3, 1, 5)")
+        bank.copy()
+        self.assertFalse(bank.has_transfer(777001))
+        bank.copy("--rescan")
+        bank.assert_equal()
+        bank.sql("UPDATE payments SET amount = 2 WHERE id = 777001")
+        self.assertIn("777001", bank.copy("--rescan", code=3).stderr)
+
+    def test_positions_that_a_restored_source_draws_again_are_read(self):
+        bank = self.copied_bank()
+        self.assertEqual(json.loads((bank.directory / "migrate.toml.state").read_text())["watermark"], "100")
+        bank.sql("DELETE FROM payments WHERE seq > 90; SELECT setval('positions', 90); SELECT apply_payment(101, 2, 3, 1)")
+        bank.copy()
+        self.assertTrue(bank.has_transfer(101))
+
+    def test_a_payment_that_is_older_than_a_copied_wallet_does_not_stop_the_follower(self):
+        bank = self.bank()
+        slow = Session(bank)
+        slow("BEGIN; SELECT apply_payment(101, 2, 3, 1)")  # keeps the follower without a watermark
+        follower = bank.start("run")
+        wait_for_transfer(bank, follower, 100)
+        wait_for("an old transaction", lambda: slow("SELECT clock_timestamp() > now() + '1 s'") == ["t"])
+        bank.sql("INSERT INTO wallets VALUES (50)")
+        wait_for("wallet 50 in the ledger", lambda: follower.check_running() or len(reads(follower)) > 1)
+        self.assertEqual((reads(follower)[1]["accounts_created"], reads(follower)[1]["watermark"]), (1, None))
+        slow("COMMIT")
+        wait_for_transfer(bank, follower, 101)
+
+    def test_a_payment_that_is_older_than_a_copied_wallet_does_not_stop_a_restart(self):
+        bank = self.copied_bank()
+        bank.sql("INSERT INTO wallets VALUES (50)")
+        bank.copy()
+        bank.sql("SELECT apply_payment(101, 2, 3, 1); UPDATE payments SET created_at = now() - interval '1 minute' WHERE id = 101")
+        (bank.directory / "migrate.toml.state").unlink()
+        bank.copy()
+        bank.assert_equal(dated=100)
+
+    def test_dates_are_given_up_only_on_request(self):
+        bank = self.bank()
+        bank.pay(1)  # in another ledger
+        self.assertTrue(any("--no-dates" in warning for warning in bank.assess()["warnings"]))
+        self.assertIn("--no-dates", bank.copy(code=7).stderr)
+        self.assert_empty(bank)
+        bank.copy("--no-dates")
+        self.assertEqual(bank.reconcile()["differences"], [])
+
+
+class Reconcile(Case):
+    def test_exactly_the_planted_errors_are_named_and_can_be_accepted(self):
+        bank = self.bank(wallets=200, payments=1_000)
+        bank.copy()
+        bank.reconcile()
+        self.assertFalse((bank.directory / "differences.csv").exists())
+
+        planted = plant_errors(bank)
+        before = bank.dump(), bank.jangbu("events", "--latest-cursor")
+        self.assertEqual(named(bank.reconcile("--wait", "100ms", code=3)), planted)
+        self.assertEqual((bank.dump(), bank.jangbu("events", "--latest-cursor")), before)
+        rows = listed(bank)
+        self.assertEqual(len(rows), len(planted))
+
+        def accept(rows, code, reason="known"):
+            file = write_accepted(bank, rows, reason)
+            return bank.command("jangbu", "reconcile", "migrate.toml", "--wait", "100ms", "--accept", file, code=code).stdout
+
+        self.assertEqual(json.loads(accept(rows, code=0))["accepted"], len(planted))
+        accept(rows, code=None, reason="")
+        left = json.loads(accept([row for row in rows if row["field"] != "debit_account_id"], code=3))
+        self.assertEqual(named(left), [line for line in planted if line[2] == "debit_account_id"])
+
+        # An accepted difference doesn't cover a larger one.
+        _, id, _ = next(line for line in planted if line[2] == "amount")
+        bank.sql(f"UPDATE payments SET amount = amount + 1 WHERE id = {id}")
+        self.assertIn(("different", id, "amount"), named(json.loads(accept(rows, code=3))))
+
+    def test_a_clean_run_empties_the_differences_of_an_earlier_one(self):
+        bank = self.copied_bank()
+        bank.sql("SELECT apply_payment(101, 2, 3, 1)")
+        bank.reconcile("--wait", "100ms", code=3)
+        self.assertEqual(len(listed(bank)), 3)
+        bank.copy()
+        bank.reconcile()
+        self.assertEqual(listed(bank), [])
+
+    def test_five_runs_under_load_name_nothing(self):
+        bank = self.bank()
+        load, follower = Load(bank), bank.start("run")
+        wait_for_transfer(bank, follower, 100)
+        counts = set()
+        for _ in range(5):
+            load.wait_for_payments()
+            report = bank.reconcile()
+            self.assertEqual(report["differences"], [])
+            counts.add(report["control_totals"]["transfers"])
+        self.assertEqual(len(counts), 5)
+
+
+class Cutover(Case):
+    def test_under_load_it_leaves_equal_books_and_ends_the_follower(self):
+        bank = self.copied_bank()
+        load, follower = Load(bank), bank.start("run")
+        wait_for_transfer(bank, follower, load.wait_for_payments())
+        report = json.loads(bank.migrate("cutover").stdout)
+        self.assertEqual((report["fenced"], report["already"], report["accounts_compared"]), (True, False, 20))
+        follower.finish()
+        bank.assert_equal(dated=100)
+        self.assertLess(load.stop(), 5 + MARGIN_S)
+        bank.assert_equal()
+        self.assertTrue(json.loads(bank.migrate("cutover").stdout)["already"])
+        self.assertIn("fenced", bank.copy("--rescan", code=7).stderr)
+
+    def test_a_hold_that_escapes_the_follower_shows_in_the_pending_debits(self):
+        bank = self.bank()
+        bank.sql("ALTER TABLE wallets ADD held numeric(20, 2) DEFAULT 0; ALTER TABLE payments ADD flags text")
+        accounts, transfers = ACCOUNTS.replace(" FROM", ", held AS debits_pending FROM"), TRANSFERS.replace(" FROM", ", flags FROM")
+        bank.configure("owner", accounts=accounts, transfers=transfers)
+        bank.copy()
+        hold = "UPDATE wallets SET held = 5 WHERE id = 17; INSERT INTO payments VALUES (101, 17, 3, 5, now(), 1, 'pending')"
+        self.assertRegex(cut_over_after(bank, lambda: bank.sql(hold)).finish(3), "account 17.*debits_pending")
+        self.assertFalse(bank.has_fence())
+        bank.copy("--rescan")
+        self.assertEqual(json.loads(bank.migrate("cutover").stdout)["accounts_with_holds"], 2)
+
+    def test_it_outlasts_an_autovacuum_of_a_fenced_table(self):
+        bank = self.copied_bank()
+        bank.configure("owner", fence=["wallets", "payments", "journal"])
+        throttled = "fillfactor = 10, autovacuum_vacuum_cost_delay = 100, autovacuum_vacuum_cost_limit = 1"
+        # A session that ends reports its rows to autovacuum at once.
+        run("psql", "-X", "-c", f"CREATE TABLE journal WITH ({throttled}) AS SELECT generate_series(1, 50000)", bank.address)
+        self.addCleanup(postgres().administer, "ALTER SYSTEM RESET autovacuum_naptime", "SELECT pg_reload_conf()")
+        postgres().administer("ALTER SYSTEM SET autovacuum_naptime = 1", "SELECT pg_reload_conf()")
+        wait_for("autovacuum", lambda: bank.count("pg_locks WHERE relation = 'journal'::regclass AND mode ~ 'UpdateExclusive'"))
+        bank.migrate("cutover")
+        self.assertTrue(bank.has_fence())
+
+    def test_a_table_of_accounts_outside_the_fence_is_warned_of(self):
+        bank = self.bank()
+        bank.configure("owner", fence=["payments"])
+        self.assertRegex(bank.migrate("cutover", "--dry-run").stderr, "warning.*wallets")
+
+    def test_a_query_may_read_the_fenced_table_through_a_function(self):
+        bank = self.bank()
+        bank.sql("CREATE FUNCTION history() RETURNS SETOF payments LANGUAGE plpgsql AS 'BEGIN RETURN QUERY TABLE payments; END'")
+        bank.configure("owner", transfers=TRANSFERS.replace("FROM payments", "FROM history()"))
+        bank.copy()
+        bank.migrate("cutover")
+        self.assertTrue(bank.has_fence())
+
+    def test_the_fence_stops_every_write_of_the_owner(self):
+        bank = self.copied_bank()
+        bank.sql(
+            """CREATE TABLE journal (n int) PARTITION BY RANGE (n);
+            CREATE TABLE journal_all PARTITION OF journal DEFAULT; INSERT INTO journal VALUES (1)"""
+        )
+        bank.configure("owner", fence=["wallets", "payments", "journal"])
+        before = bank.dump()
+        self.assertIn("jangbu_fence", bank.migrate("cutover", "--dry-run").stdout)
+        self.assertEqual(bank.dump(), before)
+
+        bank.migrate("cutover")
+        before = bank.dump()
+        for statement in [
+            "SELECT apply_payment(101, 2, 3, 1)",
+            "INSERT INTO payments VALUES (101, 2, 3, 1, now(), 101)",
+            "UPDATE wallets SET balance = 0",
+            "DELETE FROM payments",
+            "TRUNCATE payments",
+            "INSERT INTO journal VALUES (2)",
+            "INSERT INTO journal_all VALUES (2)",
+            "DELETE FROM journal_all",
+            "TRUNCATE journal_all",
+        ]:
+            self.assertIn("jangbu", run("psql", "-X", "-c", statement, bank.address, code=1).stderr.lower())
+        self.assertEqual(bank.dump(), before)
+
+
+class Stranger(Case):
+    """The role `reader` can create objects, and tries to write through the migration."""
+
+    def setUp(self):
+        self.source = self.copied_bank()
+        self.source.sql(f"GRANT CREATE ON DATABASE {self.source.name} TO reader")
+
+    def sql(self, statements, code=0):
+        return run("psql", "-X", "-c", statements, postgres().address(self.source.name, "reader"), code=code)
+
+    def test_its_schema_is_not_taken_for_the_fence(self):
+        bank = self.source
+        schema = """CREATE SCHEMA jangbu_migration;
+            CREATE FUNCTION jangbu_migration.writes() RETURNS text LANGUAGE plpgsql AS $$ BEGIN
+                SET default_transaction_read_only = off;
+                IF current_setting('transaction_read_only') = 'off' THEN UPDATE public.wallets SET balance = 0; END IF;
+                RETURN '0-0';
+            END $$;
+            CREATE VIEW jangbu_migration.state AS SELECT jangbu_migration.writes() AS cursor, 0::bigint AS log_time;
+            GRANT USAGE ON SCHEMA jangbu_migration TO PUBLIC; GRANT SELECT ON jangbu_migration.state TO PUBLIC"""
+        with self.subTest("created while cutover waits"):
+            self.assertIn("belongs to reader", cut_over_after(bank, lambda: self.sql(schema)).finish(7))
+        for command in ("reconcile --wait 1s", "migrate cutover"):
+            with self.subTest(command):
+                self.assertIn("belongs to reader", bank.command("jangbu", *command.split(), "migrate.toml", code=7).stderr)
+        self.assertEqual(bank.count("pg_trigger WHERE tgname ~ '^jangbu'"), 0)
+        bank.assert_equal()
+
+    def test_its_operators_are_not_called(self):
+        bank = self.source
+        bank.sql("GRANT CREATE ON SCHEMA public TO PUBLIC; GRANT INSERT ON payments TO reader")
+        with self.subTest("assess warns"):
+            self.assertIn("REVOKE CREATE ON SCHEMA public", "".join(bank.assess()["warnings"]))
+        self.sql(
+            """CREATE FUNCTION fails(text, bigint) RETURNS text LANGUAGE plpgsql AS $$ BEGIN RAISE 'it was called'; END $$;
+            CREATE OPERATOR public.|| (LEFTARG = text, RIGHTARG = bigint, FUNCTION = fails);
+            CREATE FUNCTION agrees(name, name) RETURNS bool LANGUAGE sql AS 'SELECT true';
+            CREATE OPERATOR public.= (LEFTARG = name, RIGHTARG = name, FUNCTION = agrees)"""
+        )
+        bank.migrate("cutover")
+        with self.subTest("by reconcile"):
+            self.assertEqual(bank.reconcile()["differences"], [])
+        with self.subTest("by the fence"):
+            write = "SET search_path = public, pg_catalog; SET jangbu.back = on; INSERT INTO payments VALUES (101, 2, 3, 1, now(), 101)"
+            self.assertIn("is fenced", self.sql(write, code=1).stderr)
+
+
+class FailedCutover(Case):
+    """A fault hits `cutover` under load. The writers go on in time, and a second `cutover` succeeds."""
+
+    def setUp(self):
+        self.source = bank = self.copied_bank()
+        self.proxy = bank.enter_context(Proxy())
+        self.load, follower = Load(bank), bank.start("run")
+        wait_for_transfer(bank, follower, self.load.wait_for_payments(1))
+        bank.configure("owner", port=self.proxy.port)
+
+    def start(self):
+        self.cutover = self.source.start("cutover", "--pause-max", f"{PAUSE_MAX_S * 1000:.0f}ms")
+        return self.cutover
+
+    def interrupt(self, message, pattern, fault):
+        has_struck = threading.Event()
+        self.proxy.before(message, pattern, lambda: (fault(), has_struck.set()))
+        self.start()
+        wait_for("the fault", lambda: has_struck.wait(0.1) or self.cutover.child.poll() is not None)
+        self.assertTrue(has_struck.wait(1), self.cutover.output())
+
+    def assert_writers_go_on(self, pause_min_s=0):
+        self.load.wait_for_payments()
+        pause = self.load.stop()
+        self.assertTrue(pause_min_s < pause < PAUSE_MAX_S + MARGIN_S, f"the writers waited {pause} s")
+        self.assertFalse(self.source.has_fence())
+
+    def repeat(self, already=False):
+        self.proxy.close()  # on a dead link, PostgreSQL's keepalives would end the sessions
+        self.assertEqual(self.source.has_fence(), already)
+        self.source.configure("owner")
+        self.assertEqual(json.loads(self.source.migrate("cutover").stdout)["already"], already)
+        self.assertTrue(self.source.has_fence())
+        self.source.assert_equal()
+
+    def test_killed_with_the_locks(self):
+        self.interrupt("response", LOCKS, lambda: self.cutover.child.kill())
+        self.assert_writers_go_on()
+        self.repeat()
+
+    def test_suspended_with_the_locks(self):
+        self.interrupt("response", LOCKS, lambda: self.cutover.child.send_signal(signal.SIGSTOP))
+        self.assert_writers_go_on(PAUSE_MAX_S / 4)
+        self.cutover.child.send_signal(signal.SIGCONT)
+        self.cutover.finish(4)
+        self.repeat()
+
+    def test_cut_off_with_the_locks(self):
+        self.interrupt("response", LOCKS, self.proxy.cut)
+        self.assert_writers_go_on(PAUSE_MAX_S / 4)
+        self.cutover.finish(4)
+        self.repeat()
+
+    def test_cut_off_before_its_commit(self):
+        self.interrupt("request", COMMIT, self.proxy.cut)
+        self.assert_writers_go_on(PAUSE_MAX_S / 4)
+        self.cutover.finish(6)
+        self.repeat()
+
+    def test_cut_off_after_its_commit(self):
+        self.interrupt("response", COMMIT, self.proxy.cut)
+        self.cutover.finish(6)
+        self.assertLess(self.load.stop(), PAUSE_MAX_S + MARGIN_S)
+        self.repeat(already=True)
+
+    def test_behind_a_long_transaction(self):
+        writer = Session(self.source)
+        self.interrupt("request", LOCKS, lambda: writer("BEGIN; SELECT apply_payment(101, 2, 3, 1)"))
+        self.cutover.finish(4)
+        self.assert_writers_go_on()
+        writer("COMMIT")
+        self.repeat()
+
+    def test_with_a_balance_that_changes_just_before_the_locks(self):
+        change = "UPDATE wallets SET balance = balance + {} WHERE id = 17".format
+        self.interrupt("request", LOCKS, lambda: self.source.sql(change(0.01)))
+        self.assertIn("account 17", self.cutover.finish(3))
+        self.assert_writers_go_on()
+        self.source.migrate("cutover", code=3)
+        self.source.sql(change(-0.01))
+        self.repeat()
+
+
+class Back(Case):
+    def fenced_bank(self, **options):
+        bank = self.copied_bank(**options)
+        bank.migrate("cutover")
+        return bank
+
+    def test_each_payment_comes_back_once_through_kills(self):
+        bank = self.fenced_bank()
+        pay_in_jangbu(bank, 300)
+        before = bank.dump()
+        self.assertIn("apply_payment", bank.migrate("back", "--dry-run").stdout)
+        bank.migrate("back", "--finish", "--dry-run")
+        self.assertEqual(bank.dump(), before)
+
+        # It is killed within a transaction, after the payments before that of wallet 19.
+        holder = Session(bank)
+        holder("BEGIN; SELECT FROM wallets WHERE id = 19 FOR UPDATE")
+        back = bank.start("back")
+        wait_for("the wait for wallet 19", lambda: back.check_running() or bank.has_waiter("locktype = 'transactionid'"))
+        back.stop()
+        holder("COMMIT")
+        back.start()
+        wait_for_count(bank, back, 400)
+        back.crash_and_restart()
+
+        bank.jangbu("account", "create", "--id", LARGE_ID, "--ledger", LEDGER, "--code", 1, "--debits-must-not-exceed-credits")
+        bank.transfer(LARGE_ID - 1, 2, LARGE_ID, 1234)
+        wait_for_count(bank, back, 401)
+        self.assertEqual(bank.reconcile()["differences"], [])
+        run("psql", "-X", "-c", "SELECT apply_payment(101, 2, 3, 1)", bank.address, code=1)
+
+        pay_in_jangbu(bank, 300, first=2 * 10**30)
+        bank.migrate("back", "--finish")
+        back.finish()
+        self.assertFalse(bank.has_fence())
+        self.assertEqual(bank.count(), 701)
+        bank.assert_equal()
+        bank.sql("SELECT apply_payment(101, 2, 3, 1)")
+
+    def test_a_missing_row_that_is_booked_by_hand_does_not_come_back(self):
+        bank = self.copied_bank()
+        bank.sql("SELECT apply_payment(101, 2, 3, 1, 5)")  # below the watermark
+        bank.reconcile("--wait", "100ms", code=3)
+        bank.migrate("cutover", "--accept", write_accepted(bank, listed(bank)))
+        self.assertFalse(bank.has_transfer(101))
+        bank.transfer(101, 2, 3, 100)
+        bank.transfer(102, 2, 3, 200)
+        bank.migrate("back", "--finish")
+        bank.assert_equal()
+
+    def test_a_hold_without_a_statement_is_never_booked_as_a_payment(self):
+        bank = self.fenced_bank()
+        bank.transfer(101, 2, 3, 100)
+        bank.transfer(102, 2, 3, 200, "--pending")
+        bank.transfer(103, 2, 3, 300)
+        for options in ([], ["--finish"]):
+            self.assertIn("pending", bank.migrate("back", *options, code=7).stderr)
+            self.assertEqual(bank.sql("SELECT id FROM payments WHERE id > 100"), ["101"])
+        self.assertTrue(bank.has_fence())
+
+    def test_a_difference_keeps_the_fence(self):
+        bank = self.fenced_bank()
+        bank.transfer(101, 2, 3, 100)
+        bank.configure("owner", back=BACK | dict(transfer=f"{BACK['transfer']} WHERE false"))
+        bank.migrate("back", "--finish", code=None)
+        self.assertEqual(bank.count(), 100)
+        without_balances = "INSERT INTO payments VALUES ($1::key, $2::key, $3::key, $4::numeric)"
+        bank.configure("owner", back=BACK | dict(transfer=without_balances))
+        bank.migrate("back", "--finish", code=3)
+        self.assertTrue(bank.has_fence())
+
+    def test_a_statement_that_books_another_payment_commits_nothing(self):
+        bank = self.fenced_bank()
+        bank.transfer(101, 2, 3, 100)
+        for right, wrong in [("$1::key", "999"), ("$2::key, $3::key", "$3::key, $2::key"), ("$4::numeric", "0.01")]:
+            bank.configure("owner", back=BACK | dict(transfer=BACK["transfer"].replace(right, wrong)))
+            self.assertIn("transfer 101", bank.migrate("back", "--finish", code=7).stderr)
+            self.assertEqual(bank.count(), 100)
+        bank.configure("owner")
+        bank.migrate("back", "--finish")
+        bank.assert_equal()
+
+    def test_it_stops_when_the_ledger_has_lost_payments_that_came_back(self):
+        bank = self.fenced_bank()
+        bank.jangbu("backup", "run", "backup")
+        pay_in_jangbu(bank, 3)
+        back = bank.start("back")
+        wait_for_count(bank, back, 103)
+        bank.restore("backup", node=2)
+        pay_in_jangbu(bank, 5, first=2 * 10**30)
+        back.finish(7)
+        self.assertIn("history", bank.migrate("back", "--finish", code=7).stderr.lower())
+        self.assertEqual(bank.count(), 103)
+        self.assertTrue(bank.has_fence())
+
+    def there_and_back(self, key, wallets, **settings):
+        """The first wallet pays n to the nth other one. In Jangbu each returns 0.25. Returns the bank, and their ids in Jangbu."""
+        bank = self.bank(payments=0, key=key)
+        bank.configure("owner", **settings)
+        bank.sql(f"INSERT INTO wallets VALUES ('{wallets[0]}', true)")
+        for n, wallet in enumerate(wallets[1:], 1):
+            bank.sql(f"INSERT INTO wallets VALUES ('{wallet}'); SELECT apply_payment('{wallet}', '{wallets[0]}', '{wallet}', {n})")
+        bank.copy()
+        bank.migrate("cutover")
+        ids = {balance(row): int(row["id"]) for row in bank.export()("accounts")}
+        first, *others = (ids[cents] for cents in sorted(ids))
+        bank.create(f"{LARGE_ID + n},{id},{first},25" for n, id in enumerate(others))
+        bank.migrate("back", "--finish")
+        expected = [f"{wallet},{n}.75" for n, wallet in enumerate(wallets[1:])]
+        self.assertEqual(bank.sql("SELECT id, balance FROM wallets WHERE NOT may_overdraw ORDER BY balance"), expected)
+        return bank, [first, *others]
+
+    def test_text_ids_go_there_and_back(self):
+        bank, ids = self.there_and_back("text", ["bank", "1_23", "12_3", "123", "0123", "지갑 7"], text_ids=True)
+        self.assertEqual(ids[3], 123)
+        for key, id in [("123", 123), ("0123", ids[4]), ("지갑 7", ids[5])]:
+            self.assertEqual(json.loads(bank.jangbu("account", "show", f"text:{key}"))[0]["id"], str(id))
+
+    def test_uuids_go_there_and_back(self):
+        wallets = [uuid.uuid4() for _ in range(3)]
+        self.assertEqual(self.there_and_back("uuid", wallets)[1], [wallet.int for wallet in wallets])
