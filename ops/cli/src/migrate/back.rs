@@ -98,7 +98,12 @@ impl Arguments {
             has_seen_fence = true;
             while back.apply_page().await?.has_more || !self.finish {}
             reconcile::require_agreement(&migration, target, Duration::ZERO, &accepted).await?;
-            if back.apply_page().await?.has_changes {
+            // Events of other ledgers can fill any number of pages.
+            let mut page = Page { has_changes: false, has_more: true };
+            while page.has_more && !page.has_changes {
+                page = back.apply_page().await?;
+            }
+            if page.has_changes {
                 return Err(Failure::new(Kind::Conflict, "the ledger is still written to; the fence stands")
                     .advise("revoke the application's credential, and run the command again"));
             }
@@ -183,10 +188,16 @@ impl<'a> Back<'a> {
             next.cursor = events.last().map_or(self.position.cursor, ChangeEvent::cursor);
         }
         self.begin(next).await?;
-        // What the source has already was missing at the cut-over, and was booked in the ledger by hand.
-        for account in accounts.iter().filter(|account| !self.extract.account_keys.contains_key(&account.id)) {
-            self.apply_account(account).await?;
+        // An imported account can be dated before the position; then its first event shows it.
+        let named = events.iter().flat_map(|event| [&event.debit_account, &event.credit_account]);
+        for account in accounts.iter().chain(named) {
+            if !self.extract.account_keys.contains_key(&account.id) {
+                self.apply_account(account).await?;
+                let key = self.account_key(account.id);
+                self.extract.account_keys.insert(account.id, key);
+            }
         }
+        // What the source has already was missing at the cut-over, and was booked in the ledger by hand.
         for event in
             events.iter().filter(|it| !it.kind.records_transfer() || self.extract.find(it.transfer.id).is_none())
         {

@@ -104,7 +104,7 @@ async fn tables(source: &Connection<'_>, fence: &[String]) -> Result<Vec<Table>,
 
 /// The statements that create a fence, without their `COMMIT`.
 pub struct Creation {
-    /// Blocks neither readers nor writers.
+    /// Blocks neither readers nor writers, unless they use `LOCK TABLE`.
     pub prepare: String,
     /// Blocks the writers of the tables. It is one statement, so that no time is left to the client without a timeout.
     pub raise: String,
@@ -122,7 +122,7 @@ impl Creation {
         let prepare = format!(
             "BEGIN;
 SET LOCAL idle_in_transaction_session_timeout = {pause_ms};
--- Blocks no writer, and waits long enough for PostgreSQL to cancel an autovacuum.
+-- Blocks no INSERT, UPDATE or DELETE, and waits long enough for PostgreSQL to cancel an autovacuum.
 SET LOCAL lock_timeout = '5s';
 LOCK TABLE {names} IN SHARE UPDATE EXCLUSIVE MODE;
 SET LOCAL lock_timeout = {lock_ms};
@@ -167,7 +167,7 @@ async fn check_covers(source: &Connection<'_>, fenced: &[Table]) -> Result<(), F
         source.execute("BEGIN").await?;
         source.rows(&format!("SELECT * FROM {query} LIMIT 1"), &[]).await.map_err(within(setting))?;
         let locked = "SELECT DISTINCT relation::regclass::text FROM pg_locks JOIN pg_class ON pg_class.oid = relation \
-            WHERE pid = pg_backend_pid() AND relkind IN ('r', 'p') AND relnamespace <> 'pg_catalog'::regnamespace::oid";
+            WHERE pid = pg_backend_pid() AND relkind IN ('r', 'p', 'm', 'f') AND relnamespace <> 'pg_catalog'::regnamespace::oid";
         let mut open: Vec<String> = source.column(locked).await?;
         source.execute("COMMIT").await?;
         let covered_count = open.extract_if(.., |name| fenced.iter().any(|table| table.name == *name)).count();
