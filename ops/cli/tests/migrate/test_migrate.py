@@ -463,6 +463,14 @@ class Cutover(Case):
         bank.configure("owner", fence=["payments"])
         self.assertRegex(bank.migrate("cutover", "--dry-run").stderr, "warning.*wallets")
 
+    def test_queries_that_read_only_materialized_views_are_refused(self):
+        bank = self.bank()
+        bank.sql(f"CREATE MATERIALIZED VIEW accounts AS {ACCOUNTS}; CREATE MATERIALIZED VIEW transfers AS {TRANSFERS}")
+        bank.configure("owner", accounts="TABLE accounts", transfers="TABLE transfers")
+        bank.copy()
+        self.assertIn("reads transfers", bank.migrate("cutover", code=2).stderr)
+        self.assertFalse(bank.has_fence())
+
     def test_a_query_may_read_the_fenced_table_through_a_function(self):
         bank = self.bank()
         bank.sql("CREATE FUNCTION history() RETURNS SETOF payments LANGUAGE plpgsql AS 'BEGIN RETURN QUERY TABLE payments; END'")
@@ -679,6 +687,17 @@ class Back(Case):
         bank.migrate("back", "--finish")
         bank.assert_equal()
 
+    def test_an_account_imported_with_an_earlier_date_comes_back(self):
+        bank = self.fenced_bank()
+        (date,) = bank.sql("SELECT current_date - 7")  # after the history, and before the cut-over
+        (bank.directory / "a.csv").write_text(f"id,ledger,code,flags\n50,{LEDGER},1,debits_must_not_exceed_credits\n")
+        (bank.directory / "t.csv").write_text(
+            f"id,debit_account_id,credit_account_id,amount,ledger,code,timestamp\n101,2,50,100,{LEDGER},1,{date}T00:00:00Z\n"
+        )
+        bank.jangbu("import", "t.csv", "--format", "csv", "--accounts", "a.csv")
+        bank.migrate("back", "--finish")
+        self.assertEqual(bank.sql("SELECT balance FROM wallets WHERE id = 50"), ["1.00"])
+
     def test_a_hold_without_a_statement_is_never_booked_as_a_payment(self):
         bank = self.fenced_bank()
         bank.transfer(101, 2, 3, 100)
@@ -698,6 +717,31 @@ class Back(Case):
         without_balances = "INSERT INTO payments VALUES ($1::key, $2::key, $3::key, $4::numeric)"
         bank.configure("owner", back=BACK | dict(transfer=without_balances))
         bank.migrate("back", "--finish", code=3)
+        self.assertTrue(bank.has_fence())
+
+    def test_a_late_payment_behind_events_of_another_ledger_keeps_the_fence(self):
+        bank, other = self.bank(), LEDGER + 2
+        # With two ledgers in the source, `back` reads the events of all ledgers.
+        bank.sql("INSERT INTO wallets VALUES (50)")
+        accounts = ACCOUNTS.replace(f"{LEDGER} AS", f"{LEDGER} + (id = 50)::int AS")
+        # The query takes this lock once payment 101 has come back, which is first in the reconciliation.
+        gate = "SELECT count(pg_advisory_xact_lock_shared(1)::text) FROM payments WHERE id = 101"
+        bank.configure("owner", accounts=f"{accounts} WHERE ({gate}) >= 0")
+        bank.copy()
+        bank.migrate("cutover")
+        bank.transfer(101, 2, 3, 100)
+        bank.sql("SELECT pg_advisory_lock(1)")
+        back = bank.start("back", "--finish")
+        wait_for("the reconciliation", lambda: back.check_running() or bank.has_waiter("locktype = 'advisory'"))
+
+        for id in (61, 62):
+            bank.jangbu("account", "create", "--id", id, "--ledger", other, "--code", 1)
+        rows = "".join(f"{1000 + n},61,62,1,{other},1\n" for n in range(600))  # more than a page of `back`
+        (bank.directory / "t.csv").write_text(f"id,debit_account_id,credit_account_id,amount,ledger,code\n{rows}")
+        bank.jangbu("import", "t.csv", "--format", "csv")
+        bank.transfer(102, 2, 3, 200)
+        bank.sql("SELECT pg_advisory_unlock(1)")
+        self.assertIn("still written to", back.finish(7))
         self.assertTrue(bank.has_fence())
 
     def test_a_statement_that_books_another_payment_commits_nothing(self):
