@@ -12,7 +12,7 @@
 #       web        the console and the voucher page, in a browser
 #       budget     instructions, allocations and bytes written for each transfer
 #       sim        every scenario of the simulation, and four minutes of seeds
-#   ops/test.sh all        the default and all of these, as CI runs them; half an hour
+#   ops/test.sh all        the default and all of these, as CI runs them
 #   ops/test.sh nightly    advisories, all faults, fuzzing, planted bugs, fresh seeds with openraft's assertions; hours, as root
 #
 # One test: cargo test --release -p CRATE NAME. The exit code is 1 if a stage failed, 2 for an unknown suite.
