@@ -72,7 +72,7 @@ impl Command {
 }
 
 /// Starts the work again whenever the source or the cluster was unavailable.
-async fn persist(mut work: impl AsyncFnMut() -> Result<(), Failure>) -> Result<(), Failure> {
+async fn persist<T>(mut work: impl AsyncFnMut() -> Result<T, Failure>) -> Result<T, Failure> {
     loop {
         match work().await {
             Err(failure) if matches!(failure.kind, Kind::Unavailable | Kind::OutcomeUnknown) => {

@@ -112,26 +112,17 @@ impl Arguments {
     }
 }
 
-/// Fails unless the source and the ledger agree. Blocks on both.
-pub async fn require_agreement(
-    migration: &Migration,
-    target: Target<'_>,
-    wait: Duration,
-    accepted: &Accepted,
-) -> Result<(), Failure> {
-    let (_, mut differences) = source::compare(migration, target, wait).await?;
-    accepted.remove_from(&mut differences);
-    fail_with(&differences)
-}
-
-/// Fails if there are differences, and names the first.
-pub fn fail_with(differences: &[Difference]) -> Result<(), Failure> {
-    if differences.is_empty() {
-        return Ok(());
+impl Accepted {
+    /// Fails unless all these differences are accepted, and names the first of the others.
+    pub fn require_all(&self, mut differences: Vec<Difference>) -> Result<(), Failure> {
+        self.remove_from(&mut differences);
+        if differences.is_empty() {
+            return Ok(());
+        }
+        let lines = first_lines(differences.iter().map(Difference::to_string), "`jangbu reconcile` names all");
+        let message = format!("the source and the ledger differ:\n  {}", lines.collect::<Vec<_>>().join("\n  "));
+        Err(Failure::new(Kind::Unhealthy, message).advise(
+            "only one side may be written to, and `jangbu migrate run` must follow until the cut-over; `jangbu reconcile` writes the file for --accept",
+        ))
     }
-    let lines = first_lines(differences.iter().map(Difference::to_string), "`jangbu reconcile` names all");
-    let message = format!("the source and the ledger differ:\n  {}", lines.collect::<Vec<_>>().join("\n  "));
-    Err(Failure::new(Kind::Unhealthy, message).advise(
-        "only one side may be written to, and `jangbu migrate run` must follow until the cut-over; `jangbu reconcile` writes the file for --accept",
-    ))
 }

@@ -3,6 +3,7 @@
 //! Invariants
 //! * Each change is applied once: its statement and the position commit together, and only if the position is the one read.
 //! * A statement commits only if the query of transfers then returns the payment.
+//! * `--finish` succeeds only if the ledger had no change that the source lacks when the fence was gone.
 //! * A change without a statement for its kind stops the command. Nothing after it is applied.
 
 use std::{
@@ -31,12 +32,14 @@ use crate::{
     import::{self, PATIENCE, plan::Target, report},
     interruption,
     output::{self, Output},
-    reconcile::{self, difference::Accepted, source},
+    reconcile::{difference::Accepted, source},
     text,
 };
 
 /// Events per transaction, which holds the locks of their rows.
 const PAGE: u32 = 500;
+
+const BOOK_BY_HAND: &str = "revoke the application's credential, and book in the source what `jangbu reconcile` names as extra, or a hold's expiry";
 
 #[derive(Debug, Args)]
 #[group(id = "back")]
@@ -48,7 +51,7 @@ const PAGE: u32 = 500;
 
 [back] in migrate.toml has a statement for each kind of change that the application makes: transfer, refund,
 pending, post, void, expiry, control. Its parameters are text: $1 id, $2 debit account, $3 credit account,
-$4 amount, $5 pending id, $6 the change event as JSON. For `account`: $1 id, $2 the account as JSON.
+$4 amount, $5 pending id, $6 the change event as JSON. For `account`: $1 id, $2 the new account as JSON.
 A change without a statement stops it with exit code 7, and so does a restore that lost events.")]
 pub struct Arguments {
     /// The migration's file.
@@ -56,8 +59,9 @@ pub struct Arguments {
     /// Catch up, reconcile, and drop the fence. Nothing may write to the ledger any more.
     #[arg(long)]
     finish: bool,
-    /// Known differences: a file of `jangbu reconcile`, with a reason in each row.
-    #[arg(long, value_name = "FILE", requires = "finish")]
+    /// Known differences: a file of `jangbu reconcile`, with a reason in each row. A transfer that it lists as extra
+    /// isn't applied.
+    #[arg(long, value_name = "FILE")]
     accept: Option<PathBuf>,
     /// Only print the SQL.
     #[arg(long)]
@@ -80,47 +84,59 @@ impl Arguments {
             let statements =
                 migration.back.iter().map(|(change, sql)| format!("-- for each {}:\n{sql};\n", change.name()));
             let update = "UPDATE jangbu_migration.state SET cursor = …, log_time = …;";
-            let drop = if self.finish { fence::DROP } else { "" };
+            let check = "-- The ledger is checked for later changes.\nCOMMIT;";
+            let drop = if self.finish { format!("{}\n{check}", fence::DROP) } else { String::new() };
             return output::line(&format!("BEGIN;\n{update}\n{}COMMIT;\n{drop}", statements.collect::<String>()));
         }
         let (client, accepted) = (global.client()?, Accepted::read(self.accept.as_deref())?);
         let target = Target { client: &client, patience: PATIENCE };
         let mut has_seen_fence = false;
-        persist(async || {
-            let Some(mut back) = Back::start(&migration, target, global.output).await? else {
-                output::note("there is no fence: the source takes writes");
-                return match has_seen_fence || self.finish {
-                    true => Ok(()),
-                    false => Err(Failure::new(Kind::Conflict, "the way back begins at the cut-over")
-                        .advise("run `jangbu migrate cutover` first")),
-                };
+        let caught_up = persist(async || {
+            let Some(mut back) = Back::start(&migration, target, &accepted, global.output).await? else {
+                return Ok(None);
             };
             has_seen_fence = true;
-            while back.apply_page().await?.has_more || !self.finish {}
-            reconcile::require_agreement(&migration, target, Duration::ZERO, &accepted).await?;
-            // Events of other ledgers can fill any number of pages.
-            let mut page = Page { has_changes: false, has_more: true };
-            while page.has_more && !page.has_changes {
-                page = back.apply_page().await?;
+            while back.apply_page().await? || !self.finish {}
+            Ok(Some(back))
+        });
+        let Some(back) = caught_up.await? else {
+            output::note("there is no fence: the source takes writes");
+            if self.finish {
+                // A `--finish` may have been killed before its last check. The source's later rows are no error.
+                let (_, mut differences) = source::compare(&migration, target, Duration::ZERO).await?;
+                differences.retain(|difference| matches!(difference.kind, "extra" | "different"));
+                return accepted.require_all(differences).map_err(|failure| failure.advise(BOOK_BY_HAND));
             }
-            if page.has_changes {
-                return Err(Failure::new(Kind::Conflict, "the ledger is still written to; the fence stands")
-                    .advise("revoke the application's credential, and run the command again"));
-            }
-            interruption::track("dropping the fence", back.writer.execute(fence::DROP)).await?;
-            let finished = serde_json::json!({ "fenced": false, "ledgers": back.ledgers, "cursor": back.position.cursor.to_string() });
-            output::show(global.output, &finished, |_| {
-                let ledgers: Vec<String> = back.ledgers.iter().map(u32::to_string).collect();
-                format!("both sides agree, and the fence is dropped: the source takes writes\nledgers compared: {}", ledgers.join(", "))
-            })
+            return match has_seen_fence {
+                true => Ok(()),
+                false => Err(Failure::new(Kind::Conflict, "the way back begins at the cut-over")
+                    .advise("run `jangbu migrate cutover` first")),
+            };
+        };
+        accepted.require_all(source::compare(&migration, target, Duration::ZERO).await?.1)?;
+        let mut with_holds = 0;
+        let count =
+            |it: Account| with_holds += u64::from(!it.debits_pending.is_zero() || !it.credits_pending.is_zero());
+        source::each_account(target, &back.ledgers, 1..=back.position.log_time, count).await?;
+        back.drop_fence().await?;
+        if with_holds > 0 {
+            output::note(format!(
+                "warning: {with_holds} account(s) have pending transfers, which the application must post, void or expire in the source"
+            ));
+        }
+        let finished = serde_json::json!({ "fenced": false, "ledgers": back.ledgers, "cursor": back.position.cursor.to_string(), "accounts_with_holds": with_holds });
+        output::show(global.output, &finished, |_| {
+            let ledgers: Vec<String> = back.ledgers.iter().map(u32::to_string).collect();
+            let ledgers = ledgers.join(", ");
+            format!("both sides agree, and the fence is dropped: the source takes writes\nledgers compared: {ledgers}")
         })
-        .await
     }
 }
 
 struct Back<'a> {
     writer: Connection<'a>,
     target: Target<'a>,
+    accepted: &'a Accepted,
     output: Output,
     statements: BTreeMap<Change, Statement>,
     events: Follower,
@@ -134,14 +150,14 @@ struct Back<'a> {
     has_uuids: [bool; 2],
 }
 
-struct Page {
-    has_changes: bool,
-    has_more: bool,
-}
-
 impl<'a> Back<'a> {
     /// `None` if there is no fence.
-    async fn start(migration: &'a Migration, target: Target<'a>, output: Output) -> Result<Option<Back<'a>>, Failure> {
+    async fn start(
+        migration: &'a Migration,
+        target: Target<'a>,
+        accepted: &'a Accepted,
+        output: Output,
+    ) -> Result<Option<Back<'a>>, Failure> {
         let postgres = migration.postgres()?;
         let reader = postgres.connect().await?;
         let Some(position) = fence::standing(&reader, &migration.fence).await? else { return Ok(None) };
@@ -164,11 +180,24 @@ impl<'a> Back<'a> {
         let (ledgers, highest) = (import::ledgers(&extract), reader.highest_position(None).await?);
         let events =
             target.client.follow(ChangeEventsFilter { limit: PAGE, ..source::events(&ledgers, position.cursor) });
-        Ok(Some(Back { writer, target, output, statements, events, ledgers, position, highest, extract, has_uuids }))
+        Ok(Some(Back {
+            writer,
+            target,
+            accepted,
+            output,
+            statements,
+            events,
+            ledgers,
+            position,
+            highest,
+            extract,
+            has_uuids,
+        }))
     }
 
     /// Applies the next change events, and the accounts created before them. Waits a moment if there are none.
-    async fn apply_page(&mut self) -> Result<Page, Failure> {
+    /// Returns whether there are more.
+    async fn apply_page(&mut self) -> Result<bool, Failure> {
         let mut page =
             self.events.next_page().await.map_err(connection::failure).map_err(|failure| match failure.kind {
                 Kind::Conflict => {
@@ -176,7 +205,13 @@ impl<'a> Back<'a> {
                 }
                 _ => failure,
             })?;
-        page.events.retain(|event| self.ledgers.contains(&event.transfer.ledger));
+        let is_accepted = |transfer| self.accepted.contains(&source::extra(&self.extract, transfer));
+        page.events = page
+            .events
+            .iter()
+            .filter(|it| self.ledgers.contains(&it.transfer.ledger) && !is_accepted(&it.transfer))
+            .cloned()
+            .collect();
         let (mut accounts, log_time) = (Vec::new(), source::now(self.target).await?.0.log_time);
         source::each_account(self.target, &self.ledgers, self.position.log_time + 1..=log_time, |it| accounts.push(it))
             .await?;
@@ -222,8 +257,48 @@ impl<'a> Back<'a> {
         }
         match unknown.map(|index| &page.events[index]) {
             Some(event) => Err(no_statement(change_of(event), event.transfer.id.0)),
-            None => Ok(Page { has_changes, has_more: page.has_more }),
+            None => Ok(page.has_more),
         }
+    }
+
+    /// Drops the fence, unless the ledger has changed by the time that the locks are taken.
+    async fn drop_fence(&self) -> Result<(), Failure> {
+        self.writer.execute(fence::DROP).await.map_err(within("the fence stands")).map_err(
+            |failure| match failure.kind {
+                Kind::Unavailable => failure.advise("run the command again when no long transaction reads the tables"),
+                _ => failure,
+            },
+        )?;
+        // Dropping the connection rolls its transaction back.
+        if self.has_changes().await.map_err(within("the fence stands"))? {
+            return Err(Failure::new(Kind::Conflict, "the ledger is still written to; the fence stands")
+                .advise("revoke the application's credential, and run the command again"));
+        }
+        let dropped = async {
+            self.writer.execute("COMMIT").await?;
+            self.has_changes().await
+        };
+        match interruption::track("dropping the fence", dropped).await {
+            Ok(false) => Ok(()),
+            Ok(true) => Err(Failure::new(Kind::Unhealthy, "the fence is dropped, but the ledger is still written to")
+                .advise(BOOK_BY_HAND)),
+            Err(failure) => {
+                Err(Failure::new(Kind::OutcomeUnknown, format!("the fence may or may not stand: {failure}"))
+                    .advise("run the command again"))
+            }
+        }
+    }
+
+    /// Whether the ledger has a change event or an account after the position. Blocks on a quorum.
+    async fn has_changes(&self) -> Result<bool, Failure> {
+        let (Back { target, ledgers, position, .. }, mut count) = (self, 0);
+        let now = source::each_event(*target, ledgers, position.cursor, |_| {
+            count += 1;
+            Ok(())
+        });
+        let timestamps = position.log_time + 1..=now.await?.log_time;
+        source::each_account(*target, ledgers, timestamps, |_| count += 1).await?;
+        Ok(count > 0)
     }
 
     /// Begins a transaction that moves the position. Fails, to start again, if another `back` has moved it or has finished.
@@ -269,7 +344,10 @@ impl<'a> Back<'a> {
     }
 
     async fn apply_account(&self, account: &Account) -> Result<(), Failure> {
-        let json = serde_json::to_string(&AccountView::from(account)).map_err(std::io::Error::other)?;
+        // Its balances are the sums of transfers that are applied after it.
+        let [debits_pending, debits_posted, credits_pending, credits_posted] = Default::default();
+        let opened = Account { debits_pending, debits_posted, credits_pending, credits_posted, ..account.clone() };
+        let json = serde_json::to_string(&AccountView::from(&opened)).map_err(std::io::Error::other)?;
         self.execute(Change::Account, account.id.0, &[Some(self.account_key(account.id)), Some(json)]).await
     }
 
@@ -278,6 +356,7 @@ impl<'a> Back<'a> {
         let amount = i128::try_from(transfer.amount.0);
         let amount = amount.map_err(|_| {
             Failure::new(Kind::Conflict, format!("transfer {}: its amount is beyond 127 bits", transfer.id))
+                .advise("reverse it in the ledger, and pass the rows of both from `jangbu reconcile` as --accept")
         })?;
         let parameters = [
             Some(self.transfer_key(transfer.id)?),

@@ -6,16 +6,18 @@
 //! ```
 //!
 //! Invariants
-//! * The fence is committed only with equal balances. After anything else it is absent, and the source takes writes.
+//! * The fence is committed only with equal balances, and if both sides have the same accounts, and the same transfers
+//!   since the reconciliation. After anything else it is absent, and the source takes writes.
 
 use std::{
+    collections::HashMap,
     path::PathBuf,
     time::{Duration, Instant},
 };
 
 use clap::Args;
 use jangbu_archive::import::extract::Extract;
-use jangbu_ledger::ChangeEventsFilter;
+use jangbu_ledger::{ChangeEventsFilter, Cursor};
 use serde::Serialize;
 use tokio::time::timeout;
 
@@ -23,15 +25,14 @@ use super::{
     config::Migration,
     fence::{self, Creation, Position},
     follow::{Follower, Loader},
-    postgres::within,
+    postgres::{Scope, within},
 };
 use crate::{
     connection::Global,
     error::{Failure, Kind},
-    import::{PATIENCE, compare::Sums, plan::Target},
+    import::{self, PATIENCE, compare::Sums, plan::Target},
     interruption, output,
     reconcile::{
-        self,
         difference::{Accepted, Difference},
         source::{self, Balances},
     },
@@ -54,7 +55,8 @@ ends with 0, or says that there is no fence. With any other code this run has ch
 pub struct Arguments {
     /// The migration's file.
     config: PathBuf,
-    /// The longest that the source's writers wait, 100ms to 1h. PostgreSQL enforces it.
+    /// The longest that an INSERT, UPDATE or DELETE waits, 100ms to 1h. PostgreSQL enforces it, except while the commit
+    /// waits for a synchronous standby.
     #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = pause)]
     pause_max: Duration,
     /// Known differences: a file of `jangbu reconcile`, with a reason in each row.
@@ -82,6 +84,12 @@ struct Report {
     cursor: String,
 }
 
+/// Both sides' positions before the reconciliation.
+struct Reconciled {
+    watermark: Option<String>,
+    cursor: Cursor,
+}
+
 impl Arguments {
     pub async fn run(self, global: &Global) -> Result<(), Failure> {
         let migration = Migration::read(&self.config)?;
@@ -94,8 +102,12 @@ impl Arguments {
         }
         let (client, accepted) = (global.client()?, Accepted::read(self.accept.as_deref())?);
         let target = Target { client: &client, patience: PATIENCE };
-        if fence::standing(&follower.source, &migration.fence).await?.is_none() {
-            reconcile::require_agreement(&migration, target, source::WAIT, &accepted).await?;
+        // In this order: what is copied after the cursor is after the watermark.
+        let watermark = follower.stored_watermark(target).await?;
+        let reconciled = Reconciled { watermark, cursor: source::now(target).await?.0.cursor };
+        let was_fenced = fence::standing(&follower.source, &migration.fence).await?.is_some();
+        if !was_fenced {
+            accepted.require_all(source::compare(&migration, target, source::WAIT).await?.1)?;
         }
         // Another cut-over holds this lock until its transaction has ended.
         follower.lock().await?;
@@ -106,7 +118,12 @@ impl Arguments {
                 retry(PATIENCE, || client.get_change_events(&filter)).await?;
                 Report { fenced: true, already: true, cursor: cursor.to_string(), ..Report::default() }
             }
-            None => self.cut_over(&mut follower, &creation, target, &accepted).await?,
+            None if was_fenced => {
+                return Err(
+                    Failure::new(Kind::Conflict, "the fence was dropped meanwhile").advise("run the command again")
+                );
+            }
+            None => self.cut_over(&mut follower, &creation, target, reconciled, &accepted).await?,
         };
         output::show(global.output, &report, Report::text)
     }
@@ -116,12 +133,18 @@ impl Arguments {
         follower: &mut Follower<'_>,
         creation: &Creation,
         target: Target<'_>,
+        reconciled: Reconciled,
         accepted: &Accepted,
     ) -> Result<Report, Failure> {
         // After the second pass only the rows of a moment are left.
         let mut loader = Loader::new(target, false);
         follower.pass(&mut loader, false).await?;
         follower.pass(&mut loader, false).await?;
+        let copied =
+            follower.source.read(Scope { after: reconciled.watermark.as_deref(), ..Scope::ALL }).await?.extract;
+        loader.load(&copied, false).await?;
+        let (checked, differences) = source::compare_since(&copied, target, reconciled.cursor).await?;
+        accepted.require_all(differences)?;
         follower.accounts_count = None;
         let writer = follower.source.source.connect_to_write().await?;
         interruption::progress("there is no fence");
@@ -136,8 +159,9 @@ impl Arguments {
                 _ => failure,
             })?;
             let (extract, _) = follower.pass(&mut loader, false).await?;
-            let position = source::now(target).await?.0;
-            Ok::<_, Failure>((position, compare_balances(&extract, target, accepted).await?))
+            let (position, differences) = source::compare_since(&extract, target, checked.cursor).await?;
+            accepted.require_all(differences)?;
+            Ok::<_, Failure>((position, compare_accounts(&extract, target, position, accepted).await?))
         });
         let compared = compared.await.ok().filter(|_| began.elapsed() < self.pause_max).unwrap_or_else(|| {
             Err(Failure::new(
@@ -164,15 +188,30 @@ impl Arguments {
     }
 }
 
-/// Fails unless each account has the balance, and the pending debits, that the source records.
-async fn compare_balances(extract: &Extract, target: Target<'_>, accepted: &Accepted) -> Result<Report, Failure> {
+/// Fails unless the ledger has just the source's accounts, each with its fields, its balance and its pending debits.
+async fn compare_accounts(
+    extract: &Extract,
+    target: Target<'_>,
+    at: Position,
+    accepted: &Accepted,
+) -> Result<Report, Failure> {
     if let Some(row) = extract.accounts.iter().find(|row| row.balance.is_none()) {
         return Err(Failure::usage(format!("account {} has no `balance` to compare", row.key))
             .advise("give every account one in the query, if need be as the sum of its rows"));
     }
-    let found = target.accounts(extract.accounts.iter().map(|row| row.account.id)).await?;
-    let mut differences = Vec::new();
+    let (mut found, mut differences) = (HashMap::new(), Vec::new());
+    source::each_account(target, &import::ledgers(extract), 1..=at.log_time, |account| {
+        match extract.account_keys.contains_key(&account.id) {
+            true => drop(found.insert(account.id, account)),
+            false => differences.push(source::of_account("extra", extract, account.id)),
+        }
+    })
+    .await?;
     for row in &extract.accounts {
+        match found.get(&row.account.id) {
+            Some(account) => differences.extend(source::of_fields(extract, row, account)),
+            None => differences.push(source::of_account("missing", extract, row.account.id)),
+        }
         let account = found.get(&row.account.id).cloned().unwrap_or_default();
         let posted = Balances { recorded: row.balance, rows: None, ledger: Sums::of(&account).balance() };
         differences.extend(posted.difference(extract, row.account.id));
@@ -183,8 +222,7 @@ async fn compare_balances(extract: &Extract, target: Target<'_>, accepted: &Acce
             differences.extend(difference.map(|it| Difference { kind: "held", field: "debits_pending".into(), ..it }));
         }
     }
-    accepted.remove_from(&mut differences);
-    reconcile::fail_with(&differences)?;
+    accepted.require_all(differences)?;
     let has_holds = found.values().filter(|it| !it.debits_pending.is_zero() || !it.credits_pending.is_zero());
     let (accounts_compared, accounts_with_holds) = (extract.accounts.len() as u64, has_holds.count() as u64);
     Ok(Report { fenced: true, accounts_compared, accounts_with_holds, ..Report::default() })

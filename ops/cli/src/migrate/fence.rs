@@ -4,7 +4,8 @@
 //! also has the position of `back`, so it is created in one transaction and dropped by one statement.
 //!
 //! Invariants
-//! * From the first lock on, PostgreSQL itself ends the transaction after `pause_max`, whatever happens to this process.
+//! * From the first lock that blocks an INSERT, UPDATE or DELETE, PostgreSQL itself ends the transaction after `pause_max`,
+//!   whatever happens to this process. Only a commit that waits for a synchronous standby takes longer.
 
 use std::{fmt::Write as _, time::Duration};
 
@@ -16,8 +17,11 @@ use crate::{
     output,
 };
 
-/// Dropping a trigger locks out readers too, so it doesn't wait long.
-pub const DROP: &str = "BEGIN;\nSET LOCAL lock_timeout = '1s';\nDROP SCHEMA jangbu_migration CASCADE;\nCOMMIT;";
+/// Without its `COMMIT`. Dropping a trigger locks out readers too, so it neither waits long nor keeps its locks long.
+pub const DROP: &str = "BEGIN;
+SET LOCAL lock_timeout = '1s';
+SET LOCAL idle_in_transaction_session_timeout = '5s';
+DROP SCHEMA jangbu_migration CASCADE;";
 
 /// Up to where the ledger's changes are in the source.
 #[derive(Clone, Copy, PartialEq)]
@@ -56,19 +60,24 @@ impl Position {
     }
 }
 
-/// The position, if the fence stands. Fails if there is one that doesn't cover these tables.
+/// The position, if the fence stands. Fails if there is one that doesn't cover these tables, or was created for other queries.
 pub async fn standing(source: &Connection<'_>, fence: &[String]) -> Result<Option<Position>, Failure> {
     let Some(position) = Position::read(source, fence).await? else { return Ok(None) };
     let tables = tables(source, fence).await?;
-    match tables.iter().find(|table| !table.is_fenced) {
-        None => Ok(Some(position)),
-        Some(table) => {
-            let message = format!("the database has a fence, but table {} takes writes", table.name);
-            Err(Failure::new(Kind::Conflict, message).advise(
-                "a database has one migration at a time; if this is its file, a trigger was dropped or disabled: run `jangbu reconcile`",
-            ))
-        }
+    if let Some(table) = tables.iter().find(|table| !table.is_fenced) {
+        let message = format!("the database has a fence, but table {} takes writes", table.name);
+        return Err(Failure::new(Kind::Conflict, message).advise(
+            "a database has one migration at a time; if this is its file, a trigger was dropped or disabled: run `jangbu reconcile`",
+        ));
     }
+    let mapping = source.source.mapping();
+    if source.value::<String>("SELECT mapping FROM jangbu_migration.state").await? != mapping {
+        return Err(Failure::new(Kind::Conflict, "the database has a fence for other queries than this file's").advise(format!(
+            "a database has one migration at a time, so map all its ledgers in one file. If this is that file, and you have \
+             edited a query that still returns the same rows: UPDATE jangbu_migration.state SET mapping = '{mapping}'"
+        )));
+    }
+    Ok(Some(position))
 }
 
 struct Table {
@@ -115,7 +124,7 @@ impl Creation {
         let tables = tables(source, fence).await?;
         check_covers(source, &tables).await?;
         let role = literal(&source.value::<String>("SELECT session_user::text").await?);
-        let pause_ms = pause_max.as_millis();
+        let (pause_ms, mapping) = (pause_max.as_millis(), source.source.mapping());
         // Below PostgreSQL's default deadlock_timeout, so that in a deadlock the cut-over gives up, and not a payment.
         let (lock_ms, statement_ms) = ((pause_ms / 4).min(800), pause_ms / 2);
         let names = tables.iter().map(|table| table.name.as_str()).collect::<Vec<_>>().join(", ");
@@ -128,7 +137,7 @@ LOCK TABLE {names} IN SHARE UPDATE EXCLUSIVE MODE;
 SET LOCAL lock_timeout = {lock_ms};
 SET LOCAL statement_timeout = {statement_ms};
 CREATE SCHEMA jangbu_migration;
-CREATE TABLE jangbu_migration.state AS SELECT '0-0'::text AS cursor, 0::bigint AS log_time;
+CREATE TABLE jangbu_migration.state AS SELECT '0-0'::text AS cursor, 0::bigint AS log_time, '{mapping}'::text AS mapping;
 ALTER TABLE jangbu_migration.state REPLICA IDENTITY FULL;
 GRANT USAGE ON SCHEMA jangbu_migration TO PUBLIC;
 GRANT SELECT ON jangbu_migration.state TO PUBLIC;

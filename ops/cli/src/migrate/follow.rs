@@ -195,7 +195,7 @@ impl<'a> Loader<'a> {
     }
 
     /// `is_all`: the extract has all rows of the source. Only then are dates kept.
-    async fn load(&mut self, extract: &Extract, is_all: bool) -> Result<Loaded, Failure> {
+    pub async fn load(&mut self, extract: &Extract, is_all: bool) -> Result<Loaded, Failure> {
         stop_at(&extract.problems)?;
         let spinner = is_all.then(|| progress::spinner("trying the rows"));
         let mut plan = Plan::of(extract, Some(self.target)).await?;
@@ -358,7 +358,7 @@ impl<'a> Follower<'a> {
         Ok(barrier.open.is_empty())
     }
 
-    async fn stored_watermark(&self, target: Target<'_>) -> Result<Option<String>, Failure> {
+    pub async fn stored_watermark(&self, target: Target<'_>) -> Result<Option<String>, Failure> {
         let bytes = match std::fs::read(&self.path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             bytes => bytes.during(|| self.path.display().to_string())?,

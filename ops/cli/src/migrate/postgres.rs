@@ -90,6 +90,13 @@ impl Postgres {
         format!("{:016x}", xxhash_rust::xxh3::xxh3_64(all.as_bytes()))
     }
 
+    /// Changes with the mapping of accounts and transfers, and not with the way to the database.
+    pub fn mapping(&self) -> String {
+        let Postgres { accounts, transfers, reading, .. } = self;
+        let all = format!("{accounts} {transfers} {} {}", reading.scale, reading.text_ids);
+        format!("{:016x}", xxhash_rust::xxh3::xxh3_64(all.as_bytes()))
+    }
+
     pub async fn connect(&self) -> Result<Connection<'_>, Failure> {
         self.connect_with("-c default_transaction_read_only=on").await
     }

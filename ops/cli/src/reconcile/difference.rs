@@ -129,6 +129,10 @@ impl Accepted {
         Ok(Accepted(counts))
     }
 
+    pub fn contains(&self, difference: &Difference) -> bool {
+        !self.0.is_empty() && self.0.contains_key(&identity(&difference.cells().map(|cell| one_line(&cell))))
+    }
+
     /// Removes one difference for each accepted one, and returns their number.
     pub fn remove_from(&self, differences: &mut Vec<Difference>) -> usize {
         let mut left = self.0.clone();
@@ -142,7 +146,8 @@ impl Accepted {
 
 /// What must be equal for a difference to be the accepted one. Balances move with every payment; their difference stays.
 fn identity(cells: &[String]) -> Vec<String> {
-    let columns: &[usize] = if cells[0] == "balance" { &[0, 1, 3, 9] } else { &[0, 1, 2, 3, 5, 6, 7] };
+    let columns: &[usize] =
+        if matches!(&*cells[0], "balance" | "held") { &[0, 1, 3, 9] } else { &[0, 1, 2, 3, 5, 6, 7] };
     columns.iter().map(|column| cells[*column].clone()).collect()
 }
 

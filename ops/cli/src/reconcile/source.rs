@@ -17,7 +17,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use jangbu_archive::import::extract::{ControlTotals, Extract, Record, posted};
+use jangbu_archive::import::extract::{AccountRow, ControlTotals, Extract, Record, posted};
 use jangbu_client::ChangeEvent;
 use jangbu_ledger::{Account, AccountId, ChangeEventsFilter, Cursor, EVENTS_MAX, QueryFilter, Transfer};
 use serde::Serialize;
@@ -89,7 +89,7 @@ pub async fn compare(
         return Err(Failure::usage(format!("the source has no account to compare{why}")));
     }
     let ledgers = import::ledgers(&extract);
-    let mut comparison = Comparison::new(&extract, position.cursor);
+    let mut comparison = Comparison::new(&extract, position.cursor.next_number());
     let (bar, mut cursor) = (progress::bar("comparing", extract.len() as u64), Cursor::START);
     let (mut left, mut progressed) = (usize::MAX, Instant::now());
     loop {
@@ -127,6 +127,48 @@ pub async fn compare(
     let (differences, balances_digest) = comparison.finish()?;
     let (cursor, control_totals) = (position.cursor.to_string(), extract.control_totals());
     Ok((Manifest { snapshot, cursor, log_index, control_totals, balances_digest }, differences))
+}
+
+/// Compares the transfers of `extract`, and those of the ledger after `cursor`. It must have all rows that were copied since.
+/// Returns the position up to which it has compared. Blocks on a quorum.
+pub async fn compare_since(
+    extract: &Extract,
+    target: Target<'_>,
+    cursor: Cursor,
+) -> Result<(Position, Vec<Difference>), Failure> {
+    let mut comparison = Comparison::new(extract, u64::MAX);
+    let ledgers = import::ledgers(extract);
+    let position = each_event(target, &ledgers, cursor, |event| comparison.event(event)).await?;
+    let earlier: Vec<usize> = (0..extract.len()).filter(|index| !comparison.seen[*index]).collect();
+    for indexes in earlier.chunks(EVENTS_MAX) {
+        let ids =
+            indexes.iter().map(|index| Ok(extract.row(*index)?.transfer.id)).collect::<Result<Vec<_>, Failure>>()?;
+        let found = retry(target.patience, || target.client.lookup_transfers(&ids)).await?.value;
+        found.iter().filter(|it| ledgers.contains(&it.ledger)).try_for_each(|it| comparison.transfer(it, true))?;
+    }
+    comparison.add_missing_transfers()?;
+    Ok((position, comparison.differences))
+}
+
+/// Visits the change events of these ledgers from `cursor` to at least the present position, and returns that. Blocks on
+/// a quorum.
+pub async fn each_event(
+    target: Target<'_>,
+    ledgers: &BTreeSet<u32>,
+    mut cursor: Cursor,
+    mut visit: impl FnMut(&ChangeEvent) -> Result<(), Failure>,
+) -> Result<Position, Failure> {
+    let position = now(target).await?.0;
+    while cursor.next_number() < position.cursor.next_number() {
+        let filter = events(ledgers, cursor);
+        let page = retry(target.patience, || target.client.get_change_events(&filter)).await?.value;
+        page.events.iter().filter(|it| ledgers.contains(&it.transfer.ledger)).try_for_each(&mut visit)?;
+        cursor = page.cursor;
+        if !page.has_more {
+            break;
+        }
+    }
+    Ok(position)
 }
 
 /// The ledger's position, and its log index. Blocks on a quorum.
@@ -203,10 +245,10 @@ struct AccountSums {
 }
 
 impl<'a> Comparison<'a> {
-    fn new(extract: &'a Extract, before_snapshot: Cursor) -> Comparison<'a> {
+    fn new(extract: &'a Extract, earlier_count: u64) -> Comparison<'a> {
         Comparison {
             extract,
-            earlier_count: before_snapshot.next_number(),
+            earlier_count,
             seen: vec![false; extract.len()],
             unseen_count: extract.len(),
             unseen_accounts: (0..extract.accounts.len()).collect(),
@@ -219,9 +261,15 @@ impl<'a> Comparison<'a> {
         for account in [&event.debit_account, &event.credit_account] {
             self.sums.entry(account.id).or_default().ledger = Sums::of(account);
         }
-        let found = &event.transfer;
+        match event.kind.records_transfer() {
+            true => self.transfer(&event.transfer, event.number < self.earlier_count),
+            false => Ok(()),
+        }
+    }
+
+    /// `is_earlier`: than the snapshot, which must then have it.
+    fn transfer(&mut self, found: &Transfer, is_earlier: bool) -> Result<(), Failure> {
         match self.extract.find(found.id) {
-            _ if !event.kind.records_transfer() => {}
             Some(index) => {
                 let row = self.extract.row(index)?;
                 (self.seen[index], self.unseen_count) = (true, self.unseen_count - 1);
@@ -232,10 +280,7 @@ impl<'a> Comparison<'a> {
                     || Difference { key: row.key.clone(), line: row.line, ..of_transfer("different", found) };
                 self.differences.extend(fields.into_iter().map(|field| with_field(different(), field)));
             }
-            None if event.number < self.earlier_count => {
-                let ledger = money(i128::try_from(found.amount.0).ok(), self.extract.scale);
-                self.differences.push(Difference { field: "amount".into(), ledger, ..of_transfer("extra", found) });
-            }
+            None if is_earlier => self.differences.push(extra(self.extract, found)),
             None => self.post(found, |sums| &mut sums.later),
         }
         Ok(())
@@ -257,10 +302,25 @@ impl<'a> Comparison<'a> {
                     self.unseen_accounts.push(index);
                     continue;
                 };
-                let different = || Difference { line: row.line, ..of_account("different", extract, found.id) };
-                let fields = compare::accounts(extract, &row.account, found);
-                self.differences.extend(fields.into_iter().map(|field| with_field(different(), field)));
+                self.differences.extend(of_fields(extract, row, found));
             }
+        }
+        Ok(())
+    }
+
+    fn add_missing_transfers(&mut self) -> Result<(), Failure> {
+        let extract = self.extract;
+        for (index, _) in std::mem::take(&mut self.seen).into_iter().enumerate().filter(|(_, is_seen)| !is_seen) {
+            let row = extract.row(index)?;
+            self.post(&row.transfer, |sums| &mut sums.rows);
+            let (field, source) = ("amount".into(), money(i128::try_from(row.transfer.amount.0).ok(), extract.scale));
+            self.differences.push(Difference {
+                key: row.key,
+                line: row.line,
+                field,
+                source,
+                ..of_transfer("missing", &row.transfer)
+            });
         }
         Ok(())
     }
@@ -279,18 +339,7 @@ impl<'a> Comparison<'a> {
         for row in self.unseen_accounts.iter().map(|index| &extract.accounts[*index]) {
             self.differences.push(Difference { line: row.line, ..of_account("missing", extract, row.account.id) });
         }
-        for (index, _) in std::mem::take(&mut self.seen).into_iter().enumerate().filter(|(_, is_seen)| !is_seen) {
-            let row = extract.row(index)?;
-            self.post(&row.transfer, |sums| &mut sums.rows);
-            let (field, source) = ("amount".into(), money(i128::try_from(row.transfer.amount.0).ok(), extract.scale));
-            self.differences.push(Difference {
-                key: row.key,
-                line: row.line,
-                field,
-                source,
-                ..of_transfer("missing", &row.transfer)
-            });
-        }
+        self.add_missing_transfers()?;
 
         let recorded: HashMap<AccountId, i128> =
             extract.accounts.iter().filter_map(|it| Some((it.account.id, it.balance?))).collect();
@@ -339,7 +388,19 @@ impl Balances {
     }
 }
 
-fn of_account(kind: &'static str, extract: &Extract, id: AccountId) -> Difference {
+/// The fields in which an account differs from its row.
+pub fn of_fields(extract: &Extract, row: &AccountRow, found: &Account) -> Vec<Difference> {
+    let different = || Difference { line: row.line, ..of_account("different", extract, found.id) };
+    compare::accounts(extract, &row.account, found).into_iter().map(|field| with_field(different(), field)).collect()
+}
+
+/// A transfer that only the ledger has.
+pub fn extra(extract: &Extract, transfer: &Transfer) -> Difference {
+    let ledger = money(i128::try_from(transfer.amount.0).ok(), extract.scale);
+    Difference { field: "amount".into(), ledger, ..of_transfer("extra", transfer) }
+}
+
+pub fn of_account(kind: &'static str, extract: &Extract, id: AccountId) -> Difference {
     Difference {
         kind,
         record: Record::Account.name(),

@@ -2,6 +2,7 @@
 
 import csv
 import json
+import re
 import signal
 import tempfile
 import threading
@@ -19,6 +20,8 @@ LARGE_ID = 2**127 + 1
 PAUSE_MAX_S, MARGIN_S = 1, 1.5
 #: The statements by which `cutover` locks the tables, and commits.
 LOCKS, COMMIT = b"CREATE TRIGGER", b"CREATE TRIGGER.*COMMIT"
+#: The statement by which `back --finish` drops the fence, and its commit.
+DROP, DROP_COMMIT = b"DROP SCHEMA", b"DROP SCHEMA.*COMMIT"
 #: The advisory lock that `cutover` takes after its reconciliation.
 PASS_LOCK = 0x6A61_6E67_6275_0002
 
@@ -118,6 +121,13 @@ def pay_in_jangbu(bank, count, first=LARGE_ID):
     bank.create(f"{first + n},{2 + n % others},{2 + (n + 1) % others},{1 + n % 199}" for n in range(count))
 
 
+def pay_in_another_ledger(bank, id):
+    ledger = ["--ledger", LEDGER + 1, "--code", 1]
+    for account in (61, 62):
+        bank.jangbu("account", "create", "--id", account, *ledger)
+    bank.jangbu("transfer", "create", "--id", id, "--from", 61, "--to", 62, "--amount", 1, *ledger)
+
+
 def wait_for_count(bank, back, count):
     wait_for(f"{count} payments in PostgreSQL", lambda: back.check_running() or bank.count() >= count)
 
@@ -132,6 +142,13 @@ def cut_over_after(bank, action):
     return cutover
 
 
+def intercept(bank, message, pattern, action):
+    """Makes the next commands connect through a proxy that calls `action`, as in `Proxy.before`."""
+    proxy = bank.enter_context(Proxy())
+    proxy.before(message, pattern, action)
+    bank.configure("owner", port=proxy.port)
+
+
 class Case(unittest.TestCase):
     def bank(self, **options):
         bank = Bank(**options)
@@ -142,6 +159,15 @@ class Case(unittest.TestCase):
         """With the role that may fence."""
         bank = self.bank(**options)
         bank.configure("owner")
+        bank.copy()
+        return bank
+
+    def bank_with_holds(self):
+        """A copied bank whose wallets record what is `held`, and whose payments have `flags`."""
+        bank = self.bank()
+        bank.sql("ALTER TABLE wallets ADD held numeric(20, 2) DEFAULT 0; ALTER TABLE payments ADD flags text")
+        accounts, transfers = ACCOUNTS.replace(" FROM", ", held AS debits_pending FROM"), TRANSFERS.replace(" FROM", ", flags FROM")
+        bank.configure("owner", accounts=accounts, transfers=transfers)
         bank.copy()
         return bank
 
@@ -435,16 +461,103 @@ class Cutover(Case):
         self.assertIn("fenced", bank.copy("--rescan", code=7).stderr)
 
     def test_a_hold_that_escapes_the_follower_shows_in_the_pending_debits(self):
-        bank = self.bank()
-        bank.sql("ALTER TABLE wallets ADD held numeric(20, 2) DEFAULT 0; ALTER TABLE payments ADD flags text")
-        accounts, transfers = ACCOUNTS.replace(" FROM", ", held AS debits_pending FROM"), TRANSFERS.replace(" FROM", ", flags FROM")
-        bank.configure("owner", accounts=accounts, transfers=transfers)
-        bank.copy()
+        bank = self.bank_with_holds()
         hold = "UPDATE wallets SET held = 5 WHERE id = 17; INSERT INTO payments VALUES (101, 17, 3, 5, now(), 1, 'pending')"
         self.assertRegex(cut_over_after(bank, lambda: bank.sql(hold)).finish(3), "account 17.*debits_pending")
         self.assertFalse(bank.has_fence())
         bank.copy("--rescan")
         self.assertEqual(json.loads(bank.migrate("cutover").stdout)["accounts_with_holds"], 2)
+
+    def test_accepted_pending_debits_cover_only_the_same_difference(self):
+        bank = self.bank_with_holds()
+        file = bank.directory / "accepted.csv"
+        file.write_text(
+            "kind,record,key,id,line,field,source,ledger,recorded,difference,reason\n"
+            "held,account,2,2,,debits_pending,,0.00,0.01,0.01,known\n"
+        )
+        bank.sql("UPDATE wallets SET held = 900 WHERE id = 2")
+        self.assertIn("held account 2", bank.migrate("cutover", "--accept", file, code=3).stderr)
+        bank.sql("UPDATE wallets SET held = 5.01 WHERE id = 2; INSERT INTO payments VALUES (101, 2, 3, 5, now(), 101, 'pending')")
+        bank.copy()
+        bank.migrate("cutover", "--accept", file)
+
+    def test_accounts_that_differ_after_the_reconciliation_prevent_the_fence(self):
+        bank = self.copied_bank()
+
+        def diverge():
+            for id, ledger in [(21, LEDGER + 1), (22, LEDGER)]:  # another client takes the ids first
+                bank.jangbu("account", "create", "--id", id, "--ledger", ledger, "--code", 1)
+            bank.sql("INSERT INTO wallets VALUES (21), (22); UPDATE wallets SET may_overdraw = true WHERE id = 5")
+
+        output = cut_over_after(bank, diverge).finish(3)
+        for difference in ("missing account 21", "different account 22", "different account 5"):
+            self.assertIn(difference, output)
+        self.assertFalse(bank.has_fence())
+
+    def test_a_last_hold_whose_id_is_taken_in_another_ledger_prevents_the_fence(self):
+        bank = self.bank()
+        bank.sql("ALTER TABLE payments ADD flags text")  # no balance shows a hold
+        bank.configure("owner", transfers=TRANSFERS.replace(" FROM", ", flags FROM"))
+        bank.copy()
+        pay_in_another_ledger(bank, 101)
+        cutover = cut_over_after(bank, lambda: bank.sql("INSERT INTO payments VALUES (101, 2, 3, 5, now(), 101, 'pending')"))
+        self.assertIn("missing transfer 101", cutover.finish(3))
+        self.assertFalse(bank.has_fence())
+
+    def test_a_last_row_that_changes_just_before_the_locks_prevents_the_fence(self):
+        bank = self.copied_bank()
+        Session(bank)("BEGIN; SELECT nextval('positions')")  # keeps the next row above the watermark
+        bank.sql("SELECT apply_payment(101, 2, 3, 1)")
+        bank.copy()
+        intercept(bank, "request", LOCKS, lambda: bank.sql("UPDATE payments SET amount = 2 WHERE id = 101"))
+        self.assertIn("different transfer 101", bank.migrate("cutover", "--pause-max", "1m", code=3).stderr)
+        self.assertFalse(bank.has_fence())
+
+    def test_accepted_differences_of_accounts_and_of_the_last_rows_let_it_through(self):
+        bank = self.copied_bank()
+        pay_in_another_ledger(bank, 102)
+        Session(bank)("BEGIN; SELECT nextval('positions')")  # keeps the next rows above the watermark
+        bank.sql("SELECT apply_payment(101, 2, 3, 1)")
+        bank.copy()
+        bank.sql(
+            """UPDATE payments SET amount = 2 WHERE id IN (50, 101); SELECT apply_payment(102, 2, 3, 1);
+            UPDATE wallets SET may_overdraw = true WHERE id = 5"""
+        )
+        differences = [line[:2] for line in named(bank.reconcile("--wait", "100ms", code=3)) if line[0] != "balance"]
+        self.assertEqual(differences, [("different", 5), ("different", 50), ("different", 101), ("missing", 102)])
+        bank.migrate("cutover", "--accept", write_accepted(bank, listed(bank)))
+        self.assertTrue(bank.has_fence())
+
+    def test_the_fence_serves_only_its_queries_until_others_are_adopted(self):
+        bank = self.copied_bank()
+        bank.migrate("cutover")
+        bank.transfer(101, 2, 3, 100)
+        bank.configure("owner", transfers=f"{TRANSFERS} WHERE amount > 0")
+        for command in (["run", "--once"], ["cutover"], ["back", "--finish"], ["back"]):
+            refusal = bank.migrate(*command, code=7).stderr
+            self.assertIn("other queries", refusal)
+        self.assertEqual((bank.count(), bank.has_fence()), (100, True))
+        bank.sql(re.search(r"UPDATE jangbu_migration.*'", refusal)[0])
+        bank.migrate("back", "--finish")
+        bank.assert_equal()
+
+    def test_a_hold_of_another_client_after_the_reconciliation_prevents_the_fence(self):
+        bank = self.copied_bank()
+        cutover = cut_over_after(bank, lambda: bank.transfer(777001, 2, 3, 100, "--pending"))
+        self.assertIn("transfer 777001", cutover.finish(3))
+        self.assertFalse(bank.has_fence())
+
+    def test_an_account_of_another_client_after_the_reconciliation_prevents_the_fence(self):
+        bank = self.copied_bank()
+        cutover = cut_over_after(bank, lambda: bank.jangbu("account", "create", "--id", 777001, "--ledger", LEDGER, "--code", 1))
+        self.assertIn("account 777001", cutover.finish(3))
+        self.assertFalse(bank.has_fence())
+
+    def test_offsetting_payments_of_another_client_just_before_the_locks_prevent_the_fence(self):
+        bank = self.copied_bank()
+        intercept(bank, "request", LOCKS, lambda: bank.create(["777001,2,3,100", "777002,3,2,100"]))
+        self.assertRegex(bank.migrate("cutover", "--pause-max", "1m", code=3).stderr, "(?s)transfer 777001.*transfer 777002")
+        self.assertFalse(bank.has_fence())
 
     def test_it_outlasts_an_autovacuum_of_a_fenced_table(self):
         bank = self.copied_bank()
@@ -698,6 +811,51 @@ class Back(Case):
         bank.migrate("back", "--finish")
         self.assertEqual(bank.sql("SELECT balance FROM wallets WHERE id = 50"), ["1.00"])
 
+    def test_a_new_account_comes_back_without_the_balances_of_its_later_payments(self):
+        bank = self.fenced_bank()
+        opening = "($2::json->>'credits_posted')::numeric / 100 - ($2::json->>'debits_posted')::numeric / 100"
+        bank.configure("owner", back=BACK | dict(account=f"INSERT INTO wallets (id, balance) VALUES ($1::key, {opening})"))
+        bank.jangbu("account", "create", "--id", 50, "--ledger", LEDGER, "--code", 1, "--debits-must-not-exceed-credits")
+        bank.create(["101,2,50,300", "102,50,3,100"])
+        bank.migrate("back", "--finish")
+        self.assertEqual(bank.sql("SELECT balance FROM wallets WHERE id = 50"), ["2.00"])
+
+    def test_holds_their_posts_and_voids_and_refunds_come_back(self):
+        bank = self.bank()
+        bank.sql("ALTER TABLE payments ADD pending_id key, ADD flags text")
+
+        def book(flags, moved):
+            return f"""WITH moved AS (
+                    UPDATE wallets SET balance = balance + {moved} * CASE id WHEN $2::key THEN -1 ELSE 1 END WHERE id IN ($2::key, $3::key)
+                ) INSERT INTO payments VALUES ($1::key, $2::key, $3::key, $4::numeric, DEFAULT, DEFAULT, $5::key, '{flags}')"""
+
+        back = dict(
+            pending=book("pending", 0),
+            post=book("post_pending_transfer", "$4::numeric"),
+            void=book("void_pending_transfer", 0),
+            refund=book("", "$4::numeric"),
+        )
+        bank.configure("owner", transfers=TRANSFERS.replace(" FROM", ", pending_id, flags FROM"), back=back)
+        bank.copy()
+        bank.migrate("cutover")
+        bank.transfer(101, 2, 3, 500, "--pending")
+        bank.transfer(102, 2, 3, 700, "--pending")
+        bank.jangbu("transfer", "post", 101, "--id", 103, "--amount", 400)
+        bank.jangbu("transfer", "void", 102, "--id", 104)
+        bank.jangbu("transfer", "refund", 103, "--id", 105, "--amount", 150)
+        bank.migrate("back", "--finish")
+        self.assertEqual(
+            bank.sql("SELECT id, payer, payee, amount, pending_id, flags FROM payments WHERE id > 100 ORDER BY seq"),
+            [
+                "101,2,3,5.00,,pending",
+                "102,2,3,7.00,,pending",
+                "103,2,3,4.00,101,post_pending_transfer",
+                "104,2,3,7.00,102,void_pending_transfer",
+                "105,3,2,1.50,103,",
+            ],
+        )
+        bank.assert_equal()
+
     def test_a_hold_without_a_statement_is_never_booked_as_a_payment(self):
         bank = self.fenced_bank()
         bank.transfer(101, 2, 3, 100)
@@ -707,6 +865,31 @@ class Back(Case):
             self.assertIn("pending", bank.migrate("back", *options, code=7).stderr)
             self.assertEqual(bank.sql("SELECT id FROM payments WHERE id > 100"), ["101"])
         self.assertTrue(bank.has_fence())
+
+    def test_finish_warns_of_open_holds(self):
+        bank = self.bank_with_holds()
+        bank.sql("UPDATE wallets SET held = 5 WHERE id = 2; INSERT INTO payments VALUES (101, 2, 3, 5, now(), 101, 'pending')")
+        bank.copy()
+        bank.migrate("cutover")
+        finished = bank.migrate("back", "--finish")
+        self.assertIn("2 account(s) have pending transfers", finished.stderr)
+        self.assertEqual(json.loads(finished.stdout)["accounts_with_holds"], 2)
+
+    def test_transfers_that_the_source_cannot_take_are_skipped_if_accepted(self):
+        bank = self.fenced_bank()
+        # Too large for the source's columns, and for any source.
+        for id, cents in [(101, 10**30), (103, 2**127)]:
+            bank.transfer(id, 1, 3, cents)
+            bank.transfer(id + 1, 3, 1, cents)
+        self.assertIn("for id 101", bank.migrate("back", "--finish", code=2).stderr)
+        bank.reconcile("--wait", "100ms", code=3)
+        file = write_accepted(bank, listed(bank))
+        bank.transfer(105, 2, 3, 100)
+        back = bank.start("back", "--accept", file)
+        wait_for_count(bank, back, 101)
+        bank.migrate("back", "--finish", "--accept", file)
+        back.finish()
+        self.assertEqual((bank.sql("SELECT id FROM payments WHERE id > 100"), bank.has_fence()), (["105"], False))
 
     def test_a_difference_keeps_the_fence(self):
         bank = self.fenced_bank()
@@ -743,6 +926,38 @@ class Back(Case):
         bank.sql("SELECT pg_advisory_unlock(1)")
         self.assertIn("still written to", back.finish(7))
         self.assertTrue(bank.has_fence())
+
+    def test_a_payment_just_before_the_drop_keeps_the_fence(self):
+        bank = self.fenced_bank()
+        intercept(bank, "request", DROP, lambda: bank.transfer(101, 2, 3, 100))
+        self.assertIn("still written to", bank.migrate("back", "--finish", code=7).stderr)
+        self.assertTrue(bank.has_fence())
+        bank.migrate("back", "--finish")
+        self.assertEqual(bank.count(), 101)
+
+    def test_a_payment_during_the_commit_of_the_drop_is_reported(self):
+        bank = self.fenced_bank()
+        intercept(bank, "response", DROP_COMMIT, lambda: bank.transfer(101, 2, 3, 100))
+        self.assertIn("the fence is dropped, but", bank.migrate("back", "--finish", code=3).stderr)
+        self.assertFalse(bank.has_fence())
+
+    def test_finish_gives_up_behind_a_long_reader(self):
+        bank = self.fenced_bank()
+        reader = Session(bank)
+        reader("BEGIN; SELECT count(*) FROM payments")
+        self.assertIn("the fence stands", bank.start("back", "--finish").finish(4))
+        self.assertTrue(bank.has_fence())
+        reader("COMMIT")
+        bank.migrate("back", "--finish")
+        self.assertFalse(bank.has_fence())
+
+    def test_finish_without_a_fence_fails_only_for_what_the_source_lacks(self):
+        bank = self.fenced_bank()
+        bank.migrate("back", "--finish")
+        bank.sql("SELECT apply_payment(101, 2, 3, 1)")
+        bank.migrate("back", "--finish")
+        bank.transfer(777001, 2, 3, 100)
+        self.assertIn("transfer 777001", bank.migrate("back", "--finish", code=3).stderr)
 
     def test_a_statement_that_books_another_payment_commits_nothing(self):
         bank = self.fenced_bank()
