@@ -9,7 +9,7 @@
 #       clients    the libraries for Python, TypeScript and Java, the recipes, and the OpenAPI document
 #       events     the publisher with its sinks, the transparency log, and their guides
 #       migration  `jangbu migrate` and `jangbu reconcile`, on a temporary PostgreSQL
-#       web        the console and the voucher page, in a browser
+#       web        the console and the voucher pages, in a browser; paper vouchers and settlement
 #       budget     instructions, allocations and bytes written for each transfer
 #       sim        every scenario of the simulation, and four minutes of seeds
 #   ops/test.sh all        the default and all of these, as CI runs them
@@ -77,6 +77,7 @@ suite_web() {
     build_for --bins
     stage "console" retried ops/cli/tests/console/run.sh
     stage "voucher page" retried services/vouchers/tests/page/run.sh
+    stage "paper vouchers and settlement" retried services/vouchers/tests/acceptance/run.sh
 }
 
 suite_budget() {

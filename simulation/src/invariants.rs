@@ -216,6 +216,11 @@ pub const TABLE: &[Entry] = &[
         name: "voucher_responses_are_true",
         about: "only authorized requests move money, once; confirmations, cancels and refusals agree with the ledger",
     },
+    Entry {
+        name: "a_note_is_paid_once",
+        about: "a note is sold once and paid once; only the shop that was paid is told so; no forged, unsold or cancelled one is paid",
+    },
+    Entry { name: "a_day_has_one_payout_file", about: "each run of a settlement returns exactly the ledger's payouts" },
     Entry { name: "open_under_overload", about: "under any load, payments and inquiries keep a minimum goodput" },
     Entry { name: "the_scenario_happens", about: "a scenario reaches the marks that it is for" },
     Entry { name: "leaders_stay", about: "a scenario may bound how often the leader changes" },

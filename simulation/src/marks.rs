@@ -104,6 +104,8 @@ marks! {
     REFUND_RACED = "a wallet changed between a refund's read and its chain" within 200;
     PAID_DURING_REFUND = "a payment took the money between a refund's read and its chain" within 60;
     PAID_UNDER_LEDGER_ID = "a hostile customer paid under an id of the ledger" within 30;
+    COPY_REFUSED = "a copy of a redeemed note was refused" within 30;
+    CANCEL_AFTER_PAYOUT = "a merchant couldn't give back a payment that was paid out" within 60;
     EXPIRY_CLOSE = "a post came less than a second before its expiry" within 60;
 }
 

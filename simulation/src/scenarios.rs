@@ -42,15 +42,18 @@ const STORIES: &[Story] = &[
         name: "vouchers",
         story: "People buy vouchers, pay, and give back, several from one wallet at once, while leaders die, a data \
                 centre is cut off and all power fails; instances of the service end in the middle, and some responses of \
-                the bank never arrive. A hostile customer reuses every id. Each purchase and refund is finished or \
-                reversed, no rule is broken, and bank and ledger agree.",
+                the bank never arrive. A hostile customer reuses every id, and copies notes. Each purchase and refund \
+                is finished or reversed, no rule is broken, and bank and ledger agree.",
         plan: |seed| {
             let plan = Plan::quiet(seed, 3, 16_000)
                 .with(3_000, 700, Kind::Kill { node: Target::Leader })
                 .with(6_000, 2_000, Kind::LeaderAlone)
                 .with(10_000, 500, Kind::PowerCut)
                 .with(13_000, 1_000, Kind::SlowDisk { node: Target::Leader, ms: 100 });
-            Plan { vouchers: Some(TERMS.into()), ..plan }.reaching(&marks::BOUGHT).reaching(&marks::REFUNDED)
+            Plan { vouchers: Some(TERMS.into()), ..plan }
+                .reaching(&marks::BOUGHT)
+                .reaching(&marks::REFUNDED)
+                .reaching(&marks::COPY_REFUSED)
         },
     },
     Story {

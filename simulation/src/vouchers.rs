@@ -2,28 +2,32 @@
 //!
 //! ```text
 //!     races, attacker ─► requests ─► instances of the service ─► ledger ─► the cluster      responses: checked against the ledger
-//!     crowd ───────────────────────►           └───────────────► bank                       payouts:   the bank's books
+//!     crowd, notes, settlement ────►           └───────────────► bank                       payouts:   the bank's books
 //! ```
 //!
 //! All its calls to the ledger are in the history like those of other clients, so the auditor checks them. The rest is checked at
-//! the end, over all change events: by `payouts` and `responses`, which share no logic with the service, and by the service's audit.
+//! the end, over all change events: by `payouts`, `responses`, `notes` and `settlement`, which share no logic with the service, and
+//! by the service's audit.
 
 mod attacker;
 mod bank;
 mod crowd;
 mod ledger;
+mod notes;
 mod payouts;
 mod races;
 mod requests;
 mod responses;
+mod settlement;
 
 use std::{cell::RefCell, rc::Rc, sync::Arc, time::Duration};
 
-use futures_util::future::join3;
+use futures_util::future::join5;
 use jangbu_client::{Client, ClientConfig};
 use jangbu_node::environment::Clock;
 use jangbu_vouchers::{
     audit::Audit,
+    bank::file::PayoutFile,
     chart::{Chart, Kind},
     recovery::Recovered,
     secret::Secret,
@@ -34,7 +38,8 @@ use tokio::time::{Instant, sleep};
 
 use self::{
     bank::{BankBooks, ForgetfulBank},
-    ledger::Recorded,
+    ledger::{Recorded, Texts},
+    notes::Note,
     requests::Exchange,
 };
 use crate::{
@@ -54,9 +59,11 @@ use crate::{
 /// The shipped terms.
 pub const TERMS: &str = include_str!("../../services/vouchers/terms.toml");
 
-/// The merchants: one is honest, the other in league with the attacker.
+/// The merchants: one is honest, one in league with the attacker, and one has a single digital sale.
 const MERCHANT: u128 = 1;
 const ACCOMPLICE: u128 = 2;
+const QUIET_MERCHANT: u128 = 3;
+const MERCHANTS: [u128; 3] = [MERCHANT, ACCOMPLICE, QUIET_MERCHANT];
 
 /// Numbers of the service's instances; those from 1 on serve honest people.
 const OPERATOR_INSTANCE: u64 = 0;
@@ -83,6 +90,8 @@ pub struct Record {
     bank: BankBooks,
     /// `None`: a crowd's requests aren't recorded.
     exchanges: Option<Vec<Exchange>>,
+    notes: Vec<Note>,
+    payout_files: Vec<PayoutFile>,
 }
 
 /// What all instances of the service share.
@@ -96,6 +105,7 @@ struct Platform {
     is_crowded: bool,
     has_duplicates: bool,
     exchanges: RefCell<Vec<Exchange>>,
+    texts: Rc<Texts>,
 }
 
 impl Platform {
@@ -105,12 +115,14 @@ impl Platform {
             recorder,
             seed: plan.seed,
             nodes: plan.nodes,
-            scheme,
+            // No run lasts until a later payout day.
+            scheme: Scheme { settlement_days: 0, paper_keys: vec![notes::printer().public_key()], ..scheme },
             secret: Secret::new(std::array::from_fn(|_| rng.next_u64() as u8)),
             bank: ForgetfulBank::new(Rng::new(plan.seed, "bank")),
             is_crowded: plan.crowd.is_some(),
             has_duplicates: plan.needs_relay(),
             exchanges: RefCell::default(),
+            texts: Rc::default(),
         }
     }
 
@@ -136,6 +148,7 @@ impl Platform {
             client: Client::connect(addresses, self.config(instance, "vouchers")).expect("addresses"),
             number: ledger::client_number(instance),
             retries: self.retries(instance),
+            texts: self.texts.clone(),
             stalls: (!self.is_crowded).then(|| RefCell::new(Rng::new(self.seed, &format!("stalls {instance}")))),
         }
     }
@@ -166,12 +179,16 @@ pub async fn people(recorder: Recorder, plan: Plan, scheme: Scheme) {
     let (began, platform) = (Instant::now(), Rc::new(Platform::new(recorder.clone(), &plan, scheme)));
     // Its clock is ahead of log time, so that the last recovery takes every operation for abandoned.
     let operator = platform.service_with_clock_ahead(OPERATOR_INSTANCE, WEEK_NS);
-    if let Err(failure) = repeat(async || operator.set_up(&[MERCHANT, ACCOMPLICE]).await).await {
+    let (mut notes, mut payout_files) = (Vec::new(), Vec::new());
+    if let Err(failure) = repeat(async || operator.set_up(&MERCHANTS).await).await {
         recorder.violation("the_cluster_heals", format!("the vouchers could not be set up: {failure}"));
     } else if let Some(crowd) = plan.crowd {
         crowd::run(platform.clone(), crowd, began).await;
     } else {
-        join3(races::run(&platform), attacker::run(&platform), recover_under_load(&platform)).await;
+        // Boxed: their futures are large.
+        let (copying, settling) = (Box::pin(notes::run(&platform)), Box::pin(settlement::run(&platform)));
+        let (races, attacks) = (races::run(&platform), attacker::run(&platform));
+        (_, _, _, notes, payout_files) = join5(races, attacks, recover_under_load(&platform), copying, settling).await;
     }
     for _ in 0..RECOVERY_PASSES_MAX {
         if !repeat(async || operator.recover(0).await).await.is_ok_and(|done| done != Recovered::default()) {
@@ -180,7 +197,7 @@ pub async fn people(recorder: Recorder, plan: Plan, scheme: Scheme) {
     }
     let exchanges = (!platform.is_crowded).then(|| platform.exchanges.take());
     let (scheme, chart, bank) = (platform.scheme.clone(), platform.chart(), platform.bank.books());
-    recorder.data().vouchers = Some(Record { scheme, chart, bank, exchanges });
+    recorder.data().vouchers = Some(Record { scheme, chart, bank, exchanges, notes, payout_files });
     recorder.data().callers_running -= 1;
 }
 
@@ -219,9 +236,12 @@ impl Record {
             audit.transfer(&transfer_out(&event.transfer));
         }
         let false_responses = |exchanges| responses::check(exchanges, &events, &self.bank, &self.scheme);
+        let false_files = self.payout_files.iter().filter_map(|file| settlement::check(file, &events));
         let found = [
             ("the_bank_pays_only_what_is_due", payouts::overpaid(&self.bank, &events)),
             ("the_bank_agrees_with_the_ledger", payouts::differences(&self.bank, &events)),
+            ("a_note_is_paid_once", self.notes.iter().filter_map(|note| note.check(&events)).collect()),
+            ("a_day_has_one_payout_file", false_files.collect()),
             ("vouchers_keep_their_terms", audit.finish(Some(self.bank.statement())).breaches),
             ("voucher_responses_are_true", self.exchanges.as_deref().map(false_responses).unwrap_or_default()),
         ];

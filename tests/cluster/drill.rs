@@ -76,6 +76,9 @@ fn the_answers_given_in_a_drill_agree_with_the_ledger() {
         "of these lost",
         "payments made twice, or not asked for",
         "payments with another amount or receiver",
+        "paper notes paid to shops",
+        "notes paid twice, or not asked for",
+        "results for notes that the ledger contradicts",
         "rules of the vouchers",
         "what the plan did",
         "replicas, balances and sums",
@@ -84,6 +87,9 @@ fn the_answers_given_in_a_drill_agree_with_the_ledger() {
             checks.iter().find(|check| check["what"] == what).unwrap_or_else(|| panic!("no `{what}`: {verdict}"));
         assert_eq!(check["good"], true, "{check}\n{told}");
     }
+    assert!(verdict["notes"]["refused"].as_u64() > Some(0), "no copy of a note was refused: {verdict}");
+    let status = verdict["status"].as_array().expect("a timeline");
+    assert!(status.iter().any(|change| change["function"] == "paper" && change["state"] == "ok"), "{verdict}");
     let report = fs::read_to_string(path("drill.html")).expect("there is a report");
     assert!(report.contains("A short drill") && report.contains("</html>"));
 }

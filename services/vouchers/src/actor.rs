@@ -7,7 +7,7 @@ use std::{fmt, str::FromStr};
 use jangbu_proto::json::parse_number;
 
 /// As text: `person:7`, `merchant:12`, `operator`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Actor {
     /// The holder of the wallet with this number.
     Person(u128),

@@ -2,10 +2,12 @@
 //!
 //! ```text
 //! public listener       PUT  /v1/purchases/{id}     POST /v1/purchases/{id}/refund
-//!                       PUT  /v1/payments/{id}      GET  /v1/actor, and the page
+//!                       PUT  /v1/payments/{id}      PUT  /v1/redemptions/{id}      GET /v1/actor, and the pages
 //! both                  GET  /v1/payments/{id}      POST /v1/payments/{id}/capture, …/cancel
-//!                       GET  /v1/wallets/{number}, …/transactions
-//! operator's listener   POST /v1/compensations/{id}
+//!                       GET  /v1/wallets/{number}, …/vouchers, …/transactions
+//!                       GET  /v1/merchants/{number}, …/balance, …/transactions     POST /v1/notes/check
+//!                       GET  /v1/status, /v1/terms, without a token or an actor
+//! operator's listener   POST /v1/compensations/{id} PUT  /v1/paper-sales/{id}
 //! ```
 //!
 //! Invariants
@@ -16,11 +18,13 @@
 //! Not here: who is let in (`api/call.rs`); what the operations do, and which actor may (`service.rs`).
 
 mod call;
+mod pages;
+mod shops;
 mod wallet_limit;
 
 use std::{
     io,
-    sync::Arc,
+    sync::{Arc, OnceLock},
     time::{Duration, Instant},
 };
 
@@ -29,20 +33,20 @@ use axum::{
     extract::{Path, Request, State},
     http::{
         StatusCode,
-        header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE},
+        header::{CACHE_CONTROL, CONTENT_TYPE},
     },
     middleware::{Next, from_fn},
     response::{IntoResponse, Response},
     routing::{get, post, put},
 };
-use jangbu_client::Client;
+use jangbu_client::{Client, ClientError};
 use jangbu_proto::json::parse_number;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::{
     net::TcpListener,
-    sync::{Semaphore, SemaphorePermit, oneshot},
-    time::sleep,
+    sync::{Semaphore, oneshot},
+    time::{sleep, timeout},
 };
 
 pub use self::call::Access;
@@ -50,25 +54,87 @@ use self::{call::Call, wallet_limit::WalletLimit};
 use crate::{
     actor::Actor,
     bank::http::HttpBank,
+    chart::Kind,
     json,
+    ledger::Ledger as _,
     problem::Problem,
-    service::{Made, Payment, PaymentKey, PaymentState, Receipt, Vouchers},
-    terms::Day,
+    service::{Failure, Made, Payment, PaymentKey, PaymentState, Purchase, Receipt, Vouchers},
+    statement::{Aged, History, Voucher},
+    status::{Function, Probes, Status},
+    terms::{Day, Form},
 };
 
 const HISTORY_LIMIT_DEFAULT: u32 = 20;
 /// How long a shutdown waits for requests in progress. A half-sent one might never end.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
-/// Nothing is loaded from elsewhere, and no other page may show this one.
-const PAGE_POLICY: &str =
-    "default-src 'none'; script-src 'self'; style-src 'unsafe-inline'; connect-src 'self'; frame-ancestors 'none'";
+/// That of an inquiry.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub struct Api {
     pub vouchers: Vouchers<Client, HttpBank>,
+    /// And redemptions of notes.
     pub payments: Semaphore,
-    /// And refunds and compensations.
+    /// And refunds, compensations and sales of paper.
     pub purchases: Semaphore,
     pub inquiries: Semaphore,
+    /// Of notes. They are inquiries, but a crowd that asks for its balances must not stop paper.
+    pub checks: Semaphore,
+    pub status: Status,
+    /// Until it is set, only the status, the terms and the pages are served.
+    pub secret_checked: OnceLock<()>,
+}
+
+impl Api {
+    /// Runs an operation within the bound of its function, and counts its result for the status.
+    async fn run<T>(&self, function: Function, work: impl Future<Output = Result<T, Failure>>) -> Result<T, Problem> {
+        let permits = match function {
+            Function::Payment | Function::Paper => &self.payments,
+            Function::Purchase => &self.purchases,
+            Function::Inquiry => &self.inquiries,
+        };
+        self.run_within(permits, function, work).await
+    }
+
+    async fn run_within<T>(
+        &self,
+        permits: &Semaphore,
+        function: Function,
+        work: impl Future<Output = Result<T, Failure>>,
+    ) -> Result<T, Problem> {
+        self.secret_checked.get().ok_or_else(Problem::starting)?;
+        let Ok(_permit) = permits.try_acquire() else {
+            self.status.record(function, false);
+            return Err(Problem::overloaded());
+        };
+        let result = work.await;
+        match &result {
+            Ok(_) => self.status.record(function, true),
+            Err(Failure::Ledger(ClientError::InvalidRequest(_))) => {}
+            Err(Failure::Ledger(_) | Failure::Bank(_) | Failure::PartlyDone(_) | Failure::Unexpected(_)) => {
+                self.status.record(function, false);
+            }
+            Err(_) => {}
+        }
+        Ok(result?)
+    }
+
+    /// Asks a quorum, any replica, and the bank. Changes nothing.
+    pub async fn probe(&self) -> Probes {
+        async fn works<T, E>(probe: impl Future<Output = Result<T, E>>) -> bool {
+            matches!(timeout(PROBE_TIMEOUT, probe).await, Ok(Ok(_)))
+        }
+        let (Vouchers { ledger, bank, chart, .. }, Some(())) = (&self.vouchers, self.secret_checked.get()) else {
+            return Probes::default();
+        };
+        let ids = [chart.trust];
+        let (quorum, replica, bank) =
+            tokio::join!(works(ledger.accounts(&ids)), works(ledger.balances(&ids)), works(bank.probe()));
+        Probes { quorum, replica, bank }
+    }
+
+    fn valid_until(&self, form: Form, bought: Day) -> String {
+        self.vouchers.scheme.valid_until(form, bought, self.vouchers.today()).to_string()
+    }
 }
 
 /// The state of one listener's handlers.
@@ -90,18 +156,25 @@ pub async fn serve(
 ) -> io::Result<()> {
     let common = Router::new()
         .route("/livez", get(|| async { "ok\n" }))
+        .route("/v1/status", get(status))
+        .route("/v1/terms", get(terms))
         .route("/v1/payments/{id}", get(receipt))
         .route("/v1/payments/{id}/capture", post(capture))
         .route("/v1/payments/{id}/cancel", post(cancel))
         .route("/v1/wallets/{number}", get(balance))
         .route("/v1/wallets/{number}/transactions", get(history))
+        .route("/v1/wallets/{number}/vouchers", get(vouchers))
+        .route("/v1/merchants/{number}", get(shops::name))
+        .route("/v1/merchants/{number}/balance", get(shops::balance))
+        .route("/v1/merchants/{number}/transactions", get(shops::history))
+        .route("/v1/notes/check", post(shops::check))
         .fallback(|| async { Problem::not_found("this listener has no such route") });
     let router = if access.is_for_operator {
-        common.route("/v1/compensations/{id}", post(compensate))
+        common.route("/v1/compensations/{id}", post(compensate)).route("/v1/paper-sales/{id}", put(shops::sell))
     } else {
         common
-            .route("/", get(page))
-            .route("/page.js", get(|| async { ([(CONTENT_TYPE, "text/javascript")], include_str!("page/page.js")) }))
+            .merge(pages::routes(access.token.is_none()))
+            .route("/v1/redemptions/{id}", put(shops::redeem))
             .route("/v1/actor", get(actor))
             .route("/v1/purchases/{id}", put(purchase).layer(from_fn(timed)))
             .route("/v1/purchases/{id}/refund", post(refund))
@@ -168,6 +241,12 @@ struct Parties {
     merchant: Number,
 }
 
+impl Parties {
+    fn key(&self, id: u128) -> PaymentKey {
+        PaymentKey { id, wallet: self.wallet.0, merchant: self.merchant.0 }
+    }
+}
+
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct CompensationBody {
@@ -188,21 +267,34 @@ async fn actor(call: Call) -> Answer {
     Ok(answer(StatusCode::OK, json!({"actor": call.without_input()?.to_string()})))
 }
 
+async fn status(State(Listener { api, .. }): State<Listener>) -> Response {
+    answer(StatusCode::OK, json!(api.status.report()))
+}
+
+async fn terms(State(Listener { api, .. }): State<Listener>) -> Response {
+    let (scheme, today) = (&api.vouchers.scheme, api.vouchers.today());
+    let terms = scheme.on(today);
+    let body = json!({
+        "ledger": scheme.ledger,
+        "discount_percent": terms.discount_percent,
+        "purchase_minimum": terms.purchase_minimum.to_string(),
+        "purchase_limit": terms.purchase_limit.to_string(),
+        "holding_cap": terms.holding_cap.to_string(),
+        "valid_until": api.valid_until(Form::Digital, today),
+        "full_refund_days": terms.full_refund_days,
+        "refund_used_percent": terms.refund_used_percent,
+        "offline_cap": scheme.offline_cap.to_string(),
+        "paper_keys": scheme.paper_keys.iter().map(ToString::to_string).collect::<Vec<_>>(),
+    });
+    answer(StatusCode::OK, body)
+}
+
 async fn purchase(State(Listener { api, wallets, .. }): State<Listener>, Path(id): Path<String>, call: Call) -> Answer {
     let (id, (actor, body)) = (operation(&id)?, call.with_body::<PurchaseBody>()?);
     let _wallet_permit = wallets.admit(actor, body.wallet.0)?;
-    let _permit = admit(&api.purchases)?;
-    let (made, purchase) = api.vouchers.purchase(actor, id, body.wallet.0, body.amount.0).await?;
-    let Day(end) = purchase.day.plus_years(api.vouchers.scheme.on(purchase.day).valid_years);
-    let answer = json!({
-        "id": id.to_string(),
-        "status": if purchase.is_refunded { "refunded" } else { "done" },
-        "amount": purchase.amount.to_string(),
-        "price": purchase.price().to_string(),
-        "subsidy": purchase.subsidy.to_string(),
-        "valid_until": format!("{}-{:02}-{:02}", end / 10_000, end / 100 % 100, end % 100),
-    });
-    Ok(made_answer(made, answer))
+    let (made, purchase) =
+        api.run(Function::Purchase, api.vouchers.purchase(actor, id, body.wallet.0, body.amount.0)).await?;
+    Ok(made_answer(made, purchase_json(id, purchase, api.valid_until(Form::Digital, purchase.day))))
 }
 
 async fn refund(State(Listener { api, wallets, .. }): State<Listener>, Path(id): Path<String>, call: Call) -> Answer {
@@ -212,60 +304,52 @@ async fn refund(State(Listener { api, wallets, .. }): State<Listener>, Path(id):
         // The service refuses them.
         Actor::Merchant(_) | Actor::Operator => None,
     };
-    let _permit = admit(&api.purchases)?;
-    let refunded = api.vouchers.refund(actor, id).await?;
+    let refunded = api.run(Function::Purchase, api.vouchers.refund(actor, id)).await?;
     let status = if refunded.is_paid_out { "refunded" } else { "owed" };
     Ok(answer(StatusCode::OK, json!({"id": id.to_string(), "status": status, "amount": refunded.amount.to_string()})))
 }
 
 async fn pay(State(Listener { api, .. }): State<Listener>, Path(id): Path<String>, call: Call) -> Answer {
     let (id, (actor, body)) = (operation(&id)?, call.with_body::<PaymentBody>()?);
-    let _permit = admit(&api.payments)?;
     let (wallet, merchant, amount) = (body.wallet.0, body.merchant.0, body.amount.0);
     let payment = Payment { id, wallet, merchant, amount, is_by_card: body.method == Method::Card };
-    let (made, state) = api.vouchers.pay(actor, &payment).await?;
+    let (made, state) = api.run(Function::Payment, api.vouchers.pay(actor, &payment)).await?;
     Ok(made_answer(made, payment_json(id, state)))
 }
 
 async fn receipt(State(Listener { api, .. }): State<Listener>, Path(id): Path<String>, call: Call) -> Answer {
     let (id, (actor, query)) = (operation(&id)?, call.with_query::<Parties>()?);
     // A step of a sale, which waits for a quorum as no inquiry does.
-    let _permit = admit(&api.payments)?;
-    let key = PaymentKey { id, wallet: query.wallet.0, merchant: query.merchant.0 };
-    Ok(answer(StatusCode::OK, receipt_json(id, api.vouchers.receipt(actor, key).await?)))
+    let receipt = api.run(Function::Payment, api.vouchers.receipt(actor, query.key(id))).await?;
+    Ok(answer(StatusCode::OK, receipt_json(id, receipt)))
 }
 
 async fn capture(State(Listener { api, .. }): State<Listener>, Path(id): Path<String>, call: Call) -> Answer {
     let (id, (actor, body)) = (operation(&id)?, call.with_body::<Parties>()?);
-    let _permit = admit(&api.payments)?;
-    let receipt =
-        api.vouchers.capture(actor, PaymentKey { id, wallet: body.wallet.0, merchant: body.merchant.0 }).await?;
+    let receipt = api.run(Function::Payment, api.vouchers.capture(actor, body.key(id))).await?;
     Ok(answer(StatusCode::OK, receipt_json(id, receipt)))
 }
 
 async fn cancel(State(Listener { api, wallets, .. }): State<Listener>, Path(id): Path<String>, call: Call) -> Answer {
     let (id, (actor, body)) = (operation(&id)?, call.with_body::<Parties>()?);
     let _wallet_permit = wallets.admit(actor, body.wallet.0)?;
-    let _permit = admit(&api.payments)?;
-    api.vouchers.cancel_payment(actor, PaymentKey { id, wallet: body.wallet.0, merchant: body.merchant.0 }).await?;
+    api.run(Function::Payment, api.vouchers.cancel_payment(actor, body.key(id))).await?;
     Ok(answer(StatusCode::OK, payment_json(id, PaymentState::Cancelled)))
 }
 
 async fn compensate(State(Listener { api, .. }): State<Listener>, Path(id): Path<String>, call: Call) -> Answer {
     let (id, (actor, body)) = (operation(&id)?, call.with_body::<CompensationBody>()?);
-    let _permit = admit(&api.purchases)?;
     let wallets: Vec<u128> = body.wallets.into_iter().map(|wallet| wallet.0).collect();
-    let refused = api.vouchers.compensate(actor, id, &wallets, body.amount.0).await?;
+    let refused = api.run(Function::Purchase, api.vouchers.compensate(actor, id, &wallets, body.amount.0)).await?;
     let paid = wallets.len() - refused.len();
     let refused =
         refused.iter().map(|(wallet, refusal)| json!({"wallet": wallet.to_string(), "reason": refusal.reason}));
     Ok(answer(StatusCode::OK, json!({"paid": paid, "refused": refused.collect::<Vec<_>>()})))
 }
 
-async fn balance(State(Listener { api, .. }): State<Listener>, Path(number): Path<String>, call: Call) -> Answer {
-    let (wallet, actor) = (wallet(&number)?, call.without_input()?);
-    let _permit = admit(&api.inquiries)?;
-    let found = api.vouchers.balance(actor, wallet).await?;
+async fn balance(State(Listener { api, .. }): State<Listener>, Path(wallet): Path<String>, call: Call) -> Answer {
+    let (wallet, actor) = (number("wallet", &wallet)?, call.without_input()?);
+    let found = api.run(Function::Inquiry, api.vouchers.balance(actor, wallet)).await?;
     let balance = found.value.ok_or_else(|| Problem::not_found("there is no such wallet"))?;
     Ok(answer(
         StatusCode::OK,
@@ -279,22 +363,64 @@ async fn balance(State(Listener { api, .. }): State<Listener>, Path(number): Pat
     ))
 }
 
-async fn history(State(Listener { api, .. }): State<Listener>, Path(number): Path<String>, call: Call) -> Answer {
-    let (wallet, (actor, query)) = (wallet(&number)?, call.with_query::<HistoryQuery>()?);
-    let _permit = admit(&api.inquiries)?;
-    let found = api.vouchers.history(actor, wallet, query.limit.unwrap_or(HISTORY_LIMIT_DEFAULT)).await?;
+async fn vouchers(
+    State(Listener { api, wallets, .. }): State<Listener>,
+    Path(wallet): Path<String>,
+    call: Call,
+) -> Answer {
+    let (wallet, actor) = (number("wallet", &wallet)?, call.without_input()?);
+    let _wallet_permit = wallets.admit(actor, wallet)?;
+    let found = api.run(Function::Inquiry, api.vouchers.vouchers(actor, wallet)).await?;
+    let vouchers = found.value.iter().map(|Voucher { lot, refund }| {
+        // An opening balance may have no day.
+        let day = Some(lot.day).filter(|day| day.to_string().parse::<Day>().is_ok());
+        json!({
+            "purchase": lot.purchase.map(|id| id.to_string()),
+            "amount": lot.amount.to_string(),
+            "rest": lot.rest.to_string(),
+            "subsidy": lot.purchase.map_or(0, |_| lot.subsidy).to_string(),
+            "day": day.map(|day| day.to_string()),
+            "valid_until": day.map(|day| api.valid_until(Form::Digital, day)),
+            "refund": refund.and_then(Result::ok).map(|amount| amount.to_string()),
+            "refund_refusal": refund.and_then(Result::err).map(|refusal| refusal.reason),
+        })
+    });
+    Ok(answer(StatusCode::OK, json!({"vouchers": vouchers.collect::<Vec<_>>(), "age_ms": found.age_ms})))
+}
+
+async fn history(State(Listener { api, .. }): State<Listener>, Path(wallet): Path<String>, call: Call) -> Answer {
+    let (wallet, (actor, query)) = (number("wallet", &wallet)?, call.with_query::<HistoryQuery>()?);
+    let limit = query.limit.unwrap_or(HISTORY_LIMIT_DEFAULT);
+    Ok(history_answer(&api, api.run(Function::Inquiry, api.vouchers.history(actor, wallet, limit)).await?))
+}
+
+fn history_answer(api: &Api, found: Aged<History>) -> Response {
     let transactions = found.value.movements.iter().map(|movement| {
         let sign = if movement.is_credit { "" } else { "-" };
-        json!({
+        let mut line = json!({
             "id": movement.id.to_string(),
             "kind": movement.kind,
             "amount": format!("{sign}{}", movement.amount),
             "at": movement.at.to_string(),
-        })
+        });
+        if let Some(purchase) = movement.purchase {
+            line["subsidy"] = purchase.subsidy.to_string().into();
+            line["valid_until"] = api.valid_until(Form::Digital, purchase.day).into();
+        }
+        match &movement.party {
+            Some(party) if Kind::of(party.account) == Some(Kind::Wallet) => {
+                line["wallet"] = party.number.to_string().into()
+            }
+            Some(party) => line["merchant"] = json!({"number": party.number.to_string(), "name": party.name}),
+            None => {}
+        }
+        line
     });
     let transactions: Vec<Value> = transactions.collect();
-    let body = json!({"transactions": transactions, "has_more": found.value.has_more, "age_ms": found.age_ms});
-    Ok(answer(StatusCode::OK, body))
+    answer(
+        StatusCode::OK,
+        json!({"transactions": transactions, "has_more": found.value.has_more, "age_ms": found.age_ms}),
+    )
 }
 
 /// Tells how long the response took here, ledger and bank included, in milliseconds (W3C Server Timing).
@@ -304,22 +430,23 @@ async fn timed(request: Request, next: Next) -> impl IntoResponse {
     ([("server-timing", format!("total;dur={:.2}", began.elapsed().as_secs_f64() * 1e3))], response)
 }
 
-async fn page(State(Listener { access, .. }): State<Listener>) -> Response {
-    let headers = [(CONTENT_TYPE, "text/html; charset=utf-8"), (CONTENT_SECURITY_POLICY, PAGE_POLICY)];
-    let main = if access.token.is_none() { "<main data-dev>" } else { "<main>" };
-    (headers, include_str!("page/index.html").replace("<main>", main)).into_response()
-}
-
-fn admit(work: &Semaphore) -> Result<SemaphorePermit<'_>, Problem> {
-    work.try_acquire().map_err(|_| Problem::overloaded())
-}
-
 fn made_answer(made: Made, body: Value) -> Response {
     answer(if made == Made::Now { StatusCode::CREATED } else { StatusCode::OK }, body)
 }
 
 fn answer(status: StatusCode, body: Value) -> Response {
     (status, [(CONTENT_TYPE, "application/json"), (CACHE_CONTROL, "no-store")], body.to_string()).into_response()
+}
+
+fn purchase_json(id: u128, purchase: Purchase, valid_until: String) -> Value {
+    json!({
+        "id": id.to_string(),
+        "status": if purchase.is_refunded { "refunded" } else { "done" },
+        "amount": purchase.amount.to_string(),
+        "price": purchase.price().to_string(),
+        "subsidy": purchase.subsidy.to_string(),
+        "valid_until": valid_until,
+    })
 }
 
 fn payment_json(id: u128, state: PaymentState) -> Value {
@@ -334,8 +461,8 @@ fn operation(id: &str) -> Result<u128, Problem> {
     json::id(id).map_err(|error| Problem::malformed("id", error))
 }
 
-fn wallet(number: &str) -> Result<u128, Problem> {
-    parse_number(number).map_err(|error| Problem::malformed("wallet", error))
+fn number(field: &str, text: &str) -> Result<u128, Problem> {
+    parse_number(text).map_err(|error| Problem::malformed(field, error))
 }
 
 #[cfg(test)]

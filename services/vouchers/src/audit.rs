@@ -3,17 +3,20 @@
 //!
 //! ```text
 //! transfers, from the first ─► ids and accounts · holding cap · monthly limit · discounts · marks · lots ─► breaches
-//!                              returns · refunds · payouts
+//!                              returns · refunds · payouts · notes · settlement
 //!                              sums: what the trust account holds, and to whom it is owed
 //! ```
 //!
 //! It needs only the transfers of the vouchers' ledger, so a reader of that ledger can run it.
+
+mod shops;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use jangbu_client::{AccountId, Transfer, TransferFlags, TransferId};
 use serde::Serialize;
 
+use self::shops::Shops;
 use crate::{
     bank::Statement,
     chart::{Chart, Kind, code},
@@ -38,6 +41,15 @@ pub struct Report {
     pub owed_to_people: u128,
     #[serde(serialize_with = "number")]
     pub owed_to_merchants: u128,
+    /// Notes that are sold and haven't ended.
+    #[serde(serialize_with = "number")]
+    pub owed_by_notes: u128,
+    /// Payouts to merchants that the bank hasn't answered.
+    #[serde(serialize_with = "number")]
+    pub owed_by_payouts: u128,
+    /// What was advanced for merchants. The trust account is short of it.
+    #[serde(serialize_with = "number")]
+    pub debts_of_merchants: u128,
     /// Refunds that the bank hasn't paid out yet.
     #[serde(serialize_with = "number")]
     pub owed_by_refunds: u128,
@@ -55,6 +67,7 @@ pub struct Audit<'a> {
     /// The amounts of refunds that aren't paid out yet, by the id that their payout will have.
     payouts_due: BTreeMap<TransferId, u128>,
     paid_in: u128,
+    shops: Shops,
     report: Report,
 }
 
@@ -101,8 +114,8 @@ enum Phase {
 
 impl<'a> Audit<'a> {
     pub fn new(scheme: &'a Scheme, chart: &'a Chart) -> Self {
-        let (wallets, balances, payouts_due) = Default::default();
-        Self { scheme, chart, wallets, balances, payouts_due, paid_in: 0, report: Report::default() }
+        let (wallets, balances, payouts_due, shops) = Default::default();
+        Self { scheme, chart, wallets, balances, payouts_due, paid_in: 0, shops, report: Report::default() }
     }
 
     /// Call it with all transfers, in order.
@@ -128,9 +141,10 @@ impl<'a> Audit<'a> {
             false => rule(self.is_in_chart(transfer), "the service makes no transfer with this id, code and accounts"),
         };
         // No sum could hold larger amounts.
-        let applied =
-            if u64::try_from(transfer.amount.0).is_ok() { self.apply(transfer) } else { Err("it is too large") };
-        known.and(applied)
+        if u64::try_from(transfer.amount.0).is_err() {
+            return known.and(Err("it is too large"));
+        }
+        known.and(self.apply(transfer)).and(self.shops.apply(self.chart, self.scheme, transfer))
     }
 
     /// Whether the code of a transfer fits its accounts, and its id was derived for it.
@@ -153,10 +167,12 @@ impl<'a> Audit<'a> {
             (Phase::Single, code::PAY_OUT) => (from, to) == (chart.payable, chart.trust),
             (Phase::Single, code::OPENING) => from == chart.trust && (is_wallet(to) || is_merchant(to)),
             (Phase::Single, code::COMPENSATION) => from == chart.subsidy && is_wallet(to),
-            (Phase::Single, code::RETURN) => is_merchant(from) && is_wallet(to),
+            (Phase::Single, code::RETURN) => {
+                (is_merchant(from) || Kind::of(from) == Some(Kind::MerchantDebt)) && is_wallet(to)
+            }
             (Phase::Single, code::BUDGET) => (from, to) == (chart.trust, chart.subsidy),
-            (Phase::Single, code::CLAIM | code::CURSOR) => transfer.amount.is_zero(),
-            _ => false,
+            (Phase::Single, code::CLAIM | code::CURSOR | code::CHECK) => transfer.amount.is_zero(),
+            _ => Shops::is_in_chart(chart, transfer),
         }
     }
 
@@ -208,11 +224,19 @@ impl<'a> Audit<'a> {
         let sum = |kind: Kind| -> i128 {
             self.balances.iter().filter(|(id, _)| Kind::of(**id) == Some(kind)).map(|(_, balance)| balance).sum()
         };
-        let owed = [sum(Kind::Wallet), sum(Kind::Merchant), balance(self.chart.payable), balance(self.chart.subsidy)];
+        let (chart, debts) = (self.chart, -sum(Kind::MerchantDebt));
+        let [refunds, budgets, notes, payouts] =
+            [chart.payable, chart.subsidy, chart.paper, chart.settling].map(balance);
+        let owed =
+            [sum(Kind::Wallet), sum(Kind::Merchant) + sum(Kind::MerchantPaper), refunds, budgets, notes, payouts];
         let in_trust = -balance(self.chart.trust);
         let lots: i128 = self.wallets.values().map(|past| past.balance() as i128 - past.debt as i128).sum();
-        if owed.iter().any(|owed| *owed < 0) || owed.iter().sum::<i128>() != in_trust {
-            self.breach(format!("the trust account holds {in_trust}, and {owed:?} is owed"));
+        if owed.iter().any(|owed| *owed < 0) || owed.iter().sum::<i128>() != in_trust + debts {
+            self.breach(format!("the trust account holds {in_trust}, merchants owe {debts}, and {owed:?} is owed"));
+        }
+        let in_circulation = self.shops.in_circulation();
+        if in_circulation as i128 != notes {
+            self.breach(format!("the notes add up to {in_circulation}, and the paper account holds {notes}"));
         }
         if lots != owed[0] {
             self.breach(format!("the lots in all wallets add up to {lots}, and the balances to {}", owed[0]));
@@ -223,12 +247,15 @@ impl<'a> Audit<'a> {
                 self.breach(format!("the bank has {at_bank} in the trust account, and the ledger {in_trust}"));
             }
         }
-        let [people, merchants, refunds, budgets] = owed.map(|owed| owed.max(0) as u128);
+        let [people, merchants, refunds, budgets, notes, payouts] = owed.map(|owed| owed.max(0) as u128);
         Report {
             wallets: self.wallets.len(),
             in_trust: in_trust.max(0) as u128,
             owed_to_people: people,
             owed_to_merchants: merchants,
+            owed_by_notes: notes,
+            owed_by_payouts: payouts,
+            debts_of_merchants: debts.max(0) as u128,
             owed_by_refunds: refunds,
             left_of_budgets: budgets,
             ..self.report
@@ -322,7 +349,7 @@ impl Past {
     /// Restores the money that was spent last.
     fn take_back(&mut self, returned: &Transfer) -> Checked {
         let mut amount = returned.amount.0;
-        let paid = self.paid.entry(returned.debit_account_id).or_default();
+        let paid = self.paid.entry(Kind::Merchant.beside(returned.debit_account_id)).or_default();
         *paid = paid.checked_sub(amount).ok_or("a merchant returns more than the wallet has paid it")?;
         amount = self.repay(amount);
         for lot in self.lots.iter_mut().rev() {

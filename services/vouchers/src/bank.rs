@@ -1,4 +1,4 @@
-//! The bank that takes the money for purchases and pays refunds out: the interface, and a simulation.
+//! The bank that takes the money for purchases, and pays refunds and merchants: the interface, and a simulation.
 //!
 //! Invariants
 //! * Each movement has an id and is made at most once, however often it is asked for.
@@ -6,6 +6,7 @@
 //!   count for it: a ledger that has lost entries accepts an id again.
 //! * After `give_back`, money is neither taken for that order nor kept.
 
+pub mod file;
 pub mod http;
 
 use std::{
@@ -15,6 +16,7 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
+use self::file::{PayoutFile, Record};
 use crate::json::{number, read_number};
 
 /// The bank hasn't answered in time, or hasn't confirmed a movement that is owed. It may or may not have done what it was asked for.
@@ -84,6 +86,17 @@ impl SimulatedBank {
     pub fn pay_out(&self, id: u128, wallet: u128, amount: u128) -> bool {
         let paid = (Order { wallet, amount }, Movement::PaidOut);
         *self.movements().entry(id).or_insert(paid) == paid
+    }
+
+    /// Pays the rows of a file, but for those that `is_refused`, and returns its answer. The first response to an id counts.
+    pub fn pay_merchants(&self, mut file: PayoutFile, mut is_refused: impl FnMut() -> bool) -> PayoutFile {
+        for row in &mut file.rows {
+            let order = Order { wallet: row.merchant, amount: row.amount };
+            let first = if is_refused() { Movement::Refused } else { Movement::PaidOut };
+            let is_paid = *self.movements().entry(row.id).or_insert((order, first)) == (order, Movement::PaidOut);
+            row.record = if is_paid { Record::Paid } else { Record::Rejected };
+        }
+        file
     }
 
     pub fn statement(&self) -> Statement {

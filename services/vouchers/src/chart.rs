@@ -1,8 +1,10 @@
 //! The chart of accounts: the ids, codes and fields of the vouchers' accounts and transfers in the ledger.
 //!
 //! ```text
-//! state ─budget─► subsidy ─discount─► trust ─purchase─► wallet ─payment─► merchant
-//! bank ◄─pay out─ payable ◄─────────refund────────────────┘
+//!                                     ┌──sale──► paper ──redemption─► merchant's paper ─┐
+//! state ─budget─► subsidy ─discount─► trust ─purchase─► wallet ─payment─► merchant ─────┴─payout─► settling ─► bank
+//! bank ◄─pay out─ payable ◄─────────refund────────────────┘ ▲               │ repayment
+//!                                                           └───advance─── merchant's debt
 //! ```
 //!
 //! Every id is an HMAC, under the service's secret, of the ledger, a purpose and what the id stands for. `user_data_128` keeps what
@@ -16,7 +18,7 @@
 
 use jangbu_client::{Account, AccountFlags, AccountId, Amount, Transfer, TransferFlags, TransferId};
 
-use crate::secret::Secret;
+use crate::{note::Serial, secret::Secret, terms::Day};
 
 /// The bits of an account's id below its kind.
 const DERIVED_BITS: u32 = 120;
@@ -26,16 +28,29 @@ const DERIVED_BITS: u32 = 120;
 pub enum Kind {
     /// What a person holds. The number is the platform's: a keyed hash of the person, so that no personal data is in the ledger.
     Wallet = 1,
+    /// A merchant's digital sales that aren't paid out yet. Its memo is the shop's name.
     Merchant = 2,
     /// The service's own accounts: the fields of `Chart`.
     Own = 3,
     /// Holds no money. The id of the ledger's oldest such account is the check value of the secret.
     SecretCheck = 4,
+    /// The same as `Merchant` for paper, whose payouts have a cap.
+    MerchantPaper = 5,
+    /// Its debits are the returns that were advanced for a merchant, its credits what settlements have deducted.
+    MerchantDebt = 6,
 }
 
 impl Kind {
+    pub const OF_MERCHANT: [Kind; 3] = [Kind::Merchant, Kind::MerchantPaper, Kind::MerchantDebt];
+
+    /// The account of this kind of the merchant that has `account`. A merchant's ids differ only in their kind.
+    pub fn beside(self, account: AccountId) -> AccountId {
+        AccountId(((self as u128) << DERIVED_BITS) | (account.0 % (1 << DERIVED_BITS)))
+    }
+
     pub fn of(account: AccountId) -> Option<Kind> {
-        let kinds = [Kind::Wallet, Kind::Merchant, Kind::Own, Kind::SecretCheck];
+        let kinds =
+            [Kind::Wallet, Kind::Merchant, Kind::Own, Kind::SecretCheck, Kind::MerchantPaper, Kind::MerchantDebt];
         kinds.into_iter().find(|kind| *kind as u128 == account.0 >> DERIVED_BITS)
     }
 }
@@ -54,11 +69,25 @@ pub mod code {
     /// A merchant gives a payment back.
     pub const RETURN: u16 = 8;
     pub const BUDGET: u16 = 9;
-    /// Held and released at once, to make sure that a balance is still there.
+    /// Held and released at once, to make sure that a balance is still there; or a guard, which moves nothing.
     pub const CHECK: u16 = 10;
     /// Moves no money; it takes an id, so that its chain is made at most once.
     pub const CLAIM: u16 = 11;
     pub const CURSOR: u16 = 12;
+    pub const PAPER_SALE: u16 = 13;
+    /// Moves no money; it records that a note is sold.
+    pub const NOTE: u16 = 14;
+    pub const REDEMPTION: u16 = 15;
+    pub const NOTE_CANCELLED: u16 = 16;
+    pub const NOTE_EXPIRED: u16 = 17;
+    /// Moves no money; it numbers a chain of payouts.
+    pub const BATCH: u16 = 18;
+    /// To a merchant. `PAY_OUT` is to a person.
+    pub const PAYOUT: u16 = 19;
+    pub const PAYOUT_PAID: u16 = 20;
+    pub const PAYOUT_REJECTED: u16 = 21;
+    /// Of a merchant's debt.
+    pub const REPAYMENT: u16 = 22;
 }
 
 #[derive(Clone)]
@@ -77,6 +106,12 @@ pub struct Chart {
     pub claims: AccountId,
     /// How far recovery has come (`recovery.rs`).
     pub cursor: AccountId,
+    /// The money of the notes in circulation.
+    pub paper: AccountId,
+    /// Payouts to merchants that the bank hasn't answered.
+    pub settling: AccountId,
+    /// Gives the marks of settlement's batches (`service/settlement.rs`).
+    pub batches: AccountId,
     /// Never created. A transfer from it is refused, and its id can't be used any more.
     pub nonexistent: AccountId,
 }
@@ -84,14 +119,27 @@ pub struct Chart {
 /// Accounts.
 impl Chart {
     pub fn new(ledger: u32, secret: &Secret) -> Chart {
-        let [nonexistent, trust, subsidy, payable, marks, claims, cursor] =
+        let [nonexistent, trust, subsidy, payable, marks, claims, cursor, paper, settling, batches] =
             std::array::from_fn(|number| account_id(secret, ledger, Kind::Own, number as u128));
-        Chart { secret: secret.clone(), ledger, trust, subsidy, payable, marks, claims, cursor, nonexistent }
+        Chart {
+            secret: secret.clone(),
+            ledger,
+            trust,
+            subsidy,
+            payable,
+            marks,
+            claims,
+            cursor,
+            paper,
+            settling,
+            batches,
+            nonexistent,
+        }
     }
 
     /// The service's own accounts, but for `nonexistent`.
     pub(crate) fn own_accounts(&self) -> impl Iterator<Item = Account> {
-        (1..=6).map(move |number| self.account(Kind::Own, number))
+        (1..=9).map(move |number| self.account(Kind::Own, number))
     }
 
     pub fn wallet(&self, number: u128) -> AccountId {
@@ -104,12 +152,14 @@ impl Chart {
 
     /// An account as it is created.
     pub fn account(&self, kind: Kind, number: u128) -> Account {
-        let id = account_id(&self.secret, self.ledger, kind, number);
+        let id = match Kind::OF_MERCHANT.contains(&kind) {
+            true => kind.beside(self.merchant(number)),
+            false => account_id(&self.secret, self.ledger, kind, number),
+        };
         let flags = match kind {
             // Money comes into the ledger here.
             _ if id == self.trust => AccountFlags::NONE,
-            // Merchants are settled by their balance at a moment of the past.
-            Kind::Merchant => AccountFlags::DEBITS_MUST_NOT_EXCEED_CREDITS.with(AccountFlags::HISTORY),
+            Kind::MerchantDebt => AccountFlags::CREDITS_MUST_NOT_EXCEED_DEBITS,
             _ => AccountFlags::DEBITS_MUST_NOT_EXCEED_CREDITS,
         };
         Account { id, user_data_128: number, ledger: self.ledger, code: kind as u16, flags, ..Account::default() }
@@ -174,6 +224,31 @@ impl Chart {
         self.derive("opening", wallet.0, 0)
     }
 
+    pub fn issue_id(&self, serial: Serial) -> TransferId {
+        self.derive("note", serial.0, 0)
+    }
+
+    pub fn note_end_id(&self, serial: Serial) -> TransferId {
+        self.derive("note end", serial.0, 0)
+    }
+
+    pub fn batch_id(&self, number: u128) -> TransferId {
+        self.derive("batch", number, 0)
+    }
+
+    pub fn payout_id(&self, account: AccountId, day: Day) -> TransferId {
+        self.derive("payout", account.0, day.0.into())
+    }
+
+    pub fn repayment_id(&self, account: AccountId, day: Day) -> TransferId {
+        self.derive("repayment", account.0, day.0.into())
+    }
+
+    /// The bank's answer to a payout.
+    pub fn answer_id(&self, payout: TransferId) -> TransferId {
+        self.derive("answer", payout.0, 0)
+    }
+
     pub fn budget_id(&self, name: &str) -> TransferId {
         TransferId(self.digest("budget", name.as_bytes()))
     }
@@ -202,6 +277,23 @@ impl Chart {
     pub(crate) fn purchase(&self, wallet: AccountId, id: u128, amount: u128) -> Transfer {
         let purchase = self.transfer(self.purchase_id(wallet, id), self.trust, wallet, amount, code::PURCHASE);
         Transfer { user_data_128: id, ..purchase }
+    }
+
+    /// A purchase of notes. It names the buyer's wallet only in its id.
+    pub(crate) fn paper_sale(&self, wallet: AccountId, id: u128, amount: u128) -> Transfer {
+        let sale =
+            self.transfer(self.derive("paper sale", wallet.0, id), self.trust, self.paper, amount, code::PAPER_SALE);
+        Transfer { user_data_128: id, ..sale }
+    }
+
+    /// Records that a note was sold on a day.
+    pub(crate) fn issue(&self, serial: Serial, day: Day) -> Transfer {
+        let issue = self.transfer(self.issue_id(serial), self.paper, self.marks, 0, code::NOTE);
+        Transfer { user_data_128: serial.0, user_data_32: day.0, ..issue }
+    }
+
+    pub(crate) fn note_end(&self, serial: Serial, to: AccountId, code: u16) -> Transfer {
+        self.transfer(self.note_end_id(serial), self.paper, to, serial.amount(), code)
     }
 
     /// The state's share of a purchase, which has it in `user_data_64`.
@@ -254,11 +346,12 @@ pub(crate) fn is_foreign(transfer: &Transfer) -> bool {
 }
 
 /// Links transfers so that all of them are made or none.
-pub(crate) fn chain<const N: usize>(mut transfers: [Transfer; N]) -> Vec<Transfer> {
-    for transfer in &mut transfers[..N - 1] {
+pub(crate) fn chain(transfers: impl Into<Vec<Transfer>>) -> Vec<Transfer> {
+    let mut transfers = transfers.into();
+    for transfer in transfers.iter_mut().rev().skip(1) {
         transfer.flags = transfer.flags.with(TransferFlags::LINKED);
     }
-    transfers.into()
+    transfers
 }
 
 fn resolution(id: TransferId, pending: &Transfer, flags: TransferFlags) -> Transfer {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use jangbu_client::{
     Account, AccountFilter, AccountId, Client, ClientError, Consistency, CreateAccountStatus, CreateTransferStatus,
-    Page, QueryFilter, Read, Transfer, TransferId,
+    Page, PostedBalance, QueryFilter, Read, Transfer, TransferId,
 };
 
 /// The longest that a balance may be out of date; more than any outage that the cluster survives.
@@ -13,7 +13,14 @@ const BALANCE_AGE_MAX: Duration = Duration::from_secs(3_600);
 /// Enough to leave a silent node and to connect to another, also under overload.
 const INQUIRY_DEADLINE: Duration = Duration::from_secs(2);
 
-/// A ledger. All but `balances`, `statement` and `oldest_account` block on a quorum.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Freshness {
+    Linearizable,
+    /// The newest state that can be had now, also without a quorum.
+    Stale,
+}
+
+/// A ledger. A call blocks on a quorum unless it says otherwise.
 pub trait Ledger {
     fn create_accounts(
         &self,
@@ -30,10 +37,23 @@ pub trait Ledger {
     /// The newest state of accounts that can be had now, also without a quorum.
     fn balances(&self, ids: &[AccountId]) -> impl Future<Output = Result<Read<Vec<Account>>, ClientError>>;
 
+    /// The posted sums of an account at a past time. `None`: it didn't exist then.
+    fn balance_at(
+        &self,
+        id: AccountId,
+        at: u64,
+        freshness: Freshness,
+    ) -> impl Future<Output = Result<Option<PostedBalance>, ClientError>>;
+
+    fn query_accounts(&self, filter: &QueryFilter) -> impl Future<Output = Result<Read<Vec<Account>>, ClientError>>;
+
     /// The first account of a ledger that was created with this code. Only the response `None` needs a quorum.
     fn oldest_account(&self, ledger: u32, code: u16) -> impl Future<Output = Result<Option<Account>, ClientError>>;
 
     fn transfers(&self, ids: &[TransferId]) -> impl Future<Output = Result<Read<Vec<Transfer>>, ClientError>>;
+
+    /// The same, from the newest state that can be had now, also without a quorum.
+    fn stale_transfers(&self, ids: &[TransferId]) -> impl Future<Output = Result<Read<Vec<Transfer>>, ClientError>>;
 
     fn account_transfers(
         &self,
@@ -60,11 +80,24 @@ impl Ledger for Client {
     }
 
     async fn balances(&self, ids: &[AccountId]) -> Result<Read<Vec<Account>>, ClientError> {
-        // A node that is behind what this service has seen is passed over, unless there is no other.
-        match inquirer(self, Consistency::BoundedStaleness(BALANCE_AGE_MAX)).lookup_accounts(ids).await {
-            Err(ClientError::Unavailable { .. }) => inquirer(self, Consistency::Local).lookup_accounts(ids).await,
-            answer => answer,
-        }
+        inquire(self, |client| async move { client.lookup_accounts(ids).await }).await
+    }
+
+    async fn balance_at(
+        &self,
+        id: AccountId,
+        at: u64,
+        freshness: Freshness,
+    ) -> Result<Option<PostedBalance>, ClientError> {
+        let read = match freshness {
+            Freshness::Linearizable => self.get_balance_at(id, at).await,
+            Freshness::Stale => inquire(self, |client| async move { client.get_balance_at(id, at).await }).await,
+        };
+        Ok(read?.value)
+    }
+
+    async fn query_accounts(&self, filter: &QueryFilter) -> Result<Read<Vec<Account>>, ClientError> {
+        Client::query_accounts(self, filter).await
     }
 
     async fn oldest_account(&self, ledger: u32, code: u16) -> Result<Option<Account>, ClientError> {
@@ -80,20 +113,28 @@ impl Ledger for Client {
         self.lookup_transfers(ids).await
     }
 
+    async fn stale_transfers(&self, ids: &[TransferId]) -> Result<Read<Vec<Transfer>>, ClientError> {
+        inquire(self, |client| async move { client.lookup_transfers(ids).await }).await
+    }
+
     async fn account_transfers(&self, filter: &AccountFilter) -> Result<Read<Page<Transfer>>, ClientError> {
         self.get_account_transfers(filter).await
     }
 
     async fn statement(&self, filter: &AccountFilter) -> Result<Read<Page<Transfer>>, ClientError> {
-        match inquirer(self, Consistency::BoundedStaleness(BALANCE_AGE_MAX)).get_account_transfers(filter).await {
-            Err(ClientError::Unavailable { .. }) => {
-                inquirer(self, Consistency::Local).get_account_transfers(filter).await
-            }
-            answer => answer,
-        }
+        inquire(self, |client| async move { client.get_account_transfers(filter).await }).await
     }
 }
 
-fn inquirer(client: &Client, consistency: Consistency) -> Client {
-    client.with_consistency(consistency).with_deadline(INQUIRY_DEADLINE)
+/// Reads without a quorum. A node that is behind what this service has seen is passed over, unless there is no other.
+async fn inquire<T, F: Future<Output = Result<T, ClientError>>>(
+    client: &Client,
+    read: impl Fn(Client) -> F,
+) -> F::Output {
+    let inquirer = |consistency| client.with_consistency(consistency).with_deadline(INQUIRY_DEADLINE);
+    match read(inquirer(Consistency::BoundedStaleness(BALANCE_AGE_MAX))).await {
+        Err(ClientError::Unavailable { .. }) => {}
+        answer => return answer,
+    }
+    read(inquirer(Consistency::Local)).await
 }

@@ -1,5 +1,5 @@
-//! A service for digital gift vouchers on top of Jangbu: people buy vouchers at a discount, pay merchants with them, and get
-//! refunds, by rules that no race and no failure can break.
+//! A service for gift vouchers on top of Jangbu: people buy them at a discount, digital or on paper, pay merchants with them, and get
+//! refunds; merchants are paid out. It follows rules that no race and no failure can break.
 //!
 //! It is the example for services that are built on the ledger. It has no database: who owns what, which purchase is open and what
 //! the bank still owes is all in the ledger. So any number of instances may run, and each may end at any moment.
@@ -7,9 +7,11 @@
 //! ```text
 //! api ─► service ─► rules       decides: a wallet's past in, transfers out
 //!   │        ├────► ledger      the client library
-//!   │        └────► bank        takes money from people and pays it back; simulated
+//!   │        └────► bank        takes money from people, and pays them and the merchants; simulated
 //!   │    recovery               finishes what interrupted operations left
-//!   └──► statement              balance and history, also without a quorum
+//!   ├──► statement              balances and histories, also without a quorum
+//!   └──► status                 what works now
+//! note                          serials and codes of paper
 //! audit                         checks the rules over the whole ledger
 //! opening                       converts the lots of another operator, for an import
 //! chart, secret                 accounts, codes, and the ids that are derived from the secret
@@ -25,6 +27,7 @@ pub mod bank;
 pub mod chart;
 pub mod json;
 pub mod ledger;
+pub mod note;
 pub mod opening;
 pub mod problem;
 pub mod recovery;
@@ -32,4 +35,5 @@ pub mod rules;
 pub mod secret;
 pub mod service;
 pub mod statement;
+pub mod status;
 pub mod terms;

@@ -1,4 +1,6 @@
-//! `jangbu-vouchers`: serves vouchers, prepares the ledger for them, checks their rules, or simulates the bank.
+//! `jangbu-vouchers`: serves vouchers, prepares the ledger for them, prints notes, pays merchants, checks their rules, or simulates the bank.
+
+mod commands;
 
 use std::{
     fs::OpenOptions,
@@ -7,26 +9,29 @@ use std::{
     os::unix::fs::OpenOptionsExt as _,
     path::{Path, PathBuf},
     process::ExitCode,
-    sync::Arc,
+    sync::{Arc, OnceLock},
     time::Duration,
 };
 
 use clap::{Args, Parser, Subcommand};
 use futures_util::future::try_join_all;
-use jangbu_client::{Client, ClientConfig, ClientError, EVENTS_MAX, QueryFilter, system_clock, system_entropy};
+use jangbu_client::{Client, ClientConfig, ClientError, EVENTS_MAX, QueryFilter, Text, system_clock, system_entropy};
 use jangbu_proto::json::parse_number;
 use jangbu_shared::{
-    atomic_file,
+    atomic_file, connection,
     credentials::{Credentials, plain_text},
+    failure::{self, EXIT_CODES, Kind},
 };
 use jangbu_vouchers::{
     api::{self, Access, Api},
     audit::Audit,
     bank::http::{self, HttpBank},
+    chart,
     opening::Import,
     recovery::ABANDONED_AFTER,
     secret::Secret,
     service::{Failure, PURCHASES_MAX, Vouchers},
+    status::{Notice, ROUND, Status},
     terms::Scheme,
 };
 use tokio::{
@@ -51,9 +56,9 @@ const BUSY_IO_EVENTS_MAX: usize = 8;
 const RECOVER_EVERY: Duration = Duration::from_secs(5);
 const CHECK_SECRET_EVERY: Duration = Duration::from_millis(500);
 
-/// A service for digital gift vouchers on top of Jangbu.
+/// A service for gift vouchers on top of Jangbu.
 #[derive(Parser)]
-#[command(version)]
+#[command(version, after_help = EXIT_CODES)]
 struct Cli {
     #[command(subcommand)]
     command: Command,
@@ -70,17 +75,22 @@ enum Command {
     Setup {
         #[command(flatten)]
         cluster: Cluster,
-        /// A file with the number of a merchant on each line; `-`: standard input.
+        /// A file with a merchant on each line, as `12` or `12,Name of the shop`; `-`: standard input. A name can't be changed.
         #[arg(long)]
         merchants: Option<PathBuf>,
     },
-    /// Serves the HTTP API and the web page. Any number of instances may run.
+    /// Serves the HTTP API and the web pages. Any number of instances may run.
     Serve {
         #[command(flatten)]
         cluster: Cluster,
         #[command(flatten)]
         options: ServeOptions,
     },
+    /// Prints, cancels and expires paper notes.
+    #[command(subcommand)]
+    Paper(commands::Paper),
+    /// Pays the merchants what is due, and prints the file for the bank; or books the bank's answer.
+    Settle(commands::Settle),
     /// Converts the lots of another operator to accounts.csv and transfers.csv for `jangbu import`, and counts those that aren't
     /// refundable. Changes nothing in the ledger.
     PrepareImport {
@@ -93,7 +103,7 @@ enum Command {
         #[arg(long)]
         out: PathBuf,
     },
-    /// Prints the ledger's ids of wallets or merchants as CSV, for imports and settlement.
+    /// Prints the ledger's ids of wallets or merchants as CSV, for imports and freezes.
     Ids {
         #[command(flatten)]
         cluster: Cluster,
@@ -104,7 +114,7 @@ enum Command {
         #[arg(long)]
         merchants: Option<PathBuf>,
     },
-    /// Checks the rules over the whole ledger. Exit code 1 if one is violated.
+    /// Checks the rules over the whole ledger. Exit code 3 if one is violated.
     Audit {
         #[command(flatten)]
         cluster: Cluster,
@@ -142,14 +152,18 @@ struct ServeOptions {
     /// The address of the (simulated) bank.
     #[arg(long, default_value = "127.0.0.1:7500")]
     bank: String,
-    /// Concurrency limit of payments; further ones are refused.
+    /// A TOML file with the operator's notice for both pages, as `ko = "…"` and `en = "…"`. It is read every three seconds;
+    /// without the file there is no notice.
+    #[arg(long)]
+    notice_file: Option<PathBuf>,
+    /// Concurrency limit of payments and redemptions; further ones are refused.
     #[arg(long, default_value_t = 256)]
     payments_max: usize,
     /// Concurrency limit of purchases, refunds and compensations. Low, as each takes several calls to the
     /// ledger, and one that fails half-way must be reversed. Raise it for a slow bank.
     #[arg(long, default_value_t = PURCHASES_MAX)]
     purchases_max: usize,
-    /// Concurrency limit of inquiries; further ones are refused.
+    /// Concurrency limit of inquiries, and apart from them of checks of notes; further ones are refused.
     #[arg(long, default_value_t = 256)]
     inquiries_max: usize,
 }
@@ -168,6 +182,12 @@ struct Cluster {
     /// Disables client-side batching of calls to the ledger. For experiments.
     #[arg(long)]
     no_batching: bool,
+    #[command(flatten)]
+    files: Files,
+}
+
+#[derive(Args)]
+struct Files {
     /// The terms of the scheme (TOML).
     #[arg(long)]
     terms: PathBuf,
@@ -188,13 +208,26 @@ impl Cluster {
         Ok(Client::connect(&self.endpoints, config)?)
     }
 
-    fn scheme(&self) -> Result<Scheme, Error> {
-        Ok(Scheme::parse(&read(&self.terms)?).map_err(|error| format!("{}: {error}", self.terms.display()))?)
+    fn vouchers(&self, bank: &str) -> Result<Vouchers<Client, HttpBank>, Error> {
+        let (bank, secret) = (HttpBank::new(bank.into()), self.files.secret()?);
+        Ok(Vouchers::new(self.connect()?, bank, self.files.scheme()?, &secret, system_clock(), system_entropy()))
     }
 
-    fn vouchers(&self, bank: &str) -> Result<Vouchers<Client, HttpBank>, Error> {
-        let (bank, secret) = (HttpBank::new(bank.into()), secret(&self.secret_file)?);
-        Ok(Vouchers::new(self.connect()?, bank, self.scheme()?, &secret, system_clock(), system_entropy()))
+    /// For a command that needs no bank. Blocks on a node.
+    async fn checked(&self) -> Result<Vouchers<Client, HttpBank>, Error> {
+        let vouchers = self.vouchers("")?;
+        vouchers.check_secret().await?;
+        Ok(vouchers)
+    }
+}
+
+impl Files {
+    fn scheme(&self) -> Result<Scheme, Error> {
+        parse(&self.terms, Scheme::parse)
+    }
+
+    fn secret(&self) -> Result<Secret, Error> {
+        parse(&self.secret_file, Secret::parse)
     }
 }
 
@@ -207,22 +240,35 @@ fn main() -> ExitCode {
         .build();
     match runtime.map_err(Error::from).and_then(|runtime| runtime.block_on(run(Cli::parse().command))) {
         Ok(code) => code,
-        Err(error) => {
-            eprintln!("error: {error}");
-            ExitCode::FAILURE
-        }
+        Err(error) => explain(error).report(),
     }
+}
+
+/// Gives an error its exit code.
+fn explain(error: Error) -> failure::Failure {
+    let kind = match (error.downcast_ref(), error.downcast_ref::<ClientError>()) {
+        (Some(Failure::Ledger(error)), _) | (_, Some(error)) => return connection::failure(error.clone()),
+        (Some(Failure::Refused(_) | Failure::Conflict(_) | Failure::Declined(_)), _) => Kind::Conflict,
+        (Some(Failure::WrongSecret | Failure::NotSetUp), _) => Kind::Conflict,
+        (Some(Failure::PartlyDone(_)), _) => Kind::OutcomeUnknown,
+        _ => Kind::General,
+    };
+    error.downcast_ref().cloned().unwrap_or_else(|| failure::Failure::new(kind, error.to_string()))
 }
 
 async fn run(command: Command) -> Result<ExitCode, Error> {
     match command {
         Command::NewSecret { file } => new_secret(&file).map_err(|error| format!("{}: {error}", file.display()))?,
         Command::Setup { cluster, merchants } => {
-            let merchants = merchants.map_or(Ok(Vec::new()), |path| numbers(&path))?;
-            cluster.vouchers("")?.set_up(&merchants).await?;
+            let merchants = merchants.map_or(Ok(Vec::new()), |path| lines(&path, merchant))?;
+            let vouchers = cluster.vouchers("")?;
+            vouchers.set_up(&[]).await?;
+            vouchers.open_merchants(&merchants).await?;
             println!("{} merchants and the accounts of the service are open", merchants.len());
         }
         Command::Serve { cluster, options } => serve(cluster, options).await?,
+        Command::Paper(command) => command.run().await?,
+        Command::Settle(command) => command.run().await?,
         Command::PrepareImport { cluster, lots, out } => prepare_import(&cluster, &lots, &out).await?,
         Command::Ids { cluster, wallets, merchants } => print_ids(&cluster, wallets, merchants).await?,
         Command::Audit { cluster, bank } => return audit(&cluster, bank).await,
@@ -239,21 +285,28 @@ fn new_secret(path: &Path) -> std::io::Result<()> {
 
 async fn serve(mut cluster: Cluster, options: ServeOptions) -> Result<(), Error> {
     cluster.timeout_ms.get_or_insert(1_000);
-    let listeners = options.listeners(&secret(&cluster.secret_file)?).await?;
+    let listeners = options.listeners(&cluster.files.secret()?).await?;
     let vouchers = cluster.vouchers(&options.bank)?;
-    await_secret_check(&vouchers).await?;
-    let bounds = [options.payments_max, options.purchases_max, options.inquiries_max];
-    let [payments, purchases, inquiries] = bounds.map(Semaphore::new);
-    let api = Arc::new(Api { vouchers, payments, purchases, inquiries });
-    tokio::spawn(recover(api.clone()));
+    let (status, secret_checked) = (Status::default(), OnceLock::new());
+    status.set_notice(notice(options.notice_file.as_deref())?);
+    let bounds = [options.payments_max, options.purchases_max, options.inquiries_max, options.inquiries_max];
+    let [payments, purchases, inquiries, checks] = bounds.map(Semaphore::new);
+    let api = Arc::new(Api { vouchers, payments, purchases, inquiries, checks, status, secret_checked });
+    // If no node answers, the status and the pages are served meanwhile.
+    if check_secret(&api).await? {
+        api.status.end_round(api.probe().await);
+    }
+    tokio::spawn(keep_status(api.clone(), options.notice_file));
     let mut servers = Vec::new();
     for (address, access) in listeners {
         let mut stop = signal(SignalKind::terminate())?;
         let socket = bind(address, if access.is_for_operator { "operator: " } else { "" })?;
         servers.push(api::serve(socket, api.clone(), access, async move { _ = stop.recv().await }));
     }
-    try_join_all(servers).await?;
-    Ok(())
+    tokio::select! {
+        served = try_join_all(servers) => Ok(served.map(drop)?),
+        failure = recover(&api) => Err(failure.into()),
+    }
 }
 
 impl ServeOptions {
@@ -264,7 +317,8 @@ impl ServeOptions {
         let (mut listeners, mut secrets) = (Vec::new(), vec![service_secret.clone()]);
         for (address, token_file, is_for_operator) in [public, operator] {
             let Some(address) = address else { continue };
-            let (address, token) = (resolve(address).await?, token_file.as_deref().map(secret).transpose()?);
+            let (address, token) =
+                (resolve(address).await?, token_file.as_deref().map(|path| parse(path, Secret::parse)).transpose()?);
             match &token {
                 None if !self.dev => return Err("--operator-listen needs --operator-token-file".into()),
                 None if !address.ip().is_loopback() => {
@@ -284,21 +338,45 @@ impl ServeOptions {
     }
 }
 
-/// Checks the secret as soon as a node answers: the service may start before its cluster does.
-async fn await_secret_check(vouchers: &Vouchers<Client, HttpBank>) -> Result<(), Failure> {
-    loop {
-        match vouchers.check_secret().await {
-            Err(Failure::Ledger(error @ (ClientError::Unavailable { .. } | ClientError::Overloaded { .. }))) => {
-                tracing::warn!(%error, "the check of the secret will be tried again");
-                sleep(CHECK_SECRET_EVERY).await;
-            }
-            checked => return checked,
+/// Returns false if no node answers: the service may start before its cluster does.
+async fn check_secret(api: &Api) -> Result<bool, Failure> {
+    match api.vouchers.check_secret().await {
+        Ok(()) => _ = api.secret_checked.set(()),
+        Err(Failure::Ledger(error @ (ClientError::Unavailable { .. } | ClientError::Overloaded { .. }))) => {
+            tracing::warn!(%error, "the check of the secret will be tried again");
         }
+        Err(failure) => return Err(failure),
+    }
+    Ok(api.secret_checked.get().is_some())
+}
+
+/// Ends the rounds of the status, and follows the notice's file.
+async fn keep_status(api: Arc<Api>, notice_file: Option<PathBuf>) {
+    let mut due = interval(ROUND);
+    due.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        due.tick().await;
+        match notice(notice_file.as_deref()) {
+            Ok(notice) => api.status.set_notice(notice),
+            Err(error) => tracing::error!(%error, "the notice stays as it was"),
+        }
+        api.status.end_round(api.probe().await);
     }
 }
 
-/// Finishes what interrupted operations left, of this instance and of others.
-async fn recover(api: Arc<Api>) {
+fn notice(path: Option<&Path>) -> Result<Option<Notice>, Error> {
+    let path = path.filter(|path| !matches!(path.try_exists(), Ok(false)));
+    path.map(|path| parse(path, |text| toml::from_str(text).map_err(|error| error.to_string()))).transpose()
+}
+
+/// Finishes what interrupted operations left, of this instance and of others. Returns only if the check of the secret fails.
+async fn recover(api: &Api) -> Failure {
+    while api.secret_checked.get().is_none() {
+        sleep(CHECK_SECRET_EVERY).await;
+        if let Err(failure) = check_secret(api).await {
+            return failure;
+        }
+    }
     let mut due = interval(RECOVER_EVERY);
     due.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -312,10 +390,13 @@ async fn recover(api: Arc<Api>) {
 }
 
 async fn prepare_import(cluster: &Cluster, lots: &Path, out: &Path) -> Result<(), Error> {
-    let vouchers = cluster.vouchers("")?;
-    vouchers.check_secret().await?;
+    let vouchers = cluster.checked().await?;
     let invalid = |problems: Vec<String>| {
-        format!("{} is invalid, and nothing was written:\n{}", lots.display(), problems.join("\n"))
+        failure::Failure::usage(format!(
+            "{} is invalid, and nothing was written:\n{}",
+            lots.display(),
+            problems.join("\n")
+        ))
     };
     let import = Import::read(&read(lots)?, &vouchers.chart, &vouchers.scheme, vouchers.today()).map_err(invalid)?;
     let above_cap = vouchers.lots_above_cap(&import).await?;
@@ -332,8 +413,7 @@ async fn prepare_import(cluster: &Cluster, lots: &Path, out: &Path) -> Result<()
 }
 
 async fn print_ids(cluster: &Cluster, wallets: Option<PathBuf>, merchants: Option<PathBuf>) -> Result<(), Error> {
-    let vouchers = cluster.vouchers("")?;
-    vouchers.check_secret().await?;
+    let vouchers = cluster.checked().await?;
     let (chart, mut output) = (&vouchers.chart, BufWriter::new(std::io::stdout().lock()));
     if let Some(wallets) = wallets.as_deref().map(numbers).transpose()? {
         writeln!(output, "wallet,account_id,trust_account_id,opening_transfer_id")?;
@@ -343,17 +423,17 @@ async fn print_ids(cluster: &Cluster, wallets: Option<PathBuf>, merchants: Optio
         }
     }
     if let Some(merchants) = merchants.as_deref().map(numbers).transpose()? {
-        writeln!(output, "merchant,account_id")?;
+        writeln!(output, "merchant,account_id,paper_account_id,debt_account_id")?;
         for number in merchants {
-            writeln!(output, "{number},{}", chart.merchant(number))?;
+            let [sales, paper, debt] = chart::Kind::OF_MERCHANT.map(|kind| kind.beside(chart.merchant(number)));
+            writeln!(output, "{number},{sales},{paper},{debt}")?;
         }
     }
     Ok(output.flush()?)
 }
 
 async fn audit(cluster: &Cluster, bank: Option<String>) -> Result<ExitCode, Error> {
-    let (client, vouchers) = (cluster.connect()?, cluster.vouchers("")?);
-    vouchers.check_secret().await?;
+    let (client, vouchers) = (cluster.connect()?, cluster.checked().await?);
     let mut audit = Audit::new(&vouchers.scheme, &vouchers.chart);
     let mut filter = QueryFilter { ledger: vouchers.scheme.ledger, limit: EVENTS_MAX as u32, ..QueryFilter::default() };
     loop {
@@ -370,7 +450,7 @@ async fn audit(cluster: &Cluster, bank: Option<String>) -> Result<ExitCode, Erro
     };
     let report = audit.finish(statement);
     println!("{}", serde_json::to_string_pretty(&report)?);
-    Ok(if report.breaches.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    Ok(if report.breaches.is_empty() { ExitCode::SUCCESS } else { Kind::Unhealthy.exit_code() })
 }
 
 async fn resolve(address: &str) -> Result<SocketAddr, Error> {
@@ -392,14 +472,21 @@ fn bind(address: SocketAddr, label: &str) -> Result<TcpListener, Error> {
 }
 
 fn numbers(path: &Path) -> Result<Vec<u128>, Error> {
-    let number = |(index, line): (usize, &str)| {
-        parse_number(line.trim()).map_err(|error| format!("{}, line {}: {error}", path.display(), index + 1).into())
-    };
-    read(path)?.lines().enumerate().map(number).collect()
+    lines(path, parse_number)
 }
 
-fn secret(path: &Path) -> Result<Secret, Error> {
-    Ok(Secret::parse(&read(path)?).map_err(|error| format!("{}: {error}", path.display()))?)
+fn merchant(line: &str) -> Result<(u128, Text), String> {
+    let (number, name) = line.split_once(',').unwrap_or((line, ""));
+    Ok((parse_number(number)?, Text::new("", name.trim()).map_err(|invalid| format!("the name {}", invalid.reason))?))
+}
+
+fn lines<T>(path: &Path, item: fn(&str) -> Result<T, String>) -> Result<Vec<T>, Error> {
+    let item = |(line, number): (&str, u64)| item(line.trim()).map_err(|error| format!("line {number}: {error}"));
+    parse(path, |text| text.lines().zip(1..).map(item).collect())
+}
+
+fn parse<T>(path: &Path, parse: impl FnOnce(&str) -> Result<T, String>) -> Result<T, Error> {
+    Ok(parse(&read(path)?).map_err(|error| failure::Failure::usage(format!("{}: {error}", path.display())))?)
 }
 
 fn read(path: &Path) -> Result<String, Error> {
@@ -408,6 +495,6 @@ fn read(path: &Path) -> Result<String, Error> {
         true => std::io::stdin().read_to_string(&mut text),
         false => std::fs::File::open(path).and_then(|mut file| file.read_to_string(&mut text)),
     };
-    read.map_err(|error| format!("{}: {error}", path.display()))?;
+    read.map_err(|error| failure::Failure::unreadable(path, &error))?;
     Ok(text)
 }

@@ -20,7 +20,7 @@ use jangbu_proto::json::parse_number;
 
 use crate::{
     chart::{Chart, Kind, code},
-    terms::{Day, Scheme},
+    terms::{Day, Form, Scheme},
 };
 
 /// The day is last, so that a truncated file is invalid and doesn't lower a subsidy.
@@ -137,10 +137,10 @@ fn parse_row(line: &str, chart: &Chart, scheme: &Scheme, today: Day) -> Result<(
         return Ok((wallet, plain));
     }
     let (amount, subsidy): (u32, u32) = (cell("purchase_amount", amount)?, cell("subsidy", subsidy)?);
-    let day = Day::parse(day).filter(|day| *day <= today);
+    let day = day.parse::<Day>().ok().filter(|day| *day <= today);
     let day = day.ok_or("purchase_day: must be a date such as 2025-03-01, and not in the future")?;
     let valid_years = scheme.on(day).valid_years;
-    if day.plus_years(valid_years) < today {
+    if scheme.valid_until(Form::Digital, day, today) < today {
         return Err(format!("purchase_day: the voucher has expired; it was valid for {valid_years} years"));
     }
     if amount < remaining.max(1) {

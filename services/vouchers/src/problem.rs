@@ -60,6 +60,12 @@ impl Problem {
         Self::new(StatusCode::TOO_MANY_REQUESTS, reason::OVERLOADED, detail, "no").retry_after(RETRY)
     }
 
+    /// No node has answered since the service's start.
+    pub fn starting() -> Self {
+        Self::new(StatusCode::SERVICE_UNAVAILABLE, "UNAVAILABLE", "the ledger hasn't answered yet", "no")
+            .retry_after(RETRY)
+    }
+
     fn retry_after(self, delay: Duration) -> Self {
         Self { retry_after: Some(delay), ..self }
     }
@@ -85,6 +91,8 @@ impl From<Failure> for Problem {
             Failure::Refused(refusal) => new(StatusCode::UNPROCESSABLE_ENTITY, refusal.reason, "not_by_this_call"),
             Failure::Conflict(reason) => new(StatusCode::CONFLICT, reason, "not_by_this_call"),
             Failure::NotFound => new(StatusCode::NOT_FOUND, "NOT_FOUND", "no"),
+            Failure::Declined(_) => new(StatusCode::UNPROCESSABLE_ENTITY, "declined", "not_by_this_call"),
+            Failure::TooManyAttempts => new(StatusCode::TOO_MANY_REQUESTS, "TOO_MANY_ATTEMPTS", "no"),
             Failure::Contended => unavailable("CONTENDED"),
             Failure::Bank(_) | Failure::PartlyDone(_) => unknown(),
             Failure::Unexpected(_) | Failure::WrongSecret | Failure::NotSetUp => {

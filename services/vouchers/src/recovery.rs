@@ -1,11 +1,11 @@
 //! Recovers interrupted operations: a purchase is complete or given up, and a refund is paid out.
 //!
 //! The marks account has one transfer for each change of a wallet, in order. A pass reads them from where the last one came to,
-//! and stores in the ledger how far everything is settled. So nothing is kept outside the ledger, and several instances of the
+//! and stores in the ledger how far everything is finished. So nothing is kept outside the ledger, and several instances of the
 //! service may do this at once.
 //!
 //! Invariants
-//! * The cursor never passes anything that isn't settled.
+//! * The cursor never passes anything that isn't finished.
 
 use std::slice;
 
@@ -24,7 +24,7 @@ pub const ABANDONED_AFTER: u64 = 30_000_000_000;
 
 const PAGE: u32 = 1_000;
 
-/// Operations that are settled at once, and share requests to the ledger: an outage leaves hundreds.
+/// Operations that are finished at once, and share requests to the ledger: an outage leaves hundreds.
 const AT_ONCE: usize = 32;
 
 /// What a pass has done.
@@ -37,7 +37,7 @@ pub struct Recovered {
 }
 
 impl<L: Ledger, B: Bank> Vouchers<L, B> {
-    /// Settles all that is older than `age_ns`.
+    /// Finishes all that is older than `age_ns`.
     pub async fn recover(&self, age_ns: u64) -> Result<Recovered, Failure> {
         let until = (self.clock)().saturating_sub(age_ns);
         let start = self.cursor().await?;
@@ -52,7 +52,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
                 ..AccountFilter::default()
             };
             let page = self.ledger.account_transfers(&filter).await?.value;
-            let first_waiting = self.settle(&page.items, &mut recovered).await?;
+            let first_waiting = self.finish_all(&page.items, &mut recovered).await?;
             waits_since = waits_since.or(first_waiting);
             match page.items.last().map_or(0, |mark| mark.timestamp).max(page.scanned_to) {
                 0 => break,
@@ -67,7 +67,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         Ok(recovered)
     }
 
-    /// The time up to which everything is settled.
+    /// The time up to which everything is finished.
     async fn cursor(&self) -> Result<u64, Failure> {
         let flags = AccountFilterFlags::DEBITS.with(AccountFilterFlags::REVERSED);
         let newest = AccountFilter { account_id: self.chart.cursor, limit: 1, flags, ..AccountFilter::default() };
@@ -77,12 +77,12 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
     }
 
     /// Returns the time of the first mark whose operation must wait.
-    async fn settle(&self, marks: &[Transfer], recovered: &mut Recovered) -> Result<Option<u64>, Failure> {
+    async fn finish_all(&self, marks: &[Transfer], recovered: &mut Recovered) -> Result<Option<u64>, Failure> {
         let mut waits_since = None;
-        for marks in self.unsettled(marks).await?.chunks(AT_ONCE) {
-            for (mark, settled) in marks.iter().zip(join_all(marks.iter().map(|mark| self.settle_one(mark))).await) {
-                match settled {
-                    Ok(()) if mark.code == code::PURCHASE => recovered.given_up += 1,
+        for marks in self.unfinished(marks).await?.chunks(AT_ONCE) {
+            for (mark, finished) in marks.iter().zip(join_all(marks.iter().map(|mark| self.finish_one(mark))).await) {
+                match finished {
+                    Ok(()) if mark.code != code::REFUND => recovered.given_up += 1,
                     Ok(()) => recovered.paid_out += 1,
                     // One such operation must not hold up the others.
                     Err(error @ (Failure::Bank(_) | Failure::Unexpected(_))) => {
@@ -100,7 +100,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
     }
 
     /// Returns the marks whose operations have no proof of their end.
-    async fn unsettled(&self, marks: &[Transfer]) -> Result<Vec<Transfer>, Failure> {
+    async fn unfinished(&self, marks: &[Transfer]) -> Result<Vec<Transfer>, Failure> {
         let proofs: Vec<Vec<Transfer>> = marks.iter().map(|mark| self.proofs(mark)).collect();
         let all = proofs.concat();
         if all.is_empty() {
@@ -116,23 +116,30 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
     /// The transfers of which one ends the operation of a mark; none, if it ends with its chain.
     fn proofs(&self, mark: &Transfer) -> Vec<Transfer> {
         let (chart, wallet, id) = (&self.chart, mark.credit_account_id, mark.user_data_128);
+        if let Some(purchase) = self.purchase_of(mark) {
+            return vec![chart.post(&purchase), chart.pay_out(&purchase, 0)];
+        }
         match mark.code {
-            _ if is_foreign(mark) => Vec::new(),
-            code::PURCHASE => {
-                let purchase = chart.purchase(wallet, id, 0);
-                vec![chart.post(&purchase), chart.pay_out(&purchase, 0)]
-            }
-            code::REFUND => vec![chart.pay_out(&chart.refund(wallet, id, 0), 0)],
+            code::REFUND if !is_foreign(mark) => vec![chart.pay_out(&chart.refund(wallet, id, 0), 0)],
             _ => Vec::new(),
         }
     }
 
-    async fn settle_one(&self, mark: &Transfer) -> Result<(), Failure> {
+    /// The purchase, digital or of paper, that a mark has reserved.
+    fn purchase_of(&self, mark: &Transfer) -> Option<Transfer> {
+        match mark.code {
+            _ if is_foreign(mark) => None,
+            code::PURCHASE => Some(self.chart.purchase(mark.credit_account_id, mark.user_data_128, 0)),
+            code::PAPER_SALE => Some(self.chart.paper_sale(mark.credit_account_id, mark.user_data_128, 0)),
+            _ => None,
+        }
+    }
+
+    async fn finish_one(&self, mark: &Transfer) -> Result<(), Failure> {
         let (wallet, id) = (mark.credit_account_id, mark.user_data_128);
         let account = self.ledger.accounts(&[wallet]).await?.pop().ok_or(Failure::NotFound)?;
         let number = self.checked_wallet(account)?.user_data_128;
-        if mark.code == code::PURCHASE {
-            let purchase = self.chart.purchase(wallet, id, 0);
+        if let Some(purchase) = self.purchase_of(mark) {
             let purchase = self.look_up(slice::from_ref(&purchase)).await?.require(&purchase)?;
             return self.give_up_purchase(&purchase, number).await;
         }

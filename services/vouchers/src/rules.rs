@@ -40,7 +40,7 @@ pub struct Refusal {
     pub detail: &'static str,
 }
 
-const fn refusal(reason: &'static str, detail: &'static str) -> Refusal {
+pub(crate) const fn refusal(reason: &'static str, detail: &'static str) -> Refusal {
     Refusal { reason, detail }
 }
 
@@ -79,6 +79,8 @@ pub struct Wallet<'a> {
     /// With what is reserved for card payments and what open purchases will bring.
     pub holding: u128,
     pub bought_this_month: u128,
+    /// The callers' ids of its holder's sales of paper, of this month at least.
+    pub(crate) paper_sales: Vec<u128>,
     is_purchase_open: bool,
     /// For card payments that are open.
     held: u128,
@@ -105,17 +107,22 @@ impl<'a> Wallet<'a> {
             lots: Vec::new(),
             holding: (account.credits_posted.0 + account.credits_pending.0).saturating_sub(account.debits_posted.0),
             bought_this_month: 0,
+            paper_sales: Vec::new(),
             is_purchase_open: false,
             held: account.debits_pending.0,
             may_overdraw: !account.limit.is_zero(),
         };
         let mut unexplained = account.credits_posted.0.saturating_sub(account.debits_posted.0);
+        // A day more than needed, as clocks differ.
+        let reaches_last_month = |oldest: &Transfer| Day::at(oldest.timestamp).plus_days(1).month() < today.month();
         let (mut posted, mut voided, mut refunded) = (BTreeSet::new(), BTreeSet::new(), BTreeMap::new());
         for credit in credits.transfers.iter().filter(|credit| !is_foreign(credit)) {
             if credit.debit_account_id == chart.marks {
                 wallet.marks = wallet.marks.max(credit.user_data_32);
                 if credit.code == code::REFUND {
                     refunded.insert(credit.user_data_128, u128::from(credit.user_data_64));
+                } else if credit.code == code::PAPER_SALE && !reaches_last_month(credit) {
+                    wallet.paper_sales.push(credit.user_data_128);
                 }
             } else if credit.flags.contains(TransferFlags::VOID_PENDING_TRANSFER) {
                 voided.insert(credit.pending_id);
@@ -144,14 +151,12 @@ impl<'a> Wallet<'a> {
                 }
             }
         }
-        // A day more than needed, as clocks differ.
-        let reaches_last_month = |oldest: &Transfer| Day::at(oldest.timestamp).plus_days(1).month() < today.month();
         let is_enough =
             wallet.marks > 0 && unexplained == 0 && credits.transfers.last().is_some_and(reaches_last_month);
         (credits.are_all || is_enough).then_some(wallet)
     }
 
-    /// Reserves the subsidy and the money of a purchase until the bank has answered. The chain: discount, purchase, mark.
+    /// Checks a purchase of digital vouchers, and reserves it.
     pub fn purchase(&self, id: u128, amount: u128, terms: &Terms, today: Day) -> Result<Vec<Transfer>, Refusal> {
         if amount < terms.purchase_minimum.into() {
             return Err(PURCHASE_MINIMUM);
@@ -160,14 +165,19 @@ impl<'a> Wallet<'a> {
         if self.bought_this_month + amount > terms.purchase_limit.into() {
             return Err(PURCHASE_LIMIT);
         }
+        Ok(self.reserve(&self.chart.purchase(self.id, id, amount), terms.subsidy(amount), today))
+    }
+
+    /// Reserves the subsidy and the money of a purchase until the bank has answered. The chain: discount, purchase, mark.
+    pub(crate) fn reserve(&self, asked: &Transfer, subsidy: u128, today: Day) -> Vec<Transfer> {
         let purchase = Transfer {
             flags: TransferFlags::PENDING,
             timeout: PURCHASE_TIMEOUT,
-            user_data_64: terms.subsidy(amount) as u64,
+            user_data_64: subsidy as u64,
             user_data_32: today.0,
-            ..self.chart.purchase(self.id, id, amount)
+            ..asked.clone()
         };
-        Ok(chain([self.chart.discount(&purchase), purchase, self.next_mark(code::PURCHASE, id)]))
+        chain([self.chart.discount(&purchase), purchase, self.next_mark(asked.code, asked.user_data_128)])
     }
 
     /// Gives back what is left of a purchase: all that was paid if it is new and unused, else its share of the rest once enough is

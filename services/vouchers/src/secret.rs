@@ -25,10 +25,7 @@ impl Secret {
 
     /// Reads 64 hexadecimal digits.
     pub fn parse(text: &str) -> Result<Secret, String> {
-        let digits: Option<Vec<u32>> = text.trim().chars().map(|digit| digit.to_digit(16)).collect();
-        let digits = digits.filter(|digits| digits.len() == 2 * BYTES);
-        let digits = digits.ok_or("a secret is 64 hexadecimal digits: create one with `jangbu-vouchers new-secret`")?;
-        Ok(Secret::new(std::array::from_fn(|index| (digits[2 * index] * 16 + digits[2 * index + 1]) as u8)))
+        bytes(text).map(Secret::new)
     }
 
     /// Returns the first 128 bits of the HMAC of the concatenated parts.
@@ -39,6 +36,14 @@ impl Secret {
         }
         u128::from_be_bytes(*context.sign().as_ref().first_chunk().expect("a tag has 32 bytes"))
     }
+}
+
+/// Reads 64 hexadecimal digits.
+pub(crate) fn bytes(text: &str) -> Result<[u8; BYTES], String> {
+    let digits: Option<Vec<u32>> = text.trim().chars().map(|digit| digit.to_digit(16)).collect();
+    let digits = digits.filter(|digits| digits.len() == 2 * BYTES);
+    let digits = digits.ok_or("a secret is 64 hexadecimal digits: create one with `jangbu-vouchers new-secret`")?;
+    Ok(std::array::from_fn(|index| (digits[2 * index] * 16 + digits[2 * index + 1]) as u8))
 }
 
 /// Compares in constant time.

@@ -8,7 +8,7 @@
 //! ```
 //!
 //! Invariants
-//! * Every operation checks its actor before it reads or writes anything.
+//! * Every operation that has an actor checks it before it reads or writes anything. Those without are the operator's commands.
 //! * The service may end between any two steps. What it leaves is in the ledger, and is finished by a repetition or by
 //!   `recovery.rs`.
 //! * A purchase or payment that was refused can't be carried out later under the same id and amount.
@@ -19,14 +19,21 @@
 
 mod credits;
 mod imports;
+mod merchants;
+mod paper;
 mod payments;
 mod purchases;
+mod settlement;
 mod setup;
 
 use std::{collections::BTreeMap, slice};
 
+pub(crate) use merchants::authorize_merchant;
+pub use merchants::{Merchant, MerchantBalance};
+pub use paper::{Note, NoteState};
 pub use payments::{Payment, PaymentKey, PaymentState, Receipt};
 pub use purchases::{Purchase, Refunded};
+pub use settlement::Booked;
 
 use jangbu_client::{
     Account, AccountFilter, AccountFilterFlags, AccountFlags, AccountId, ClientError, Clock, CreateAccountStatus,
@@ -48,9 +55,14 @@ pub const PURCHASES_MAX: usize = 16;
 /// Each time, another change of the same wallet was made instead; a person at a telephone makes one.
 const ATTEMPTS_MAX: usize = 100;
 /// The purchases of a month in one page, for nearly everyone: each has three transfers.
-const CREDITS_PAGE: u32 = 30;
+pub(crate) const CREDITS_PAGE: u32 = 30;
+/// Of a command's reads. Two ids for each still fit one lookup.
+const PAGE: u32 = 4_000;
+/// A command's concurrent calls. Keeps the ledger busy, and leaves capacity for payments.
+const AT_ONCE: usize = 64;
 
 const BUDGET_USED_UP: Refusal = Refusal { reason: "budget_used_up", detail: "the public money for this is used up" };
+const NO_MERCHANT: Refusal = Refusal { reason: "no_such_merchant", detail: "there is no such merchant" };
 const CLOSED: Refusal = Refusal { reason: "account_closed", detail: "the wallet or the merchant's account is closed" };
 const FROZEN: Refusal =
     Refusal { reason: "account_frozen", detail: "the paying wallet or merchant's account is frozen" };
@@ -70,8 +82,14 @@ pub enum Failure {
     /// The id was used before: with another body, or for an attempt that was refused.
     #[error("the id was used before: {0}")]
     Conflict(&'static str),
-    #[error("there is no such operation")]
+    /// A command doesn't fit the ledger or the calendar, and moved no money.
+    #[error("{0}")]
+    Declined(String),
+    #[error("there is no such operation, wallet or merchant")]
     NotFound,
+    /// This call did nothing.
+    #[error("too many wrong short codes in this hour: scan the QR code")]
+    TooManyAttempts,
     /// Many change this wallet at once, and this call did nothing.
     #[error("too many changes of this wallet at once")]
     Contended,
@@ -132,17 +150,26 @@ pub struct Vouchers<L, B> {
     pub chart: Chart,
     pub(crate) clock: Clock,
     nonces: IdGenerator,
+    wrong_codes: paper::WrongCodes,
 }
 
 impl<L: Ledger, B: Bank> Vouchers<L, B> {
     /// Call `set_up` or `check_secret` before any operation.
     pub fn new(ledger: L, bank: B, scheme: Scheme, secret: &Secret, clock: Clock, entropy: Entropy) -> Self {
         let (chart, nonces) = (Chart::new(scheme.ledger, secret), IdGenerator::new(clock.clone(), entropy));
-        Self { ledger, bank, scheme, chart, clock, nonces }
+        Self { ledger, bank, scheme, chart, clock, nonces, wrong_codes: Default::default() }
     }
 
     pub fn today(&self) -> Day {
         Day::at((self.clock)())
+    }
+
+    /// Today by the cluster's clock, for what can't be undone: a command may run on a machine whose clock is wrong.
+    async fn ledger_today(&self) -> Result<Day, Failure> {
+        // A write brings the log time to the present.
+        let tick = self.chart.transfer(self.new_id(), self.chart.claims, self.chart.marks, 0, code::CHECK);
+        self.record(tick.clone()).await?;
+        Ok(Day::at(self.look_up(slice::from_ref(&tick)).await?.require(&tick)?.timestamp))
     }
 
     /// Reads what decisions about a wallet need; opens the wallet if it is new.
@@ -184,15 +211,15 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
     ///
     /// Any read is out of date when its chain arrives, and the mark shows whether that matters. But a refusal has no chain, and
     /// must not rest on this.
-    async fn read_stale(&self, id: AccountId) -> Result<Option<Wallet<'_>>, Failure> {
-        let (filter, ids) = (newest_credits(id), self.with_own_accounts(id));
+    pub(crate) async fn read_stale(&self, id: AccountId, limit: u32) -> Result<Option<Wallet<'_>>, Failure> {
+        let (filter, ids) = (AccountFilter { limit, ..newest_credits(id) }, self.with_own_accounts(id));
         let (page, found) = tokio::try_join!(biased; self.ledger.statement(&filter), self.ledger.balances(&ids))?;
         // Not older than its transfers: see `Credits`.
         let is_usable = found.at.log_index >= page.at.log_index && check_unfrozen(&found.value).is_ok();
         let Some(account) = found.value.iter().find(|account| is_usable && account.id == id) else {
             return Ok(None);
         };
-        let are_all = page.value.scanned_to == 0 && page.value.items.len() < CREDITS_PAGE as usize;
+        let are_all = page.value.scanned_to == 0 && page.value.items.len() < limit as usize;
         let credits = Credits { transfers: &page.value.items, are_all, log_time: page.at.timestamp };
         Ok(Wallet::read(&self.chart, &self.checked_wallet(account.clone())?, &credits, self.today()))
     }
@@ -227,6 +254,23 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         Ok(Found { transfers, log_time: read.at.timestamp })
     }
 
+    /// Reads the next page of a filter that goes forward, without foreign transfers, and advances it. `None`: it has ended.
+    async fn next_page(&self, filter: &mut Option<AccountFilter>) -> Result<Option<Vec<Transfer>>, ClientError> {
+        let Some(asked) = filter.take() else { return Ok(None) };
+        let page = self.ledger.account_transfers(&asked).await?.value;
+        let reached = page.items.last().map_or(0, |last| last.timestamp).max(page.scanned_to);
+        if reached != 0 && reached != asked.timestamp_max {
+            *filter = Some(AccountFilter { timestamp_min: reached + 1, ..asked });
+        }
+        Ok(Some(page.items.into_iter().filter(|transfer| !is_foreign(transfer)).collect()))
+    }
+
+    /// A transfer of nothing between the same accounts, with a new id. Ahead of `transfer` in a chain it takes the refusal of a
+    /// frozen, closed or missing account, which would burn the derived id.
+    fn guard(&self, transfer: &Transfer) -> Transfer {
+        self.chart.transfer(self.new_id(), transfer.debit_account_id, transfer.credit_account_id, 0, code::CHECK)
+    }
+
     /// Makes an id unusable, unless a transfer has it.
     async fn burn(&self, id: TransferId) -> Result<Burnt, Failure> {
         let refused = self.chart.transfer(id, self.chart.nonexistent, self.chart.marks, 0, code::CLAIM);
@@ -242,6 +286,12 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
     async fn open_accounts(&self, accounts: &[Account]) -> Result<(), Failure> {
         let statuses = self.ledger.create_accounts(accounts).await?;
         for (account, status) in accounts.iter().zip(statuses) {
+            if status == CreateAccountStatus::ExistsWithDifferentText {
+                let number = account.user_data_128;
+                return Err(Failure::Declined(format!(
+                    "merchant {number} is open with another name, which can't be changed"
+                )));
+            }
             if !matches!(status, CreateAccountStatus::Created | CreateAccountStatus::Exists) {
                 return Err(Failure::Unexpected(format!("account {} got {status}", account.id)));
             }

@@ -1,15 +1,21 @@
-//! Balance and history of a wallet. Both are available without a quorum, and report their staleness.
+//! Balance, vouchers and history of a wallet, and the history of a merchant. All are available without a quorum, and report their staleness.
 
-use std::collections::BTreeSet;
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
 
-use jangbu_client::{AccountFilter, AccountFilterFlags, AccountId, EVENTS_MAX, Page, Read, Transfer, TransferFlags};
+use jangbu_client::{
+    AccountFilter, AccountFilterFlags, AccountId, EVENTS_MAX, Page, Read, ReadAt, Transfer, TransferFlags,
+};
 
 use crate::{
     actor::Actor,
     bank::Bank,
-    chart::{code, is_foreign},
+    chart::{Kind, code, is_foreign},
     ledger::Ledger,
-    service::{Failure, Vouchers, authorize},
+    rules::{Lot, Refusal},
+    service::{CREDITS_PAGE, Failure, Purchase, Vouchers, authorize, authorize_merchant},
 };
 
 const HISTORY_LIMIT_MAX: u32 = 1_000;
@@ -29,7 +35,7 @@ pub struct Balance {
 }
 
 /// One line of a history.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Movement {
     /// The caller's id of the operation; for an opening balance that of its lot, or 0.
     pub id: u128,
@@ -38,6 +44,25 @@ pub struct Movement {
     pub amount: u128,
     /// Nanoseconds since the Unix epoch.
     pub at: u64,
+    pub purchase: Option<Purchase>,
+    /// The wallet or the merchant on the other side.
+    pub party: Option<Party>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Party {
+    pub account: AccountId,
+    pub number: u128,
+    /// Of a shop; may be empty.
+    pub name: String,
+}
+
+/// A lot, and what its refund would pay now.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Voucher {
+    pub lot: Lot,
+    /// `None`: it is no purchase.
+    pub refund: Option<Result<u128, Refusal>>,
 }
 
 /// The newest movements of a wallet, newest first.
@@ -54,6 +79,12 @@ pub struct Aged<T> {
     pub value: T,
 }
 
+impl<T> Aged<T> {
+    pub(crate) fn of(at: &ReadAt, value: T) -> Aged<T> {
+        Aged { age_ms: at.staleness_ns.div_ceil(1_000_000), value }
+    }
+}
+
 impl<L: Ledger, B: Bank> Vouchers<L, B> {
     /// `None`: there is no such wallet.
     pub async fn balance(&self, actor: Actor, wallet: u128) -> Result<Aged<Option<Balance>>, Failure> {
@@ -65,18 +96,68 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
             held: account.debits_pending.0,
             arriving: account.credits_pending.0,
         });
-        Ok(Aged { age_ms: read.at.staleness_ns.div_ceil(1_000_000), value: balance })
+        Ok(Aged::of(&read.at, balance))
+    }
+
+    /// Returns the lots in a wallet, newest first.
+    pub async fn vouchers(&self, actor: Actor, wallet: u128) -> Result<Aged<Vec<Voucher>>, Failure> {
+        let Aged { age_ms, value } = self.balance(actor, wallet).await?;
+        value.ok_or(Failure::NotFound)?;
+        for limit in [CREDITS_PAGE, 16 * CREDITS_PAGE, EVENTS_MAX as u32] {
+            let Some(past) = self.read_stale(self.chart.wallet(wallet), limit).await? else { continue };
+            let refund = |id| past.refund(id, &self.scheme, self.today(), self.new_id()).map(|chain| chain[2].amount.0);
+            let value =
+                past.lots.iter().map(|lot| Voucher { lot: lot.clone(), refund: lot.purchase.map(refund) }).collect();
+            return Ok(Aged { age_ms, value });
+        }
+        Err(Failure::Contended)
     }
 
     /// Returns up to `limit` movements, from the newest `EVENTS_MAX` transfers at most, not counting control transfers.
     pub async fn history(&self, actor: Actor, wallet: u128, limit: u32) -> Result<Aged<History>, Failure> {
         authorize_reader(actor, wallet)?;
+        self.with_parties(self.history_of(self.chart.wallet(wallet), limit).await?).await
+    }
+
+    /// The same of a merchant's sales, payouts, and the returns that were advanced for it.
+    pub async fn merchant_history(&self, actor: Actor, number: u128, limit: u32) -> Result<Aged<History>, Failure> {
+        authorize_merchant(actor, number)?;
+        let (mut age_ms, mut has_more, mut movements) = (0, false, Vec::new());
+        for kind in Kind::OF_MERCHANT {
+            let part = self.history_of(kind.beside(self.chart.merchant(number)), limit).await?;
+            (age_ms, has_more) = (age_ms.max(part.age_ms), has_more || part.value.has_more);
+            // A repayment is in two of its accounts.
+            movements.extend(part.value.movements.into_iter().filter(|it| kind != Kind::MerchantDebt || !it.is_credit));
+        }
+        movements.sort_by_key(|movement| Reverse(movement.at));
+        has_more |= movements.len() > limit as usize;
+        movements.truncate(limit as usize);
+        self.with_parties(Aged { age_ms, value: History { movements, has_more } }).await
+    }
+
+    /// Adds the numbers and names that the ids of the parties hide.
+    async fn with_parties(&self, mut history: Aged<History>) -> Result<Aged<History>, Failure> {
+        let movements = &mut history.value.movements;
+        let ids: BTreeSet<AccountId> = movements.iter().filter_map(|it| Some(it.party.as_ref()?.account)).collect();
+        if !ids.is_empty() {
+            let found = self.ledger.balances(&Vec::from_iter(ids)).await?.value;
+            let found: BTreeMap<AccountId, _> = found.iter().map(|account| (account.id, account)).collect();
+            for movement in movements {
+                let found = movement.party.as_ref().and_then(|party| found.get(&party.account));
+                movement.party =
+                    found.map(|it| Party { account: it.id, number: it.user_data_128, name: it.text.memo().into() });
+            }
+        }
+        Ok(history)
+    }
+
+    async fn history_of(&self, account_id: AccountId, limit: u32) -> Result<Aged<History>, Failure> {
         if !(1..=HISTORY_LIMIT_MAX).contains(&limit) {
             return Err(Failure::Invalid { field: "limit", reason: "must be 1 to 1,000" });
         }
         let flags = [AccountFilterFlags::DEBITS, AccountFilterFlags::CREDITS, AccountFilterFlags::REVERSED];
         let mut filter = AccountFilter {
-            account_id: self.chart.wallet(wallet),
+            account_id,
             limit: TRANSFERS_PER_MOVEMENT * limit + 1,
             flags: flags.into_iter().collect(),
             ..AccountFilter::default()
@@ -93,10 +174,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
             }
             let has_more = is_page_full || read.value.scanned_to != 0 || movements.len() > limit as usize;
             movements.truncate(limit as usize);
-            return Ok(Aged {
-                age_ms: read.at.staleness_ns.div_ceil(1_000_000),
-                value: History { movements, has_more },
-            });
+            return Ok(Aged::of(&read.at, History { movements, has_more }));
         }
     }
 
@@ -125,7 +203,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
     }
 
     /// `transfers`: newest first.
-    fn movements(&self, wallet: AccountId, transfers: &[Transfer], log_time: u64) -> Vec<Movement> {
+    fn movements(&self, account: AccountId, transfers: &[Transfer], log_time: u64) -> Vec<Movement> {
         let mut resolved = BTreeSet::new();
         let mut movements = Vec::new();
         for transfer in transfers {
@@ -140,12 +218,21 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
             if is_void || is_resolved || transfer.debit_account_id == self.chart.marks {
                 continue;
             }
+            let is_credit = transfer.credit_account_id == account;
+            let other = if is_credit { transfer.debit_account_id } else { transfer.credit_account_id };
+            let party = match Kind::of(other) {
+                Some(Kind::Wallet | Kind::Merchant) => Some(other),
+                Some(Kind::MerchantDebt) if transfer.code == code::RETURN => Some(Kind::Merchant.beside(other)),
+                _ => None,
+            };
             movements.push(Movement {
                 id: transfer.user_data_128,
                 kind,
-                is_credit: transfer.credit_account_id == wallet,
+                is_credit,
                 amount: transfer.amount.0,
                 at: transfer.timestamp,
+                purchase: (kind == "purchase").then(|| Purchase::of(transfer, false)),
+                party: party.map(|account| Party { account, number: 0, name: String::new() }),
             });
         }
         movements
@@ -171,6 +258,10 @@ fn kind(transfer: &Transfer, is_pending: bool) -> Option<&'static str> {
         code::OPENING => "opening_balance",
         code::COMPENSATION => "compensation",
         code::RETURN => "return",
+        code::REDEMPTION => "paper",
+        code::PAYOUT if !transfer.amount.is_zero() => "payout",
+        code::PAYOUT_REJECTED => "payout_rejected",
+        code::REPAYMENT => "debt_repaid",
         _ => return None,
     })
 }

@@ -1,12 +1,18 @@
-//! The scheme's dated terms: discount, limits and refund rules, read from a file that is checked at start.
+//! The scheme's dated terms: discount, limits, refund rules, validity and the calendar of payouts, read from a file that is checked at start.
 //!
 //! Invariants
 //! * There are terms for each day from the first section on, and a purchase keeps those of its day.
 //!
 //! Not here: what the terms mean for a wallet (`rules.rs`).
 
+use std::{fmt, str::FromStr};
+
 use serde::{Deserialize, Deserializer, de::Error as _};
-use time::{Date, Duration, Month, OffsetDateTime, UtcOffset};
+use time::{Date, Duration, Month, OffsetDateTime, UtcOffset, Weekday};
+
+use crate::note::PublicKey;
+
+const KOREA: UtcOffset = time::macros::offset!(+9);
 
 /// A day in Korea, as the number that transfers carry: 20250310.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -18,9 +24,38 @@ pub struct Day(pub u32);
 pub struct Scheme {
     /// The ledger of the vouchers.
     pub ledger: u32,
+    /// The business days from a sale to its payout.
+    pub settlement_days: u8,
+    pub holidays: Vec<Day>,
+    pub paper_keys: Vec<PublicKey>,
+    /// The most that a merchant's page queues without a confirmation, in won.
+    pub offline_cap: u64,
     pub budgets: Vec<Budget>,
     /// In the order of their dates.
     pub terms: Vec<Terms>,
+    #[serde(default)]
+    pub extensions: Vec<Extension>,
+}
+
+/// Compensation by time: more days of validity for the vouchers that were bought in a period.
+#[derive(Debug, Clone, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Extension {
+    /// It is in force from this day on.
+    pub from: Day,
+    pub days: u16,
+    pub vouchers: Form,
+    pub bought_from: Option<Day>,
+    /// Inclusive. Default: `from`.
+    pub bought_until: Option<Day>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Form {
+    Digital,
+    Paper,
+    All,
 }
 
 /// Public money for discounts and compensations.
@@ -35,7 +70,6 @@ pub struct Budget {
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Terms {
-    #[serde(deserialize_with = "day")]
     pub from: Day,
     pub discount_percent: u8,
     /// The least that a person may buy at once.
@@ -44,7 +78,7 @@ pub struct Terms {
     pub purchase_limit: u64,
     /// The most that a wallet may hold.
     pub holding_cap: u64,
-    /// Buyers are told when their vouchers end; nothing is taken away then.
+    /// A note is refused after it. Of digital vouchers the end is only shown.
     pub valid_years: u8,
     /// For so many days after its day, an unused purchase is refunded in full.
     pub full_refund_days: u16,
@@ -53,20 +87,24 @@ pub struct Terms {
     /// Up to this amount, the next percentage holds instead.
     pub small_purchase: u64,
     pub small_refund_used_percent: u8,
+    pub paper_discount_percent: u8,
+    /// The most paper that a person may buy in a calendar month.
+    pub paper_purchase_limit: u64,
+    /// The most that a merchant is paid for paper in a calendar month.
+    pub paper_payout_cap: u64,
 }
 
 impl Day {
     /// `at_ns`: nanoseconds since the Unix epoch.
     pub fn at(at_ns: u64) -> Day {
-        let korea = UtcOffset::from_hms(9, 0, 0).expect("it is an offset");
         let utc = OffsetDateTime::from_unix_timestamp_nanos(at_ns.into()).expect("64 bits end in the year 2554");
-        Day::of(utc.to_offset(korea).date())
+        Day::of(utc.to_offset(KOREA).date())
     }
 
-    /// Reads a date such as 2025-03-01.
-    pub(crate) fn parse(text: &str) -> Option<Day> {
-        let day = Day(text.replace('-', "").parse().ok()?);
-        (day.date()?.to_string() == text).then_some(day)
+    /// Its first moment, in nanoseconds since the Unix epoch.
+    pub fn start(self) -> u64 {
+        let start = self.date().map_or(0, |date| date.midnight().assume_offset(KOREA).unix_timestamp_nanos());
+        start.clamp(1, i64::MAX.into()) as u64
     }
 
     fn of(date: Date) -> Day {
@@ -83,6 +121,14 @@ impl Day {
         self.0 / 100
     }
 
+    pub fn first_of_month(self) -> Day {
+        Day(self.month() * 100 + 1)
+    }
+
+    fn previous(self) -> Option<Day> {
+        self.date()?.previous_day().filter(|date| date.year() > 0).map(Day::of)
+    }
+
     pub fn plus_days(self, days: u16) -> Day {
         self.date().map_or(self, |date| Day::of(date.saturating_add(Duration::days(days.into()))))
     }
@@ -91,6 +137,28 @@ impl Day {
     pub fn plus_years(self, years: u8) -> Day {
         let later = Day(self.0.saturating_add(u32::from(years) * 10_000));
         if later.date().is_some() { later } else { Day(later.0 / 10_000 * 10_000 + 301) }
+    }
+}
+
+impl fmt::Display for Day {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:04}-{:02}-{:02}", self.0 / 10_000, self.0 / 100 % 100, self.0 % 100)
+    }
+}
+
+impl FromStr for Day {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Day, &'static str> {
+        let day = text.replace('-', "").parse().ok().map(Day);
+        day.filter(|day| day.date().is_some() && day.to_string() == text).ok_or("must be a date, such as 2025-03-01")
+    }
+}
+
+/// From a date in TOML.
+impl<'de> Deserialize<'de> for Day {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Day, D::Error> {
+        toml::value::Datetime::deserialize(deserializer)?.to_string().parse().map_err(D::Error::custom)
     }
 }
 
@@ -115,9 +183,24 @@ impl Scheme {
             if terms.valid_years == 0 {
                 return Err(format!("valid_years of the terms from {} is 0", terms.from.0));
             }
-            let percentages = [terms.discount_percent, terms.refund_used_percent, terms.small_refund_used_percent];
+            let percentages = [
+                terms.discount_percent,
+                terms.paper_discount_percent,
+                terms.refund_used_percent,
+                terms.small_refund_used_percent,
+            ];
             if percentages.iter().any(|percent| *percent > 100) {
                 return Err(format!("a percentage of the terms from {} is above 100", terms.from.0));
+            }
+        }
+        if self.settlement_days > 30 {
+            return Err("settlement_days is above 30".into());
+        }
+        for Extension { from, days, bought_from, bought_until, .. } in &self.extensions {
+            if *days == 0 || *bought_from > Some(bought_until.unwrap_or(*from)) {
+                return Err(format!(
+                    "the extension from {from} extends nothing: see its days, bought_from and bought_until"
+                ));
             }
         }
         let names = self.budgets.iter().enumerate().map(|(index, budget)| (index, &budget.name));
@@ -133,6 +216,31 @@ impl Scheme {
     pub fn on(&self, day: Day) -> &Terms {
         self.terms.iter().rev().find(|terms| terms.from <= day).unwrap_or(&self.terms[0])
     }
+
+    /// The last day of a voucher that was bought on a day, with the extensions that are in force today.
+    pub fn valid_until(&self, form: Form, bought: Day, today: Day) -> Day {
+        let applies = |it: &&Extension| {
+            let period = it.bought_from.unwrap_or(bought)..=it.bought_until.unwrap_or(it.from);
+            it.from <= today && [form, Form::All].contains(&it.vouchers) && period.contains(&bought)
+        };
+        let end = bought.plus_years(self.on(bought).valid_years);
+        self.extensions.iter().filter(applies).fold(end, |end, extension| end.plus_days(extension.days))
+    }
+
+    /// The day on which the sales of a day are paid out.
+    pub fn payout_day(&self, sold: Day) -> Day {
+        let is_weekend =
+            |day: &Day| day.date().is_some_and(|it| matches!(it.weekday(), Weekday::Saturday | Weekday::Sunday));
+        let days = std::iter::successors(Some(sold), |day| Some(day.plus_days(1)).filter(|next| next > day));
+        let business_days = days.skip(1).filter(|day| !is_weekend(day) && !self.holidays.contains(day));
+        business_days.take(self.settlement_days.into()).last().unwrap_or(sold)
+    }
+
+    /// The first day whose sales aren't due yet on a payout day. `None`: it is no payout day.
+    pub fn cut_off(&self, day: Day) -> Option<Day> {
+        let last = std::iter::successors(Some(day), |day| day.previous()).find(|sold| self.payout_day(*sold) <= day)?;
+        (self.payout_day(last) == day).then(|| last.plus_days(1))
+    }
 }
 
 impl Terms {
@@ -141,21 +249,15 @@ impl Terms {
         amount * u128::from(self.discount_percent) / 100
     }
 
+    pub fn paper_subsidy(&self, amount: u128) -> u128 {
+        amount * u128::from(self.paper_discount_percent) / 100
+    }
+
     /// How much of a purchase must be used before its rest is refunded.
     pub fn used_before_refund(&self, amount: u128) -> u128 {
         let is_small = amount <= self.small_purchase.into();
         let percent = if is_small { self.small_refund_used_percent } else { self.refund_used_percent };
         (amount * u128::from(percent)).div_ceil(100)
-    }
-}
-
-fn day<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Day, D::Error> {
-    let written = toml::value::Datetime::deserialize(deserializer)?;
-    match written.date {
-        Some(date) if written.time.is_none() => {
-            Ok(Day(u32::from(date.year) * 10_000 + u32::from(date.month) * 100 + u32::from(date.day)))
-        }
-        _ => Err(D::Error::custom("must be a date, such as 2025-03-01")),
     }
 }
 

@@ -1,11 +1,11 @@
 //! The voucher service's client of the ledger, whose calls are recorded for the auditor.
 
-use std::{cell::RefCell, time::Duration};
+use std::{cell::RefCell, rc::Rc, time::Duration};
 
-use jangbu_client::{Client, ClientError, Page, Read, ReadAt};
+use jangbu_client::{Client, ClientError, Page, PostedBalance, Read, ReadAt};
 use jangbu_ledger as product;
 use jangbu_ledger::{CreateAccountStatus, CreateTransferStatus, TransferId};
-use jangbu_vouchers::ledger::Ledger;
+use jangbu_vouchers::ledger::{Freshness, Ledger};
 use tokio::time::sleep;
 
 use crate::{
@@ -30,8 +30,35 @@ pub(super) struct Recorded {
     pub(super) client: Client,
     pub(super) number: u32,
     pub(super) retries: bool,
+    pub(super) texts: Rc<Texts>,
     /// Draws the stalls, which widen the window between a read and the write that rests on it. `None`: there are none.
     pub(super) stalls: Option<RefCell<Rng>>,
+}
+
+/// The texts of the service's transfers. The auditor knows text by number, so the ledger gets the reference with a text's number.
+#[derive(Default)]
+pub(super) struct Texts(RefCell<Vec<product::Text>>);
+
+impl Texts {
+    fn encode(&self, transfer: &product::Transfer) -> Transfer {
+        let mut texts = self.0.borrow_mut();
+        if transfer.text != product::Text::NONE && !texts.contains(&transfer.text) {
+            assert!(texts.len() < usize::from(Text::LONGEST), "the auditor has a number for each text");
+            texts.push(transfer.text.clone());
+        }
+        let reference = texts.iter().position(|text| *text == transfer.text).map_or(0, |index| index as u8 + 1);
+        Transfer { text: Text { reference, memo: 0 }, ..transfer_in(transfer) }
+    }
+
+    fn decode(&self, rows: Rows) -> Vec<product::Transfer> {
+        let Rows::Transfers(transfers) = &rows else { panic!("transfers were asked for, not {rows:?}") };
+        let texts = self.0.borrow();
+        let decode = |row: &Transfer| {
+            let text = usize::from(row.text.reference).checked_sub(1).and_then(|index| texts.get(index));
+            product::Transfer { text: text.cloned().unwrap_or(product::Text::NONE), ..transfer_out(row) }
+        };
+        transfers.iter().map(decode).collect()
+    }
 }
 
 /// Records a call when it has ended, or when the service has.
@@ -95,12 +122,17 @@ impl Recorded {
         }
     }
 
+    async fn look_up(&self, ids: &[TransferId], level: Level) -> Result<Read<Vec<product::Transfer>>, ClientError> {
+        let op = Op::LookupTransfers(ids.iter().map(|id| id.0).collect());
+        self.read(op, level, |rows, _| self.texts.decode(rows)).await
+    }
+
     async fn page(
         &self,
         filter: &product::AccountFilter,
         level: Level,
     ) -> Result<Read<Page<product::Transfer>>, ClientError> {
-        let page = |rows, scanned_to| Page { items: transfers(rows), scanned_to };
+        let page = |rows, scanned_to| Page { items: self.texts.decode(rows), scanned_to };
         self.read(Op::AccountTransfers(account_filter_in(filter)), level, page).await
     }
 }
@@ -114,8 +146,8 @@ impl Ledger for Recorded {
         &self,
         transfers: &[product::Transfer],
     ) -> Result<Vec<CreateTransferStatus>, ClientError> {
-        self.write(Op::CreateTransfers(transfers.iter().map(transfer_in).collect()), CreateTransferStatus::from_code)
-            .await
+        let op = Op::CreateTransfers(transfers.iter().map(|transfer| self.texts.encode(transfer)).collect());
+        self.write(op, CreateTransferStatus::from_code).await
     }
 
     async fn accounts(&self, ids: &[product::AccountId]) -> Result<Vec<product::Account>, ClientError> {
@@ -128,14 +160,35 @@ impl Ledger for Recorded {
         self.read(op, Level::Local, |rows, _| accounts(rows)).await
     }
 
+    async fn balance_at(
+        &self,
+        id: product::AccountId,
+        at: u64,
+        freshness: Freshness,
+    ) -> Result<Option<PostedBalance>, ClientError> {
+        let level = if freshness == Freshness::Stale { Level::Local } else { Level::Linearizable };
+        Ok(self.read(Op::BalanceAt { account_id: id.0, at }, level, |rows, _| posted(rows)).await?.value)
+    }
+
+    async fn query_accounts(&self, filter: &product::QueryFilter) -> Result<Read<Vec<product::Account>>, ClientError> {
+        let &product::QueryFilter { ledger, code, timestamp_min, limit, .. } = filter;
+        let known = product::QueryFilter { ledger, code, timestamp_min, limit, ..Default::default() };
+        assert_eq!(*filter, known, "the service filters by no other field");
+        let op = Op::QueryAccounts(QueryFilter { ledger, code, timestamp_min, limit, ..QueryFilter::default() });
+        self.read(op, Level::Linearizable, |rows, _| accounts(rows)).await
+    }
+
     async fn oldest_account(&self, ledger: u32, code: u16) -> Result<Option<product::Account>, ClientError> {
         let op = Op::QueryAccounts(QueryFilter { ledger, code, limit: 1, ..QueryFilter::default() });
         Ok(self.read(op, Level::Linearizable, |rows, _| accounts(rows)).await?.value.pop())
     }
 
     async fn transfers(&self, ids: &[TransferId]) -> Result<Read<Vec<product::Transfer>>, ClientError> {
-        let op = Op::LookupTransfers(ids.iter().map(|id| id.0).collect());
-        self.read(op, Level::Linearizable, |rows, _| transfers(rows)).await
+        self.look_up(ids, Level::Linearizable).await
+    }
+
+    async fn stale_transfers(&self, ids: &[TransferId]) -> Result<Read<Vec<product::Transfer>>, ClientError> {
+        self.look_up(ids, Level::Local).await
     }
 
     async fn account_transfers(
@@ -157,9 +210,10 @@ fn accounts(rows: Rows) -> Vec<product::Account> {
     }
 }
 
-fn transfers(rows: Rows) -> Vec<product::Transfer> {
-    match rows {
-        Rows::Transfers(rows) => rows.iter().map(transfer_out).collect(),
-        rows => panic!("transfers were asked for, not {rows:?}"),
-    }
+fn posted(rows: Rows) -> Option<PostedBalance> {
+    let Rows::Balances(balances) = &rows else { panic!("a balance was asked for, not {rows:?}") };
+    balances.first().map(|row| PostedBalance {
+        debits_posted: product::Amount(row.debits_posted),
+        credits_posted: product::Amount(row.credits_posted),
+    })
 }

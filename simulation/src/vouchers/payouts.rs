@@ -73,7 +73,8 @@ fn take_back(lots: &mut [Lot], id: u128, balance: u128) -> u128 {
 pub(super) fn differences(bank: &BankBooks, events: &[ChangeEvent]) -> Vec<String> {
     let mut found: Vec<String> =
         bank.altered.iter().map(|id| format!("order {id} was repeated with another person or amount")).collect();
-    let (taken, purchases) = (bank.taken(), events.iter().filter_map(purchase).collect::<BTreeMap<_, _>>());
+    let purchases = events.iter().filter_map(|event| purchase(event).or_else(|| paper_sale(event)));
+    let (taken, purchases) = (bank.taken(), purchases.collect::<BTreeMap<_, _>>());
     for id in taken.keys().chain(purchases.keys()).collect::<BTreeSet<_>>() {
         let (taken, purchase) = (taken.get(id), purchases.get(id));
         if taken != purchase {
@@ -100,6 +101,14 @@ fn purchase(ChangeEvent { transfer, credit_account, .. }: &ChangeEvent) -> Optio
     (transfer.code == code::PURCHASE && transfer.flags & transfer_flags::POST != 0).then(|| {
         let price = transfer.amount - u128::from(transfer.user_data_64);
         (transfer.pending_id, Movement { person: credit_account.user_data_128, amount: price })
+    })
+}
+
+/// The same for a sale of paper, whose caller's id is its buyer's number (`notes.rs`).
+fn paper_sale(ChangeEvent { transfer, .. }: &ChangeEvent) -> Option<(u128, Movement)> {
+    (transfer.code == code::PAPER_SALE && transfer.flags & transfer_flags::POST != 0).then(|| {
+        let price = transfer.amount - u128::from(transfer.user_data_64);
+        (transfer.pending_id, Movement { person: transfer.user_data_128, amount: price })
     })
 }
 

@@ -90,7 +90,7 @@ impl Request {
 pub(super) struct Instance<'a> {
     pub(super) platform: &'a Platform,
     pub(super) number: u64,
-    service: Service,
+    pub(super) service: Service,
 }
 
 impl<'a> Instance<'a> {
@@ -158,7 +158,7 @@ impl<'a> Instance<'a> {
     }
 }
 
-fn response_of(failure: Failure) -> Response {
+pub(super) fn response_of(failure: Failure) -> Response {
     match failure {
         Failure::Refused(refusal) => Response::Refused(refusal.reason),
         Failure::Conflict(_) => Response::Conflict,

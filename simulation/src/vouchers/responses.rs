@@ -3,14 +3,16 @@
 //! * Money moves only at the request of an actor who may move it, and once for each id.
 //! * What was confirmed is in the ledger; a purchase or payment that was refused never is.
 //! * A cancelled payment doesn't stand, and is never reported as standing afterwards.
+//! * A cancel is refused only to a merchant that was paid out, and only the operator's is advanced.
 //! * No refusal is without a reason: so no actor can block another's operation.
 //!
 //! Transfers are matched with requests by wallet and caller's id, not by the service's derivation of ids.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use jangbu_vouchers::{
-    chart::code,
+    actor::Actor,
+    chart::{Kind, code},
     rules::{HOLDING_CAP, NOT_REFUNDABLE},
     service::PaymentState::{Cancelled, Held, Paid},
     terms::Scheme,
@@ -24,6 +26,7 @@ use super::{
         Operation::{self, Cancel, Capture, Compensate, Hold, Pay, Purchase, Refund},
         Request, Response,
     },
+    settlement::is_payout,
 };
 use crate::auditor::records::{ChangeEvent, EXPIRED, Transfer, transfer_flags};
 
@@ -33,6 +36,8 @@ struct Effect {
     operation: Operation,
     /// Of a payment.
     merchant: Option<u128>,
+    /// Of a cancel: the money is the merchant's debt.
+    is_advanced: bool,
     transfer: Transfer,
 }
 
@@ -58,12 +63,19 @@ pub(super) fn check(exchanges: &[Exchange], events: &[ChangeEvent], bank: &BankB
             past.effects.extend(Effect::of(event));
         }
     }
+    let paid_out: BTreeSet<u128> =
+        events.iter().filter(|it| is_payout(it)).map(|it| it.debit_account.user_data_128).collect();
+    let is_short = |Exchange { request, response, .. }: &Exchange| {
+        (request.operation, request.actor) == (Cancel, Actor::Merchant(request.merchant))
+            && *response == Response::Refused("merchant_balance")
+            && paid_out.contains(&request.merchant)
+    };
     let mut found = Vec::new();
     for (wallet, past) in &wallets {
         for effect in &past.effects {
             found.extend(past.check_effect(effect).err().map(|why| format!("{why}: wallet {wallet}, {effect:?}")));
         }
-        for exchange in &past.exchanges {
+        for exchange in past.exchanges.iter().copied().filter(|it| !is_short(it)) {
             let checked = past.check_response(exchange, bank, holding_cap(scheme));
             found.extend(checked.err().map(|why| format!("{why}: {exchange:?}")));
         }
@@ -89,7 +101,8 @@ impl Effect {
             (code::RETURN, _) => (Cancel, Some(debit_account.user_data_128)),
             _ => return None,
         };
-        Some(Effect { operation, merchant, transfer: *transfer })
+        let is_advanced = debit_account.code == Kind::MerchantDebt as u16;
+        Some(Effect { operation, merchant, is_advanced, transfer: *transfer })
     }
 
     /// Whether this is what the request asks for.
@@ -97,6 +110,7 @@ impl Effect {
         let names_amount = matches!(self.operation, Purchase | Pay | Hold | Compensate);
         (self.operation, self.transfer.user_data_128) == (request.operation, request.id)
             && self.merchant.is_none_or(|merchant| merchant == request.merchant)
+            && (!self.is_advanced || request.actor == Actor::Operator)
             && (!names_amount || self.transfer.amount == request.amount)
     }
 }
@@ -204,8 +218,8 @@ impl Past<'_> {
 }
 
 /// What is wrong.
-type Checked = Result<(), &'static str>;
+pub(super) type Checked = Result<(), &'static str>;
 
-fn require(holds: bool, otherwise: &'static str) -> Checked {
+pub(super) fn require(holds: bool, otherwise: &'static str) -> Checked {
     if holds { Ok(()) } else { Err(otherwise) }
 }

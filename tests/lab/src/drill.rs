@@ -4,7 +4,8 @@
 //!     plan       a TOML file: phases of traffic, and what happens meanwhile (`tests/drills/plan`)
 //!     stage      three data centres, the voucher service, and what is done to them;  balances: their import
 //!     people     an open loop of requests, all of them through the voucher service
-//!     books      every payment that people were told of, looked up in the ledger
+//!     shops      check and redeem paper notes meanwhile;  status: what the service said of itself
+//!     books      every payment and redemption, looked up in the ledger
 //!     timeline   where requests waited, second by second
 //!     outcome    figures and aims;  report: one HTML file
 //! ```
@@ -20,7 +21,9 @@ pub mod books;
 pub mod outcome;
 pub mod people;
 pub mod report;
+pub mod shops;
 pub mod stage;
+pub mod status;
 pub mod timeline;
 
 use std::{
@@ -41,6 +44,7 @@ use jangbu_ops::{
     verdict::Verdict,
     verify,
 };
+use serde::Serialize;
 use tokio::time::sleep_until;
 
 use self::{
@@ -48,6 +52,7 @@ use self::{
     books::Books,
     outcome::{Happened, Outcome},
     people::{Ask, ByAsk, Experience, People},
+    shops::{NOTES_PER_SECOND, Notes},
     stage::{Setting, Stage},
     timeline::Timeline,
 };
@@ -90,6 +95,15 @@ enum Defence {
     OverloadControl,
 }
 
+/// What the command prints.
+#[derive(Serialize)]
+struct Summary {
+    #[serde(flatten)]
+    verdict: Verdict,
+    notes: Notes,
+    status: Vec<status::Change>,
+}
+
 /// For stopping the nodes.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -125,23 +139,23 @@ impl Arguments {
         // Outlives the nodes, whose control group it removes.
         let confinement = Confinement::new(&setting.dir, &jangbud, self.cpu)?;
         let story = self.story(plan, setting, &confinement);
-        let verdict = dev::undone_if_interrupted(&self.dir, STOP_TIMEOUT, story).await?;
-        if verdict.as_ref().is_ok_and(|verdict| verdict.good) {
+        let summary = dev::undone_if_interrupted(&self.dir, STOP_TIMEOUT, story).await?;
+        if summary.as_ref().is_ok_and(|summary| summary.verdict.good) {
             dev::clear(&self.dir, STOP_TIMEOUT).await?;
         } else {
             dev::stop_in(&self.dir, STOP_TIMEOUT).await?;
             output::note(format!("the nodes' data and logs are in {}", self.dir.display()));
         }
-        let verdict = verdict?;
-        output::show(output, &verdict, Verdict::text)?;
+        let summary = summary?;
+        output::show(output, &summary, |it| format!("\n{}{}", status::text(&it.status), it.verdict.text()))?;
         output::note(format!("\nreport: {}", self.report.display()));
-        match verdict.good {
+        match summary.verdict.good {
             true => Ok(()),
             false => Err(Failure::new(Kind::Unhealthy, "a check has failed")),
         }
     }
 
-    async fn story(&self, plan: Plan, setting: Setting, confinement: &Confinement) -> Result<Verdict, Failure> {
+    async fn story(&self, plan: Plan, setting: Setting, confinement: &Confinement) -> Result<Summary, Failure> {
         let has_overload_control = setting.has_overload_control;
         let stage = Stage::set(setting, confinement).await?;
         output::note("three data centres, and two instances of the voucher service are ready");
@@ -149,6 +163,8 @@ impl Arguments {
         let wallets = stage.wallets(plan.people + imported_max).await?;
         let (of_people, of_other_operator) = wallets.split_at(plan.people as usize);
         output::note(stage.import("people", of_people, false).await?);
+        let codes = stage.sell_notes(plan.lasts().as_secs() * NOTES_PER_SECOND, plan.people).await?;
+        output::note(format!("{} paper notes were printed and sold", codes.len()));
         let (capacity, mut payments) = capacity(&stage, &plan).await?;
         let whole: f64 = capacity.iter().sum();
         output::note(format!(
@@ -163,12 +179,15 @@ impl Arguments {
         let come = move |people: People| async move { probe.probe_generator(people.come(&steps, began)).await };
         let people = crowd(&stage, &plan, come);
         let events = join_all(plan.event.iter().map(|event| happen(&stage, of_other_operator, event, began)));
-        let (experience, happened, (), ()) =
-            tokio::join!(people, events, announce(&plan, began), timeline.probe_machine(&services));
+        let token = stage.gateway_token()?;
+        let trade = shops::trade(&services, &token, &codes, began);
+        let (experience, (shops, offers), happened, (), ()) =
+            tokio::join!(people, trade, events, announce(&plan, began), timeline.probe_machine(&services));
         let mut experience = experience?;
         output::note("the people have gone; now the books are checked");
         payments.append(&mut experience.payments);
 
+        let has_status_recovered = status::becomes_ok(&services).await;
         let recovered = stage.recovered().await;
         let verified = verify::Arguments { acknowledged: None, audit: true, deep: false, allow_absent: false };
         let mut problems = verified.report_of(&stage.global).await?.problems;
@@ -176,12 +195,14 @@ impl Arguments {
         let outcome = Outcome {
             has_overload_control,
             capacity,
-            books: Books::check(&stage.global.client()?, &payments).await?,
+            books: Books::check(&stage.global.client()?, &payments, &offers).await?,
             breaches: stage.breaches().await?,
             machine: stage.machine(),
             timeline: timeline.samples(),
             plan,
             experience,
+            shops,
+            has_status_recovered,
             happened,
             problems,
         };
@@ -191,7 +212,8 @@ impl Arguments {
         if !verdict.good {
             output::note(timeline::table(&outcome));
         }
-        Ok(verdict)
+        let status = status::changes(&outcome);
+        Ok(Summary { verdict, notes: outcome.books.notes, status })
     }
 }
 

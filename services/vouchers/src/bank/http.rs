@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! PUT /movements/{id}/take|give_back|pay_out  {"wallet": "7", "amount": "45000"}  ->  true, or false: refused
+//! POST /payouts                               a payout file  ->  its answer
 //! PUT /settings                               how it misbehaves
 //! GET /statement                              what it has moved
 //! ```
@@ -16,9 +17,9 @@ use std::{
 use axum::{
     Router,
     body::Bytes,
-    extract::{Path, State},
+    extract::{DefaultBodyLimit, Path, State},
     http::{Request, StatusCode},
-    routing::{get, put},
+    routing::{get, post, put},
 };
 use http_body_util::{BodyExt, Full};
 use hyper_util::{
@@ -32,11 +33,13 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::{Bank, NoResponse, SimulatedBank, Statement};
+use super::{Bank, NoResponse, SimulatedBank, Statement, file::PayoutFile};
 use crate::json;
 
 /// A person waits for this response.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+/// Two rows for each of 300,000 merchants.
+const FILE_BYTES_MAX: usize = 64 << 20;
 
 /// How the bank misbehaves. The percentages are of all movements.
 #[derive(Debug, Clone, Copy, Default, Deserialize)]
@@ -70,6 +73,7 @@ pub async fn serve(listener: TcpListener, entropy: Entropy) -> io::Result<()> {
     let router = Router::new()
         .route("/livez", get(|| async { "ok\n" }))
         .route("/movements/{id}/{what}", put(move_money))
+        .route("/payouts", post(pay_merchants).layer(DefaultBodyLimit::max(FILE_BYTES_MAX)))
         .route("/settings", put(set))
         .route("/statement", get(statement))
         .with_state(Arc::new(server));
@@ -84,6 +88,12 @@ async fn set(State(server): State<Arc<Server>>, body: Bytes) -> Result<&'static 
 
 async fn statement(State(server): State<Arc<Server>>) -> String {
     serde_json::to_string(&server.books.statement()).expect("the value is serializable")
+}
+
+async fn pay_merchants(State(server): State<Arc<Server>>, body: String) -> Result<String, (StatusCode, String)> {
+    let file = PayoutFile::parse(&body).map_err(bad_request)?;
+    let percent = server.settings.lock().expect("the lock is not poisoned").refuse_percent;
+    Ok(server.books.pay_merchants(file, || (server.entropy)() % 100 < percent.into()).to_string())
 }
 
 async fn move_money(
@@ -152,6 +162,11 @@ impl HttpBank {
         }
         tracing::warn!(%id, what, "the bank has refused a movement that is owed");
         Err(NoResponse)
+    }
+
+    /// Asks for a movement that moves nothing.
+    pub async fn probe(&self) -> Result<(), NoResponse> {
+        self.ask(1, "give_back", 0, 0).await.map(drop)
     }
 
     pub async fn statement(&self) -> Result<Statement, NoResponse> {

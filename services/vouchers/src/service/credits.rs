@@ -3,7 +3,7 @@
 use futures_util::{StreamExt, TryStreamExt, stream};
 use jangbu_client::CreateTransferStatus as Status;
 
-use super::{ATTEMPTS_MAX, BUDGET_USED_UP, Failure, Vouchers, authorize, check_amount, is_taken};
+use super::{AT_ONCE, ATTEMPTS_MAX, BUDGET_USED_UP, Failure, Vouchers, authorize, check_amount, is_taken};
 use crate::{
     actor::Actor,
     bank::Bank,
@@ -12,13 +12,13 @@ use crate::{
     rules::{Credit, Refusal},
 };
 
-/// Keeps the ledger busy, and leaves capacity for payments.
-const COMPENSATIONS_AT_ONCE: usize = 64;
 /// Bounds the time of one call.
 const WALLETS_MAX: usize = 10_000;
 
-const MERCHANT_SHORT: Refusal =
-    Refusal { reason: "merchant_balance", detail: "the merchant's account holds less than the payment" };
+const MERCHANT_SHORT: Refusal = Refusal {
+    reason: "merchant_balance",
+    detail: "the merchant's unpaid sales are less than the payment: ask the operator",
+};
 
 impl<L: Ledger, B: Bank> Vouchers<L, B> {
     /// Pays people from the public budget, each once for this id. Returns the wallets that were refused; a repetition tries them again.
@@ -45,7 +45,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
                 Err(error) => Err(error.partly_done()),
             }
         });
-        paid.buffer_unordered(COMPENSATIONS_AT_ONCE).try_filter_map(async |refused| Ok(refused)).try_collect().await
+        paid.buffer_unordered(AT_ONCE).try_filter_map(async |refused| Ok(refused)).try_collect().await
     }
 
     /// Binds the id of a compensation to its amount and its set of wallets.

@@ -10,13 +10,13 @@
 //! once. The id of the *claim* before it is also derived from the merchant. A cancel burns or finds only the claim: so it stops a
 //! payment that is still on its way, and a merchant can neither block nor see a payment to another.
 
-use jangbu_client::{CreateTransferStatus as Status, Transfer, TransferFlags};
+use jangbu_client::{AccountFlags, CreateTransferStatus as Status, Transfer, TransferFlags};
 
-use super::{Burnt, Failure, Made, Vouchers, authorize, check_amount, is_taken};
+use super::{Burnt, FROZEN, Failure, Made, NO_MERCHANT, Vouchers, authorize, check_amount, is_taken};
 use crate::{
     actor::Actor,
     bank::Bank,
-    chart::{chain, code},
+    chart::{Kind, chain, code},
     ledger::Ledger,
     rules::{Credit, Refusal},
 };
@@ -26,7 +26,6 @@ const CARD_TIMEOUT: u32 = 7 * 24 * 3_600;
 
 const NO_MONEY: Refusal = Refusal { reason: "insufficient_balance", detail: "the wallet holds less than that" };
 const NO_WALLET: Refusal = Refusal { reason: "no_such_wallet", detail: "there is no such wallet" };
-const NO_MERCHANT: Refusal = Refusal { reason: "no_such_merchant", detail: "there is no such merchant" };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Payment {
@@ -143,7 +142,8 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         }
     }
 
-    /// Makes sure that a payment doesn't stand: it is never made, or its money is released or given back.
+    /// Makes sure that a payment doesn't stand: it is never made, or its money is released or given back. For the operator, what a
+    /// merchant can't give back is advanced, and is its debt.
     pub async fn cancel_payment(&self, actor: Actor, key: PaymentKey) -> Result<(), Failure> {
         authorize_payee(actor, key)?;
         let [claim, _] = self.payment_transfers(key, 0);
@@ -163,8 +163,20 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
                 status => return Err(Failure::unexpected(&void, status)),
             }
         }
-        let (from, amount, claim) = (money.credit_account_id, money.amount.0, self.return_claim(&money));
-        self.credit(key.wallet, &Credit { from, amount, code: code::RETURN, claim }).await
+        let (merchant, amount) = (money.credit_account_id, money.amount.0);
+        let from = |from| Credit { from, amount, code: code::RETURN, claim: self.return_claim(&money) };
+        let paper = self.ledger.accounts(&[Kind::MerchantPaper.beside(merchant)]).await?;
+        let returned = match paper.iter().any(|paper| paper.flags.contains(AccountFlags::FROZEN)) {
+            true => Err(FROZEN.into()),
+            false => self.credit(key.wallet, &from(merchant)).await,
+        };
+        match returned {
+            // Never for the merchant itself: with a customer it could keep the money twice.
+            Err(Failure::Refused(_)) if actor == Actor::Operator => {
+                self.credit(key.wallet, &from(Kind::MerchantDebt.beside(merchant))).await
+            }
+            returned => returned,
+        }
     }
 
     /// Returns the money of a payment and its state, if the payment was made to this merchant.

@@ -8,13 +8,15 @@
 use jangbu_client::{CreateTransferStatus as Status, Transfer};
 
 use super::{
-    ATTEMPTS_MAX, BUDGET_USED_UP, Burnt, Failure, Made, Vouchers, authorize, check_amount, is_closed, is_taken,
+    ATTEMPTS_MAX, BUDGET_USED_UP, Burnt, CREDITS_PAGE, Failure, Made, Vouchers, authorize, check_amount, is_closed,
+    is_taken, paper,
 };
 use crate::{
     actor::Actor,
     bank::Bank,
     chart::chain,
     ledger::Ledger,
+    note::Serial,
     rules::{PURCHASE_MINIMUM, Refusal},
     terms::Day,
 };
@@ -41,7 +43,7 @@ pub struct Refunded {
 }
 
 impl Purchase {
-    fn of(transfer: &Transfer, is_refunded: bool) -> Purchase {
+    pub(crate) fn of(transfer: &Transfer, is_refunded: bool) -> Purchase {
         let (amount, subsidy, day) = (transfer.amount.0, transfer.user_data_64.into(), Day(transfer.user_data_32));
         Purchase { amount, subsidy, day, is_refunded }
     }
@@ -68,7 +70,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
             return Err(PURCHASE_MINIMUM.into());
         }
         let asked = self.chart.purchase(self.chart.wallet(wallet), id, amount);
-        let mut stale = self.read_stale(asked.credit_account_id).await?;
+        let mut stale = self.read_stale(asked.credit_account_id, CREDITS_PAGE).await?;
         for _ in 0..ATTEMPTS_MAX {
             let (past, is_stale) = match stale.take() {
                 Some(past) => (past, true),
@@ -78,17 +80,17 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
             let transfers = match past.purchase(id, amount, self.scheme.on(today), today) {
                 Ok(transfers) => transfers,
                 Err(_) if is_stale => continue,
-                Err(refusal) => return self.refuse_purchase(&asked, wallet, refusal).await,
+                Err(refusal) => return self.refuse_purchase(&asked, wallet, &[], refusal).await,
             };
             match self.create_chain(&transfers).await? {
                 Ok(()) => {
-                    self.finish_purchase(&transfers[1], wallet).await.map_err(Failure::partly_done)?;
+                    self.finish_purchase(&transfers[1], wallet, &[]).await.map_err(Failure::partly_done)?;
                     return Ok((Made::Now, Purchase::of(&transfers[1], false)));
                 }
                 Err((0, Status::ExceedsCredits | Status::IdAlreadyFailed)) => {
-                    return self.refuse_purchase(&asked, wallet, BUDGET_USED_UP).await;
+                    return self.refuse_purchase(&asked, wallet, &[], BUDGET_USED_UP).await;
                 }
-                Err((0 | 1, status)) if is_taken(status) => return self.repeat_purchase(&asked, wallet).await,
+                Err((0 | 1, status)) if is_taken(status) => return self.repeat_purchase(&asked, wallet, &[]).await,
                 Err((1, status)) => return Err(Failure::of_status(&asked, status)),
                 // Another chain took the mark.
                 Err((2, status)) if is_taken(status) => {}
@@ -98,22 +100,28 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         Err(Failure::Contended)
     }
 
-    /// Makes a refusal final, unless the purchase was made by an earlier call.
-    async fn refuse_purchase(
+    /// Makes a refusal final, unless the purchase was made by an earlier call. `notes`: those that are bought, if it is paper.
+    pub(super) async fn refuse_purchase(
         &self,
         asked: &Transfer,
         wallet: u128,
+        notes: &[Serial],
         refusal: Refusal,
     ) -> Result<(Made, Purchase), Failure> {
         match self.burn(asked.id).await? {
             Burnt::Now => Err(refusal.into()),
             Burnt::Before => Err(Failure::Conflict(Status::IdAlreadyFailed.name())),
-            Burnt::No => self.repeat_purchase(asked, wallet).await,
+            Burnt::No => self.repeat_purchase(asked, wallet, notes).await,
         }
     }
 
     /// Continues a purchase that was reserved before.
-    async fn repeat_purchase(&self, asked: &Transfer, wallet: u128) -> Result<(Made, Purchase), Failure> {
+    pub(super) async fn repeat_purchase(
+        &self,
+        asked: &Transfer,
+        wallet: u128,
+        notes: &[Serial],
+    ) -> Result<(Made, Purchase), Failure> {
         let (post, refund) =
             (self.chart.post(asked), self.chart.refund(asked.credit_account_id, asked.user_data_128, 0));
         let expected = [asked.clone(), post, refund];
@@ -123,30 +131,40 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
             return Err(Failure::Conflict("exists_with_different_fields"));
         }
         let purchase = found.require(asked)?;
-        if purchase.amount != asked.amount {
+        if (purchase.amount, &purchase.text) != (asked.amount, &asked.text) {
             return Err(Failure::Conflict("exists_with_different_fields"));
         }
         if found.get(&post)?.is_none() {
-            self.finish_purchase(&purchase, wallet).await.map_err(Failure::partly_done)?;
+            self.finish_purchase(&purchase, wallet, notes).await.map_err(Failure::partly_done)?;
         }
         Ok((Made::Before, Purchase::of(&purchase, found.get(&refund)?.is_some())))
     }
 
-    /// Lets the bank pay for a reserved purchase.
-    async fn finish_purchase(&self, purchase: &Transfer, wallet: u128) -> Result<(), Failure> {
-        if self.bank.take(purchase.id.0, wallet, Purchase::of(purchase, false).price()).await? {
-            let both = chain([self.chart.post(&self.chart.discount(purchase)), self.chart.post(purchase)]);
-            match self.create_chain(&both).await? {
+    /// Lets the bank pay for a reserved purchase, and issues its notes.
+    pub(super) async fn finish_purchase(
+        &self,
+        purchase: &Transfer,
+        wallet: u128,
+        notes: &[Serial],
+    ) -> Result<(), Failure> {
+        let (bought, mut refusal) = (Purchase::of(purchase, false), BANK_REFUSED);
+        if self.bank.take(purchase.id.0, wallet, bought.price()).await? {
+            let mut all = vec![self.chart.post(&self.chart.discount(purchase)), self.chart.post(purchase)];
+            let issues: Vec<Transfer> = notes.iter().map(|serial| self.chart.issue(*serial, bought.day)).collect();
+            all.extend(issues.first().map(|first| self.guard(first)).into_iter().chain(issues));
+            let all = chain(all);
+            match self.create_chain(&all).await? {
                 Ok(()) | Err((0, Status::Exists)) => return Ok(()),
                 // It was given up in the meantime, or has expired.
                 Err((_, Status::PendingTransferAlreadyVoided | Status::PendingTransferExpired)) => {}
                 // The wallet was closed in the meantime, which also burns the id of the post.
                 Err((1, status)) if is_closed(status) || status == Status::IdAlreadyFailed => {}
-                Err((index, status)) => return Err(Failure::unexpected(&both[index], status)),
+                Err((3.., status)) if is_taken(status) => refusal = paper::UNAVAILABLE,
+                Err((index, status)) => return Err(Failure::unexpected(&all[index], status)),
             }
         }
         self.give_up_purchase(purchase, wallet).await?;
-        Err(BANK_REFUSED.into())
+        Err(refusal.into())
     }
 
     /// Releases what is reserved for a purchase, and makes sure that the bank keeps nothing. Leaves one that is complete.

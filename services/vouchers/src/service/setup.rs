@@ -3,9 +3,9 @@
 //! With another secret, every retry would get new ids and pay again. The check value is the id of the oldest account with the code
 //! `Kind::SecretCheck`. It is found by ledger and code, not by a known id, so no writer of another ledger can take its place.
 
-use jangbu_client::{Account, CreateTransferStatus as Status, EVENTS_MAX};
+use jangbu_client::{Account, CreateTransferStatus as Status, Text};
 
-use super::{Failure, Vouchers, is_taken};
+use super::{Failure, PAGE, Vouchers, is_taken};
 use crate::{
     bank::Bank,
     chart::{Kind, code},
@@ -24,11 +24,8 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
             checked => checked?,
         }
         let chart = &self.chart;
-        let merchants = merchants.iter().map(|number| chart.account(Kind::Merchant, *number));
-        let accounts: Vec<Account> = chart.own_accounts().chain(merchants).collect();
-        for accounts in accounts.chunks(EVENTS_MAX) {
-            self.open_accounts(accounts).await?;
-        }
+        self.open_accounts(&chart.own_accounts().collect::<Vec<_>>()).await?;
+        self.open_merchants(&merchants.iter().map(|number| (*number, Text::NONE)).collect::<Vec<_>>()).await?;
         self.check_own_accounts().await?;
         for budget in &self.scheme.budgets {
             let id = chart.budget_id(&budget.name);
@@ -38,6 +35,21 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
                 Status::IdAlreadyFailed => return Err(Failure::Conflict("a budget was refused, and needs a new name")),
                 status if is_taken(status) => return Err(Failure::Conflict("a budget's amount can't be changed")),
                 status => return Err(Failure::unexpected(&transfer, status)),
+            }
+        }
+        Ok(())
+    }
+
+    /// Opens the accounts of merchants, each with its shop's name as the memo. May be repeated, with the same names.
+    pub async fn open_merchants(&self, merchants: &[(u128, Text)]) -> Result<(), Failure> {
+        for merchants in merchants.chunks(PAGE as usize) {
+            // The account that takes payments comes last, so that no merchant has only that.
+            for kind in Kind::OF_MERCHANT.into_iter().rev() {
+                let text = |name: &Text| if kind == Kind::Merchant { name.clone() } else { Text::NONE };
+                let accounts = merchants
+                    .iter()
+                    .map(|(number, name)| Account { text: text(name), ..self.chart.account(kind, *number) });
+                self.open_accounts(&accounts.collect::<Vec<_>>()).await?;
             }
         }
         Ok(())

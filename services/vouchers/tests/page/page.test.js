@@ -1,179 +1,84 @@
 /**
  * The service and its page as a person uses them: on a phone, in both languages, while the service dies and while a quorum is
- * missing. Then the HTTP API and the commands, as a hostile caller and an operator use them. The cluster has TLS, and the service a
- * token for its ledger alone. Started by run.sh.
+ * missing. Then the HTTP API and the commands, as a hostile caller and an operator use them. Started by run.sh.
  */
 
 import assert from "node:assert/strict";
-import { execFileSync, spawn, spawnSync } from "node:child_process";
-import { readFileSync, statSync, writeFileSync } from "node:fs";
-import { request } from "node:http";
-import { createRequire } from "node:module";
-import { join } from "node:path";
-import { createInterface } from "node:readline";
-import { after, before, test } from "node:test";
+import { statSync, writeFileSync } from "node:fs";
+import { test } from "node:test";
 
-const { BINARIES, WORK, CHROMIUM, PICTURES } = process.env;
-const installed = createRequire(join(WORK, "package.json"));
-const { chromium } = installed("playwright-core");
-const axe = readFileSync(installed.resolve("axe-core/axe.min.js"), "utf8");
+import {
+  DEADLINE_MS, SHOPS, bank, bearer, call, credential, dev, expect, file, inspect, jangbu, ledger, serve, service, signedIn, start, succeed,
+  telephone, vouchers, withoutService,
+} from "./service.js";
 
-/** Far longer than anything here takes. */
-const DEADLINE_MS = 30_000;
-const TERMS = new URL("../../terms.toml", import.meta.url).pathname;
-
-const file = (name) => join(WORK, name);
-const bearer = (name) => `Bearer ${readFileSync(file(name), "utf8").trim()}`;
-const jangbu = (...words) => execFileSync(join(BINARIES, "jangbu"), [...words, "--timeout", "60s"], { encoding: "utf8" });
-const dev = (...words) => jangbu("dev", ...words, "--dir", file("cluster"));
-/** Runs a command of the service to its end. */
-const vouchers = (words, input) => spawnSync(join(BINARIES, "jangbu-vouchers"), words, { input, encoding: "utf8", timeout: DEADLINE_MS });
-
-function succeed(words, input) {
-  const { status, stdout, stderr } = vouchers(words, input);
-  assert.equal(status, 0, stdout + stderr);
-  return stdout;
-}
-
-const programs = [];
-let browser;
-let endpoints;
-let bank;
-let service;
-
-const credential = (role) =>
-  ["--endpoints", endpoints, "--ca", file("cluster/certs/client-authority.crt"), "--token-file", file(`${role}.token`)];
-const ledger = (role, secret = "secret") => [...credential(role), "--terms", TERMS, "--secret-file", file(secret)];
-
-/** Starts a part of the service; returns its process and the addresses of its listeners. */
-async function start(...words) {
-  const child = spawn(join(BINARIES, "jangbu-vouchers"), words, { stdio: ["ignore", "pipe", "inherit"] });
-  programs.push(child);
-  const addresses = [];
-  for await (const line of createInterface({ input: child.stdout })) {
-    addresses.push(line.match(/listening on (\S+)/)[1]);
-    if (addresses.length === words.filter((word) => word.endsWith("-listen")).length) {
-      return { child, address: addresses[0], operator: addresses[1] };
-    }
-  }
-  throw new Error("the process has exited");
-}
-
-const serve = (listen) =>
-  start(
-    "serve", ...ledger("writer"), "--bank", bank.address, "--host", "vouchers.example", "--timeout-ms", "3000",
-    "--listen", listen, "--gateway-token-file", file("gateway"), "--operator-listen", "127.0.0.1:0", "--operator-token-file", file("operator"),
-  );
-
-/** Calls as a gateway does. `changes` replace or, as `undefined`, remove its headers; `address` is another listener. */
-function call(actor, route, body, { address, ...changes } = {}) {
-  const [method, path] = route.split(" ");
-  const isOperator = actor === "operator";
-  const all = { "voucher-actor": actor, authorization: bearer(isOperator ? "operator" : "gateway"), "content-type": "application/json", ...changes };
-  const headers = Object.fromEntries(Object.entries(all).filter(([, value]) => value !== undefined));
-  return new Promise((resolve, reject) => {
-    const url = `http://${address ?? (isOperator ? service.operator : service.address)}${path}`;
-    const read = async (answer) =>
-      resolve({ ...JSON.parse(Buffer.concat(await answer.toArray())), code: answer.statusCode, headers: answer.headers });
-    request(url, { method, headers }, (answer) => read(answer).catch(reject)).on("error", reject).end(body && JSON.stringify(body));
-  });
-}
-
-/** Asserts the HTTP status of a call, and returns its response. */
-async function expect(code, ...words) {
-  const answer = await call(...words);
-  assert.equal(answer.code, code, `${JSON.stringify(words)}: ${answer.detail ?? answer.status}`);
-  return answer;
-}
-
-before(async () => {
-  endpoints = JSON.parse(dev("start", "-o", "json")).endpoints.join(",");
-  const [ca, cert, key] = ["client-authority.crt", "client-dev.crt", "client-dev.key"].map((name) => file(`cluster/certs/${name}`));
-  const admin = ["--endpoints", endpoints, "--ca", ca, "--cert", cert, "--key", key];
-  jangbu("upgrade", "finalize", ...admin); // a slow start may leave the first version, without tokens
-  for (const role of ["writer", "reader"]) jangbu("token", "create", role, "--role", role, "--ledgers", "410", "--out", file(`${role}.token`), ...admin);
-  for (const name of ["secret", "other-secret", "gateway", "operator"]) succeed(["new-secret", file(name)]);
-  bank = await start("bank", "--listen", "127.0.0.1:0");
-  succeed(["setup", ...ledger("writer"), "--merchants", "-"], "12\n");
-  service = await serve("127.0.0.1:0");
-  browser = await chromium.launch({ executablePath: CHROMIUM });
-}, { timeout: 5 * DEADLINE_MS });
-
-after(async () => {
-  await browser?.close();
-  programs.forEach((program) => program.kill());
-});
-
-/** A person's telephone. `extraHTTPHeaders` are what a gateway adds. */
-async function telephone(locale, address, extraHTTPHeaders) {
-  const context = await browser.newContext({ viewport: { width: 390, height: 844 }, locale, timezoneId: "Asia/Seoul", extraHTTPHeaders });
-  context.setDefaultTimeout(DEADLINE_MS);
-  const page = await context.newPage();
-  const faults = [];
-  page.on("pageerror", (error) => faults.push(String(error.stack)));
-  page.on("request", (request) => request.url().startsWith(`http://${address}/`) || faults.push(`request to ${request.url()}`));
-  await page.goto(`http://${address}/`);
-  const submit = async (form, fields) => {
-    for (const [name, value] of Object.entries(fields)) await page.locator(`#${form} [name=${name}]`).fill(value);
-    await page.locator(`#${form} button`).click();
-  };
-  const shows = (id, text) => page.locator(`#${id}`, { hasText: text }).waitFor();
-  const end = async () => {
-    assert.deepEqual(faults, []);
-    await context.close();
-  };
-  return { page, submit, shows, end };
-}
-
-const signedIn = (locale, wallet) =>
-  telephone(locale, service.address, { "voucher-actor": `person:${wallet}`, authorization: bearer("gateway") });
-
-async function inspect(page, name) {
-  await page.evaluate(axe);
-  for (const colorScheme of ["dark", "light"]) {
-    await page.emulateMedia({ colorScheme });
-    const { violations } = await page.evaluate(() => globalThis.axe.run());
-    assert.deepEqual(violations.map(({ id, nodes }) => `${id}: ${nodes.map((node) => node.html)}`), [], `${name}, ${colorScheme}`);
-  }
-  assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), `${name} is too wide`);
-  await page.screenshot({ path: join(PICTURES, `${name}.png`), fullPage: true });
-}
-
-for (const [locale, bought, paid, refused] of [
-  ["ko-KR", "구매했습니다", "결제했습니다", "잔액이 부족합니다"],
-  ["en-US", "Bought", "Paid", "Your balance is too low"],
+for (const [locale, wallet, bought, paid, refused] of [
+  ["ko-KR", 7, "구매했습니다", "결제했습니다", "잔액이 부족합니다"],
+  ["en-US", 8, "Bought", "Paid", "Your balance is too low"],
 ]) {
-  test(`a person buys and pays by code (${locale})`, { timeout: 2 * DEADLINE_MS }, async () => {
-    const { page, submit, shows, end } = await signedIn(locale, locale === "ko-KR" ? "7" : "8");
+  test(`a person sees price and shop, then buys and pays by code (${locale})`, { timeout: 2 * DEADLINE_MS }, async () => {
+    const { page, submit, confirm, shows, end } = await signedIn(locale, `person:${wallet}`);
+    const { valid_until } = await expect(200, undefined, "GET /v1/terms");
     await submit("buy", { amount: "50000" });
+    await shows("dialog", new RegExp(`10%.*5,000.*45,000.*${valid_until.slice(0, 4)}`));
+    await inspect(page, `person-buy-${locale}`);
+    await confirm();
     await shows("outcome", bought);
     await shows("balance", "50,000");
     // The merchant's code is an address.
     await page.goto(`http://${service.address}/?merchant=12&amount=3000`);
+    await shows("shop", SHOPS[12]);
     await submit("pay", {});
+    await shows("dialog", SHOPS[12]);
+    await confirm();
     await shows("outcome", paid);
     await shows("balance", "47,000");
-    await shows("history", "3,000");
+    await shows("history", new RegExp(`${SHOPS[12]}.*3,000`));
+    await shows("vouchers", new RegExp(`47,000.*50,000.*${valid_until.slice(0, 4)}`));
+    assert.equal(new URL(page.url()).search, "", "a reload doesn't offer the payment again");
+    await inspect(page, `person-${locale}`);
     await submit("pay", { merchant: "12", amount: "47001" });
-    await shows("outcome", refused);
-    assert.equal(await page.locator("#outcome.refused").count(), 1);
-    assert.notEqual(await page.locator("#pay [name=amount]").inputValue(), "", "a refusal keeps the fields");
+    await confirm();
+    await shows("outcome .bad", refused);
+    assert.equal(await page.locator("#pay [name=amount]").inputValue(), "47001", "a refusal keeps the fields");
     assert.ok(await page.locator("#enter").isHidden(), "the page chooses no wallet");
-    await inspect(page, locale);
     await end();
   });
 }
 
+test("a refund names its amount, needs a confirmation, and is explained when it isn't possible", { timeout: 2 * DEADLINE_MS }, async () => {
+  await expect(201, "person:15", "PUT /v1/purchases/1", { wallet: "15", amount: "50000" });
+  await expect(201, "person:15", "PUT /v1/purchases/2", { wallet: "15", amount: "20000" });
+  await expect(201, "person:15", "PUT /v1/payments/3", { wallet: "15", merchant: "12", amount: "1000" });
+  const { page, tap, confirm, shows, end } = await signedIn("en-US", "person:15");
+  await shows("vouchers", /Refund ₩18,000.*₩49,000.*once 60% is used/);
+  assert.equal(await page.locator("#vouchers button").count(), 1);
+  await inspect(page, "person-refund");
+  await tap("vouchers", "Refund ₩18,000");
+  await tap("dialog", "Back");
+  await tap("vouchers", "Refund ₩18,000");
+  await shows("dialog", "To your bank account₩18,000");
+  assert.equal((await expect(200, "person:15", "GET /v1/wallets/15")).balance, "69000");
+  await confirm();
+  await shows("outcome", "Refunded: ₩18,000");
+  await shows("balance", "49,000");
+  await page.locator("#vouchers button").waitFor({ state: "detached" });
+  await end();
+});
+
 test("a balance that can't be refreshed isn't called up to date, and is removed when access is denied", { timeout: 2 * DEADLINE_MS }, async () => {
   await expect(201, "person:11", "PUT /v1/purchases/1", { wallet: "11", amount: "50000" });
-  const { page, shows, end } = await signedIn("en-US", "11");
+  const { page, shows, comeBack, end } = await signedIn("en-US", "person:11");
   await shows("history", "50,000");
+  await shows("vouchers", "50,000");
   await page.route("**/v1/wallets/11", (route) => route.fulfill({ status: 503, json: {} }));
+  await comeBack();
   await shows("age", "may be out of date");
   await shows("balance", "50,000");
   await page.route("**/v1/wallets/11", (route) => route.fulfill({ status: 401, body: "<p>Unauthorized" }));
+  await comeBack();
   await shows("age", "Sign in again");
-  assert.deepEqual(await page.locator("#balance, #history").allTextContents(), ["", ""]);
+  assert.deepEqual(await page.locator("#balance, #vouchers, #history").allTextContents(), ["", "", ""]);
   await end();
 });
 
@@ -184,9 +89,10 @@ test("development mode lets the page choose its person, on loopback only", { tim
   assert.match(vouchers(words).stderr, /--gateway-token-file/);
   assert.match(vouchers([...words, "--gateway-token-file", file("gateway"), "--operator-listen", "127.0.0.1:0"]).stderr, /needs --operator-token-file/);
   const { child, address } = await start(...words, "--dev", "--listen", "127.0.0.1:0");
-  const { page, submit, shows, end } = await telephone("en-US", address);
-  await submit("enter", { wallet: "10" });
+  const { page, submit, confirm, shows, end } = await telephone("en-US", address, "/");
+  await submit("enter", { number: "10" });
   await submit("buy", { amount: "50000" });
+  await confirm();
   await shows("balance", "50,000");
 
   // The terminal cancels a payment whose response the page has lost.
@@ -195,12 +101,12 @@ test("development mode lets the page choose its person, on loopback only", { tim
   await expect(200, "merchant:12", "POST /v1/payments/1/cancel", { wallet: "10", merchant: "12" });
   await page.evaluate((text) => localStorage.setItem("operation 10", text), JSON.stringify({ what: "pay", path: "/v1/payments/1", body, inDoubt: 1 }));
   await page.reload();
-  await shows("outcome", "The payment was cancelled · Merchant number 12");
+  await shows("outcome", /The payment was cancelled.*Shop 12/);
 
   // A payment that was definitely not made isn't sent again by a later page.
   await page.evaluate((text) => localStorage.setItem("operation 10", text), JSON.stringify({ what: "pay", path: "/v1/payments/2", body, inDoubt: 0 }));
   await page.reload();
-  await shows("outcome", "It was refused · Merchant number 12");
+  await shows("outcome", /It was refused.*Shop 12/);
   assert.equal((await expect(200, "person:10", "GET /v1/wallets/10")).balance, "50000");
   await end();
   child.kill();
@@ -265,7 +171,7 @@ test("every operation works with a token for one ledger, and refuses input that 
 test("every command refuses another secret", { timeout: 2 * DEADLINE_MS }, () => {
   for (const words of [["setup"], ["audit"], ["ids", "--wallets", "-"], ["serve", "--dev", "--listen", "127.0.0.1:0"]]) {
     const { status, stdout, stderr } = vouchers([...words, ...ledger("writer", "other-secret")], "7\n");
-    assert.deepEqual([status, stdout], [1, ""], words[0]);
+    assert.deepEqual([status, stdout], [7, ""], words[0]);
     assert.match(stderr, /another secret/);
   }
   assert.equal(vouchers(["new-secret", file("secret")]).status, 1, "no secret is overwritten");
@@ -290,29 +196,38 @@ test("a purchase that is imported from a file of lots is refunded", { timeout: D
 });
 
 test("a payment outlives its service and its quorum, and the balance is always there", { timeout: 5 * DEADLINE_MS }, async () => {
-  const { page, submit, shows, end } = await signedIn("en-US", "9");
+  const { page, submit, confirm, shows, openTab, end } = await signedIn("en-US", "person:9");
   await submit("buy", { amount: "50000" });
+  await confirm();
   await shows("balance", "50,000");
 
-  service.child.kill("SIGKILL");
-  await submit("pay", { merchant: "12", amount: "1000" });
-  await shows("outcome", "Waiting for the outcome");
-  service = await serve(service.address);
+  const other = await openTab("/");
+  await other.shows("balance", "50,000");
+  await withoutService(async () => {
+    await submit("pay", { merchant: "12", amount: "1000" });
+    await shows("dialog", "name can’t be looked up");
+    await confirm();
+    await shows("outcome", "Waiting for the outcome");
+    await other.page.locator("#pay button:disabled").waitFor();
+    await other.page.close();
+  });
   await shows("outcome", "Paid");
   await shows("balance", "49,000");
 
   dev("kill", "leader");
   dev("kill", "leader");
   await shows("age", "As of");
+  await shows("status", "Payments: down. Pay with paper vouchers");
   // The check of the secret needs no quorum either.
   (await serve("127.0.0.1:0")).child.kill();
   await page.reload();
   await shows("balance", "49,000");
   await submit("pay", { merchant: "12", amount: "2000" });
+  await confirm();
   await shows("outcome", "Waiting for the outcome");
   const unanswered = await call("person:9", "POST /v1/purchases/1/refund");
   assert.deepEqual([unanswered.code, unanswered.detail.includes("127.0.0.1")], [503, false], "no error names a node");
-  await inspect(page, "no-quorum");
+  await inspect(page, "person-no-quorum");
   dev("restart");
   await shows("outcome", "Paid");
   await shows("balance", "47,000");

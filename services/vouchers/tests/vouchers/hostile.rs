@@ -40,7 +40,7 @@ fn control(chart: &Chart, id: u128, account: AccountId, against: AccountId, flag
     Transfer { flags, ..chart.transfer(TransferId(id), account, against, 0, code::PURCHASE) }
 }
 
-fn refusal<T>(outcome: Result<T, Failure>) -> Option<&'static str> {
+pub(crate) fn refusal<T>(outcome: Result<T, Failure>) -> Option<&'static str> {
     if let Err(Failure::Refused(refusal)) = outcome { Some(refusal.reason) } else { None }
 }
 
@@ -54,7 +54,7 @@ async fn available(service: &Service, wallet: u128) -> u128 {
     service.balance(Actor::Operator, wallet).await.expect("it answers").value.expect("it exists").available
 }
 
-fn is_forbidden<T>(outcome: Result<T, Failure>) -> bool {
+pub(crate) fn is_forbidden<T>(outcome: Result<T, Failure>) -> bool {
     matches!(outcome, Err(Failure::Forbidden(_)))
 }
 

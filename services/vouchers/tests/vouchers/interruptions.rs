@@ -7,7 +7,7 @@ use jangbu_vouchers::{
     service::{Failure, Payment},
 };
 
-use crate::world::{Manners, Service, World};
+use crate::world::{Manners, Service, World, note, signed};
 
 const PURCHASE: u128 = 1;
 const PAYMENT: u128 = 2;
@@ -23,6 +23,9 @@ enum Operation {
     Cancel,
     Refund,
     Compensate,
+    SellNotes,
+    Redeem,
+    CancelNote,
 }
 
 impl Operation {
@@ -41,13 +44,17 @@ impl Operation {
                 assert!(refused.is_empty());
                 Ok(())
             }
+            Operation::SellNotes => service.sell_notes(Actor::Operator, 6, wallet, &[note(1), note(2)]).await.map(drop),
+            Operation::Redeem => service.redeem(shop, 7, 1, &signed(note(1))).await.map(drop),
+            Operation::CancelNote => service.cancel_note(note(1)).await.map(drop),
         }
     }
 
     /// What must have happened before.
     fn after(self) -> &'static [Operation] {
         match self {
-            Operation::Purchase | Operation::Compensate => &[],
+            Operation::Purchase | Operation::Compensate | Operation::SellNotes => &[],
+            Operation::Redeem | Operation::CancelNote => &[Operation::SellNotes],
             Operation::Pay | Operation::PayByCard => &[Operation::Purchase],
             Operation::Capture => &[Operation::Purchase, Operation::PayByCard],
             Operation::Cancel | Operation::Refund => &[Operation::Purchase, Operation::Pay],
@@ -68,7 +75,7 @@ async fn interrupted(operation: Operation, kill_at: u64, manners: Manners) -> Op
     ended.is_none().then_some(world)
 }
 
-const ALL: [Operation; 7] = [
+const ALL: [Operation; 10] = [
     Operation::Purchase,
     Operation::Pay,
     Operation::PayByCard,
@@ -76,6 +83,9 @@ const ALL: [Operation; 7] = [
     Operation::Cancel,
     Operation::Refund,
     Operation::Compensate,
+    Operation::SellNotes,
+    Operation::Redeem,
+    Operation::CancelNote,
 ];
 
 #[tokio::test(start_paused = true)]
@@ -97,7 +107,8 @@ async fn an_interrupted_operation_is_done_once_when_it_is_repeated() {
             let report = world.audit(&service, true);
             assert!(report.breaches.is_empty(), "{operation:?}, step {steps}: {report:#?}");
             let sums = |report: &jangbu_vouchers::audit::Report| {
-                (report.in_trust, report.owed_to_people, report.owed_to_merchants, report.left_of_budgets)
+                let owed = [report.owed_to_people, report.owed_to_merchants, report.owed_by_notes];
+                (report.in_trust, owed, report.left_of_budgets)
             };
             assert_eq!(sums(&report), sums(&expected), "{operation:?}, step {steps}");
         }
@@ -120,6 +131,9 @@ async fn an_interrupted_operation_that_no_one_repeats_is_finished_or_reversed() 
                 let report = world.audit(&service, true);
                 assert!(report.breaches.is_empty(), "{operation:?}, step {steps}: {report:#?}");
                 assert_eq!(report.owed_by_refunds, 0, "{operation:?}, step {steps}");
+                let is_open = world.all_accounts().iter().any(|account| !account.debits_pending.is_zero());
+                let has_hold = [Operation::PayByCard, Operation::Capture].contains(&operation);
+                assert!(has_hold || !is_open, "{operation:?}, step {steps}: money is still reserved");
                 let again = service.recover(0).await.expect("nothing disturbs it");
                 assert_eq!(again, Default::default(), "{operation:?}, step {steps}: nothing is left");
             }

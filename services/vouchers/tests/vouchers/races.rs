@@ -21,7 +21,7 @@ fn simulate(test: impl Future<Output = ()>) {
 }
 
 /// Repeats an operation as long as its outcome is unknown.
-async fn settle<T>(operation: impl AsyncFn() -> Result<T, Failure>) -> Result<T, Failure> {
+pub(crate) async fn retry<T>(operation: impl AsyncFn() -> Result<T, Failure>) -> Result<T, Failure> {
     loop {
         match operation().await {
             Err(Failure::Ledger(_) | Failure::Bank(_) | Failure::PartlyDone(_) | Failure::Contended) => {}
@@ -44,19 +44,19 @@ async fn client(world: &World, service: &Service, number: u64, by_card: bool, bo
         let payment = |is_by_card| Payment { id: id(turn), wallet, merchant: 1, amount: amount / 2, is_by_card };
         match world.random(0..12) {
             0..4 => {
-                if settle(async || service.purchase(HOLDER, id(turn), wallet, amount).await).await.is_ok() {
+                if retry(async || service.purchase(HOLDER, id(turn), wallet, amount).await).await.is_ok() {
                     bought.borrow_mut().push(id(turn));
                 }
             }
-            4..7 => drop(settle(async || service.pay(HOLDER, &payment(false)).await).await),
-            7 => drop(settle(async || service.pay(HOLDER, &payment(by_card)).await).await),
-            8 => drop(settle(async || service.capture(shop, key).await).await),
-            9 => drop(settle(async || service.cancel_payment(shop, key).await).await),
+            4..7 => drop(retry(async || service.pay(HOLDER, &payment(false)).await).await),
+            7 => drop(retry(async || service.pay(HOLDER, &payment(by_card)).await).await),
+            8 => drop(retry(async || service.capture(shop, key).await).await),
+            9 => drop(retry(async || service.cancel_payment(shop, key).await).await),
             10 => {
                 let newest = bought.borrow().last().copied().unwrap_or(some);
-                refunds += settle(async || service.refund(HOLDER, newest).await).await.is_ok() as usize;
+                refunds += retry(async || service.refund(HOLDER, newest).await).await.is_ok() as usize;
             }
-            _ => drop(settle(async || service.compensate(Actor::Operator, some, &[wallet], amount / 10).await).await),
+            _ => drop(retry(async || service.compensate(Actor::Operator, some, &[wallet], amount / 10).await).await),
         }
     }
     refunds
@@ -145,11 +145,11 @@ fn a_cancelled_payment_never_stands_whatever_races_with_the_cancel() {
             let (shop, key) = (Actor::Merchant(1), payment.key());
             let cancel = async |after_ms: u64| {
                 sleep(Duration::from_millis(world.random(0..after_ms))).await;
-                settle(async || service.cancel_payment(shop, key).await).await.expect("a cancel is never refused");
+                retry(async || service.cancel_payment(shop, key).await).await.expect("a cancel is never refused");
             };
             let pay_and_capture = async {
-                settle(async || service.pay(HOLDER, &payment).await).await.expect("the wallet has the money");
-                drop(settle(async || service.capture(shop, key).await).await);
+                retry(async || service.pay(HOLDER, &payment).await).await.expect("the wallet has the money");
+                drop(retry(async || service.capture(shop, key).await).await);
             };
             tokio::join!(biased; pay_and_capture, cancel(10), cancel(20));
             world.behave(Manners::default());

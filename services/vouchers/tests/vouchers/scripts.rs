@@ -10,13 +10,16 @@ use goldenscript::{ArgumentConsumer, Command, Context};
 use jangbu_vouchers::{
     actor::Actor,
     ledger::Ledger,
+    note::Serial,
     opening::{HEADER, Import},
     recovery::ABANDONED_AFTER,
     service::{Failure, Made, Payment, PaymentKey},
+    statement::{History, Movement},
+    terms::{Extension, Form},
 };
 use tokio::runtime::Runtime;
 
-use crate::world::{Manners, Service, World};
+use crate::world::{Manners, Service, World, signed};
 
 #[test]
 fn golden_scripts_match() {
@@ -92,6 +95,11 @@ impl Script {
                 let cancelled = self.service.cancel_payment(Actor::Merchant(SHOP), key(&mut words)?).await;
                 told(cancelled.map(|()| "cancelled".into()))
             }
+            // operator-cancel T1 ann
+            "operator-cancel" => {
+                let cancelled = self.service.cancel_payment(Actor::Operator, key(&mut words)?).await;
+                told(cancelled.map(|()| "cancelled".into()))
+            }
             // refund P1 ann
             "refund" => {
                 let (id, wallet) = (name(&mut words)?, name(&mut words)?);
@@ -127,12 +135,7 @@ impl Script {
             // history ann 20: up to so many lines
             "history" => {
                 let (wallet, limit) = (name(&mut words)?, number(&mut words)? as u32);
-                let history = self.service.history(Actor::Person(wallet), wallet, limit).await?.value;
-                let line = |movement: &jangbu_vouchers::statement::Movement| {
-                    format!("{}{} {}", if movement.is_credit { "+" } else { "-" }, movement.amount, movement.kind)
-                };
-                let more = history.has_more.then(|| "and more".to_string());
-                history.movements.iter().map(line).chain(more).collect::<Vec<_>>().join("\n")
+                lines(&self.service.history(Actor::Person(wallet), wallet, limit).await?.value)
             }
             // bank refuses; bank silent; bank answers
             "bank" => {
@@ -150,11 +153,99 @@ impl Script {
                 let done = self.service.recover(ABANDONED_AFTER).await?;
                 format!("given up {}, paid out {}, waiting {}", done.given_up, done.paid_out, done.waiting)
             }
-            unknown => return Err(format!("no command {unknown}").into()),
+            // date 2025-03-05: time passes until that morning
+            "date" => {
+                self.world.wait_for(word(&mut words)?.parse()?);
+                String::new()
+            }
+            other => self.shop_command(other, &mut words).await?,
         };
         words.reject_next()?;
         let subject = command.args.first().map_or(String::new(), |word| format!(" {word}"));
         Ok(if output.is_empty() { output } else { format!("{}{subject}: {output}", command.name) })
+    }
+
+    /// The commands for paper and settlement.
+    async fn shop_command(&self, command: &str, words: &mut ArgumentConsumer<'_>) -> Result<String, Box<dyn Error>> {
+        let (service, shop) = (&self.service, Actor::Merchant(SHOP));
+        Ok(match command {
+            // sell S1 ann A-10000-0000001 A-50000-0000001
+            "sell" => {
+                let (id, wallet, mut serials) = (name(words)?, name(words)?, Vec::<Serial>::new());
+                while let Some(serial) = words.next_pos() {
+                    serials.push(serial.parse()?);
+                }
+                let sold = service.sell_notes(Actor::Operator, id, wallet, &serials).await;
+                told(sold.map(|(made, it)| format!("{}paid {}, discount {}", again(made), it.price(), it.subsidy)))
+            }
+            // check A-10000-0000001
+            "check" => {
+                let note = service.check_note(shop, &signed(word(words)?.parse()?)).await?.value;
+                let last_day = note.valid_until.map(|day| format!(", last day {day}"));
+                format!("{}{}", note.state.name(), last_day.unwrap_or_default())
+            }
+            // redeem R1 A-10000-0000001; by merchant 2: redeem R1 A-10000-0000001 2
+            "redeem" => {
+                let (id, code) = (name(words)?, signed(word(words)?.parse()?));
+                let merchant = words.next_pos().map_or(Ok(SHOP), str::parse)?;
+                let redeemed = service.redeem(Actor::Merchant(merchant), id, merchant, &code).await;
+                told(redeemed.map(|(made, _)| format!("{}paid", again(made))))
+            }
+            // cancel-note A-10000-0000001
+            "cancel-note" => service.cancel_note(word(words)?.parse()?).await?.name().into(),
+            "expire" => {
+                let (count, amount) = service.expire_notes().await?;
+                format!("count {count}, amount {amount}")
+            }
+            // settle; settle 2025-03-05: the amounts in the file of today, or of that day
+            "settle" => {
+                let day = words.next_pos().map_or(Ok(service.today()), str::parse)?;
+                let file = service.settle(day, |_| {}).await;
+                told(file.map(|file| format!("{:?}", file.rows.iter().map(|row| row.amount).collect::<Vec<_>>())))
+            }
+            // answer paid; answer rejected: the bank answers today's file, and that is booked
+            "answer" => {
+                let file = service.settle(service.today(), |_| {}).await?;
+                let booked = service.book_answer(&self.world.pay_merchants(&file, word(words)? == "rejected")).await?;
+                format!("paid {}, rejected {}, before {}", booked.paid, booked.rejected, booked.booked_before)
+            }
+            "freeze" | "unfreeze" => {
+                self.world.set_frozen(&service.chart, service.chart.merchant(SHOP), command == "freeze").await;
+                String::new()
+            }
+            // shop: the merchant's balance
+            "shop" => {
+                let balance = service.merchant_balance(shop, SHOP).await?.value;
+                let ([digital, paper], debt) = (balance.merchant.unpaid(), balance.merchant.owes());
+                let next = balance.next_payout.map_or("none".into(), |(day, amount)| format!("{amount} on {day}"));
+                format!("digital {digital}, paper {paper}, debt {debt}, next payout {next}")
+            }
+            "cap-left" => service.merchant_balance(shop, SHOP).await?.value.paper_cap_left.to_string(),
+            // shop-history 20: up to so many lines
+            "shop-history" => lines(&service.merchant_history(shop, SHOP, number(words)? as u32).await?.value),
+            // books: sums of the audit
+            "books" => {
+                let report = self.world.clean_audit(service);
+                let (notes, payouts, budget) = (report.owed_by_notes, report.owed_by_payouts, report.left_of_budgets);
+                format!("notes {notes}, unanswered {payouts}, budget {budget}")
+            }
+            unknown => return Err(format!("no command {unknown}").into()),
+        })
+    }
+
+    /// Changes the terms: `terms paper_payout_cap 60000`; `terms extend_paper 10 2030-03-04`, by days from a date on.
+    fn amend(&mut self, command: &Command) -> Result<String, Box<dyn Error>> {
+        let (scheme, mut words) = (&mut self.service.scheme, command.consume_args());
+        match (word(&mut words)?, number(&mut words)?) {
+            ("paper_payout_cap", cap) => scheme.terms.iter_mut().for_each(|it| it.paper_payout_cap = cap as u64),
+            ("extend_paper", days) => {
+                let (from, days, vouchers) = (word(&mut words)?.parse()?, days as u16, Form::Paper);
+                scheme.extensions.push(Extension { from, days, vouchers, bought_from: None, bought_until: None });
+            }
+            (unknown, _) => return Err(format!("no term {unknown}").into()),
+        }
+        words.reject_next()?;
+        Ok(String::new())
     }
 
     fn pass(&self, minutes: u128) -> String {
@@ -167,11 +258,11 @@ impl goldenscript::Runner for Script {
     type Command = Command;
 
     fn run(&mut self, command: &Command, _: &Context) -> Result<String, Box<dyn Error>> {
-        self.runtime.block_on(self.command(command))
+        if command.name == "terms" { self.amend(command) } else { self.runtime.block_on(self.command(command)) }
     }
 
     fn end_script(&mut self) -> Result<(), Box<dyn Error>> {
-        let breaches = self.world.audit(&self.service, false).breaches;
+        let breaches = self.world.audit(&self.service, true).breaches;
         if breaches.is_empty() { Ok(()) } else { Err(format!("{breaches:#?}").into()) }
     }
 }
@@ -182,6 +273,12 @@ fn told(outcome: Result<String, Failure>) -> String {
         Err(Failure::Refused(refusal)) => format!("refused: {}", refusal.reason),
         Err(failure) => failure.to_string(),
     }
+}
+
+fn lines(history: &History) -> String {
+    let line = |it: &Movement| format!("{}{} {}", if it.is_credit { "+" } else { "-" }, it.amount, it.kind);
+    let more = history.has_more.then(|| "and more".to_string());
+    history.movements.iter().map(line).chain(more).collect::<Vec<_>>().join("\n")
 }
 
 fn again(made: Made) -> &'static str {
@@ -196,6 +293,10 @@ fn id(word: &str) -> u128 {
 fn shown(wallet: u128) -> String {
     let letters = wallet.to_be_bytes();
     letters.into_iter().skip_while(|letter| *letter == 0).map(char::from).collect()
+}
+
+fn word<'a>(words: &mut ArgumentConsumer<'a>) -> Result<&'a str, &'static str> {
+    words.next_pos().ok_or("an argument is missing")
 }
 
 fn name(words: &mut ArgumentConsumer<'_>) -> Result<u128, Box<dyn Error>> {

@@ -12,17 +12,19 @@ use std::{
 };
 
 use jangbu_client::{
-    Account, AccountFilter, AccountId, Amount, ClientError, CreateAccountStatus, CreateTransferStatus, Page, Read,
-    ReadAt, Transfer, TransferId,
+    Account, AccountFilter, AccountId, Amount, ClientError, CreateAccountStatus, CreateTransferStatus, Page,
+    PostedBalance, QueryFilter, Read, ReadAt, Transfer, TransferFlags, TransferId,
 };
 use jangbu_ledger::{Books, EventNumber, HashKey, IdState};
 use jangbu_vouchers::{
     audit::{Audit, Report},
-    bank::{Bank, NoResponse, SimulatedBank, Statement},
-    ledger::Ledger,
+    bank::{Bank, NoResponse, SimulatedBank, Statement, file::PayoutFile},
+    chart::{Chart, code},
+    ledger::{Freshness, Ledger},
+    note::{Code, Serial, SigningKey},
     secret::Secret,
     service::Vouchers,
-    terms::Scheme,
+    terms::{Day, Scheme},
 };
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 use tokio::{
@@ -83,7 +85,8 @@ impl World {
     /// A new instance of the service that hasn't touched the ledger yet.
     pub(crate) fn instance(&self, secret: &Secret) -> Service {
         let (clock, entropy) = (self.clone(), self.clone());
-        let scheme = Scheme::parse(include_str!("../../terms.toml")).expect("the terms are right");
+        let mut scheme = Scheme::parse(include_str!("../../terms.toml")).expect("the terms are right");
+        scheme.paper_keys.push(printer().public_key());
         let clock = Arc::new(move || clock.now());
         let entropy = Arc::new(move || entropy.random(0..u64::MAX));
         Vouchers::new(self.clone(), self.clone(), scheme, secret, clock, entropy)
@@ -121,21 +124,50 @@ impl World {
         self.0.began_at.fetch_add(time.as_nanos() as u64, Relaxed);
     }
 
+    /// Waits until 10:00 of a later day.
+    pub(crate) fn wait_for(&self, day: Day) {
+        self.wait(Duration::from_nanos(day.start() - self.now()) + Duration::from_secs(10 * 3_600));
+    }
+
     pub(crate) fn random(&self, range: std::ops::Range<u64>) -> u64 {
         self.0.random.lock().unwrap().random_range(range)
     }
 
     /// Checks the rules over all that happened; `bank`: also that the bank has moved just what the ledger says.
     pub(crate) fn audit(&self, service: &Service, with_bank: bool) -> Report {
+        audit(service, &self.all_transfers(), with_bank.then(|| self.0.bank.statement()))
+    }
+
+    /// The audit against the bank, which must find no breach.
+    #[track_caller]
+    pub(crate) fn clean_audit(&self, service: &Service) -> Report {
+        let report = self.audit(service, true);
+        assert!(report.breaches.is_empty(), "{report:#?}");
+        report
+    }
+
+    /// Oldest first.
+    pub(crate) fn all_transfers(&self) -> Vec<Transfer> {
         let books = self.books();
-        let mut audit = Audit::new(&service.scheme, &service.chart);
-        for number in 0.. {
-            let Some(event) = books.recent_event(EventNumber(number)) else { break };
-            if event.kind.records_transfer() {
-                audit.transfer(&event.transfer);
-            }
-        }
-        audit.finish(with_bank.then(|| self.0.bank.statement()))
+        let events = (0..).map_while(|number| books.recent_event(EventNumber(number)));
+        events.filter(|event| event.kind.records_transfer()).map(|event| event.transfer.clone()).collect()
+    }
+
+    pub(crate) fn all_accounts(&self) -> Vec<Account> {
+        self.books().accounts().collect()
+    }
+
+    /// Freezes or unfreezes an account, past the service.
+    pub(crate) async fn set_frozen(&self, chart: &Chart, account: AccountId, is_frozen: bool) {
+        let id = TransferId(self.random(1..u64::MAX).into());
+        let flags = if is_frozen { TransferFlags::FREEZING } else { TransferFlags::UNFREEZING };
+        let control = Transfer { flags, ..chart.transfer(id, account, chart.trust, 0, code::CHECK) };
+        assert_eq!(self.create_transfers(&[control]).await.expect("it answers"), [CreateTransferStatus::Created]);
+    }
+
+    /// Sends a payout file to the bank, and returns its answer.
+    pub(crate) fn pay_merchants(&self, file: &PayoutFile, is_rejected: bool) -> PayoutFile {
+        self.0.bank.pay_merchants(file.clone(), || is_rejected)
     }
 
     pub(crate) fn bank_statement(&self) -> Statement {
@@ -234,6 +266,32 @@ impl Ledger for World {
         self.read(|books| ids.iter().filter_map(|id| books.account(*id)).map(outdated).collect()).await
     }
 
+    async fn balance_at(&self, id: AccountId, at: u64, _: Freshness) -> Result<Option<PostedBalance>, ClientError> {
+        let sums = |books: &Books| {
+            assert!(at < self.now() || at <= books.head().last_timestamp, "a node refuses a time that isn't past");
+            let slot = books.slot(id).filter(|slot| books.account_at(*slot).timestamp <= at)?;
+            let unposted = TransferFlags::PENDING.with(TransferFlags::VOID_PENDING_TRANSFER);
+            let mut sums = PostedBalance { debits_posted: Amount::ZERO, credits_posted: Amount::ZERO };
+            for (_, event) in books.history(slot).filter(|(_, event)| event.kind.records_transfer()) {
+                let transfer = &event.transfer;
+                if transfer.timestamp <= at && !transfer.flags.intersects(unposted) {
+                    let is_debit = transfer.debit_account_id == id;
+                    let sum = if is_debit { &mut sums.debits_posted } else { &mut sums.credits_posted };
+                    sum.0 += transfer.amount.0;
+                }
+            }
+            Some(sums)
+        };
+        Ok(self.read(sums).await?.value)
+    }
+
+    async fn query_accounts(&self, filter: &QueryFilter) -> Result<Read<Vec<Account>>, ClientError> {
+        assert!(filter.validate().is_ok() && !filter.is_reversed(), "{filter:?}");
+        let limit = filter.limit as usize;
+        self.read(|books| books.accounts().filter(|account| filter.matches_account(account)).take(limit).collect())
+            .await
+    }
+
     async fn oldest_account(&self, ledger: u32, code: u16) -> Result<Option<Account>, ClientError> {
         let is_it = |account: &Account| (account.ledger, account.code) == (ledger, code);
         Ok(self.read(|books| books.accounts().find(is_it)).await?.value)
@@ -245,6 +303,10 @@ impl Ledger for World {
             IdState::Burnt => None,
         };
         self.read(|books| ids.iter().filter_map(|id| transfer(books, id)).collect()).await
+    }
+
+    async fn stale_transfers(&self, ids: &[TransferId]) -> Result<Read<Vec<Transfer>>, ClientError> {
+        self.transfers(ids).await
     }
 
     async fn account_transfers(&self, filter: &AccountFilter) -> Result<Read<Page<Transfer>>, ClientError> {
@@ -279,6 +341,29 @@ impl Bank for World {
     async fn pay_out(&self, id: u128, wallet: u128, amount: u128) -> Result<(), NoResponse> {
         self.ask_bank(|bank, _| bank.pay_out(id, wallet, amount)).await?.then_some(()).ok_or(NoResponse)
     }
+}
+
+pub(crate) fn audit(service: &Service, transfers: &[Transfer], bank: Option<Statement>) -> Report {
+    let mut audit = Audit::new(&service.scheme, &service.chart);
+    for transfer in transfers {
+        audit.transfer(transfer);
+    }
+    audit.finish(bank)
+}
+
+/// The key that the service accepts.
+pub(crate) fn printer() -> SigningKey {
+    SigningKey::parse(&"a7".repeat(32)).expect("it has 64 digits")
+}
+
+/// A note of 10,000 won.
+pub(crate) fn note(number: u32) -> Serial {
+    Serial::new("A", 10_000, number).expect("it has at most 7 digits")
+}
+
+/// The code in a note's QR code.
+pub(crate) fn signed(serial: Serial) -> Code {
+    printer().code(410, serial).parse().expect("a printed code has a valid form")
 }
 
 /// The posted balance of an account.

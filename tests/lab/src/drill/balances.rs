@@ -83,7 +83,7 @@ pub fn write(
             planted.lines.push(index + 2);
         }
         let written = writeln!(accounts, "{account},{LEDGER},1,debits_must_not_exceed_credits,{number},{recorded}")
-            .and_then(|()| writeln!(transfers, "{id},{trust_account},{account},{amount},{LEDGER},6,{VALID_UNTIL}"));
+            .and_then(|()| writeln!(transfers, "{id},{trust_account},{account},{amount},{LEDGER},6,{PURCHASE_DAY}"));
         written.expect("a string can grow");
     }
     let file = |kind: &str, content: &str| -> Result<PathBuf, Failure> {
@@ -95,5 +95,5 @@ pub fn write(
     Ok((import::Arguments { batch: ROWS_PER_REQUEST, dry_run: has_errors, ..arguments }, planted))
 }
 
-/// The last day on which the money can be spent.
-const VALID_UNTIL: u32 = 20_310_301;
+/// The day from which the money's validity counts.
+const PURCHASE_DAY: u32 = 20_250_228;

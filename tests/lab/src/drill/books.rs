@@ -1,4 +1,4 @@
-//! Compares what people were told about their payments with what the ledger has.
+//! Compares what people were told about their payments, and shops about their notes, with what the ledger has.
 //!
 //! The service derives the ledger's ids with its secret. The id that a person chose, and the numbers of wallets and merchants, are in
 //! `user_data_128`.
@@ -9,10 +9,15 @@ use jangbu_client::{ChangeEvent, Client};
 use jangbu_ops::{error::Failure, events};
 use serde::Serialize;
 
-use super::people::Payment;
+use super::{
+    people::Payment,
+    shops::{Notes, Offer},
+};
 
 /// The code of a merchant's account.
 const MERCHANT_CODE: u16 = 2;
+/// The code of a transfer that pays a note.
+const REDEMPTION_CODE: u16 = 15;
 
 #[derive(Debug, Default, Serialize)]
 pub struct Books {
@@ -26,14 +31,24 @@ pub struct Books {
     pub altered: u64,
     /// Made, although the answer didn't reach the person in time. The next look at the balance shows them.
     pub made_without_answer: u64,
+    pub notes: Notes,
 }
 
 impl Books {
     /// Reads all events of the ledger.
-    pub async fn check(client: &Client, payments: &[Payment]) -> Result<Books, Failure> {
-        let mut comparison = Comparison::new(payments);
-        events::read_all(client, |events| events.iter().for_each(|event| comparison.event(event))).await?;
-        Ok(comparison.finish())
+    pub async fn check(client: &Client, payments: &[Payment], offers: &[Offer]) -> Result<Books, Failure> {
+        let (mut comparison, mut redemptions) = (Comparison::new(payments), Vec::new());
+        let each_page = |events: &[ChangeEvent]| {
+            for event in events {
+                comparison.event(event);
+                let ChangeEvent { transfer, credit_account, .. } = event;
+                if transfer.code == REDEMPTION_CODE {
+                    redemptions.push([transfer.user_data_128, credit_account.user_data_128, transfer.amount.0]);
+                }
+            }
+        };
+        events::read_all(client, each_page).await?;
+        Ok(Books { notes: Notes::compare(offers, &redemptions), ..comparison.finish() })
     }
 }
 
@@ -100,7 +115,7 @@ mod tests {
         for made in [payment(2), payment(2), altered, unanswered, payment(99)] {
             comparison.event(&event(&made));
         }
-        let Books { confirmed, lost, doubled, altered, made_without_answer } = comparison.finish();
+        let Books { confirmed, lost, doubled, altered, made_without_answer, .. } = comparison.finish();
         assert_eq!((confirmed, lost, doubled, altered, made_without_answer), (3, 1, 2, 1, 1));
     }
 }

@@ -5,7 +5,7 @@
 use std::{ops::Range, time::Duration};
 
 use jangbu_ops::{
-    load::tally::ClassSummary,
+    load::tally::{ClassSummary, Tally},
     text,
     verdict::{Check, Verdict},
 };
@@ -14,6 +14,8 @@ use super::{
     books::Books,
     people::{Ask, ByAsk, Experience},
     plan::{Phase, Plan, What},
+    shops::{CHECK, Notes},
+    status,
     timeline::Sample,
 };
 
@@ -23,6 +25,10 @@ pub struct Outcome {
     /// Answers a second, if there are always people waiting.
     pub capacity: ByAsk<f64>,
     pub experience: Experience,
+    /// The shops' checks and redemptions.
+    pub shops: Tally,
+    /// Whether the status of each instance became ok after the load.
+    pub has_status_recovered: bool,
     pub happened: Vec<Happened>,
     pub books: Books,
     /// Rules of the vouchers that were broken, as the service's audit of the whole ledger found.
@@ -105,6 +111,19 @@ impl Outcome {
         (paid, paid / (self.capacity[Ask::Payment as usize] * phase.load.min(1.0)).max(f64::MIN_POSITIVE))
     }
 
+    /// In each silence of the leader's data centre, some checks of notes must be answered.
+    fn checks_in_silence(&self) -> Check {
+        let silences = self.happened.iter().filter(|happened| happened.what == What::SilenceLeader);
+        let seconds = silences.map(|silence| silence.from.as_secs() as usize..silence.until.as_secs() as usize);
+        let checks: Vec<ClassSummary> = seconds.map(|seconds| self.shops.summary(CHECK, seconds)).collect();
+        let found: Vec<String> = checks.iter().map(|it| format!("{} of {}", it.answered, it.offered)).collect();
+        Check {
+            what: "notes checked while a data centre was silent",
+            found: if found.is_empty() { "none was silent".into() } else { found.join("; ") },
+            good: checks.iter().all(|it| it.answered > 0 || it.offered == 0),
+        }
+    }
+
     pub fn verdict(&self) -> Verdict {
         let pause = self.payment_pause();
         let payments = self.summary(Ask::Payment, 0..self.seconds());
@@ -119,6 +138,8 @@ impl Outcome {
             };
             Check { what, found, good: wrong.is_empty() }
         };
+        let Notes { sold, copied, paid, refused, unanswered, doubled, wrong } = self.books.notes;
+        let (outages, are_shown): (Vec<String>, Vec<bool>) = status::outages(self).into_iter().unzip();
         Verdict::of(vec![
             Check {
                 what: "payments confirmed to people",
@@ -128,6 +149,14 @@ impl Outcome {
             count("of these lost", self.books.lost),
             count("payments made twice, or not asked for", self.books.doubled),
             count("payments with another amount or receiver", self.books.altered),
+            Check {
+                what: "paper notes paid to shops",
+                found: format!("{paid} of {sold}; {copied} were offered twice, and {refused} offers refused"),
+                good: paid > 0,
+            },
+            count("notes paid twice, or not asked for", doubled),
+            count("results for notes that the ledger contradicts", wrong),
+            count("redemptions without a result", unanswered),
             listed("rules of the vouchers", &self.breaches, "all are kept"),
             Check {
                 what: "payments at the highest load",
@@ -145,6 +174,17 @@ impl Outcome {
                 good: payments.answered > 0 && payments.p99_ms <= P99_MS_MAX,
             },
             count("seconds in which no balance was shown", self.seconds_unserved(Ask::Balance) as u64),
+            self.checks_in_silence(),
+            Check {
+                what: "outages that the status showed in time",
+                found: if outages.is_empty() { "callers saw none".into() } else { outages.join("; ") },
+                good: !are_shown.contains(&false),
+            },
+            Check {
+                what: "status after the load",
+                found: if self.has_status_recovered { "ok".into() } else { "not ok".into() },
+                good: self.has_status_recovered,
+            },
             listed("what the plan did", &failed, "everything"),
             listed("replicas, balances and sums", &self.problems, "agree"),
         ])
@@ -155,9 +195,9 @@ impl Outcome {
 pub mod tests {
     use std::time::Instant;
 
-    use jangbu_ops::load::tally::{self, Tally};
+    use jangbu_ops::load::tally;
 
-    use super::*;
+    use super::{super::status::State, *};
 
     const PLAN: &str = r#"
 title = "A morning"
@@ -183,23 +223,28 @@ event = [{ at = "1s", what = "silence-leader", lasts = "4s" }]
                 tally.record(ask as usize, due, Duration::from_millis(40), outcome.clone());
             }
         }
+        let shops = Tally::new(tally.began);
+        let mut timeline = vec![Sample::default(); 10];
+        timeline.iter_mut().for_each(|sample| sample.status = [Some(State::Degraded); 4]);
         let experience = Experience { tally, payments: Vec::new() };
         Outcome {
             plan: Plan::parse(PLAN).expect("it is right"),
             has_overload_control: true,
             capacity: [100.0; 4],
             experience,
+            shops,
+            has_status_recovered: true,
             happened: vec![Happened {
                 what: What::SilenceLeader,
                 from: Duration::from_secs(1),
                 until: Duration::from_secs(2),
                 result: Ok("one server couldn't be reached".into()),
             }],
-            books: Books { confirmed: 1_000, ..Books::default() },
+            books: Books { confirmed: 1_000, notes: Notes { paid: 50, ..Notes::default() }, ..Books::default() },
             breaches: Vec::new(),
             problems: Vec::new(),
             machine: "2 CPUs".into(),
-            timeline: vec![Sample::default(); 10],
+            timeline,
         }
     }
 
@@ -218,7 +263,18 @@ event = [{ at = "1s", what = "silence-leader", lasts = "4s" }]
             ["payments at the highest load", "longest time without a payment", "seconds in which no balance was shown"];
         assert_eq!(wrong, expected);
 
-        let lost = Outcome { books: Books { confirmed: 1_000, lost: 1, ..Books::default() }, ..outcome(0..0) };
+        let lost = Outcome { books: Books { lost: 1, ..outcome(0..0).books }, ..outcome(0..0) };
         assert!(!lost.verdict().good);
+    }
+
+    #[test]
+    fn a_drill_fails_if_the_status_hides_an_outage() {
+        let mut drill = outcome(0..0);
+        drill.timeline[..4].iter_mut().for_each(|sample| sample.status[0] = Some(State::Ok));
+        assert_eq!(status::outages(&drill)[0], (String::from("payment from 0 to 10 s: shown after 4 s"), true));
+        let text = status::text(&status::changes(&drill));
+        assert!(text.starts_with("status of payment: ok from 0 s, degraded from 4 s\n"), "{text}");
+        drill.timeline.iter_mut().for_each(|sample| sample.status[0] = Some(State::Ok));
+        assert!(!drill.verdict().good);
     }
 }

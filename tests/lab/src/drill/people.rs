@@ -10,6 +10,7 @@
 use std::{
     cell::RefCell,
     collections::VecDeque,
+    fmt::Display,
     io,
     sync::Arc,
     time::{Duration, Instant},
@@ -82,7 +83,7 @@ pub struct People {
 
 impl People {
     pub fn new(addresses: &[String], token: String, requests: Requests, count: u64) -> People {
-        let instances = addresses.iter().map(|address| Pool::new(address.clone(), Arc::new(TcpTransport))).collect();
+        let instances = pools(addresses);
         People { instances, token, requests, count, purchases: RefCell::default(), payments: RefCell::default() }
     }
 
@@ -129,26 +130,18 @@ impl People {
 
     async fn call(&self, ask: Ask, payment: Payment, due: Instant) -> Outcome {
         let request = self.request(ask, payment);
-        let status = timeout_at((due + PATIENCE).into(), send(&self.instances, payment.wallet, &request)).await;
-        let is_confirmed = matches!(status, Ok(Ok(200 | 201)));
+        let (status, outcome) = send(&self.instances, payment.wallet, &request, due).await;
+        let is_confirmed = matches!(status, Some(200 | 201));
         match ask {
             Ask::Payment => self.payments.borrow_mut().push(Payment { is_confirmed, ..payment }),
             Ask::Purchase if is_confirmed => self.purchases.borrow_mut().push_back(payment),
             _ => {}
         }
-        match status {
-            // A refusal by the rules of the service or of the ledger is an answer, too.
-            Ok(Ok(200 | 201 | 404 | 409 | 422)) => Outcome::Answered,
-            Ok(Ok(429 | 503)) => Outcome::Refused,
-            Ok(Ok(status)) => Outcome::failed(format!("status {status}")),
-            Ok(Err(error)) => Outcome::failed(format!("connection: {}", error.kind())),
-            Err(_) => Outcome::failed("timeout"),
-        }
+        outcome
     }
 
     fn request(&self, ask: Ask, Payment { id, wallet, merchant, amount, .. }: Payment) -> String {
-        let token = &self.token;
-        let fields = format!("host: localhost\r\nauthorization: Bearer {token}\r\nvoucher-actor: person:{wallet}\r\n");
+        let fields = fields(&self.token, format_args!("person:{wallet}"));
         let request = |method: &str, path: &str, body: &str| request_with(method, path, &fields, body);
         match ask {
             Ask::Balance => request("GET", &format!("/v1/wallets/{wallet}"), ""),
@@ -168,9 +161,30 @@ impl People {
 /// Won, of each purchase.
 const PURCHASE: u64 = 10_000;
 
-/// Each person has an instance, and another one if that can't be reached.
-async fn send(instances: &[Pool], wallet: u64, request: &str) -> io::Result<u16> {
-    let own = wallet as usize % instances.len();
+pub fn pools(addresses: &[String]) -> Vec<Pool> {
+    addresses.iter().map(|address| Pool::new(address.clone(), Arc::new(TcpTransport))).collect()
+}
+
+/// The header fields that a gateway adds.
+pub fn fields(token: &str, actor: impl Display) -> String {
+    format!("host: localhost\r\nauthorization: Bearer {token}\r\nvoucher-actor: {actor}\r\n")
+}
+
+/// Sends the request of the wallet or merchant with this number. Returns the response's status, if one came in time, and its meaning.
+pub async fn send(instances: &[Pool], number: u64, request: &str, due: Instant) -> (Option<u16>, Outcome) {
+    match timeout_at((due + PATIENCE).into(), exchange(instances, number, request)).await {
+        // A refusal by the rules of the service or of the ledger is an answer, too.
+        Ok(Ok(status @ (200 | 201 | 404 | 409 | 422))) => (Some(status), Outcome::Answered),
+        Ok(Ok(status @ (429 | 503))) => (Some(status), Outcome::Refused),
+        Ok(Ok(status)) => (Some(status), Outcome::failed(format!("status {status}"))),
+        Ok(Err(error)) => (None, Outcome::failed(format!("connection: {}", error.kind()))),
+        Err(_) => (None, Outcome::failed("timeout")),
+    }
+}
+
+/// Each caller has an instance, and another one if that can't be reached.
+async fn exchange(instances: &[Pool], number: u64, request: &str) -> io::Result<u16> {
+    let own = number as usize % instances.len();
     let mut outcome = Err(io::ErrorKind::NotConnected.into());
     for instance in instances[own..].iter().chain(&instances[..own]) {
         outcome = instance.send(request).await.map(|(status, _)| status);

@@ -8,6 +8,8 @@ use super::{
     outcome::{Happened, Outcome},
     people::Ask,
     plan::{Known, RealDay},
+    shops::{CHECK, NOTES_PER_SECOND, REDEMPTION},
+    status::{self, FUNCTIONS, State},
     timeline,
 };
 use crate::svg::{self, escaped};
@@ -29,6 +31,8 @@ pub fn html(outcome: &Outcome) -> String {
     page += "<h2>What people could do at each moment</h2>\n";
     page += &moments(outcome);
     page += &key();
+    page += "<h2>What the service said of itself</h2>\n";
+    page += &states(outcome);
     page += "<h2>Payments in each second</h2>\n";
     page += &payments(outcome);
     page += &events(outcome);
@@ -77,6 +81,8 @@ fn figures(outcome: &Outcome) -> String {
         (grouped(outcome.books.confirmed), "payments confirmed"),
         (grouped(outcome.books.lost), "of them lost"),
         (grouped(outcome.books.doubled), "made twice"),
+        (grouped(outcome.books.notes.paid), "paper notes paid"),
+        (grouped(outcome.books.notes.doubled), "of them paid twice"),
         (format!("{:.1} s", pause.as_secs_f64()), "longest time in which nobody could pay"),
         (format!("{:.0} %", 100.0 * share), "of the capacity: payments while most people came"),
     ];
@@ -132,6 +138,7 @@ impl Fared {
 
 const LEFT: f64 = 120.0;
 const RIGHT: f64 = svg::WIDTH - 10.0;
+const ROW: f64 = 26.0;
 
 /// The horizontal place of a moment.
 fn x(outcome: &Outcome, at: f64) -> f64 {
@@ -151,9 +158,12 @@ fn named(ask: Ask) -> &'static str {
 const CELL_MIN: f64 = 20.0;
 
 fn moments(outcome: &Outcome) -> String {
-    const ROW: f64 = 26.0;
     let top = 34.0 + 14.0 * outcome.happened.len() as f64;
-    let bottom = top + ROW * Ask::ALL.len() as f64;
+    let people =
+        Ask::ALL.map(|ask| (named(ask), &outcome.experience.tally, ask as usize, outcome.capacity[ask as usize]));
+    let shops = [("Check a note", CHECK), ("Redeem a note", REDEMPTION)];
+    let shops = shops.map(|(name, class)| (name, &outcome.shops, class, NOTES_PER_SECOND as f64));
+    let bottom = top + ROW * (people.len() + shops.len()) as f64;
     let mut chart = svg::head(bottom + 20.0);
     for (row, happened) in outcome.happened.iter().enumerate() {
         let (from, until) = (x(outcome, happened.from.as_secs_f64()), x(outcome, happened.until.as_secs_f64()));
@@ -163,14 +173,13 @@ fn moments(outcome: &Outcome) -> String {
         let (place, anchor) = if from > (LEFT + RIGHT) / 2.0 { (from - 5.0, "end") } else { (until + 5.0, "start") };
         svg::text(&mut chart, place, y + 8.5, anchor, happened.what.spoken());
     }
-    for (row, ask) in Ask::ALL.into_iter().enumerate() {
+    for (row, (name, tally, class, possible)) in people.into_iter().chain(shops).enumerate() {
         let y = top + ROW * row as f64;
-        svg::text(&mut chart, LEFT - 10.0, y + 15.0, "end", named(ask));
-        let possible = outcome.capacity[ask as usize];
+        svg::text(&mut chart, LEFT - 10.0, y + 15.0, "end", name);
         let width = [1, 2, 5].into_iter().find(|width| possible * *width as f64 >= CELL_MIN).unwrap_or(10);
         for from in (0..outcome.seconds()).step_by(width) {
             let until = (from + width).min(outcome.seconds());
-            let summary = outcome.summary(ask, from..until);
+            let summary = tally.summary(class, from..until);
             let fared = Fared::of(summary.offered, summary.answered, possible * (until - from) as f64);
             let (left, right) = (x(outcome, from as f64), x(outcome, until as f64));
             svg::rectangle(&mut chart, (left, y), (right - left + 0.3, ROW - 5.0), fared.colour());
@@ -178,6 +187,36 @@ fn moments(outcome: &Outcome) -> String {
     }
     phases(&mut chart, outcome, 12.0, bottom);
     chart + "</svg>\n"
+}
+
+/// The timeline of the status, with its key.
+fn states(outcome: &Outcome) -> String {
+    const TOP: f64 = 20.0;
+    let colour = |state: Option<State>| match state {
+        Some(State::Ok) => Fared::All.colour(),
+        Some(State::Degraded) => Fared::Fewer.colour(),
+        Some(State::Down) => Fared::NoneServed.colour(),
+        None => Fared::NoRequests.colour(),
+    };
+    let bottom = TOP + ROW * FUNCTIONS.len() as f64;
+    let mut chart = svg::head(bottom + 20.0);
+    for (row, function) in FUNCTIONS.into_iter().enumerate() {
+        let y = TOP + ROW * row as f64;
+        svg::text(&mut chart, LEFT - 10.0, y + 15.0, "end", &sentence(function));
+        for (second, sample) in outcome.timeline.iter().enumerate() {
+            let (left, right) = (x(outcome, second as f64), x(outcome, second as f64 + 1.0));
+            svg::rectangle(&mut chart, (left, y), (right - left + 0.3, ROW - 5.0), colour(sample.status[row]));
+        }
+    }
+    phases(&mut chart, outcome, 12.0, bottom);
+    let key = [Some(State::Ok), Some(State::Degraded), Some(State::Down), None]
+        .map(|state| format!("<span style=\"background: {}\"></span>{}", colour(state), status::name(state)))
+        .concat();
+    format!(
+        "{chart}</svg>\n<p class=\"key quiet\">{key}</p>\n\
+         <p class=\"quiet\">The status that the pages show, of the instance that fared worse. Paper is the redemption of notes; \
+         their check is an inquiry.</p>\n"
+    )
 }
 
 /// The load above a chart, and the time below it.
@@ -257,12 +296,13 @@ fn sentence(text: &str) -> String {
 }
 
 /// What the audit of the voucher service checks.
-const RULES: [&str; 7] = [
+const RULES: [&str; 8] = [
     "Nobody holds more than the terms allow.",
     "Nobody bought more in a month than the terms allow.",
     "Each discount is that of the terms.",
     "Nobody spent more than came in.",
     "Each refund is by the terms.",
+    "Each note that was paid had been sold, and was paid once, with its amount.",
     "The money in trust is exactly what is owed to people, merchants and the state.",
     "The bank has moved exactly what the ledger says.",
 ];
@@ -356,6 +396,7 @@ mod tests {
     fn a_report_is_whole_and_says_what_happened() {
         let good = html(&outcome(0..0));
         assert!(good.contains("10 of 100 could pay") && !good.contains("WRONG"), "{good}");
+        assert!(good.contains("Redeem a note") && good.contains("What the service said of itself"), "{good}");
         assert_eq!(good.matches("<svg").count(), good.matches("</svg>").count());
         for external in ["<script", "<link", "<img", "@import", "url("] {
             assert!(!good.contains(external), "it needs nothing else: {external}");

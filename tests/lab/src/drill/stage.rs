@@ -4,7 +4,8 @@
 //!     jangbu-drill/
 //!       cluster.toml, node-1/ …     as with `jangbu dev` (`dev/local_cluster.rs`); nodes 4 and 5 start later
 //!       service-1.log, bank.log …   the output of the other programs, which end with this one
-//!       secret, gateway-token       of the voucher service
+//!       secret, gateway-token …     of the voucher service
+//!       terms.toml, sign.key        the plan's terms, with the key that signs the drill's notes
 //!       people-accounts.csv …       the balances that are imported
 //! ```
 
@@ -15,6 +16,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use jangbu_client::id;
 use jangbu_ops::{
     connection::Global,
     credentials::Credentials,
@@ -24,18 +26,24 @@ use jangbu_ops::{
         process::{self, Lifetime, ProcessHandle},
     },
     error::{During as _, Failure, Kind},
-    http, import, member, text,
+    http, import,
+    load::tally::Outcome,
+    member, text,
 };
 use jangbu_proto::identity::{Grant, Ledgers, Role};
 use serde::Deserialize;
+use serde_json::json;
 use tokio::time::sleep;
 
 use super::{
     balances::{self, LEDGER, Wallet},
-    people::MERCHANTS_COUNT,
+    people::{self, MERCHANTS_COUNT},
+    shops::{NOTE_AMOUNT, RETRY},
+    status,
 };
 use crate::{
     confinement::Confinement,
+    http_pool::request_with,
     network::{self, Network, Packets},
 };
 
@@ -59,6 +67,12 @@ const NO_LIMIT: &str = "1000000";
 /// Files in the drill's directory.
 const SECRET: &str = "secret";
 const GATEWAY_TOKEN: &str = "gateway-token";
+const OPERATOR_TOKEN: &str = "operator-token";
+const SIGNING_KEY: &str = "sign.key";
+const TERMS: &str = "terms.toml";
+
+/// Within a person's monthly limit.
+const NOTES_PER_SALE: usize = 20;
 
 /// The programs, and how they are set.
 pub struct Setting {
@@ -76,6 +90,8 @@ pub struct Stage<'a> {
     confinement: &'a Confinement,
     services: Vec<Service>,
     bank: String,
+    /// The operator's listener, of the instance that is never killed.
+    counter: String,
     /// For the ledger of the vouchers alone: the service and imports write, the service's audit reads.
     writer: Credentials,
     reader: Credentials,
@@ -116,10 +132,11 @@ impl<'a> Stage<'a> {
         let credentials = issue("operator", &[Role::Operator, Role::Auditor], Ledgers::All)?;
         let global = Global { endpoints, credentials, timeout: TIMEOUT, output: Default::default() };
         let address = |port| format!("127.0.0.1:{port}");
-        let ports = free_ports(1 + SERVICES_COUNT).during(|| "looking for free ports".into())?;
+        let ports = free_ports(2 + SERVICES_COUNT).during(|| "looking for free ports".into())?;
         let service = |port: &u16| Service { address: address(*port), process: Cell::new(None) };
-        let (bank, services) = (address(ports[0]), ports[1..].iter().map(service).collect());
-        let stage = Stage { setting, cluster, network, confinement, services, bank, writer, reader, global };
+        let (bank, counter, services) =
+            (address(ports[0]), address(ports[1]), ports[2..].iter().map(service).collect());
+        let stage = Stage { setting, cluster, network, confinement, services, bank, counter, writer, reader, global };
 
         stage.start_nodes(&stage.cluster.nodes[..FOUNDERS_COUNT])?;
         dev::initialize(&stage.cluster, &stage.cluster.nodes[..FOUNDERS_COUNT], TIMEOUT).await?;
@@ -129,7 +146,12 @@ impl<'a> Stage<'a> {
         for number in 0..SERVICES_COUNT {
             stage.start_service(number).await?;
         }
-        Ok(stage)
+        // An instance listens before the ledger has answered it.
+        match status::becomes_ok(&stage.services()).await {
+            true => Ok(stage),
+            false => Err(Failure::general("the status of the voucher service isn't ok before any load")
+                .advise("read service-1.log and service-2.log in the drill's directory")),
+        }
     }
 
     pub fn services(&self) -> Vec<String> {
@@ -166,6 +188,10 @@ impl Stage<'_> {
         let (options, token) = (self.options(&self.writer, number), self.path(GATEWAY_TOKEN));
         let mut arguments = vec!["serve", "--listen", &service.address, "--gateway-token-file", &token];
         arguments.extend(["--bank", &self.bank]);
+        let operator_token = self.path(OPERATOR_TOKEN);
+        if number == SERVICES_COUNT - 1 {
+            arguments.extend(["--operator-listen", &self.counter, "--operator-token-file", &operator_token]);
+        }
         arguments.extend(options.iter().map(String::as_str));
         if !self.setting.has_overload_control {
             arguments.extend(["--payments-max", NO_LIMIT, "--purchases-max", NO_LIMIT, "--inquiries-max", NO_LIMIT]);
@@ -189,7 +215,7 @@ impl Stage<'_> {
         let mut endpoints = self.global.endpoints.clone();
         endpoints.rotate_left(first);
         let Credentials { ca, cert, key, .. } = credentials.clone();
-        let (terms, secret) = (Some(self.setting.terms.clone()), Some(self.setting.dir.join(SECRET)));
+        let (terms, secret) = (Some(self.setting.dir.join(TERMS)), Some(self.setting.dir.join(SECRET)));
         let files = [("ca", ca), ("cert", cert), ("key", key), ("terms", terms), ("secret-file", secret)];
         let files = files.into_iter().filter_map(|(option, file)| Some(format!("--{option}={}", file?.display())));
         files.chain([format!("--endpoints={}", endpoints.join(","))]).collect()
@@ -212,9 +238,13 @@ impl Stage<'_> {
     }
 
     async fn set_up(&self) -> Result<(), Failure> {
-        for name in [SECRET, GATEWAY_TOKEN] {
+        for name in [SECRET, GATEWAY_TOKEN, OPERATOR_TOKEN] {
             self.prepare(&["new-secret", &self.path(name)], &[]).await?;
         }
+        let key = self.prepare(&["paper", "new-key", &self.path(SIGNING_KEY)], &[]).await?;
+        let terms = std::fs::read_to_string(&self.setting.terms).during(|| self.setting.terms.display().to_string())?;
+        let terms = terms.replace("paper_keys = [", &format!("paper_keys = [\"{}\", ", key.trim()));
+        std::fs::write(self.path(TERMS), terms).during(|| self.path(TERMS))?;
         let merchants = self.write_numbers("merchants", MERCHANTS_COUNT)?;
         self.prepare(&["setup", "--merchants", &merchants], &self.options(&self.writer, 0)).await.map(drop)
     }
@@ -227,9 +257,45 @@ impl Stage<'_> {
         wallets.ok_or_else(|| Failure::general("jangbu-vouchers ids: the output isn't one row for each wallet"))
     }
 
+    /// Prints notes, and sells them to the first of the wallets from 1 to `buyers_count`. Returns their codes: signed and short in turn.
+    pub async fn sell_notes(&self, count: u64, buyers_count: u64) -> Result<Vec<String>, Failure> {
+        let files = [("terms", TERMS), ("secret-file", SECRET), ("key", SIGNING_KEY)];
+        let mut options = Vec::from(files.map(|(option, name)| format!("--{option}={}", self.path(name))));
+        options.extend([format!("--amount={NOTE_AMOUNT}"), format!("--count={count}")]);
+        let csv = self.prepare(&["paper", "print", "--series=DRILL", "--url=http://localhost"], &options).await?;
+        // serial,amount,short_code,url; the signed code is the URL's fragment.
+        let rows: Vec<Vec<&str>> = csv.lines().skip(1).map(|row| row.split([',', '#']).collect()).collect();
+        if rows.len() as u64 != count || rows.iter().any(|row| row.len() != 5) {
+            return Err(Failure::general("jangbu-vouchers paper print: the output isn't one row for each note"));
+        }
+        let counter = people::pools(std::slice::from_ref(&self.counter));
+        let fields = people::fields(&self.token(OPERATOR_TOKEN)?, "operator");
+        for (rows, wallet) in rows.chunks(NOTES_PER_SALE).zip((1..=buyers_count).cycle()) {
+            let serials: Vec<&str> = rows.iter().map(|row| row[0]).collect();
+            let body = json!({"wallet": wallet.to_string(), "serials": serials}).to_string();
+            let request = request_with("PUT", &format!("/v1/paper-sales/{}", id().0), &fields, &body);
+            let deadline = Instant::now() + TIMEOUT;
+            loop {
+                match people::send(&counter, wallet, &request, Instant::now()).await {
+                    (Some(200 | 201), _) => break,
+                    (_, outcome) if outcome != Outcome::Answered && Instant::now() < deadline => sleep(RETRY).await,
+                    (status, _) => {
+                        let why = status.map_or("no response".into(), |status| format!("status {status}"));
+                        return Err(Failure::general(format!("the sale of notes to wallet {wallet} failed: {why}")));
+                    }
+                }
+            }
+        }
+        Ok(rows.iter().zip([4usize, 2].into_iter().cycle()).map(|(row, column)| String::from(row[column])).collect())
+    }
+
     /// What the service requires of the gateway in front of it.
     pub fn gateway_token(&self) -> Result<String, Failure> {
-        let path = self.path(GATEWAY_TOKEN);
+        self.token(GATEWAY_TOKEN)
+    }
+
+    fn token(&self, name: &str) -> Result<String, Failure> {
+        let path = self.path(name);
         Ok(std::fs::read_to_string(&path).during(|| path.clone())?.trim().into())
     }
 

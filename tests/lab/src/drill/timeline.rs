@@ -1,6 +1,7 @@
 //! Shows, for each second of a drill, where requests waited: in the load generator, in the service's queue, or for the ledger.
 //!
-//! Probes measure the first two, at no cost per request. The rest of a request's latency is the ledger's.
+//! Probes measure the first two, at no cost per request. The rest of a request's latency is the ledger's. The probe of the queue
+//! also records the service's status.
 
 use std::{
     fmt::Write as _,
@@ -10,12 +11,12 @@ use std::{
 };
 
 use futures_util::future::join_all;
-use jangbu_ops::http;
 use tokio::time::sleep_until;
 
 use super::{
     outcome::Outcome,
-    people::{Ask, PATIENCE},
+    people::Ask,
+    status::{self, States},
 };
 
 /// Between two probes of the generator's lag.
@@ -26,10 +27,11 @@ const LAG_INTERVAL: Duration = Duration::from_millis(10);
 pub struct Sample {
     /// The longest delay of a timer in the generator's thread. Requests are sent, and responses read, that late.
     lag: Duration,
-    /// The latency of `/livez` at the slower instance: its accept queue and its run queue, without the ledger.
+    /// The latency of `/v1/status` at the slower instance: its accept queue and its run queue, without the ledger.
     queue: Duration,
     /// Of CPU 0 (nodes, service and bank) and of CPU 1 (the generator).
     busy_percent: [u64; 2],
+    pub status: States,
 }
 
 #[derive(Clone)]
@@ -67,8 +69,8 @@ impl Timeline {
             sleep_until(at.into()).await;
             let queue = async {
                 let sent_at = Instant::now();
-                join_all(services.iter().map(|address| http::get(address, "/livez", PATIENCE))).await;
-                sent_at.elapsed()
+                let states = status::read(services).await;
+                (sent_at.elapsed(), states)
             };
             let busy = async {
                 let before = [0, 1].map(cpu_ticks);
@@ -78,8 +80,8 @@ impl Timeline {
                     100 - (100 * idle.saturating_sub(idle_before) / all.saturating_sub(all_before).max(1)).min(100)
                 })
             };
-            let (queue, busy_percent) = tokio::join!(queue, busy);
-            self.record(at, |sample| *sample = Sample { queue, busy_percent, ..*sample });
+            let ((queue, status), busy_percent) = tokio::join!(queue, busy);
+            self.record(at, |sample| *sample = Sample { queue, busy_percent, status, ..*sample });
         };
         join_all((0..self.samples().len()).map(probe)).await;
     }
@@ -107,7 +109,7 @@ pub fn table(outcome: &Outcome) -> String {
         "        payments                         balances          generator       service\n\
          second  answered  failed  p50 ms  p99 ms  answered  p99 ms  lag ms  CPU 1 %  queue ms  CPU 0 %\n",
     );
-    for (second, Sample { lag, queue, busy_percent: [cpu_0, cpu_1] }) in outcome.timeline.iter().enumerate() {
+    for (second, Sample { lag, queue, busy_percent: [cpu_0, cpu_1], .. }) in outcome.timeline.iter().enumerate() {
         let [payments, balances] = [Ask::Payment, Ask::Balance].map(|ask| outcome.summary(ask, second..second + 1));
         let (lag, queue) = (lag.as_millis(), queue.as_millis());
         writeln!(

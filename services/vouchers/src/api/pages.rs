@@ -1,0 +1,38 @@
+//! Serves the pages of a person and of a merchant, and their files, from the binary.
+
+use std::future::ready;
+
+use axum::{
+    Router,
+    http::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE},
+    routing::get,
+};
+
+use super::Listener;
+
+/// Nothing is loaded from elsewhere, and no other page may show these.
+const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; worker-src 'self'; \
+    img-src 'self'; form-action 'none'; base-uri 'none'; frame-ancestors 'none'";
+
+const HTML: &str = "text/html; charset=utf-8";
+const SCRIPT: &str = "text/javascript; charset=utf-8";
+
+const FILES: [(&str, &str, &str); 8] = [
+    ("/", HTML, include_str!("../page/index.html")),
+    ("/merchant", HTML, include_str!("../page/merchant.html")),
+    ("/page.css", "text/css; charset=utf-8", include_str!("../page/page.css")),
+    ("/icon.svg", "image/svg+xml", include_str!("../page/icon.svg")),
+    ("/common.js", SCRIPT, include_str!("../page/common.js")),
+    ("/person.js", SCRIPT, include_str!("../page/person.js")),
+    ("/merchant.js", SCRIPT, include_str!("../page/merchant.js")),
+    ("/worker.js", SCRIPT, include_str!("../page/worker.js")),
+];
+
+/// `is_dev`: a page chooses its actor.
+pub(super) fn routes(is_dev: bool) -> Router<Listener> {
+    FILES.into_iter().fold(Router::new(), |router, (path, media_type, text)| {
+        let text = if is_dev && media_type == HTML { text.replace("<body>", "<body data-dev>") } else { text.into() };
+        let headers = [(CONTENT_TYPE, media_type), (CONTENT_SECURITY_POLICY, POLICY), (CACHE_CONTROL, "no-cache")];
+        router.route(path, get(move || ready((headers, text))))
+    })
+}

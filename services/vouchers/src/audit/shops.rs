@@ -1,0 +1,151 @@
+//! The audit's model of notes and of payouts to merchants. It follows each credit to its payout day, where the service reads balances
+//! as of a cut-off.
+
+use std::collections::BTreeMap;
+
+use jangbu_client::{AccountId, Transfer, TransferId};
+
+use super::{Checked, DECISION_MAX_NS, Phase, rule};
+use crate::{
+    chart::{Chart, Kind, code},
+    note::Serial,
+    terms::{Day, Form, Scheme},
+};
+
+#[derive(Default)]
+pub(super) struct Shops {
+    /// The wallet of each sale of paper that is open.
+    buyers: BTreeMap<TransferId, AccountId>,
+    /// Paper, by wallet and month.
+    bought: BTreeMap<(AccountId, u32), u128>,
+    /// Of the last sale: what its notes, which follow it, must still add up to.
+    unissued: u128,
+    /// The amount and the day of each note that is sold and hasn't ended, by the id that its end will have.
+    notes: BTreeMap<TransferId, (u128, Day)>,
+    accounts: BTreeMap<AccountId, Takings>,
+    /// The merchant and the amount of each payout without an answer, by the id that this will have.
+    payouts: BTreeMap<TransferId, (AccountId, u128)>,
+}
+
+/// One of a merchant's accounts of sales.
+#[derive(Default)]
+struct Takings {
+    /// Credits by their payout day.
+    due: BTreeMap<Day, u128>,
+    /// By payouts and repayments, by month.
+    taken: BTreeMap<u32, u128>,
+}
+
+impl Shops {
+    /// Whether a transfer is one that the service makes for paper or settlement.
+    pub(super) fn is_in_chart(chart: &Chart, transfer: &Transfer) -> bool {
+        let (id, from, to) = (transfer.id, transfer.debit_account_id, transfer.credit_account_id);
+        let (day, is_zero) = (Day(transfer.user_data_32), transfer.amount.is_zero());
+        let is_issue = || is_zero && id == chart.issue_id(Serial(transfer.user_data_128));
+        match (Phase::of(transfer), transfer.code) {
+            (Phase::Pending, code::PAPER_SALE) => (from, to) == (chart.trust, chart.paper),
+            (Phase::Post, code::PAPER_SALE) => id == chart.post_id(transfer.pending_id),
+            (Phase::Single, code::NOTE) => from == chart.paper && is_issue(),
+            (Phase::Single, code::NOTE_CANCELLED) if is_zero => from == chart.paper && is_issue(),
+            (Phase::Single, code::NOTE_CANCELLED | code::NOTE_EXPIRED) => (from, to) == (chart.paper, chart.subsidy),
+            (Phase::Single, code::REDEMPTION) => from == chart.paper && Kind::of(to) == Some(Kind::MerchantPaper),
+            (Phase::Single, code::BATCH) => is_zero && id == chart.batch_id(transfer.user_data_128),
+            (Phase::Single, code::PAYOUT) => {
+                let is_its_own = Kind::Merchant.beside(from) == chart.merchant(transfer.user_data_128);
+                is_takings(from) && is_its_own && to == chart.settling && id == chart.payout_id(from, day)
+            }
+            (Phase::Single, code::REPAYMENT) => {
+                to == Kind::MerchantDebt.beside(from) && id == chart.repayment_id(from, day)
+            }
+            (Phase::Single, code::PAYOUT_PAID) => (from, to) == (chart.settling, chart.trust),
+            (Phase::Single, code::PAYOUT_REJECTED) => from == chart.settling,
+            _ => false,
+        }
+    }
+
+    pub(super) fn apply(&mut self, chart: &Chart, scheme: &Scheme, transfer: &Transfer) -> Checked {
+        let (from, to, amount) = (transfer.debit_account_id, transfer.credit_account_id, transfer.amount.0);
+        let (phase, day) = (Phase::of(transfer), Day(transfer.user_data_32));
+        if is_takings(to) && matches!(phase, Phase::Single | Phase::Post) {
+            let payout_day = scheme.payout_day(Day::at(transfer.timestamp));
+            *self.accounts.entry(to).or_default().due.entry(payout_day).or_default() += amount;
+        }
+        match (phase, transfer.code) {
+            (Phase::Single, code::PAPER_SALE) => {
+                self.buyers.insert(chart.paper_sale(to, transfer.user_data_128, 0).id, to);
+                Ok(())
+            }
+            (Phase::Post, code::PAPER_SALE) => self.sell(transfer, scheme),
+            (Phase::Single, code::NOTE) => {
+                let serial = Serial(transfer.user_data_128);
+                self.unissued =
+                    self.unissued.checked_sub(serial.amount()).ok_or("a note is issued that wasn't paid for")?;
+                self.notes.insert(chart.note_end_id(serial), (serial.amount(), day));
+                Ok(())
+            }
+            (Phase::Single, code::REDEMPTION | code::NOTE_CANCELLED | code::NOTE_EXPIRED) if amount > 0 => {
+                self.end_note(transfer, scheme)
+            }
+            (Phase::Single, code::PAYOUT | code::REPAYMENT) if amount > 0 => {
+                if transfer.code == code::PAYOUT {
+                    self.payouts.insert(chart.answer_id(transfer.id), (Kind::Merchant.beside(from), amount));
+                }
+                self.accounts.entry(from).or_default().take(transfer, scheme)
+            }
+            (Phase::Single, code::PAYOUT_PAID | code::PAYOUT_REJECTED) => {
+                let (account, paid_out) = self.payouts.remove(&transfer.id).ok_or("the bank's answer has no payout")?;
+                rule(
+                    amount == paid_out && [account, chart.trust].contains(&to),
+                    "the bank's answer differs from its payout",
+                )
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn sell(&mut self, post: &Transfer, scheme: &Scheme) -> Checked {
+        let (day, amount) = (Day(post.user_data_32), post.amount.0);
+        let unissued = std::mem::replace(&mut self.unissued, amount);
+        let wallet = self.buyers.remove(&post.pending_id).ok_or("the sale of paper has no buyer")?;
+        let (terms, bought) = (scheme.on(day), self.bought.entry((wallet, day.month())).or_default());
+        *bought += amount;
+        rule(unissued == 0, "the sale before this one lacks notes")?;
+        rule(*bought <= terms.paper_purchase_limit.into(), "the monthly limit for paper is exceeded")?;
+        rule(u128::from(post.user_data_64) == terms.paper_subsidy(amount), "the discount isn't that of the terms")
+    }
+
+    fn end_note(&mut self, end: &Transfer, scheme: &Scheme) -> Checked {
+        let (amount, sold) = self.notes.remove(&end.id).ok_or("the money of a note that isn't sold is moved")?;
+        rule(end.amount.0 == amount, "the amount isn't that of the note")?;
+        // Clocks differ, so near midnight either day counts.
+        let days = [end.timestamp.saturating_sub(DECISION_MAX_NS), end.timestamp + DECISION_MAX_NS].map(Day::at);
+        let is_valid = days.map(|day| day <= scheme.valid_until(Form::Paper, sold, day));
+        match end.code {
+            code::REDEMPTION => rule(is_valid.contains(&true), "an expired note is redeemed"),
+            code::NOTE_EXPIRED => rule(is_valid.contains(&false), "a valid note is expired"),
+            _ => Ok(()),
+        }
+    }
+
+    /// The sum of the notes that are sold and haven't ended.
+    pub(super) fn in_circulation(&self) -> u128 {
+        self.notes.values().map(|(amount, _)| amount).sum()
+    }
+}
+
+impl Takings {
+    fn take(&mut self, transfer: &Transfer, scheme: &Scheme) -> Checked {
+        let (day, today) = (Day(transfer.user_data_32), Day::at(transfer.timestamp));
+        // A run that is finished in the next month counts there.
+        *self.taken.entry(today.month()).or_default() += transfer.amount.0;
+        let cap = scheme.on(day).paper_payout_cap.max(scheme.on(today).paper_payout_cap);
+        let is_paper = Kind::of(transfer.debit_account_id) == Some(Kind::MerchantPaper);
+        rule(!is_paper || self.taken[&today.month()] <= cap.into(), "the monthly cap for paper is exceeded")?;
+        let due: u128 = self.due.range(..=day).map(|(_, amount)| amount).sum();
+        rule(day <= today && self.taken.values().sum::<u128>() <= due, "a sale is paid out before its payout day")
+    }
+}
+
+fn is_takings(account: AccountId) -> bool {
+    matches!(Kind::of(account), Some(Kind::Merchant | Kind::MerchantPaper))
+}

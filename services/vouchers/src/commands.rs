@@ -1,0 +1,186 @@
+//! The operator's commands for paper and for settlement.
+
+use std::{
+    io::{BufWriter, IsTerminal as _, Write as _},
+    path::PathBuf,
+};
+
+use clap::{Args, Subcommand};
+use jangbu_shared::{Failure, failure::Kind};
+use jangbu_vouchers::{
+    bank::file::PayoutFile,
+    chart::Chart,
+    note::{NUMBER_MAX, Serial, SigningKey},
+    service::{self, NoteState},
+    terms::Day,
+};
+use serde_json::json;
+
+use crate::{Cluster, Error, Files, new_secret, parse};
+
+#[derive(Subcommand)]
+#[command(after_help = "Examples:
+  jangbu-vouchers paper new-key sign.key          # add what it prints to paper_keys in the terms
+  jangbu-vouchers paper print --terms terms.toml --key sign.key --url https://vouchers.example \\
+    --series 2026-A --amount 10000 --count 10000 > notes.csv
+  jangbu-vouchers paper cancel --terms terms.toml 2026-A-10000-0000017
+  jangbu-vouchers paper expire --terms terms.toml")]
+pub(crate) enum Paper {
+    /// Writes a new signing key to a file that only its owner can read, and prints its public key.
+    NewKey {
+        /// It must not exist yet. Keep it from the hosts that serve.
+        file: PathBuf,
+    },
+    /// Prints notes as CSV, for the printer. Needs no cluster, and records nothing: a note is worthless until it is sold.
+    /// From then on its codes are money.
+    Print(Print),
+    /// Cancels stolen notes, sold or not, for ever. The money of a sold one goes to the budget. Exit code 7 if one was redeemed.
+    Cancel {
+        #[command(flatten)]
+        cluster: Cluster,
+        #[arg(required = true)]
+        serials: Vec<Serial>,
+    },
+    /// Moves the money of expired notes to the budget. No extension revives them afterwards.
+    Expire {
+        #[command(flatten)]
+        cluster: Cluster,
+    },
+}
+
+#[derive(Args)]
+pub(crate) struct Print {
+    #[command(flatten)]
+    files: Files,
+    /// The signing key's file.
+    #[arg(long)]
+    key: PathBuf,
+    /// Where merchants reach the service. A QR code opens its page /merchant.
+    #[arg(long)]
+    url: String,
+    /// 1 to 8 capital letters, digits and hyphens.
+    #[arg(long)]
+    series: String,
+    /// Of each note, in won.
+    #[arg(long)]
+    amount: u32,
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..=i64::from(NUMBER_MAX)))]
+    count: u32,
+    /// The number of the first note. A series, amount and number that are printed again give the same note.
+    #[arg(long, default_value_t = 1)]
+    first: u32,
+}
+
+#[derive(Args)]
+#[command(after_help = "Examples:
+  jangbu-vouchers settle --terms terms.toml > payout.csv                     # on each business day
+  jangbu-vouchers settle --terms terms.toml --day 2026-12-29 > payout.csv    # the same file again
+  jangbu-vouchers settle --terms terms.toml --result answer.csv
+
+Each may be killed, repeated, or run twice at once. A day has one file; send it only after exit code 0.")]
+pub(crate) struct Settle {
+    #[command(flatten)]
+    cluster: Cluster,
+    /// The day of the payout. Default: today in Korea. An earlier day is finished or printed again, never begun.
+    #[arg(long)]
+    day: Option<Day>,
+    /// Books the bank's answer: the payout file, with `paid` or `rejected` in the place of each `payout`.
+    #[arg(long, value_name = "FILE", conflicts_with = "day")]
+    result: Option<PathBuf>,
+}
+
+impl Paper {
+    pub(crate) async fn run(self) -> Result<(), Error> {
+        let mut output = std::io::stdout();
+        match self {
+            Paper::NewKey { file } => {
+                new_secret(&file).map_err(|error| format!("{}: {error}", file.display()))?;
+                writeln!(output, "{}", parse(&file, SigningKey::parse)?.public_key())?;
+            }
+            Paper::Print(print) => print.run()?,
+            Paper::Cancel { cluster, serials } => {
+                let (vouchers, mut redeemed_count) = (cluster.checked().await?, 0);
+                writeln!(output, "serial,status")?;
+                for serial in serials {
+                    let state = vouchers.cancel_note(serial).await.map_err(unfinished)?;
+                    writeln!(output, "{serial},{}", state.name())?;
+                    redeemed_count += usize::from(state == NoteState::Redeemed);
+                }
+                if redeemed_count > 0 {
+                    let message = format!("{redeemed_count} note(s) were redeemed before; the others are cancelled");
+                    return Err(Failure::new(Kind::Conflict, message).into());
+                }
+            }
+            Paper::Expire { cluster } => {
+                let (count, amount) = cluster.checked().await?.expire_notes().await.map_err(unfinished)?;
+                writeln!(output, "{}", json!({"notes": count, "amount": amount.to_string()}))?;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Print {
+    fn run(self) -> Result<(), Error> {
+        let (scheme, key) = (self.files.scheme()?, parse(&self.key, SigningKey::parse)?);
+        let (chart, url) = (Chart::new(scheme.ledger, &self.files.secret()?), self.url.trim_end_matches('/'));
+        if !scheme.paper_keys.contains(&key.public_key()) {
+            let advice = format!("add \"{}\" to paper_keys, on every instance", key.public_key());
+            return Err(Failure::usage("--key: the terms don't list it, so its notes would be refused")
+                .advise(advice)
+                .into());
+        }
+        let is_plain =
+            |host: &str| !host.is_empty() && host.chars().all(|it| it.is_ascii_alphanumeric() || ".-:[]".contains(it));
+        if !matches!(url.split_once("://"), Some(("https" | "http", host)) if is_plain(host)) {
+            return Err(Failure::usage("--url: must be like https://vouchers.example, without a path").into());
+        }
+        let (last, mut output) = (self.first.saturating_add(self.count - 1), BufWriter::new(std::io::stdout().lock()));
+        Serial::new(&self.series, self.amount, last).map_err(Failure::usage)?;
+        writeln!(output, "serial,amount,short_code,url")?;
+        for number in self.first..=last {
+            let serial = Serial::new(&self.series, self.amount, number)?;
+            let (short_code, code) = (serial.short_code(&chart), key.code(scheme.ledger, serial));
+            writeln!(output, "{serial},{},{short_code},{url}/merchant#{code}", self.amount)?;
+        }
+        Ok(output.flush()?)
+    }
+}
+
+impl Settle {
+    pub(crate) async fn run(self) -> Result<(), Error> {
+        let answer = self.result.map(|path| parse(&path, PayoutFile::parse)).transpose()?;
+        let (vouchers, mut output) = (self.cluster.checked().await?, BufWriter::new(std::io::stdout()));
+        if let Some(answer) = answer {
+            writeln!(output, "{}", json!(vouchers.book_answer(&answer).await?))?;
+            return Ok(output.flush()?);
+        }
+        let mut merchants_count = 0;
+        let progress = |count| {
+            merchants_count += count;
+            if std::io::stderr().is_terminal() {
+                eprint!("{merchants_count} merchants\r");
+            }
+        };
+        let file = vouchers.settle(self.day.unwrap_or(vouchers.today()), progress).await.map_err(unfinished)?;
+        let open = vouchers.unanswered().await.map_err(unfinished)?;
+        write!(output, "{file}")?;
+        output.flush()?;
+        let (day, count, sum) = (file.day, file.rows.len(), file.sum());
+        eprintln!("{day}: {count} payout(s), {sum} won. Of all days' files, {open} won await the bank's answer");
+        Ok(())
+    }
+}
+
+/// For a command of several writes, of which some may be done.
+fn unfinished(failure: service::Failure) -> Error {
+    use jangbu_client::ClientError::{Overloaded, Unavailable};
+    match failure {
+        service::Failure::Ledger(error @ (Unavailable { .. } | Overloaded { .. })) => {
+            Failure::new(Kind::OutcomeUnknown, format!("it isn't finished: {error}"))
+                .advise("run the command again")
+                .into()
+        }
+        other => other.into(),
+    }
+}

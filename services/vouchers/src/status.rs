@@ -1,0 +1,152 @@
+//! Whether each function of the service works on this instance, and the operator's notice.
+//!
+//! Time is cut into rounds. A round's verdict rests on the results of the callers' requests in it, and on one probe, so that an outage
+//! shows without traffic too. A refusal by the rules counts neither way: any caller can cause one.
+//!
+//! Invariants
+//! * Reading the status asks neither the ledger nor the bank.
+
+use std::{
+    sync::{Mutex, MutexGuard, PoisonError},
+    time::{Duration, Instant},
+};
+
+use serde::{Deserialize, Serialize};
+
+/// With a probe's two seconds, an outage shows within eight.
+pub const ROUND: Duration = Duration::from_secs(3);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Function {
+    Payment,
+    /// And refunds, compensations, and sales of paper.
+    Purchase,
+    /// And checks of notes.
+    Inquiry,
+    /// Redemptions of notes.
+    Paper,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum State {
+    Ok,
+    /// More than a tenth fails, or the probe does.
+    Degraded,
+    /// At least nine tenths fail.
+    #[default]
+    Down,
+}
+
+/// What the operator tells people.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Notice {
+    pub ko: String,
+    pub en: String,
+}
+
+#[derive(Debug, Clone, Serialize)]
+pub struct Report {
+    pub payment: State,
+    pub purchase: State,
+    pub inquiry: State,
+    pub paper: State,
+    pub notice: Option<Notice>,
+    /// Since the end of the last round.
+    pub age_ms: u64,
+}
+
+/// Whether each dependency has answered its probe.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Probes {
+    pub quorum: bool,
+    pub replica: bool,
+    pub bank: bool,
+}
+
+#[derive(Default)]
+pub struct Status(Mutex<Rounds>);
+
+#[derive(Default)]
+struct Rounds {
+    /// Of the present round, by function.
+    results: [Results; 4],
+    /// Of the last one.
+    states: [State; 4],
+    ended: Option<Instant>,
+    notice: Option<Notice>,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Results {
+    all: u64,
+    failed: u64,
+}
+
+impl Status {
+    pub fn record(&self, function: Function, has_worked: bool) {
+        let results = &mut self.lock().results[function as usize];
+        results.all += 1;
+        results.failed += u64::from(!has_worked);
+    }
+
+    pub fn end_round(&self, Probes { quorum, replica, bank }: Probes) {
+        let mut rounds = self.lock();
+        let (results, probes) = (std::mem::take(&mut rounds.results), [quorum, quorum && bank, replica, quorum]);
+        rounds.states = std::array::from_fn(|index| results[index].state(probes[index]));
+        rounds.ended = Some(Instant::now());
+    }
+
+    pub fn set_notice(&self, notice: Option<Notice>) {
+        self.lock().notice = notice;
+    }
+
+    pub fn report(&self) -> Report {
+        let rounds = self.lock();
+        let [payment, purchase, inquiry, paper] = rounds.states;
+        let age_ms = rounds.ended.map_or(0, |ended| ended.elapsed().as_millis() as u64);
+        Report { payment, purchase, inquiry, paper, notice: rounds.notice.clone(), age_ms }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Rounds> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Results {
+    fn state(self, has_probe_worked: bool) -> State {
+        let (all, failed) = (self.all + 1, self.failed + u64::from(!has_probe_worked));
+        match 10 * failed {
+            tenths if tenths >= 9 * all => State::Down,
+            tenths if tenths > all || !has_probe_worked => State::Degraded,
+            _ => State::Ok,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{State::*, *};
+
+    fn round(status: &Status, payments: [u32; 2], probes: Probes) -> [State; 4] {
+        for (count, has_worked) in payments.into_iter().zip([true, false]) {
+            (0..count).for_each(|_| status.record(Function::Payment, has_worked));
+        }
+        status.end_round(probes);
+        let report = status.report();
+        [report.payment, report.purchase, report.inquiry, report.paper]
+    }
+
+    #[test]
+    fn a_verdict_rests_on_the_results_and_the_probes_of_one_round() {
+        let (status, healthy) = (Status::default(), Probes { quorum: true, replica: true, bank: true });
+        assert_eq!(status.report().payment, Down);
+        assert_eq!(round(&status, [95, 5], healthy), [Ok; 4]);
+        assert_eq!(round(&status, [50, 50], healthy), [Degraded, Ok, Ok, Ok]);
+        assert_eq!(round(&status, [0, 50], healthy), [Down, Ok, Ok, Ok]);
+        assert_eq!(round(&status, [0, 0], Probes { bank: false, ..healthy }), [Ok, Down, Ok, Ok]);
+        assert_eq!(round(&status, [99, 0], Probes { quorum: false, ..healthy }), [Degraded, Down, Ok, Down]);
+        assert_eq!(round(&status, [0, 0], Probes::default()), [Down; 4]);
+    }
+}

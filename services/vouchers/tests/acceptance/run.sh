@@ -1,0 +1,24 @@
+#!/usr/bin/env bash
+# Tests paper notes, settlement, the status and the demo on real processes, with TLS and tokens. The binaries must be built.
+#
+#   services/vouchers/tests/acceptance/run.sh                with small sizes, in parallel
+#   services/vouchers/tests/acceptance/run.sh -k X           only the tests with X in their name
+#   services/vouchers/tests/acceptance/run.sh --benchmark    at full size, with figures; for a quiet machine
+set -euo pipefail
+here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
+root=$(cd "$here/../../../.." && pwd)
+# shellcheck source=ops/prepare.sh
+. "$root/ops/prepare.sh"
+need python3 curl faketime
+
+binaries=$(cd "$root" && realpath -m "${CARGO_TARGET_DIR:-$cache/target}/release")
+for binary in jangbu jangbud jangbu-vouchers; do
+    [ -x "$binaries/$binary" ] || fail "$binary isn't built" "cargo build --release --workspace --bins"
+done
+
+unset "${!JANGBU_@}" BENCHMARK # never another cluster than this test's
+export PATH="$binaries:$PATH" PYTHONPATH=$root/services/publish/tests PYTHONDONTWRITEBYTECODE=1
+cd "$here"
+[ $# -gt 0 ] || exec python3 "$root/ops/cli/tests/migrate/parallel.py"
+[ "$1" != --benchmark ] || { export BENCHMARK=1 && shift; }
+exec python3 -m unittest --verbose "$@"

@@ -1,0 +1,316 @@
+"""The shops' side of the voucher service, on real processes. run.sh runs it; with --benchmark at full size, and with its time limits."""
+
+import csv
+import json
+import os
+import pty
+import re
+import shutil
+import signal
+import subprocess
+import tempfile
+import termios
+import time
+import unittest
+import urllib.request
+from collections import Counter
+from pathlib import Path
+
+from harness import PATIENCE_S, ROOT, Process, wait_for
+from scheme import Scheme, in_parallel, signed
+
+IS_BENCHMARK = "BENCHMARK" in os.environ
+FUNCTIONS = ["payment", "purchase", "inquiry", "paper"]
+FRIDAY, SATURDAY, MONDAY, TUESDAY, WEDNESDAY = (f"2025-03-{day:02}" for day in (7, 8, 10, 11, 12))
+
+
+def size(small, full):
+    return full if IS_BENCHMARK else small
+
+
+def timed(what, work, seconds_max=float("inf")):
+    """Only the benchmark prints and bounds a time."""
+    began = time.monotonic()
+    result = work()
+    if IS_BENCHMARK:
+        print(f"\n  {what}: {(seconds := time.monotonic() - began):.1f} s", end=" ", flush=True)
+        assert seconds <= seconds_max, f"{what} took more than {seconds_max} s"
+    return result
+
+
+def rows(file):
+    """The record, merchant and amount of each row of a payout file or an answer, without the total."""
+    return [(row["record"], int(row["merchant"]), int(row["amount"])) for row in list(csv.DictReader(file.splitlines()))[:-1]]
+
+
+class Paper(unittest.TestCase):
+    def test_each_note_is_paid_once_while_the_leader_and_an_instance_are_killed(self):
+        count, shops = size(300, 10_000), [1, 2, 3]
+        with Scheme() as scheme:
+            scheme.instances.append(scheme.serve())
+            scheme.sell(notes := scheme.print_notes(count, 10_000))
+            nodes = json.loads(scheme.jangbu("dev", "status"))["nodes"]
+            leader = next(node["pid"] for node in nodes if node["role"] == "Leader")
+            kills = {count: leader, 2 * count: scheme.instances[1].child.pid}
+
+            def offer(number):
+                if number in kills:
+                    os.kill(kills[number], signal.SIGKILL)
+                note, shop = notes[number // 3], shops[number % 3]
+                # The shops choose the same id, which must not pass for a retry.
+                return scheme.redeem(shop, note["short_code"] if shop == 3 else signed(note), number // 3 + 1, number)
+
+            scheme.retries = 0
+            responses = timed(f"{3 * count:,} offers of {count:,} notes", lambda: in_parallel(offer, range(3 * count), 48))
+            self.assertGreater(scheme.retries, 0)
+            outcomes = [response.get("reason", response["status"]) for response in responses]
+            for first in range(0, 3 * count, 3):
+                self.assertCountEqual(outcomes[first : first + 3], ["paid", "note_redeemed", "note_redeemed"], notes[first // 3])
+            told = [10_000 * outcomes[index::3].count("paid") for index in range(3)]
+            wait_for("each shop has what it was told", lambda: [int(scheme.balance(shop)["paper_unpaid"]) for shop in shops] == told)
+            report = scheme.audit()
+            self.assertEqual((report["owed_by_notes"], report["owed_to_merchants"]), ("0", str(10_000 * count)))
+
+    def test_notes_add_no_account_and_no_pending_transfer(self):
+        count = size(1_000, 100_000)
+        with Scheme(nodes=size(1, 3)) as scheme:
+
+            def usage():
+                quotas = json.loads(scheme.jangbu("quota", "show"))
+                return {quota["resource"]: quota["used"] for quota in quotas if quota["ledger"] == "all"}
+
+            # A new buyer would add a wallet.
+            in_parallel(lambda wallet: scheme.buy(wallet, 10_000), range(1, count // 100 + 1))
+            before, notes = usage(), scheme.print_notes(count, 5_000)
+            timed(f"selling {count:,} notes", lambda: scheme.sell(notes, each=100))
+            self.assertEqual(scheme.audit()["owed_by_notes"], str(5_000 * count))
+            self.assertGreater(before["accounts"], count // 100)
+            self.assertEqual(usage(), before | dict(pendings=0))
+
+
+class Outage(unittest.TestCase):
+    def shows(self, scheme, what, states, instance=0):
+        def is_shown():
+            status = scheme.status(instance)
+            return [status[function] for function in FUNCTIONS] == states
+
+        timed(f"the status shows {what}", lambda: wait_for(f"the status shows {what}", is_shown), 15)
+
+    def test_without_a_quorum_checks_are_answered_and_the_status_shows_the_outage_and_its_end(self):
+        with Scheme() as scheme:
+            notes = scheme.print_notes(size(100, 10_000), 10_000)
+            scheme.sell(notes[1:])
+            self.assertEqual(scheme.redeem(1, signed(notes[1]))["status"], "paid")
+
+            def nodes():
+                return json.loads(scheme.jangbu("dev", "status"))["nodes"]
+
+            wait_for("all nodes have applied it", lambda: len({node["applied_index"] for node in nodes()}) == 1)
+            wait_for("the status is ok", lambda: scheme.status()["paper"] == "ok")
+            for node in sorted(nodes(), key=lambda node: node["role"] != "Leader")[:2]:
+                os.kill(node["pid"], signal.SIGKILL)
+            self.shows(scheme, "the loss of the quorum", ["down", "down", "ok", "down"])
+
+            def check(note):
+                response = scheme.attempt("merchant:2", "POST /v1/notes/check", code=signed(note))
+                return response.get("reason", response["status"])
+
+            checked = timed(f"{len(notes):,} checks without a quorum", lambda: in_parallel(check, notes))
+            self.assertEqual(checked, ["unsold", "redeemed"] + ["valid"] * (len(notes) - 2))
+            redemption = scheme.attempt("merchant:2", "PUT /v1/redemptions/1", merchant="2", code=signed(notes[2]))
+            self.assertIn(redemption["http"], (503, 504))
+
+            scheme.jangbu("dev", "restart")
+            self.shows(scheme, "the recovery", ["ok"] * 4)
+            self.assertEqual(scheme.redeem(2, signed(notes[2]))["status"], "paid")
+
+    def test_an_instance_that_starts_without_the_ledger_serves_status_notice_and_pages(self):
+        with Scheme(nodes=1) as scheme:
+            scheme.jangbu("dev", "stop")
+            scheme.write("notice.toml", 'ko = "복구 중입니다."\nen = "We are working on it."\n')
+            scheme.instances.append(scheme.serve())
+            status = scheme.status(1)
+            self.assertEqual([status[function] for function in FUNCTIONS], ["down"] * 4)
+            self.assertEqual(status["notice"], dict(ko="복구 중입니다.", en="We are working on it."))
+            self.assertEqual(scheme.request(scheme.instances[1].addresses[0], "GET /merchant")[0], 200)
+            self.assertEqual(scheme.attempt("merchant:1", "GET /v1/merchants/1/balance", 1)["http"], 503)
+            self.shows(scheme, "the loss of all nodes", ["down"] * 4)
+
+            (scheme.directory / "notice.toml").unlink()
+            scheme.jangbu("dev", "start")
+            self.shows(scheme, "the first contact", ["ok"] * 4, instance=1)
+            self.assertIsNone(scheme.status(1)["notice"])
+            self.assertEqual(scheme.attempt("merchant:1", "GET /v1/merchants/1/balance", 1)["name"], "가게 1")
+
+
+class Settlement(unittest.TestCase):
+    def test_sales_are_paid_two_business_days_later_by_one_file_however_the_run_is_interrupted(self):
+        count, wallets, capped, frozen, indebted = size(600, 10_000), 32, 1, 2, 3
+        merchants = range(1, count + 1)
+        with Scheme(nodes=3, merchants=count, day=FRIDAY, paper_payout_cap=15_000) as scheme:
+
+            def parties(merchant):
+                return dict(wallet=str(merchant % wallets + 1), merchant=str(merchant))
+
+            def sell_everywhere(first_id, amount):
+                def pay(merchant):
+                    body = parties(merchant) | dict(amount=str(amount(merchant)))
+                    scheme.succeed(f"person:{body['wallet']}", f"PUT /v1/payments/{first_id + merchant}", **body)
+
+                in_parallel(pay, merchants)
+
+            in_parallel(lambda wallet: scheme.buy(wallet, 2_000_000), range(1, wallets + 1))
+            sell_everywhere(0, lambda merchant: 1_000 + merchant % 100)
+            with_paper = [capped, capped, *merchants[9::10]]
+            scheme.sell(notes := scheme.print_notes(len(with_paper), 10_000))
+            in_parallel(lambda pair: scheme.redeem(pair[0], signed(pair[1])), zip(with_paper, notes))
+            scheme.write("frozen", f"{frozen}\n")
+            (ids,) = csv.DictReader(scheme.vouchers("ids", "--merchants", "frozen", role="reader").stdout.splitlines())
+            scheme.jangbu("account", "freeze", ids["account_id"], "--against", ids["debt_account_id"])
+
+            scheme.advance_to(MONDAY)
+            sell_everywhere(count, lambda _: 500)
+            self.assertEqual(rows(scheme.vouchers("settle").stdout), [])
+            self.assertEqual(scheme.balance(4)["next_payout"], dict(day=TUESDAY, amount="1004"))
+
+            scheme.advance_to(TUESDAY)
+            self.kill_after_first_batch(scheme, lambda: scheme.balance(4)["unpaid"] == "500")
+            self.assertEqual(scheme.balance(count)["unpaid"], "1500")
+            file, other = in_parallel(lambda _: scheme.vouchers("settle").stdout, range(2))
+            self.assertEqual(other, file)
+            due = [(merchant, 1_000 + merchant % 100) for merchant in merchants if merchant != frozen]
+            due += [(capped, 15_000)] + [(merchant, 10_000) for merchant in with_paper[2:]]
+            self.assertEqual(Counter(rows(file)), Counter(("payout", *payout) for payout in due))
+            self.assertEqual(scheme.vouchers("settle").stdout, file)
+
+            cancel = f"POST /v1/payments/{indebted}/cancel"
+            self.assertEqual(scheme.call(f"merchant:{indebted}", cancel, **parties(indebted))["reason"], "merchant_balance")
+            scheme.succeed("operator", cancel, **parties(indebted))
+
+            before = scheme.audit()
+            scheme.write("answer.csv", answer := scheme.answer(file, refuse_percent=10))
+            rejected = [amount for record, _, amount in rows(answer) if record == "rejected"]
+            self.assertTrue(rejected)
+            booked = timed(f"booking {len(due):,} answers", lambda: scheme.vouchers("settle", "--result", "answer.csv").stdout)
+            self.assertEqual(json.loads(booked), dict(paid=len(due) - len(rejected), rejected=len(rejected), booked_before=0))
+            self.assertEqual(json.loads(scheme.vouchers("settle", "--result", "answer.csv").stdout)["booked_before"], len(due))
+            report = scheme.audit()
+            self.assertEqual((report["owed_by_payouts"], report["debts_of_merchants"]), ("0", "1003"))
+            self.assertEqual(int(report["owed_to_merchants"]), int(before["owed_to_merchants"]) + sum(rejected))
+
+            # Monday's sales. The cap is used up, the debt takes all, and what was rejected is due on Thursday.
+            scheme.advance_to(WEDNESDAY)
+            next_file = timed(f"settling {count:,} merchants", lambda: scheme.vouchers("settle").stdout, 30)
+            self.assertEqual(rows(next_file), [("payout", merchant, 500) for merchant in merchants if merchant not in (frozen, indebted)])
+            self.assertEqual(scheme.vouchers("settle", "--day", TUESDAY).stdout, file)
+            self.assertEqual(scheme.audit()["debts_of_merchants"], "503")
+
+    def kill_after_first_batch(self, scheme, is_paid):
+        """On a terminal whose output is suspended, the run blocks at its first line of progress."""
+        controller, terminal = pty.openpty()
+        termios.tcflow(terminal, termios.TCOOFF)
+        with subprocess.Popen(["jangbu-vouchers", "settle", *scheme.options()], cwd=scheme.directory, stderr=terminal) as run:
+            try:
+                wait_for("the first batch is paid", is_paid)
+            finally:
+                run.kill()
+                os.close(controller)
+                os.close(terminal)
+
+
+class Commands(unittest.TestCase):
+    def test_bad_input_is_refused_with_its_exit_code_and_cause(self):
+        with Scheme(nodes=1, day=FRIDAY, settlement_days=0) as scheme:
+
+            def refused(code, cause, *words, run=scheme.vouchers, **credentials):
+                with self.subTest(words=words):
+                    self.assertRegex(run(*words, code=code, **credentials).stderr, cause)
+
+            def refused_print(cause, **changes):
+                options = dict(terms="terms.toml", key="sign.key", url="https://a.example", series="A", amount=1, count=2) | changes
+                words = [f"--{name}={value}" for name, value in options.items()]
+                refused(2, cause, "paper", "print", "--secret-file", "secret", *words, run=scheme.run)
+
+            def refused_answer(code, cause, text):
+                scheme.write("bad.csv", text)
+                refused(code, cause, "settle", "--result", "bad.csv")
+
+            scheme.run("paper", "new-key", "other.key")
+            refused(1, "sign.key: File exists", "paper", "new-key", "sign.key", run=scheme.run)
+            refused_print("paper_keys", key="other.key")
+            refused_print("missing.key can't be read", key="missing.key")
+            refused_print("--url", url="https://a.example/shop")
+            refused_print("a series is", series="a")
+            refused_print("amount above 0", amount=0)
+            refused_print("at most 7 digits", first=9_999_999)
+            refused_print("--count", count=0)
+            refused_print("merchants: .*TOML", terms="merchants")
+
+            scheme.write("bad", "4\nfive\n")
+            refused(2, "bad: line 2", "setup", "--merchants", "bad")
+            scheme.write("bad", "1,Another name\n")
+            refused(7, "merchant 1 is open with another name", "setup", "--merchants", "bad")
+            scheme.write("bad", 'ko = "영어가 없습니다."\n')
+            refused(2, "missing field `en`", "serve", "--dev", "--listen", "127.0.0.1:0", "--notice-file", "bad")
+
+            scheme.sell(notes := scheme.print_notes(2, 10_000))
+            scheme.redeem(1, signed(notes[0]))
+            refused(2, "a serial looks like", "paper", "cancel", "A-17")
+            cancelled = scheme.vouchers("paper", "cancel", *(note["serial"] for note in notes), code=7).stdout
+            self.assertEqual(cancelled, "serial,status\nA-10000-0000001,redeemed\nA-10000-0000002,cancelled\n")
+
+            refused(2, "must be a date", "settle", "--day", "2025-02-30")
+            refused(7, "hasn't begun", "settle", "--day", SATURDAY)
+            refused(7, "nothing was settled on 2025-03-06", "settle", "--day", "2025-03-06")
+            refused(7, "another secret", "settle", secret="gateway")
+            refused(5, "reader", "settle", role="reader")
+            file = scheme.vouchers("settle").stdout
+            answer = scheme.answer(file)
+            refused_answer(2, "line 2: the last line must be the total", answer[: answer.index("total")])
+            refused_answer(2, "line 3: the rows add up to", answer.replace(",10000", ",20000", 1))
+            refused_answer(7, "line 2: no payout .*nothing was booked", answer.replace(",10000", ",20000"))
+            refused_answer(7, "line 2: record must be paid or rejected", file)
+            # The bank has paid, and the ledger doesn't know yet.
+            self.assertIn("the bank has", scheme.vouchers("audit", "--bank", scheme.bank, code=3).stdout)
+            scheme.write("answer.csv", answer)
+            scheme.vouchers("settle", "--result", "answer.csv")
+            refused_answer(7, "line 2: the opposite answer", answer.replace("paid", "rejected"))
+            scheme.audit()
+
+            scheme.jangbu("dev", "stop")
+            refused(4, "nothing was done", "settle", "--timeout-ms", 300)
+
+    def test_the_demo_serves_its_sample_data_and_leaves_nothing_behind(self):
+        directory = Path(tempfile.mkdtemp())
+        self.addCleanup(shutil.rmtree, directory)
+        (data := directory / "data").mkdir()
+        environment = os.environ | dict(TMPDIR=str(data))
+        # A shell can't trap a signal that it inherits as ignored, as from a background job.
+        demo = Process(directory, ["env", "--default-signal=INT", ROOT / "services/vouchers/demo.sh", "--built"], environment)
+        self.addCleanup(lambda: (demo.child.terminate(), demo.child.wait(PATIENCE_S)))
+        wait_for("the demo has started", lambda: demo.check_running() or "Ctrl-C stops" in demo.output())
+        text, direct = demo.output(), urllib.request.build_opener(urllib.request.ProxyHandler({}))
+
+        pages = re.findall(r"page +(http\S+)", text)
+        self.assertEqual([b"<body data-dev>" in direct.open(page).read() for page in pages], [True, True])
+        notes = re.findall(r"^  (\w+) +(\S+) +http\S+#(\S+)$", text, re.M)
+        self.assertEqual({status for status, *_ in notes}, {"valid", "redeemed", "unsold"})
+        for status, *codes in notes:
+            for code in codes:
+                headers = {"voucher-actor": "merchant:12", "content-type": "application/json"}
+                check = urllib.request.Request(f"{pages[0]}v1/notes/check", json.dumps(dict(code=code)).encode(), headers)
+                self.assertEqual(json.load(direct.open(check))["status"], status)
+
+        suggestions = re.search(r"another bash:\n(.*?)\n\n", text, re.S)[1]
+        script = f"{suggestions}\njangbu dev status -o json"
+        tried = subprocess.run(["bash", "-ec", script], capture_output=True, text=True, timeout=PATIENCE_S)
+        self.assertEqual(tried.returncode, 0, tried.stderr)
+        self.assertIn('"paid":4', tried.stdout)
+        pids = re.findall(r'"pid": (\d+)', tried.stdout)
+        self.assertEqual(len(pids), 3)
+
+        os.killpg(demo.child.pid, signal.SIGINT)
+        demo.finish(130)
+        self.assertEqual(list(data.iterdir()), [])
+        self.assertRaises(ProcessLookupError, os.killpg, demo.child.pid, 0)
+        self.assertEqual([pid for pid in pids if os.path.exists(f"/proc/{pid}/exe")], [])

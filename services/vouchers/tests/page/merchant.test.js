@@ -1,0 +1,214 @@
+/** The page of a shop: paper notes with the service, without it and without a quorum; sales and cancels. Started by run.sh. */
+
+import assert from "node:assert/strict";
+import { writeFileSync } from "node:fs";
+import { test } from "node:test";
+
+import { DEADLINE_MS, SHOPS, admin, bank, dev, expect, file, inspect, jangbu, ledger, service, signedIn, succeed, withoutService } from "./service.js";
+
+/** The time within which the status must show an outage. */
+const OUTAGE_MS = 15_000;
+const timeout = 3 * DEADLINE_MS;
+let next = 1;
+
+/** Prints notes of 10,000 won, and sells them. */
+async function sell(count) {
+  const options = ["--terms", file("terms.toml"), "--secret-file", file("secret"), "--key", file("sign.key"), "--url", `http://${service.address}`];
+  const csv = succeed(["paper", "print", ...options, "--series", "2026-A", "--amount", "10000", "--first", `${next}`, "--count", `${count}`]);
+  const notes = csv.trim().split("\n").slice(1).map((row) => row.split(",")).map(([serial, , short, url]) => ({ serial, short, url, code: url.split("#")[1] }));
+  await expect(201, "operator", `PUT /v1/paper-sales/${next}`, { wallet: `${next}`, serials: notes.map(({ serial }) => serial) });
+  next += count;
+  return notes;
+}
+
+const statusOf = async ({ code }) => (await expect(200, "merchant:12", "POST /v1/notes/check", { code })).status;
+
+/** A shop's telephone that is ready for an outage: it has the terms, and the service worker has the files. */
+async function till(locale, merchant) {
+  const phone = await signedIn(locale, `merchant:${merchant}`);
+  await phone.shows("balance", /\d/);
+  await phone.page.locator("#working").waitFor();
+  await phone.page.waitForFunction(() => localStorage.terms);
+  await phone.page.evaluate(() => navigator.serviceWorker.ready.then(() => {}));
+  return phone;
+}
+
+/** Opens a note's QR code, and waits for the verdict on that note. */
+async function scan({ page, shows }, { url, serial }, title, text = "") {
+  await page.goto(url);
+  await shows("verdict", new RegExp(`${title}.*${serial}.*${text}`));
+}
+
+async function acceptProvisionally(phone, note) {
+  await scan(phone, note, "Genuine, not confirmed");
+  await phone.tap("verdict", "Accept provisionally");
+  await phone.shows("queue", note.serial);
+}
+
+for (const [locale, valid, redeem, redeemed, used] of [
+  ["ko-KR", "유효", "10,000원 사용 처리", "사용 처리되었습니다", "이 가맹점에서 이미 사용"],
+  ["en-US", "Valid, not redeemed", "Redeem ₩10,000", "Redeemed", "already used in this shop"],
+]) {
+  test(`a scan only checks a note, and the till's button redeems it once (${locale})`, { timeout }, async () => {
+    const [scanned, typed] = await sell(2);
+    const { page, tap, submit, shows, end } = await signedIn(locale, "merchant:12", `/merchant#${scanned.code}`);
+    await shows("verdict", valid);
+    assert.equal(page.url(), `http://${service.address}/merchant`, "the code leaves the address bar");
+    assert.equal(await statusOf(scanned), "valid");
+    await shows("number", SHOPS[12]);
+    await inspect(page, `merchant-valid-${locale}`);
+    await tap("verdict", redeem);
+    await shows("verdict .well", redeemed);
+    await submit("note", { code: scanned.url });
+    await shows("verdict .bad", used);
+    await submit("note", { code: typed.short.toLowerCase().replace(".", " ") });
+    await shows("verdict .well", typed.serial);
+    assert.deepEqual([await statusOf(scanned), await statusOf(typed)], ["redeemed", "redeemed"]);
+    await shows("history", /10,000.*10,000/);
+    await inspect(page, `merchant-${locale}`);
+    await end();
+  });
+}
+
+test("without the service, genuine notes are queued up to the cap, and of two copies one is paid", { timeout }, async () => {
+  const [paid, copied, second, third, excess] = await sell(5);
+  const [shop, rival] = await Promise.all([till("en-US", 13), till("en-US", 14)]);
+  // A load with the service replaces the files of an older version.
+  await shop.page.evaluate(async () => (await caches.open("pages")).put("/merchant.js", new Response("")));
+  await shop.page.reload();
+  await shop.shows("number", SHOPS[13]);
+  await shop.submit("note", { code: paid.code });
+  await shop.shows("verdict", "Redeemed");
+
+  await withoutService(async () => {
+    await shop.page.reload();
+    await shop.shows("status", "can’t be reached");
+    const cached = await shop.page.evaluate(async () => (await (await caches.open("pages")).keys()).map(({ url }) => url));
+    assert.deepEqual(cached.filter((url) => /v1|#/.test(url)), []);
+    const alter = (from, to) => ({ url: copied.url.replace(from, to), serial: copied.serial.replace(from, to) });
+    await scan(shop, alter("-10000-", "-20000-"), "Don’t accept", "isn’t genuine");
+    await scan(shop, paid, "Don’t accept", "already redeemed in this shop");
+    // Another spelling of the same signature, which the service would refuse later.
+    await scan(shop, alter(/[AQgw]$/, (last) => String.fromCharCode(last.charCodeAt(0) + 1)), "Don’t accept", "isn’t genuine");
+    await shop.submit("note", { code: copied.short });
+    await shop.shows("verdict", "short code can’t be verified");
+    await shop.submit("note", { code: copied.code });
+    await shop.shows("verdict", "Genuine, not confirmed");
+    assert.ok(await shop.page.locator("#waiting").isHidden(), "nothing is queued without the shop's tap");
+
+    await acceptProvisionally(shop, copied);
+    await scan(shop, copied, "Already taken");
+    // A camera opens each code in a new tab.
+    const tab = await shop.openTab("/merchant");
+    await acceptProvisionally(tab, second);
+    await tab.page.close();
+    await scan(shop, third, "Genuine, not confirmed");
+    await inspect(shop.page, "merchant-offline");
+    await shop.tap("verdict", "Accept provisionally");
+    await shop.page.reload();
+    await shop.shows("allowance", "₩30,000 of ₩30,000");
+    await scan(shop, excess, "Don’t accept", "exceed the limit");
+    await acceptProvisionally(rival, copied);
+    // So that the first shop is first.
+    await rival.page.goto("about:blank");
+  });
+
+  await shop.comeBack();
+  await shop.shows("results", "Confirmed and paid: ₩30,000");
+  await shop.shows("balance", "40,000");
+  assert.equal(await statusOf(excess), "valid");
+  await rival.page.goto(`http://${service.address}/merchant`);
+  const told = /Not paid: ₩10,000.*already used in another shop, on .*\d:\d\d/;
+  await rival.shows("results", told);
+  await rival.page.reload();
+  await rival.shows("results", told);
+  await rival.shows("balance", "₩0");
+  await inspect(rival.page, "merchant-refused");
+  await rival.tap("results", "Dismiss");
+  await rival.page.locator("#results:empty").waitFor({ state: "attached" });
+  await Promise.all([shop.end(), rival.end()]);
+});
+
+test("a redemption whose response is lost is neither refused nor forgotten, nor sent for another shop", { timeout }, async () => {
+  const [note] = await sell(1);
+  const { page, submit, shows, comeBack, end } = await till("en-US", 12);
+  // What was definitely not done isn't sent again: the shop may have handed the note back.
+  await page.route("**/v1/redemptions/*", (route) => route.fulfill({ status: 503, json: { done: "no" } }));
+  await submit("note", { code: note.code });
+  await shows("verdict", "Genuine, not confirmed");
+  assert.ok(await page.locator("#waiting").isHidden());
+
+  await page.route("**/v1/redemptions/*", async (route) => {
+    await route.fetch();
+    await route.abort();
+  });
+  await submit("note", { code: note.short });
+  await shows("verdict", "Outcome not known yet");
+  assert.equal(await statusOf(note), "redeemed");
+  const signIn = async (merchant) => {
+    await page.setExtraHTTPHeaders({ "voucher-actor": `merchant:${merchant}` });
+    await page.reload();
+    await shows("number", SHOPS[merchant]);
+  };
+  await signIn(13);
+  assert.ok(await page.locator("#waiting").isHidden());
+  await signIn(12);
+  await shows("queue", note.serial);
+  await page.unrouteAll({ behavior: "wait" });
+  await comeBack();
+  await shows("results", "Confirmed and paid: ₩10,000");
+  await end();
+});
+
+test("a shop cancels a payment, and is told why it can't after a payout or while it is frozen", { timeout }, async () => {
+  const pay = (id, amount) => expect(201, "person:900", `PUT /v1/payments/${id}`, { wallet: "900", merchant: "14", amount });
+  await expect(201, "person:900", "PUT /v1/purchases/1", { wallet: "900", amount: "50000" });
+  await pay(2, "7000");
+  succeed(["settle", ...ledger("writer")]);
+  await pay(3, "3000");
+  const { page, tap, confirm, shows, end } = await signedIn("en-US", "merchant:14");
+  const cancel = () => tap("history", "Cancel").then(confirm);
+  await shows("balance", "3,000");
+  await cancel();
+  await shows("outcome", "Cancelled: ₩3,000");
+  await shows("history", "Payment returned");
+  await cancel();
+  await shows("outcome", /Not cancelled: ₩7,000.*exceeds.*Ask the operator/);
+  await expect(200, "operator", "POST /v1/payments/2/cancel", { wallet: "900", merchant: "14" });
+
+  await pay(4, "2000");
+  const [account, against] = succeed(["ids", ...ledger("reader"), "--merchants", "-"], "14\n13\n").split("\n").slice(1).map((row) => row.split(",")[1]);
+  jangbu("account", "freeze", account, "--against", against, ...admin);
+  await page.reload();
+  await shows("figures", "Debt, deducted from payouts₩7,000");
+  await shows("frozen", "frozen");
+  await cancel();
+  await shows("outcome", /Not cancelled: ₩2,000.*frozen/);
+  await page.locator("#ask input").fill("4500");
+  await shows("link", `http://${service.address}/?merchant=14&amount=4500`);
+  await inspect(page, "merchant-frozen");
+  await end();
+});
+
+test("without a quorum both pages show the outage and the notice, and a note waits for recovery", { timeout }, async () => {
+  const [note] = await sell(1);
+  const [shop, person] = await Promise.all([till("en-US", 12), signedIn("ko-KR", "person:900")]);
+  dev("kill", "leader");
+  dev("kill", "leader");
+  writeFileSync(file("notice.toml"), 'ko = "오후 3시에 복구될 예정입니다."\nen = "We expect to be back at 3 pm."\n');
+  await Promise.all([shop.shows("status", "Paper vouchers: down. Scan", OUTAGE_MS), person.shows("status", "결제 중단", OUTAGE_MS)]);
+  await shop.shows("status", "back at 3 pm");
+  await person.shows("status", "오후 3시");
+  await acceptProvisionally(shop, note);
+  await inspect(shop.page, "merchant-no-quorum");
+  await shop.page.locator("#language").click();
+  await shop.shows("verdict", "임시 접수했습니다");
+  dev("restart");
+  await shop.shows("results", "확정되었습니다: 10,000원");
+  await person.page.locator("#working").waitFor();
+  await Promise.all([shop.end(), person.end()]);
+});
+
+test("the audit finds every rule kept, and the bank agrees", () => {
+  assert.deepEqual(JSON.parse(succeed(["audit", ...ledger("reader"), "--bank", bank.address])).breaches, []);
+});
