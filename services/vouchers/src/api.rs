@@ -60,7 +60,7 @@ use crate::{
     problem::Problem,
     service::{Failure, Made, Payment, PaymentKey, PaymentState, Purchase, Receipt, Vouchers},
     statement::{Aged, History, Voucher},
-    status::{Function, Probes, Status},
+    status::{Function, Outcome, Probes, Status},
     terms::{Day, Form},
 };
 
@@ -103,18 +103,19 @@ impl Api {
     ) -> Result<T, Problem> {
         self.secret_checked.get().ok_or_else(Problem::starting)?;
         let Ok(_permit) = permits.try_acquire() else {
-            self.status.record(function, false);
+            self.status.record(function, Outcome::Failed);
             return Err(Problem::overloaded());
         };
         let result = work.await;
-        match &result {
-            Ok(_) => self.status.record(function, true),
-            Err(Failure::Ledger(ClientError::InvalidRequest(_))) => {}
+        let outcome = match &result {
+            Ok(_) => Outcome::Worked,
+            Err(Failure::Ledger(ClientError::InvalidRequest(_))) => Outcome::Refused,
             Err(Failure::Ledger(_) | Failure::Bank(_) | Failure::PartlyDone(_) | Failure::Unexpected(_)) => {
-                self.status.record(function, false);
+                Outcome::Failed
             }
-            Err(_) => {}
-        }
+            Err(_) => Outcome::Refused,
+        };
+        self.status.record(function, outcome);
         Ok(result?)
     }
 

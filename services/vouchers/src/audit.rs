@@ -132,7 +132,7 @@ impl<'a> Audit<'a> {
     fn check(&mut self, transfer: &Transfer) -> Checked {
         // It moves no money. If a wallet's limit is drawn on, the payment is the breach.
         if transfer.flags.intersects(TransferFlags::CONTROL) {
-            let is_own = Kind::of(transfer.debit_account_id) == Some(Kind::Own);
+            let is_own = matches!(Kind::of(transfer.debit_account_id), Some(Kind::Own | Kind::MerchantDebt));
             rule(!is_own, "a control transfer acts on one of the service's own accounts")?;
             return rule(!is_wallet(transfer.credit_account_id), "a control transfer credits a wallet");
         }

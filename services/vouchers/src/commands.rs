@@ -20,7 +20,7 @@ use crate::{Cluster, Error, Files, new_secret, parse};
 
 #[derive(Subcommand)]
 #[command(after_help = "Examples:
-  jangbu-vouchers paper new-key sign.key          # add what it prints to paper_keys in the terms
+  jangbu-vouchers paper new-key sign.key          # add what it prints to terms.toml: paper_keys = [\"…\"]
   jangbu-vouchers paper print --terms terms.toml --key sign.key --url https://vouchers.example \\
     --series 2026-A --amount 10000 --count 10000 > notes.csv
   jangbu-vouchers paper cancel --terms terms.toml 2026-A-10000-0000017
@@ -34,10 +34,14 @@ pub(crate) enum Paper {
     /// Prints notes as CSV, for the printer. Needs no cluster, and records nothing: a note is worthless until it is sold.
     /// From then on its codes are money.
     Print(Print),
-    /// Cancels stolen notes, sold or not, for ever. The money of a sold one goes to the budget. Exit code 7 if one was redeemed.
+    /// Cancels stolen notes for ever. The money of a sold one goes to the budget. Exit code 7 if one was redeemed.
     Cancel {
         #[command(flatten)]
         cluster: Cluster,
+        /// Also cancels notes that were never sold, such as stolen stock. Without it they are taken for mistyped serials, and
+        /// nothing is cancelled.
+        #[arg(long)]
+        unsold: bool,
         #[arg(required = true)]
         serials: Vec<Serial>,
     },
@@ -98,12 +102,21 @@ impl Paper {
                 writeln!(output, "{}", parse(&file, SigningKey::parse)?.public_key())?;
             }
             Paper::Print(print) => print.run()?,
-            Paper::Cancel { cluster, serials } => {
+            Paper::Cancel { cluster, unsold, serials } => {
                 let (vouchers, mut redeemed_count) = (cluster.checked().await?, 0);
-                writeln!(output, "serial,status")?;
+                for serial in serials.iter().filter(|_| !unsold) {
+                    if vouchers.read_note(*serial).await?.state == NoteState::Unsold {
+                        let message = format!("note {serial} was never sold, and nothing was cancelled");
+                        return Err(Failure::new(Kind::Conflict, message)
+                            .advise("check the serial; for stolen stock, pass --unsold")
+                            .into());
+                    }
+                }
+                writeln!(output, "serial,status,was_sold")?;
                 for serial in serials {
                     let state = vouchers.cancel_note(serial).await.map_err(unfinished)?;
-                    writeln!(output, "{serial},{}", state.name())?;
+                    let was_sold = vouchers.read_note(serial).await.map_err(unfinished)?.valid_until.is_some();
+                    writeln!(output, "{serial},{},{was_sold}", state.name())?;
                     redeemed_count += usize::from(state == NoteState::Redeemed);
                 }
                 if redeemed_count > 0 {

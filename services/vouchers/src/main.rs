@@ -30,7 +30,7 @@ use jangbu_vouchers::{
     opening::Import,
     recovery::ABANDONED_AFTER,
     secret::Secret,
-    service::{Failure, PURCHASES_MAX, Vouchers},
+    service::{Failure, PURCHASES_MAX, Shop, Vouchers},
     status::{Notice, ROUND, Status},
     terms::Scheme,
 };
@@ -75,7 +75,8 @@ enum Command {
     Setup {
         #[command(flatten)]
         cluster: Cluster,
-        /// A file with a merchant on each line, as `12` or `12,Name of the shop`; `-`: standard input. A name can't be changed.
+        /// A file with a merchant on each line, as `12`, `12,Name of the shop`, or with the number of its trade `12/5,Name`;
+        /// `-`: standard input. Name and trade can't be changed.
         #[arg(long)]
         merchants: Option<PathBuf>,
     },
@@ -475,9 +476,14 @@ fn numbers(path: &Path) -> Result<Vec<u128>, Error> {
     lines(path, parse_number)
 }
 
-fn merchant(line: &str) -> Result<(u128, Text), String> {
+fn merchant(line: &str) -> Result<Shop, String> {
     let (number, name) = line.split_once(',').unwrap_or((line, ""));
-    Ok((parse_number(number)?, Text::new("", name.trim()).map_err(|invalid| format!("the name {}", invalid.reason))?))
+    let (number, trade) = number.split_once('/').unwrap_or((number, "0"));
+    Ok(Shop {
+        number: parse_number(number)?,
+        trade: trade.parse().map_err(|_| "the trade must be a number below 2^32")?,
+        name: Text::new("", name.trim()).map_err(|invalid| format!("the name {}", invalid.reason))?,
+    })
 }
 
 fn lines<T>(path: &Path, item: fn(&str) -> Result<T, String>) -> Result<Vec<T>, Error> {

@@ -34,6 +34,7 @@ pub use paper::{Note, NoteState};
 pub use payments::{Payment, PaymentKey, PaymentState, Receipt};
 pub use purchases::{Purchase, Refunded};
 pub use settlement::Booked;
+pub use setup::Shop;
 
 use jangbu_client::{
     Account, AccountFilter, AccountFilterFlags, AccountFlags, AccountId, ClientError, Clock, CreateAccountStatus,
@@ -286,10 +287,14 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
     async fn open_accounts(&self, accounts: &[Account]) -> Result<(), Failure> {
         let statuses = self.ledger.create_accounts(accounts).await?;
         for (account, status) in accounts.iter().zip(statuses) {
-            if status == CreateAccountStatus::ExistsWithDifferentText {
+            if matches!(
+                status,
+                CreateAccountStatus::ExistsWithDifferentText | CreateAccountStatus::ExistsWithDifferentUserData32
+            ) && Kind::of(account.id) != Some(Kind::Wallet)
+            {
                 let number = account.user_data_128;
                 return Err(Failure::Declined(format!(
-                    "merchant {number} is open with another name, which can't be changed"
+                    "merchant {number} is open with another name or trade, which can't be changed"
                 )));
             }
             if !matches!(status, CreateAccountStatus::Created | CreateAccountStatus::Exists) {

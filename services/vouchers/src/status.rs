@@ -1,7 +1,7 @@
 //! Whether each function of the service works on this instance, and the operator's notice.
 //!
 //! Time is cut into rounds. A round's verdict rests on the results of the callers' requests in it, and on one probe, so that an outage
-//! shows without traffic too. A refusal by the rules counts neither way: any caller can cause one.
+//! shows without traffic too. Any caller can cause a refusal without the ledger, so refusals count as work only if the probe succeeds.
 //!
 //! Invariants
 //! * Reading the status asks neither the ledger nor the bank.
@@ -36,6 +36,14 @@ pub enum State {
     /// At least nine tenths fail.
     #[default]
     Down,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub enum Outcome {
+    Worked,
+    /// By the rules.
+    Refused,
+    Failed,
 }
 
 /// What the operator tells people.
@@ -80,15 +88,19 @@ struct Rounds {
 
 #[derive(Clone, Copy, Default)]
 struct Results {
-    all: u64,
+    worked: u64,
+    refused: u64,
     failed: u64,
 }
 
 impl Status {
-    pub fn record(&self, function: Function, has_worked: bool) {
+    pub fn record(&self, function: Function, outcome: Outcome) {
         let results = &mut self.lock().results[function as usize];
-        results.all += 1;
-        results.failed += u64::from(!has_worked);
+        match outcome {
+            Outcome::Worked => results.worked += 1,
+            Outcome::Refused => results.refused += 1,
+            Outcome::Failed => results.failed += 1,
+        }
     }
 
     pub fn end_round(&self, Probes { quorum, replica, bank }: Probes) {
@@ -116,7 +128,8 @@ impl Status {
 
 impl Results {
     fn state(self, has_probe_worked: bool) -> State {
-        let (all, failed) = (self.all + 1, self.failed + u64::from(!has_probe_worked));
+        let failed = self.failed + u64::from(!has_probe_worked);
+        let all = failed + self.worked + if has_probe_worked { self.refused + 1 } else { 0 };
         match 10 * failed {
             tenths if tenths >= 9 * all => State::Down,
             tenths if tenths > all || !has_probe_worked => State::Degraded,
@@ -129,9 +142,9 @@ impl Results {
 mod tests {
     use super::{State::*, *};
 
-    fn round(status: &Status, payments: [u32; 2], probes: Probes) -> [State; 4] {
-        for (count, has_worked) in payments.into_iter().zip([true, false]) {
-            (0..count).for_each(|_| status.record(Function::Payment, has_worked));
+    fn round(status: &Status, payments: [u32; 3], probes: Probes) -> [State; 4] {
+        for (count, outcome) in payments.into_iter().zip([Outcome::Worked, Outcome::Failed, Outcome::Refused]) {
+            (0..count).for_each(|_| status.record(Function::Payment, outcome));
         }
         status.end_round(probes);
         let report = status.report();
@@ -142,11 +155,12 @@ mod tests {
     fn a_verdict_rests_on_the_results_and_the_probes_of_one_round() {
         let (status, healthy) = (Status::default(), Probes { quorum: true, replica: true, bank: true });
         assert_eq!(status.report().payment, Down);
-        assert_eq!(round(&status, [95, 5], healthy), [Ok; 4]);
-        assert_eq!(round(&status, [50, 50], healthy), [Degraded, Ok, Ok, Ok]);
-        assert_eq!(round(&status, [0, 50], healthy), [Down, Ok, Ok, Ok]);
-        assert_eq!(round(&status, [0, 0], Probes { bank: false, ..healthy }), [Ok, Down, Ok, Ok]);
-        assert_eq!(round(&status, [99, 0], Probes { quorum: false, ..healthy }), [Degraded, Down, Ok, Down]);
-        assert_eq!(round(&status, [0, 0], Probes::default()), [Down; 4]);
+        assert_eq!(round(&status, [95, 5, 0], healthy), [Ok; 4]);
+        assert_eq!(round(&status, [50, 50, 0], healthy), [Degraded, Ok, Ok, Ok]);
+        assert_eq!(round(&status, [0, 50, 0], healthy), [Down, Ok, Ok, Ok]);
+        assert_eq!(round(&status, [0, 0, 0], Probes { bank: false, ..healthy }), [Ok, Down, Ok, Ok]);
+        assert_eq!(round(&status, [99, 0, 0], Probes { quorum: false, ..healthy }), [Degraded, Down, Ok, Down]);
+        assert_eq!(round(&status, [0, 50, 950], healthy), [Ok; 4], "few of a flood of forgeries are shed");
+        assert_eq!(round(&status, [0, 0, 950], Probes::default()), [Down; 4]);
     }
 }

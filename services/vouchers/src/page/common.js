@@ -183,12 +183,12 @@ export function refresh() {
   }).catch(reportError))
 }
 
-/** Shows the history. `describe` returns a line's title, its details and perhaps a button. */
+/** Shows the history. `describe` returns a line's title, its details and perhaps buttons. */
 export function drawHistory(describe) {
   const { transactions, has_more } = account.history ?? {}
   const lines = transactions?.map((line) => {
     const [title, detail, action] = describe(line)
-    const amount = line.amount.startsWith('-') ? h('span.amount', won(line.amount)) : h('span.amount.in', `+${won(line.amount)}`)
+    const amount = line.amount.startsWith('-') || line.kind === 'held' ? h('span.amount', won(line.amount)) : h('span.amount.in', `+${won(line.amount)}`)
     return h('li', h('div', title, h('small', time(line.at)), detail && h('small', detail)), action, amount)
   })
   fill('history', lines, lines?.length === 0 && remark(t('내역이 없습니다', 'Nothing yet')), has_more && remark(t('이전 내역은 표시되지 않습니다', 'Older transactions aren’t shown')))

@@ -1,4 +1,4 @@
-// The page of a shop: accepts paper notes, also without a network; shows sales and payouts; cancels payments.
+// The page of a shop: accepts paper notes, also without a network; shows sales and payouts; captures and cancels payments.
 //
 // A note's QR code is this page's address with `#CODE`. Opening it only checks the note: it takes a tap to redeem.
 //
@@ -8,6 +8,7 @@
 //
 // Invariants
 // * A redemption is stored with its id before it is sent, under a key of its own, so that tabs don't overwrite each other's.
+// * The status never keeps a shop from trying a redemption: a flood of requests can turn it to `down`.
 // * One that is provisional, or may have been done, is repeated until its outcome is known.
 // * Only a note with a valid signature, of which nothing bad is known, is accepted provisionally, and only up to `offline_cap`.
 //   The signature proves the print, not that the note is sold or unspent: a photocopy passes.
@@ -55,7 +56,8 @@ async function verify({ serial, proof }) {
 }
 
 const check = (code) => call('POST', '/v1/notes/check', { code }, TILL_MS)
-const isPaperDown = () => service.status === null || service.status?.paper === 'down' || !navigator.onLine
+/** A redemption sent now would get no response, and stay in doubt. */
+const isUnreachable = () => service.status === null || !navigator.onLine
 
 /** Shows a note, and checks or redeems it. */
 async function present(text, action) {
@@ -65,7 +67,7 @@ async function present(text, action) {
   shown.key = unfinished().find(({ serial }) => serial === shown.serial)?.key
   shown.isRepeated = Boolean(shown.key)
   show()
-  if (action === 'redeem' && !shown.key && !isPaperDown()) {
+  if (action === 'redeem' && !shown.key) {
     shown.key = store(shown)
     draw()
     shown.failure = await send(shown.key, TILL_MS)
@@ -82,9 +84,14 @@ async function present(text, action) {
 function presentFragment() {
   if (!location.hash) return
   // A code is money: it stays out of the address bar, and of what is shared from it.
-  note = { fragment: location.hash }
+  const fragment = location.hash
   history.replaceState(null, '', location.pathname)
-  if (user.number) present(note.fragment)
+  // Any site can open a link, and wrong short codes use up the shop's attempts.
+  const { code, proof } = parse(fragment)
+  const isShort = proof?.length === 8
+  note = isShort ? undefined : { fragment }
+  if (isShort) find('note').elements.code.value = code
+  if (user.number) isShort ? draw() : present(fragment)
 }
 
 // Redemptions
@@ -211,12 +218,16 @@ function verdict() {
   if ([note.check, note.failure].some((answer) => answer?.reason === 'TOO_MANY_ATTEMPTS')) {
     return refuse(t('틀린 코드가 너무 많아 한동안 숫자 코드를 쓸 수 없습니다. QR 코드를 찍으세요.', 'Too many wrong short codes: they are blocked for a while. Scan the QR code.'))
   }
-  if (note.check.code === 200 && !note.failure && !isPaperDown()) {
+  const redeem = (className) => act(t(`${won(note.amount)} 사용 처리`, `Redeem ${won(note.amount)}`), () => present(note.code, 'redeem'), className)
+  if (note.check.code === 200 && !note.failure && !isUnreachable() && service.status?.paper !== 'down') {
     const text = t(`${day(note.check.valid_until)}까지 유효합니다. 조회만으로는 대금을 받지 못합니다.`, `Valid until ${day(note.check.valid_until)}. A check reserves nothing: redeem it to be paid.`)
-    return say('', t('유효, 아직 사용 처리 전', 'Valid, not redeemed yet'), text, act(t(`${won(note.amount)} 사용 처리`, `Redeem ${won(note.amount)}`), () => present(note.code, 'redeem')))
+    return say('', t('유효, 아직 사용 처리 전', 'Valid, not redeemed yet'), text, redeem())
   }
-  const again = !isPaperDown() && act(t('다시 조회', 'Check again'), () => present(note.code), '')
-  return obstacle() ? refuse(obstacle(), again) : say('held', genuine, risk, [offer(), again].filter(Boolean))
+  const mayRedeem = note.check.code || !isUnreachable()
+  const again = mayRedeem ? redeem('') : act(t('다시 조회', 'Check again'), () => present(note.code), '')
+  if (!obstacle()) return say('held', genuine, risk, [offer(), again])
+  if (!mayRedeem || user.isDenied || (note.signature === 'forged' && note.check.code !== 200)) return refuse(obstacle(), again)
+  return say('held', t('사용 처리된 뒤에만 받으세요', 'Accept it only once it is redeemed'), obstacle(), redeem())
 }
 
 function drawRedemptions() {
@@ -248,10 +259,14 @@ async function cancel({ id, wallet, amount, at }) {
   if (isConfirmed) submit({ amount, method: 'POST', path: `/v1/payments/${id}/cancel`, body: { wallet, merchant: user.number } })
 }
 
-const outcome = ({ amount }, { status, reason }) => () => {
+const capture = ({ id, wallet, amount }) => submit({ amount, isCapture: true, method: 'POST', path: `/v1/payments/${id}/capture`, body: { wallet, merchant: user.number } })
+
+const outcome = ({ amount, isCapture }, { status, reason }) => () => {
+  if (isCapture && status === 'paid') return message('well', `${t('매입했습니다', 'Captured and paid')}: ${won(amount)}`)
+  if (isCapture) return message('bad', `${t('매입되지 않았습니다', 'Not captured')}: ${won(amount)}`, status === 'cancelled' && t('취소되었거나 기한이 지난 결제입니다.', 'It was cancelled or has expired.'))
   if (status === 'cancelled') return message('well', `${t('취소했습니다', 'Cancelled')}: ${won(amount)}`)
   const cause = {
-    merchant_balance: t('정산 전 디지털 매출보다 큰 금액입니다.', 'It exceeds your digital sales that aren’t paid out yet.'),
+    merchant_balance: t('정산 전 디지털 매출보다 큰 금액이거나, 미수금이 있고 정산일이 된 결제입니다.', 'It exceeds your digital sales that aren’t paid out yet, or you have a debt and its payout day has come.'),
     account_frozen: t('가맹점 계좌가 동결되었습니다.', 'Your account is frozen.'),
   }[reason]
   return message('bad', `${t('취소되지 않았습니다', 'Not cancelled')}: ${won(amount)}`, cause,
@@ -261,13 +276,16 @@ const outcome = ({ amount }, { status, reason }) => () => {
 function describe(line) {
   const { kind, id, wallet } = line
   const name = {
-    payment: t('디지털 결제', 'Payment'), held: t('카드 결제 대기', 'Card payment, held'), return: t('결제 취소', 'Payment returned'), paper: t('지류 상품권', 'Paper voucher'),
+    payment: t('디지털 결제', 'Payment'), held: t('카드 승인, 아직 미결제', 'Card hold, not paid yet'), return: t('결제 취소', 'Payment returned'), paper: t('지류 상품권', 'Paper voucher'),
     payout: t('정산', 'Payout'), payout_rejected: t('은행이 정산을 반려함', 'Payout rejected by the bank'), debt_repaid: t('미수금 상환', 'Debt repaid'),
     opening_balance: t('이전 잔액', 'Opening balance'), correction: t('정정', 'Correction'),
   }[kind] ?? kind
   if (kind !== 'payment' && kind !== 'held') return [name]
   if (account.history.transactions.some((other) => other.kind === 'return' && other.id === id && other.wallet === wallet)) return [name, t('취소됨', 'Cancelled')]
-  return [name, '', button(t('취소', 'Cancel'), () => cancel(line), { value: `${wallet} ${id}`, disabled: isBusy() })]
+  const act = (label, action) => button(label, () => action(line), { value: `${wallet} ${id}`, disabled: isBusy() })
+  if (kind === 'payment') return [name, '', act(t('취소', 'Cancel'), cancel)]
+  const warning = t('7일 안에 매입하지 않으면 고객에게 돌아갑니다.', 'Capture it within 7 days, or it returns to the customer.')
+  return [name, warning, h('div.stack', act(t('매입', 'Capture'), capture), act(t('취소', 'Cancel'), cancel))]
 }
 
 function paymentLink() {
@@ -301,7 +319,7 @@ function drawPage() {
 
 const advice = () => ({
   payment: t('지류 상품권이나 다른 수단으로 받으세요.', 'Ask for paper vouchers or other means.'),
-  paper: t('QR 코드를 찍어 임시 접수할 수 있습니다.', 'Scan the QR code to accept them provisionally.'),
+  paper: t('QR 코드를 찍어 사용 처리를 시도하거나 임시 접수하세요.', 'Scan the QR code, then try to redeem or accept provisionally.'),
   purchase: t('고객이 상품권을 살 수 없습니다.', 'Customers can’t buy vouchers.'),
   inquiry: t('매출과 내역이 최신이 아닐 수 있습니다.', 'Your figures may be out of date.'),
   unreachable: t('지류 상품권은 QR 코드를 찍어 임시 접수할 수 있습니다. 디지털 결제는 확인할 수 없습니다.', 'Scan a paper voucher’s QR code to accept it provisionally. Digital payments can’t be confirmed.'),
@@ -309,7 +327,7 @@ const advice = () => ({
 
 onSubmit('note', ({ code }, action) => {
   if (parse(code).code) find('note').reset()
-  present(code, action)
+  present(code, isUnreachable() ? 'check' : action)
 })
 onSubmit('ask', share)
 find('ask').oninput = () => ((isLinkCopied = false), draw())

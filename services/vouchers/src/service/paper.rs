@@ -223,10 +223,14 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         Ok(ended)
     }
 
+    /// Blocks on a quorum.
+    pub async fn read_note(&self, serial: Serial) -> Result<Note, Failure> {
+        self.note(serial, &self.ledger.transfers(&self.note_ids(serial)).await?)
+    }
+
     /// Creates `end`, if the note is in this state and hasn't ended. Returns the note as it is afterwards.
     async fn end_note(&self, serial: Serial, state: NoteState, end: &Transfer) -> Result<(Made, Note), Failure> {
-        let read = async || self.note(serial, &self.ledger.transfers(&self.note_ids(serial)).await?);
-        let note = read().await?;
+        let note = self.read_note(serial).await?;
         if note.state != state || note.end.is_some() {
             return Ok((Made::Before, note));
         }
@@ -238,7 +242,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
             status @ Status::DebitAccountFrozen => return Err(Failure::unexpected(end, status)),
             status => return Err(Failure::of_status(end, status)),
         };
-        Ok((made, read().await.map_err(Failure::partly_done)?))
+        Ok((made, self.read_note(serial).await.map_err(Failure::partly_done)?))
     }
 
     /// Creates a transfer behind its guard. Returns its status, or the guard's refusal.

@@ -19,12 +19,17 @@ use crate::{
     chart::{Kind, chain, code},
     ledger::Ledger,
     rules::{Credit, Refusal},
+    terms::Day,
 };
 
 /// A card payment is captured within days; after a week its money is free again. In seconds.
 const CARD_TIMEOUT: u32 = 7 * 24 * 3_600;
 
 const NO_MONEY: Refusal = Refusal { reason: "insufficient_balance", detail: "the wallet holds less than that" };
+const IN_DEBT: Refusal = Refusal {
+    reason: "merchant_balance",
+    detail: "a merchant with a debt can't cancel a sale that was due: ask the operator",
+};
 const NO_WALLET: Refusal = Refusal { reason: "no_such_wallet", detail: "there is no such wallet" };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -165,10 +170,9 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         }
         let (merchant, amount) = (money.credit_account_id, money.amount.0);
         let from = |from| Credit { from, amount, code: code::RETURN, claim: self.return_claim(&money) };
-        let paper = self.ledger.accounts(&[Kind::MerchantPaper.beside(merchant)]).await?;
-        let returned = match paper.iter().any(|paper| paper.flags.contains(AccountFlags::FROZEN)) {
-            true => Err(FROZEN.into()),
-            false => self.credit(key.wallet, &from(merchant)).await,
+        let returned = match self.check_return(&money).await {
+            Ok(()) => self.credit(key.wallet, &from(merchant)).await,
+            refused => refused,
         };
         match returned {
             // Never for the merchant itself: with a customer it could keep the money twice.
@@ -177,6 +181,22 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
             }
             returned => returned,
         }
+    }
+
+    /// Checks what the ledger doesn't when a merchant gives a payment back: the merchant's other accounts.
+    async fn check_return(&self, money: &Transfer) -> Result<(), Failure> {
+        let ids = [Kind::MerchantPaper, Kind::MerchantDebt].map(|kind| kind.beside(money.credit_account_id));
+        let may_be_paid_out = self.scheme.payout_day(Day::at(money.timestamp)) <= self.today();
+        for account in self.ledger.accounts(&ids).await? {
+            if account.id == ids[0] && account.flags.contains(AccountFlags::FROZEN) {
+                return Err(FROZEN.into());
+            }
+            // Its new sales would go to a friend, and never repay the debt.
+            if account.id == ids[1] && account.debits_posted > account.credits_posted && may_be_paid_out {
+                return Err(IN_DEBT.into());
+            }
+        }
+        Ok(())
     }
 
     /// Returns the money of a payment and its state, if the payment was made to this merchant.

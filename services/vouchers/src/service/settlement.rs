@@ -87,7 +87,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         Err(Failure::Declined(match self.scheme.cut_off(day) {
             _ if day > today => format!("{day} hasn't begun: it is {today} in Korea"),
             _ if day < today => format!("nothing was settled on {day}; the next settlement pays what was due then"),
-            None => format!("{day} is no business day"),
+            None => format!("{day} is no business day; its sales are paid out on {}", self.scheme.payout_day(day)),
             Some(_) => return Ok(()),
         }))
     }

@@ -12,6 +12,16 @@ use crate::{
     ledger::Ledger,
 };
 
+/// A merchant as it is opened.
+#[derive(Default)]
+pub struct Shop {
+    pub number: u128,
+    /// The `user_data_32` of its accounts, by which fraud detection compares it with others.
+    pub trade: u32,
+    /// The memo of its first account.
+    pub name: Text,
+}
+
 impl<L: Ledger, B: Bank> Vouchers<L, B> {
     /// Records the check value, opens the service's accounts and those of merchants, and pays the budgets in. May be repeated.
     pub async fn set_up(&self, merchants: &[u128]) -> Result<(), Failure> {
@@ -25,7 +35,10 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         }
         let chart = &self.chart;
         self.open_accounts(&chart.own_accounts().collect::<Vec<_>>()).await?;
-        self.open_merchants(&merchants.iter().map(|number| (*number, Text::NONE)).collect::<Vec<_>>()).await?;
+        self.open_merchants(
+            &merchants.iter().map(|number| Shop { number: *number, ..Shop::default() }).collect::<Vec<_>>(),
+        )
+        .await?;
         self.check_own_accounts().await?;
         for budget in &self.scheme.budgets {
             let id = chart.budget_id(&budget.name);
@@ -40,15 +53,16 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         Ok(())
     }
 
-    /// Opens the accounts of merchants, each with its shop's name as the memo. May be repeated, with the same names.
-    pub async fn open_merchants(&self, merchants: &[(u128, Text)]) -> Result<(), Failure> {
+    /// Opens the accounts of merchants. May be repeated, with the same names and trades.
+    pub async fn open_merchants(&self, merchants: &[Shop]) -> Result<(), Failure> {
         for merchants in merchants.chunks(PAGE as usize) {
             // The account that takes payments comes last, so that no merchant has only that.
             for kind in Kind::OF_MERCHANT.into_iter().rev() {
-                let text = |name: &Text| if kind == Kind::Merchant { name.clone() } else { Text::NONE };
-                let accounts = merchants
-                    .iter()
-                    .map(|(number, name)| Account { text: text(name), ..self.chart.account(kind, *number) });
+                let accounts = merchants.iter().map(|shop| Account {
+                    user_data_32: shop.trade,
+                    text: if kind == Kind::Merchant { shop.name.clone() } else { Text::NONE },
+                    ..self.chart.account(kind, shop.number)
+                });
                 self.open_accounts(&accounts.collect::<Vec<_>>()).await?;
             }
         }

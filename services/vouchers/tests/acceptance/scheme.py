@@ -160,6 +160,11 @@ class Scheme(World):
     def balance(self, merchant):
         return self.succeed(f"merchant:{merchant}", f"GET /v1/merchants/{merchant}/balance")
 
+    def accounts(self, merchant):
+        """The ids of its accounts: sales, paper and debt."""
+        self.write("numbers", f"{merchant}\n")
+        return self.vouchers("ids", "--merchants", "numbers", role="reader").stdout.split()[1].split(",")[1:]
+
     def buy(self, wallet, amount):
         self.succeed(f"person:{wallet}", "PUT /v1/purchases/1", wallet=str(wallet), amount=str(amount))
 

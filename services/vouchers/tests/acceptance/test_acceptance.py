@@ -164,9 +164,8 @@ class Settlement(unittest.TestCase):
             with_paper = [capped, capped, *merchants[9::10]]
             scheme.sell(notes := scheme.print_notes(len(with_paper), 10_000))
             in_parallel(lambda pair: scheme.redeem(pair[0], signed(pair[1])), zip(with_paper, notes))
-            scheme.write("frozen", f"{frozen}\n")
-            (ids,) = csv.DictReader(scheme.vouchers("ids", "--merchants", "frozen", role="reader").stdout.splitlines())
-            scheme.jangbu("account", "freeze", ids["account_id"], "--against", ids["debt_account_id"])
+            sales, _, debt = scheme.accounts(frozen)
+            scheme.jangbu("account", "freeze", sales, "--against", debt)
 
             scheme.advance_to(MONDAY)
             sell_everywhere(count, lambda _: 500)
@@ -257,7 +256,7 @@ class Commands(unittest.TestCase):
             scheme.redeem(1, signed(notes[0]))
             refused(2, "a serial looks like", "paper", "cancel", "A-17")
             cancelled = scheme.vouchers("paper", "cancel", *(note["serial"] for note in notes), code=7).stdout
-            self.assertEqual(cancelled, "serial,status\nA-10000-0000001,redeemed\nA-10000-0000002,cancelled\n")
+            self.assertEqual(cancelled, "serial,status,was_sold\nA-10000-0000001,redeemed,true\nA-10000-0000002,cancelled,true\n")
 
             refused(2, "must be a date", "settle", "--day", "2025-02-30")
             refused(7, "hasn't begun", "settle", "--day", SATURDAY)
@@ -279,6 +278,36 @@ class Commands(unittest.TestCase):
 
             scheme.jangbu("dev", "stop")
             refused(4, "nothing was done", "settle", "--timeout-ms", 300)
+
+    def test_a_serial_that_was_never_sold_is_cancelled_only_on_request(self):
+        with Scheme(nodes=1) as scheme:
+            sold, unsold = notes = scheme.print_notes(2, 10_000)
+            scheme.sell([sold])
+            cancel = ["paper", "cancel", sold["serial"], unsold["serial"]]
+            refused = scheme.vouchers(*cancel, code=7)
+            self.assertEqual(refused.stdout, "")
+            self.assertIn(f"{unsold['serial']} was never sold", refused.stderr)
+            checked = [scheme.succeed("operator", "POST /v1/notes/check", code=signed(note))["status"] for note in notes]
+            self.assertEqual(checked, ["valid", "unsold"])
+            cancelled = scheme.vouchers(*cancel, "--unsold").stdout
+            self.assertEqual(cancelled, "serial,status,was_sold\nA-10000-0000001,cancelled,true\nA-10000-0000002,cancelled,false\n")
+
+    def test_a_merchants_trade_is_in_its_accounts_and_cannot_be_changed(self):
+        with Scheme(nodes=1) as scheme:
+            scheme.write("shops", "12/5,Fruit/vegetables, fresh\n")
+            scheme.vouchers("setup", "--merchants", "shops")
+            self.assertEqual(scheme.balance(12)["name"], "Fruit/vegetables, fresh")
+            accounts = json.loads(scheme.jangbu("account", "show", *scheme.accounts(12)))
+            self.assertEqual([account["user_data_32"] for account in accounts], [5] * 3)
+            for line, code, cause in [("12/6,Fruit/vegetables, fresh", 7, "another name or trade"), ("13/fruit", 2, "the trade must be")]:
+                scheme.write("shops", line)
+                self.assertIn(cause, scheme.vouchers("setup", "--merchants", "shops", code=code).stderr)
+
+    def test_the_audit_reports_a_frozen_debt_account(self):
+        with Scheme(nodes=1) as scheme:
+            sales, _, debt = scheme.accounts(1)
+            scheme.jangbu("account", "freeze", debt, "--against", sales)
+            self.assertIn("a control transfer acts on", scheme.vouchers("audit", role="reader", code=3).stdout)
 
     def test_the_demo_serves_its_sample_data_and_leaves_nothing_behind(self):
         directory = Path(tempfile.mkdtemp())

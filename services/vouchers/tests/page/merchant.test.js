@@ -1,4 +1,4 @@
-/** The page of a shop: paper notes with the service, without it and without a quorum; sales and cancels. Started by run.sh. */
+/** The page of a shop: paper notes with the service, without it and without a quorum; sales, holds and cancels. Started by run.sh. */
 
 import assert from "node:assert/strict";
 import { writeFileSync } from "node:fs";
@@ -160,6 +160,64 @@ test("a redemption whose response is lost is neither refused nor forgotten, nor 
   await end();
 });
 
+test("while the status says that paper is down, a shop can still redeem", { timeout }, async () => {
+  const [scanned, typed, checked] = await sell(3);
+  const shop = await till("en-US", 12);
+  const status = await expect(200, "merchant:12", "GET /v1/status");
+  await shop.page.route("**/v1/status", (route) => route.fulfill({ json: { ...status, paper: "down" } }));
+  await shop.shows("status", "Paper vouchers: down");
+  await scan(shop, scanned, "Genuine, not confirmed", "Accept provisionally.*Redeem");
+  await inspect(shop.page, "merchant-paper-down");
+  await shop.tap("verdict", "Redeem");
+  await shop.shows("verdict .well", scanned.serial);
+  await shop.submit("note", { code: typed.short });
+  await shop.shows("verdict .well", typed.serial);
+  await shop.page.locator("#note input").fill(checked.short);
+  await shop.tap("note", "Check only");
+  await shop.shows("verdict", "only once it is redeemed");
+  await shop.tap("verdict", "Redeem");
+  await shop.shows("verdict .well", checked.serial);
+  await shop.end();
+});
+
+test("a link with a short code only fills the field, and uses up no attempt", { timeout }, async () => {
+  const [note] = await sell(1);
+  const { page, shows, tap, end } = await till("en-US", 13);
+  // More than a shop's wrong codes of an hour, into a loaded page and into a new one.
+  for (let number = 10; number < 32; number++) {
+    const code = `${note.serial}.000000${number}`;
+    if (number % 2) await page.goto("about:blank");
+    await page.goto(`http://${service.address}/merchant#${code}`);
+    await page.waitForFunction((code) => document.querySelector("#note input").value === code, code);
+    await shows("balance", /\d/);
+  }
+  await page.locator("#note input").fill(note.short);
+  await tap("note", "Check only");
+  await shows("verdict", "Valid, not redeemed");
+  await end();
+});
+
+test("a card hold is shown as not paid until the shop captures it", { timeout }, async () => {
+  const parties = { wallet: "901", merchant: "13" };
+  const hold = (id, amount) => expect(201, "person:901", `PUT /v1/payments/${id}`, { ...parties, amount, method: "card" });
+  await expect(201, "person:901", "PUT /v1/purchases/1", { wallet: "901", amount: "50000" });
+  await hold(2, "6100");
+  const { page, tap, shows, comeBack, end } = await signedIn("en-US", "merchant:13");
+  await shows("history li:first-child", /not paid yet.*Capture.*Cancel₩6,100/);
+  await inspect(page, "merchant-hold");
+  await tap("history", "Capture");
+  await shows("outcome", "Captured and paid: ₩6,100");
+  await shows("history li:first-child", /^Payment.*\+₩6,100/);
+
+  // The hold is cancelled while the capture is on its way.
+  await hold(3, "900");
+  await page.route("**/capture", (route) => expect(200, "operator", "POST /v1/payments/3/cancel", parties).then(() => route.continue()));
+  await comeBack();
+  await tap("history", "Capture");
+  await shows("outcome .bad", /Not captured: ₩900.*cancelled/);
+  await end();
+});
+
 test("a shop cancels a payment, and is told why it can't after a payout or while it is frozen", { timeout }, async () => {
   const pay = (id, amount) => expect(201, "person:900", `PUT /v1/payments/${id}`, { wallet: "900", merchant: "14", amount });
   await expect(201, "person:900", "PUT /v1/purchases/1", { wallet: "900", amount: "50000" });
@@ -174,16 +232,16 @@ test("a shop cancels a payment, and is told why it can't after a payout or while
   await shows("history", "Payment returned");
   await cancel();
   await shows("outcome", /Not cancelled: ₩7,000.*exceeds.*Ask the operator/);
-  await expect(200, "operator", "POST /v1/payments/2/cancel", { wallet: "900", merchant: "14" });
 
   await pay(4, "2000");
   const [account, against] = succeed(["ids", ...ledger("reader"), "--merchants", "-"], "14\n13\n").split("\n").slice(1).map((row) => row.split(",")[1]);
   jangbu("account", "freeze", account, "--against", against, ...admin);
   await page.reload();
-  await shows("figures", "Debt, deducted from payouts₩7,000");
   await shows("frozen", "frozen");
   await cancel();
   await shows("outcome", /Not cancelled: ₩2,000.*frozen/);
+  await expect(200, "operator", "POST /v1/payments/2/cancel", { wallet: "900", merchant: "14" });
+  await shows("figures", "Debt, deducted from payouts₩7,000");
   await page.locator("#ask input").fill("4500");
   await shows("link", `http://${service.address}/?merchant=14&amount=4500`);
   await inspect(page, "merchant-frozen");

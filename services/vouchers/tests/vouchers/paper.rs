@@ -1,6 +1,6 @@
 //! Paper notes: their codes, and races for one note. Their rules are in `tests/scripts/`, their interruptions in `interruptions.rs`.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
 use jangbu_vouchers::{
@@ -170,6 +170,23 @@ async fn concurrent_redemptions_and_a_cancel_end_a_note_once() {
         cancels += u64::from(is_cancelled);
     }
     assert!((1..SEEDS).contains(&cancels), "each side wins sometimes: {cancels}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn notes_are_expired_by_the_clusters_clock() {
+    let (world, service) = world(0).await;
+    let (day, secret) = (Day(20310301), Secret::new([1; 32]));
+    let ahead = Service::new(
+        world.clone(),
+        world.clone(),
+        service.scheme,
+        &secret,
+        Arc::new(move || day.start()),
+        Arc::new(|| 1),
+    );
+    assert_eq!(ahead.expire_notes().await.ok(), Some((0, 0)));
+    world.wait_for(day);
+    assert_eq!(ahead.expire_notes().await.ok(), Some((1, 10_000)));
 }
 
 #[tokio::test(start_paused = true)]

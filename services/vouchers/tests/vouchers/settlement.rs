@@ -7,7 +7,7 @@ use jangbu_vouchers::{
     actor::Actor,
     bank::file::{PayoutFile, Record},
     chart::Kind,
-    service::{Booked, Failure, Payment},
+    service::{Booked, Failure, Payment, Shop},
     statement::History,
     terms::Day,
 };
@@ -203,7 +203,7 @@ async fn an_answer_that_differs_from_the_file_books_nothing() {
 #[tokio::test(start_paused = true)]
 async fn a_history_names_the_other_party_and_only_its_merchant_reads_it() {
     let (world, service) = world(0).await;
-    let named = |name: &str| [(301, Text::new("", name).expect("it is a memo"))];
+    let named = |name: &str| [Shop { number: 301, trade: 0, name: Text::new("", name).expect("it is a memo") }];
     service.open_merchants(&named("Bakery")).await.expect("it is new");
     assert!(matches!(service.open_merchants(&named("Florist")).await, Err(Failure::Declined(_))));
     service.pay(ANN, &Payment { amount: 1_000, ..payment(301) }).await.expect("she has the money");
