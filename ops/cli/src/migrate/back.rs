@@ -59,7 +59,7 @@ pub struct Arguments {
     /// Catch up, reconcile, and drop the fence. Nothing may write to the ledger any more.
     #[arg(long)]
     finish: bool,
-    /// Known differences: a file of `jangbu reconcile`, with a reason in each row. A transfer that it lists as extra
+    /// Known differences: a file of `jangbu reconcile`, with a reason in each row. A record that it lists as extra
     /// isn't applied.
     #[arg(long, value_name = "FILE")]
     accept: Option<PathBuf>,
@@ -222,11 +222,13 @@ impl<'a> Back<'a> {
         if unknown.is_some() {
             next.cursor = events.last().map_or(self.position.cursor, ChangeEvent::cursor);
         }
-        self.begin(next).await?;
+        self.begin(next, events.is_empty() && accounts.is_empty()).await?;
         // An imported account can be dated before the position; then its first event shows it.
         let named = events.iter().flat_map(|event| [&event.debit_account, &event.credit_account]);
         for account in accounts.iter().chain(named) {
-            if !self.extract.account_keys.contains_key(&account.id) {
+            if !self.extract.account_keys.contains_key(&account.id)
+                && !self.accepted.contains(&source::of_account("extra", &self.extract, account.id))
+            {
                 self.apply_account(account).await?;
                 let key = self.account_key(account.id);
                 self.extract.account_keys.insert(account.id, key);
@@ -301,13 +303,14 @@ impl<'a> Back<'a> {
         Ok(count > 0)
     }
 
-    /// Begins a transaction that moves the position. Fails, to start again, if another `back` has moved it or has finished.
-    async fn begin(&self, next: Position) -> Result<(), Failure> {
+    /// Begins a transaction that moves the position. Fails, to start again, if another `back` has finished, or has
+    /// moved it and this page isn't empty: other ledgers' events move it all the time, and `--finish` would never get its turn.
+    async fn begin(&self, next: Position, is_empty: bool) -> Result<(), Failure> {
         let Position { cursor, log_time } = self.position;
         self.writer.execute("BEGIN").await?;
         let update = format!("{} WHERE cursor = '{cursor}' AND log_time = {log_time} RETURNING 1", next.update());
         match self.writer.rows(&update, &[]).await {
-            Ok(rows) if !rows.is_empty() => Ok(()),
+            Ok(rows) if is_empty || !rows.is_empty() => Ok(()),
             Err(failure) if failure.kind != Kind::Usage => Err(failure),
             _ => Err(Failure::new(
                 Kind::Unavailable,

@@ -109,8 +109,9 @@ impl Arguments {
         if !was_fenced {
             accepted.require_all(source::compare(&migration, target, source::WAIT).await?.1)?;
         }
-        // Another cut-over holds this lock until its transaction has ended.
+        // Another cut-over holds this lock while it runs.
         follower.lock().await?;
+        fence::require_no_creation(&follower.source).await?;
         let report = match fence::standing(&follower.source, &migration.fence).await? {
             Some(Position { cursor, .. }) => {
                 // The fence must be this cluster's.

@@ -23,6 +23,19 @@ SET LOCAL lock_timeout = '1s';
 SET LOCAL idle_in_transaction_session_timeout = '5s';
 DROP SCHEMA jangbu_migration CASCADE;";
 
+/// The advisory lock of the transaction that creates the fence; the next key after those of `follow.rs`.
+const CREATION_LOCK: i64 = 0x6a61_6e67_6275_0003;
+
+/// Fails while another transaction creates a fence: one whose commit waits for a standby is invisible, and yet will stand.
+pub async fn require_no_creation(source: &Connection<'_>) -> Result<(), Failure> {
+    let lock = format!("SET LOCAL lock_timeout = '2s'; SELECT pg_advisory_xact_lock({CREATION_LOCK})");
+    source.execute(&lock).await.map_err(|failure| {
+        Failure::new(Kind::OutcomeUnknown, format!("an earlier cut-over may still commit its fence: {failure}")).advise(
+            "its commit may be waiting for a synchronous standby: see pg_stat_activity, and run the command again",
+        )
+    })
+}
+
 /// Up to where the ledger's changes are in the source.
 #[derive(Clone, Copy, PartialEq)]
 pub struct Position {
@@ -123,6 +136,12 @@ impl Creation {
     pub async fn of(source: &Connection<'_>, fence: &[String], pause_max: Duration) -> Result<Creation, Failure> {
         let tables = tables(source, fence).await?;
         check_covers(source, &tables).await?;
+        for name in source.column::<String>("SELECT pubname::text FROM pg_publication WHERE puballtables").await? {
+            output::note(format!(
+                "warning: publication {name} is for all tables, so each PostgreSQL that subscribes to it stops at the fence unless it has \
+                 run: CREATE SCHEMA jangbu_migration; CREATE TABLE jangbu_migration.state (cursor text, log_time bigint, mapping text)"
+            ));
+        }
         let role = literal(&source.value::<String>("SELECT session_user::text").await?);
         let (pause_ms, mapping) = (pause_max.as_millis(), source.source.mapping());
         // Below PostgreSQL's default deadlock_timeout, so that in a deadlock the cut-over gives up, and not a payment.
@@ -133,6 +152,7 @@ impl Creation {
 SET LOCAL idle_in_transaction_session_timeout = {pause_ms};
 -- Blocks no INSERT, UPDATE or DELETE, and waits long enough for PostgreSQL to cancel an autovacuum.
 SET LOCAL lock_timeout = '5s';
+SELECT pg_advisory_xact_lock({CREATION_LOCK});
 LOCK TABLE {names} IN SHARE UPDATE EXCLUSIVE MODE;
 SET LOCAL lock_timeout = {lock_ms};
 SET LOCAL statement_timeout = {statement_ms};

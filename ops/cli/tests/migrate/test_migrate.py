@@ -576,6 +576,31 @@ class Cutover(Case):
         bank.configure("owner", fence=["payments"])
         self.assertRegex(bank.migrate("cutover", "--dry-run").stderr, "warning.*wallets")
 
+    def test_a_publication_of_all_tables_is_warned_of_with_the_table_that_subscribers_need(self):
+        bank = self.copied_bank()
+        publications = "CREATE PUBLICATION everything FOR ALL TABLES; CREATE PUBLICATION one FOR TABLE wallets"
+        run("psql", "-X", "-c", publications, postgres().address(bank.name, "postgres"))
+        warning = re.compile(r"warning: publication (\w+) .*(CREATE SCHEMA.*)")
+        warnings = warning.findall(bank.migrate("cutover", "--dry-run").stderr)
+        self.assertEqual([name for name, _ in warnings], ["everything"])
+        columns = "SELECT column_name, data_type FROM information_schema.columns WHERE table_schema = 'jangbu_migration' ORDER BY 1"
+        advised = bank.sql(f"BEGIN; {warnings[0][1]}; {columns}; ROLLBACK")
+        self.assertEqual(warning.findall(bank.migrate("cutover").stderr), warnings)
+        self.assertEqual(bank.sql(columns), advised)
+
+    def test_the_outcome_stays_unknown_while_its_commit_waits_for_a_standby(self):
+        bank = self.copied_bank()
+        release = ["ALTER SYSTEM RESET synchronous_standby_names", "SELECT pg_reload_conf()"]
+        self.addCleanup(postgres().administer, *release)
+        postgres().administer("ALTER SYSTEM SET synchronous_standby_names = absent", "SELECT pg_reload_conf()")
+        wait_for("the setting", lambda: bank.sql("SHOW synchronous_standby_names") == ["absent"])
+        postgres().administer("CHECKPOINT")  # the checkpointer puts the setting into effect
+        bank.migrate("cutover", code=6)
+        self.assertIn("may still commit", bank.migrate("cutover", code=6).stderr)
+        postgres().administer(*release)
+        wait_for("the fence", lambda: bank.count("pg_namespace WHERE nspname = 'jangbu_migration'"))
+        self.assertTrue(json.loads(bank.migrate("cutover").stdout)["already"])
+
     def test_queries_that_read_only_materialized_views_are_refused(self):
         bank = self.bank()
         bank.sql(f"CREATE MATERIALIZED VIEW accounts AS {ACCOUNTS}; CREATE MATERIALIZED VIEW transfers AS {TRANSFERS}")
@@ -890,6 +915,40 @@ class Back(Case):
         bank.migrate("back", "--finish", "--accept", file)
         back.finish()
         self.assertEqual((bank.sql("SELECT id FROM payments WHERE id > 100"), bank.has_fence()), (["105"], False))
+
+    def test_an_account_that_the_source_cannot_take_is_skipped_if_accepted(self):
+        bank = self.fenced_bank(key="bigint")
+        bank.jangbu("account", "create", "--id", LARGE_ID, "--ledger", LEDGER, "--code", 1)
+        bank.migrate("back", "--finish", code=2)
+        bank.reconcile("--wait", "100ms", code=3)
+        bank.transfer(101, 2, 3, 100)
+        bank.migrate("back", "--finish", "--accept", write_accepted(bank, listed(bank)))
+        self.assertEqual((bank.count("wallets"), bank.count(), bank.has_fence()), (20, 101, False))
+
+    def test_finish_does_not_start_again_when_events_of_another_ledger_move_the_position(self):
+        bank = self.bank()
+        # With two ledgers in the source, `back` reads the events of all ledgers.
+        bank.sql("INSERT INTO wallets VALUES (50)")
+        accounts = ACCOUNTS.replace(f"{LEDGER} AS", f"{LEDGER} + 2 * (id = 50)::int AS")
+        bank.configure("owner", accounts=accounts)
+        bank.copy()
+        bank.migrate("cutover")
+        back, has_moved = bank.start("back"), threading.Event()
+        bank.transfer(101, 2, 3, 100)
+        wait_for_count(bank, back, 101)
+
+        def move_position():
+            cursor = bank.sql("SELECT cursor FROM jangbu_migration.state")
+            pay_in_another_ledger(bank, 102)
+            wait_for("a new position", lambda: bank.sql("SELECT cursor FROM jangbu_migration.state") != cursor)
+            has_moved.set()
+
+        proxy = bank.enter_context(Proxy())
+        proxy.before("request", b"UPDATE jangbu_migration", move_position)
+        bank.configure("owner", port=proxy.port, accounts=accounts)
+        self.assertNotIn("trying again", bank.migrate("back", "--finish").stderr)
+        self.assertEqual((has_moved.is_set(), bank.has_fence()), (True, False))
+        back.finish()
 
     def test_a_difference_keeps_the_fence(self):
         bank = self.fenced_bank()
