@@ -7,7 +7,7 @@
 #       lint       clippy, rustdoc and its examples, licences and duplicates of dependencies, alert rules
 #       cluster    end-to-end tests with real processes; as root also partitions, and full and hanging disks
 #       clients    the libraries for Python, TypeScript and Java, the recipes, and the OpenAPI document
-#       events     the publisher with its sinks, the transparency log, and their guides
+#       events     the publisher with its sinks, the transparency log, fraud detection, and their guides
 #       migration  `jangbu migrate` and `jangbu reconcile`, on a temporary PostgreSQL
 #       web        the console and the voucher pages, in a browser; paper vouchers and settlement
 #       budget     instructions, allocations and bytes written for each transfer
@@ -66,6 +66,7 @@ suite_events() {
     build_for --bins
     stage "publisher" retried services/publish/tests/run.sh
     stage "transparency log" retried services/tlog/tests/run.sh
+    stage "fraud detection" retried services/fraud/tests/run.sh
 }
 
 suite_migration() {

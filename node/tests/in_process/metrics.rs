@@ -11,8 +11,10 @@ use tokio::time::{Instant, sleep};
 
 use crate::harness::{Cluster, PATIENCE};
 
-/// Of the metrics of `jangbu-publish`, which `services/publish/tests` compares with a running publisher.
-const PUBLISHER_PREFIX: &str = "jangbu_publish_";
+/// Whether a metric is of `jangbu-publish` or `jangbu-fraud`, whose own tests compare it with what they export.
+fn is_of_a_service(name: &str) -> bool {
+    ["jangbu_publish_", "jangbu_fraud_"].iter().any(|prefix| name.starts_with(prefix))
+}
 
 /// Name and type, as told by any of the nodes.
 async fn exported(cluster: &Cluster) -> BTreeMap<String, String> {
@@ -54,7 +56,7 @@ async fn exported_under_load() -> BTreeMap<String, String> {
 async fn the_table_of_metrics_is_what_a_running_cluster_exports() {
     let table = fs::read_to_string(repository().join("docs/reference/metrics.md")).expect("the table is there");
     let cells = table.lines().filter_map(|line| line.strip_prefix("| `")?.split_once("` | "));
-    let cells = cells.filter(|(name, _)| !name.starts_with(PUBLISHER_PREFIX));
+    let cells = cells.filter(|(name, _)| !is_of_a_service(name));
     let described: BTreeMap<String, String> =
         cells.map(|(name, rest)| (name.to_owned(), rest.split(" |").next().expect("a type").to_owned())).collect();
     assert_eq!(exported_under_load().await, described);
@@ -68,7 +70,7 @@ async fn every_metric_in_an_alert_or_on_a_dashboard_is_exported_by_a_running_clu
         let text = fs::read_to_string(&file).expect("it can be read");
         let names = names_in(&text);
         assert!(!names.is_empty(), "{} asks for nothing", file.display());
-        asked.extend(names.into_iter().filter(|name| !name.starts_with(PUBLISHER_PREFIX)));
+        asked.extend(names.into_iter().filter(|name| !is_of_a_service(name)));
     }
     let unknown: Vec<&String> = asked.iter().filter(|name| !exported.contains_key(base_of(name, &exported))).collect();
     assert!(unknown.is_empty(), "nobody tells {unknown:?}; told are {:?}", exported.keys());

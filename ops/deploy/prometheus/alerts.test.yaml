@@ -642,3 +642,61 @@ tests:
               summary: "the publisher exited of publish-shop is more than a minute behind, or down"
               runbook_url: docs/operating/runbook/JangbuPublisherBehind.md
       - { alertname: JangbuNoLeader, eval_time: 4m, exp_alerts: [] }
+
+  - name: fraud detection that stays behind or is down fires, and a short replay does not
+    interval: 1m
+    input_series:
+      - { series: 'jangbu_fraud_caught_up_timestamp_seconds{job="fraud",instance="stuck"}', values: '0x8' }
+      - { series: 'jangbu_fraud_caught_up_timestamp_seconds{job="fraud",instance="replays"}', values: '0 0 0 0 240+60x4' }
+      - { series: 'up{job="fraud",instance="exited"}', values: '1 1 0x6' }
+    alert_rule_test:
+      - { alertname: JangbuFraudBehind, eval_time: 5m, exp_alerts: [] }
+      - alertname: JangbuFraudBehind
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: fraud, instance: stuck }
+            exp_annotations:
+              summary: "fraud detection on stuck is behind, or down"
+              runbook_url: docs/operating/runbook/JangbuFraudBehind.md
+          - exp_labels: { severity: warning, job: fraud, instance: exited }
+            exp_annotations:
+              summary: "fraud detection on exited is behind, or down"
+              runbook_url: docs/operating/runbook/JangbuFraudBehind.md
+
+  - name: a freeze that stays overdue fires once for all instances
+    interval: 1m
+    input_series:
+      - { series: 'jangbu_fraud_overdue_freezes{job="fraud",instance="a"}', values: '0 1 1 1 0' }
+      - { series: 'jangbu_fraud_overdue_freezes{job="fraud",instance="b"}', values: '0 1 1 1 0' }
+    alert_rule_test:
+      - { alertname: JangbuFraudFreezeOverdue, eval_time: 1m, exp_alerts: [] }
+      - alertname: JangbuFraudFreezeOverdue
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: fraud }
+            exp_annotations:
+              summary: "an automatic freeze of fraud should have ended"
+              runbook_url: docs/operating/runbook/JangbuFraudFreezeOverdue.md
+      - { alertname: JangbuFraudFreezeOverdue, eval_time: 4m, exp_alerts: [] }
+
+  - name: a used-up budget of freezes fires for an hour, also if that was before the first scrape
+    interval: 5m
+    input_series:
+      - { series: 'jangbu_fraud_over_budget_total{job="fraud",instance="a"}', values: '0x14 3x20' }
+      - { series: 'jangbu_fraud_over_budget_total{job="fraud-new",instance="b"}', values: '2x35' }
+    alert_rule_test:
+      - alertname: JangbuFraudBudgetUsedUp
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: fraud-new }
+            exp_annotations:
+              summary: "fraud-new has left accounts unfrozen, as the hour's budget of freezes was used up"
+              runbook_url: docs/operating/runbook/JangbuFraudBudgetUsedUp.md
+      - alertname: JangbuFraudBudgetUsedUp
+        eval_time: 80m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: fraud }
+            exp_annotations:
+              summary: "fraud has left accounts unfrozen, as the hour's budget of freezes was used up"
+              runbook_url: docs/operating/runbook/JangbuFraudBudgetUsedUp.md
+      - { alertname: JangbuFraudBudgetUsedUp, eval_time: 150m, exp_alerts: [] }

@@ -5,7 +5,7 @@
 #
 # Each alert links to its runbook page. The rules treat each `job` as one
 # cluster: scrape two clusters as two jobs. Thresholds fit nodes in one metropolis; for a continent raise the two latencies.
-# The names of clusters' jobs begin with `jangbu`, those of publishers' jobs with `publish`.
+# The names of clusters' jobs begin with `jangbu`, those of publishers' jobs with `publish`, those of fraud detection with `fraud`.
 #
 #   promtool check rules alerts.yaml && promtool test rules alerts.test.yaml
 groups:
@@ -145,6 +145,33 @@ groups:
         annotations:
           summary: "the publisher {{ $labels.instance }} of {{ $labels.job }} is more than a minute behind, or down"
           runbook_url: docs/operating/runbook/JangbuPublisherBehind.md
+
+      - alert: JangbuFraudBehind
+        # The timestamp is 0 during the replay at a start.
+        expr: time() - jangbu_fraud_caught_up_timestamp_seconds > 60 or up{job=~"fraud.*"} == 0
+        for: 4m
+        labels: { severity: warning }
+        annotations:
+          summary: "fraud detection on {{ $labels.instance }} is behind, or down"
+          runbook_url: docs/operating/runbook/JangbuFraudBehind.md
+
+      - alert: JangbuFraudFreezeOverdue
+        expr: max by (job) (jangbu_fraud_overdue_freezes) > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "an automatic freeze of {{ $labels.job }} should have ended"
+          runbook_url: docs/operating/runbook/JangbuFraudFreezeOverdue.md
+
+      - alert: JangbuFraudBudgetUsedUp
+        # An instance that catches up can use up the budget before its first scrape, which `increase` misses.
+        expr: >-
+          count by (job) (increase(jangbu_fraud_over_budget_total[1h]) > 0
+          or (jangbu_fraud_over_budget_total > 0 unless last_over_time(jangbu_fraud_over_budget_total[1h] offset 1h)))
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.job }} has left accounts unfrozen, as the hour's budget of freezes was used up"
+          runbook_url: docs/operating/runbook/JangbuFraudBudgetUsedUp.md
 
   - name: jangbu-load
     rules:

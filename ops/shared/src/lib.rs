@@ -1,10 +1,11 @@
-//! What the programs beside the node have in common: `jangbu`, `jangbu-publish` and `jangbu-tlog`.
+//! What the programs beside the node have in common: `jangbu` and the services.
 //!
 //! ```text
 //!     connection   a client of the cluster that the options name;  credentials: certificate or token
 //!     storage      objects in a directory or a bucket;  s3: the HTTP client of a bucket
 //!     atomic_file  files that are complete or absent
 //!     dialer       connections to other systems, by TCP and TLS 1.3
+//!     metrics      the listener for Prometheus
 //!     failure      errors with advice and exit code;  text: numbers, times and flags as people write them
 //! ```
 
@@ -13,6 +14,7 @@ pub mod connection;
 pub mod credentials;
 pub mod dialer;
 pub mod failure;
+pub mod metrics;
 mod s3;
 pub mod storage;
 pub mod text;

@@ -1,22 +1,16 @@
-//! The publisher's Prometheus metrics, and the listener that serves them.
+//! The publisher's Prometheus metrics.
 
 use std::{
     sync::{Arc, Mutex},
     time::{Duration, Instant},
 };
 
-use axum::{Router, routing::get};
-use http::header::CONTENT_TYPE;
 use jangbu_shared::Failure;
 use prometheus_client::{
-    encoding::text::encode,
     metrics::{counter::Counter, family::Family, gauge::Gauge},
     registry::Registry,
 };
-use tokio::net::TcpListener;
 use tracing::info;
-
-const METRICS_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
 /// Not counted as lag: an idle publisher learns only at the end of each long poll, every 2 seconds, that it is still caught up.
 const LAG_ALLOWANCE: Duration = Duration::from_secs(3);
@@ -42,14 +36,9 @@ impl Metrics {
             caught_up_at: Arc::new(Mutex::new(Instant::now())),
         };
         let Some(address) = address else { return Ok(metrics) };
-        let listener = TcpListener::bind(address).await;
-        let listener = listener.map_err(|error| Failure::general(format!("--metrics-listen {address}: {error}")))?;
-        let address = listener.local_addr()?;
-        info!(%address, "serving metrics");
         let served = metrics.clone();
-        let page = move || std::future::ready(([(CONTENT_TYPE, METRICS_TYPE)], served.text()));
-        let router: Router = Router::new().route("/metrics", get(page));
-        tokio::spawn(axum::serve(listener, router).into_future());
+        let address = jangbu_shared::metrics::serve(address, move || served.registry()).await?;
+        info!(%address, "serving metrics");
         Ok(metrics)
     }
 
@@ -64,7 +53,7 @@ impl Metrics {
     }
 
     /// The lag is computed here, so that it grows while the publisher is blocked.
-    fn text(&self) -> String {
+    fn registry(&self) -> Registry {
         let behind = self.caught_up_at.lock().expect("no holder panics").elapsed();
         self.lag.set(behind.saturating_sub(LAG_ALLOWANCE).as_secs() as i64);
         let mut registry = Registry::with_prefix("jangbu_publish");
@@ -75,8 +64,6 @@ impl Metrics {
             "Time since the publisher was last known to be caught up, less 3 s",
             self.lag.clone(),
         );
-        let mut text = String::new();
-        encode(&mut text, &registry).expect("writing to a String cannot fail");
-        text
+        registry
     }
 }

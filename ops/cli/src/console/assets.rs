@@ -66,6 +66,7 @@ const RUNBOOK: &[(&str, &str, &[u8])] = runbook! {
     "JangbuLimitReached" "JangbuMemoryShort" "JangbuQuorumMarginZero" "JangbuQuotaFilling"
     "JangbuReplicaBehind" "JangbuReplicasDiffer" "JangbuRestarts" "JangbuSheddingOthers" "JangbuSheddingPayments"
     "JangbuIdFiltersFilling" "JangbuPublisherBehind" "JangbuSnapshotRefused" "JangbuUnknownOutcomes"
+    "JangbuFraudBehind" "JangbuFraudBudgetUsedUp" "JangbuFraudFreezeOverdue"
 };
 
 static ASSETS: LazyLock<BTreeMap<&str, Asset>> = LazyLock::new(|| {

@@ -1,0 +1,272 @@
+//! The rules' file: which ledger is watched, what its codes mean, the rules, and the bounds of automatic freezes.
+//!
+//! Invariants
+//! * A file with a mistake is refused as a whole, with the line.
+
+use std::{path::Path, time::Duration};
+
+use jangbu_client::{Account, AccountId};
+use jangbu_shared::{Failure, text};
+use serde::{Deserialize, Deserializer, Serialize, de::Error as _};
+use time::{UtcOffset, macros::format_description};
+use toml::Spanned;
+
+use crate::{
+    condition::Condition,
+    features,
+    window::{DAY, SIGNALS_MAX, Time},
+};
+
+/// The names of the alerts that no rule raises.
+pub(crate) const MODEL: &str = "model";
+pub(crate) const OVERDUE: &str = "overdue-freeze";
+
+const SECOND_NS: u64 = 1_000_000_000;
+
+#[derive(Default, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Config {
+    pub(crate) ledger: u32,
+    pub(crate) alerts_ledger: u32,
+    /// In seconds. Days and hours are local.
+    #[serde(default, deserialize_with = "utc_offset")]
+    utc_offset: i32,
+    /// Codes of transfers.
+    pub(crate) payments: Vec<u16>,
+    #[serde(default)]
+    pub(crate) fundings: Vec<u16>,
+    /// Codes of accounts. All others are the scheme's own.
+    customers: Vec<u16>,
+    #[serde(default)]
+    pub(crate) freeze: Freeze,
+    #[serde(default)]
+    pub(crate) model: ModelSettings,
+    #[serde(default)]
+    signal: Vec<SignalText>,
+    #[serde(default)]
+    rule: Vec<RuleText>,
+    #[serde(skip)]
+    pub(crate) features: Vec<String>,
+    #[serde(skip)]
+    pub(crate) signals: Vec<Condition>,
+    #[serde(skip)]
+    pub(crate) rules: Vec<Rule>,
+}
+
+#[derive(Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct Freeze {
+    /// Of the accounts that may be frozen.
+    pub(crate) codes: Vec<u16>,
+    /// The credit account of the control transfers, and their code.
+    #[serde(deserialize_with = "account")]
+    pub(crate) against: Option<AccountId>,
+    pub(crate) transfer_code: u16,
+    pub(crate) per_hour: u16,
+    #[serde(deserialize_with = "duration")]
+    pub(crate) duration: Duration,
+    #[serde(deserialize_with = "duration")]
+    pub(crate) overdue_after: Duration,
+}
+
+impl Default for Freeze {
+    fn default() -> Freeze {
+        let (duration, overdue_after) = (Duration::from_secs(7 * DAY), Duration::from_secs(600));
+        Freeze { codes: Vec::new(), against: None, transfer_code: 900, per_hour: 20, duration, overdue_after }
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct ModelSettings {
+    pub(crate) on: Side,
+    /// The least score that raises an alert.
+    pub(crate) threshold: f64,
+}
+
+impl Default for ModelSettings {
+    fn default() -> ModelSettings {
+        ModelSettings { on: Side::Payee, threshold: 0.9 }
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Side {
+    Payer,
+    Payee,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Action {
+    Alert,
+    Freeze,
+}
+
+pub(crate) struct Rule {
+    pub(crate) name: String,
+    pub(crate) when: Condition,
+    pub(crate) on: Side,
+    pub(crate) action: Action,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct RuleText {
+    name: Spanned<String>,
+    when: Spanned<String>,
+    on: Side,
+    action: Action,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct SignalText {
+    name: Spanned<String>,
+    when: Spanned<String>,
+}
+
+impl Config {
+    pub(crate) fn read(path: &Path) -> Result<Config, Failure> {
+        let text = std::fs::read_to_string(path).map_err(|error| Failure::unreadable(path, &error))?;
+        Config::parse(&text).map_err(|error| Failure::usage(format!("{}: {error}", path.display())))
+    }
+
+    pub(crate) fn parse(text: &str) -> Result<Config, String> {
+        let mut config: Config = toml::from_str(text).map_err(|error| error.to_string())?;
+        config.check()?;
+        let at = |field: &Spanned<String>, error: String| {
+            format!("line {}: {error}", text[..field.span().start].matches('\n').count() + 1)
+        };
+        let is_name = |name: &str, mark: char| {
+            (1..=48).contains(&name.len())
+                && name.chars().all(|it| it.is_ascii_lowercase() || it.is_ascii_digit() || it == mark)
+        };
+        let built_in = features::names();
+        config.features = built_in.clone();
+        for SignalText { name, when } in std::mem::take(&mut config.signal) {
+            let names = features::signal_names(name.get_ref());
+            if !is_name(name.get_ref(), '_') || config.features.contains(&names[0]) {
+                return Err(at(
+                    &name,
+                    "name: must be 1 to 48 of a-z, 0-9 and _, and give no feature that exists".into(),
+                ));
+            }
+            config.signals.push(Condition::parse(when.get_ref(), &built_in).map_err(|error| at(&when, error))?);
+            config.features.extend(names);
+        }
+        for RuleText { name, when, on, action } in std::mem::take(&mut config.rule) {
+            let is_taken = config
+                .rules
+                .iter()
+                .map(|rule| rule.name.as_str())
+                .chain([MODEL, OVERDUE])
+                .any(|it| it == name.get_ref());
+            if !is_name(name.get_ref(), '-') || is_taken {
+                return Err(at(
+                    &name,
+                    format!("name: must be 1 to 48 of a-z, 0-9 and -, unique, and not {MODEL} or {OVERDUE}"),
+                ));
+            }
+            let when = Condition::parse(when.get_ref(), &config.features).map_err(|error| at(&when, error))?;
+            config.rules.push(Rule { name: name.into_inner(), when, on, action });
+        }
+        Ok(config)
+    }
+
+    fn check(&self) -> Result<(), &'static str> {
+        let (freeze, require) = (&self.freeze, |holds: bool, rule| if holds { Ok(()) } else { Err(rule) });
+        require(self.ledger != 0 && self.alerts_ledger != 0, "ledger and alerts_ledger: must be above 0")?;
+        require(self.ledger != self.alerts_ledger, "alerts_ledger: must not be the watched ledger")?;
+        require(!self.payments.is_empty() && !self.customers.is_empty(), "payments and customers: must name a code")?;
+        require(
+            freeze.codes.iter().all(|code| self.customers.contains(code)),
+            "freeze.codes: must be among customers",
+        )?;
+        let freezes = self.rule.iter().any(|rule| rule.action == Action::Freeze);
+        require(!freezes || !freeze.codes.is_empty(), "freeze.codes: a rule freezes, so it must name a code")?;
+        require(freeze.transfer_code != 0, "freeze.transfer_code: must be above 0")?;
+        require((1..=90 * DAY).contains(&freeze.duration.as_secs()), "freeze.duration: must be 1s to 90d")?;
+        require(freeze.overdue_after.as_secs() <= DAY, "freeze.overdue_after: must be at most 1d")?;
+        require(
+            self.model.threshold > 0.0 && self.model.threshold <= 1.0,
+            "model.threshold: must be above 0, and at most 1",
+        )?;
+        require(self.signal.len() <= SIGNALS_MAX, "signal: there can be four")
+    }
+
+    pub(crate) fn is_customer(&self, account: &Account) -> bool {
+        self.customers.contains(&account.code)
+    }
+
+    /// The local time of a timestamp.
+    pub(crate) fn time(&self, timestamp: u64) -> Time {
+        (timestamp / SECOND_NS).saturating_add_signed(self.utc_offset.into())
+    }
+
+    /// The timestamp of a local time.
+    pub(crate) fn timestamp(&self, time: Time) -> u64 {
+        time.saturating_add_signed((-self.utc_offset).into()).saturating_mul(SECOND_NS)
+    }
+
+    /// The local day of a timestamp, such as 2026-12-24.
+    pub(crate) fn day(&self, timestamp: u64) -> String {
+        text::timestamp_text(self.time(timestamp).max(1).saturating_mul(SECOND_NS))[..10].into()
+    }
+}
+
+fn duration<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Duration, D::Error> {
+    text::duration(&String::deserialize(deserializer)?).map_err(D::Error::custom)
+}
+
+fn account<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<AccountId>, D::Error> {
+    text::id(&String::deserialize(deserializer)?).map(|id| Some(AccountId(id))).map_err(D::Error::custom)
+}
+
+fn utc_offset<'de, D: Deserializer<'de>>(deserializer: D) -> Result<i32, D::Error> {
+    let format = format_description!("[offset_hour sign:mandatory]:[offset_minute]");
+    let offset = UtcOffset::parse(&String::deserialize(deserializer)?, format);
+    offset.map(UtcOffset::whole_seconds).map_err(|_| D::Error::custom("must be like +09:00"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Four lines.
+    const HEAD: &str = "ledger = 1\nalerts_ledger = 2\npayments = [3]\ncustomers = [1, 2]\n";
+
+    fn rule(name: &str, when: &str) -> String {
+        format!("[[rule]]\nname = '{name}'\nwhen = '{when}'\non = 'payee'\naction = 'alert'\n")
+    }
+
+    #[test]
+    fn the_shipped_rules_are_valid() {
+        let config = Config::parse(include_str!("../rules.toml")).expect("they are valid");
+        assert_eq!(config.rules.len(), 5);
+    }
+
+    #[test]
+    fn a_mistake_is_refused_with_its_line() {
+        for (rest, line, why) in [
+            (rule("a", "amount >"), "line 7:", ""),
+            (rule("a", "false && payee.sum_2d > 1"), "line 7:", "no feature payee.sum_2d"),
+            (rule("a", "false && amount * 2 > 1"), "line 7:", "5.0"),
+            (rule("a", "amount"), "line 7:", "true or false"),
+            (rule("model", "true"), "line 6:", "name"),
+            (rule("a", "true").repeat(2), "line 11:", "unique"),
+            ("[[signal]]\nname = 'count'\nwhen = 'true'".into(), "line 6:", "name"),
+            ("[freeze]\nper_day = 1".into(), "line 6,", "per_day"),
+        ] {
+            let error = Config::parse(&format!("{HEAD}{rest}")).err().expect(&rest);
+            assert!(error.contains(line) && error.contains(why), "{rest}: {error}");
+        }
+    }
+
+    #[test]
+    fn the_schemes_own_accounts_cannot_be_listed_for_freezes() {
+        assert!(Config::parse(&format!("{HEAD}[freeze]\ncodes = [2]")).is_ok());
+        assert!(Config::parse(&format!("{HEAD}[freeze]\ncodes = [2, 3]")).is_err());
+    }
+}

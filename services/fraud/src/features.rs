@@ -1,0 +1,360 @@
+//! The features of a payment: what rules and the model know of it. Training, backtests and watching all get them from `Windows::observe`.
+//!
+//! Invariants
+//! * A feature depends only on the transfers up to this one, of the last `HISTORY`, and on verdicts that were known by then. The clock
+//!   is never read.
+//! * Memory for an account is bounded, and is freed after 30 days without a payment.
+//!
+//! Their meanings: docs/reference/fraud.md.
+
+use std::collections::{HashMap, VecDeque};
+
+use jangbu_client::{Account, AccountId, Transfer, TransferFlags};
+
+use crate::{
+    config::Config,
+    window::{self, DAY, HOUR, Series, Time, Totals, WINDOWS},
+};
+
+/// Signals are counted over 7 days, and read windows of 30.
+pub(crate) const HISTORY: Time = 38 * DAY;
+
+/// The earlier payments of a payer that the features of a pair see.
+const RECENT_MAX: usize = 16;
+/// Ages are cut off, so that a model can't learn the date from them.
+const DAYS_MAX: f64 = 365.0;
+
+/// When each account's frauds were confirmed, in nanoseconds, in order.
+pub(crate) type Verdicts = HashMap<AccountId, Vec<u64>>;
+
+/// A transfer with its debit and its credit account.
+#[derive(Clone, Copy)]
+pub(crate) struct Event<'a> {
+    pub(crate) transfer: &'a Transfer,
+    pub(crate) payer: &'a Account,
+    pub(crate) payee: &'a Account,
+}
+
+#[derive(Default)]
+pub(crate) struct Windows {
+    payers: HashMap<AccountId, Payer>,
+    payees: HashMap<AccountId, Series>,
+    /// By the payees' code and `user_data_32`.
+    trades: HashMap<(u16, u32), Series>,
+    /// By the payees' code.
+    kinds: HashMap<u16, Series>,
+    today: Time,
+}
+
+#[derive(Default)]
+struct Payer {
+    payments: Series,
+    fundings: Series,
+    funded_at: Time,
+    /// Newest first: time, payee and amount.
+    recent: VecDeque<(Time, AccountId, u64)>,
+}
+
+impl Windows {
+    /// Adds a transfer. If it is a payment, returns its features in the order of `names`.
+    pub(crate) fn observe(&mut self, config: &Config, verdicts: &Verdicts, event: Event<'_>) -> Option<Vec<f64>> {
+        let Event { transfer, payer, payee } = event;
+        // A hold counts when it is posted.
+        let others = [TransferFlags::PENDING, TransferFlags::VOID_PENDING_TRANSFER, TransferFlags::REFUND];
+        if transfer.amount.is_zero() || transfer.flags.intersects(others.into_iter().collect()) {
+            return None;
+        }
+        let (now, amount) = (config.time(transfer.timestamp), u64::try_from(transfer.amount.0).unwrap_or(u64::MAX));
+        self.forget_idle(now);
+        if config.fundings.contains(&transfer.code) && config.is_customer(payee) {
+            let funded = self.payers.entry(payee.id).or_default();
+            funded.fundings.add(now, amount);
+            funded.funded_at = now;
+        }
+        if !config.payments.contains(&transfer.code) {
+            return None;
+        }
+        // An account of the scheme itself has no windows: as a payer it stands for many.
+        let (mut no_payer, mut no_payee, mut no_trade, mut no_kind) = Default::default();
+        let (mut of_payer, mut of_payee, mut of_trade, mut of_kind) =
+            (&mut no_payer, &mut no_payee, &mut no_trade, &mut no_kind);
+        if config.is_customer(payer) {
+            of_payer = self.payers.entry(payer.id).or_default();
+            of_payer.payments.add(now, amount);
+            of_payer.recent.truncate(RECENT_MAX);
+            of_payer.recent.reserve_exact(1);
+            of_payer.recent.push_front((now, payee.id, amount));
+        }
+        if config.is_customer(payee) {
+            of_payee = self.payees.entry(payee.id).or_default();
+            of_trade = self.trades.entry((payee.code, payee.user_data_32)).or_default();
+            of_kind = self.kinds.entry(payee.code).or_default();
+            [&mut *of_payee, of_trade, of_kind].into_iter().for_each(|series: &mut Series| series.add(now, amount));
+        }
+        let mut values = Vec::with_capacity(config.features.len());
+        let view = View { config, verdicts, event, payer: of_payer, payee: of_payee, trade: of_trade, all: of_kind };
+        view.describe(&mut |_, value| values.push(value));
+        // A signal that can't be evaluated counts as shown, which a reviewer will notice.
+        for (index, signal) in config.signals.iter().enumerate() {
+            if signal.holds(&values).unwrap_or(true) {
+                of_payee.mark(index);
+            }
+        }
+        let [_, day, week, _] = of_payee.totals(now);
+        values.extend((0..config.signals.len()).flat_map(|index| [day.signals[index], week.signals[index]]));
+        Some(values)
+    }
+
+    /// The accounts that have windows; one that pays and is paid counts twice.
+    pub(crate) fn accounts_count(&self) -> usize {
+        self.payers.len() + self.payees.len()
+    }
+
+    fn forget_idle(&mut self, now: Time) {
+        if std::mem::replace(&mut self.today, now / DAY) != now / DAY {
+            self.payers.retain(|_, payer| !payer.payments.is_idle(now) || !payer.fundings.is_idle(now));
+            self.payees.retain(|_, series| !series.is_idle(now));
+            self.trades.retain(|_, series| !series.is_idle(now));
+        }
+    }
+}
+
+/// The names of the features without those of signals, which follow them.
+pub(crate) fn names() -> Vec<String> {
+    let (transfer, account, series, mut names) =
+        (Transfer::default(), Account::default(), Series::default(), Vec::new());
+    let (config, verdicts, payer) = (&Config::default(), &Verdicts::new(), &Payer::default());
+    let event = Event { transfer: &transfer, payer: &account, payee: &account };
+    View { config, verdicts, event, payer, payee: &series, trade: &series, all: &series }
+        .describe(&mut |name, _| names.push(name.concat()));
+    names
+}
+
+pub(crate) fn signal_names(signal: &str) -> [String; 2] {
+    ["1d", "7d"].map(|window| format!("payee.{signal}_{window}"))
+}
+
+/// A payment and the windows that have it.
+struct View<'a> {
+    config: &'a Config,
+    verdicts: &'a Verdicts,
+    event: Event<'a>,
+    payer: &'a Payer,
+    payee: &'a Series,
+    trade: &'a Series,
+    all: &'a Series,
+}
+
+impl View<'_> {
+    /// Calls `put` with the parts of each feature's name, and its value.
+    fn describe(&self, put: &mut impl FnMut(&[&str], f64)) {
+        let (transfer, now) = (self.event.transfer, self.config.time(self.event.transfer.timestamp));
+        let amount = (transfer.amount.0 as f64).min(u64::MAX as f64);
+        put(&["amount"], amount);
+        put(&["code"], transfer.code.into());
+        put(&["hour"], (now % DAY / HOUR) as f64);
+
+        let (payer, payee) = (self.payer.payments.totals(now), self.payee.totals(now));
+        // Without the payee, which could otherwise make itself the norm.
+        let [trade, all] = [self.trade, self.all].map(|series| {
+            let totals = series.totals(now);
+            std::array::from_fn(|index| Totals {
+                count: totals[index].count - payee[index].count,
+                sum: (totals[index].sum - payee[index].sum).max(0.0),
+                ..Totals::default()
+            })
+        });
+        for (side, totals) in [("payer", &payer), ("payee", &payee), ("trade", &trade)] {
+            for (window, totals) in WINDOWS.into_iter().zip(totals) {
+                put(&[side, ".count_", window], totals.count);
+                put(&[side, ".sum_", window], totals.sum);
+                put(&[side, ".mean_", window], totals.mean());
+            }
+            put(&[side, ".amount_ratio"], ratio(amount, totals[3].mean()));
+        }
+
+        let [_, day, week, month] = window::starts(now);
+        for (side, account, totals) in [("payer", self.event.payer, &payer), ("payee", self.event.payee, &payee)] {
+            let days_since = |at: u64| (transfer.timestamp.saturating_sub(at) as f64 / 1e9 / DAY as f64).min(DAYS_MAX);
+            let confirmed =
+                self.verdicts.get(&account.id).and_then(|all| all.iter().rfind(|at| **at < transfer.timestamp));
+            put(&[side, ".code"], account.code.into());
+            put(&[side, ".age_days"], days_since(account.timestamp));
+            put(&[side, ".days_since_fraud"], confirmed.map_or(DAYS_MAX, |at| days_since(*at)));
+            let opened = self.config.time(account.timestamp);
+            for (index, start) in [(1, day), (2, week)] {
+                let usual = usual(totals[3].sum - totals[index].sum, month.max(opened), start, index);
+                put(&[side, ".usual_sum_", WINDOWS[index]], usual);
+                put(&[side, ".growth_", WINDOWS[index]], totals[index].sum / usual.max(1.0));
+            }
+        }
+        put(&["payee.trade"], self.event.payee.user_data_32.into());
+        // By count, which a few large frauds don't move.
+        for (side, totals) in [("trade", &trade), ("all", &all)] {
+            for (index, start) in [(1, day), (2, week)] {
+                let usual = usual(totals[3].count - totals[index].count, month, start, index);
+                put(&[side, ".growth_", WINDOWS[index]], (totals[index].count + 1.0) / (usual + 1.0));
+            }
+        }
+
+        let minutes_since = |at: Time| if at < month { 30 * DAY / 60 } else { (now - at) / 60 } as f64;
+        let previous = self.payer.recent.get(1).filter(|it| it.0 >= month);
+        put(&["payer.minutes_since_payment"], minutes_since(previous.map_or(0, |it| it.0)));
+        put(&["payer.previous_amount"], previous.map_or(0.0, |it| it.2 as f64));
+        put(&["payer.minutes_since_funding"], minutes_since(self.payer.funded_at));
+        put(&["payer.funding_1d"], self.payer.fundings.totals(now)[1].sum);
+
+        let pair =
+            |start: Time| self.payer.recent.iter().filter(move |it| it.0 >= start && it.1 == self.event.payee.id);
+        for (window, start) in [("10m", now.saturating_sub(600)), ("1d", day), ("7d", week)] {
+            put(&["pair.count_", window], pair(start).count() as f64);
+            put(&["pair.sum_", window], pair(start).fold(0.0, |sum, it| sum + it.2 as f64));
+        }
+        put(&["pair.share_7d"], ratio(pair(week).fold(0.0, |sum, it| sum + it.2 as f64), payee[2].sum));
+    }
+}
+
+/// What a window of a day (`index` 1) or a week (2) has at the rate of `total` between these times.
+fn usual(total: f64, from: Time, to: Time, index: usize) -> f64 {
+    total * if index == 1 { DAY } else { 7 * DAY } as f64 / to.saturating_sub(from).max(DAY) as f64
+}
+
+fn ratio(part: f64, whole: f64) -> f64 {
+    if whole > 0.0 { part / whole } else { 0.0 }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use jangbu_client::Amount;
+
+    use super::*;
+
+    const RULES: &str = "ledger = 1\nalerts_ledger = 2\npayments = [3]\nfundings = [1]\ncustomers = [1, 2]\n\
+                         [[signal]]\nname = 'large'\nwhen = 'amount >= 300'";
+    /// The codes of transfers.
+    const FUNDING: u16 = 1;
+    const PAYMENT: u16 = 3;
+    /// The tens of an account's id are its code.
+    const WALLET: u16 = 10;
+    const SHOP: u16 = 20;
+    const OWN: u16 = 30;
+
+    type Features = HashMap<String, f64>;
+
+    struct Ledger {
+        config: Config,
+        windows: Windows,
+        verdicts: Verdicts,
+    }
+
+    /// Times count from a midnight, at which all accounts were opened.
+    fn timestamp(time: Time) -> u64 {
+        (20_000 * DAY + time) * 1_000_000_000
+    }
+
+    impl Ledger {
+        fn new() -> Ledger {
+            let config = Config::parse(RULES).expect("they are valid");
+            Ledger { config, windows: Windows::default(), verdicts: Verdicts::new() }
+        }
+
+        fn observe(&mut self, time: Time, ids: [u16; 2], amount: u128, code: u16, flags: TransferFlags) -> Features {
+            let [payer, payee] = ids.map(|id| Account {
+                id: AccountId(id.into()),
+                code: id / 10,
+                timestamp: timestamp(0),
+                ..Account::default()
+            });
+            let transfer =
+                Transfer { amount: Amount(amount), code, flags, timestamp: timestamp(time), ..Transfer::default() };
+            let event = Event { transfer: &transfer, payer: &payer, payee: &payee };
+            let values = self.windows.observe(&self.config, &self.verdicts, event).unwrap_or_default();
+            self.config.features.iter().cloned().zip(values).collect()
+        }
+
+        fn pay(&mut self, time: Time, ids: [u16; 2], amount: u128) -> Features {
+            self.observe(time, ids, amount, PAYMENT, TransferFlags::default())
+        }
+    }
+
+    /// Compares with words such as `amount=300`.
+    #[track_caller]
+    fn check(features: &Features, expected: &str) {
+        for word in expected.split_whitespace() {
+            let (name, value) = word.split_once('=').expect("a name and a value");
+            assert_eq!(features.get(name).copied(), value.parse::<f64>().ok(), "{name}");
+        }
+    }
+
+    #[test]
+    fn features_have_the_values_that_are_computed_by_hand() {
+        let (mut ledger, noon) = (Ledger::new(), 10 * DAY + 12 * HOUR);
+        ledger.pay(DAY, [WALLET + 1, SHOP], 400);
+        ledger.pay(8 * DAY, [WALLET + 1, SHOP], 400);
+        ledger.pay(noon - 2 * HOUR, [WALLET, SHOP + 1], 50);
+        assert!(ledger.observe(noon - HOUR, [OWN, WALLET], 1_000, FUNDING, TransferFlags::default()).is_empty());
+        ledger.pay(noon - 600, [WALLET, SHOP], 100);
+        check(
+            &ledger.pay(noon, [WALLET, SHOP], 300),
+            "amount=300 code=3 hour=12 payer.code=1 payee.code=2 payee.age_days=10.5
+             payer.count_1h=2 payer.sum_1d=450 payer.mean_30d=150 payer.amount_ratio=2
+             payer.minutes_since_payment=10 payer.previous_amount=100 payer.minutes_since_funding=60 payer.funding_1d=1000
+             payee.sum_1d=400 payee.sum_7d=800 payee.sum_30d=1200 payee.usual_sum_7d=700 payee.large_1d=1 payee.large_7d=2
+             trade.count_1h=0 trade.sum_30d=50 trade.amount_ratio=6 all.growth_1d=2
+             pair.count_10m=2 pair.sum_7d=400 pair.share_7d=0.5",
+        );
+    }
+
+    #[test]
+    fn an_account_of_the_scheme_is_no_payer() {
+        let mut ledger = Ledger::new();
+        ledger.pay(0, [OWN, SHOP], 100);
+        check(&ledger.pay(1, [OWN, SHOP], 100), "payee.sum_1h=200 payer.count_30d=0 pair.count_7d=0 pair.share_7d=0");
+        assert_eq!(ledger.windows.accounts_count(), 1);
+    }
+
+    #[test]
+    fn a_hold_counts_once_when_it_is_posted() {
+        let mut ledger = Ledger::new();
+        for flags in [TransferFlags::PENDING, TransferFlags::VOID_PENDING_TRANSFER, TransferFlags::REFUND] {
+            assert!(ledger.observe(0, [WALLET, SHOP], 100, PAYMENT, flags).is_empty());
+        }
+        let posted = ledger.observe(1, [WALLET, SHOP], 70, PAYMENT, TransferFlags::POST_PENDING_TRANSFER);
+        check(&posted, "payee.count_30d=1 payee.sum_30d=70");
+    }
+
+    #[test]
+    fn an_account_is_forgotten_after_thirty_idle_days() {
+        let mut ledger = Ledger::new();
+        ledger.pay(0, [WALLET, SHOP], 100);
+        ledger.pay(30 * DAY - 1, [WALLET + 1, SHOP + 1], 100);
+        assert_eq!(ledger.windows.accounts_count(), 4);
+        ledger.pay(30 * DAY, [WALLET + 1, SHOP + 1], 100);
+        assert_eq!(ledger.windows.accounts_count(), 2);
+    }
+
+    #[test]
+    fn a_verdict_counts_only_from_when_it_was_known() {
+        let mut ledger = Ledger::new();
+        ledger.verdicts.insert(AccountId(SHOP.into()), vec![timestamp(2 * DAY), timestamp(9 * DAY)]);
+        check(&ledger.pay(DAY, [WALLET, SHOP], 1), "payee.days_since_fraud=365");
+        check(&ledger.pay(5 * DAY, [WALLET, SHOP], 1), "payee.days_since_fraud=3 payer.days_since_fraud=365");
+    }
+
+    /// The names that a pattern such as `{a,b}.c` stands for.
+    fn expand(pattern: &str) -> Vec<String> {
+        let Some((before, rest)) = pattern.split_once('{') else { return vec![pattern.to_owned()] };
+        let (choices, after) = rest.split_once('}').expect("braces are closed");
+        choices.split(',').flat_map(|choice| expand(&format!("{before}{choice}{after}"))).collect()
+    }
+
+    #[test]
+    fn the_reference_lists_exactly_the_features() {
+        let reference = include_str!("../../../docs/reference/fraud.md");
+        let table = reference.lines().skip_while(|line| !line.starts_with("| feature |")).skip(2);
+        let listed: BTreeSet<String> = table.map_while(|row| row.split('`').nth(1)).flat_map(expand).collect();
+        assert_eq!(listed, names().into_iter().collect::<BTreeSet<_>>());
+    }
+}

@@ -1,0 +1,153 @@
+//! `jangbu-fraud` finds abnormal payments in a ledger, says why, and can freeze their accounts. It is outside the payment path, and has
+//! no database.
+//!
+//! ```text
+//! change events, or CSV (history) ─► window ─► features ─► condition, model ─► detector ─► alerts
+//!                                                                                  │
+//!     backtest: prints them, or trains      watch: records them (cases) ─► freezer ◄─ review: verdicts
+//! ```
+//!
+//! Any of these may be killed at any time, so signals aren't handled.
+
+mod backtest;
+mod cases;
+mod condition;
+mod config;
+mod detector;
+mod features;
+mod freezer;
+mod history;
+mod model;
+mod review;
+mod watch;
+mod window;
+
+use std::{path::PathBuf, process::ExitCode};
+
+use clap::{Arg, Args, Parser, Subcommand, ValueEnum};
+use jangbu_client::Client;
+use jangbu_shared::{Failure, connection::Cluster, credentials::Credentials};
+use ring::hmac;
+
+use crate::config::Config;
+
+const AFTER_HELP: &str = "\
+Examples:
+  export JANGBU_ENDPOINTS=node1:7400,node2:7400,node3:7400 JANGBU_CA=ca.crt JANGBU_TOKEN_FILE=freezer.token
+  export JANGBU_FRAUD_ALERTS_TOKEN_FILE=alerts.token JANGBU_FRAUD_SECRET_FILE=fraud.secret JANGBU_FRAUD_RULES=rules.toml
+  jangbu-fraud backtest --since 30d
+  jangbu-fraud watch --enforce --metrics-listen 127.0.0.1:7420
+  jangbu-fraud alerts
+  jangbu-fraud resolve 1907 --fraud --note 'Kim: the shop does not exist'
+  jangbu-fraud train --since 180d --until 30d --out model.json
+  jangbu-fraud backtest --model model.json --csv transfers.csv --accounts accounts.csv --scores scores.csv
+
+Exit codes:
+  0  success, with or without alerts
+  1  error
+  2  invalid command line, rules, model or file
+  3  alerts: an automatic freeze is overdue
+  4  the cluster is unavailable; once `watch` has started, it tries again for ever
+  5  not authenticated or not authorized
+  6  outcome unknown: run the command again
+  7  another secret, another verdict, or the cluster's history has changed";
+
+/// Finds abnormal payments in a Jangbu ledger by rules and a trained model, and freezes accounts before they are paid out.
+#[derive(Parser)]
+#[command(version, after_help = AFTER_HELP)]
+struct Cli {
+    /// The rules, and what the ledger's codes mean (TOML).
+    #[arg(long, global = true, value_name = "FILE", env = "JANGBU_FRAUD_RULES", default_value = "rules.toml")]
+    rules: PathBuf,
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Subcommand)]
+enum Command {
+    /// Print the alerts that the rules and a model would have raised, as JSON lines, and a summary.
+    #[command(mut_arg("endpoints", unless_csv))]
+    Backtest(backtest::Backtest),
+    /// Follow the ledger, and record and print each new alert. Any number of instances may run, with the same rules and options.
+    Watch(watch::Watch),
+    /// List the alerts without a verdict, the largest amount at risk first.
+    Alerts(review::Alerts),
+    /// Record the verdict on an alert, and keep or lift its account's automatic freeze.
+    Resolve(review::Resolve),
+    /// Train a model on the verdicts, or on labels, and test it on later days.
+    #[command(mut_arg("endpoints", unless_csv))]
+    Train(backtest::Train),
+}
+
+fn unless_csv(endpoints: Arg) -> Arg {
+    endpoints.required(false).required_unless_present("csv")
+}
+
+#[derive(Clone, Copy, Default, PartialEq, ValueEnum)]
+enum Output {
+    #[default]
+    Text,
+    /// One line for each alert.
+    Json,
+}
+
+/// The way to both ledgers.
+#[derive(Args)]
+struct Access {
+    /// A file with at least 32 random characters, as from `openssl rand -hex 32`. The ids of alerts and freezes are derived from it:
+    /// back it up.
+    #[arg(long, value_name = "FILE", env = "JANGBU_FRAUD_SECRET_FILE")]
+    secret_file: Option<PathBuf>,
+    /// A file with the token for the alerts' ledger. Default: the credential for the watched ledger.
+    #[arg(long, value_name = "FILE", env = "JANGBU_FRAUD_ALERTS_TOKEN_FILE")]
+    alerts_token_file: Option<PathBuf>,
+    #[command(flatten)]
+    cluster: Cluster,
+}
+
+impl Access {
+    fn alerts_client(&self) -> Result<Client, Failure> {
+        let Some(token_file) = self.alerts_token_file.clone() else { return self.cluster.client() };
+        let credentials =
+            Credentials { ca: self.cluster.credentials.ca.clone(), token_file: Some(token_file), ..Default::default() };
+        Cluster { credentials, ..self.cluster.clone() }.client()
+    }
+
+    fn key(&self) -> Result<hmac::Key, Failure> {
+        let path =
+            self.secret_file.as_ref().ok_or_else(|| Failure::usage("--secret-file is needed to read the alerts"))?;
+        let secret = std::fs::read(path).map_err(|error| Failure::unreadable(path, &error))?;
+        match secret.trim_ascii() {
+            secret if secret.len() >= 32 => Ok(hmac::Key::new(hmac::HMAC_SHA256, secret)),
+            _ => Err(Failure::usage(format!("{}: a secret has at least 32 characters", path.display()))),
+        }
+    }
+}
+
+// The detector runs on the main thread. The worker serves the connections and the metrics meanwhile.
+#[tokio::main(worker_threads = 1)]
+async fn main() -> ExitCode {
+    tracing_subscriber::fmt().with_ansi(false).with_writer(std::io::stderr).init();
+    run(Cli::parse()).await.map_or_else(|failure| failure.report(), |()| ExitCode::SUCCESS)
+}
+
+async fn run(Cli { rules, command }: Cli) -> Result<(), Failure> {
+    let config = &Config::read(&rules)?;
+    match command {
+        Command::Backtest(command) => command.run(config).await,
+        Command::Watch(command) => command.run(config).await,
+        Command::Alerts(command) => command.run(config).await,
+        Command::Resolve(command) => command.run(config).await,
+        Command::Train(command) => command.run(config).await,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory as _;
+
+    #[test]
+    fn the_command_line_is_consistent() {
+        super::Cli::command().debug_assert();
+    }
+}

@@ -1,0 +1,150 @@
+//! The reviewer's commands: `alerts` and `resolve`.
+
+use std::{cmp::Reverse, io::Write as _};
+
+use clap::{ArgGroup, Args};
+use jangbu_client::system_clock;
+use jangbu_shared::{Failure, failure::Kind, text};
+use serde_json::{Value, json};
+
+use crate::{
+    Access, Output,
+    cases::{Case, Cases, Verdict},
+    config::Config,
+    freezer::Freezer,
+};
+
+#[derive(Args)]
+pub(crate) struct Alerts {
+    /// Also those that have a verdict.
+    #[arg(long)]
+    all: bool,
+    #[arg(short, long, value_enum, default_value_t)]
+    output: Output,
+    #[command(flatten)]
+    access: Access,
+}
+
+#[derive(Args)]
+#[command(group(ArgGroup::new("verdict").required(true)))]
+pub(crate) struct Resolve {
+    /// The alert's id.
+    #[arg(value_parser = text::id)]
+    alert: u128,
+    /// It is a fraud. The account's automatic freeze becomes yours, and has no end.
+    #[arg(long, group = "verdict")]
+    fraud: bool,
+    /// It is none. The freeze is lifted when all alerts that asked for it are clear, and for 30 days this rule doesn't freeze the account.
+    #[arg(long, group = "verdict")]
+    clear: bool,
+    /// Who decided, and why; at most 255 bytes. It can never be erased, so name no customer.
+    #[arg(long, default_value = "")]
+    note: String,
+    #[arg(short, long, value_enum, default_value_t)]
+    output: Output,
+    #[command(flatten)]
+    access: Access,
+}
+
+impl Alerts {
+    pub(crate) async fn run(self, config: &Config) -> Result<(), Failure> {
+        let cases = Cases::read(&self.access, config).await?;
+        let mut listed: Vec<&Case> = cases.all().filter(|case| self.all || case.verdict.is_none()).collect();
+        listed.sort_by_key(|case| (Reverse(case.alert.at_risk), case.raised_at));
+        listed.iter().try_for_each(|case| show(case, self.output))?;
+        eprintln!("{} alert(s); {} automatic freeze(s) stand", listed.len(), cases.freezing.len());
+        match cases.all().filter(|case| is_overdue(case, config, system_clock()())).count() {
+            0 => Ok(()),
+            count => Err(Failure::new(Kind::Unhealthy, format!("{count} automatic freeze(s) should have ended"))
+                .advise("start `jangbu-fraud watch --enforce`, which lifts them")),
+        }
+    }
+}
+
+impl Resolve {
+    pub(crate) async fn run(self, config: &Config) -> Result<(), Failure> {
+        let (mut cases, verdict) =
+            (Cases::read(&self.access, config).await?, if self.fraud { Verdict::Fraud } else { Verdict::Clear });
+        let unknown =
+            || Failure::usage(format!("there is no alert {}", self.alert)).advise("`jangbu-fraud alerts` lists them");
+        let account = cases.get(self.alert).ok_or_else(unknown)?.alert.account;
+        let freezer = match cases.of_account(account).any(|case| case.until.is_some()) {
+            true => Some(Freezer::new(self.access.cluster.client()?, config).await?),
+            false => None,
+        };
+        cases.resolve(self.alert, verdict, &self.note).await?;
+        if cases.get(self.alert).and_then(|case| case.verdict).is_none_or(|(recorded, _)| recorded != verdict) {
+            return Err(Failure::new(Kind::Conflict, "the alert has the other verdict, which can't be changed")
+                .advise("freeze or unfreeze the account with `jangbu account freeze` or `unfreeze`"));
+        }
+        let mut is_frozen = None;
+        if let Some(freezer) = freezer {
+            // Fraud brings back a freeze that has ended since the alert, perhaps a moment ago.
+            let raised_at = cases.get(self.alert).map(|case| case.raised_at);
+            let is_due = |case: &&Case| case.end.is_none() || self.fraud && case.until > raised_at;
+            let ordered: Vec<Case> =
+                cases.of_account(account).filter(|case| case.until.is_some()).filter(is_due).cloned().collect();
+            let enforce = async {
+                for case in &ordered {
+                    freezer.advance(&mut cases, case, system_clock()()).await?;
+                }
+                freezer.is_frozen(account).await
+            };
+            is_frozen = Some(enforce.await.map_err(|failure| {
+                Failure::new(
+                    Kind::OutcomeUnknown,
+                    format!("the verdict is recorded, and the freeze may not follow it yet: {failure}"),
+                )
+                .advise("run the command again")
+            })?);
+        }
+        show(cases.get(self.alert).ok_or_else(unknown)?, self.output)?;
+        match is_frozen {
+            Some(true) => eprintln!("account {account} is frozen"),
+            Some(false) => eprintln!("account {account} isn't frozen"),
+            None => eprintln!("account {account} had no automatic freeze; `jangbu account freeze` freezes it"),
+        }
+        Ok(())
+    }
+}
+
+pub(crate) fn is_overdue(case: &Case, config: &Config, now: u64) -> bool {
+    case.end.is_none() && case.until.is_some_and(|until| until + (config.freeze.overdue_after.as_nanos() as u64) < now)
+}
+
+/// The alert's fields, and the state of its case.
+pub(crate) fn json(case: &Case) -> Value {
+    let mut line = json!(case.alert);
+    line["id"] = case.id.to_string().into();
+    line["freeze"] = json!(case.until.map(|until| json!({"until": text::timestamp_text(until), "end": case.end})));
+    line["verdict"] = json!(case.verdict.map(|(verdict, _)| verdict));
+    line["note"] = case.note.as_str().into();
+    line
+}
+
+fn show(case: &Case, output: Output) -> Result<(), Failure> {
+    let (alert, mut stdout) = (&case.alert, std::io::stdout());
+    if output == Output::Json {
+        return Ok(writeln!(stdout, "{}", json(case))?);
+    }
+    let freeze = match (case.until, &case.end) {
+        (Some(_), Some(end)) => end.replace('_', " "),
+        (Some(until), None) => format!("until {}", text::timestamp_text(until / 1_000_000_000 * 1_000_000_000)),
+        (None, _) => "none by this alert".into(),
+    };
+    let reasons: Vec<String> = alert.reasons.iter().map(|(name, value)| format!("{name} = {value}")).collect();
+    let verdict = case.verdict.map_or("none".into(), |(verdict, _)| format!("{verdict:?}").to_lowercase());
+    let lines = format!(
+        "alert {}: {} on {}\n  account   {}\n  at risk   {}\n  transfer  {} at {}\n  because   {}\n  freeze    {freeze}\n  verdict   {verdict} {}\n",
+        case.id,
+        alert.rule,
+        alert.day,
+        alert.account,
+        text::grouped(alert.at_risk),
+        alert.transfer,
+        alert.at,
+        reasons.join("\n            "),
+        case.note,
+    );
+    Ok(writeln!(stdout, "{}", text::printable(&lines))?)
+}

@@ -1,0 +1,240 @@
+//! `jangbu-fraud watch`: follows the ledger, records alerts, and with `--enforce` freezes.
+//!
+//! ```text
+//! next page of events ─► new verdicts ─► detector ─► record each alert, and order its freeze ─► freeze, lift or keep
+//! ```
+//!
+//! It stores no position. At its start it replays what the windows need, and judges the last days again: an alert that is recorded
+//! already stays as it is.
+//!
+//! Invariants
+//! * A page is judged with all verdicts up to its last event, as a backtest would judge it.
+//! * An alert leaves the queue only when the ledger has it.
+
+use std::{
+    collections::{BTreeSet, VecDeque},
+    io::Write as _,
+    path::PathBuf,
+    time::Duration,
+};
+
+use clap::Args;
+use jangbu_client::{ChangeEvents, Client, ClientError, Follower, Transfer, system_clock};
+use jangbu_shared::{Failure, connection, failure::Kind, metrics, text};
+use prometheus_client::{
+    metrics::{counter::Counter, family::Family, gauge::Gauge},
+    registry::Registry,
+};
+use tokio::time::sleep;
+use tracing::{info, warn};
+
+use crate::{
+    Access,
+    cases::{Case, Cases},
+    config::{Action, Config, OVERDUE},
+    detector::{Alert, Detector, number},
+    freezer::Freezer,
+    history,
+    model::Model,
+    review,
+};
+
+const RETRY_AFTER: Duration = Duration::from_millis(500);
+
+#[derive(Args)]
+pub(crate) struct Watch {
+    /// A model from `train`. It only alerts.
+    #[arg(long, value_name = "FILE")]
+    model: Option<PathBuf>,
+    /// Freezes accounts as the rules ask, and lifts those freezes. Without it no account is changed.
+    #[arg(long)]
+    enforce: bool,
+    /// At the start, payments from this day on are judged, to make up for a time without an instance: a date, or a duration
+    /// back from now.
+    #[arg(long, value_name = "DAY", default_value = "3d")]
+    since: String,
+    /// Ends when all events so far are judged.
+    #[arg(long)]
+    once: bool,
+    /// Serves Prometheus metrics at http://ADDRESS/metrics, without TLS or authentication.
+    #[arg(long, value_name = "ADDRESS")]
+    metrics_listen: Option<String>,
+    #[command(flatten)]
+    access: Access,
+}
+
+struct Watcher<'a> {
+    config: &'a Config,
+    follower: Follower,
+    detector: Detector<'a>,
+    cases: Cases,
+    freezer: Option<Freezer<'a>>,
+    /// Read, and not yet judged.
+    page: Option<ChangeEvents>,
+    queue: VecDeque<Alert>,
+    /// The cases whose freeze this process has sent.
+    sent: BTreeSet<u128>,
+    metrics: Metrics,
+}
+
+#[derive(Clone, Default)]
+struct Metrics {
+    events: Counter,
+    alerts: Family<[(&'static str, String); 1], Counter>,
+    over_budget: Counter,
+    failures: Counter,
+    accounts: Gauge,
+    freezes: Gauge,
+    overdue: Gauge,
+    caught_up_at: Gauge,
+}
+
+impl Watch {
+    pub(crate) async fn run(self, config: &Config) -> Result<(), Failure> {
+        let model = self.model.as_deref().map(|path| Model::read(path, config)).transpose()?;
+        let detector = Detector::new(config, model.as_ref(), history::moment("--since", &self.since, config)?);
+        let (client, metrics) = (self.access.cluster.client()?, Metrics::default());
+        if let Some(address) = &self.metrics_listen {
+            let served = metrics.clone();
+            let address = metrics::serve(address, move || served.registry()).await?;
+            info!(%address, "serving metrics");
+        }
+        if !self.access.cluster.credentials.are_none() {
+            refuse_writer(&client, config).await?;
+            refuse_writer(&self.access.alerts_client()?, config).await?;
+        }
+        let freezer = if self.enforce { Some(Freezer::new(client.clone(), config).await?) } else { None };
+        let cases = Cases::read(&self.access, config).await?;
+        cases.open_accounts().await?;
+        info!(from = text::timestamp_text(detector.history_start()), enforce = self.enforce, "replaying the ledger");
+        let (follower, (page, queue, sent)) =
+            (history::follow(&client, config, detector.history_start()), Default::default());
+        let mut watcher = Watcher { config, follower, detector, cases, freezer, page, queue, sent, metrics };
+        loop {
+            match watcher.step().await {
+                Ok(false) => {}
+                Ok(true) if self.once => return Ok(()),
+                Ok(true) if watcher.metrics.caught_up_at.set((system_clock()() / 1_000_000_000) as i64) == 0 => {
+                    info!("caught up")
+                }
+                Ok(true) => {}
+                Err(failure) if !self.once && matches!(failure.kind, Kind::Unavailable | Kind::OutcomeUnknown) => {
+                    warn!(%failure, "trying again");
+                    watcher.metrics.failures.inc();
+                    sleep(RETRY_AFTER).await;
+                }
+                Err(failure) => return Err(failure),
+            }
+        }
+    }
+}
+
+/// Fails if a credential can move money in the watched ledger. The id 0 is refused after the check of the credential.
+async fn refuse_writer(client: &Client, config: &Config) -> Result<(), Failure> {
+    match client.create_transfers(&[Transfer { ledger: config.ledger, ..Transfer::default() }]).await {
+        Err(ClientError::NotAllowed { .. }) => Ok(()),
+        Err(error) => Err(connection::failure(error)),
+        Ok(_) => Err(Failure::usage(format!("a credential can move money in ledger {}", config.ledger)).advise(format!(
+            "give --token-file the role freezer or reader for it, and --alerts-token-file the role writer for ledger {} only",
+            config.alerts_ledger
+        ))),
+    }
+}
+
+impl Watcher<'_> {
+    /// Judges a page, and returns whether it was the last so far. Blocks on a quorum. After a failure it continues where it was.
+    async fn step(&mut self) -> Result<bool, Failure> {
+        if self.page.is_none() && self.queue.is_empty() {
+            self.page = Some(self.follower.next_page().await.map_err(connection::failure)?);
+        }
+        self.cases.refresh().await?;
+        let page = self.page.take();
+        for event in page.iter().flat_map(|page| history::events(&page.events)) {
+            self.queue.extend(self.detector.observe(&self.cases.verdicts, event).into_iter().flat_map(|it| it.alerts));
+            self.metrics.events.inc();
+        }
+        self.metrics.accounts.set(self.detector.windows.accounts_count() as i64);
+        self.tend_freezes().await?;
+        while let Some(alert) = self.queue.front().cloned() {
+            self.raise(&alert).await?;
+            self.queue.pop_front();
+            self.tend_freezes().await?;
+        }
+        Ok(page.is_some_and(|page| !page.has_more))
+    }
+
+    async fn raise(&mut self, alert: &Alert) -> Result<(), Failure> {
+        let (id, now) = (self.cases.alert_id(alert), system_clock()());
+        if self.cases.get(id).is_some() {
+            return Ok(());
+        }
+        let is_ordered = match &self.freezer {
+            Some(freezer) if alert.action == Action::Freeze && !self.cases.is_cleared(alert, now) => {
+                !freezer.is_frozen(alert.account).await?
+            }
+            _ => false,
+        };
+        self.cases.raise(alert, self.config, is_ordered.then_some(now)).await?;
+        let case = self.cases.get(id).expect("it is recorded");
+        self.metrics.alerts.get_or_create(&[("rule", alert.rule.clone())]).inc();
+        if is_ordered && case.until.is_none() {
+            warn!(alert = %id, "the account isn't frozen: the hour's budget of freezes is used up");
+            self.metrics.over_budget.inc();
+        }
+        Ok(writeln!(std::io::stdout(), "{}", review::json(case))?)
+    }
+
+    /// Raises an alert for each freeze that is overdue, and does what is due.
+    async fn tend_freezes(&mut self) -> Result<(), Failure> {
+        let (now, mut overdue_count) = (system_clock()(), 0);
+        for id in self.cases.freezing.clone() {
+            let Some(case) = self.cases.get(id).filter(|case| case.end.is_none()) else { continue };
+            let has_verdict = self.cases.verdict_on_freeze(case).is_some();
+            if self.sent.contains(&id) && !has_verdict && case.until > Some(now) {
+                continue;
+            }
+            let case = case.clone();
+            if review::is_overdue(&case, self.config, now) {
+                overdue_count += 1;
+                self.raise(&overdue(&case, now)).await?;
+            }
+            if let Some(freezer) = &self.freezer {
+                freezer.advance(&mut self.cases, &case, now).await?;
+                self.sent.insert(id);
+            }
+        }
+        self.sent.retain(|id| self.cases.freezing.contains(id));
+        self.metrics.freezes.set(self.cases.freezing.len() as i64);
+        self.metrics.overdue.set(overdue_count);
+        Ok(())
+    }
+}
+
+fn overdue(case: &Case, now: u64) -> Alert {
+    let minutes = (now - case.until.unwrap_or(now)) as f64 / 60e9;
+    let reasons = [("alert".into(), case.id.to_string().into()), ("minutes_overdue".into(), number(minutes))].into();
+    Alert { rule: OVERDUE.into(), action: Action::Alert, reasons, ..case.alert.clone() }
+}
+
+impl Metrics {
+    fn registry(&self) -> Registry {
+        let (mut registry, all) = (Registry::with_prefix("jangbu_fraud"), self.clone());
+        registry.register("events", "Transfers that were read, also in the replay", all.events);
+        registry.register("alerts", "Alerts that were new to this instance, by rule", all.alerts);
+        registry.register(
+            "over_budget",
+            "Freezes that weren't ordered, as their hour's budget was used up",
+            all.over_budget,
+        );
+        registry.register("failures", "Calls to the cluster that failed and were tried again", all.failures);
+        registry.register("accounts", "Payers and payees that have windows", all.accounts);
+        registry.register("freezes", "Automatic freezes that haven't ended", all.freezes);
+        registry.register("overdue_freezes", "Those of them that should have ended", all.overdue);
+        registry.register(
+            "caught_up_timestamp_seconds",
+            "When all events were last judged; 0 during the replay",
+            all.caught_up_at,
+        );
+        registry
+    }
+}

@@ -1,0 +1,25 @@
+#!/usr/bin/env bash
+# Tests jangbu-fraud on real processes, with TLS and tokens. The binaries must be built.
+#
+#   services/fraud/tests/run.sh                all tests, in parallel
+#   services/fraud/tests/run.sh -k X           only the tests with X in their name
+#   services/fraud/tests/run.sh --benchmark    throughput, freeze latency and memory; for a quiet machine
+set -euo pipefail
+here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
+root=$(cd "$here/../../.." && pwd)
+# shellcheck source=ops/prepare.sh
+. "$root/ops/prepare.sh"
+need python3 faketime taskset:util-linux
+
+binaries=$(cd "$root" && realpath -m "${CARGO_TARGET_DIR:-$cache/target}/release")
+for binary in jangbu jangbud jangbu-vouchers jangbu-fraud; do
+    [ -x "$binaries/$binary" ] || fail "$binary isn't built" "cargo build --release --workspace --bins"
+done
+
+unset "${!JANGBU_@}" # never another cluster than this test's
+export PATH="$binaries:$PATH" PYTHONDONTWRITEBYTECODE=1
+export PYTHONPATH=$root/services/publish/tests:$root/services/vouchers/tests/acceptance
+cd "$here"
+[ $# -gt 0 ] || exec python3 "$root/ops/cli/tests/migrate/parallel.py"
+[ "$1" != --benchmark ] || { shift && exec python3 -m unittest benchmark "$@"; }
+exec python3 -m unittest discover --verbose "$@"

@@ -1,0 +1,292 @@
+#!/usr/bin/env python3
+"""Sixty days of Onnuri gift-voucher traffic, in won, with planted cash-out schemes.
+
+Writes accounts.csv, transfers.csv and truth.json. People first make plans; the plans are
+then carried out in order of time, as far as balances and limits allow.
+"""
+import argparse
+import csv
+import json
+import math
+import random
+from collections import Counter, namedtuple
+from datetime import date, datetime, timedelta, timezone
+from itertools import accumulate
+from pathlib import Path
+
+KST = timezone(timedelta(hours=9))
+HOUR, DAY, NS = 3600, 86400, 10**9
+DAYS, SHOPS, WALLETS, MARKETS, PAYMENTS_A_DAY = 60, 300, 6000, 10, 1000
+LEDGER, TRUST, PAPER, LIMIT = 410, 1, 2, 2_000_000
+PURCHASE, PAYMENT, REDEMPTION, TOP_UP = 1, 3, 15, 0  # A top-up is a purchase only if needed.
+NOTES = (5_000, 10_000, 30_000)
+Trade = namedtuple("Trade", "code share ticket spread custom paper weekend peaks")
+TRADES = [
+    Trade(1, 11, 6_000, .5, 1.5, .5, 1.2, (12, 16, 18)),  # street food
+    Trade(2, 9, 8_000, .5, 1.4, .2, 1.1, (9, 13, 15)),  # cafe, bakery
+    Trade(3, 15, 15_000, .7, 1.2, 1.6, 1.3, (11, 16, 17)),  # fruit, vegetables
+    Trade(4, 12, 22_000, .8, 1.5, .8, 1.2, (11, 17, 19)),  # grocer
+    Trade(5, 18, 28_000, .7, 1.0, .5, 1.2, (12.5, 18.5, 20)),  # restaurant
+    Trade(6, 9, 42_000, .7, 1.1, 1.2, 1.4, (11, 17, 18)),  # butcher
+    Trade(7, 8, 48_000, .8, .8, 1.8, 1.6, (10, 15, 18)),  # fish
+    Trade(8, 8, 60_000, .8, .4, 1.0, 1.3, (13, 15, 17)),  # clothes, bedding
+    Trade(9, 6, 110_000, .9, .3, .6, .6, (11, 14, 17)),  # optician, ginseng
+    Trade(10, 4, 320_000, .9, .15, .4, 1.3, (13, 15, 17)),  # furniture, bicycles
+]
+Shop = namedtuple("Shop", "digital paper trade opened market size ticket notes closed banks")
+
+
+def rounded(amount, unit):
+    return max(unit, round(amount / unit) * unit)
+
+
+class World:
+    """Times are in seconds from the start of the first day."""
+
+    def __init__(self, seed, end):
+        self.rng = rng = random.Random(seed)
+        self.first = end - timedelta(DAYS - 1)
+        self.epoch = int(datetime(*self.first.timetuple()[:3], tzinfo=KST).timestamp()) * NS
+        wednesday = next(d for d in range(45, 52) if self.weekday(d) == 2)
+        self.sale = range(wednesday, wednesday + 3)
+        self.accounts = [(-3000 * DAY, TRUST, 3, 0), (-3000 * DAY, PAPER, 3, 0)]
+        self.ids = iter(rng.sample(range(1000, 1_000_000), 20_000))
+        self.plans, self.schemes = [], []
+        trades = rng.choices(TRADES, [t.share for t in TRADES], k=SHOPS)
+        self.shops = [self.shop(trade, self.opening(.06)) for trade in trades]
+        self.wallets = {}
+        for _ in range(WALLETS):
+            opened = self.opening(.07)
+            if rng.random() < .05:  # The sale draws new users.
+                opened = (wednesday + rng.uniform(-2, 2.5)) * DAY
+            self.wallets[self.account(opened, 1)] = opened
+
+    def weekday(self, day):
+        return (self.first.weekday() + day) % 7
+
+    def opening(self, share_new):
+        rng = self.rng
+        day = rng.randrange(DAYS - 3) if rng.random() < share_new else -rng.randint(1, 2200)
+        return day * DAY + rng.uniform(9, 17) * HOUR
+
+    def account(self, opened, code, trade=0):
+        self.accounts.append((opened, next(self.ids), code, trade))
+        return self.accounts[-1][1]
+
+    def shop(self, trade, opened):
+        rng, vary = self.rng, self.rng.lognormvariate
+        size = min(12, vary(.4 if opened > 0 else 0, .9))
+        notes = size * trade.paper * vary(0, .7) * rng.choices((0, .7, 4), (20, 72, 8))[0]
+        return Shop(self.account(opened, 2, trade.code), self.account(opened, 5, trade.code),
+                    trade, opened, rng.randrange(MARKETS), size, trade.ticket * vary(0, .3),
+                    notes, rng.choice((6, 6, 0, None, None)), rng.uniform(.2, .95))
+
+    def plan(self, time, code, debit, credit, amount, scheme=None):
+        self.plans.append((time, code, debit, credit, amount, scheme))
+
+    def redeem(self, day, shop, count, mix, scheme=None):
+        """A bundle of notes goes through the bank's counting machine."""
+        time = day * DAY + self.rng.uniform(9, 15.7) * HOUR
+        for note in self.rng.choices(NOTES, mix, k=count):
+            time += self.rng.uniform(.2, 1.5)
+            self.plan(time, REDEMPTION, PAPER, shop.paper, note, scheme)
+
+    def demand(self, shop, day):
+        if day * DAY < shop.opened or (self.weekday(day) == shop.closed and day not in self.sale):
+            return 0
+        known = min(1, .3 + (day - shop.opened / DAY) / 10)
+        weekend = shop.trade.weekend if self.weekday(day) > 4 else 1
+        return known * weekend * self.rng.lognormvariate(0, .25)
+
+    def visit(self, day, wallet, shop, top_up):
+        rng = self.rng
+        time = day * DAY + min(23, max(6, rng.gauss(rng.choice(shop.trade.peaks), 1.2))) * HOUR
+        time += rng.uniform(0, 900)
+        amount = shop.ticket * rng.lognormvariate(0, shop.trade.spread)
+        if rng.random() < .006:  # A feast, a group order, gift sets.
+            amount *= rng.uniform(5, 20)
+        amount = min(LIMIT, rounded(amount, rng.choice((100, 500, 1000, 1000))))
+        parts, chance = [amount], rng.random()
+        if chance < .012:  # A split bill.
+            part = rounded(amount * rng.uniform(.3, .7), 100)
+            parts = [part, amount - part]
+        elif chance < .035:  # One more thing, or another round.
+            parts += [rounded(amount * rng.choice((.2, .5, 1)), 100)
+                      for _ in range(rng.choice((1, 1, 1, 2)))]
+        ahead = rng.uniform(15, 400) if top_up < 100_000 else rng.uniform(60, 5 * HOUR)
+        self.plan(time - ahead, TOP_UP, TRUST, wallet, (sum(parts), top_up))
+        for part in parts:
+            self.plan(time, PAYMENT, wallet, shop.digital, part)
+            time += rng.uniform(20, 300)
+
+    def honest(self):
+        rng, wallets = self.rng, list(self.wallets)
+        activity = list(accumulate(rng.lognormvariate(0, .9) for _ in wallets))
+        homes = [wallets[m::MARKETS] for m in range(MARKETS)]
+        regulars = {s: rng.sample(homes[s.market], int(5 + 12 * s.size)) for s in self.shops}
+        habit = {w: rng.choice((10_000, 50_000, 100_000, 100_000, 200_000, 300_000, 500_000))
+                 for w in wallets}
+        savers = [w for w in wallets if habit[w] >= 100_000]
+        scale = PAYMENTS_A_DAY / sum(s.size * s.trade.custom for s in self.shops)
+        paper_scale = 600 / sum(s.notes for s in self.shops)
+        till = Counter()
+        for wallet in savers:  # Many people stock up in the first days.
+            if self.wallets[wallet] < 0 and rng.random() < .25:
+                time = rng.randrange(6) * DAY + rng.uniform(7, 23) * HOUR
+                self.plan(time, PURCHASE, TRUST, wallet, habit[wallet])
+        for day in range(DAYS):
+            sale = day in self.sale
+            level = (10 if sale else 1) * rng.lognormvariate(0, .07)
+            new_month = (self.first + timedelta(day)).day <= 2
+            for wallet in rng.choices(savers, k=3000 if sale else 200 if new_month else 50):
+                amount = rng.choice([habit[wallet]] * (6 if sale else 40) + [1_000_000, LIMIT])
+                time = day * DAY + rng.triangular(6, 24, 9) * HOUR
+                self.plan(time, PURCHASE, TRUST, wallet, amount)
+            for shop in self.shops:
+                demand = level * self.demand(shop, day)
+                due = rng.expovariate(1)  # Customers arrive as a Poisson process.
+                while due < demand * scale * shop.size * shop.trade.custom:
+                    due += rng.expovariate(1)
+                    who = rng.random()
+                    wallet = (rng.choice(regulars[shop]) if who < (.1 if sale else .35)
+                              else rng.choice(homes[shop.market]) if who < .65
+                              else rng.choices(wallets, cum_weights=activity)[0])
+                    self.visit(day, wallet, shop, habit[wallet])
+                till[shop] += demand * paper_scale * shop.notes
+                if self.weekday(day) < 5 and rng.random() < shop.banks + .5 * sale:
+                    self.redeem(day, shop, int(till[shop]), (18, 70, 12))
+                    till[shop] %= 1
+
+    def helpers(self, count, day):
+        """A broker's people: some are ordinary users, some have idle or fresh wallets."""
+        rng = self.rng
+        users = rng.sample([w for w, opened in self.wallets.items() if opened < 0], count)
+        return [user if rng.random() < .5 else self.account(
+            (day - rng.choice((rng.uniform(.1, 6), rng.uniform(60, 1500)))) * DAY, 1)
+            for user in users]
+
+    def cash_out(self, name, shop, day, scheme):
+        """One day of a scheme."""
+        rng = self.rng
+        if name == "paper_jump":
+            self.redeem(day, shop, rng.randint(220, 480), (2, 58, 40), scheme)
+            return
+        few, many = {"ghost_shop": (2, 5), "buy_and_spend": (4, 10)}.get(name, (3, 6))
+        for wallet in self.helpers(rng.randint(few, many), day):
+            time = day * DAY + rng.uniform(10, 19) * HOUR
+            ahead = rng.uniform(1, 40) * HOUR
+            if name == "ghost_shop":  # The same payer comes back until the wallet is empty.
+                first = rounded(rng.uniform(800_000, LIMIT), 50_000)
+                parts, gap = [first, LIMIT - first], (HOUR, 3 * HOUR)
+            elif name == "buy_and_spend":
+                parts, gap, ahead = [LIMIT], (0, 0), rng.uniform(40, 900)
+            elif name == "repeated_payments":
+                usual, gap = rng.uniform(90_000, 240_000), (20, 180)
+                parts = [rounded(usual * rng.uniform(.85, 1.15), 5000)
+                         for _ in range(rng.randint(5, 8))]
+            else:
+                parts, gap = [rounded(rng.uniform(500_000, 1_800_000), 10_000)], (0, 0)
+            bought = min(LIMIT, math.ceil(sum(parts) / 100_000) * 100_000)
+            self.plan(time - ahead, PURCHASE, TRUST, wallet, bought, scheme)
+            for part in parts:
+                self.plan(time, PAYMENT, wallet, shop.digital, part, scheme)
+                time += rng.uniform(*gap)
+
+    def fraud(self):
+        rng = self.rng
+        free = [s for s in self.shops if s.opened < -365 * DAY]
+        suits = {
+            "ghost_shop": None,
+            "buy_and_spend": lambda s: s.trade.ticket > 20_000,
+            "repeated_payments": lambda s: s.trade.ticket > 10_000,
+            "large_at_small_ticket": lambda s: s.trade.ticket < 10_000,
+            "paper_jump": lambda s: .5 < s.notes < 3,
+        }
+        quiet = [d for d in range(41, DAYS - 4) if d not in self.sale]
+        for name, suitable in suits.items():
+            for starts in (quiet, self.sale):
+                banking = name == "paper_jump"
+                start = rng.choice([d for d in starts if not banking or self.weekday(d) < 5])
+                if suitable:
+                    shop = rng.choice([s for s in free if suitable(s)])
+                    free.remove(shop)
+                else:
+                    opened = (start - rng.randint(1, 7)) * DAY + rng.uniform(9, 17) * HOUR
+                    shop = self.shop(rng.choice(TRADES[2:]), opened)
+                self.schemes.append((name, shop))
+                for day in range(start, min(DAYS, start + rng.randint(3, 7))):
+                    works = not banking or self.weekday(day) < 5
+                    if day == start or (works and rng.random() < .85):
+                        self.cash_out(name, shop, day, len(self.schemes) - 1)
+
+    def carry_out(self):
+        """Returns the rows of both tables, and when each scheme first paid into its shop."""
+        accounts, transfers, began = [], [], {}
+        balance, bought, opened, stamp = Counter(), Counter(), set(), 0
+        openings = [(time, None, id_, code, trade, None) for time, id_, code, trade in self.accounts]
+        for event in sorted(openings + self.plans, key=lambda e: e[0]):
+            time, code, debit, credit, amount, scheme = event
+            stamp = max(stamp + 1, self.epoch + round(time * NS))
+            if code is None:
+                opened.add(event[2])
+                accounts.append((event[2], LEDGER, event[3], event[4], stamp))
+                continue
+            if debit not in opened or credit not in opened or not 0 <= time < DAYS * DAY:
+                continue
+            if code == TOP_UP:
+                need, step = amount
+                code, amount = PURCHASE, math.ceil((need - balance[credit]) / step) * step
+            if code == PURCHASE:
+                month = credit, (self.first + timedelta(time // DAY)).month
+                room = LIMIT - max(bought[month], balance[credit])
+                amount = min(amount, room // 10_000 * 10_000)
+                if amount < 10_000:
+                    continue
+                bought[month] += amount
+            elif code == PAYMENT:  # What the wallet can't cover is paid some other way.
+                amount = min(amount, balance[debit])
+            if amount <= 0:
+                continue
+            balance[debit] -= amount
+            balance[credit] += amount
+            transfers.append((len(transfers) + 1, debit, credit, amount, LEDGER, code, stamp))
+            if scheme is not None and code != PURCHASE:
+                began.setdefault(scheme, stamp)
+        return accounts, transfers, began
+
+    def deadline(self, began):
+        day = (began - self.epoch) // (DAY * NS)
+        payout = [d for d in range(day + 1, day + 6) if self.weekday(d) < 5][1]
+        return self.epoch + payout * DAY * NS
+
+
+def write_csv(path, header, rows):
+    with path.open("w", newline="") as file:
+        csv.writer(file, lineterminator="\n").writerows([header.split(","), *rows])
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("out", type=Path, metavar="OUT_DIR")
+    parser.add_argument("--seed", type=int, default=1)
+    parser.add_argument("--end", type=date.fromisoformat, default=date(2025, 9, 30))
+    parser.add_argument("--no-fraud", action="store_true")
+    args = parser.parse_args()
+    world = World(args.seed, args.end)
+    world.honest()
+    if not args.no_fraud:
+        world.fraud()
+    accounts, transfers, began = world.carry_out()
+    truth = [{"scheme": name, "accounts": [shop.digital, shop.paper],
+              "began": began[i], "deadline": world.deadline(began[i])}
+             for i, (name, shop) in enumerate(world.schemes) if i in began]
+    args.out.mkdir(parents=True, exist_ok=True)
+    write_csv(args.out / "accounts.csv", "id,ledger,code,user_data_32,timestamp", accounts)
+    write_csv(args.out / "transfers.csv",
+              "id,debit_account_id,credit_account_id,amount,ledger,code,timestamp", transfers)
+    (args.out / "truth.json").write_text(json.dumps(truth, indent=1) + "\n")
+    print(f"{len(accounts)} accounts, {len(transfers)} transfers, {len(truth)} planted cases")
+
+
+if __name__ == "__main__":
+    main()
