@@ -131,18 +131,18 @@ class Ends(unittest.TestCase):
     def test_a_confirmed_fraud_stays_frozen_however_the_verdict_and_the_lift_interleave(self):
         with Ledger(rules(duration="2s", per_hour=100)) as ledger:
             ledger.pay_each(shops := ledger.shops(30))
-            early, *others, late = ledger.once("--enforce")
+            late, *others, early = ledger.once("--enforce")
             ledger.resolve(early, "fraud")
             ledger.resolve(early, "clear", code=7)
-            wait_for("the end of all freezes is due", lambda: is_past(late))
+            wait_for("the end of all freezes is due", lambda: is_past(early))
             for _ in range(2):
                 ledger.watch("--enforce")
             in_parallel(lambda alert: ledger.resolve(alert, "fraud"), others, 4)
             ends = ledger.ends()
-            self.assertEqual((ends[shops[0]], ends[shops[-1]]), ("kept", "lifted"))
+            self.assertEqual((ends[shops[-1]], ends[shops[0]]), ("kept", "lifted"))
             ledger.resolve(late, "fraud")
             self.assertEqual(ledger.frozen(shops), shops)
-            self.assertEqual(steps(ledger, shops[0]), ["freezing", "linked+unfreezing", "freezing"])
+            self.assertEqual(steps(ledger, shops[-1]), ["freezing", "linked+unfreezing", "freezing"])
 
     def test_a_lift_that_is_on_its_way_does_nothing_after_the_verdict_fraud(self):
         with Ledger(rules(duration="1s")) as ledger:
