@@ -2,6 +2,7 @@
 //!
 //! Invariants
 //! * Each change is applied once: its statement and the position commit together, and only if the position is the one read.
+//!   A transfer that `--accept` lists as extra is left out.
 //! * A statement commits only if the query of transfers then returns the payment.
 //! * `--finish` succeeds only if the ledger had no change that the source lacks when the fence was gone.
 //! * A change without a statement for its kind stops the command. Nothing after it is applied.
@@ -115,8 +116,7 @@ impl Arguments {
         };
         accepted.require_all(source::compare(&migration, target, Duration::ZERO).await?.1)?;
         let mut with_holds = 0;
-        let count =
-            |it: Account| with_holds += u64::from(!it.debits_pending.is_zero() || !it.credits_pending.is_zero());
+        let count = |account: Account| with_holds += u64::from(source::has_holds(&account));
         source::each_account(target, &back.ledgers, 1..=back.position.log_time, count).await?;
         back.drop_fence().await?;
         if with_holds > 0 {
@@ -205,13 +205,9 @@ impl<'a> Back<'a> {
                 }
                 _ => failure,
             })?;
-        let is_accepted = |transfer| self.accepted.contains(&source::extra(&self.extract, transfer));
-        page.events = page
-            .events
-            .iter()
-            .filter(|it| self.ledgers.contains(&it.transfer.ledger) && !is_accepted(&it.transfer))
-            .cloned()
-            .collect();
+        page.events.retain(|ChangeEvent { transfer, .. }| {
+            self.ledgers.contains(&transfer.ledger) && !self.accepted.contains(&source::extra(&self.extract, transfer))
+        });
         let (mut accounts, log_time) = (Vec::new(), source::now(self.target).await?.0.log_time);
         source::each_account(self.target, &self.ledgers, self.position.log_time + 1..=log_time, |it| accounts.push(it))
             .await?;

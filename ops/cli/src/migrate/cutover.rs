@@ -223,7 +223,7 @@ async fn compare_accounts(
         }
     }
     accepted.require_all(differences)?;
-    let has_holds = found.values().filter(|it| !it.debits_pending.is_zero() || !it.credits_pending.is_zero());
+    let has_holds = found.values().filter(|it| source::has_holds(it));
     let (accounts_compared, accounts_with_holds) = (extract.accounts.len() as u64, has_holds.count() as u64);
     Ok(Report { fenced: true, accounts_compared, accounts_with_holds, ..Report::default() })
 }

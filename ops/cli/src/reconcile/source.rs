@@ -388,6 +388,10 @@ impl Balances {
     }
 }
 
+pub fn has_holds(account: &Account) -> bool {
+    !account.debits_pending.is_zero() || !account.credits_pending.is_zero()
+}
+
 /// The fields in which an account differs from its row.
 pub fn of_fields(extract: &Extract, row: &AccountRow, found: &Account) -> Vec<Difference> {
     let different = || Difference { line: row.line, ..of_account("different", extract, found.id) };

@@ -24,9 +24,7 @@ use jangbu_client::{
     AccountFilter, AccountFilterFlags, CreateTransferStatus as Status, Read, Text, Transfer, TransferId,
 };
 
-use super::{
-    AT_ONCE, ATTEMPTS_MAX, BUDGET_USED_UP, Failure, Made, NO_MERCHANT, PAGE, Purchase, Vouchers, authorize, is_taken,
-};
+use super::{AT_ONCE, ATTEMPTS_MAX, Failure, Made, NO_MERCHANT, PAGE, Purchase, Vouchers, authorize, is_taken};
 use crate::{
     actor::Actor,
     bank::Bank,
@@ -115,18 +113,8 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
                 return self.refuse_purchase(&asked, wallet, serials, PURCHASE_LIMIT).await;
             }
             let transfers = past.reserve(&asked, terms.paper_subsidy(asked.amount.0), today);
-            match self.create_chain(&transfers).await? {
-                Ok(()) => {
-                    self.finish_purchase(&transfers[1], wallet, serials).await.map_err(Failure::partly_done)?;
-                    return Ok((Made::Now, Purchase::of(&transfers[1], false)));
-                }
-                Err((0, Status::ExceedsCredits | Status::IdAlreadyFailed)) => {
-                    return self.refuse_purchase(&asked, wallet, serials, BUDGET_USED_UP).await;
-                }
-                Err((0 | 1, status)) if is_taken(status) => return self.repeat_purchase(&asked, wallet, serials).await,
-                // Another chain took the mark.
-                Err((2, status)) if is_taken(status) => {}
-                Err((index, status)) => return Err(Failure::of_status(&transfers[index], status)),
+            if let Some(sold) = self.attempt_purchase(&asked, wallet, serials, &transfers).await? {
+                return Ok(sold);
             }
         }
         Err(Failure::Contended)

@@ -82,22 +82,35 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
                 Err(_) if is_stale => continue,
                 Err(refusal) => return self.refuse_purchase(&asked, wallet, &[], refusal).await,
             };
-            match self.create_chain(&transfers).await? {
-                Ok(()) => {
-                    self.finish_purchase(&transfers[1], wallet, &[]).await.map_err(Failure::partly_done)?;
-                    return Ok((Made::Now, Purchase::of(&transfers[1], false)));
-                }
-                Err((0, Status::ExceedsCredits | Status::IdAlreadyFailed)) => {
-                    return self.refuse_purchase(&asked, wallet, &[], BUDGET_USED_UP).await;
-                }
-                Err((0 | 1, status)) if is_taken(status) => return self.repeat_purchase(&asked, wallet, &[]).await,
-                Err((1, status)) => return Err(Failure::of_status(&asked, status)),
-                // Another chain took the mark.
-                Err((2, status)) if is_taken(status) => {}
-                Err((index, status)) => return Err(Failure::unexpected(&transfers[index], status)),
+            if let Some(bought) = self.attempt_purchase(&asked, wallet, &[], &transfers).await? {
+                return Ok(bought);
             }
         }
         Err(Failure::Contended)
+    }
+
+    /// Sends the chain that reserves a purchase, and finishes it. `None`: another chain took the mark, so decide again.
+    pub(super) async fn attempt_purchase(
+        &self,
+        asked: &Transfer,
+        wallet: u128,
+        notes: &[Serial],
+        transfers: &[Transfer],
+    ) -> Result<Option<(Made, Purchase)>, Failure> {
+        let bought = match self.create_chain(transfers).await? {
+            Ok(()) => {
+                self.finish_purchase(&transfers[1], wallet, notes).await.map_err(Failure::partly_done)?;
+                (Made::Now, Purchase::of(&transfers[1], false))
+            }
+            Err((0, Status::ExceedsCredits | Status::IdAlreadyFailed)) => {
+                self.refuse_purchase(asked, wallet, notes, BUDGET_USED_UP).await?
+            }
+            Err((0 | 1, status)) if is_taken(status) => self.repeat_purchase(asked, wallet, notes).await?,
+            Err((1, status)) => return Err(Failure::of_status(asked, status)),
+            Err((2, status)) if is_taken(status) => return Ok(None),
+            Err((index, status)) => return Err(Failure::unexpected(&transfers[index], status)),
+        };
+        Ok(Some(bought))
     }
 
     /// Makes a refusal final, unless the purchase was made by an earlier call. `notes`: those that are bought, if it is paper.
@@ -116,7 +129,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
     }
 
     /// Continues a purchase that was reserved before.
-    pub(super) async fn repeat_purchase(
+    async fn repeat_purchase(
         &self,
         asked: &Transfer,
         wallet: u128,
@@ -141,12 +154,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
     }
 
     /// Lets the bank pay for a reserved purchase, and issues its notes.
-    pub(super) async fn finish_purchase(
-        &self,
-        purchase: &Transfer,
-        wallet: u128,
-        notes: &[Serial],
-    ) -> Result<(), Failure> {
+    async fn finish_purchase(&self, purchase: &Transfer, wallet: u128, notes: &[Serial]) -> Result<(), Failure> {
         let (bought, mut refusal) = (Purchase::of(purchase, false), BANK_REFUSED);
         if self.bank.take(purchase.id.0, wallet, bought.price()).await? {
             let mut all = vec![self.chart.post(&self.chart.discount(purchase)), self.chart.post(purchase)];

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Tests the voucher service, its commands and its pages in a browser, on a cluster of three nodes with TLS on this machine.
 #
-#   services/vouchers/tests/page/run.sh            about a minute; the binaries must be built
+#   services/vouchers/tests/page/run.sh            the binaries must be built
 #   services/vouchers/tests/page/run.sh DIRECTORY     also leaves pictures there
 set -euo pipefail
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
