@@ -5,7 +5,7 @@
 //! | `ALERT` | rule, account and day; further parts from the alert and their index | the alert's id | a part of its JSON as the memo |
 //! | `ORDER` | the hour, and a number below the hour's budget | the same | that slot; the duration in seconds |
 //! | `FRAUD`, `CLEAR` | the alert | the same | the reviewer's note as the memo |
-//! | `END` | the alert | the same | the outcome as the memo |
+//! | `END` | the alert and the outcome | the same | the outcome as the memo |
 //!
 //! Invariants
 //! * The ledger takes an id once. So any number of instances raise an alert once, keep to one budget, and accept one verdict.
@@ -18,7 +18,7 @@ use jangbu_client::{
     Account, AccountFilter, AccountFilterFlags, AccountId, Client, CreateAccountStatus, CreateTransferStatus as Status,
     EVENTS_MAX, QueryFilter, Text, Transfer, TransferFlags, TransferId,
 };
-use jangbu_shared::{Failure, connection, failure::Kind};
+use jangbu_shared::{Failure, connection, failure::Kind, text};
 use ring::hmac;
 use serde::Serialize;
 
@@ -27,7 +27,7 @@ use crate::{
     config::{Action, Config},
     detector::Alert,
     features::Verdicts,
-    window::{DAY, HOUR},
+    window::{DAY, HOUR, SECOND_NS},
 };
 
 const ALERT: u16 = 1;
@@ -36,7 +36,9 @@ const FRAUD: u16 = 3;
 const CLEAR: u16 = 4;
 const END: u16 = 5;
 
-const SECOND_NS: u64 = 1_000_000_000;
+/// The end of a freeze that a reviewer has confirmed.
+pub(crate) const KEPT: &str = "kept";
+
 /// For so long after `--clear` a rule only alerts on that account.
 const CLEARED_NS: u64 = 30 * DAY * SECOND_NS;
 
@@ -59,6 +61,13 @@ pub(crate) struct Case {
     pub(crate) note: String,
     /// How its freeze has ended.
     pub(crate) end: Option<String>,
+}
+
+impl Case {
+    /// `until` in whole seconds.
+    pub(crate) fn until_text(&self) -> Option<String> {
+        self.until.map(|until| text::timestamp_text(until / SECOND_NS * SECOND_NS))
+    }
 }
 
 pub(crate) struct Cases {
@@ -152,7 +161,8 @@ impl Cases {
             }
             CLEAR => (case.verdict, case.note) = (Some((Verdict::Clear, at)), memo),
             END => {
-                case.end = Some(memo);
+                // The verdict fraud brings back a freeze that has ended, whichever is recorded first.
+                case.end = case.end.take().filter(|end| end == KEPT).or(Some(memo));
                 self.freezing.remove(&id);
             }
             _ => return Err(unknown()),
@@ -257,7 +267,7 @@ impl Cases {
             ALERT => self.derive("part", record.user_data_128, record.user_data_32.into()),
             ORDER => self.derive("order", 0, record.user_data_64),
             FRAUD | CLEAR => self.derive("verdict", record.user_data_128, 0),
-            code => self.derive("record", record.user_data_128, code.into()),
+            code => self.derive(&format!("record {}", record.text.memo()), record.user_data_128, code.into()),
         }
     }
 

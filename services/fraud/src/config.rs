@@ -14,14 +14,12 @@ use toml::Spanned;
 use crate::{
     condition::Condition,
     features,
-    window::{DAY, SIGNALS_MAX, Time},
+    window::{DAY, SECOND_NS, SIGNALS_MAX, Time},
 };
 
 /// The names of the alerts that no rule raises.
 pub(crate) const MODEL: &str = "model";
 pub(crate) const OVERDUE: &str = "overdue-freeze";
-
-const SECOND_NS: u64 = 1_000_000_000;
 
 #[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -244,7 +242,7 @@ mod tests {
     #[test]
     fn the_shipped_rules_are_valid() {
         let config = Config::parse(include_str!("../rules.toml")).expect("they are valid");
-        assert_eq!(config.rules.len(), 5);
+        assert_eq!(config.rules.iter().filter(|rule| rule.action == Action::Freeze).count(), 5);
     }
 
     #[test]

@@ -18,10 +18,10 @@
 use jangbu_client::{
     AccountFilterFlags, AccountFlags, AccountId, Client, CreateTransferStatus as Status, Text, Transfer, TransferFlags,
 };
-use jangbu_shared::{Failure, connection, failure::Kind, text};
+use jangbu_shared::{Failure, connection, failure::Kind};
 
 use crate::{
-    cases::{self, Case, Cases, Verdict, create_chain, is_there},
+    cases::{self, Case, Cases, KEPT, Verdict, create_chain, is_there},
     config::Config,
 };
 
@@ -55,8 +55,8 @@ impl<'a> Freezer<'a> {
 
     /// Does what is due at this time for a case with an order.
     pub(crate) async fn advance(&self, cases: &mut Cases, case: &Case, now: u64) -> Result<(), Failure> {
-        let until = text::timestamp_text(case.until.unwrap_or_default() / 1_000_000_000 * 1_000_000_000);
-        let memo = format!("automatic freeze until {until}, by rule {}", case.alert.rule);
+        let memo =
+            format!("automatic freeze until {}, by rule {}", case.until_text().unwrap_or_default(), case.alert.rule);
         let is_own = self.send(vec![self.control(cases, case, "freeze", FREEZING, &memo)]).await?;
         let outcome = match cases.verdict_on_freeze(case) {
             _ if !is_own => "taken_over",
@@ -73,7 +73,7 @@ impl<'a> Freezer<'a> {
         self.send(vec![self.control(cases, case, "lift", UNFREEZING, memo), keep.clone()]).await?;
         // If the freeze was lifted a moment or a day before.
         self.send(vec![keep]).await?;
-        Ok("kept")
+        Ok(KEPT)
     }
 
     async fn lift(&self, cases: &Cases, case: &Case) -> Result<&'static str, Failure> {
@@ -85,7 +85,7 @@ impl<'a> Freezer<'a> {
         self.send(vec![lift.clone()]).await?;
         let controls = self.controls_since_freeze(cases, case).await?;
         match controls.iter().position(|control| control.id == lift.id) {
-            Some(index) if controls[index].flags.contains(TransferFlags::LINKED) => return Ok("kept"),
+            Some(index) if controls[index].flags.contains(TransferFlags::LINKED) => return Ok(KEPT),
             Some(0) => return Ok("lifted"),
             Some(_) => {
                 let memo = "restores another's freeze, which the end of an automatic one has lifted";

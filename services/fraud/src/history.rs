@@ -20,7 +20,7 @@ use crate::{
     detector::{Detector, Finding},
     features::{Event, Verdicts},
     model::Model,
-    window::DAY,
+    window::{DAY, SECOND_NS},
 };
 
 #[derive(Args)]
@@ -133,7 +133,7 @@ impl History {
             accounts.insert(account.id.0, account).map_or(Ok(()), |_| Err(row.invalid("id", "an earlier row has it")))
         })?;
         let (mut last, time_column) = (0, self.seconds_column.as_deref().unwrap_or("timestamp"));
-        let seconds = |cell: &str| small::<u32>(cell).map(|seconds| u64::from(seconds) * 1_000_000_000);
+        let seconds = |cell: &str| small::<u32>(cell).map(|seconds| u64::from(seconds) * SECOND_NS);
         for path in &self.csv {
             read_csv(path, |row| {
                 if row.optional("ledger", small)?.is_some_and(|ledger: u32| ledger != config.ledger) {
@@ -177,16 +177,16 @@ pub(crate) fn events(changes: &[ChangeEvent]) -> impl Iterator<Item = Event<'_>>
     transfers.map(|it| Event { transfer: &it.transfer, payer: &it.debit_account, payee: &it.credit_account })
 }
 
-/// The timestamp of the start of a local date, or of a duration back from now.
+/// The timestamp of the start of a local day: a date, or the day of a duration back from now.
 pub(crate) fn moment(option: &str, value: &str, config: &Config) -> Result<u64, Failure> {
     if let Ok(midnight) = text::timestamp(&format!("{value}T00:00:00Z")) {
-        return Ok(config.timestamp(midnight / 1_000_000_000));
+        return Ok(config.timestamp(midnight / SECOND_NS));
     }
     let back =
         text::duration(value).ok().filter(|back| value.ends_with(char::is_alphabetic) && back.as_secs() < 36_500 * DAY);
     let back =
         back.ok_or_else(|| Failure::usage(format!("{option}: must be a date, as 2026-11-30, or a duration, as 30d")))?;
-    Ok(system_clock()().saturating_sub(back.as_nanos() as u64))
+    Ok(config.timestamp(config.time(system_clock()().saturating_sub(back.as_nanos() as u64)) / DAY * DAY))
 }
 
 fn small<T: TryFrom<u128>>(cell: &str) -> Result<T, String> {

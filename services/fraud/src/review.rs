@@ -127,9 +127,9 @@ fn show(case: &Case, output: Output) -> Result<(), Failure> {
     if output == Output::Json {
         return Ok(writeln!(stdout, "{}", json(case))?);
     }
-    let freeze = match (case.until, &case.end) {
+    let freeze = match (case.until_text(), &case.end) {
         (Some(_), Some(end)) => end.replace('_', " "),
-        (Some(until), None) => format!("until {}", text::timestamp_text(until / 1_000_000_000 * 1_000_000_000)),
+        (Some(until), None) => format!("until {until}"),
         (None, _) => "none by this alert".into(),
     };
     let reasons: Vec<String> = alert.reasons.iter().map(|(name, value)| format!("{name} = {value}")).collect();

@@ -19,7 +19,11 @@ use std::{
 };
 
 use clap::Args;
-use jangbu_client::{ChangeEvents, Client, ClientError, Follower, Transfer, system_clock};
+use jangbu_client::{
+    ChangeEvents, Client, ClientError, Follower, Transfer,
+    reason::{LEDGER_NOT_GRANTED, ROLE_MISSING},
+    system_clock,
+};
 use jangbu_shared::{Failure, connection, failure::Kind, metrics, text};
 use prometheus_client::{
     metrics::{counter::Counter, family::Family, gauge::Gauge},
@@ -37,6 +41,7 @@ use crate::{
     history,
     model::Model,
     review,
+    window::SECOND_NS,
 };
 
 const RETRY_AFTER: Duration = Duration::from_millis(500);
@@ -114,7 +119,7 @@ impl Watch {
             match watcher.step().await {
                 Ok(false) => {}
                 Ok(true) if self.once => return Ok(()),
-                Ok(true) if watcher.metrics.caught_up_at.set((system_clock()() / 1_000_000_000) as i64) == 0 => {
+                Ok(true) if watcher.metrics.caught_up_at.set((system_clock()() / SECOND_NS) as i64) == 0 => {
                     info!("caught up")
                 }
                 Ok(true) => {}
@@ -132,7 +137,7 @@ impl Watch {
 /// Fails if a credential can move money in the watched ledger. The id 0 is refused after the check of the credential.
 async fn refuse_writer(client: &Client, config: &Config) -> Result<(), Failure> {
     match client.create_transfers(&[Transfer { ledger: config.ledger, ..Transfer::default() }]).await {
-        Err(ClientError::NotAllowed { .. }) => Ok(()),
+        Err(ClientError::NotAllowed { reason, .. }) if [ROLE_MISSING, LEDGER_NOT_GRANTED].contains(&&*reason) => Ok(()),
         Err(error) => Err(connection::failure(error)),
         Ok(_) => Err(Failure::usage(format!("a credential can move money in ledger {}", config.ledger)).advise(format!(
             "give --token-file the role freezer or reader for it, and --alerts-token-file the role writer for ledger {} only",

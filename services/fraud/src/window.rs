@@ -16,6 +16,7 @@
 /// Seconds since 1970 in local time.
 pub(crate) type Time = u64;
 
+pub(crate) const SECOND_NS: u64 = 1_000_000_000;
 pub(crate) const HOUR: Time = 3_600;
 pub(crate) const DAY: Time = 24 * HOUR;
 const STEP: Time = 300;

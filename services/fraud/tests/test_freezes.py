@@ -141,7 +141,7 @@ class Ends(unittest.TestCase):
             ends = ledger.ends()
             self.assertEqual((ends[shops[-1]], ends[shops[0]]), ("kept", "lifted"))
             ledger.resolve(late, "fraud")
-            self.assertEqual(ledger.frozen(shops), shops)
+            self.assertEqual((ledger.frozen(shops), set(ledger.ends().values())), (shops, {"kept"}))
             self.assertEqual(steps(ledger, shops[-1]), ["freezing", "linked+unfreezing", "freezing"])
 
     def test_a_lift_that_is_on_its_way_does_nothing_after_the_verdict_fraud(self):

@@ -15,8 +15,13 @@ class Traffic(unittest.TestCase):
     maxDiff = 4_000
 
     def test_each_planted_merchant_is_frozen_before_its_payout_and_no_other_account_is(self):
+        # In the second, an honest shop sells furniture in the sale to people who have just bought vouchers up to their limit.
+        self.check_planted(1, END)
+        self.check_planted(20, "2026-12-20")
+
+    def check_planted(self, seed, end):
         with Files(SHIPPED) as files:
-            planted, frozen_at = files.traffic("--seed", 1, "--end", END), {}
+            planted, frozen_at = files.traffic("--seed", seed, "--end", end), {}
             times = {row["id"]: int(row["timestamp"]) for row in files.rows("transfers.csv")}
             for alert in files.backtest(*FILES):
                 if alert["action"] == "freeze":
@@ -92,9 +97,9 @@ class Vouchers(unittest.TestCase):
 
             in_parallel(lambda wallet: scheme.buy(wallet, 1_000_000), wallets)
             in_parallel(lambda id: pay(id, cafe, 3_000), range(1, 101))
-            for id in range(5):
-                pay(200 + id, furniture, 200_000)
-                pay(300 + id, cheat, 200_000, method="card")
+            for id in range(4):
+                pay(200 + id, furniture, 250_000)
+                pay(300 + id, cheat, 250_000, method="card")
             scheme.sell(notes := scheme.print_notes(7, 10_000))
             for id, (merchant, note) in enumerate(zip([cafe] + 5 * [paper_cheat], notes), 1):
                 scheme.redeem(merchant, signed(note), id)
@@ -102,7 +107,7 @@ class Vouchers(unittest.TestCase):
             wait_for("both freezes", lambda: scheme.metrics(watch)["freezes"] == 2)
             digital, paper = scheme.alerts()
             self.assertEqual((digital["rule"], digital["account"]), ("large-sums-in-a-small-trade", scheme.accounts(cheat)[0]))
-            self.assertEqual((digital["reasons"]["payee.count_1d"], digital["at_risk"]), (5, "1000000"), "a card payment counts once")
+            self.assertEqual((digital["reasons"]["payee.count_7d"], digital["at_risk"]), (4, "1000000"), "a card payment counts once")
             self.assertEqual((paper["rule"], paper["account"]), ("much-paper", scheme.accounts(paper_cheat)[1]))
 
             pay(400, cheat, 1_000)

@@ -160,6 +160,7 @@ impl<'a> Back<'a> {
     ) -> Result<Option<Back<'a>>, Failure> {
         let postgres = migration.postgres()?;
         let reader = postgres.connect().await?;
+        fence::require_no_creation(&reader).await?;
         let Some(position) = fence::standing(&reader, &migration.fence).await? else { return Ok(None) };
         let (writer, mut statements) = (postgres.connect_to_write().await?, BTreeMap::new());
         for (change, sql) in &migration.back {

@@ -597,6 +597,9 @@ class Cutover(Case):
         postgres().administer("CHECKPOINT")  # the checkpointer puts the setting into effect
         bank.migrate("cutover", code=6)
         self.assertIn("may still commit", bank.migrate("cutover", code=6).stderr)
+        back = bank.start("back", "--finish")
+        wait_for("`back` waits for the outcome", lambda: back.check_running() or "may still commit" in back.output())
+        back.stop()
         postgres().administer(*release)
         wait_for("the fence", lambda: bank.count("pg_namespace WHERE nspname = 'jangbu_migration'"))
         self.assertTrue(json.loads(bank.migrate("cutover").stdout)["already"])
