@@ -72,9 +72,9 @@ impl Backtest {
             Ok(())
         });
         replay.await?;
-        if payments_count == 0 {
-            return Err(Failure::usage("no payment was judged")
-                .advise("check --since, and `ledger` and `payments` in the rules"));
+        if accounts.is_empty() {
+            return Err(Failure::usage("no customer's payment was judged")
+                .advise("check --since, and `ledger`, `payments` and `customers` in the rules"));
         }
         self.scores.map(|path| write(&path, &scores)).transpose()?;
         let summary = json!({
@@ -104,11 +104,18 @@ impl Train {
             Ok(())
         });
         replay.await?;
+        if earlier.is_empty() {
+            return Err(Failure::usage("no payment was made between --since and --until")
+                .advise("a model needs days to learn from and later days to be tested on, both with verdicts"));
+        }
         eprintln!("training on {} payments", earlier.len());
         let model = Model::train(config, &earlier)?;
         write(&self.out, &model.json()?)?;
         let trained =
             json!({"payments": earlier.len(), "frauds": earlier.iter().filter(|(_, is_fraud)| *is_fraud).count()});
+        if !later.iter().any(|(_, is_fraud)| *is_fraud) {
+            eprintln!("warning: the model is untested: no payment from --until on is a fraud");
+        }
         let tested = Quality::of(later.iter().map(|(features, is_fraud)| (model.score(features), *is_fraud)).collect());
         Ok(writeln!(std::io::stdout(), "{:#}", json!({"trained": trained, "tested": tested}))?)
     }

@@ -6,11 +6,14 @@
 //! | `ORDER` | the hour, and a number below the hour's budget | the same | that slot; the duration in seconds |
 //! | `FRAUD`, `CLEAR` | the alert | the same | the reviewer's note as the memo |
 //! | `END` | the alert and the outcome | the same | the outcome as the memo |
+//! | `GUARD` | chance | 0 | |
 //!
 //! Invariants
 //! * The ledger takes an id once. So any number of instances raise an alert once, keep to one budget, and accept one verdict.
 //! * An order is created in one chain with its alert, or never.
-//! * Ids are HMACs under a secret, as all ledgers of a cluster share them: no other client can take one, or forge a record.
+//! * Ids are HMACs under a secret, as all ledgers of a cluster share them: no other client can take one. The `reference` is an HMAC
+//!   of the record, as a restore frees ids that others have seen.
+//! * No record's id is burnt: each chain begins with a guard, which is refused first if a writer has closed an account.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,9 +21,10 @@ use jangbu_client::{
     Account, AccountFilter, AccountFilterFlags, AccountId, Client, CreateAccountStatus, CreateTransferStatus as Status,
     EVENTS_MAX, QueryFilter, Text, Transfer, TransferFlags, TransferId,
 };
-use jangbu_shared::{Failure, connection, failure::Kind, text};
+use jangbu_shared::{Failure, connection, failure::Kind};
 use ring::hmac;
 use serde::Serialize;
+use tracing::warn;
 
 use crate::{
     Access,
@@ -35,6 +39,7 @@ const ORDER: u16 = 2;
 const FRAUD: u16 = 3;
 const CLEAR: u16 = 4;
 const END: u16 = 5;
+const GUARD: u16 = 6;
 
 /// The end of a freeze that a reviewer has confirmed.
 pub(crate) const KEPT: &str = "kept";
@@ -57,23 +62,19 @@ pub(crate) struct Case {
     pub(crate) raised_at: u64,
     /// The end of its automatic freeze, if one was ordered.
     pub(crate) until: Option<u64>,
+    /// The duration in its order.
+    freeze_ns: u64,
     pub(crate) verdict: Option<(Verdict, u64)>,
     pub(crate) note: String,
     /// How its freeze has ended.
     pub(crate) end: Option<String>,
 }
 
-impl Case {
-    /// `until` in whole seconds.
-    pub(crate) fn until_text(&self) -> Option<String> {
-        self.until.map(|until| text::timestamp_text(until / SECOND_NS * SECOND_NS))
-    }
-}
-
 pub(crate) struct Cases {
     pub(crate) client: Client,
     key: hmac::Key,
     ledger: u32,
+    watched: u32,
     /// The debit and the credit account of all records.
     accounts: [AccountId; 2],
     cases: BTreeMap<u128, Case>,
@@ -91,8 +92,19 @@ impl Cases {
     pub(crate) async fn read(access: &Access, config: &Config) -> Result<Cases, Failure> {
         let (client, key, ledger) = (access.alerts_client()?, access.key()?, config.alerts_ledger);
         let (cases, by_account, freezing, slots, verdicts, accounts) = Default::default();
-        let mut cases =
-            Cases { client, key, ledger, accounts, cases, by_account, freezing, slots, verdicts, read_to: 0 };
+        let mut cases = Cases {
+            client,
+            key,
+            ledger,
+            watched: config.ledger,
+            accounts,
+            cases,
+            by_account,
+            freezing,
+            slots,
+            verdicts,
+            read_to: 0,
+        };
         cases.accounts = ["debit", "credit"].map(|side| AccountId(cases.derive(side, 0, 0).0));
         cases.check_secret().await?;
         cases.refresh().await?;
@@ -105,9 +117,9 @@ impl Cases {
         match self.client.query_accounts(&filter).await.map_err(connection::failure)?.value.pop() {
             Some(oldest) if oldest.id != self.accounts[0] => Err(Failure::new(
                 Kind::Conflict,
-                format!("ledger {} has other accounts than those of this secret", self.ledger),
+                format!("ledger {} has other accounts than those of this secret and ledger {}", self.ledger, self.watched),
             )
-            .advise("use the secret that `watch` was first started with, and an alerts_ledger that has nothing else")),
+            .advise("use the secret that `watch` was first started with, and for each watched ledger an alerts_ledger of its own")),
             _ => Ok(()),
         }
     }
@@ -125,33 +137,46 @@ impl Cases {
 
     /// Reads the records that were created since.
     pub(crate) async fn refresh(&mut self) -> Result<(), Failure> {
-        let records = transfers(&self.client, self.accounts[0], AccountFilterFlags::DEBITS, self.read_to + 1).await?;
-        self.read_to = records.last().map_or(self.read_to, |last| last.timestamp);
-        let records: Vec<&Transfer> = records.iter().filter(|record| record.id == self.id_of(record)).collect();
+        let (mut records, mut read_to) = (Vec::new(), self.read_to);
+        let keep = |record: Transfer| {
+            read_to = record.timestamp;
+            records.extend(self.is_authentic(&record).then_some(record));
+        };
+        each_transfer(&self.client, self.accounts[0], AccountFilterFlags::DEBITS, self.read_to + 1, keep).await?;
+        self.read_to = read_to;
         // A chain is read whole, as all pages are.
         for parts in records.chunk_by(|a, b| (a.code, b.code, a.user_data_128) == (ALERT, ALERT, b.user_data_128)) {
-            self.apply(parts[0], parts.iter().map(|part| part.text.memo()).collect())?;
+            if self.apply(&parts[0], parts.iter().map(|part| part.text.memo()).collect()).is_none() {
+                warn!(transfer = %parts[0].id, "a record is ignored: it is of another version, or its alert isn't whole");
+            }
         }
         Ok(())
     }
 
-    fn apply(&mut self, record: &Transfer, memo: String) -> Result<(), Failure> {
+    fn apply(&mut self, record: &Transfer, memo: String) -> Option<()> {
         let (id, at) = (record.user_data_128, record.timestamp);
-        let unknown =
-            || Failure::general(format!("transfer {} of the alerts' ledger is no record of this version", record.id));
         if record.code == ALERT {
-            let alert: Alert = serde_json::from_str(&memo).map_err(|_| unknown())?;
-            self.by_account.entry(alert.account).or_default().push(id);
-            self.cases.insert(
-                id,
-                Case { id, alert, raised_at: at, until: None, verdict: None, note: String::new(), end: None },
-            );
-            return Ok(());
+            let alert: Alert = serde_json::from_str(&memo).ok()?;
+            let extends = alert.action == Action::Freeze && !self.is_cleared(&alert, at);
+            let of_account = self.by_account.entry(alert.account).or_default();
+            // Otherwise a rule could spend its alert of the day while the account is frozen, and the payout would follow the lift.
+            for earlier in of_account.iter().filter(|_| extends) {
+                if let Some(case) =
+                    self.cases.get_mut(earlier).filter(|case| case.end.is_none() && case.until > Some(at))
+                {
+                    case.until = Some(at + case.freeze_ns);
+                }
+            }
+            of_account.push(id);
+            let (until, freeze_ns, verdict, note, end) = Default::default();
+            self.cases.insert(id, Case { id, alert, raised_at: at, until, freeze_ns, verdict, note, end });
+            return Some(());
         }
-        let case = self.cases.get_mut(&id).ok_or_else(unknown)?;
+        let case = self.cases.get_mut(&id)?;
         match record.code {
             ORDER => {
-                case.until = Some(at + u64::from(record.user_data_32) * SECOND_NS);
+                case.freeze_ns = u64::from(record.user_data_32) * SECOND_NS;
+                case.until = Some(at + case.freeze_ns);
                 self.slots.insert(record.user_data_64);
                 self.freezing.insert(id);
             }
@@ -165,9 +190,9 @@ impl Cases {
                 case.end = case.end.take().filter(|end| end == KEPT).or(Some(memo));
                 self.freezing.remove(&id);
             }
-            _ => return Err(unknown()),
+            _ => return None,
         }
-        Ok(())
+        Some(())
     }
 
     pub(crate) fn all(&self) -> impl Iterator<Item = &Case> {
@@ -196,13 +221,23 @@ impl Cases {
     /// The verdict on the freeze of a case. Fraud in any alert of its account keeps it; it is clear when all alerts are that have asked
     /// for a freeze since.
     pub(crate) fn verdict_on_freeze(&self, case: &Case) -> Option<Verdict> {
-        let others = || self.of_account(case.alert.account);
-        if others().any(|other| matches!(other.verdict, Some((Verdict::Fraud, at)) if at > case.raised_at)) {
+        if self
+            .of_account(case.alert.account)
+            .any(|other| matches!(other.verdict, Some((Verdict::Fraud, at)) if at > case.raised_at))
+        {
             return Some(Verdict::Fraud);
         }
-        let mut asking =
-            others().filter(|other| other.raised_at >= case.raised_at && other.alert.action == Action::Freeze);
-        asking.all(|other| matches!(other.verdict, Some((Verdict::Clear, _)))).then_some(Verdict::Clear)
+        self.holding(case).next().is_none().then_some(Verdict::Clear)
+    }
+
+    /// The alerts that have asked for a freeze since this case's, and aren't clear.
+    pub(crate) fn holding(&self, case: &Case) -> impl Iterator<Item = &Case> {
+        let since = case.raised_at;
+        self.of_account(case.alert.account).filter(move |other| {
+            other.raised_at >= since
+                && other.alert.action == Action::Freeze
+                && !matches!(other.verdict, Some((Verdict::Clear, _)))
+        })
     }
 
     /// Records an alert, unless it is there. With `order`, the present time, it orders a freeze if that hour's budget allows.
@@ -247,7 +282,7 @@ impl Cases {
         self.create(vec![self.record(END, id, outcome)?]).await
     }
 
-    /// Without its id.
+    /// Without its id and its reference.
     fn record(&self, code: u16, alert: u128, memo: &str) -> Result<Transfer, Failure> {
         let text = Text::new("", memo).map_err(|invalid| Failure::usage(format!("--note: it {}", invalid.reason)))?;
         let ([debit_account_id, credit_account_id], ledger) = (self.accounts, self.ledger);
@@ -271,17 +306,36 @@ impl Cases {
         }
     }
 
+    fn reference_of(&self, record: &Transfer) -> String {
+        let content = format!("content {} {} {} {}", record.id, record.code, record.user_data_32, record.text.memo());
+        self.derive(&content, record.user_data_128, record.user_data_64).to_string()
+    }
+
+    fn is_authentic(&self, record: &Transfer) -> bool {
+        record.id == self.id_of(record) && record.text.reference() == self.reference_of(record)
+    }
+
     /// Creates records as one chain, unless an id is taken, and reads the result back.
-    async fn create(&mut self, mut chain: Vec<Transfer>) -> Result<(), Failure> {
-        chain.iter_mut().for_each(|record| record.id = self.id_of(record));
+    async fn create(&mut self, records: Vec<Transfer>) -> Result<(), Failure> {
+        let mut chain = vec![Transfer { id: jangbu_client::id(), ..self.record(GUARD, 0, "")? }];
+        for mut record in records {
+            record.id = self.id_of(&record);
+            record.text =
+                Text::new(&self.reference_of(&record), record.text.memo()).expect("an id is a valid reference");
+            chain.push(record);
+        }
         match create_chain(&self.client, chain).await? {
             status if is_there(status) => self.refresh().await,
-            status => Err(Failure::new(Kind::Conflict, format!("the alerts' ledger refuses a record: {status}"))),
+            status => Err(Failure::new(Kind::Conflict, format!("the alerts' ledger refuses a record: {status}"))
+                .advise(
+                    "if another client has closed or frozen one of its two accounts, revoke its token, and undo that",
+                )),
         }
     }
 
     pub(crate) fn derive(&self, purpose: &str, first: u128, second: u64) -> TransferId {
-        let parts = [&self.ledger.to_be_bytes()[..], &first.to_be_bytes(), &second.to_be_bytes(), purpose.as_bytes()];
+        let ledgers = [self.ledger, self.watched].map(u32::to_be_bytes);
+        let parts = [ledgers.as_flattened(), &first.to_be_bytes(), &second.to_be_bytes(), purpose.as_bytes()];
         let tag = hmac::sign(&self.key, &parts.concat());
         TransferId(u128::from_be_bytes(*tag.as_ref().first_chunk().expect("a tag has 32 bytes")))
     }
@@ -303,23 +357,23 @@ pub(crate) fn is_there(status: Status) -> bool {
     status == Status::Created || status.name().starts_with(Status::Exists.name())
 }
 
-/// Reads all transfers of an account from a timestamp on, oldest first.
-pub(crate) async fn transfers(
+/// Visits all transfers of an account from a timestamp on, oldest first.
+pub(crate) async fn each_transfer(
     client: &Client,
     account_id: AccountId,
     flags: AccountFilterFlags,
     timestamp_min: u64,
-) -> Result<Vec<Transfer>, Failure> {
+    mut visit: impl FnMut(Transfer),
+) -> Result<(), Failure> {
     let mut filter =
         AccountFilter { account_id, flags, timestamp_min, limit: EVENTS_MAX as u32, ..AccountFilter::default() };
-    let mut all = Vec::new();
     loop {
         let page = client.get_account_transfers(&filter).await.map_err(connection::failure)?.value;
         let has_ended = page.scanned_to == 0 && page.items.len() < EVENTS_MAX;
         filter.timestamp_min = page.items.last().map_or(0, |last| last.timestamp).max(page.scanned_to) + 1;
-        all.extend(page.items);
+        page.items.into_iter().for_each(&mut visit);
         if has_ended {
-            return Ok(all);
+            return Ok(());
         }
     }
 }

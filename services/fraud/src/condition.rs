@@ -8,7 +8,7 @@
 
 use cel::{
     Context, IdedExpr, Program, Value,
-    common::ast::{Expr, SelectExpr},
+    common::ast::{Expr, LiteralValue, SelectExpr},
 };
 
 /// Bounds the depth of the parser's recursion.
@@ -48,6 +48,10 @@ impl Condition {
     /// Turns each `a.b` into one variable, and tries each operation.
     fn bind(&mut self, part: &mut IdedExpr, features: &[String]) -> Result<(), String> {
         let name = match &mut part.expr {
+            // It would never equal a feature.
+            Expr::Literal(LiteralValue::String(_)) => {
+                return Err("every feature is a number: write 3, not \"3\"".into());
+            }
             Expr::Literal(_) => return Ok(()),
             Expr::Ident(name) => name.clone(),
             Expr::Select(SelectExpr { operand, field, test: false }) if matches!(operand.expr, Expr::Ident(_)) => {
@@ -80,9 +84,9 @@ impl Condition {
             for (index, name) in &self.reads {
                 scope.add_variable_from_value(name.as_str(), features[*index]);
             }
-            scope
-                .resolve(part)
-                .map_err(|error| format!("{error} (every feature is a double: calculate with 5.0, not 5)"))
+            scope.resolve(part).map_err(|error| {
+                format!("{error} (every feature is a double: calculate with 5.0, not 5, and write int(amount) % 5)")
+            })
         })
     }
 }

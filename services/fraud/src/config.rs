@@ -104,6 +104,8 @@ pub(crate) enum Action {
 
 pub(crate) struct Rule {
     pub(crate) name: String,
+    /// Of the alerts for its failed evaluations.
+    pub(crate) error_name: String,
     pub(crate) when: Condition,
     pub(crate) on: Side,
     pub(crate) action: Action,
@@ -168,7 +170,8 @@ impl Config {
                 ));
             }
             let when = Condition::parse(when.get_ref(), &config.features).map_err(|error| at(&when, error))?;
-            config.rules.push(Rule { name: name.into_inner(), when, on, action });
+            let error_name = format!("{}:error", name.get_ref());
+            config.rules.push(Rule { name: name.into_inner(), error_name, when, on, action });
         }
         Ok(config)
     }
@@ -191,7 +194,7 @@ impl Config {
             self.model.threshold > 0.0 && self.model.threshold <= 1.0,
             "model.threshold: must be above 0, and at most 1",
         )?;
-        require(self.signal.len() <= SIGNALS_MAX, "signal: there can be four")
+        require(self.signal.len() <= SIGNALS_MAX, "signal: there can be four, so replace one")
     }
 
     pub(crate) fn is_customer(&self, account: &Account) -> bool {

@@ -25,6 +25,9 @@ pub(crate) struct Alert {
     pub(crate) rule: String,
     #[serde(with = "decimal")]
     pub(crate) account: u128,
+    /// Of the account: often its holder's number.
+    #[serde(with = "decimal")]
+    pub(crate) user_data_128: u128,
     /// Local.
     pub(crate) day: String,
     pub(crate) on: Side,
@@ -81,15 +84,17 @@ impl<'a> Detector<'a> {
         let reason = |index: usize| (config.features[index].clone(), number(features[index]));
         let mut alerts = Vec::new();
         for rule in &config.rules {
-            let (mut action, mut error) = (rule.action, None);
+            let (mut name, mut action, mut error) = (&rule.name, rule.action, None);
             match rule.when.holds(&features) {
                 Ok(false) => continue,
                 Ok(true) => {}
-                // A rule that fails must not pass for one that has found nothing.
-                Err(why) => (action, error) = (Action::Alert, Some(("error".into(), why.into()))),
+                // A rule that fails must not pass for one that has found nothing, nor spend its alert of the day.
+                Err(why) => {
+                    (name, action, error) = (&rule.error_name, Action::Alert, Some(("error".into(), why.into())))
+                }
             }
             let reasons = || rule.when.reads.iter().map(|(index, _)| reason(*index)).chain(error).collect();
-            alerts.extend(self.raise(&rule.name, rule.on, action, event, &features, reasons));
+            alerts.extend(self.raise(name, rule.on, action, event, &features, reasons));
         }
         let score = self.model.map(|model| model.score(&features));
         if let Some((model, score)) = self.model.zip(score).filter(|(_, score)| *score >= config.model.threshold) {
@@ -115,6 +120,7 @@ impl<'a> Detector<'a> {
         (config.is_customer(account) && self.raised.insert((rule, account.id))).then(|| Alert {
             rule: rule.into(),
             account: account.id.0,
+            user_data_128: account.user_data_128,
             day: config.day(timestamp),
             on,
             action: if config.freeze.codes.contains(&account.code) { action } else { Action::Alert },

@@ -4,7 +4,7 @@
 //! ordered ─► frozen ─┬─ its time is over, or its alerts are clear ─► lifted
 //!    │               ├─ the verdict is fraud ──────────────────────► kept
 //!    │               └─ a person has unfrozen the account since ───► taken_over
-//!    └─ the account is frozen already ─────────────────────────────► taken_over
+//!    └─ the account is frozen already, or closed ──────────────────► taken_over
 //! ```
 //!
 //! A freeze has one id with which it can be lifted. Keeping it uses that id up, in a chain that unfreezes and freezes, so a lift that is
@@ -39,10 +39,11 @@ impl<'a> Freezer<'a> {
     /// Checks the account `against` and the right to freeze: a refused freeze would burn its id.
     pub(crate) async fn new(client: Client, config: &'a Config) -> Result<Freezer<'a>, Failure> {
         let invalid =
-            || Failure::usage("freeze.against: must be one of the scheme's own accounts in the watched ledger");
+            || Failure::usage("freeze.against: must be an open account of the scheme itself in the watched ledger");
         let against = config.freeze.against.ok_or_else(invalid)?;
         let found = client.lookup_accounts(&[against]).await.map_err(connection::failure)?.value;
-        found.iter().find(|it| it.ledger == config.ledger && !config.is_customer(it)).ok_or_else(invalid)?;
+        let mut open = found.iter().filter(|it| !it.flags.contains(AccountFlags::CLOSED));
+        open.find(|it| it.ledger == config.ledger && !config.is_customer(it)).ok_or_else(invalid)?;
         // The id 0 is refused after the check of the credential.
         create_chain(&client, vec![Transfer { ledger: config.ledger, flags: FREEZING, ..Transfer::default() }]).await?;
         Ok(Freezer { client, config, against })
@@ -55,8 +56,7 @@ impl<'a> Freezer<'a> {
 
     /// Does what is due at this time for a case with an order.
     pub(crate) async fn advance(&self, cases: &mut Cases, case: &Case, now: u64) -> Result<(), Failure> {
-        let memo =
-            format!("automatic freeze until {}, by rule {}", case.until_text().unwrap_or_default(), case.alert.rule);
+        let memo = format!("automatic freeze, by rule {}", case.alert.rule);
         let is_own = self.send(vec![self.control(cases, case, "freeze", FREEZING, &memo)]).await?;
         let outcome = match cases.verdict_on_freeze(case) {
             _ if !is_own => "taken_over",
@@ -100,7 +100,8 @@ impl<'a> Freezer<'a> {
     async fn controls_since_freeze(&self, cases: &Cases, case: &Case) -> Result<Vec<Transfer>, Failure> {
         let (flags, freeze) =
             (AccountFilterFlags::DEBITS.with(AccountFilterFlags::CONTROL), cases.derive("freeze", case.id, 0));
-        let controls = cases::transfers(&self.client, AccountId(case.alert.account), flags, case.raised_at).await?;
+        let (account, mut controls) = (AccountId(case.alert.account), Vec::new());
+        cases::each_transfer(&self.client, account, flags, case.raised_at, |it| controls.push(it)).await?;
         let later = controls.into_iter().skip_while(|control| control.id != freeze).skip(1);
         Ok(later.filter(|control| control.flags.intersects(FREEZING.with(UNFREEZING))).collect())
     }
@@ -125,6 +126,7 @@ impl<'a> Freezer<'a> {
             Status::DebitAccountFrozen
             | Status::DebitAccountNotFrozen
             | Status::DebitAccountNotFound
+            | Status::DebitAccountAlreadyClosed
             | Status::IdAlreadyFailed => Ok(false),
             status => {
                 Err(Failure::new(Kind::Conflict, format!("the watched ledger refuses a control transfer: {status}")))

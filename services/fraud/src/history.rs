@@ -121,7 +121,7 @@ impl History {
         accounts_path: &Path,
         mut observe: impl FnMut(Event<'_>) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
-        let mut accounts = HashMap::new();
+        let (mut accounts, mut ids) = (HashMap::new(), HashSet::new());
         read_csv(accounts_path, |row| {
             let account = Account {
                 id: AccountId(row.get("id", text::id)?),
@@ -141,6 +141,9 @@ impl History {
                 }
                 let timestamp =
                     row.get(time_column, if self.seconds_column.is_some() { seconds } else { text::timestamp })?;
+                if timestamp < 365 * DAY * SECOND_NS {
+                    return Err(row.invalid(time_column, "it is in 1970: a column of seconds needs --seconds-column"));
+                }
                 if timestamp < std::mem::replace(&mut last, timestamp) {
                     return Err(row.invalid(time_column, "it is earlier than the row before"));
                 }
@@ -152,6 +155,12 @@ impl History {
                     timestamp,
                     ..Transfer::default()
                 };
+                if !ids.insert(transfer.id) {
+                    return Err(row.invalid("id", "an earlier row has it"));
+                }
+                if transfer.amount.0 == u128::MAX {
+                    return Err(row.invalid("amount", "write the amount that was posted, not the one that means all"));
+                }
                 let account = |name| {
                     accounts.get(&row.get(name, text::id)?).ok_or_else(|| row.invalid(name, "--accounts lacks it"))
                 };

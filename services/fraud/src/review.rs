@@ -12,6 +12,7 @@ use crate::{
     cases::{Case, Cases, Verdict},
     config::Config,
     freezer::Freezer,
+    window::SECOND_NS,
 };
 
 #[derive(Args)]
@@ -100,7 +101,13 @@ impl Resolve {
         }
         show(cases.get(self.alert).ok_or_else(unknown)?, self.output)?;
         match is_frozen {
-            Some(true) => eprintln!("account {account} is frozen"),
+            Some(true) => {
+                eprintln!("account {account} is frozen");
+                let standing = cases.of_account(account).filter(|case| cases.freezing.contains(&case.id));
+                for open in standing.flat_map(|case| cases.holding(case)) {
+                    eprintln!("alert {} asks for the freeze, and has no verdict", open.id);
+                }
+            }
             Some(false) => eprintln!("account {account} isn't frozen"),
             None => eprintln!("account {account} had no automatic freeze; `jangbu account freeze` freezes it"),
         }
@@ -127,15 +134,17 @@ fn show(case: &Case, output: Output) -> Result<(), Failure> {
     if output == Output::Json {
         return Ok(writeln!(stdout, "{}", json(case))?);
     }
-    let freeze = match (case.until_text(), &case.end) {
+    let freeze = match (case.until, &case.end) {
         (Some(_), Some(end)) => end.replace('_', " "),
-        (Some(until), None) => format!("until {until}"),
+        (Some(until), None) => format!("until {}", text::timestamp_text(until / SECOND_NS * SECOND_NS)),
         (None, _) => "none by this alert".into(),
     };
     let reasons: Vec<String> = alert.reasons.iter().map(|(name, value)| format!("{name} = {value}")).collect();
     let verdict = case.verdict.map_or("none".into(), |(verdict, _)| format!("{verdict:?}").to_lowercase());
+    let owner =
+        if alert.user_data_128 == 0 { String::new() } else { format!(" (user_data_128 {})", alert.user_data_128) };
     let lines = format!(
-        "alert {}: {} on {}\n  account   {}\n  at risk   {}\n  transfer  {} at {}\n  because   {}\n  freeze    {freeze}\n  verdict   {verdict} {}\n",
+        "alert {}: {} on {}\n  account   {}{owner}\n  at risk   {} at that time\n  transfer  {} at {}\n  because   {}\n  freeze    {freeze}\n  verdict   {verdict} {}\n",
         case.id,
         alert.rule,
         alert.day,

@@ -85,6 +85,7 @@ struct Watcher<'a> {
 #[derive(Clone, Default)]
 struct Metrics {
     events: Counter,
+    payments: Counter,
     alerts: Family<[(&'static str, String); 1], Counter>,
     over_budget: Counter,
     failures: Counter,
@@ -97,7 +98,11 @@ struct Metrics {
 impl Watch {
     pub(crate) async fn run(self, config: &Config) -> Result<(), Failure> {
         let model = self.model.as_deref().map(|path| Model::read(path, config)).transpose()?;
-        let detector = Detector::new(config, model.as_ref(), history::moment("--since", &self.since, config)?);
+        let since = history::moment("--since", &self.since, config)?;
+        if since > system_clock()() {
+            return Err(Failure::usage("--since: is in the future, so no payment would be judged until then"));
+        }
+        let detector = Detector::new(config, model.as_ref(), since);
         let (client, metrics) = (self.access.cluster.client()?, Metrics::default());
         if let Some(address) = &self.metrics_listen {
             let served = metrics.clone();
@@ -118,11 +123,17 @@ impl Watch {
         loop {
             match watcher.step().await {
                 Ok(false) => {}
-                Ok(true) if self.once => return Ok(()),
-                Ok(true) if watcher.metrics.caught_up_at.set((system_clock()() / SECOND_NS) as i64) == 0 => {
-                    info!("caught up")
+                Ok(true) => {
+                    if watcher.metrics.caught_up_at.set((system_clock()() / SECOND_NS) as i64) == 0 {
+                        match watcher.metrics.payments.get() {
+                            0 => warn!("caught up, and no payment was judged: are `ledger` and `payments` right?"),
+                            payments => info!(payments, "caught up"),
+                        }
+                    }
+                    if self.once {
+                        return Ok(());
+                    }
                 }
-                Ok(true) => {}
                 Err(failure) if !self.once && matches!(failure.kind, Kind::Unavailable | Kind::OutcomeUnknown) => {
                     warn!(%failure, "trying again");
                     watcher.metrics.failures.inc();
@@ -155,7 +166,10 @@ impl Watcher<'_> {
         self.cases.refresh().await?;
         let page = self.page.take();
         for event in page.iter().flat_map(|page| history::events(&page.events)) {
-            self.queue.extend(self.detector.observe(&self.cases.verdicts, event).into_iter().flat_map(|it| it.alerts));
+            if let Some(finding) = self.detector.observe(&self.cases.verdicts, event) {
+                self.queue.extend(finding.alerts);
+                self.metrics.payments.inc();
+            }
             self.metrics.events.inc();
         }
         self.metrics.accounts.set(self.detector.windows.accounts_count() as i64);
@@ -225,6 +239,7 @@ impl Metrics {
     fn registry(&self) -> Registry {
         let (mut registry, all) = (Registry::with_prefix("jangbu_fraud"), self.clone());
         registry.register("events", "Transfers that were read, also in the replay", all.events);
+        registry.register("payments", "Those of them that were judged", all.payments);
         registry.register("alerts", "Alerts that were new to this instance, by rule", all.alerts);
         registry.register(
             "over_budget",

@@ -91,6 +91,25 @@ class Ends(unittest.TestCase):
             order = ledger.http(f"GET /v1/transfers?ledger={ALERTS_LEDGER}&code=2", token="alerts")["transfers"][0]
             self.assertGreaterEqual(int(lift["timestamp"]), int(order["timestamp"]) + 10**9)
 
+    def test_a_later_alert_extends_a_freeze_and_a_failed_evaluation_does_not_spend_the_rules_alert(self):
+        failing = rule("failing", f"amount > {LARGE} || amount == 1 && payer.funding_1d / payer.funding_1d > 2")
+        with Ledger(rules(rule(), failing)) as ledger:
+            shops = ledger.shops(1)
+            ledger.pay_each(shops)
+            ledger.pay_each(shops, 1)
+            first, failed = ledger.once("--enforce")
+            self.assertEqual((failed["rule"], failed["action"]), ("failing:error", "alert"))
+
+            def until():
+                return next(alert["freeze"]["until"] for alert in ledger.alerts() if alert["freeze"])
+
+            self.assertEqual(until(), first["freeze"]["until"])
+            ledger.pay_each(shops, LARGE + 1)
+            (later,) = ledger.once("--enforce")
+            self.assertEqual((later["rule"], later["freeze"]), ("failing", None))
+            self.assertGreater(until(), first["freeze"]["until"])
+            self.assertIn(f"alert {later['id']} asks for the freeze", ledger.resolve(first, "clear").stderr)
+
     def test_an_overdue_freeze_raises_an_alert_and_alerts_exits_with_3(self):
         with Ledger(rules(duration="1s", overdue_after="1s")) as ledger:
             ledger.pay_each(shops := ledger.shops(1))
@@ -173,7 +192,7 @@ class Ends(unittest.TestCase):
     def test_a_persons_freeze_that_comes_between_the_order_and_the_freeze_is_not_lifted(self):
         with Ledger(rules(duration="1s")) as ledger:
             ledger.pay_each(shops := ledger.shops(1))
-            delay = Delay(ledger, "automatic freeze until")
+            delay = Delay(ledger, "automatic freeze, by")
             ledger.watch("--enforce", JANGBU_ENDPOINTS=delay.address)
             wait_for("the freeze is on its way", lambda: delay.is_holding)
             ledger.by_hand(shops[0], "freezing")
@@ -239,6 +258,36 @@ class Access(unittest.TestCase):
             ledger.create(*copies, clear, end, unknown, token="alerts")
             self.assertEqual(ledger.once("--enforce"), [])
             self.assertEqual((ledger.alerts("--all"), ledger.frozen(shops)), ([alert], [frozen]))
+
+    def test_a_writer_of_the_alerts_cannot_burn_a_records_id_by_closing_an_account(self):
+        with Ledger(rules()) as ledger:
+            ledger.pay_each(shops := ledger.shops(1))
+            (alert,), accounts = ledger.once("--enforce"), ledger.http(f"GET /v1/accounts?ledger={ALERTS_LEDGER}", token="alerts")["accounts"]
+            closing = ledger.transfer(*(account["id"] for account in accounts), ledger=ALERTS_LEDGER, flags=["pending", "closing_debit"])
+            ledger.create(closing, token="alerts")
+            self.assertIn("closed", ledger.resolve(alert, "clear", code=7).stderr)
+            ledger.create(closing | dict(id="7", pending_id=closing["id"], flags=["void_pending_transfer"]), token="alerts")
+            ledger.resolve(alert, "clear")
+            self.assertEqual(ledger.frozen(shops), [])
+
+    def test_records_that_a_restore_has_lost_cannot_be_created_again_with_another_content(self):
+        with Ledger(rules()) as ledger, Ledger(rules()) as restored:
+            ledger.pay_each(shops := ledger.shops(1))
+            ledger.once("--enforce")
+            restored.shops(1)
+            restored.put("fraud.secret", (ledger.directory / "fraud.secret").read_text())
+            restored.once()
+            for record in ledger.http(f"GET /v1/transfers?ledger={ALERTS_LEDGER}", token="alerts")["transfers"]:
+                copy = {field: value for field, value in record.items() if field not in ("timestamp", "flags")}
+                restored.create(copy | dict(memo=record["memo"].replace(f'"account":"{shops[0]}"', f'"account":"{PAYER}"')), token="alerts")
+            restored.once("--enforce")
+            self.assertEqual((restored.alerts("--all"), restored.frozen([PAYER])), ([], []))
+
+    def test_two_watched_ledgers_cannot_share_a_ledger_of_alerts(self):
+        with Ledger(rules()) as ledger:
+            ledger.once()
+            ledger.put("rules.toml", rules().replace("ledger = 410", "ledger = 420"))
+            self.assertIn("of its own", ledger.fraud("alerts", code=7).stderr)
 
 
 class Faults(unittest.TestCase):

@@ -30,7 +30,7 @@ class Guide(unittest.TestCase):
             stack.callback(subprocess.run, f"cd jangbu-fraud && {stop}", shell=True, cwd=home, capture_output=True)
             shell = Process(home, ["bash", "-euc", script.removesuffix(stop) + watch], os.environ | dict(HOME=str(home)))
             stack.callback(shell.stop)
-            wait_for("the last instance to catch up", lambda: shell.check_running() or "caught up" in shell.output())
+            wait_for("the last instance to catch up", lambda: shell.check_running() or "caught up" in shell.output().partition("serving metrics")[2])
             output, exported = shell.output(), {sample.split("{")[0] for sample in metrics(port)}
 
         printed = map(shape, output.splitlines())

@@ -102,6 +102,7 @@ class BadInput(unittest.TestCase):
             (rule("bad", "amount < 0 && 5 * amount > 1"), "5 *", "5.0"),
             (rule("bad", "amount + 1.0"), "+ 1.0", "true or false"),
             (rule("bad", "[1.0].all(x, x < amount)"), ".all", "only features"),
+            (rule("bad", "code == '3'"), "'3'", "a number"),
             (rule("bad", "nothing(amount)"), "nothing", "nothing"),
             (rule().replace('"large"', "'large'"), "'large'", "unique"),
             (rule("model"), '"model"', "unique"),
@@ -124,9 +125,20 @@ class BadInput(unittest.TestCase):
                 ("amount", "-5"),
                 ("ledger", LEDGER + 1),
                 ("code", 70_000),
+                ("id", first[0]),
+                ("amount", 2**128 - 1),
                 ("timestamp", "noon"),
                 ("timestamp", first[-1] - 1),
             ]:
                 with self.subTest(field=field, cell=cell):
                     files.put_rows("transfers.csv", HEADER, [first, (dict(zip(HEADER.split(","), second)) | {field: cell}).values()])
                     self.assertIn(f"transfers.csv, line 3, {field}: ", files.fraud("backtest", *FILES, code=2).stderr)
+
+    def test_what_would_judge_nothing_or_the_wrong_days_is_refused(self):
+        with Files(rules()) as files:
+            first = write_payments(files)[0][0]
+            self.assertIn("--since: is in the future", files.fraud("watch", "--since", "2200-01-01", "--endpoints", "127.0.0.1:1", code=2).stderr)
+            files.put("rules.toml", rules(codes=[9]).replace("customers = [1, 2]", "customers = [9]"))
+            self.assertIn("`customers`", files.fraud("backtest", *FILES, code=2).stderr)
+            files.put_rows("transfers.csv", HEADER, [(*first[:-1], first[-1] // 10**9)])
+            self.assertIn("--seconds-column", files.fraud("backtest", *FILES, code=2).stderr)

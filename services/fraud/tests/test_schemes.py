@@ -56,7 +56,7 @@ class Traffic(unittest.TestCase):
                 return ledger.http(f"GET /v1/transfers?ledger={ALERTS_LEDGER}&limit=8000&reversed=true", token="alerts")["transfers"]
 
             def recorded():
-                return [record["user_data_128"] for record in records() if record["user_data_32"] == 0]
+                return [record["user_data_128"] for record in records() if (record["code"], record["user_data_32"]) == (1, 0)]
 
             instances = [ledger.watch(*since), ledger.watch(*since)]
             for kill in range(5):
@@ -108,6 +108,7 @@ class Vouchers(unittest.TestCase):
             digital, paper = scheme.alerts()
             self.assertEqual((digital["rule"], digital["account"]), ("large-sums-in-a-small-trade", scheme.accounts(cheat)[0]))
             self.assertEqual((digital["reasons"]["payee.count_7d"], digital["at_risk"]), (4, "1000000"), "a card payment counts once")
+            self.assertEqual((digital["user_data_128"], paper["user_data_128"]), (str(cheat), str(paper_cheat)))
             self.assertEqual((paper["rule"], paper["account"]), ("much-paper", scheme.accounts(paper_cheat)[1]))
 
             pay(400, cheat, 1_000)
