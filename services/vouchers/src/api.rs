@@ -259,6 +259,7 @@ struct CompensationBody {
 #[serde(deny_unknown_fields)]
 struct HistoryQuery {
     limit: Option<u32>,
+    before: Option<u64>,
 }
 
 #[derive(Deserialize)]
@@ -392,7 +393,10 @@ async fn vouchers(
 async fn history(State(Listener { api, .. }): State<Listener>, Path(wallet): Path<String>, call: Call) -> Answer {
     let (wallet, (actor, query)) = (number("wallet", &wallet)?, call.with_query::<HistoryQuery>()?);
     let limit = query.limit.unwrap_or(HISTORY_LIMIT_DEFAULT);
-    Ok(history_answer(&api, api.run(Function::Inquiry, api.vouchers.history(actor, wallet, limit)).await?))
+    Ok(history_answer(
+        &api,
+        api.run(Function::Inquiry, api.vouchers.history(actor, wallet, limit, query.before)).await?,
+    ))
 }
 
 fn history_answer(api: &Api, found: Aged<History>) -> Response {
@@ -418,10 +422,13 @@ fn history_answer(api: &Api, found: Aged<History>) -> Response {
         line
     });
     let transactions: Vec<Value> = transactions.collect();
-    answer(
-        StatusCode::OK,
-        json!({"transactions": transactions, "has_more": found.value.has_more, "age_ms": found.age_ms}),
-    )
+    let body = json!({
+        "transactions": transactions,
+        "has_more": found.value.earlier.is_some(),
+        "earlier": found.value.earlier.map(|at| at.to_string()),
+        "age_ms": found.age_ms,
+    });
+    answer(StatusCode::OK, body)
 }
 
 /// Tells how long the response took here, ledger and bank included, in milliseconds (W3C Server Timing).

@@ -11,7 +11,7 @@ use jangbu_vouchers::{
     bank::file::PayoutFile,
     chart::Chart,
     note::{NUMBER_MAX, Serial, SigningKey},
-    service::{self, NoteState},
+    service::{self, NoteState, Progress},
     terms::Day,
 };
 use serde_json::json;
@@ -168,9 +168,11 @@ impl Settle {
             writeln!(output, "{}", json!(vouchers.book_answer(&answer).await?))?;
             return Ok(output.flush()?);
         }
-        let mut merchants_count = 0;
-        let progress = |count| {
-            merchants_count += count;
+        let (mut merchants_count, mut withheld_count, mut was_finished) = (0, 0, true);
+        let progress = |batch: Progress| {
+            merchants_count += batch.merchants;
+            withheld_count += batch.withheld;
+            was_finished = false;
             if std::io::stderr().is_terminal() {
                 eprint!("{merchants_count} merchants\r");
             }
@@ -181,6 +183,12 @@ impl Settle {
         output.flush()?;
         let (day, count, sum) = (file.day, file.rows.len(), file.sum());
         eprintln!("{day}: {count} payout(s), {sum} won. Of all days' files, {open} won await the bank's answer");
+        if was_finished {
+            eprintln!("{day} was settled before: this is the same file again, and later sales wait for a later day");
+        }
+        if withheld_count > 0 {
+            eprintln!("This run has withheld the sales of {withheld_count} frozen or closed merchant(s)");
+        }
         Ok(())
     }
 }

@@ -111,7 +111,7 @@ enum Command {
         /// A file with the number of a wallet on each line; `-`: standard input.
         #[arg(long, required_unless_present = "merchants", conflicts_with = "merchants")]
         wallets: Option<PathBuf>,
-        /// The same with numbers of merchants.
+        /// A file of merchants, as for `setup`.
         #[arg(long)]
         merchants: Option<PathBuf>,
     },
@@ -423,9 +423,9 @@ async fn print_ids(cluster: &Cluster, wallets: Option<PathBuf>, merchants: Optio
             writeln!(output, "{number},{account},{},{}", chart.trust, chart.opening_id(account))?;
         }
     }
-    if let Some(merchants) = merchants.as_deref().map(numbers).transpose()? {
+    if let Some(merchants) = merchants.as_deref().map(|path| lines(path, merchant)).transpose()? {
         writeln!(output, "merchant,account_id,paper_account_id,debt_account_id")?;
-        for number in merchants {
+        for Shop { number, .. } in merchants {
             let [sales, paper, debt] = chart::Kind::OF_MERCHANT.map(|kind| kind.beside(chart.merchant(number)));
             writeln!(output, "{number},{sales},{paper},{debt}")?;
         }
@@ -449,8 +449,15 @@ async fn audit(cluster: &Cluster, bank: Option<String>) -> Result<ExitCode, Erro
         Some(address) => Some(HttpBank::new(address).statement().await?),
         None => None,
     };
+    let is_compared = statement.is_some();
     let report = audit.finish(statement);
     println!("{}", serde_json::to_string_pretty(&report)?);
+    if is_compared && !report.breaches.is_empty() && report.owed_by_payouts > 0 {
+        eprintln!(
+            "{} won of payouts await the bank's answer: book it with `settle --result`, then run the audit again",
+            report.owed_by_payouts
+        );
+    }
     Ok(if report.breaches.is_empty() { ExitCode::SUCCESS } else { Kind::Unhealthy.exit_code() })
 }
 

@@ -37,6 +37,12 @@ impl Problem {
         Self::new(StatusCode::BAD_REQUEST, reason::MALFORMED, detail, "no")
     }
 
+    /// Not 400, which a caller takes as final: the network is at fault, and a retry may succeed.
+    pub fn incomplete_body() -> Self {
+        let detail = "the body was cut off, or hasn't arrived in time";
+        Self::new(StatusCode::REQUEST_TIMEOUT, "INCOMPLETE_BODY", detail, "no").retry_after(RETRY)
+    }
+
     /// The gateway's token or the actor is missing.
     pub fn unauthenticated(detail: &str) -> Self {
         Self::new(StatusCode::UNAUTHORIZED, reason::NO_IDENTITY, detail, "no")

@@ -33,7 +33,7 @@ pub use merchants::{Merchant, MerchantBalance};
 pub use paper::{Note, NoteState};
 pub use payments::{Payment, PaymentKey, PaymentState, Receipt};
 pub use purchases::{Purchase, Refunded};
-pub use settlement::Booked;
+pub use settlement::{Booked, Progress};
 pub use setup::Shop;
 
 use jangbu_client::{
@@ -83,7 +83,7 @@ pub enum Failure {
     /// The id was used before: with another body, or for an attempt that was refused.
     #[error("the id was used before: {0}")]
     Conflict(&'static str),
-    /// A command doesn't fit the ledger or the calendar, and moved no money.
+    /// A command doesn't fit the ledger or the calendar. It moved no money, unless the text says so.
     #[error("{0}")]
     Declined(String),
     #[error("there is no such operation, wallet or merchant")]

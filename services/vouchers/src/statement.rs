@@ -6,7 +6,7 @@ use std::{
 };
 
 use jangbu_client::{
-    AccountFilter, AccountFilterFlags, AccountId, EVENTS_MAX, Page, Read, ReadAt, Transfer, TransferFlags,
+    AccountFilter, AccountFilterFlags, AccountId, EVENTS_MAX, Page, Read, ReadAt, Transfer, TransferFlags, TransferId,
 };
 
 use crate::{
@@ -21,6 +21,8 @@ use crate::{
 const HISTORY_LIMIT_MAX: u32 = 1_000;
 /// The most transfers of a wallet that one line of its history stands for: a purchase, its mark and its post.
 const TRANSFERS_PER_MOVEMENT: u32 = 3;
+/// The most transfers that a page of history takes from one account. Two ids for each still fit one lookup.
+const TRANSFERS_MAX: u32 = TRANSFERS_PER_MOVEMENT * HISTORY_LIMIT_MAX + 1;
 /// Bounds the time of a history that a freezer has filled with control transfers.
 const PAGES_MAX: usize = 16;
 
@@ -65,12 +67,24 @@ pub struct Voucher {
     pub refund: Option<Result<u128, Refusal>>,
 }
 
-/// The newest movements of a wallet, newest first.
+/// A page of movements, newest first.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct History {
     pub movements: Vec<Movement>,
-    /// The list is cut: the wallet has older transfers.
-    pub has_more: bool,
+    /// The cursor of the next page, if there are older transfers: the timestamp down to which this page is complete.
+    pub earlier: Option<u64>,
+}
+
+impl History {
+    /// `reached`: the timestamp down to which `movements` are complete; 0 if they are all.
+    fn page(mut movements: Vec<Movement>, mut reached: u64, limit: u32) -> History {
+        movements.retain(|movement| movement.at >= reached);
+        if movements.len() > limit as usize {
+            movements.truncate(limit as usize);
+            reached = movements.last().map_or(reached, |oldest| oldest.at);
+        }
+        History { movements, earlier: (reached > 1).then_some(reached) }
+    }
 }
 
 /// With an upper bound of its age, in milliseconds.
@@ -113,26 +127,37 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         Err(Failure::Contended)
     }
 
-    /// Returns up to `limit` movements, from the newest `EVENTS_MAX` transfers at most, not counting control transfers.
-    pub async fn history(&self, actor: Actor, wallet: u128, limit: u32) -> Result<Aged<History>, Failure> {
+    /// Returns up to `limit` movements, from `TRANSFERS_MAX` transfers at most, not counting control transfers. `before`: the
+    /// `earlier` of the previous page.
+    pub async fn history(
+        &self,
+        actor: Actor,
+        wallet: u128,
+        limit: u32,
+        before: Option<u64>,
+    ) -> Result<Aged<History>, Failure> {
         authorize_reader(actor, wallet)?;
-        self.with_parties(self.history_of(self.chart.wallet(wallet), limit).await?).await
+        self.with_parties(self.history_of(self.chart.wallet(wallet), limit, before).await?).await
     }
 
     /// The same of a merchant's sales, payouts, and the returns that were advanced for it.
-    pub async fn merchant_history(&self, actor: Actor, number: u128, limit: u32) -> Result<Aged<History>, Failure> {
+    pub async fn merchant_history(
+        &self,
+        actor: Actor,
+        number: u128,
+        limit: u32,
+        before: Option<u64>,
+    ) -> Result<Aged<History>, Failure> {
         authorize_merchant(actor, number)?;
-        let (mut age_ms, mut has_more, mut movements) = (0, false, Vec::new());
+        let (mut age_ms, mut reached, mut movements) = (0, 0, Vec::new());
         for kind in Kind::OF_MERCHANT {
-            let part = self.history_of(kind.beside(self.chart.merchant(number)), limit).await?;
-            (age_ms, has_more) = (age_ms.max(part.age_ms), has_more || part.value.has_more);
+            let part = self.history_of(kind.beside(self.chart.merchant(number)), limit, before).await?;
+            (age_ms, reached) = (age_ms.max(part.age_ms), part.value.earlier.unwrap_or(0).max(reached));
             // A repayment is in two of its accounts.
             movements.extend(part.value.movements.into_iter().filter(|it| kind != Kind::MerchantDebt || !it.is_credit));
         }
         movements.sort_by_key(|movement| Reverse(movement.at));
-        has_more |= movements.len() > limit as usize;
-        movements.truncate(limit as usize);
-        self.with_parties(Aged { age_ms, value: History { movements, has_more } }).await
+        self.with_parties(Aged { age_ms, value: History::page(movements, reached, limit) }).await
     }
 
     /// Adds the numbers and names that the ids of the parties hide.
@@ -151,31 +176,53 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         Ok(history)
     }
 
-    async fn history_of(&self, account_id: AccountId, limit: u32) -> Result<Aged<History>, Failure> {
+    async fn history_of(
+        &self,
+        account_id: AccountId,
+        limit: u32,
+        before: Option<u64>,
+    ) -> Result<Aged<History>, Failure> {
         if !(1..=HISTORY_LIMIT_MAX).contains(&limit) {
             return Err(Failure::Invalid { field: "limit", reason: "must be 1 to 1,000" });
+        }
+        if before.is_some_and(|before| !(2..1 << 63).contains(&before)) {
+            return Err(Failure::Invalid { field: "before", reason: "must be the `earlier` of a response" });
         }
         let flags = [AccountFilterFlags::DEBITS, AccountFilterFlags::CREDITS, AccountFilterFlags::REVERSED];
         let mut filter = AccountFilter {
             account_id,
+            timestamp_max: before.map_or(0, |before| before - 1),
             limit: TRANSFERS_PER_MOVEMENT * limit + 1,
             flags: flags.into_iter().collect(),
             ..AccountFilter::default()
         };
         loop {
             let read = self.page_without_controls(&filter).await?;
-            let mut movements = self.movements(filter.account_id, &read.value.items, read.at.timestamp);
+            let resolved =
+                if before.is_some() { self.resolved_holds(&read.value.items).await? } else { BTreeSet::new() };
+            let movements = self.movements(filter.account_id, &read.value.items, resolved, read.at.timestamp);
             let is_page_full = read.value.items.len() == filter.limit as usize;
             // Holds and purchases that came to nothing fill a page and give no line. The larger page starts at the newest transfer
             // again, because another replica, with another state, may answer it.
-            if is_page_full && movements.len() <= limit as usize && filter.limit < EVENTS_MAX as u32 {
-                filter.limit = (4 * filter.limit).min(EVENTS_MAX as u32);
+            if is_page_full && movements.len() <= limit as usize && filter.limit < TRANSFERS_MAX {
+                filter.limit = (4 * filter.limit).min(TRANSFERS_MAX);
                 continue;
             }
-            let has_more = is_page_full || read.value.scanned_to != 0 || movements.len() > limit as usize;
-            movements.truncate(limit as usize);
-            return Ok(Aged::of(&read.at, History { movements, has_more }));
+            let oldest = read.value.items.last().filter(|_| is_page_full);
+            let reached = oldest.map_or(read.value.scanned_to, |oldest| oldest.timestamp);
+            return Ok(Aged::of(&read.at, History::page(movements, reached, limit)));
         }
+    }
+
+    /// Returns the card holds among these transfers that were captured or cancelled, which may be on a newer page.
+    async fn resolved_holds(&self, transfers: &[Transfer]) -> Result<BTreeSet<TransferId>, Failure> {
+        let mut ids = Vec::new();
+        for hold in transfers.iter().filter(|it| it.code == code::PAYMENT && it.flags.contains(TransferFlags::PENDING))
+        {
+            ids.extend([self.chart.post_id(hold.id), self.chart.void_id(hold.id)]);
+        }
+        let found = if ids.is_empty() { Vec::new() } else { self.ledger.stale_transfers(&ids).await?.value };
+        Ok(found.iter().map(|it| it.pending_id).collect())
     }
 
     /// Reads a page, newest first, and fills the places of its control transfers from older pages.
@@ -202,9 +249,14 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         Ok(Read { at, value: Page { items, scanned_to } })
     }
 
-    /// `transfers`: newest first.
-    fn movements(&self, account: AccountId, transfers: &[Transfer], log_time: u64) -> Vec<Movement> {
-        let mut resolved = BTreeSet::new();
+    /// `transfers`: newest first. `resolved`: pending transfers that are known to be posted or voided.
+    fn movements(
+        &self,
+        account: AccountId,
+        transfers: &[Transfer],
+        mut resolved: BTreeSet<TransferId>,
+        log_time: u64,
+    ) -> Vec<Movement> {
         let mut movements = Vec::new();
         for transfer in transfers {
             let is_pending = transfer.flags.contains(TransferFlags::PENDING);

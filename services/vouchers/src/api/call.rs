@@ -6,13 +6,14 @@
 //! * No page of another site can make a call through a browser.
 //! * Input that a route doesn't take is refused, never dropped.
 
-use std::{net::IpAddr, time::Duration};
+use std::{error::Error as _, net::IpAddr, time::Duration};
 
 use axum::{
     body::{Bytes, to_bytes},
     extract::{FromRequest, Query, Request},
     http::{HeaderMap, request::Parts, uri::Authority},
 };
+use http_body_util::LengthLimitError;
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 
@@ -94,9 +95,13 @@ impl FromRequest<Listener> for Call {
         let (head, body) = request.into_parts();
         let actor = listener.access.actor(&head.headers)?;
         let bytes_max = if listener.access.is_for_operator { OPERATOR_BODY_BYTES_MAX } else { BODY_BYTES_MAX };
-        let body = timeout(BODY_TIMEOUT, to_bytes(body, bytes_max)).await;
-        let body = body.map_err(|_| Problem::malformed("body", "hasn't arrived in time"))?;
-        Ok(Call { actor, head, body: body.map_err(|error| Problem::malformed("body", error))? })
+        match timeout(BODY_TIMEOUT, to_bytes(body, bytes_max)).await {
+            Ok(Ok(body)) => Ok(Call { actor, head, body }),
+            Ok(Err(error)) if error.source().is_some_and(|cause| cause.is::<LengthLimitError>()) => {
+                Err(Problem::malformed("body", error))
+            }
+            Ok(Err(_)) | Err(_) => Err(Problem::incomplete_body()),
+        }
     }
 }
 

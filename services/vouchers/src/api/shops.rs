@@ -111,6 +111,7 @@ pub(super) async fn balance(
         "name": merchant.sales.text.memo(),
         "unpaid": unpaid.to_string(),
         "paper_unpaid": paper_unpaid.to_string(),
+        "held": merchant.sales.credits_pending.0.to_string(),
         "debt": merchant.owes().to_string(),
         "paper_cap_left": paper_cap_left.to_string(),
         "frozen": merchant.is_frozen(),
@@ -127,7 +128,10 @@ pub(super) async fn history(
 ) -> Answer {
     let (merchant, (actor, query)) = (number("merchant", &merchant)?, call.with_query::<HistoryQuery>()?);
     let limit = query.limit.unwrap_or(HISTORY_LIMIT_DEFAULT);
-    Ok(history_answer(&api, api.run(Function::Inquiry, api.vouchers.merchant_history(actor, merchant, limit)).await?))
+    Ok(history_answer(
+        &api,
+        api.run(Function::Inquiry, api.vouchers.merchant_history(actor, merchant, limit, query.before)).await?,
+    ))
 }
 
 fn code(text: &str) -> Result<Code, Problem> {

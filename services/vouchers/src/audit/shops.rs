@@ -141,8 +141,11 @@ impl Takings {
         let cap = scheme.on(day).paper_payout_cap.max(scheme.on(today).paper_payout_cap);
         let is_paper = Kind::of(transfer.debit_account_id) == Some(Kind::MerchantPaper);
         rule(!is_paper || self.taken[&today.month()] <= cap.into(), "the monthly cap for paper is exceeded")?;
+        // Digital sales repay a debt before they are due.
+        let may_be_early = !is_paper && transfer.code == code::REPAYMENT;
         let due: u128 = self.due.range(..=day).map(|(_, amount)| amount).sum();
-        rule(day <= today && self.taken.values().sum::<u128>() <= due, "a sale is paid out before its payout day")
+        let is_covered = may_be_early || self.taken.values().sum::<u128>() <= due;
+        rule(day <= today && is_covered, "a sale is paid out before its payout day")
     }
 }
 

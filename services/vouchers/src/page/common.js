@@ -116,12 +116,12 @@ export async function loadTerms() {
 
 // Balance and history
 
-/** `age` returns the text that says how old `balance` is. */
-export const account = { balance: null, history: null, age: () => '' }
+/** `age` returns the text that says how old `balance` is. `before`: the cursor of the history's page, unless it is the newest. */
+export const account = { balance: null, history: null, before: null, age: () => '' }
 const old = () => t('잔액이 최신이 아닐 수 있습니다', 'This balance may be out of date')
 
 function clear(age) {
-  Object.assign(account, { balance: null, history: null, age })
+  Object.assign(account, { balance: null, history: null, before: null, age })
 }
 
 /** Asks whom the gateway has authenticated. Returns whether that is a user of this page. */
@@ -162,7 +162,7 @@ async function loadAccount() {
   account.age = () => (seconds * 1_000 <= FRESH_MS ? t('최신 잔액', 'Up to date') : seconds > 86_400 ? old() : t(`${seconds}초 전 잔액`, `As of ${seconds} s ago`))
   draw()
   const late = setTimeout(() => ((account.age = old), draw()), REFRESH_MS)
-  const history = await call('GET', paths.history)
+  const history = await call('GET', paths.history + (account.before ? `&before=${account.before}` : ''))
   clearTimeout(late)
   if (isDenied(history)) deny()
   if (history.code === 200) account.history = history
@@ -183,15 +183,17 @@ export function refresh() {
   }).catch(reportError))
 }
 
-/** Shows the history. `describe` returns a line's title, its details and perhaps buttons. */
+/** Shows a page of the history. `describe` returns a line's title, its details and perhaps buttons. */
 export function drawHistory(describe) {
-  const { transactions, has_more } = account.history ?? {}
+  const { transactions, earlier } = account.history ?? {}
   const lines = transactions?.map((line) => {
     const [title, detail, action] = describe(line)
     const amount = line.amount.startsWith('-') || line.kind === 'held' ? h('span.amount', won(line.amount)) : h('span.amount.in', `+${won(line.amount)}`)
     return h('li', h('div', title, h('small', time(line.at)), detail && h('small', detail)), action, amount)
   })
-  fill('history', lines, lines?.length === 0 && remark(t('내역이 없습니다', 'Nothing yet')), has_more && remark(t('이전 내역은 표시되지 않습니다', 'Older transactions aren’t shown')))
+  const turn = (label, before) => h('li', button(label, () => ((account.before = before), refresh()), { value: before ?? '' }))
+  fill('history', account.before && turn(t('최근 내역으로', 'Back to the newest'), null), lines,
+    lines?.length === 0 && !earlier && !account.before && remark(t('내역이 없습니다', 'Nothing yet')), earlier && turn(t('이전 내역', 'Earlier'), earlier))
 }
 
 // Operations

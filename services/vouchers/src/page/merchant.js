@@ -25,6 +25,8 @@ const REMEMBERED_MAX = 1_000
 let note
 /** The keys of the redemptions that this tab is sending. */
 const sending = new Set()
+/** The payments that are known to be cancelled, as `wallet id`: a return may be on a newer page of the history than its payment. */
+const cancelled = new Set()
 let isSendingQueue = false
 let isLinkCopied = false
 
@@ -122,6 +124,8 @@ async function send(key, timeoutMs) {
     if (now?.inDoubt === 0 && !now.isProvisional && !now.result) localStorage.removeItem(key)
     return answer
   }
+  // The refusal is of a code that was replaced meanwhile.
+  if (answer.status !== 'paid' && now && now.body.code !== redemption.body.code) return answer
   write(key, { ...redemption, ...now, result: answer.status === 'paid' ? 'paid' : answer.reason })
   draw()
   await findUse(key)
@@ -166,8 +170,9 @@ function obstacle() {
 function acceptProvisionally() {
   // Another tab may have changed the queue since the button was drawn.
   if (!obstacle()) {
-    if (!read(note.key)) note.key = store(note)
-    change(note.key, { isProvisional: true })
+    // A redemption of this serial that is in doubt may have a wrong code, and may just have been refused for it.
+    if (!read(note.key) || read(note.key).result === 'note_not_genuine') note.key = store(note)
+    change(note.key, { isProvisional: true, body: { merchant: user.number, code: note.code } })
     note.isRepeated = false
     navigator.storage?.persist?.()
     sendQueue()
@@ -256,12 +261,13 @@ const noAccount = () => t('등록되지 않은 가맹점입니다.', 'Your shop 
 async function cancel({ id, wallet, amount, at }) {
   const isConfirmed = await confirm(t('이 결제를 취소할까요?', 'Cancel this payment?'), t('결제 취소', 'Cancel the payment'), h('small', time(at)), h('p.sum', won(amount)),
     h('p', t('금액이 고객의 지갑으로 돌아갑니다. 되돌릴 수 없습니다.', 'The amount returns to the customer’s wallet. This can’t be undone.')))
-  if (isConfirmed) submit({ amount, method: 'POST', path: `/v1/payments/${id}/cancel`, body: { wallet, merchant: user.number } })
+  if (isConfirmed) submit({ amount, payment: `${wallet} ${id}`, method: 'POST', path: `/v1/payments/${id}/cancel`, body: { wallet, merchant: user.number } })
 }
 
 const capture = ({ id, wallet, amount }) => submit({ amount, isCapture: true, method: 'POST', path: `/v1/payments/${id}/capture`, body: { wallet, merchant: user.number } })
 
-const outcome = ({ amount, isCapture }, { status, reason }) => () => {
+const outcome = ({ amount, payment, isCapture }, { status, reason }) => () => {
+  if (status === 'cancelled') cancelled.add(payment)
   if (isCapture && status === 'paid') return message('well', `${t('매입했습니다', 'Captured and paid')}: ${won(amount)}`)
   if (isCapture) return message('bad', `${t('매입되지 않았습니다', 'Not captured')}: ${won(amount)}`, status === 'cancelled' && t('취소되었거나 기한이 지난 결제입니다.', 'It was cancelled or has expired.'))
   if (status === 'cancelled') return message('well', `${t('취소했습니다', 'Cancelled')}: ${won(amount)}`)
@@ -280,8 +286,9 @@ function describe(line) {
     payout: t('정산', 'Payout'), payout_rejected: t('은행이 정산을 반려함', 'Payout rejected by the bank'), debt_repaid: t('미수금 상환', 'Debt repaid'),
     opening_balance: t('이전 잔액', 'Opening balance'), correction: t('정정', 'Correction'),
   }[kind] ?? kind
+  if (kind === 'return') cancelled.add(`${wallet} ${id}`)
   if (kind !== 'payment' && kind !== 'held') return [name]
-  if (account.history.transactions.some((other) => other.kind === 'return' && other.id === id && other.wallet === wallet)) return [name, t('취소됨', 'Cancelled')]
+  if (cancelled.has(`${wallet} ${id}`)) return [name, t('취소됨', 'Cancelled')]
   const act = (label, action) => button(label, () => action(line), { value: `${wallet} ${id}`, disabled: isBusy() })
   if (kind === 'payment') return [name, '', act(t('취소', 'Cancel'), cancel)]
   const warning = t('7일 안에 매입하지 않으면 고객에게 돌아갑니다.', 'Capture it within 7 days, or it returns to the customer.')
@@ -300,7 +307,7 @@ async function share() {
 }
 
 function drawPage() {
-  const { name, unpaid, paper_unpaid, debt, paper_cap_left, frozen, next_payout } = account.balance ?? {}
+  const { name, unpaid, paper_unpaid, held, debt, paper_cap_left, frozen, next_payout } = account.balance ?? {}
   fill('verdict', verdict())
   drawRedemptions()
   fill('number', [name, t(`가맹점 ${user.number}`, `Shop ${user.number}`)].filter(Boolean).join(' · '))
@@ -309,6 +316,7 @@ function drawPage() {
     [t('그중 지류', 'Of which paper'), won(paper_unpaid)],
     [t('다음 정산', 'Next payout'), next_payout ? `${won(next_payout.amount)} · ${day(next_payout.day)}` : t('없음', 'None')],
     [t('이번 달 남은 지류 정산 한도', 'Paper cap left this month'), won(paper_cap_left)],
+    held > 0 && [t('매입해야 할 카드 승인', 'Card holds to capture'), won(held)],
     debt !== '0' && [t('정산에서 차감될 미수금', 'Debt, deducted from payouts'), won(debt)]))
   fill('frozen', frozen && message('bad', t('가맹점 계좌가 동결되었습니다', 'Your account is frozen'),
     t('판매는 계속할 수 있지만 정산과 결제 취소는 되지 않습니다. 운영기관에 문의하세요.', 'You can go on selling, but get no payouts and can’t cancel payments. Contact the operator.')))

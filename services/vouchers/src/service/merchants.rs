@@ -57,6 +57,15 @@ impl Merchant {
     pub fn owes(&self) -> u128 {
         self.debt.debits_posted.0.saturating_sub(self.debt.credits_posted.0)
     }
+
+    /// Returns what a settlement takes from its digital and from its paper sales, each as the repayment and the payout.
+    ///
+    /// Digital sales repay the debt before they are due: cancels are deducted at once, so a merchant can keep what is due at 0.
+    pub(super) fn repaid_and_paid(&self, due: [u128; 2]) -> [(u128, u128); 2] {
+        let digital = self.owes().min(self.unpaid()[0]);
+        let paper = (self.owes() - digital).min(due[1]);
+        [(digital, due[0].saturating_sub(digital)), (paper, due[1] - paper)]
+    }
 }
 
 impl<L: Ledger, B: Bank> Vouchers<L, B> {
@@ -77,7 +86,8 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         let (mut day, mut next_payout) = (today, None);
         while next_payout.is_none() && !merchant.is_frozen() && day <= self.scheme.payout_day(today) {
             let due = self.due(&merchant, day, log_time, Freshness::Stale).await?;
-            next_payout = Some((day, (due[0] + due[1]).saturating_sub(merchant.owes()))).filter(|it| it.1 > 0);
+            let [(_, digital), (_, paper)] = merchant.repaid_and_paid(due);
+            next_payout = Some((day, digital + paper)).filter(|it| it.1 > 0);
             day = day.plus_days(1);
         }
         let paper_cap_left = self.paper_cap_left(&merchant, today, log_time, Freshness::Stale).await?;

@@ -105,7 +105,11 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         for _ in 0..ATTEMPTS_MAX {
             // Spares the buyer a withdrawal and its reversal. The ids decide a race.
             if !self.ledger.transfers(&issues).await?.value.is_empty() {
-                return self.refuse_purchase(&asked, wallet, serials, UNAVAILABLE).await;
+                return match self.refuse_purchase(&asked, wallet, serials, UNAVAILABLE).await {
+                    // A sale that lost a race was given up, like one that the bank refused.
+                    Err(Failure::Refused(_)) => Err(UNAVAILABLE.into()),
+                    other => other,
+                };
             }
             let (past, today) = (self.read(wallet).await?, self.today());
             let terms = self.scheme.on(today);

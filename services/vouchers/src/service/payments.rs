@@ -186,17 +186,26 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
     /// Checks what the ledger doesn't when a merchant gives a payment back: the merchant's other accounts.
     async fn check_return(&self, money: &Transfer) -> Result<(), Failure> {
         let ids = [Kind::MerchantPaper, Kind::MerchantDebt].map(|kind| kind.beside(money.credit_account_id));
-        let may_be_paid_out = self.scheme.payout_day(Day::at(money.timestamp)) <= self.today();
         for account in self.ledger.accounts(&ids).await? {
             if account.id == ids[0] && account.flags.contains(AccountFlags::FROZEN) {
                 return Err(FROZEN.into());
             }
             // Its new sales would go to a friend, and never repay the debt.
-            if account.id == ids[1] && account.debits_posted > account.credits_posted && may_be_paid_out {
+            let is_in_debt = account.id == ids[1] && account.debits_posted > account.credits_posted;
+            if is_in_debt && self.scheme.payout_day(self.day_of_sale(money).await?) <= self.today() {
                 return Err(IN_DEBT.into());
             }
         }
         Ok(())
+    }
+
+    /// The day from which a paid payment counts for settlement: for a card payment that of its capture. May block on a quorum.
+    async fn day_of_sale(&self, money: &Transfer) -> Result<Day, Failure> {
+        if !money.flags.contains(TransferFlags::PENDING) {
+            return Ok(Day::at(money.timestamp));
+        }
+        let post = [self.chart.post(money)];
+        Ok(Day::at(self.look_up(&post).await?.require(&post[0])?.timestamp))
     }
 
     /// Returns the money of a payment and its state, if the payment was made to this merchant.

@@ -16,7 +16,7 @@
 //! * A day is begun only on that day, by the cluster's clock, and when the one before it is finished.
 //! * A payout is answered once.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use jangbu_client::{
@@ -48,6 +48,14 @@ pub struct Booked {
     pub booked_before: usize,
 }
 
+/// What a batch has done, in merchants.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Progress {
+    pub merchants: usize,
+    /// Those that have unpaid sales, and are frozen or closed.
+    pub withheld: usize,
+}
+
 /// The mark of a batch.
 #[derive(Clone, Copy)]
 struct Batch {
@@ -59,8 +67,8 @@ struct Batch {
 }
 
 impl<L: Ledger, B: Bank> Vouchers<L, B> {
-    /// Settles today, or finishes an earlier day, and returns that day's file. `progress` gets the count of each batch's merchants.
-    pub async fn settle(&self, day: Day, mut progress: impl FnMut(usize)) -> Result<PayoutFile, Failure> {
+    /// Settles today, or finishes an earlier day, and returns that day's file. `progress` is called after each batch.
+    pub async fn settle(&self, day: Day, mut progress: impl FnMut(Progress)) -> Result<PayoutFile, Failure> {
         // Each round ends with a new batch, this run's or another's.
         loop {
             let (number, cursor) = match self.last_batch(Day(0)).await?.0 {
@@ -119,8 +127,8 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         }
     }
 
-    /// Pays the merchants after the batch's cursor, unless another run takes its number. Returns how many it has looked at.
-    async fn pay_batch(&self, batch: Batch) -> Result<usize, Failure> {
+    /// Pays the merchants after the batch's cursor, unless another run takes its number.
+    async fn pay_batch(&self, batch: Batch) -> Result<Progress, Failure> {
         let (chart, limit, timestamp_min) = (&self.chart, MERCHANTS_PER_BATCH, batch.cursor + 1);
         let filter = QueryFilter {
             ledger: chart.ledger,
@@ -131,6 +139,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         };
         let page = self.ledger.query_accounts(&filter).await?;
         let merchants = self.merchants(&page.value).await?;
+        let withheld = merchants.iter().filter(|it| it.is_frozen() && it.unpaid() != [0, 0]).count();
         let log_time = self.last_batch(Day(0)).await?.1;
         let payouts = stream::iter(&merchants).map(|merchant| self.payouts(merchant, batch.day, log_time));
         let mut payouts: Vec<Transfer> = payouts.buffered(AT_ONCE).try_concat().await?;
@@ -143,8 +152,8 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         loop {
             let transfers = chain([&[self.guard(&mark), mark.clone()], &payouts[..]].concat());
             match self.create_chain(&transfers).await? {
-                Ok(()) | Err((0, Status::Exists)) => return Ok(merchants.len()),
-                Err((1, status)) if is_taken(status) => return Ok(0),
+                Ok(()) | Err((0, Status::Exists)) => return Ok(Progress { merchants: merchants.len(), withheld }),
+                Err((1, status)) if is_taken(status) => return Ok(Progress::default()),
                 // The merchant was frozen since it was read, which has burnt the id of this day's payout.
                 Err((index @ 2.., status))
                     if is_closed(status) || matches!(status, Status::DebitAccountFrozen | Status::IdAlreadyFailed) =>
@@ -170,24 +179,19 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
 
     /// A merchant's transfers of a day. They debit both its accounts, if need be by 0, so that a freeze of either stops them.
     async fn payouts(&self, merchant: &Merchant, day: Day, log_time: u64) -> Result<Vec<Transfer>, Failure> {
-        let due = match merchant.is_frozen() {
-            true => [0, 0],
-            false => self.due(merchant, day, log_time, Freshness::Linearizable).await?,
-        };
-        let (chart, mut owes, mut transfers) = (&self.chart, merchant.owes(), Vec::new());
-        for (from, amount) in [merchant.sales.id, merchant.paper.id].into_iter().zip(due).filter(|_| due != [0, 0]) {
-            let repaid = amount.min(owes);
-            owes -= repaid;
+        if merchant.is_frozen() {
+            return Ok(Vec::new());
+        }
+        let amounts = merchant.repaid_and_paid(self.due(merchant, day, log_time, Freshness::Linearizable).await?);
+        if amounts == [(0, 0); 2] {
+            return Ok(Vec::new());
+        }
+        let (chart, mut transfers) = (&self.chart, Vec::new());
+        for (from, (repaid, paid)) in [merchant.sales.id, merchant.paper.id].into_iter().zip(amounts) {
             let repayment =
                 chart.transfer(chart.repayment_id(from, day), from, merchant.debt.id, repaid, code::REPAYMENT);
             transfers.extend((repaid > 0).then_some(repayment));
-            transfers.push(chart.transfer(
-                chart.payout_id(from, day),
-                from,
-                chart.settling,
-                amount - repaid,
-                code::PAYOUT,
-            ));
+            transfers.push(chart.transfer(chart.payout_id(from, day), from, chart.settling, paid, code::PAYOUT));
         }
         // Balancing: a merchant's cancel after the read lowers its payout, and doesn't fail the batch of the others.
         let (flags, user_data_128) = (TransferFlags::BALANCING_DEBIT, merchant.sales.user_data_128);
@@ -223,7 +227,8 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
     }
 
     /// Books the bank's answer: a paid amount leaves the trust account, a rejected one returns to its merchant. Books nothing if a row
-    /// isn't a payout of that day, or was answered otherwise before. May be repeated.
+    /// isn't a payout of that day, or was answered otherwise before. Fails after all other rows if a rejected payout
+    /// can't return to its merchant. May be repeated.
     pub async fn book_answer(&self, answer: &PayoutFile) -> Result<Booked, Failure> {
         let (mut new, mut booked) = (Vec::new(), Booked::default());
         for (rows, first_line) in answer.rows.chunks(PAGE as usize).zip((2..).step_by(PAGE as usize)) {
@@ -258,14 +263,24 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
                 }
             }
         }
+        let mut closed = BTreeSet::new();
         let mut statuses = stream::iter(&new).map(async |it| (it, self.create_guarded(it).await)).buffered(AT_ONCE);
         while let Some((transfer, status)) = statuses.next().await {
             match status.map_err(Failure::partly_done)? {
                 Status::Created if transfer.code == code::PAYOUT_PAID => booked.paid += 1,
                 Status::Created => booked.rejected += 1,
                 Status::Exists => booked.booked_before += 1,
+                Status::CreditAccountAlreadyClosed if transfer.code == code::PAYOUT_REJECTED => {
+                    closed.insert(transfer.user_data_128);
+                }
                 status => return Err(Failure::unexpected(transfer, status)),
             }
+        }
+        if !closed.is_empty() {
+            return Err(Failure::Declined(format!(
+                "the rejected payouts of the merchants {closed:?} aren't booked, as their accounts are closed; all other rows are. \
+                 Reopen the accounts, and book the answer again"
+            )));
         }
         Ok(booked)
     }

@@ -7,6 +7,7 @@ import pty
 import re
 import shutil
 import signal
+import socket
 import subprocess
 import tempfile
 import termios
@@ -21,7 +22,7 @@ from scheme import Scheme, in_parallel, signed
 
 IS_BENCHMARK = "BENCHMARK" in os.environ
 FUNCTIONS = ["payment", "purchase", "inquiry", "paper"]
-FRIDAY, SATURDAY, MONDAY, TUESDAY, WEDNESDAY = (f"2025-03-{day:02}" for day in (7, 8, 10, 11, 12))
+FRIDAY, SATURDAY, MONDAY, TUESDAY, WEDNESDAY, THURSDAY = (f"2025-03-{day:02}" for day in (7, 8, 10, 11, 12, 13))
 
 
 def size(small, full):
@@ -86,6 +87,26 @@ class Paper(unittest.TestCase):
             self.assertEqual(scheme.audit()["owed_by_notes"], str(5_000 * count))
             self.assertGreater(before["accounts"], count // 100)
             self.assertEqual(usage(), before | dict(pendings=0))
+
+    def test_the_repetition_of_a_sale_that_was_given_up_says_that_another_has_its_note(self):
+        with Scheme(nodes=1) as scheme:
+            notes = scheme.print_notes(1, 10_000)
+            sale = dict(wallet="7", serials=[notes[0]["serial"]])
+            scheme.request(scheme.bank, "PUT /settings", '{"refuse_percent": 100}')
+            self.assertEqual(scheme.call("operator", "PUT /v1/paper-sales/1", **sale)["reason"], "bank_refused")
+            scheme.request(scheme.bank, "PUT /settings", '{"refuse_percent": 0}')
+            scheme.sell(notes)
+            self.assertEqual(scheme.call("operator", "PUT /v1/paper-sales/1", **sale)["reason"], "note_unavailable")
+
+
+class Requests(unittest.TestCase):
+    def test_a_body_that_is_cut_off_is_to_be_sent_again_and_one_that_is_too_large_is_not(self):
+        with Scheme(nodes=1) as scheme, socket.create_connection(scheme.instances[0].addresses[0].split(":"), PATIENCE_S) as caller:
+            self.assertEqual(scheme.attempt("merchant:1", "PUT /v1/redemptions/1", merchant="1", code="A" * 2_000)["http"], 400)
+            headers = f"host: localhost\r\nvoucher-actor: merchant:1\r\nauthorization: Bearer {scheme.tokens['gateway']}"
+            caller.sendall(f"PUT /v1/redemptions/1 HTTP/1.1\r\n{headers}\r\ncontent-length: 99\r\n\r\n{{".encode())
+            caller.shutdown(socket.SHUT_WR)
+            self.assertEqual(caller.recv(12, socket.MSG_WAITALL), b"HTTP/1.1 408")
 
 
 class Outage(unittest.TestCase):
@@ -202,7 +223,54 @@ class Settlement(unittest.TestCase):
             next_file = timed(f"settling {count:,} merchants", lambda: scheme.vouchers("settle").stdout, 30)
             self.assertEqual(rows(next_file), [("payout", merchant, 500) for merchant in merchants if merchant not in (frozen, indebted)])
             self.assertEqual(scheme.vouchers("settle", "--day", TUESDAY).stdout, file)
-            self.assertEqual(scheme.audit()["debts_of_merchants"], "503")
+            # A rejected payout repays the debt before it is due.
+            self.assertEqual(scheme.audit()["debts_of_merchants"], "0" if ("rejected", indebted, 1003) in rows(answer) else "503")
+
+    def test_a_debt_is_repaid_although_cancels_keep_the_sales_from_being_due(self):
+        with Scheme(nodes=1, day=FRIDAY) as scheme:
+            parties = dict(wallet="7", merchant="1")
+
+            def pay(id, amount, method="code"):
+                scheme.succeed("person:7", f"PUT /v1/payments/{id}", amount=str(amount), method=method, **parties)
+
+            def act(actor, id, action):
+                return scheme.call(actor, f"POST /v1/payments/{id}/{action}", **parties)["status"]
+
+            scheme.buy(7, 100_000)
+            pay(1, 10_000)
+            pay(2, 2_000, "card")
+            scheme.advance_to(TUESDAY)
+            scheme.vouchers("settle")
+            self.assertEqual(act("operator", 1, "cancel"), "cancelled")
+            with self.subTest("a card payment counts from its capture"):
+                self.assertEqual([act("merchant:1", 2, action) for action in ("capture", "cancel")], ["paid", "cancelled"])
+            pay(3, 15_000)
+            scheme.advance_to(THURSDAY)
+            pay(4, 40_000)
+            self.assertEqual(act("merchant:1", 4, "cancel"), "cancelled")
+            self.assertEqual(rows(scheme.vouchers("settle").stdout), [])
+            self.assertEqual(json.loads(scheme.vouchers("audit").stdout)["debts_of_merchants"], "0")
+            self.assertEqual(scheme.balance(1)["next_payout"], dict(day="2025-03-17", amount="5000"))
+
+    def test_a_closed_merchant_does_not_stop_an_answer_and_a_run_says_what_it_left_out(self):
+        with Scheme(nodes=1, day=FRIDAY, settlement_days=0) as scheme:
+            scheme.buy(7, 10_000)
+            for merchant in "123":
+                scheme.succeed("person:7", f"PUT /v1/payments/{merchant}", wallet="7", merchant=merchant, amount="1000")
+            sales, _, debt = scheme.accounts(3)
+            scheme.jangbu("account", "freeze", sales, "--against", debt)
+            first, second = scheme.vouchers("settle"), scheme.vouchers("settle")
+            with self.subTest("withheld"):
+                self.assertIn("withheld the sales of 1 frozen", first.stderr)
+            with self.subTest("repeated"):
+                self.assertEqual(["settled before" in run.stderr for run in (first, second)], [False, True])
+
+            sales, _, debt = scheme.accounts(1)
+            closing = ["--amount", 0, "--ledger", 410, "--code", 99, "--pending", "--closing-debit"]
+            scheme.jangbu("transfer", "create", "--from", sales, "--to", debt, *closing)
+            scheme.write("answer.csv", scheme.answer(first.stdout, refuse_percent=100))
+            self.assertIn("merchants {1} aren't booked", scheme.vouchers("settle", "--result", "answer.csv", code=7).stderr)
+            self.assertEqual([scheme.balance(merchant)["unpaid"] for merchant in (1, 2)], ["0", "1000"])
 
     def kill_after_first_batch(self, scheme, is_paid):
         """On a terminal whose output is suspended, the run blocks at its first line of progress."""
@@ -270,7 +338,9 @@ class Commands(unittest.TestCase):
             refused_answer(7, "line 2: no payout .*nothing was booked", answer.replace(",10000", ",20000"))
             refused_answer(7, "line 2: record must be paid or rejected", file)
             # The bank has paid, and the ledger doesn't know yet.
-            self.assertIn("the bank has", scheme.vouchers("audit", "--bank", scheme.bank, code=3).stdout)
+            audit = scheme.vouchers("audit", "--bank", scheme.bank, code=3)
+            self.assertIn("the bank has", audit.stdout)
+            self.assertIn("book it with `settle --result`", audit.stderr)
             scheme.write("answer.csv", answer)
             scheme.vouchers("settle", "--result", "answer.csv")
             refused_answer(7, "line 2: the opposite answer", answer.replace("paid", "rejected"))
@@ -296,6 +366,7 @@ class Commands(unittest.TestCase):
         with Scheme(nodes=1) as scheme:
             scheme.write("shops", "12/5,Fruit/vegetables, fresh\n")
             scheme.vouchers("setup", "--merchants", "shops")
+            self.assertIn("\n12,", scheme.vouchers("ids", "--merchants", "shops").stdout)
             self.assertEqual(scheme.balance(12)["name"], "Fruit/vegetables, fresh")
             accounts = json.loads(scheme.jangbu("account", "show", *scheme.accounts(12)))
             self.assertEqual([account["user_data_32"] for account in accounts], [5] * 3)

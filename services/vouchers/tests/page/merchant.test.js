@@ -160,6 +160,21 @@ test("a redemption whose response is lost is neither refused nor forgotten, nor 
   await end();
 });
 
+test("provisional acceptance queues the code that it has verified, also while a wrong one is in flight", { timeout }, async () => {
+  const [note] = await sell(1);
+  const shop = await till("en-US", 12);
+  await shop.page.route("**/v1/{redemptions,notes}/*", (route) => route.abort());
+  await shop.submit("note", { code: note.short.replace(/\d$/, (last) => (Number(last) + 1) % 10) });
+  await shop.shows("verdict", "Outcome not known yet");
+  const inFlight = await new Promise((resolve) => shop.page.route("**/v1/redemptions/*", resolve, { times: 1 }).then(shop.comeBack));
+  await shop.page.goto(note.url);
+  await shop.tap("verdict", "Accept provisionally");
+  await inFlight.continue();
+  await shop.page.unrouteAll();
+  await shop.shows("results", "Confirmed and paid: ₩10,000");
+  await shop.end();
+});
+
 test("while the status says that paper is down, a shop can still redeem", { timeout }, async () => {
   const [scanned, typed, checked] = await sell(3);
   const shop = await till("en-US", 12);
@@ -215,6 +230,26 @@ test("a card hold is shown as not paid until the shop captures it", { timeout },
   await comeBack();
   await tap("history", "Capture");
   await shows("outcome .bad", /Not captured: ₩900.*cancelled/);
+  await end();
+});
+
+test("a hold and a payment behind twenty newer lines can be captured and cancelled", { timeout }, async () => {
+  const pay = (id, amount, method) => expect(201, "person:902", `PUT /v1/payments/${id}`, { wallet: "902", merchant: "13", amount, method });
+  await expect(201, "person:902", "PUT /v1/purchases/1", { wallet: "902", amount: "50000" });
+  await pay(1, "3300", "code");
+  await pay(2, "40000", "card");
+  for (let id = 3; id < 23; id++) await pay(id, "1", "card");
+  const { page, tap, confirm, shows, end } = await signedIn("en-US", "merchant:13");
+  await shows("figures", "Card holds to capture₩40,020");
+  await tap("history", "Earlier");
+  await shows("history", /newest.*Capture.*₩40,000/);
+  await inspect(page, "merchant-earlier");
+  await tap("history", "Capture");
+  await shows("history li:nth-child(2)", /^Payment.*\+₩3,300/);
+  await tap("history", "Cancel").then(confirm);
+  await shows("history li:nth-child(2)", /Cancelled\+₩3,300/);
+  await tap("history", "Back to the newest");
+  await shows("history", /^Payment returned.*\+₩40,000/);
   await end();
 });
 

@@ -46,7 +46,7 @@ pub(crate) fn refusal<T>(outcome: Result<T, Failure>) -> Option<&'static str> {
 
 /// The kinds and amounts in Ann's history, newest first.
 async fn history(service: &Service) -> Vec<(&'static str, u128)> {
-    let history = service.history(ANN, 7, 20).await.expect("it answers").value;
+    let history = service.history(ANN, 7, 20, None).await.expect("it answers").value;
     history.movements.iter().map(|movement| (movement.kind, movement.amount)).collect()
 }
 
@@ -83,7 +83,7 @@ async fn an_actor_accesses_only_its_own_resources() {
         }
         if ![ANN, Actor::Operator].contains(&actor) {
             assert!(is_forbidden(service.balance(actor, 7).await), "{actor}");
-            assert!(is_forbidden(service.history(actor, 7, 20).await), "{actor}");
+            assert!(is_forbidden(service.history(actor, 7, 20, None).await), "{actor}");
         }
         if actor != Actor::Operator {
             assert!(is_forbidden(service.compensate(actor, 2, &[7], 1_000).await), "{actor}");

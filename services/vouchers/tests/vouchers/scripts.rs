@@ -135,7 +135,7 @@ impl Script {
             // history ann 20: up to so many lines
             "history" => {
                 let (wallet, limit) = (name(&mut words)?, number(&mut words)? as u32);
-                lines(&self.service.history(Actor::Person(wallet), wallet, limit).await?.value)
+                lines(&self.service.history(Actor::Person(wallet), wallet, limit, None).await?.value)
             }
             // bank refuses; bank silent; bank answers
             "bank" => {
@@ -222,7 +222,7 @@ impl Script {
             }
             "cap-left" => service.merchant_balance(shop, SHOP).await?.value.paper_cap_left.to_string(),
             // shop-history 20: up to so many lines
-            "shop-history" => lines(&service.merchant_history(shop, SHOP, number(words)? as u32).await?.value),
+            "shop-history" => lines(&service.merchant_history(shop, SHOP, number(words)? as u32, None).await?.value),
             // books: sums of the audit
             "books" => {
                 let report = self.world.clean_audit(service);
@@ -277,7 +277,7 @@ fn told(outcome: Result<String, Failure>) -> String {
 
 fn lines(history: &History) -> String {
     let line = |it: &Movement| format!("{}{} {}", if it.is_credit { "+" } else { "-" }, it.amount, it.kind);
-    let more = history.has_more.then(|| "and more".to_string());
+    let more = history.earlier.map(|_| "and more".to_string());
     history.movements.iter().map(line).chain(more).collect::<Vec<_>>().join("\n")
 }
 

@@ -7,7 +7,7 @@ use jangbu_vouchers::{
     actor::Actor,
     bank::file::{PayoutFile, Record},
     chart::Kind,
-    service::{Booked, Failure, Payment, Shop},
+    service::{Booked, Failure, Payment, Progress, Shop},
     statement::History,
     terms::Day,
 };
@@ -95,7 +95,7 @@ async fn an_interrupted_settlement_repeated_twice_at_once_gives_the_same_file() 
 #[tokio::test(start_paused = true)]
 async fn an_unfinished_day_is_finished_before_the_next_begins() {
     let (world, service) = world(0).await;
-    let kill_after_the_first_batch = |_: usize| {
+    let kill_after_the_first_batch = |_: Progress| {
         world.behave(Manners { kill_at: 1, ..Manners::default() });
     };
     assert!(world.until_killed(service.settle(PAYOUT_DAY, kill_after_the_first_batch)).await.is_none());
@@ -106,7 +106,7 @@ async fn an_unfinished_day_is_finished_before_the_next_begins() {
     assert!(matches!(&early, Err(Failure::Declined(why)) if why.contains("--day 2025-03-05")), "{early:?}");
 
     let mut batches = Vec::new();
-    let file = service.settle(PAYOUT_DAY, |count| batches.push(count)).await.expect("it continues");
+    let file = service.settle(PAYOUT_DAY, |batch| batches.push(batch.merchants)).await.expect("it continues");
     assert_eq!((rows(&file), batches), (DUE.to_vec(), vec![50, 0]));
     assert!(service.settle(next_day, |_| {}).await.expect("the day before is finished").rows.is_empty());
     assert_eq!(run(&world, &service).await.ok(), Some(file));
@@ -208,10 +208,13 @@ async fn a_history_names_the_other_party_and_only_its_merchant_reads_it() {
     assert!(matches!(service.open_merchants(&named("Florist")).await, Err(Failure::Declined(_))));
     service.pay(ANN, &Payment { amount: 1_000, ..payment(301) }).await.expect("she has the money");
     let party = |history: History| history.movements[0].party.clone().map(|party| (party.number, party.name));
-    assert_eq!(party(service.history(ANN, 7, 1).await.unwrap().value), Some((301, "Bakery".to_string())));
-    assert_eq!(party(service.merchant_history(Actor::Operator, 301, 1).await.unwrap().value), Some((7, String::new())));
+    assert_eq!(party(service.history(ANN, 7, 1, None).await.unwrap().value), Some((301, "Bakery".to_string())));
+    assert_eq!(
+        party(service.merchant_history(Actor::Operator, 301, 1, None).await.unwrap().value),
+        Some((7, String::new()))
+    );
     for actor in [Actor::Person(301), Actor::Merchant(1)] {
-        assert!(is_forbidden(service.merchant_history(actor, 301, 1).await), "{actor}");
+        assert!(is_forbidden(service.merchant_history(actor, 301, 1, None).await), "{actor}");
         assert!(is_forbidden(service.merchant_balance(actor, 301).await), "{actor}");
     }
     assert!(matches!(service.merchant_balance(Actor::Operator, 302).await, Err(Failure::NotFound)));
