@@ -21,7 +21,7 @@ pub struct Field {
 }
 
 pub fn accounts(extract: &Extract, row: &Account, found: &Account) -> Vec<Field> {
-    // A transfer may have frozen or closed it since.
+    // A transfer may have frozen or closed it since. `reconcile` checks the latter by the change events.
     let ignored = AccountFlags::LINKED.with(AccountFlags::IMPORTED).with(AccountFlags::FROZEN);
     let ignored = ignored.with(AccountFlags::CLOSED.without(row.flags));
     let plain = |account: &Account| Account { flags: account.flags.without(ignored), ..account.clone() };

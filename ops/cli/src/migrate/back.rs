@@ -33,7 +33,10 @@ use crate::{
     import::{self, PATIENCE, plan::Target, report},
     interruption,
     output::{self, Output},
-    reconcile::{difference::Accepted, source},
+    reconcile::{
+        difference::{Accepted, Difference},
+        source,
+    },
     text,
 };
 
@@ -41,6 +44,8 @@ use crate::{
 const PAGE: u32 = 500;
 
 const BOOK_BY_HAND: &str = "revoke the application's credential, and book in the source what `jangbu reconcile` names as extra, or a hold's expiry";
+
+const REPAIR: &str = "the fence stands: correct [back], and the rows after `SET jangbu.back = on` as the role that ran `cutover`; or use --accept";
 
 #[derive(Debug, Args)]
 #[group(id = "back")]
@@ -114,10 +119,9 @@ impl Arguments {
                     .advise("run `jangbu migrate cutover` first")),
             };
         };
-        accepted.require_all(source::compare(&migration, target, Duration::ZERO).await?.1)?;
-        let mut with_holds = 0;
-        let count = |account: Account| with_holds += u64::from(source::has_holds(&account));
-        source::each_account(target, &back.ledgers, 1..=back.position.log_time, count).await?;
+        let (_, mut differences) = source::compare(&migration, target, Duration::ZERO).await?;
+        let with_holds = back.compare_holds(&mut differences).await?;
+        accepted.require_all(differences).map_err(|failure| failure.advise(REPAIR))?;
         back.drop_fence().await?;
         if with_holds > 0 {
             output::note(format!(
@@ -131,6 +135,17 @@ impl Arguments {
             format!("both sides agree, and the fence is dropped: the source takes writes\nledgers compared: {ledgers}")
         })
     }
+}
+
+/// Prepares the statements of `[back]`, which checks their syntax, names and types. Runs none.
+pub async fn prepare(source: &Connection<'_>, migration: &Migration) -> Result<BTreeMap<Change, Statement>, Failure> {
+    let mut statements = BTreeMap::new();
+    for (change, sql) in &migration.back {
+        let types = vec![Type::TEXT; if *change == Change::Account { 2 } else { 6 }];
+        let statement = source.client.prepare_typed(sql, &types).await.map_err(postgres::failure);
+        statements.insert(*change, statement.map_err(within(&format!("back.{}", change.name())))?);
+    }
+    Ok(statements)
 }
 
 struct Back<'a> {
@@ -162,12 +177,8 @@ impl<'a> Back<'a> {
         let reader = postgres.connect().await?;
         fence::require_no_creation(&reader).await?;
         let Some(position) = fence::standing(&reader, &migration.fence).await? else { return Ok(None) };
-        let (writer, mut statements) = (postgres.connect_to_write().await?, BTreeMap::new());
-        for (change, sql) in &migration.back {
-            let types = vec![Type::TEXT; if *change == Change::Account { 2 } else { 6 }];
-            let statement = writer.client.prepare_typed(sql, &types).await.map_err(postgres::failure);
-            statements.insert(*change, statement.map_err(within(&format!("back.{}", change.name())))?);
-        }
+        let writer = postgres.connect_to_write().await?;
+        let statements = prepare(&writer, migration).await?;
         let mut has_uuids = [false; 2];
         for (has_uuids, query) in has_uuids.iter_mut().zip([&postgres.accounts, &postgres.transfers]) {
             let ids =
@@ -260,11 +271,24 @@ impl<'a> Back<'a> {
         }
     }
 
+    /// Adds the differences in `debits_pending`, and returns how many accounts have holds. Blocks on the source and on a quorum.
+    async fn compare_holds(&self, differences: &mut Vec<Difference>) -> Result<u64, Failure> {
+        let extract = self.writer.read(Scope { after: self.highest.as_deref(), ..Scope::ALL }).await?.extract;
+        let (rows, mut with_holds) = (source::rows_by_id(&extract), 0);
+        source::each_account(self.target, &self.ledgers, 1..=self.position.log_time, |account| {
+            with_holds += u64::from(source::has_holds(&account));
+            differences.extend(rows.get(&account.id).and_then(|row| source::of_held(&extract, row, &account)));
+        })
+        .await?;
+        Ok(with_holds)
+    }
+
     /// Drops the fence, unless the ledger has changed by the time that the locks are taken.
     async fn drop_fence(&self) -> Result<(), Failure> {
         self.writer.execute(fence::DROP).await.map_err(within("the fence stands")).map_err(
             |failure| match failure.kind {
                 Kind::Unavailable => failure.advise("run the command again when no long transaction reads the tables"),
+                Kind::General => failure.advise("drop or move your own objects that depend on jangbu_migration"),
                 _ => failure,
             },
         )?;
@@ -304,11 +328,12 @@ impl<'a> Back<'a> {
     /// moved it and this page isn't empty: other ledgers' events move it all the time, and `--finish` would never get its turn.
     async fn begin(&self, next: Position, is_empty: bool) -> Result<(), Failure> {
         let Position { cursor, log_time } = self.position;
-        self.writer.execute("BEGIN").await?;
+        // A suspended `back` keeps the position locked until PostgreSQL ends its session.
+        self.writer.execute("BEGIN; SET LOCAL lock_timeout = '5s'").await?;
         let update = format!("{} WHERE cursor = '{cursor}' AND log_time = {log_time} RETURNING 1", next.update());
         match self.writer.rows(&update, &[]).await {
             Ok(rows) if is_empty || !rows.is_empty() => Ok(()),
-            Err(failure) if failure.kind != Kind::Usage => Err(failure),
+            Err(failure) if failure.kind != Kind::Usage => Err(within("jangbu_migration.state")(failure)),
             _ => Err(Failure::new(
                 Kind::Unavailable,
                 "another `jangbu migrate back` has moved the position, or has finished",
@@ -324,6 +349,10 @@ impl<'a> Back<'a> {
         // The new rows are after the highest position, unless the statement chooses its own.
         for after in [self.highest.as_deref(), None] {
             if !unseen.is_empty() {
+                if after.is_none() {
+                    // The session is idle while the whole history is parsed.
+                    self.writer.execute("SET LOCAL idle_in_transaction_session_timeout = '10min'").await?;
+                }
                 let rows = self.writer.read_transfers(after).await?;
                 let row = |id| rows.find(id).and_then(|index| rows.row(index).ok());
                 unseen.retain(|it| {

@@ -22,7 +22,8 @@ use serde::Serialize;
 use tokio::time::timeout;
 
 use super::{
-    config::Migration,
+    back,
+    config::{Change, Migration},
     fence::{self, Creation, Position},
     follow::{Follower, Loader},
     postgres::{Scope, within},
@@ -33,7 +34,7 @@ use crate::{
     import::{self, PATIENCE, compare::Sums, plan::Target},
     interruption, output,
     reconcile::{
-        difference::{Accepted, Difference},
+        difference::Accepted,
         source::{self, Balances},
     },
     retry::retry,
@@ -95,6 +96,14 @@ impl Arguments {
         let migration = Migration::read(&self.config)?;
         let mut follower = Follower::connect(&migration).await?;
         let creation = Creation::of(&follower.source, &migration.fence, self.pause_max).await?;
+        for change in [Change::Account, Change::Transfer] {
+            if !migration.back.is_empty() && !migration.back.contains_key(&change) {
+                let name = change.name();
+                output::note(format!(
+                    "warning: [back] has no statement `{name}`: `back` stops at the first new {name}"
+                ));
+            }
+        }
         if self.dry_run {
             let Creation { prepare, raise } = creation;
             let rest = "-- The last rows are copied, all balances compared, and the ledger's cursor is stored in the state.\nCOMMIT;";
@@ -124,7 +133,11 @@ impl Arguments {
                     Failure::new(Kind::Conflict, "the fence was dropped meanwhile").advise("run the command again")
                 );
             }
-            None => self.cut_over(&mut follower, &creation, target, reconciled, &accepted).await?,
+            None => {
+                // No earlier: it would wait for the locks of a fence that is being created.
+                back::prepare(&follower.source, &migration).await?;
+                self.cut_over(&mut follower, &creation, target, reconciled, &accepted).await?
+            }
         };
         output::show(global.output, &report, Report::text)
     }
@@ -216,12 +229,7 @@ async fn compare_accounts(
         let account = found.get(&row.account.id).cloned().unwrap_or_default();
         let posted = Balances { recorded: row.balance, rows: None, ledger: Sums::of(&account).balance() };
         differences.extend(posted.difference(extract, row.account.id));
-        if row.debits_pending.is_some() {
-            let held =
-                Balances { recorded: row.debits_pending, rows: None, ledger: account.debits_pending.0.try_into().ok() };
-            let difference = held.difference(extract, row.account.id);
-            differences.extend(difference.map(|it| Difference { kind: "held", field: "debits_pending".into(), ..it }));
-        }
+        differences.extend(source::of_held(extract, row, &account));
     }
     accepted.require_all(differences)?;
     let has_holds = found.values().filter(|it| source::has_holds(it));

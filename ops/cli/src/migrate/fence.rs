@@ -1,7 +1,7 @@
 //! The fence: triggers that refuse every write to the source's tables, except those of `jangbu migrate back`.
 //!
 //! It is a trigger because `REVOKE` doesn't stop a table's owner. All of it depends on the schema `jangbu_migration`, which
-//! also has the position of `back`, so it is created in one transaction and dropped by one statement.
+//! also has the position of `back`, so it is created in one transaction and dropped in one.
 //!
 //! Invariants
 //! * From the first lock that blocks an INSERT, UPDATE or DELETE, PostgreSQL itself ends the transaction after `pause_max`,
@@ -18,10 +18,13 @@ use crate::{
 };
 
 /// Without its `COMMIT`. Dropping a trigger locks out readers too, so it neither waits long nor keeps its locks long.
+/// Only the triggers go by `CASCADE`: a user's object that depends on the rest makes it fail.
 pub const DROP: &str = "BEGIN;
 SET LOCAL lock_timeout = '1s';
 SET LOCAL idle_in_transaction_session_timeout = '5s';
-DROP SCHEMA jangbu_migration CASCADE;";
+DROP TABLE jangbu_migration.state;
+DROP FUNCTION jangbu_migration.fence() CASCADE;
+DROP SCHEMA jangbu_migration;";
 
 /// The advisory lock of the transaction that creates the fence; the next key after those of `follow.rs`.
 const CREATION_LOCK: i64 = 0x6a61_6e67_6275_0003;
@@ -192,9 +195,13 @@ END $fence$;"
 /// Refuses a fence around other tables than those of the transfers, and warns of each table of the queries that it leaves out.
 async fn check_covers(source: &Connection<'_>, fenced: &[Table]) -> Result<(), Failure> {
     for (setting, query) in [("transfers", &source.source.transfers), ("accounts", &source.source.accounts)] {
-        // The locks of a query show which tables it reads.
-        source.execute("BEGIN").await?;
-        source.rows(&format!("SELECT * FROM {query} LIMIT 1"), &[]).await.map_err(within(setting))?;
+        // The locks of a query show which tables it reads. A function takes its locks only when it runs, so the query
+        // runs to its end, and in this session alone.
+        source.execute("BEGIN; SET LOCAL max_parallel_workers_per_gather = 0").await?;
+        source
+            .rows(&format!("EXPLAIN (ANALYZE, TIMING OFF) SELECT * FROM {query}"), &[])
+            .await
+            .map_err(within(setting))?;
         let locked = "SELECT DISTINCT relation::regclass::text FROM pg_locks JOIN pg_class ON pg_class.oid = relation \
             WHERE pid = pg_backend_pid() AND relkind IN ('r', 'p', 'm', 'f') AND relnamespace <> 'pg_catalog'::regnamespace::oid";
         let mut open: Vec<String> = source.column(locked).await?;

@@ -197,6 +197,12 @@ impl<'a> Loader<'a> {
     /// `is_all`: the extract has all rows of the source. Only then are dates kept.
     pub async fn load(&mut self, extract: &Extract, is_all: bool) -> Result<Loaded, Failure> {
         stop_at(&extract.problems)?;
+        if is_all && !self.has_loaded {
+            let unbalanced = extract.unbalanced.iter().map(Problem::to_string);
+            for line in report::first_lines(unbalanced, "`jangbu migrate assess` names all") {
+                output::note(format!("warning: {line}"));
+            }
+        }
         let spinner = is_all.then(|| progress::spinner("trying the rows"));
         let mut plan = Plan::of(extract, Some(self.target)).await?;
         if is_all && self.keeps_dates {

@@ -4,7 +4,7 @@
 //! is read as its text, and the transaction is over before the rows are looked at.
 //!
 //! Invariants
-//! * A connection is read-only unless it comes from `connect_to_write`.
+//! * A connection is read-only unless it comes from `connect_to_write`, whose commits are never asynchronous.
 //! * The SQL of `migrate` gives operators and functions exactly the types of the built-in ones: otherwise another role's
 //!   closer match in the search path would run instead.
 //! * The server's certificate and name are verified. Plain text is used only on this machine, or with `sslmode=disable`.
@@ -40,6 +40,9 @@ const CONNECT_LIMIT: Duration = Duration::from_secs(10);
 /// fails where it would have lacked rows. The keepalives free the locks of a client that is cut off.
 const SETTINGS: &str = "-c TimeZone=UTC -c DateStyle=ISO -c standard_conforming_strings=on -c row_security=off \
     -c tcp_keepalives_idle=10 -c tcp_keepalives_interval=5 -c tcp_keepalives_count=3";
+
+/// Frees the locks of a client that is suspended between two statements. The `options` of `source` can override it.
+const IDLE_LIMIT: &str = "-c idle_in_transaction_session_timeout=10s";
 
 /// A database, and the queries that map it.
 pub struct Postgres {
@@ -102,12 +105,16 @@ impl Postgres {
     }
 
     pub async fn connect_to_write(&self) -> Result<Connection<'_>, Failure> {
-        self.connect_with("-c jangbu.back=on").await
+        let writer = self.connect_with("-c jangbu.back=on").await?;
+        // Not a startup option, which would also lower `remote_apply`.
+        let level = "replace(current_setting('synchronous_commit'), 'off', 'on')";
+        writer.execute(&format!("SELECT set_config('synchronous_commit', {level}, false)")).await?;
+        Ok(writer)
     }
 
     async fn connect_with(&self, setting: &str) -> Result<Connection<'_>, Failure> {
         let mut config = self.config.clone();
-        config.options(format!("{} {SETTINGS} {setting}", self.config.get_options().unwrap_or_default()));
+        config.options(format!("{IDLE_LIMIT} {} {SETTINGS} {setting}", self.config.get_options().unwrap_or_default()));
         let tls = match env::var_os("PGSSLROOTCERT").filter(|path| path != "system") {
             Some(path) => dialer::tls_with_ca(Path::new(&path)).during(|| "PGSSLROOTCERT".into())?,
             None => dialer::tls()?,
@@ -252,7 +259,9 @@ pub fn failure(error: tokio_postgres::Error) -> Failure {
             "invalid configuration" | "authentication error" => {
                 Failure::new(Kind::Denied, message).advise("check `source`; the password comes from PGPASSWORD")
             }
-            _ if error.is_closed() || what.contains("server") => Failure::new(Kind::Unavailable, message),
+            _ if error.is_closed() => Failure::new(Kind::Unavailable, message)
+                .advise("see PostgreSQL's log: it also ends the session of a command that stalls in a transaction"),
+            _ if what.contains("server") => Failure::new(Kind::Unavailable, message),
             _ => Failure::general(message),
         };
     };

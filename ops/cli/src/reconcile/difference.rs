@@ -6,6 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use jangbu_archive::import::extract::Problem;
 use serde::Serialize;
 
 use crate::{
@@ -43,6 +44,20 @@ const COLUMNS: [&str; 11] =
     ["kind", "record", "key", "id", "line", "field", "source", "ledger", "recorded", "difference", "reason"];
 
 impl Difference {
+    /// A row whose recorded balance doesn't follow from the account's previous one.
+    pub fn unbalanced(problem: &Problem) -> Difference {
+        Difference {
+            kind: "balance",
+            record: "transfer",
+            key: problem.key.clone(),
+            line: problem.line,
+            field: problem.reason.clone(),
+            // --accept tells balances apart by this column.
+            difference: problem.reason.clone(),
+            ..Difference::default()
+        }
+    }
+
     fn cells(&self) -> [String; COLUMNS.len()] {
         let Difference { kind, record, key, id, line, field, source, ledger, recorded, difference } = self.clone();
         let line = if line == 0 { String::new() } else { line.to_string() };

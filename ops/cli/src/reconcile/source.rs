@@ -19,7 +19,9 @@ use std::{
 
 use jangbu_archive::import::extract::{AccountRow, ControlTotals, Extract, Record, posted};
 use jangbu_client::ChangeEvent;
-use jangbu_ledger::{Account, AccountId, ChangeEventsFilter, Cursor, EVENTS_MAX, QueryFilter, Transfer};
+use jangbu_ledger::{
+    Account, AccountFlags, AccountId, ChangeEventsFilter, Cursor, EVENTS_MAX, QueryFilter, Transfer, TransferFlags,
+};
 use serde::Serialize;
 use tokio::time::sleep;
 use xxhash_rust::xxh3::Xxh3;
@@ -117,13 +119,25 @@ pub async fn compare(
         }
     }
     bar.finish_and_clear();
-    let listed: BTreeSet<AccountId> = extract.accounts.iter().map(|row| row.account.id).collect();
-    each_account(target, &ledgers, 1..=position.log_time, |account| {
-        if !listed.contains(&account.id) {
-            comparison.differences.push(of_account("extra", &extract, account.id));
-        }
+    let (listed, mut closed) = (rows_by_id(&extract), Vec::new());
+    each_account(target, &ledgers, 1..=position.log_time, |account| match listed.get(&account.id) {
+        None => comparison.differences.push(of_account("extra", &extract, account.id)),
+        Some(row) if account.flags.without(row.account.flags).contains(AccountFlags::CLOSED) => closed.push(account.id),
+        Some(_) => {}
     })
     .await?;
+    // An account that no transfer has closed was created closed, and its row must still say so.
+    if !closed.is_empty() && extract.account_fields.contains("flags") {
+        each_event(target, &ledgers, cursor, |event| {
+            comparison.closed_by_transfer.extend(closed_by(&event.transfer));
+            Ok(())
+        })
+        .await?;
+        for id in closed.into_iter().filter(|id| !comparison.closed_by_transfer.contains(id)) {
+            let field = Field { name: "flags", source: "open".into(), ledger: "closed".into() };
+            comparison.differences.push(with_field(of_account("different", &extract, id), field));
+        }
+    }
     let (differences, balances_digest) = comparison.finish()?;
     let (cursor, control_totals) = (position.cursor.to_string(), extract.control_totals());
     Ok((Manifest { snapshot, cursor, log_index, control_totals, balances_digest }, differences))
@@ -232,6 +246,7 @@ struct Comparison<'a> {
     /// Indexes of accounts' rows.
     unseen_accounts: Vec<usize>,
     sums: HashMap<AccountId, AccountSums>,
+    closed_by_transfer: BTreeSet<AccountId>,
     differences: Vec<Difference>,
 }
 
@@ -253,6 +268,7 @@ impl<'a> Comparison<'a> {
             unseen_count: extract.len(),
             unseen_accounts: (0..extract.accounts.len()).collect(),
             sums: extract.account_keys.keys().map(|id| (*id, AccountSums::default())).collect(),
+            closed_by_transfer: BTreeSet::new(),
             differences: Vec::new(),
         }
     }
@@ -261,6 +277,7 @@ impl<'a> Comparison<'a> {
         for account in [&event.debit_account, &event.credit_account] {
             self.sums.entry(account.id).or_default().ledger = Sums::of(account);
         }
+        self.closed_by_transfer.extend(closed_by(&event.transfer));
         match event.kind.records_transfer() {
             true => self.transfer(&event.transfer, event.number < self.earlier_count),
             false => Ok(()),
@@ -336,6 +353,7 @@ impl<'a> Comparison<'a> {
             source: problem.reason.clone(),
             ..Difference::default()
         }));
+        self.differences.extend(extract.unbalanced.iter().map(Difference::unbalanced));
         for row in self.unseen_accounts.iter().map(|index| &extract.accounts[*index]) {
             self.differences.push(Difference { line: row.line, ..of_account("missing", extract, row.account.id) });
         }
@@ -351,8 +369,8 @@ impl<'a> Comparison<'a> {
                 debits: ledger.debits.saturating_sub(later.debits),
                 credits: ledger.credits.saturating_sub(later.credits),
             };
-            let balances =
-                Balances { recorded: recorded.get(&id).copied(), rows: Some(rows), ledger: ledger.balance() };
+            let recorded = recorded.get(&id).or(extract.closing_balances.get(&id)).copied();
+            let balances = Balances { recorded, rows: Some(rows), ledger: ledger.balance() };
             self.differences.extend(balances.difference(extract, id));
             if extract.account_keys.contains_key(&id) {
                 digest.update(format!("{id} {}\n", money(ledger.balance(), extract.scale)).as_bytes());
@@ -390,6 +408,22 @@ impl Balances {
 
 pub fn has_holds(account: &Account) -> bool {
     !account.debits_pending.is_zero() || !account.credits_pending.is_zero()
+}
+
+fn closed_by(transfer: &Transfer) -> impl Iterator<Item = AccountId> {
+    let debit = transfer.flags.contains(TransferFlags::CLOSING_DEBIT).then_some(transfer.debit_account_id);
+    let credit = transfer.flags.contains(TransferFlags::CLOSING_CREDIT).then_some(transfer.credit_account_id);
+    debit.into_iter().chain(credit)
+}
+
+pub fn rows_by_id(extract: &Extract) -> HashMap<AccountId, &AccountRow> {
+    extract.accounts.iter().map(|row| (row.account.id, row)).collect()
+}
+
+/// The difference in `debits_pending`, if the row records them. It means something only while neither side is written to.
+pub fn of_held(extract: &Extract, row: &AccountRow, found: &Account) -> Option<Difference> {
+    let held = Balances { recorded: row.debits_pending, rows: None, ledger: found.debits_pending.0.try_into().ok() };
+    held.difference(extract, row.account.id).map(|it| Difference { kind: "held", field: "debits_pending".into(), ..it })
 }
 
 /// The fields in which an account differs from its row.

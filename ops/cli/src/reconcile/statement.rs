@@ -21,7 +21,7 @@ use jangbu_ledger::{AccountFilter, AccountFilterFlags, AccountId, TIMESTAMP_MAX,
 use serde::Serialize;
 
 use super::difference::{Difference, IN_TRANSIT};
-use crate::{error::Failure, import::PATIENCE, query::Window, retry::retry, text};
+use crate::{error::Failure, import::PATIENCE, output, query::Window, retry::retry, text};
 
 const DAY_NS: u64 = 86_400 * 1_000_000_000;
 /// A wrong option makes every row invalid; a screenful shows that.
@@ -162,14 +162,8 @@ pub async fn compare(
 
     let Matched { mut differences, pairs_count, in_transit } = match_items(&items, &period, scale);
     differences.extend(extract.unbalanced.iter().map(|problem| Difference {
-        kind: "balance",
-        record: "transfer",
         key: if by_id { problem.key.clone() } else { String::new() },
-        line: problem.line,
-        field: problem.reason.clone(),
-        // --accept tells balances apart by this column.
-        difference: problem.reason.clone(),
-        ..Difference::default()
+        ..Difference::unbalanced(problem)
     }));
     let expected = ledger_balance.wrapping_add(in_transit);
     differences.extend(closing.filter(|closing| *closing != expected).map(|closing| Difference {
@@ -191,6 +185,14 @@ pub async fn compare(
         closing_balance: closing.map(|closing| text::decimal_text(closing, scale)),
         unused_columns: extract.unused_columns.clone(),
     };
+    if pairs_count == 0 {
+        items.iter_mut().filter(|item| item.is_row()).for_each(|row| row.amount = -row.amount);
+        let reversed = match_items(&items, &period, scale);
+        if reversed.pairs_count > 0 && reversed.differences.iter().all(|it| it.kind == IN_TRANSIT) {
+            let with = if options.debit_normal { "without" } else { "with" };
+            output::note(format!("the rows differ only in their sign: try {with} --debit-normal"));
+        }
+    }
     Ok(Compared { differences, summary })
 }
 

@@ -149,6 +149,16 @@ def intercept(bank, message, pattern, action):
     bank.configure("owner", port=proxy.port)
 
 
+def suspend(bank, pattern, step):
+    """Starts a command, and returns it when it is suspended at the request that completes the pattern."""
+    is_suspended = threading.Event()
+    intercept(bank, "request", pattern, lambda: (command.child.send_signal(signal.SIGSTOP), is_suspended.set()))
+    command = bank.start(step)
+    wait_for("the suspension", lambda: command.check_running() or is_suspended.is_set())
+    bank.configure("owner")
+    return command
+
+
 class Case(unittest.TestCase):
     def bank(self, **options):
         bank = Bank(**options)
@@ -162,12 +172,12 @@ class Case(unittest.TestCase):
         bank.copy()
         return bank
 
-    def bank_with_holds(self):
+    def bank_with_holds(self, **settings):
         """A copied bank whose wallets record what is `held`, and whose payments have `flags`."""
         bank = self.bank()
         bank.sql("ALTER TABLE wallets ADD held numeric(20, 2) DEFAULT 0; ALTER TABLE payments ADD flags text")
         accounts, transfers = ACCOUNTS.replace(" FROM", ", held AS debits_pending FROM"), TRANSFERS.replace(" FROM", ", flags FROM")
-        bank.configure("owner", accounts=accounts, transfers=transfers)
+        bank.configure("owner", accounts=accounts, transfers=transfers, **settings)
         bank.copy()
         return bank
 
@@ -256,6 +266,13 @@ class Source(Case):
         for command in ("migrate assess", "migrate run --once", "reconcile", "migrate cutover"):
             self.assertIn("read-only", bank.command("jangbu", *command.split(), "migrate.toml", code=None).stderr)
         self.assertEqual(bank.dump(), before)
+
+    def test_a_suspended_reader_loses_its_locks(self):
+        bank = self.copied_bank()
+        reader = suspend(bank, b"COPY", "assess")
+        bank.sql("ALTER TABLE wallets ADD note text")
+        reader.child.send_signal(signal.SIGCONT)
+        reader.finish(4)
 
     def test_a_malformed_source_never_shows_its_password(self):
         for source in [
@@ -424,6 +441,49 @@ class Reconcile(Case):
         bank.sql(f"UPDATE payments SET amount = amount + 1 WHERE id = {id}")
         self.assertIn(("different", id, "amount"), named(json.loads(accept(rows, code=3))))
 
+    def test_a_row_whose_balance_does_not_add_up_prevents_the_fence_until_it_is_accepted(self):
+        bank = self.bank(payments=0)
+        bank.sql(
+            """ALTER TABLE payments ADD payee_balance numeric(20, 2);
+            INSERT INTO wallets VALUES (1, true, -3), (2, false, 3);
+            INSERT INTO payments (id, payer, payee, amount, payee_balance) VALUES (1, 1, 2, 1, 1), (3, 1, 2, 2, 53)"""
+        )
+        bank.configure("owner", transfers=TRANSFERS.replace(" FROM", ", payee_balance AS credit_balance_after FROM"))
+        warning = bank.copy().stderr
+        (line,) = bank.reconcile(code=3)["differences"]
+        self.assertEqual((line["kind"], line["record"], line["key"]), ("balance", "transfer", "3"))
+        self.assertRegex(warning, "warning: transfer 3.*53.00")
+        bank.migrate("cutover", code=3)
+        bank.sql(
+            """INSERT INTO payments (id, payer, payee, amount, payee_balance) VALUES (4, 1, 2, 1, 54);
+            UPDATE wallets SET balance = balance + sign(balance)"""
+        )
+        self.assertNotIn("warning", bank.copy().stderr)
+        bank.migrate("cutover", "--accept", write_accepted(bank, listed(bank)))
+
+    def test_an_account_that_only_the_ledger_has_closed_differs_unless_a_transfer_closed_it(self):
+        bank = self.bank()
+        bank.sql(
+            """ALTER TABLE wallets ADD flags text; ALTER TABLE payments ADD flags text;
+            INSERT INTO wallets (id, flags) VALUES (50, 'closed'), (51, NULL);
+            INSERT INTO payments VALUES (101, 51, 2, 0, now(), 101, 'pending|closing_debit')"""
+        )
+        accounts = f"SELECT id, {LEDGER} AS ledger, 1 AS code, flags, balance FROM wallets"
+        bank.configure(accounts=accounts, transfers=TRANSFERS.replace(" FROM", ", flags FROM"))
+        bank.copy()
+        bank.reconcile()
+        bank.sql("UPDATE wallets SET flags = NULL")
+        self.assertEqual(named(bank.reconcile(code=3)), [("different", 50, "flags")])
+
+    def test_a_statement_that_differs_only_in_sign_gets_a_hint(self):
+        bank = self.bank(payments=0)
+        bank.sql("INSERT INTO wallets VALUES (1, true, -5), (2, false, 5); INSERT INTO payments VALUES (1, 1, 2, 5, '2020-01-02 12:00Z')")
+        bank.copy()
+        for amount, is_hinted in [(500, True), (499, False)]:
+            (bank.directory / "bank.csv").write_text(f"Amount\n{amount}\n")
+            options = "--account 1 --day 2020-01-02 --utc-offset +00:00 --map signed_amount=Amount".split()
+            self.assertEqual("with --debit-normal" in bank.command("jangbu", "reconcile", "bank.csv", *options, code=3).stderr, is_hinted)
+
     def test_a_clean_run_empties_the_differences_of_an_earlier_one(self):
         bank = self.copied_bank()
         bank.sql("SELECT apply_payment(101, 2, 3, 1)")
@@ -576,6 +636,21 @@ class Cutover(Case):
         bank.configure("owner", fence=["payments"])
         self.assertRegex(bank.migrate("cutover", "--dry-run").stderr, "warning.*wallets")
 
+    def test_a_table_that_a_function_reads_after_the_first_row_is_warned_of(self):
+        bank = self.bank()
+        bank.sql("CREATE TABLE fees (LIKE payments)")
+        bank.sql("CREATE FUNCTION all_fees() RETURNS SETOF fees LANGUAGE plpgsql AS 'BEGIN RETURN QUERY TABLE fees; END'")
+        bank.configure("owner", transfers=f"{TRANSFERS} UNION ALL {TRANSFERS.replace('payments', 'all_fees()')}")
+        self.assertRegex(bank.migrate("cutover", "--dry-run").stderr, "warning.*reads fees")
+
+    def test_the_statements_of_the_way_back_are_checked_before_the_fence(self):
+        bank = self.copied_bank()
+        bank.configure("owner", back=dict(transfer="SELECT misspelled($1)"))
+        self.assertIn("back.transfer", bank.migrate("cutover", code=2).stderr)
+        self.assertFalse(bank.has_fence())
+        bank.configure("owner", back=dict(transfer=BACK["transfer"]))
+        self.assertIn("no statement `account`", bank.migrate("cutover").stderr)
+
     def test_a_publication_of_all_tables_is_warned_of_with_the_table_that_subscribers_need(self):
         bank = self.copied_bank()
         publications = "CREATE PUBLICATION everything FOR ALL TABLES; CREATE PUBLICATION one FOR TABLE wallets"
@@ -590,6 +665,7 @@ class Cutover(Case):
 
     def test_the_outcome_stays_unknown_while_its_commit_waits_for_a_standby(self):
         bank = self.copied_bank()
+        postgres().administer(f"ALTER DATABASE {bank.name} SET synchronous_commit = off")  # not for the fence
         release = ["ALTER SYSTEM RESET synchronous_standby_names", "SELECT pg_reload_conf()"]
         self.addCleanup(postgres().administer, *release)
         postgres().administer("ALTER SYSTEM SET synchronous_standby_names = absent", "SELECT pg_reload_conf()")
@@ -902,6 +978,27 @@ class Back(Case):
         finished = bank.migrate("back", "--finish")
         self.assertIn("2 account(s) have pending transfers", finished.stderr)
         self.assertEqual(json.loads(finished.stdout)["accounts_with_holds"], 2)
+
+    def test_pending_debits_that_differ_keep_the_fence_until_they_are_repaired(self):
+        bank = self.bank_with_holds(back=dict(pending="INSERT INTO payments VALUES ($1::key, $2::key, $3::key, $4::numeric, DEFAULT, DEFAULT, 'pending')"))
+        bank.migrate("cutover")
+        bank.transfer(101, 2, 3, 500, "--pending")
+        self.assertRegex(bank.migrate("back", "--finish", code=3).stderr, "(?s)held account 2.*SET jangbu.back = on")
+        bank.sql("SET jangbu.back = on; UPDATE wallets SET held = 5 WHERE id = 2")
+        bank.migrate("back", "--finish")
+
+    def test_finish_outlasts_a_suspended_back(self):
+        bank = self.fenced_bank()
+        bank.transfer(101, 2, 3, 100)
+        suspend(bank, b"RETURNING 1.*COPY", "back")
+        bank.start("back", "--finish").finish()
+        bank.assert_equal()
+
+    def test_finish_drops_no_object_of_the_user(self):
+        bank = self.fenced_bank()
+        bank.sql("CREATE VIEW monitor AS TABLE jangbu_migration.state")
+        self.assertIn("depend", bank.migrate("back", "--finish", code=1).stderr)
+        self.assertEqual((bank.count("monitor"), bank.has_fence()), (1, True))
 
     def test_transfers_that_the_source_cannot_take_are_skipped_if_accepted(self):
         bank = self.fenced_bank()
