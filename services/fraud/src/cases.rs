@@ -19,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jangbu_client::{
     Account, AccountFilter, AccountFilterFlags, AccountId, Client, CreateAccountStatus, CreateTransferStatus as Status,
-    EVENTS_MAX, QueryFilter, Text, Transfer, TransferFlags, TransferId,
+    EVENTS_MAX, QueryFilter, Text, Transfer, TransferFlags, TransferId, system_clock,
 };
 use jangbu_shared::{Failure, connection, failure::Kind};
 use ring::hmac;
@@ -44,6 +44,7 @@ const GUARD: u16 = 6;
 /// The end of a freeze that a reviewer has confirmed.
 pub(crate) const KEPT: &str = "kept";
 
+const SKEW_MAX_NS: u64 = 60 * SECOND_NS;
 /// For so long after `--clear` a rule only alerts on that account.
 const CLEARED_NS: u64 = 30 * DAY * SECOND_NS;
 
@@ -162,7 +163,7 @@ impl Cases {
             // Otherwise a rule could spend its alert of the day while the account is frozen, and the payout would follow the lift.
             for earlier in of_account.iter().filter(|_| extends) {
                 if let Some(case) =
-                    self.cases.get_mut(earlier).filter(|case| case.end.is_none() && case.until > Some(at))
+                    self.cases.get_mut(earlier).filter(|case| case.end.is_none() && case.until.is_some())
                 {
                     case.until = Some(at + case.freeze_ns);
                 }
@@ -270,6 +271,21 @@ impl Cases {
             }
         }
         Ok(())
+    }
+
+    /// Whether the time of a case's freeze is over by the ledger's clock, which a guard reads. Fails if this host's is far ahead.
+    pub(crate) async fn has_expired(&mut self, id: u128) -> Result<bool, Failure> {
+        let now = system_clock()();
+        if self.cases[&id].until > Some(now) {
+            return Ok(false);
+        }
+        self.create(Vec::new()).await?;
+        if now > self.read_to + SKEW_MAX_NS {
+            return Err(
+                Failure::general("this host's clock is more than a minute ahead of the cluster's").advise("correct it")
+            );
+        }
+        Ok(self.cases[&id].until <= Some(self.read_to))
     }
 
     /// Records a verdict, unless the case has one.

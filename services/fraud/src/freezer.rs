@@ -4,7 +4,7 @@
 //! ordered ─► frozen ─┬─ its time is over, or its alerts are clear ─► lifted
 //!    │               ├─ the verdict is fraud ──────────────────────► kept
 //!    │               └─ a person has unfrozen the account since ───► taken_over
-//!    └─ the account is frozen already, or closed ──────────────────► taken_over
+//!    └─ the account is frozen already ─────────────────────────────► taken_over
 //! ```
 //!
 //! A freeze has one id with which it can be lifted. Keeping it uses that id up, in a chain that unfreezes and freezes, so a lift that is
@@ -39,11 +39,10 @@ impl<'a> Freezer<'a> {
     /// Checks the account `against` and the right to freeze: a refused freeze would burn its id.
     pub(crate) async fn new(client: Client, config: &'a Config) -> Result<Freezer<'a>, Failure> {
         let invalid =
-            || Failure::usage("freeze.against: must be an open account of the scheme itself in the watched ledger");
+            || Failure::usage("freeze.against: must be one of the scheme's own accounts in the watched ledger");
         let against = config.freeze.against.ok_or_else(invalid)?;
         let found = client.lookup_accounts(&[against]).await.map_err(connection::failure)?.value;
-        let mut open = found.iter().filter(|it| !it.flags.contains(AccountFlags::CLOSED));
-        open.find(|it| it.ledger == config.ledger && !config.is_customer(it)).ok_or_else(invalid)?;
+        found.iter().find(|it| it.ledger == config.ledger && !config.is_customer(it)).ok_or_else(invalid)?;
         // The id 0 is refused after the check of the credential.
         create_chain(&client, vec![Transfer { ledger: config.ledger, flags: FREEZING, ..Transfer::default() }]).await?;
         Ok(Freezer { client, config, against })
@@ -54,14 +53,14 @@ impl<'a> Freezer<'a> {
         Ok(found.iter().any(|account| account.flags.contains(AccountFlags::FROZEN)))
     }
 
-    /// Does what is due at this time for a case with an order.
-    pub(crate) async fn advance(&self, cases: &mut Cases, case: &Case, now: u64) -> Result<(), Failure> {
+    /// Does what is due for a case with an order. `may_expire`: all payments so far are judged, so none would extend the freeze.
+    pub(crate) async fn advance(&self, cases: &mut Cases, case: &Case, may_expire: bool) -> Result<(), Failure> {
         let memo = format!("automatic freeze, by rule {}", case.alert.rule);
         let is_own = self.send(vec![self.control(cases, case, "freeze", FREEZING, &memo)]).await?;
         let outcome = match cases.verdict_on_freeze(case) {
             _ if !is_own => "taken_over",
             Some(Verdict::Fraud) => self.keep(cases, case).await?,
-            None if case.until > Some(now) => return Ok(()),
+            None if !may_expire || !cases.has_expired(case.id).await? => return Ok(()),
             Some(Verdict::Clear) | None => self.lift(cases, case).await?,
         };
         cases.end(case.id, outcome).await
@@ -126,7 +125,6 @@ impl<'a> Freezer<'a> {
             Status::DebitAccountFrozen
             | Status::DebitAccountNotFrozen
             | Status::DebitAccountNotFound
-            | Status::DebitAccountAlreadyClosed
             | Status::IdAlreadyFailed => Ok(false),
             status => {
                 Err(Failure::new(Kind::Conflict, format!("the watched ledger refuses a control transfer: {status}")))

@@ -71,7 +71,7 @@ impl History {
         let (start, bar) = (detector.history_start(), ProgressBar::no_length());
         bar.set_style(ProgressStyle::with_template("{human_pos} transfers").expect("it is a template"));
         let mut observe = |verdicts: &Verdicts, event: Event<'_>, is_confirmed: bool| {
-            let is_fraud = if self.labels.is_some() { labels.contains(&event.transfer.id.0) } else { is_confirmed };
+            let is_fraud = if self.labels.is_some() { labels.remove(&event.transfer.id.0) } else { is_confirmed };
             bar.inc(1);
             visit(Replayed { event, finding: detector.observe(verdicts, event), is_fraud })
         };
@@ -80,6 +80,9 @@ impl History {
             None => self.replay_ledger(config, start, observe).await,
         };
         bar.finish_and_clear();
+        if replayed.is_ok() && !labels.is_empty() {
+            eprintln!("warning: {} id(s) of --labels are of no transfer that was read", labels.len());
+        }
         replayed
     }
 
@@ -127,7 +130,7 @@ impl History {
                 id: AccountId(row.get("id", text::id)?),
                 code: row.get("code", small)?,
                 user_data_32: row.optional("user_data_32", small)?.unwrap_or_default(),
-                timestamp: row.optional("timestamp", text::timestamp)?.unwrap_or_default(),
+                timestamp: row.optional("timestamp", timestamp)?.unwrap_or_default(),
                 ..Account::default()
             };
             accounts.insert(account.id.0, account).map_or(Ok(()), |_| Err(row.invalid("id", "an earlier row has it")))
@@ -140,10 +143,7 @@ impl History {
                     return Err(row.invalid("ledger", "it isn't the ledger of the rules"));
                 }
                 let timestamp =
-                    row.get(time_column, if self.seconds_column.is_some() { seconds } else { text::timestamp })?;
-                if timestamp < 365 * DAY * SECOND_NS {
-                    return Err(row.invalid(time_column, "it is in 1970: a column of seconds needs --seconds-column"));
-                }
+                    row.get(time_column, if self.seconds_column.is_some() { seconds } else { timestamp })?;
                 if timestamp < std::mem::replace(&mut last, timestamp) {
                     return Err(row.invalid(time_column, "it is earlier than the row before"));
                 }
@@ -157,6 +157,9 @@ impl History {
                 };
                 if !ids.insert(transfer.id) {
                     return Err(row.invalid("id", "an earlier row has it"));
+                }
+                if transfer.code == 0 {
+                    return Err(row.invalid("code", "must not be 0: a post has the code of its hold"));
                 }
                 if transfer.amount.0 == u128::MAX {
                     return Err(row.invalid("amount", "write the amount that was posted, not the one that means all"));
@@ -196,6 +199,11 @@ pub(crate) fn moment(option: &str, value: &str, config: &Config) -> Result<u64, 
     let back =
         back.ok_or_else(|| Failure::usage(format!("{option}: must be a date, as 2026-11-30, or a duration, as 30d")))?;
     Ok(config.timestamp(config.time(system_clock()().saturating_sub(back.as_nanos() as u64)) / DAY * DAY))
+}
+
+fn timestamp(cell: &str) -> Result<u64, String> {
+    let too_early = "it is in 1970: a number is nanoseconds, except in the transfers' --seconds-column";
+    Some(text::timestamp(cell)?).filter(|at| *at >= 365 * DAY * SECOND_NS).ok_or_else(|| too_early.into())
 }
 
 fn small<T: TryFrom<u128>>(cell: &str) -> Result<T, String> {

@@ -87,7 +87,7 @@ impl Resolve {
                 cases.of_account(account).filter(|case| case.until.is_some()).filter(is_due).cloned().collect();
             let enforce = async {
                 for case in &ordered {
-                    freezer.advance(&mut cases, case, system_clock()()).await?;
+                    freezer.advance(&mut cases, case, false).await?;
                 }
                 freezer.is_frozen(account).await
             };
@@ -101,6 +101,7 @@ impl Resolve {
         }
         show(cases.get(self.alert).ok_or_else(unknown)?, self.output)?;
         match is_frozen {
+            Some(true) if self.fraud => eprintln!("account {account} is frozen, until `jangbu account unfreeze`"),
             Some(true) => {
                 eprintln!("account {account} is frozen");
                 let standing = cases.of_account(account).filter(|case| cases.freezing.contains(&case.id));

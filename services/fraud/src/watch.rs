@@ -10,6 +10,7 @@
 //! Invariants
 //! * A page is judged with all verdicts up to its last event, as a backtest would judge it.
 //! * An alert leaves the queue only when the ledger has it.
+//! * A freeze expires only when all events so far are judged.
 
 use std::{
     collections::{BTreeSet, VecDeque},
@@ -173,13 +174,14 @@ impl Watcher<'_> {
             self.metrics.events.inc();
         }
         self.metrics.accounts.set(self.detector.windows.accounts_count() as i64);
-        self.tend_freezes().await?;
         while let Some(alert) = self.queue.front().cloned() {
             self.raise(&alert).await?;
             self.queue.pop_front();
-            self.tend_freezes().await?;
+            self.tend_freezes(false).await?;
         }
-        Ok(page.is_some_and(|page| !page.has_more))
+        let is_caught_up = page.is_some_and(|page| !page.has_more);
+        self.tend_freezes(is_caught_up).await?;
+        Ok(is_caught_up)
     }
 
     async fn raise(&mut self, alert: &Alert) -> Result<(), Failure> {
@@ -204,7 +206,7 @@ impl Watcher<'_> {
     }
 
     /// Raises an alert for each freeze that is overdue, and does what is due.
-    async fn tend_freezes(&mut self) -> Result<(), Failure> {
+    async fn tend_freezes(&mut self, may_expire: bool) -> Result<(), Failure> {
         let (now, mut overdue_count) = (system_clock()(), 0);
         for id in self.cases.freezing.clone() {
             let Some(case) = self.cases.get(id).filter(|case| case.end.is_none()) else { continue };
@@ -217,8 +219,10 @@ impl Watcher<'_> {
                 overdue_count += 1;
                 self.raise(&overdue(&case, now)).await?;
             }
-            if let Some(freezer) = &self.freezer {
-                freezer.advance(&mut self.cases, &case, now).await?;
+            if let Some(freezer) =
+                self.freezer.as_ref().filter(|_| may_expire || has_verdict || !self.sent.contains(&id))
+            {
+                freezer.advance(&mut self.cases, &case, may_expire).await?;
                 self.sent.insert(id);
             }
         }

@@ -110,6 +110,25 @@ class Ends(unittest.TestCase):
             self.assertGreater(until(), first["freeze"]["until"])
             self.assertIn(f"alert {later['id']} asks for the freeze", ledger.resolve(first, "clear").stderr)
 
+    def test_a_start_judges_all_payments_before_it_lifts_a_freeze(self):
+        with Ledger(rules(rule(), rule("larger", f"amount > {LARGE}"), duration="2s", per_hour=1)) as ledger:
+            ledger.pay_each(shops := ledger.shops(1))
+            (first,) = ledger.once("--enforce")
+            ledger.pay_each(shops, LARGE + 1)
+            wait_for("its end is due", lambda: is_past(first))
+            ledger.once("--enforce")
+            lifts = [control for control in ledger.controls(shops[0]) if "unfreezing" in control["flags"]]
+            last_alert = ledger.http(f"GET /v1/transfers?ledger={ALERTS_LEDGER}&code=1", token="alerts")["transfers"][-1]
+            self.assertEqual([lift for lift in lifts if int(lift["timestamp"]) < int(last_alert["timestamp"])], [])
+
+    def test_a_host_whose_clock_is_ahead_lifts_nothing(self):
+        with Ledger(rules()) as ledger:
+            ledger.pay_each(shops := ledger.shops(1))
+            ledger.once("--enforce")
+            ahead = ledger.spawn("faketime", "-f", "+8d", "jangbu-fraud", "watch", "--enforce", "--once", **ledger.environment)
+            self.assertIn("clock", ahead.finish(1))
+            self.assertEqual(ledger.frozen(shops), shops)
+
     def test_an_overdue_freeze_raises_an_alert_and_alerts_exits_with_3(self):
         with Ledger(rules(duration="1s", overdue_after="1s")) as ledger:
             ledger.pay_each(shops := ledger.shops(1))

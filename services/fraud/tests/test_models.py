@@ -125,6 +125,7 @@ class BadInput(unittest.TestCase):
                 ("amount", "-5"),
                 ("ledger", LEDGER + 1),
                 ("code", 70_000),
+                ("code", 0),
                 ("id", first[0]),
                 ("amount", 2**128 - 1),
                 ("timestamp", "noon"),
@@ -142,3 +143,5 @@ class BadInput(unittest.TestCase):
             self.assertIn("`customers`", files.fraud("backtest", *FILES, code=2).stderr)
             files.put_rows("transfers.csv", HEADER, [(*first[:-1], first[-1] // 10**9)])
             self.assertIn("--seconds-column", files.fraud("backtest", *FILES, code=2).stderr)
+            files.put_rows("accounts.csv", "id,code,timestamp", [(1, 1, first[-1] // 10**9)])
+            self.assertIn("accounts.csv, line 2, timestamp", files.fraud("backtest", *FILES, code=2).stderr)
