@@ -166,7 +166,10 @@ impl Settle {
         let (vouchers, mut output) = (self.cluster.checked().await?, BufWriter::new(std::io::stdout()));
         if let Some(answer) = answer {
             writeln!(output, "{}", json!(vouchers.book_answer(&answer).await?))?;
-            return Ok(output.flush()?);
+            output.flush()?;
+            let open = vouchers.unanswered().await.map_err(unfinished)?;
+            eprintln!("Of all days' files, {open} won await the bank's answer");
+            return Ok(());
         }
         let (mut merchants_count, mut withheld_count, mut was_finished) = (0, 0, true);
         let progress = |batch: Progress| {

@@ -46,7 +46,9 @@ impl Merchant {
 
     /// Whether it isn't paid out.
     pub fn is_frozen(&self) -> bool {
-        [&self.sales, &self.paper].iter().any(|it| it.flags.intersects(AccountFlags::FROZEN.with(AccountFlags::CLOSED)))
+        let stopped = AccountFlags::FROZEN.with(AccountFlags::CLOSED);
+        let cannot_repay = self.debt.flags.contains(AccountFlags::CLOSED) && self.owes() > 0;
+        cannot_repay || [&self.sales, &self.paper].iter().any(|it| it.flags.intersects(stopped))
     }
 
     /// Its digital and its paper sales that aren't paid out yet.

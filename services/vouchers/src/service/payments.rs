@@ -30,6 +30,8 @@ const IN_DEBT: Refusal = Refusal {
     reason: "merchant_balance",
     detail: "a merchant with a debt can't cancel a sale that was due: ask the operator",
 };
+const HAS_LIMIT: Refusal =
+    Refusal { reason: "merchant_balance", detail: "a merchant with an overdraft limit can't cancel: ask the operator" };
 const NO_WALLET: Refusal = Refusal { reason: "no_such_wallet", detail: "there is no such wallet" };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -183,12 +185,17 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         }
     }
 
-    /// Checks what the ledger doesn't when a merchant gives a payment back: the merchant's other accounts.
+    /// Checks what the ledger doesn't when a merchant gives a payment back.
     async fn check_return(&self, money: &Transfer) -> Result<(), Failure> {
-        let ids = [Kind::MerchantPaper, Kind::MerchantDebt].map(|kind| kind.beside(money.credit_account_id));
+        let ids =
+            [Kind::MerchantPaper, Kind::MerchantDebt, Kind::Merchant].map(|kind| kind.beside(money.credit_account_id));
         for account in self.ledger.accounts(&ids).await? {
             if account.id == ids[0] && account.flags.contains(AccountFlags::FROZEN) {
                 return Err(FROZEN.into());
+            }
+            // The ledger would let it give back what was paid out, and no debt would be booked.
+            if account.id == ids[2] && !account.limit.is_zero() {
+                return Err(HAS_LIMIT.into());
             }
             // Its new sales would go to a friend, and never repay the debt.
             let is_in_debt = account.id == ids[1] && account.debits_posted > account.credits_posted;

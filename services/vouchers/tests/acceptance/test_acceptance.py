@@ -272,6 +272,21 @@ class Settlement(unittest.TestCase):
             self.assertIn("merchants {1} aren't booked", scheme.vouchers("settle", "--result", "answer.csv", code=7).stderr)
             self.assertEqual([scheme.balance(merchant)["unpaid"] for merchant in (1, 2)], ["0", "1000"])
 
+    def test_neither_an_overdraft_limit_nor_a_closed_debt_account_hides_a_debt(self):
+        with Scheme(nodes=1, day=FRIDAY, settlement_days=0) as scheme:
+            scheme.buy(7, 10_000)
+            payment = dict(wallet="7", merchant="1")
+            scheme.succeed("person:7", "PUT /v1/payments/1", **payment, amount="1000")
+            scheme.vouchers("settle")
+            sales, _, debt = scheme.accounts(1)
+            scheme.jangbu("account", "set-limit", sales, "--limit", 5_000, "--against", debt)
+            self.assertEqual(scheme.call("merchant:1", "POST /v1/payments/1/cancel", **payment).get("reason"), "merchant_balance")
+            scheme.succeed("operator", "POST /v1/payments/1/cancel", **payment)
+            self.assertEqual((scheme.balance(1)["debt"], scheme.balance(1)["frozen"]), ("1000", False))
+            closing = ["--amount", 0, "--ledger", 410, "--code", 99, "--pending", "--closing-debit"]
+            scheme.jangbu("transfer", "create", "--from", debt, "--to", sales, *closing)
+            self.assertTrue(scheme.balance(1)["frozen"])
+
     def kill_after_first_batch(self, scheme, is_paid):
         """On a terminal whose output is suspended, the run blocks at its first line of progress."""
         controller, terminal = pty.openpty()
