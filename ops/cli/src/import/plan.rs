@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!     look up    the accounts and transfers that exist already are compared, and left out
-//!     order      the source's; by date if the dates are far from that order
+//!     order      the source's; by date if the dates are far from that order, unless more rows are refused then
 //!     rehearse   a row that lacks money or its pending transfer is held back, and tried again when that comes
 //!     date       each record gets its date, or the next free nanosecond
 //! ```
@@ -111,6 +111,16 @@ enum Need {
 impl Plan {
     /// Plans without dates, for a cluster or, without one, for an empty cluster. Blocks on a quorum and on the disk.
     pub async fn of(extract: &Extract, target: Option<Target<'_>>) -> Result<Plan, Failure> {
+        let (plan, is_sorted) = Plan::in_order(extract, target, true).await?;
+        if !is_sorted || plan.problems.is_empty() {
+            return Ok(plan);
+        }
+        let (unsorted, _) = Plan::in_order(extract, target, false).await?;
+        Ok(if unsorted.problems.len() < plan.problems.len() { unsorted } else { plan })
+    }
+
+    /// Also returns whether it has sorted the rows by date.
+    async fn in_order(extract: &Extract, target: Option<Target<'_>>, may_sort: bool) -> Result<(Plan, bool), Failure> {
         let mut plan = Plan::default();
         if let Some(target) = target {
             plan.rehearsal.accounts = target.accounts(extract.account_keys.keys().copied()).await?;
@@ -123,12 +133,13 @@ impl Plan {
             latest = latest.max(date);
             latest - date > DATES_SLACK
         });
-        if is_far_from_order {
+        let is_sorted = may_sort && is_far_from_order;
+        if is_sorted {
             chains.sort_by_key(|chain| extract.date(chain.start));
         }
         tokio::task::block_in_place(|| plan.add_transfers(extract, chains))?;
         plan.problems.sort_by_key(|problem| (problem.record, problem.line));
-        Ok(plan)
+        Ok((plan, is_sorted))
     }
 
     /// Fails unless each chain fits into a request of `batch` events.
@@ -506,5 +517,8 @@ mod tests {
         assert_eq!(near.dates_moved(&extract), 1);
         let (extract, far) = plan(&["1,1,2,5,,@09:00", "2,1,2,5,,@00:00"]).await;
         assert_eq!((&far.transfers[..], far.dates_moved(&extract)), (&[1, 0][..], 0));
+        // By date, the last row would take the money that the second needs.
+        let (_, valid) = plan(&["1,1,2,5,,@00:00", "2,2,3,5,,@09:00", "3,3,2,5,,@09:01", "4,2,1,5,,@01:00"]).await;
+        assert_eq!((refused(&valid), &valid.transfers[..]), (vec![], &[0, 1, 2, 3][..]));
     }
 }

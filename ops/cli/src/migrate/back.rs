@@ -122,7 +122,14 @@ impl Arguments {
         let (_, mut differences) = source::compare(&migration, target, Duration::ZERO).await?;
         let with_holds = back.compare_holds(&mut differences).await?;
         accepted.require_all(differences).map_err(|failure| failure.advise(REPAIR))?;
+        let sequences = fence::advance_sequences(&back.writer, &migration.fence).await?;
         back.drop_fence().await?;
+        if !sequences.is_empty() {
+            output::note(format!(
+                "warning: if [back] has inserted ids that a sequence draws, run this before the application starts:\n{}",
+                sequences.join("\n")
+            ));
+        }
         if with_holds > 0 {
             output::note(format!(
                 "warning: {with_holds} account(s) have pending transfers, which the application must post, void or expire in the source"

@@ -96,6 +96,23 @@ pub async fn standing(source: &Connection<'_>, fence: &[String]) -> Result<Optio
     Ok(Some(position))
 }
 
+/// Returns the statements that move each sequence of these tables past its column's values. Runs none.
+pub async fn advance_sequences(source: &Connection<'_>, fence: &[String]) -> Result<Vec<String>, Failure> {
+    let query =
+        "SELECT quote_ident(attname::text), name, sequence FROM (SELECT $1::text::regclass::text AS name) AS fenced
+            JOIN pg_attribute ON attrelid = name::regclass::oid, pg_get_serial_sequence(name, attname::text) AS sequence
+        WHERE NOT attisdropped AND sequence IS NOT NULL";
+    let mut statements = Vec::new();
+    for name in fence {
+        for row in source.rows(query, &[name]).await? {
+            let (column, table, sequence): (&str, &str, _) = (row.get(0), row.get(1), literal(row.get(2)));
+            statements
+                .push(format!("SELECT setval({sequence}, greatest(max({column}), nextval({sequence}))) FROM {table};"));
+        }
+    }
+    Ok(statements)
+}
+
 struct Table {
     /// Quoted as SQL needs it.
     name: String,

@@ -1165,6 +1165,22 @@ class Back(Case):
         for key, id in [("123", 123), ("0123", ids[4]), ("지갑 7", ids[5])]:
             self.assertEqual(json.loads(bank.jangbu("account", "show", f"text:{key}"))[0]["id"], str(id))
 
+    def test_white_space_is_kept_in_a_memo_and_refused_in_an_id(self):
+        bank = self.bank(payments=0, key="text")
+        bank.sql("INSERT INTO wallets VALUES ('bank', true), ('al', false); SELECT apply_payment('1', 'bank', 'al', 1)")
+        bank.configure(text_ids=True, transfers=TRANSFERS.replace("FROM payments", ", 'rent ' AS memo FROM payments"))
+        bank.copy()
+        self.assertEqual([row["memo"] for row in bank.export()("transfers")], ["rent "])
+        bank.sql("INSERT INTO wallets VALUES ('bob ')")
+        self.assertIn("white space", bank.copy(code=2).stderr)
+
+    def test_finish_prints_the_statements_that_advance_the_sequences(self):
+        bank = self.copied_bank()
+        bank.sql('ALTER TABLE wallets ADD "No" serial, ADD gone serial; ALTER TABLE wallets DROP gone; UPDATE wallets SET "No" = 500')
+        bank.migrate("cutover")
+        (statement,) = re.findall("^SELECT setval.*", bank.migrate("back", "--finish").stderr, re.M)
+        self.assertEqual(bank.sql(statement), ["500"])
+
     def test_uuids_go_there_and_back(self):
         wallets = [uuid.uuid4() for _ in range(3)]
         self.assertEqual(self.there_and_back("uuid", wallets)[1], [wallet.int for wallet in wallets])

@@ -29,8 +29,12 @@ impl Cells {
 
     /// Without the white space around it; empty beyond the last column.
     pub(super) fn get(&self, column: usize) -> &str {
+        self.untrimmed(column).trim()
+    }
+
+    pub(super) fn untrimmed(&self, column: usize) -> &str {
         let Some(&end) = self.ends.get(column) else { return "" };
-        self.text[column.checked_sub(1).map_or(0, |before| self.ends[before] + 1)..end].trim()
+        &self.text[column.checked_sub(1).map_or(0, |before| self.ends[before] + 1)..end]
     }
 }
 

@@ -115,6 +115,8 @@ impl Row<'_> {
     fn text_at<'s>(&'s self, place: &'s Place) -> &'s str {
         match place {
             Place::Absent => "",
+            // In a database `'a '` is another value than `'a'`.
+            Place::Column(column) if self.table.origin == Origin::Query => self.cells.untrimmed(*column),
             Place::Column(column) => self.cells.get(*column),
             Place::Value(value) => value,
         }
@@ -145,6 +147,10 @@ impl Row<'_> {
     fn id_or_zero(&self, field: Field) -> Result<u128, String> {
         let parse = |text: &str| match canonical_id(text) {
             Some(id) => Ok(id),
+            // It may be part of the key, or padding that the application doesn't have.
+            None if text != text.trim() => Err(format!(
+                "`{text}` has white space at an end: `::text` drops the padding of char(n); else map it to another key"
+            )),
             None if self.table.reading.text_ids => Ok(text_id(text)),
             // `1_23` and `12_3` would be one id.
             None => text::id(text).ok().filter(|_| !text.contains(['_', '+'])).ok_or_else(|| {
