@@ -40,7 +40,8 @@ pub struct LogStore(Arc<Log>);
 impl LogStore {
     /// Recovers the log: cuts off what was never acknowledged, fails on damage. Blocks on a disk.
     ///
-    /// If this process had the same log open before, `blocking` must be the same: its Log lane finishes the earlier writes first.
+    /// If this process had the same log open before, that store's work in the Spare lane must be done, and `blocking` must be the
+    /// same: its Log lane finishes the earlier writes first. A node opens its log once.
     pub async fn open(
         setup: LogSetup,
         vfs: Arc<dyn Vfs>,

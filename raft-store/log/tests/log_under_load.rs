@@ -91,6 +91,10 @@ async fn readers_see_whole_entries_while_the_log_is_written_and_purged() {
     // The last vote is durable, and so is all before it.
     log.save_vote(&Vote::new(ENTRIES, 1)).await.unwrap();
     drop(log);
+    // Queued work holds the log, and the log its lanes. Until it is done, it renames segments under the next opening.
+    while Arc::strong_count(&lanes) > 1 {
+        tokio::task::yield_now().await;
+    }
 
     let mut again = open(dir.path(), &lanes).await;
     assert_eq!(again.get_log_state().await.unwrap(), state);
