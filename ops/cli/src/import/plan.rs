@@ -308,7 +308,9 @@ impl Plan {
             _ if status.name().starts_with("credit_account") => (None, Some(credit)),
             _ => (None, None),
         };
-        if need.is_some() && !is_final {
+        // A limit that is held back would replace a later one.
+        let has_control = transfers.iter().any(|it| it.flags.intersects(TransferFlags::CONTROL));
+        if need.is_some() && !is_final && !has_control {
             return Ok(need);
         }
         let account = account.map(|id| format!(" (account {})", compare::account_key(extract, id)));

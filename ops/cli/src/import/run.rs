@@ -151,18 +151,19 @@ fn is_linked(transfer: &Transfer) -> bool {
 /// Splits a request where a row can be refused against the plan, so that the rows that depend on it don't burn their ids:
 /// * between a transfer that is dated or has a timeout, and the chain that names it. Any client's transfer can make the ledger
 ///   refuse the first, and so can a quota;
+/// * after a chain with a timeout, as a quota refuses its other transfers too;
 /// * after a post or void of a pending transfer that `may_expire`.
 fn independent(transfers: &[Transfer], may_expire: impl Fn(TransferId) -> bool) -> Vec<&[Transfer]> {
     let (mut parts, mut start, mut end, mut uncertain) = (Vec::new(), 0, 0, HashSet::new());
-    let mut follows_expiring = false;
+    let mut follows_uncertain = false;
     for chain in transfers.split_inclusive(|transfer| !is_linked(transfer)) {
-        if follows_expiring || chain.iter().any(|transfer| uncertain.contains(&transfer.pending_id)) {
+        if follows_uncertain || chain.iter().any(|transfer| uncertain.contains(&transfer.pending_id)) {
             parts.push(&transfers[start..end]);
             start = end;
             uncertain.clear();
         }
         uncertain.extend(chain.iter().filter(|it| it.timestamp != 0 || it.timeout != 0).map(|transfer| transfer.id));
-        follows_expiring = chain.iter().any(|transfer| may_expire(transfer.pending_id));
+        follows_uncertain = chain.iter().any(|it| may_expire(it.pending_id) || (chain.len() > 1 && it.timeout != 0));
         end += chain.len();
     }
     parts.push(&transfers[start..]);
@@ -298,5 +299,12 @@ mod tests {
         let transfers = [Transfer::default(), post, Transfer::default(), Transfer::default()];
         let parts = independent(&transfers, |id| id == TransferId(1));
         assert_eq!(parts.iter().map(|part| part.len()).collect::<Vec<_>>(), [2, 2]);
+    }
+
+    #[test]
+    fn nothing_is_sent_behind_a_chain_that_a_quota_may_refuse() {
+        let hold = Transfer { id: TransferId(1), timeout: 9, flags: TransferFlags::LINKED, ..Transfer::default() };
+        let transfers = [hold, Transfer::default(), Transfer::default()];
+        assert_eq!(independent(&transfers, |_| false).iter().map(|part| part.len()).collect::<Vec<_>>(), [2, 1]);
     }
 }
