@@ -3,14 +3,14 @@
 //! | code | its id is derived from | `user_data_128` | other fields |
 //! |---|---|---|---|
 //! | `ALERT` | rule, account and day; further parts from the alert and their index | the alert's id | a part of its JSON as the memo |
-//! | `ORDER` | the hour, and a number below the hour's budget | the same | that slot; the duration in seconds |
+//! | `ORDER` | the hour, and a number below the hour's budget; or the alert, with the slot 0 | the same | that slot; the duration in seconds |
 //! | `FRAUD`, `CLEAR` | the alert | the same | the reviewer's note as the memo |
 //! | `END` | the alert and the outcome | the same | the outcome as the memo |
 //! | `GUARD` | chance | 0 | |
 //!
 //! Invariants
 //! * The ledger takes an id once. So any number of instances raise an alert once, keep to one budget, and accept one verdict.
-//! * An order is created in one chain with its alert, or never.
+//! * An order is created in one chain with its alert, or never; but for one that has come while a freeze was being lifted.
 //! * Ids are HMACs under a secret, as all ledgers of a cluster share them: no other client can take one. The `reference` is an HMAC
 //!   of the record, as a restore frees ids that others have seen.
 //! * No record's id is burnt: each chain begins with a guard, which is refused first if a writer has closed an account.
@@ -43,7 +43,9 @@ const GUARD: u16 = 6;
 
 /// The end of a freeze that a reviewer has confirmed.
 pub(crate) const KEPT: &str = "kept";
+pub(crate) const LIFTED: &str = "lifted";
 
+/// Between two clocks, and between an instance's read of an account and its alert.
 const SKEW_MAX_NS: u64 = 60 * SECOND_NS;
 /// For so long after `--clear` a rule only alerts on that account.
 const CLEARED_NS: u64 = 30 * DAY * SECOND_NS;
@@ -69,6 +71,7 @@ pub(crate) struct Case {
     pub(crate) note: String,
     /// How its freeze has ended.
     pub(crate) end: Option<String>,
+    ended_at: u64,
 }
 
 pub(crate) struct Cases {
@@ -83,6 +86,8 @@ pub(crate) struct Cases {
     /// The cases with an order and without an end.
     pub(crate) freezing: BTreeSet<u128>,
     slots: BTreeSet<u64>,
+    /// The accounts with an alert or an end that `order_uncovered` hasn't looked at.
+    changed: BTreeSet<u128>,
     pub(crate) verdicts: Verdicts,
     /// The timestamp of the last record that was read.
     read_to: u64,
@@ -92,7 +97,7 @@ impl Cases {
     /// Reads all cases. Blocks on a quorum, as does everything here that is `async`.
     pub(crate) async fn read(access: &Access, config: &Config) -> Result<Cases, Failure> {
         let (client, key, ledger) = (access.alerts_client()?, access.key()?, config.alerts_ledger);
-        let (cases, by_account, freezing, slots, verdicts, accounts) = Default::default();
+        let (cases, by_account, freezing, slots, changed, verdicts, accounts) = Default::default();
         let mut cases = Cases {
             client,
             key,
@@ -103,6 +108,7 @@ impl Cases {
             by_account,
             freezing,
             slots,
+            changed,
             verdicts,
             read_to: 0,
         };
@@ -169,8 +175,9 @@ impl Cases {
                 }
             }
             of_account.push(id);
-            let (until, freeze_ns, verdict, note, end) = Default::default();
-            self.cases.insert(id, Case { id, alert, raised_at: at, until, freeze_ns, verdict, note, end });
+            let (until, freeze_ns, verdict, note, end, ended_at) = Default::default();
+            self.changed.insert(alert.account);
+            self.cases.insert(id, Case { id, alert, raised_at: at, until, freeze_ns, verdict, note, end, ended_at });
             return Some(());
         }
         let case = self.cases.get_mut(&id)?;
@@ -189,6 +196,8 @@ impl Cases {
             END => {
                 // The verdict fraud brings back a freeze that has ended, whichever is recorded first.
                 case.end = case.end.take().filter(|end| end == KEPT).or(Some(memo));
+                case.ended_at = at;
+                self.changed.insert(case.alert.account);
                 self.freezing.remove(&id);
             }
             _ => return None,
@@ -273,6 +282,32 @@ impl Cases {
         Ok(())
     }
 
+    /// Orders a freeze for each alert that found its account frozen, and came too late for whoever lifted that freeze. It continues
+    /// that one, so it takes nothing of the budget.
+    pub(crate) async fn order_uncovered(&mut self) -> Result<(), Failure> {
+        while let Some(account) = self.changed.first().copied() {
+            if let Some((id, freeze_ns)) = self.uncovered(account) {
+                let user_data_32 = (freeze_ns / SECOND_NS) as u32;
+                self.create(vec![Transfer { user_data_32, ..self.record(ORDER, id, "")? }]).await?;
+            }
+            self.changed.remove(&account);
+        }
+        Ok(())
+    }
+
+    /// The first such alert of an account, and the duration of the lifted freeze.
+    fn uncovered(&self, account: u128) -> Option<(u128, u64)> {
+        let last = self.of_account(account).filter(|case| case.until.is_some()).last();
+        let lifted = last.filter(|case| case.end.as_deref() == Some(LIFTED))?;
+        let since = system_clock()().max(lifted.ended_at).saturating_sub(lifted.freeze_ns);
+        let missed = self.holding(lifted).find(|case| {
+            case.until.is_none()
+                && (since + 1..lifted.ended_at + SKEW_MAX_NS).contains(&case.raised_at)
+                && !self.is_cleared(&case.alert, case.raised_at)
+        });
+        missed.map(|case| (case.id, lifted.freeze_ns))
+    }
+
     /// Whether the time of a case's freeze is over by the ledger's clock, which a guard reads. Fails if this host's is far ahead.
     pub(crate) async fn has_expired(&mut self, id: u128) -> Result<bool, Failure> {
         let now = system_clock()();
@@ -316,6 +351,7 @@ impl Cases {
     fn id_of(&self, record: &Transfer) -> TransferId {
         match record.code {
             ALERT => self.derive("part", record.user_data_128, record.user_data_32.into()),
+            ORDER if record.user_data_64 == 0 => self.derive("order", record.user_data_128, 0),
             ORDER => self.derive("order", 0, record.user_data_64),
             FRAUD | CLEAR => self.derive("verdict", record.user_data_128, 0),
             code => self.derive(&format!("record {}", record.text.memo()), record.user_data_128, code.into()),

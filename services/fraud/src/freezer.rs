@@ -21,7 +21,7 @@ use jangbu_client::{
 use jangbu_shared::{Failure, connection, failure::Kind};
 
 use crate::{
-    cases::{self, Case, Cases, KEPT, Verdict, create_chain, is_there},
+    cases::{self, Case, Cases, KEPT, LIFTED, Verdict, create_chain, is_there},
     config::Config,
 };
 
@@ -85,7 +85,7 @@ impl<'a> Freezer<'a> {
         let controls = self.controls_since_freeze(cases, case).await?;
         match controls.iter().position(|control| control.id == lift.id) {
             Some(index) if controls[index].flags.contains(TransferFlags::LINKED) => return Ok(KEPT),
-            Some(0) => return Ok("lifted"),
+            Some(0) => return Ok(LIFTED),
             Some(_) => {
                 let memo = "restores another's freeze, which the end of an automatic one has lifted";
                 self.send(vec![self.control(cases, case, "restore", FREEZING, memo)]).await?;

@@ -4,13 +4,13 @@ use std::{cmp::Reverse, io::Write as _};
 
 use clap::{ArgGroup, Args};
 use jangbu_client::system_clock;
-use jangbu_shared::{Failure, failure::Kind, text};
+use jangbu_shared::{Failure, Output, failure::Kind, text};
 use serde_json::{Value, json};
 
 use crate::{
-    Access, Output,
+    Access,
     cases::{Case, Cases, Verdict},
-    config::Config,
+    config::{Action, Config},
     freezer::Freezer,
     window::SECOND_NS,
 };
@@ -20,6 +20,7 @@ pub(crate) struct Alerts {
     /// Also those that have a verdict.
     #[arg(long)]
     all: bool,
+    /// Output format.
     #[arg(short, long, value_enum, default_value_t)]
     output: Output,
     #[command(flatten)]
@@ -41,6 +42,7 @@ pub(crate) struct Resolve {
     /// Who decided, and why; at most 255 bytes. It can never be erased, so name no customer.
     #[arg(long, default_value = "")]
     note: String,
+    /// Output format.
     #[arg(short, long, value_enum, default_value_t)]
     output: Output,
     #[command(flatten)]
@@ -100,14 +102,19 @@ impl Resolve {
             })?);
         }
         show(cases.get(self.alert).ok_or_else(unknown)?, self.output)?;
+        let standing: Vec<&Case> = cases.of_account(account).filter(|it| cases.freezing.contains(&it.id)).collect();
         match is_frozen {
-            Some(true) if self.fraud => eprintln!("account {account} is frozen, until `jangbu account unfreeze`"),
+            Some(true) if standing.is_empty() => {
+                eprintln!("account {account} is frozen, until `jangbu account unfreeze`")
+            }
             Some(true) => {
-                eprintln!("account {account} is frozen");
-                let standing = cases.of_account(account).filter(|case| cases.freezing.contains(&case.id));
-                for open in standing.flat_map(|case| cases.holding(case)) {
+                eprintln!("account {account} is frozen, and that automatic freeze will end");
+                for open in standing.into_iter().flat_map(|case| cases.holding(case)) {
                     eprintln!("alert {} asks for the freeze, and has no verdict", open.id);
                 }
+            }
+            Some(false) if self.fraud => {
+                eprintln!("account {account} isn't frozen; `jangbu account freeze` freezes it")
             }
             Some(false) => eprintln!("account {account} isn't frozen"),
             None => eprintln!("account {account} had no automatic freeze; `jangbu account freeze` freezes it"),
@@ -138,6 +145,7 @@ fn show(case: &Case, output: Output) -> Result<(), Failure> {
     let freeze = match (case.until, &case.end) {
         (Some(_), Some(end)) => end.replace('_', " "),
         (Some(until), None) => format!("until {}", text::timestamp_text(until / SECOND_NS * SECOND_NS)),
+        (None, _) if alert.action == Action::Freeze => "asked for; it holds an earlier alert's, if that stands".into(),
         (None, _) => "none by this alert".into(),
     };
     let reasons: Vec<String> = alert.reasons.iter().map(|(name, value)| format!("{name} = {value}")).collect();

@@ -207,6 +207,9 @@ impl Watcher<'_> {
 
     /// Raises an alert for each freeze that is overdue, and does what is due.
     async fn tend_freezes(&mut self, may_expire: bool) -> Result<(), Failure> {
+        if self.freezer.is_some() {
+            self.cases.order_uncovered().await?;
+        }
         let (now, mut overdue_count) = (system_clock()(), 0);
         for id in self.cases.freezing.clone() {
             let Some(case) = self.cases.get(id).filter(|case| case.end.is_none()) else { continue };

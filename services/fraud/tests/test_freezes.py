@@ -121,6 +121,31 @@ class Ends(unittest.TestCase):
             last_alert = ledger.http(f"GET /v1/transfers?ledger={ALERTS_LEDGER}&code=1", token="alerts")["transfers"][-1]
             self.assertEqual([lift for lift in lifts if int(lift["timestamp"]) < int(last_alert["timestamp"])], [])
 
+    def test_an_alert_that_comes_while_a_freeze_is_being_lifted_gets_its_own(self):
+        with Ledger(rules(rule(), rule("larger", f"amount > {LARGE}"), per_hour=1)) as ledger:
+            ledger.pay_each(shops := ledger.shops(1))
+            (first,), delay = ledger.once("--enforce"), Delay(ledger, LIFT)
+            clear = ledger.spawn("jangbu-fraud", "resolve", first["id"], "--clear", **ledger.environment | dict(JANGBU_ENDPOINTS=delay.address))
+            wait_for("the lift is on its way", lambda: clear.check_running() or delay.is_holding)
+            ledger.pay_each(shops, LARGE + 1)
+            self.assertEqual([alert["freeze"] for alert in ledger.once("--enforce")], [None])
+            delay.release()
+            clear.finish()
+            ledger.once("--enforce")
+            self.assertEqual(steps(ledger, shops[0]), ["freezing", "unfreezing", "freezing"])
+            ledger.resolve(ledger.alerts()[0], "clear")
+            ledger.once("--enforce")
+            self.assertEqual(ledger.frozen(shops), [])
+
+    def test_a_repeated_verdict_does_not_claim_a_later_freeze(self):
+        with Ledger(rules(rule(), rule("small", "amount == 1", action="alert"))) as ledger:
+            ledger.pay_each(shops := ledger.shops(1), 1)
+            (alert,) = ledger.once("--enforce")
+            ledger.resolve(alert, "fraud")
+            ledger.pay_each(shops)
+            ledger.once("--enforce")
+            self.assertIn("will end", ledger.resolve(alert, "fraud").stderr)
+
     def test_a_host_whose_clock_is_ahead_lifts_nothing(self):
         with Ledger(rules()) as ledger:
             ledger.pay_each(shops := ledger.shops(1))
