@@ -1,87 +1,201 @@
-//! Files that an older binary wrote are read as before: its data directory, configuration, backup and export.
+//! Files that each released version wrote are read as before: its data directory, configurations, backups, export and
+//! transparency log, and the records of its services.
 //!
 //! They lie in `tests/fixtures`, whose README says what is in them.
 
 use std::{
     fs,
-    path::{Path, PathBuf},
-    process::Command,
+    process::{Command, Output},
 };
 
-use jangbu_tests::{Cluster, Settings, Sizes};
+use jangbu_tests::{Cluster, Settings, Sizes, jangbu};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::cli::{UNHEALTHY, USAGE, WELL, exits, told};
+use crate::cli::{UNAVAILABLE, UNHEALTHY, USAGE, WELL, exits, told};
 
 const ONE: Settings = Settings { nodes_count: 1, sizes: Sizes::Small, tls: false };
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_starts_with_the_directory_and_configuration_of_an_older_binary() {
-    let old = unpacked();
-    let mut cluster = Cluster::not_started(ONE);
-    let node = cluster.node(1);
-    fs::rename(old.path().join("data"), &node.data).expect("the directory moves");
-    let config = fs::read_to_string(old.path().join("jangbud.toml")).expect("there is one");
-    let config = config
-        .replace("\"data\"", &format!("{:?}", node.data))
-        .replace("127.0.0.1:21001", &node.addresses.client)
-        .replace("127.0.0.1:21002", &node.addresses.peer)
-        .replace("127.0.0.1:21003", &node.addresses.http);
-    fs::write(&node.config, config).expect("the test's directory takes files");
-    cluster.node_mut(1).start();
-    cluster.until_serving().await;
-
-    assert_eq!(accounts(&cluster), json(&old.path().join("accounts.json")));
-    // The address that the node had is still its member's, and nobody answers there.
-    let verified = exits(UNHEALTHY, &cluster, &["verify", "-o", "json"]);
-    let now: Value = serde_json::from_slice(&verified.stdout).expect("JSON was asked for");
-    let then = json(&old.path().join("verify.json"));
-    let state = |verified: &Value| verified["replicas"]["replicas"][0]["digest"].as_str().map(str::to_owned);
-    assert!(state(&then).is_some(), "{then}");
-    assert_eq!(state(&then), state(&now), "the same books: {now}");
+    for old in Fixture::all() {
+        let cluster = old.start().await;
+        assert_includes(&accounts(&cluster), &old.json("accounts.json"));
+        // The address that the node had is still its member's, and nobody answers there.
+        let now = parse(&exits(UNHEALTHY, &cluster, &["verify", "-o", "json"]));
+        let then = old.json("verify.json");
+        let state = |verified: &Value| verified["replicas"]["replicas"][0]["digest"].as_str().map(str::to_owned);
+        assert!(state(&then).is_some(), "{then}");
+        assert_eq!(state(&then), state(&now), "the same books: {now}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_backup_of_an_older_binary_is_restored() {
-    let old = unpacked();
-    let mut cluster = Cluster::not_started(Settings { nodes_count: 0, ..ONE });
-    let node = cluster.new_node(4);
-    let place = old.path().join("backup").display().to_string();
-    let (into, addresses) = (node.data.display().to_string(), node.addresses.clone());
-    let restore = ["backup", "restore", &place, "--into", &into, "--node-id", "4", "--data-center", "dc-4"];
-    let reached = ["--peer-address", &addresses.peer, "--client-address", &addresses.client];
-    exits(WELL, &cluster, &[&restore[..], &reached].concat());
-    cluster.node_mut(4).start();
-    cluster.until_serving().await;
-    assert_eq!(accounts(&cluster), json(&old.path().join("accounts.json")));
+async fn the_backups_of_an_older_binary_are_restored() {
+    for old in Fixture::all() {
+        for place in ["backup", "backup-encrypted --key-file backup.key"] {
+            let mut cluster = Cluster::not_started(Settings { nodes_count: 0, ..ONE });
+            let addresses = cluster.new_node(4).addresses.clone();
+            let reached = format!("--peer-address {} --client-address {}", addresses.peer, addresses.client);
+            let mut restore = old.command(&format!("jangbu backup restore {place} --node-id 4 {reached}"));
+            run(WELL, restore.args(["--data-center", "dc-4", "--into"]).arg(&cluster.node(4).data));
+            cluster.node_mut(4).start();
+            cluster.until_serving().await;
+            assert_includes(&accounts(&cluster), &old.json("accounts.json"));
+        }
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_export_of_an_older_binary_is_imported() {
-    let old = unpacked();
-    let cluster = Cluster::start_with(ONE).await;
-    let export = old.path().join("export-csv");
-    let imported = told(&cluster, &["import", &export.display().to_string(), "--format", "export"]);
-    assert_eq!(imported["balances_digest"], json(&export.join("manifest.json"))["balances_digest"], "{imported}");
+    for old in Fixture::all() {
+        let cluster = Cluster::start_with(ONE).await;
+        let imported = parse(&old.ask(WELL, &cluster, "jangbu import export-csv --format export -o json"));
+        assert_eq!(imported["balances_digest"], old.json("export-csv/manifest.json")["balances_digest"], "{imported}");
 
-    let parquet = old.path().join("export-parquet").display().to_string();
-    let refused = exits(USAGE, &cluster, &["import", &parquet, "--format", "export"]);
-    assert!(String::from_utf8_lossy(&refused.stderr).contains("export again as CSV"), "{refused:?}");
+        let refused = old.ask(USAGE, &cluster, "jangbu import export-parquet --format export");
+        assert!(String::from_utf8_lossy(&refused.stderr).contains("export again as CSV"), "{refused:?}");
+    }
 }
 
-fn unpacked() -> TempDir {
-    let directory = tempfile::tempdir().expect("there is room");
-    let archive = PathBuf::from("fixtures/format-4.tar.gz");
-    let status = Command::new("tar").arg("-xzf").arg(&archive).arg("-C").arg(directory.path()).status();
-    assert!(status.expect("tar is there").success());
-    directory
+#[tokio::test(flavor = "multi_thread")]
+async fn the_configurations_of_an_older_binary_are_accepted() {
+    for old in Fixture::all() {
+        // Certificates expire, so the fixture has none.
+        run(WELL, &mut old.command("jangbu cert authority --cluster example"));
+        run(WELL, &mut old.command("jangbu cert node 1 --host node1.example.org"));
+        run(WELL, &mut old.command("jangbud --config jangbud-tls.toml --check"));
+
+        // A file that isn't understood would end with USAGE, before any connection.
+        let mut assess = old.command("jangbu migrate assess migrate-postgres.toml --endpoints 127.0.0.1:1");
+        let failed = run(UNAVAILABLE, &mut assess);
+        assert!(String::from_utf8_lossy(&failed.stderr).contains("PostgreSQL"), "{failed:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_receipt_of_an_older_binary_is_verified_offline_and_its_log_is_continued() {
+    for old in Fixture::all() {
+        let proven = run(WELL, &mut old.command("jangbu-tlog verify --policy policy 112.tlog-proof -o json"));
+        assert_includes(&parse(&proven), &old.json("receipt.json"));
+
+        let cluster = old.start().await;
+        let audit =
+            "jangbu-tlog audit tlog --policy policy --signing-key auditor.key --salt-file salt --out cosigned --full";
+        let before = old.ask(WELL, &cluster, audit).stdout;
+        old.ask(WELL, &cluster, "jangbu transfer create --id 9000 --from 1 --to 2 --amount 1 --ledger 410 --code 1");
+        let written = old.ask(WELL, &cluster, "jangbu-tlog write tlog --signing-key log.key --salt-file salt").stdout;
+        assert_ne!(written, before);
+        assert_eq!(old.ask(WELL, &cluster, audit).stdout, written);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn services_read_the_settings_and_records_of_their_older_binaries() {
+    for old in Fixture::all() {
+        let cluster = old.start().await;
+        let ask = |line: &str| old.ask(WELL, &cluster, line);
+
+        let message = ask("jangbu-publish exec --cursor-file cursor --ledger 410 --once -- cat");
+        assert_includes(&parse(&message), &old.json("message.json"));
+
+        let alert = ask("jangbu-fraud alerts --rules rules.toml --secret-file secret --all -o json");
+        assert_includes(&parse(&alert), &old.json("alerts.json"));
+
+        let audit = ask("jangbu-vouchers audit --terms terms.toml --secret-file secret");
+        assert_includes(&parse(&audit), &old.json("vouchers.json"));
+        let ids = ask("jangbu-vouchers ids --terms terms.toml --secret-file secret --wallets wallets");
+        assert_eq!(String::from_utf8_lossy(&ids.stdout), old.text("wallets.csv"));
+
+        // Its ids are hashes of text: with another hash, every row would be missing.
+        ask("jangbu reconcile migrate-csv.toml");
+    }
+}
+
+/// An unpacked archive.
+struct Fixture(TempDir);
+
+impl Fixture {
+    /// Unpacks one archive after the other, and prints its name for the report of a failure.
+    fn all() -> impl Iterator<Item = Fixture> {
+        let files = fs::read_dir("fixtures").expect("it is there").map(|entry| entry.expect("it is readable").path());
+        let archives: Vec<_> = files.filter(|path| path.to_string_lossy().ends_with(".tar.gz")).collect();
+        assert!(!archives.is_empty(), "there are no fixtures");
+        archives.into_iter().map(|archive| {
+            println!("{}", archive.display());
+            let directory = tempfile::tempdir().expect("there is room");
+            let status = Command::new("tar").arg("-xzf").arg(&archive).arg("-C").arg(directory.path()).status();
+            assert!(status.expect("tar is there").success());
+            Fixture(directory)
+        })
+    }
+
+    /// Starts a node with the data directory and the configuration, on other ports.
+    async fn start(&self) -> Cluster {
+        let mut cluster = Cluster::not_started(ONE);
+        let node = cluster.node(1);
+        let status = Command::new("mv").arg("-T").arg(self.0.path().join("data")).arg(&node.data).status();
+        assert!(status.expect("mv is there").success());
+        let config = self
+            .text("jangbud.toml")
+            .replace("\"data\"", &format!("{:?}", node.data))
+            .replace("127.0.0.1:21001", &node.addresses.client)
+            .replace("127.0.0.1:21002", &node.addresses.peer)
+            .replace("127.0.0.1:21003", &node.addresses.http);
+        fs::write(&node.config, config).expect("the test's directory takes files");
+        cluster.node_mut(1).start();
+        cluster.until_serving().await;
+        cluster
+    }
+
+    /// A shipped binary and its arguments, separated by spaces, to run in the fixture's directory.
+    fn command(&self, line: &str) -> Command {
+        let (binary, arguments) = line.split_once(' ').expect("there are arguments");
+        let mut command = Command::new(jangbu().with_file_name(binary));
+        command.args(arguments.split(' ')).current_dir(self.0.path());
+        command
+    }
+
+    fn ask(&self, expected: i32, cluster: &Cluster, line: &str) -> Output {
+        run(expected, self.command(line).envs(cluster.environment(&cluster.ids(), &[])))
+    }
+
+    fn text(&self, name: &str) -> String {
+        fs::read_to_string(self.0.path().join(name)).expect("it is there")
+    }
+
+    fn json(&self, name: &str) -> Value {
+        serde_json::from_str(&self.text(name)).expect("JSON")
+    }
+}
+
+fn run(expected: i32, command: &mut Command) -> Output {
+    let output = tokio::task::block_in_place(|| command.output()).expect("the workspace's binaries are built");
+    assert_eq!(output.status.code(), Some(expected), "{command:?}: {output:?}");
+    output
+}
+
+fn parse(output: &Output) -> Value {
+    serde_json::from_slice(&output.stdout).expect("JSON was asked for")
 }
 
 fn accounts(cluster: &Cluster) -> Value {
     told(cluster, &["account", "show", "1", "2", "3", "4", "5", "6"])
 }
 
-fn json(path: &Path) -> Value {
-    serde_json::from_slice(&fs::read(path).expect("it is there")).expect("JSON")
+/// Checks that `now` is `then`, apart from fields that were added since.
+fn assert_includes(now: &Value, then: &Value) {
+    assert!(includes(now, then), "now: {now}\nthen: {then}");
+}
+
+fn includes(now: &Value, then: &Value) -> bool {
+    match (now, then) {
+        (Value::Object(now), Value::Object(then)) => {
+            then.iter().all(|(key, then)| now.get(key).is_some_and(|now| includes(now, then)))
+        }
+        (Value::Array(now), Value::Array(then)) => {
+            now.len() == then.len() && now.iter().zip(then).all(|(now, then)| includes(now, then))
+        }
+        _ => now == then,
+    }
 }
