@@ -77,7 +77,7 @@ jangbu-vouchers serve "${options[@]}" --bank "$bank" --notice-file notice.toml \
 url=http://$(address service.log '')
 api=$url/v1 operator=http://$(address service.log 'operator: ')/v1 id=1000
 
-jangbu-vouchers paper print --terms terms.toml --secret-file vouchers.secret --key sign.key \
+jangbu-vouchers paper print --terms terms.toml --secret-file vouchers.secret --signing-key sign.key \
     --url "$url" --series DEMO --amount 10000 --count 20 >notes.csv
 for number in {1..10}; do sell 8 "$number"; done
 buy 7 100000; buy 8 50000

@@ -6,17 +6,13 @@
 # Sets BINARIES (a directory that has the named binaries), CHROMIUM and WORK. At the end the cluster in $WORK/cluster is stopped, and the
 # directory removed.
 prepare_browser_test() {
-    local binary
     need node:nodejs npm chromium fc-list:fontconfig
     [ -n "$(fc-list :lang=ko)" ] || install_packages fonts-noto-cjk # without it, Hangul is empty boxes
 
-    BINARIES=${CARGO_TARGET_DIR:-$cache/target}/release
-    for binary in "$@"; do
-        [ -x "$BINARIES/$binary" ] || fail "$binary isn't built" "cargo build --release --workspace --bins"
-    done
+    use_binaries "$@"
     CHROMIUM=$(command -v chromium)
     WORK=$(mktemp -d)
-    export BINARIES CHROMIUM WORK
+    export CHROMIUM WORK
     trap '"$BINARIES/jangbu" dev stop --dir "$WORK/cluster" >/dev/null 2>&1 || true; rm -rf "$WORK"' EXIT
     cp "$root"/tests/browser/package*.json "$WORK"
     (cd "$WORK" && npm ci --silent --no-audit --no-fund)

@@ -6,20 +6,11 @@
 
 use std::io::{self, Write as _};
 
-use clap::ValueEnum;
 use comfy_table::{ContentArrangement, Table, presets};
+pub use jangbu_shared::Output;
 use serde::Serialize;
 
 use crate::{error::Failure, text::printable};
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
-pub enum Output {
-    /// A human-readable table.
-    #[default]
-    Table,
-    /// JSON for scripts: ids, amounts and timestamps are decimal strings.
-    Json,
-}
 
 /// Writes one value as JSON, or as the text that `table` makes of it.
 pub fn show<T: Serialize>(output: Output, value: &T, table: impl FnOnce(&T) -> String) -> Result<(), Failure> {

@@ -16,10 +16,18 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use crate::Failure;
+
 /// Creates a file; fails if there is one. Durable when it returns.
 pub fn create(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
     // A link never replaces a file, as renaming would.
     write_aside(path, bytes, mode, |new| fs::hard_link(new, path))
+}
+
+/// Creates a file of one line, such as a key, at a path that the command line names.
+pub fn create_line(path: &Path, mode: u32, line: &str) -> Result<(), Failure> {
+    let written = create(path, format!("{line}\n").as_bytes(), mode);
+    written.map_err(|error| Failure::usage(format!("{} can't be created: {error}", path.display())))
 }
 
 /// Creates or replaces a file, through symbolic links. Durable when it returns. A pipe or a device is written to directly.

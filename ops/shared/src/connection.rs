@@ -26,9 +26,14 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Uses TLS with these credentials; without any, plain text.
     pub fn client(&self) -> Result<Client, Failure> {
-        client(&self.endpoints, self.timeout, &self.credentials.transport()?.unwrap_or_else(credentials::plain_text))
+        Client::connect(&self.endpoints, self.config()?).map_err(failure)
+    }
+
+    /// Uses TLS with these credentials; without any, plain text.
+    pub fn config(&self) -> Result<ClientConfig, Failure> {
+        let transport = self.credentials.transport()?.unwrap_or_else(credentials::plain_text);
+        Ok(ClientConfig { deadline: self.timeout, transport, ..ClientConfig::default() })
     }
 }
 

@@ -5,7 +5,7 @@
 //!     storage      objects in a directory or a bucket;  s3: the HTTP client of a bucket
 //!     atomic_file  files that are complete or absent
 //!     dialer       connections to other systems, by TCP and TLS 1.3
-//!     metrics      the listener for Prometheus
+//!     metrics      the listener for Prometheus;  output: table or JSON
 //!     failure      errors with advice and exit code;  text: numbers, times and flags as people write them
 //! ```
 
@@ -15,8 +15,10 @@ pub mod credentials;
 pub mod dialer;
 pub mod failure;
 pub mod metrics;
+mod output;
 mod s3;
 pub mod storage;
 pub mod text;
 
 pub use failure::Failure;
+pub use output::Output;

@@ -24,7 +24,7 @@ mod window;
 
 use std::{path::PathBuf, process::ExitCode};
 
-use clap::{Arg, Args, Parser, Subcommand, ValueEnum};
+use clap::{Arg, Args, Parser, Subcommand};
 use jangbu_client::Client;
 use jangbu_shared::{Failure, connection::Cluster, credentials::Credentials};
 use ring::hmac;
@@ -81,14 +81,6 @@ enum Command {
 
 fn unless_csv(endpoints: Arg) -> Arg {
     endpoints.required(false).required_unless_present("csv")
-}
-
-#[derive(Clone, Copy, Default, PartialEq, ValueEnum)]
-enum Output {
-    #[default]
-    Text,
-    /// One line for each alert.
-    Json,
 }
 
 /// The way to both ledgers.

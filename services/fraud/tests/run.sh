@@ -10,15 +10,9 @@ root=$(cd "$here/../../.." && pwd)
 # shellcheck source=ops/prepare.sh
 . "$root/ops/prepare.sh"
 need python3 faketime taskset:util-linux
+use_binaries jangbu jangbud jangbu-vouchers jangbu-fraud
 
-binaries=$(cd "$root" && realpath -m "${CARGO_TARGET_DIR:-$cache/target}/release")
-for binary in jangbu jangbud jangbu-vouchers jangbu-fraud; do
-    [ -x "$binaries/$binary" ] || fail "$binary isn't built" "cargo build --release --workspace --bins"
-done
-
-unset "${!JANGBU_@}" # never another cluster than this test's
-export PATH="$binaries:$PATH" PYTHONDONTWRITEBYTECODE=1
-export PYTHONPATH=$root/services/publish/tests:$root/services/vouchers/tests/acceptance
+PYTHONPATH+=:$root/services/vouchers/tests/acceptance
 cd "$here"
 [ $# -gt 0 ] || exec python3 "$root/ops/cli/tests/migrate/parallel.py"
 [ "$1" != --benchmark ] || { shift && exec python3 -m unittest benchmark "$@"; }

@@ -17,7 +17,7 @@ import time
 from datetime import datetime, timedelta, timezone
 from pathlib import Path
 
-from harness import PATIENCE_S, ROOT, World, metrics, wait_for
+from harness import PATIENCE_S, ROOT, World, metrics, run, wait_for
 
 LEDGER, ALERTS_LEDGER = 410, 411
 SHIPPED = (ROOT / "services/fraud/rules.toml").read_text()
@@ -71,11 +71,7 @@ class Commands:
         self.put(name, "".join(",".join(map(str, row)) + "\n" for row in [[header], *rows]))
 
     def fraud(self, *words, code=0, **environment):
-        command = ["jangbu-fraud", *map(str, words)]
-        options = dict(cwd=self.directory, env=os.environ | self.environment | environment, capture_output=True, text=True)
-        done = subprocess.run(command, **options, timeout=5 * PATIENCE_S)
-        assert done.returncode == code, f"{command} ended with {done.returncode}, not {code}: {done.stdout[-2000:]}{done.stderr}"
-        return done
+        return run("jangbu-fraud", *words, code=code, cwd=self.directory, env=os.environ | self.environment | environment)
 
     def backtest(self, *words):
         return json_lines(self.fraud("backtest", *words).stdout)

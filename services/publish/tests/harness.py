@@ -30,6 +30,15 @@ PORTS = itertools.count(random.randrange(10_000, 15_000))
 signal.signal(signal.SIGTERM, signal.default_int_handler)
 
 
+def run(*command, code=0, **options):
+    """Runs a command, which must end with this exit code; with `None`, with any but 0."""
+    command = [str(word) for word in command]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=5 * PATIENCE_S, **options)
+    is_expected = done.returncode != 0 if code is None else done.returncode == code
+    assert is_expected, f"{command} ended with {done.returncode}, not {code}: {done.stdout[-2000:]}{done.stderr[-4000:]}"
+    return done
+
+
 def wait_for(what, condition):
     """Polls until `condition` returns something true, and returns that."""
     deadline = time.monotonic() + PATIENCE_S
@@ -119,10 +128,7 @@ class World(contextlib.ExitStack):
 
     def jangbu(self, *words):
         """Runs a command as the cluster's administrator, and returns its JSON text."""
-        command = ["jangbu", *map(str, words), "--timeout", "60s", "-o", "json"]
-        done = subprocess.run(command, cwd=self.directory, capture_output=True, text=True, timeout=5 * PATIENCE_S)
-        assert done.returncode == 0, f"{command} ended with {done.returncode}: {done.stderr}"
-        return done.stdout
+        return run("jangbu", *words, "--timeout", "60s", "-o", "json", cwd=self.directory).stdout
 
     def spawn(self, *command, **environment):
         process = Process(self.directory, command, os.environ | dict(START="0-0", LEDGER="0") | environment)

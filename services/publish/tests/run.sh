@@ -7,16 +7,13 @@
 #   services/publish/tests/run.sh --benchmark     latency, catch-up rate, and the cost of a dead sink; for a quiet machine
 set -euo pipefail
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
-cd "$here/../../.."
+root=$(cd "$here/../../.." && pwd)
 # shellcheck source=ops/prepare.sh
-. ops/prepare.sh
+. "$root/ops/prepare.sh"
 need python3 openssl nats-server kcat
 python3 -c 'import ensurepip' 2>/dev/null || install_packages python3-venv
+use_binaries jangbu jangbud jangbu-publish
 
-binaries=$(realpath -m "${CARGO_TARGET_DIR:-$cache/target}/release")
-for binary in jangbu jangbud jangbu-publish; do
-    [ -x "$binaries/$binary" ] || fail "$binary isn't built" "cargo build --release --workspace --bins"
-done
 cd "$here"
 venv=$cache/publish-venv
 if ! cmp -s requirements.txt "$venv/requirements.txt"; then
@@ -26,8 +23,7 @@ if ! cmp -s requirements.txt "$venv/requirements.txt"; then
     cp requirements.txt "$venv"
 fi
 
-unset "${!JANGBU_@}" # never another cluster than this test's
-export PATH="$binaries:$venv/bin:$PATH:/usr/sbin" PYTHONDONTWRITEBYTECODE=1
+PATH=$venv/bin:$PATH:/usr/sbin
 case ${1:-} in
     --benchmark) exec python3 benchmark.py ;;
     --full) export PAYMENTS=100000 KILLS=20 && shift ;;

@@ -27,12 +27,13 @@ use std::{
 };
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
-use clap::{Args, Parser, Subcommand, ValueEnum};
+use clap::{Args, Parser, Subcommand};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use jangbu_client::{AccountFilter, AccountFilterFlags, AccountId, EVENTS_MAX, TransferId};
 use jangbu_proto::json::{TransferView, event_kind_name};
 use jangbu_shared::{
-    Failure,
+    Failure, Output,
+    atomic_file::create_line,
     connection::{self, Cluster},
     failure::{During as _, Kind},
     text,
@@ -141,7 +142,7 @@ enum Command {
         #[arg(long, value_name = "FILE")]
         policy: PathBuf,
         /// Output format.
-        #[arg(short, long, value_enum, default_value = "text")]
+        #[arg(short, long, value_enum, default_value_t)]
         output: Output,
         /// Files that `receipt` has written.
         #[arg(required = true)]
@@ -197,12 +198,6 @@ struct ReceiptArgs {
     source: SourceArgs,
 }
 
-#[derive(Clone, Copy, ValueEnum)]
-enum Output {
-    Text,
-    Json,
-}
-
 #[tokio::main]
 async fn main() -> ExitCode {
     run(Cli::parse().command).await.map_or_else(|failure| failure.report(), |()| ExitCode::SUCCESS)
@@ -212,11 +207,11 @@ async fn run(command: Command) -> Result<(), Failure> {
     match command {
         Command::Keygen { name, out, cosigner } => {
             let signer = Signer::new(name, if cosigner { Role::Cosigner } else { Role::Log }, secret()?);
-            files::create(&out, 0o600, &signer.private_text())?;
-            files::create(&out.with_added_extension("pub"), 0o644, &signer.verifier.to_string())?;
+            create_line(&out, 0o600, &signer.private_text())?;
+            create_line(&out.with_added_extension("pub"), 0o644, &signer.verifier.to_string())?;
             print(&signer.verifier.to_string())
         }
-        Command::Saltgen { out } => files::create(&out, 0o600, &BASE64_STANDARD.encode(secret()?)),
+        Command::Saltgen { out } => create_line(&out, 0o600, &BASE64_STANDARD.encode(secret()?)),
         Command::Write { signing_key, repeat, source } => {
             let (signer, source) = (Signer::read(&signing_key, Role::Log)?, source.open()?);
             repeat.run(async || rounds::write(&source, &signer).await).await

@@ -10,20 +10,15 @@ root=$(cd "$here/../../.." && pwd)
 # shellcheck source=ops/prepare.sh
 . "$root/ops/prepare.sh"
 need python3
-
-binaries=$(cd "$root" && realpath -m "${CARGO_TARGET_DIR:-$cache/target}/release")
-for binary in jangbu jangbud jangbu-tlog; do
-    [ -x "$binaries/$binary" ] || fail "$binary isn't built" "cargo build --release --workspace --bins"
-done
+use_binaries jangbu jangbud jangbu-tlog
 
 work=$(mktemp -d)
 clean_up() { # a test that is killed leaves its cluster running
-    find "$work" -name cluster.toml -printf '%h\0' | xargs -0 -r -n 1 "$binaries/jangbu" dev stop --dir >/dev/null 2>&1 || true
+    find "$work" -name cluster.toml -printf '%h\0' | xargs -0 -r -n 1 jangbu dev stop --dir >/dev/null 2>&1 || true
     rm -rf "$work"
 }
 trap clean_up EXIT
-unset "${!JANGBU_@}" # never another cluster than this test's
-export PATH="$binaries:$work:$PATH" TMPDIR=$work PYTHONDONTWRITEBYTECODE=1
+export PATH="$work:$PATH" TMPDIR=$work
 
 if [ "${1:-}" = --benchmark ]; then
     python3 "$here/benchmark.py"

@@ -15,8 +15,9 @@ import unittest
 from pathlib import Path
 
 import record
+from harness import PATIENCE_S, run, wait_for
 from record import sha256
-from world import AUDITOR, DEADLINE_SECONDS, ORIGIN, OTHER_LEDGER, Cluster, Log, World, run, until
+from world import AUDITOR, ORIGIN, OTHER_LEDGER, Cluster, Log, World
 
 HERE = Path(__file__).parent
 NOT_FOUND, USAGE, TAMPERED, UNAVAILABLE, DENIED = 1, 2, 3, 4, 5
@@ -240,7 +241,7 @@ class Tampering(WithCluster):
 
         self.cluster.restore(backup)
         self.assertEqual(len(self.cluster.events()), 250)
-        self.assertEqual(writer.wait(DEADLINE_SECONDS), TAMPERED)
+        self.assertEqual(writer.wait(PATIENCE_S), TAMPERED)
         self.assertEqual(self.log.checkpoint(), checkpoint)
         # The numbers of the lost events are free, then used again.
         for count in [0, 20]:
@@ -366,7 +367,7 @@ class Crashes(WithCluster):
 
         for kills in range(20):
             count = len(seen)
-            until("the log grows", lambda: len(seen) >= count + 3)
+            wait_for("the growth of the log", lambda: len(seen) >= count + 3)
             time.sleep(random.uniform(0, 0.02))  # to any point of a round
             kill(writers[kills % 2])
             writers[kills % 2] = self.log.follow("write", "1ms", subprocess.PIPE)

@@ -9,14 +9,12 @@ import shutil
 import ssl
 import subprocess
 import tempfile
-import time
 import urllib.request
 from pathlib import Path
 
+from harness import PATIENCE_S, run, wait_for
 from record import record
 
-#: For what takes a second on an idle machine.
-DEADLINE_SECONDS = 60
 LEDGER, OTHER_LEDGER = 700, 701
 ORIGIN, AUDITOR = "ledger.example/1", "auditor.example"
 #: The roles and ledgers of each client certificate.
@@ -26,25 +24,6 @@ CLIENTS = {
     "tenant": ("reader", str(LEDGER)),
     "operator": ("operator", "all"),
 }
-
-
-def run(*command, code=0, env=None, cwd=None):
-    """Runs a command, which must end with this exit code."""
-    command = [str(word) for word in command]
-    ended = subprocess.run(command, env=env, cwd=cwd, capture_output=True, text=True, timeout=5 * DEADLINE_SECONDS)
-    assert ended.returncode == code, (
-        f"exit code {ended.returncode} instead of {code}: {' '.join(command[:20])}\n{ended.stdout[-2000:]}{ended.stderr[-2000:]}"
-    )
-    return ended
-
-
-def until(what, look):
-    """Returns the first true result of `look`."""
-    deadline = time.monotonic() + DEADLINE_SECONDS
-    while not (found := look()):
-        assert time.monotonic() < deadline, f"waited in vain until {what}"
-        time.sleep(0.005)
-    return found
 
 
 class World(contextlib.ExitStack):
@@ -109,7 +88,7 @@ class Cluster:
         url, body = f"https://{self.nodes[0]['api']}/v1/{kind}?timeout=30s", json.dumps({kind: items}).encode()
         request = urllib.request.Request(url, body, {"content-type": "application/json"})
         opener = urllib.request.build_opener(urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=self.tls))
-        with opener.open(request, timeout=DEADLINE_SECONDS) as response:
+        with opener.open(request, timeout=PATIENCE_S) as response:
             results = json.load(response)
         assert results["refused_count"] == 0, results
 
@@ -130,7 +109,7 @@ class Cluster:
         self.pay(**own, pending_id=self.pay(**own, flags=["pending"]), flags=["post_pending_transfer"], amount="60", memo="part")
         self.pay(**own, pending_id=self.pay(**own, flags=["pending"], reference="A-18"), flags=["void_pending_transfer"])
         self.pay(debit_account_id="2", credit_account_id="3", pending_id=paid, flags=["refund"], amount="30")
-        until("the hold expires", lambda: '"expired"' in self.jangbu("reader", "transfer", "show", expiring))
+        wait_for("the expiry of the hold", lambda: '"expired"' in self.jangbu("reader", "transfer", "show", expiring))
 
     def events(self):
         """Without their accounts, which are most of the JSON and no part of a record."""

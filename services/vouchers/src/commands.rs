@@ -6,35 +6,36 @@ use std::{
 };
 
 use clap::{Args, Subcommand};
-use jangbu_shared::{Failure, failure::Kind};
+use jangbu_shared::{Failure, atomic_file, failure::Kind};
 use jangbu_vouchers::{
     bank::file::PayoutFile,
     chart::Chart,
     note::{NUMBER_MAX, Serial, SigningKey},
+    secret::Secret,
     service::{self, NoteState, Progress},
     terms::Day,
 };
 use serde_json::json;
 
-use crate::{Cluster, Error, Files, new_secret, parse};
+use crate::{Cluster, Error, Files, parse};
 
 #[derive(Subcommand)]
 #[command(after_help = "Examples:
   jangbu-vouchers paper new-key sign.key          # add what it prints to terms.toml: paper_keys = [\"…\"]
-  jangbu-vouchers paper print --terms terms.toml --key sign.key --url https://vouchers.example \\
+  jangbu-vouchers paper print --terms terms.toml --signing-key sign.key --url https://vouchers.example \\
     --series 2026-A --amount 10000 --count 10000 > notes.csv
   jangbu-vouchers paper cancel --terms terms.toml 2026-A-10000-0000017
   jangbu-vouchers paper expire --terms terms.toml")]
 pub(crate) enum Paper {
-    /// Writes a new signing key to a file that only its owner can read, and prints its public key.
+    /// Write a new signing key to a file that only its owner can read, and print its public key.
     NewKey {
         /// It must not exist yet. Keep it from the hosts that serve.
         file: PathBuf,
     },
-    /// Prints notes as CSV, for the printer. Needs no cluster, and records nothing: a note is worthless until it is sold.
+    /// Print notes as CSV, for the printer. Needs no cluster, and records nothing: a note is worthless until it is sold.
     /// From then on its codes are money.
     Print(Print),
-    /// Cancels stolen notes for ever. The money of a sold one goes to the budget. Exit code 7 if one was redeemed.
+    /// Cancel stolen notes for ever. The money of a sold one goes to the budget. Exit code 7 if one was redeemed.
     Cancel {
         #[command(flatten)]
         cluster: Cluster,
@@ -45,7 +46,7 @@ pub(crate) enum Paper {
         #[arg(required = true)]
         serials: Vec<Serial>,
     },
-    /// Moves the money of expired notes to the budget. No extension revives them afterwards.
+    /// Move the money of expired notes to the budget. No extension revives them afterwards.
     Expire {
         #[command(flatten)]
         cluster: Cluster,
@@ -58,7 +59,7 @@ pub(crate) struct Print {
     files: Files,
     /// The signing key's file.
     #[arg(long)]
-    key: PathBuf,
+    signing_key: PathBuf,
     /// Where merchants reach the service. A QR code opens its page /merchant.
     #[arg(long)]
     url: String,
@@ -98,7 +99,7 @@ impl Paper {
         let mut output = std::io::stdout();
         match self {
             Paper::NewKey { file } => {
-                new_secret(&file).map_err(|error| format!("{}: {error}", file.display()))?;
+                atomic_file::create_line(&file, 0o600, &Secret::generate())?;
                 writeln!(output, "{}", parse(&file, SigningKey::parse)?.public_key())?;
             }
             Paper::Print(print) => print.run()?,
@@ -135,11 +136,11 @@ impl Paper {
 
 impl Print {
     fn run(self) -> Result<(), Error> {
-        let (scheme, key) = (self.files.scheme()?, parse(&self.key, SigningKey::parse)?);
+        let (scheme, key) = (self.files.scheme()?, parse(&self.signing_key, SigningKey::parse)?);
         let (chart, url) = (Chart::new(scheme.ledger, &self.files.secret()?), self.url.trim_end_matches('/'));
         if !scheme.paper_keys.contains(&key.public_key()) {
             let advice = format!("add \"{}\" to paper_keys, on every instance", key.public_key());
-            return Err(Failure::usage("--key: the terms don't list it, so its notes would be refused")
+            return Err(Failure::usage("--signing-key: the terms don't list it, so its notes would be refused")
                 .advise(advice)
                 .into());
         }

@@ -3,23 +3,20 @@
 mod commands;
 
 use std::{
-    fs::OpenOptions,
     io::{BufWriter, Read as _, Write as _},
     net::SocketAddr,
-    os::unix::fs::OpenOptionsExt as _,
     path::{Path, PathBuf},
     process::ExitCode,
     sync::{Arc, OnceLock},
     time::Duration,
 };
 
-use clap::{Args, Parser, Subcommand};
+use clap::{Arg, Args, Parser, Subcommand};
 use futures_util::future::try_join_all;
 use jangbu_client::{Client, ClientConfig, ClientError, EVENTS_MAX, QueryFilter, Text, system_clock, system_entropy};
 use jangbu_proto::json::parse_number;
 use jangbu_shared::{
     atomic_file, connection,
-    credentials::{Credentials, plain_text},
     failure::{self, EXIT_CODES, Kind},
 };
 use jangbu_vouchers::{
@@ -66,12 +63,12 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Writes a new secret to a file that only its owner can read: the service's secret, or the token of a gateway.
+    /// Write a new secret to a file that only its owner can read: the service's secret, or the token of a gateway.
     NewSecret {
         /// It must not exist yet.
         file: PathBuf,
     },
-    /// Records the secret's check value, opens the accounts of the service and of merchants, and pays the budgets in. May be repeated.
+    /// Record the secret's check value, open the accounts of the service and of merchants, and pay the budgets in. May be repeated.
     Setup {
         #[command(flatten)]
         cluster: Cluster,
@@ -80,19 +77,20 @@ enum Command {
         #[arg(long)]
         merchants: Option<PathBuf>,
     },
-    /// Serves the HTTP API and the web pages. Any number of instances may run.
+    /// Serve the HTTP API and the web pages. Any number of instances may run.
+    #[command(mut_arg("timeout", payment_deadline))]
     Serve {
         #[command(flatten)]
         cluster: Cluster,
         #[command(flatten)]
         options: ServeOptions,
     },
-    /// Prints, cancels and expires paper notes.
+    /// Print, cancel and expire paper notes.
     #[command(subcommand)]
     Paper(commands::Paper),
-    /// Pays the merchants what is due, and prints the file for the bank; or books the bank's answer.
+    /// Pay the merchants what is due, and print the file for the bank; or book the bank's answer.
     Settle(commands::Settle),
-    /// Converts the lots of another operator to accounts.csv and transfers.csv for `jangbu import`, and counts those that aren't
+    /// Convert the lots of another operator to accounts.csv and transfers.csv for `jangbu import`, and count those that aren't
     /// refundable. Changes nothing in the ledger.
     PrepareImport {
         #[command(flatten)]
@@ -104,7 +102,7 @@ enum Command {
         #[arg(long)]
         out: PathBuf,
     },
-    /// Prints the ledger's ids of wallets or merchants as CSV, for imports and freezes.
+    /// Print the ledger's ids of wallets or merchants as CSV, for imports and freezes.
     Ids {
         #[command(flatten)]
         cluster: Cluster,
@@ -115,7 +113,7 @@ enum Command {
         #[arg(long)]
         merchants: Option<PathBuf>,
     },
-    /// Checks the rules over the whole ledger. Exit code 3 if one is violated.
+    /// Check the rules over the whole ledger. Exit code 3 if one is violated.
     Audit {
         #[command(flatten)]
         cluster: Cluster,
@@ -123,11 +121,15 @@ enum Command {
         #[arg(long)]
         bank: Option<String>,
     },
-    /// Simulates the bank. Its state is in memory only.
+    /// Simulate the bank. Its state is in memory only.
     Bank {
         #[arg(long, default_value = "127.0.0.1:7500")]
         listen: String,
     },
+}
+
+fn payment_deadline(timeout: Arg) -> Arg {
+    timeout.default_value("1s").help("Deadline of a call; inquiries have 2s. Under overload it bounds payment latency")
 }
 
 #[derive(Args)]
@@ -170,16 +172,10 @@ struct ServeOptions {
 }
 
 #[derive(Args)]
+#[group(skip)] // clap names a group after its struct, and `nodes` has the same name
 struct Cluster {
-    /// Client addresses of the nodes, host:port, separated by commas; the first is preferred.
-    #[arg(long, required = true, value_delimiter = ',', env = "JANGBU_ENDPOINTS")]
-    endpoints: Vec<String>,
     #[command(flatten)]
-    credentials: Credentials,
-    /// The deadline of each call to the ledger, in milliseconds; inquiries have two seconds. Under overload it bounds
-    /// payment latency. Default: 1,000 to serve, else 10,000.
-    #[arg(long)]
-    timeout_ms: Option<u64>,
+    nodes: connection::Cluster,
     /// Disables client-side batching of calls to the ledger. For experiments.
     #[arg(long)]
     no_batching: bool,
@@ -188,6 +184,7 @@ struct Cluster {
 }
 
 #[derive(Args)]
+#[command(next_help_heading = None::<&str>)]
 struct Files {
     /// The terms of the scheme (TOML).
     #[arg(long)]
@@ -199,14 +196,8 @@ struct Files {
 
 impl Cluster {
     fn connect(&self) -> Result<Client, Error> {
-        let deadline = Duration::from_millis(self.timeout_ms.unwrap_or(10_000));
-        let config = ClientConfig {
-            deadline,
-            batching: !self.no_batching,
-            transport: self.credentials.transport()?.unwrap_or_else(plain_text),
-            ..ClientConfig::default()
-        };
-        Ok(Client::connect(&self.endpoints, config)?)
+        let config = ClientConfig { batching: !self.no_batching, ..self.nodes.config()? };
+        Ok(Client::connect(&self.nodes.endpoints, config)?)
     }
 
     fn vouchers(&self, bank: &str) -> Result<Vouchers<Client, HttpBank>, Error> {
@@ -259,7 +250,7 @@ fn explain(error: Error) -> failure::Failure {
 
 async fn run(command: Command) -> Result<ExitCode, Error> {
     match command {
-        Command::NewSecret { file } => new_secret(&file).map_err(|error| format!("{}: {error}", file.display()))?,
+        Command::NewSecret { file } => atomic_file::create_line(&file, 0o600, &Secret::generate())?,
         Command::Setup { cluster, merchants } => {
             let merchants = merchants.map_or(Ok(Vec::new()), |path| lines(&path, merchant))?;
             let vouchers = cluster.vouchers("")?;
@@ -278,14 +269,7 @@ async fn run(command: Command) -> Result<ExitCode, Error> {
     Ok(ExitCode::SUCCESS)
 }
 
-fn new_secret(path: &Path) -> std::io::Result<()> {
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
-    writeln!(file, "{}", Secret::generate())?;
-    file.sync_all()
-}
-
-async fn serve(mut cluster: Cluster, options: ServeOptions) -> Result<(), Error> {
-    cluster.timeout_ms.get_or_insert(1_000);
+async fn serve(cluster: Cluster, options: ServeOptions) -> Result<(), Error> {
     let listeners = options.listeners(&cluster.files.secret()?).await?;
     let vouchers = cluster.vouchers(&options.bank)?;
     let (status, secret_checked) = (Status::default(), OnceLock::new());
@@ -313,6 +297,7 @@ async fn serve(mut cluster: Cluster, options: ServeOptions) -> Result<(), Error>
 impl ServeOptions {
     /// Returns the address of each listener, and who may call it.
     async fn listeners(&self, service_secret: &Secret) -> Result<Vec<(SocketAddr, Access)>, Error> {
+        let usage = |message: &str| Err(Error::from(failure::Failure::usage(message)));
         let public = (Some(&self.listen), &self.gateway_token_file, false);
         let operator = (self.operator_listen.as_ref(), &self.operator_token_file, true);
         let (mut listeners, mut secrets) = (Vec::new(), vec![service_secret.clone()]);
@@ -321,16 +306,12 @@ impl ServeOptions {
             let (address, token) =
                 (resolve(address).await?, token_file.as_deref().map(|path| parse(path, Secret::parse)).transpose()?);
             match &token {
-                None if !self.dev => return Err("--operator-listen needs --operator-token-file".into()),
+                None if !self.dev => return usage("--operator-listen needs --operator-token-file"),
                 None if !address.ip().is_loopback() => {
-                    return Err(
-                        format!("--dev lets any caller choose its actor, and {address} isn't on loopback").into()
-                    );
+                    return usage(&format!("--dev lets any caller choose its actor, and {address} isn't on loopback"));
                 }
                 None => {}
-                Some(token) if secrets.contains(token) => {
-                    return Err("the secret and the tokens must all differ".into());
-                }
+                Some(token) if secrets.contains(token) => return usage("the secret and the tokens must all differ"),
                 Some(token) => secrets.push(token.clone()),
             }
             listeners.push((address, Access { is_for_operator, token, hosts: self.host.clone() }));

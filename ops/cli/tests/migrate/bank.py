@@ -20,7 +20,7 @@ import tempfile
 import threading
 from pathlib import Path
 
-from harness import PATIENCE_S, Process, World, free_port, wait_for
+from harness import PATIENCE_S, Process, World, free_port, run, wait_for
 
 LEDGER = 410
 PASSWORD = os.urandom(16).hex()
@@ -35,15 +35,6 @@ BACK = dict(
     account="INSERT INTO wallets (id) VALUES ($1::key)",
 )
 NUMBERS = itertools.count(1)
-
-
-def run(*command, code=0, **options):
-    """Runs a command, which must end with this exit code; with `None`, with any but 0."""
-    command = [str(word) for word in command]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=5 * PATIENCE_S, **options)
-    is_expected = done.returncode != 0 if code is None else done.returncode == code
-    assert is_expected, f"{command} ended with {done.returncode}, not {code}: {done.stdout[-2000:]}{done.stderr[-2000:]}"
-    return done
 
 
 class Postgres:

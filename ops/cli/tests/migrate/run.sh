@@ -11,14 +11,9 @@ root=$(cd "$here/../../../.." && pwd)
 . "$root/ops/prepare.sh"
 need python3 openssl setpriv:util-linux
 install_postgresql
+use_binaries jangbu jangbud
 
-binaries=$(cd "$root" && realpath -m "${CARGO_TARGET_DIR:-$cache/target}/release")
-for binary in jangbu jangbud; do
-    [ -x "$binaries/$binary" ] || fail "$binary isn't built" "cargo build --release --workspace --bins"
-done
-
-unset "${!JANGBU_@}" "${!PG@}" # never another cluster or database than this test's
-export PATH="$binaries:$PATH" PYTHONPATH=$root/services/publish/tests PYTHONDONTWRITEBYTECODE=1
+unset "${!PG@}" # never another database than this test's
 cd "$here"
 if [ "${1:-}" = --benchmark ]; then
     need /usr/bin/time:time

@@ -10,14 +10,9 @@ root=$(cd "$here/../../../.." && pwd)
 # shellcheck source=ops/prepare.sh
 . "$root/ops/prepare.sh"
 need python3 curl faketime
+use_binaries jangbu jangbud jangbu-vouchers
 
-binaries=$(cd "$root" && realpath -m "${CARGO_TARGET_DIR:-$cache/target}/release")
-for binary in jangbu jangbud jangbu-vouchers; do
-    [ -x "$binaries/$binary" ] || fail "$binary isn't built" "cargo build --release --workspace --bins"
-done
-
-unset "${!JANGBU_@}" BENCHMARK # never another cluster than this test's
-export PATH="$binaries:$PATH" PYTHONPATH=$root/services/publish/tests PYTHONDONTWRITEBYTECODE=1
+unset BENCHMARK
 cd "$here"
 [ $# -gt 0 ] || exec python3 "$root/ops/cli/tests/migrate/parallel.py"
 [ "$1" != --benchmark ] || { export BENCHMARK=1 && shift; }

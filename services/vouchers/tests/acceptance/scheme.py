@@ -12,7 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime
 from unittest import mock
 
-from harness import PATIENCE_S, ROOT, World, wait_for
+from harness import PATIENCE_S, ROOT, World, run, wait_for
 
 #: An instance's limit of concurrent purchases.
 CALLERS = 16
@@ -83,10 +83,7 @@ class Scheme(World):
         return [*cluster, "--token-file", f"{role}.token", "--terms", "terms.toml", "--secret-file", secret]
 
     def run(self, *words, code=0):
-        command = ["jangbu-vouchers", *map(str, words)]
-        done = subprocess.run(command, cwd=self.directory, capture_output=True, text=True, timeout=5 * PATIENCE_S)
-        assert done.returncode == code, f"{command} ended with {done.returncode}, not {code}: {done.stdout[-2000:]}{done.stderr}"
-        return done
+        return run("jangbu-vouchers", *words, code=code, cwd=self.directory)
 
     def vouchers(self, *words, code=0, **credentials):
         return self.run(*words, *self.options(**credentials), code=code)
@@ -169,7 +166,7 @@ class Scheme(World):
         self.succeed(f"person:{wallet}", "PUT /v1/purchases/1", wallet=str(wallet), amount=str(amount))
 
     def print_notes(self, count, amount):
-        files = ["--terms", "terms.toml", "--secret-file", "secret", "--key", "sign.key", "--url", "https://vouchers.example"]
+        files = ["--terms", "terms.toml", "--secret-file", "secret", "--signing-key", "sign.key", "--url", "https://vouchers.example"]
         printed = self.run("paper", "print", *files, "--series", "A", "--amount", amount, "--count", count)
         return list(csv.DictReader(printed.stdout.splitlines()))
 

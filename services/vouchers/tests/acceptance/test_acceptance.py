@@ -309,8 +309,8 @@ class Commands(unittest.TestCase):
                     self.assertRegex(run(*words, code=code, **credentials).stderr, cause)
 
             def refused_print(cause, **changes):
-                options = dict(terms="terms.toml", key="sign.key", url="https://a.example", series="A", amount=1, count=2) | changes
-                words = [f"--{name}={value}" for name, value in options.items()]
+                options = dict(terms="terms.toml", signing_key="sign.key", url="https://a.example", series="A", amount=1, count=2) | changes
+                words = [f"--{name.replace('_', '-')}={value}" for name, value in options.items()]
                 refused(2, cause, "paper", "print", "--secret-file", "secret", *words, run=scheme.run)
 
             def refused_answer(code, cause, text):
@@ -318,9 +318,9 @@ class Commands(unittest.TestCase):
                 refused(code, cause, "settle", "--result", "bad.csv")
 
             scheme.run("paper", "new-key", "other.key")
-            refused(1, "sign.key: File exists", "paper", "new-key", "sign.key", run=scheme.run)
-            refused_print("paper_keys", key="other.key")
-            refused_print("missing.key can't be read", key="missing.key")
+            refused(2, "sign.key can't be created: File exists", "paper", "new-key", "sign.key", run=scheme.run)
+            refused_print("paper_keys", signing_key="other.key")
+            refused_print("missing.key can't be read", signing_key="missing.key")
             refused_print("--url", url="https://a.example/shop")
             refused_print("a series is", series="a")
             refused_print("amount above 0", amount=0)
@@ -362,7 +362,7 @@ class Commands(unittest.TestCase):
             scheme.audit()
 
             scheme.jangbu("dev", "stop")
-            refused(4, "nothing was done", "settle", "--timeout-ms", 300)
+            refused(4, "nothing was done", "settle", "--timeout", "300ms")
 
     def test_a_serial_that_was_never_sold_is_cancelled_only_on_request(self):
         with Scheme(nodes=1) as scheme:

@@ -13,7 +13,7 @@ let next = 1;
 
 /** Prints notes of 10,000 won, and sells them. */
 async function sell(count) {
-  const options = ["--terms", file("terms.toml"), "--secret-file", file("secret"), "--key", file("sign.key"), "--url", `http://${service.address}`];
+  const options = ["--terms", file("terms.toml"), "--secret-file", file("secret"), "--signing-key", file("sign.key"), "--url", `http://${service.address}`];
   const csv = succeed(["paper", "print", ...options, "--series", "2026-A", "--amount", "10000", "--first", `${next}`, "--count", `${count}`]);
   const notes = csv.trim().split("\n").slice(1).map((row) => row.split(",")).map(([serial, , short, url]) => ({ serial, short, url, code: url.split("#")[1] }));
   await expect(201, "operator", `PUT /v1/paper-sales/${next}`, { wallet: `${next}`, serials: notes.map(({ serial }) => serial) });

@@ -174,7 +174,7 @@ test("every command refuses another secret", { timeout: 2 * DEADLINE_MS }, () =>
     assert.deepEqual([status, stdout], [7, ""], words[0]);
     assert.match(stderr, /another secret/);
   }
-  assert.equal(vouchers(["new-secret", file("secret")]).status, 1, "no secret is overwritten");
+  assert.equal(vouchers(["new-secret", file("secret")]).status, 2, "no secret is overwritten");
   assert.equal(statSync(file("secret")).mode & 0o777, 0o600);
 });
 

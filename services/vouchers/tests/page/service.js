@@ -66,7 +66,7 @@ export async function start(...words) {
 
 export const serve = (listen) =>
   start(
-    "serve", ...ledger("writer"), "--bank", bank.address, "--host", "vouchers.example", "--timeout-ms", "3000", "--notice-file", file("notice.toml"),
+    "serve", ...ledger("writer"), "--bank", bank.address, "--host", "vouchers.example", "--timeout", "3s", "--notice-file", file("notice.toml"),
     "--listen", listen, "--gateway-token-file", file("gateway"), "--operator-listen", "127.0.0.1:0", "--operator-token-file", file("operator"),
   );
 

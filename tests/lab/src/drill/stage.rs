@@ -259,7 +259,7 @@ impl Stage<'_> {
 
     /// Prints notes, and sells them to the first of the wallets from 1 to `buyers_count`. Returns their codes: signed and short in turn.
     pub async fn sell_notes(&self, count: u64, buyers_count: u64) -> Result<Vec<String>, Failure> {
-        let files = [("terms", TERMS), ("secret-file", SECRET), ("key", SIGNING_KEY)];
+        let files = [("terms", TERMS), ("secret-file", SECRET), ("signing-key", SIGNING_KEY)];
         let mut options = Vec::from(files.map(|(option, name)| format!("--{option}={}", self.path(name))));
         options.extend([format!("--amount={NOTE_AMOUNT}"), format!("--count={count}")]);
         let csv = self.prepare(&["paper", "print", "--series=DRILL", "--url=http://localhost"], &options).await?;
