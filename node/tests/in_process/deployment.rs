@@ -166,6 +166,4 @@ fn the_image_starts_the_node_with_its_ports_and_its_directory() {
         [config.listen.client, config.listen.peer, http].map(|address| address.split(':').nth(1).unwrap().to_owned());
     assert!(image.contains(&format!("EXPOSE {}", ports.join(" "))));
     assert!(image.contains(&format!("VOLUME {}", config.data_dir.display())));
-    let rust = format!("rust:{}-", env!("CARGO_PKG_RUST_VERSION"));
-    assert!(image.contains(&rust), "built with {rust}");
 }

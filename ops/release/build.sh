@@ -1,0 +1,136 @@
+#!/usr/bin/env bash
+# Writes the artifacts of a release to OUT, a new or empty directory. Runs on Debian, and publishes nothing.
+#
+#   ops/release/build.sh OUT                  builds the programs, and packages them
+#   ops/release/build.sh --binaries DIR OUT   packages the programs in DIR, which must be built from these sources
+#
+# docs/operating/install.md lists the artifacts; check.sh tests them.
+set -euo pipefail
+usage() { sed -n '2,/^set /s/^# \?//p' "$0"; exit "$1"; }
+[ "${1:-}" != --help ] || usage 0
+binaries=
+if [ $# -eq 3 ] && [ "$1" = --binaries ]; then binaries=$(realpath -e "$2"); shift 2; fi
+[[ $# -eq 1 && $1 != -* ]] || usage 2 >&2
+out=$(realpath -m "$1")
+cd "$(dirname "$(realpath "$0")")/../.."
+# shellcheck source=ops/prepare.sh
+. ops/prepare.sh
+umask 022
+mkdir -p "$out"
+[ -z "$(ls -A "$out")" ] || fail "$out isn't empty" "name a new directory"
+prepare_build
+need git help2man dpkg-shlibdeps:dpkg-dev python3 npm javac:default-jdk-headless
+python3 -c 'import ensurepip' 2>/dev/null || install_packages python3-venv
+
+programs=(jangbu jangbud jangbu-{publish,tlog,fraud,vouchers})
+version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+# The layout of a prefix such as /usr/local. The archive, the Debian package and the image are all made from it.
+tree=$work/jangbu-$version-linux-$(uname -m)
+documents=$tree/share/doc/jangbu
+
+expect_version() { # FILE TEXT
+    grep -qxF "$2" "$1" || fail "$1 doesn't have the version of Cargo.toml, $version" "change it to: $2"
+}
+
+# Copies the files that git doesn't ignore, with their paths.
+copy_sources() { # DIRECTORY PATTERN…
+    local file
+    git ls-files --cached --others --exclude-standard "${@:2}" | while read -r file; do
+        [ ! -e "$file" ] || cp --parents "$file" "$1"
+    done
+}
+
+# Runs without our environment: --help shows the values of variables, which may be secret. Each example keeps its own line.
+manual_page() { # PROGRAM
+    env -i PATH="$tree/bin:$PATH" COLUMNS=1000 help2man --no-info --locale C.UTF-8 \
+        --name "$(COLUMNS=1000 "$tree/bin/$1" -h | sed -n 1p)" "$1" |
+        sed '/^\.SH EXAMPLES/,/^\.S[HS] /s/^[^.].*/&\n.br/'
+}
+
+stage() {
+    local program
+    mkdir -p "$documents" "$tree"/{bin,lib/systemd/system} \
+        "$tree"/share/{man/man1,bash-completion/completions,zsh/site-functions,fish/vendor_completions.d}
+    for program in "${programs[@]}"; do
+        # The symbols stay, for backtraces and profiles.
+        strip --strip-debug -o "$tree/bin/$program" "$binaries/$program"
+        [ "$("$tree/bin/$program" --version)" = "$program $version" ] || fail "$binaries/$program isn't version $version"
+        manual_page "$program" | gzip -9n >"$tree/share/man/man1/$program.1.gz"
+    done
+    "$tree/bin/jangbu" completion bash >"$tree/share/bash-completion/completions/jangbu"
+    "$tree/bin/jangbu" completion zsh >"$tree/share/zsh/site-functions/_jangbu"
+    "$tree/bin/jangbu" completion fish >"$tree/share/fish/vendor_completions.d/jangbu.fish"
+    cp ops/deploy/systemd/*.service "$tree/lib/systemd/system/"
+    # In the repository's layout, so that links between documents, and the paths in their commands, stay valid.
+    copy_sources "$documents" LICENSE '*.md' '*.proto' docs ops/deploy 'clients/*/examples/*' \
+        node/src/api/http/openapi.json node/jangbud.example.toml services/fraud/rules.toml services/vouchers/terms.toml
+    ops/release/licenses.py "${programs[@]}" >"$out/THIRD-PARTY-LICENSES.txt"
+    cp "$out/THIRD-PARTY-LICENSES.txt" "$documents/"
+}
+
+write_deb() {
+    local package=$work/debian/jangbu depends
+    mkdir -p "$package/DEBIAN"
+    cp -r "$tree" "$package/usr"
+    sed -i 's,/usr/local/,/usr/,g' "$package"/usr/lib/systemd/system/*
+    mv "$package"/usr/share/zsh/{site-functions,vendor-completions}
+    cat LICENSE "$out/THIRD-PARTY-LICENSES.txt" >"$package/usr/share/doc/jangbu/copyright"
+    install ops/release/debian/{postinst,prerm,postrm} "$package/DEBIAN/"
+    (cd "$package" && find usr -type f -exec md5sum {} + >DEBIAN/md5sums)
+    touch "$work/debian/control" # dpkg-shlibdeps requires the file
+    depends=$(cd "$work" && dpkg-shlibdeps -O "$package"/usr/bin/*)
+    cat >"$package/DEBIAN/control" <<END
+Package: jangbu
+Version: $version
+Architecture: $(dpkg --print-architecture)
+Maintainer: $(git log -1 --format='%an <%ae>')
+Installed-Size: $(du -sk "$package/usr" | cut -f1)
+Depends: ${depends#shlibs:Depends=}, passwd
+Recommends: ca-certificates
+Section: database
+Priority: optional
+Description: high-availability ledger, replicated with Raft
+ The node, the operator's command, and the services for change events,
+ the transparency log, fraud detection and vouchers. Installing starts
+ no service, and purging deletes no data or keys.
+END
+    dpkg-deb --root-owner-group --build "$package" "$out"
+}
+
+write_libraries() {
+    local copy=$work/clients
+    copy_sources "$work" clients/{python,typescript}
+    install -D -m 644 -t "$work/jar/META-INF" LICENSE
+    cp LICENSE "$copy/python/"
+    cp LICENSE "$copy/typescript/"
+
+    python3 -m venv "$work/venv"
+    "$work/venv/bin/pip" install --quiet --disable-pip-version-check --constraint clients/requirements.txt setuptools
+    "$work/venv/bin/pip" wheel --quiet --no-index --no-build-isolation --wheel-dir "$out" "$copy/python"
+
+    npm pack --silent --pack-destination "$out" "$copy/typescript"
+
+    find clients/java/src/main -name '*.java' -exec javac -encoding UTF-8 --release 17 -d "$work/jar" {} +
+    install -D -m 644 -t "$work/jar/META-INF/maven/io.jangbu/jangbu" clients/java/pom.xml
+    jar --create --file "$out/jangbu-$version.jar" -C "$work/jar" .
+}
+
+expect_version clients/python/pyproject.toml "version = \"$version\""
+expect_version clients/typescript/package.json "  \"version\": \"$version\","
+expect_version clients/java/pom.xml "  <version>$version</version>"
+if [ -z "$binaries" ]; then
+    say "building"
+    build "${programs[@]/#/--bin=}"
+    binaries=$CARGO_TARGET_DIR/release
+fi
+say "archive"
+stage
+tar --sort=name --owner=0 --group=0 -czf "$out/${tree##*/}.tar.gz" -C "$work" "${tree##*/}"
+say "Debian package"
+write_deb
+say "client libraries"
+write_libraries
+(cd "$out" && sha256sum -- * | tee "$work/SHA256SUMS")
+mv "$work/SHA256SUMS" "$out/"

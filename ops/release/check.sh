@@ -1,0 +1,95 @@
+#!/usr/bin/env bash
+# Installs each artifact of build.sh into a clean Debian root, and makes a payment with it. Needs root, on Debian.
+#
+#   ops/release/check.sh OUT
+#
+# Also checks that purging the package keeps data and keys, and builds and runs the container image. The roots are of this
+# machine's Debian release and from its mirror; ~/.cache/jangbu/roots keeps them for the next run.
+set -euo pipefail
+usage() { sed -n '2,/^set /s/^# \?//p' "$0"; exit "$1"; }
+[ "${1:-}" != --help ] || usage 0
+[ $# -eq 1 ] || usage 2 >&2
+out=$(realpath -e "$1")
+here=$(dirname "$(realpath "$0")")
+# shellcheck source=ops/prepare.sh
+. "$here/../prepare.sh"
+[ "$(id -u)" -eq 0 ] || fail "this needs root" "run it with sudo"
+need debootstrap buildah ip:iproute2 javac:default-jdk-headless
+roots=$cache/roots
+work=$(mktemp -d)
+trap 'rm -rf --one-file-system "$work"' EXIT
+
+# `base` is a minimal Debian; `runtimes` also has Python, Node.js and Java.
+create_roots() {
+    local suite mirror
+    suite=$(sed -n 's/^VERSION_CODENAME=//p' /etc/os-release)
+    # shellcheck disable=SC2016 # apt's variable
+    mirror=$(apt-get indextargets --no-release-info --format '$(REPO_URI)' "Release: $suite" | sed -n 1p)
+    [ -n "$mirror" ] || fail "apt has no mirror of $suite" "run this on Debian"
+    say "creating the roots of $suite"
+    rm -rf --one-file-system "$roots.new"
+    mkdir -p "$roots.new"
+    debootstrap --variant=minbase "$suite" "$roots.new/base" "$mirror"
+    cp -a "$roots.new/base" "$roots.new/runtimes"
+    # shellcheck disable=SC2016 # for the inner shell
+    DEBIAN_FRONTEND=noninteractive unshare --mount --pid --fork --root "$roots.new/runtimes" --mount-proc sh -ec '
+        apt-get update -q
+        apt-get install -q -y --no-install-recommends -o Dpkg::Options::=--force-unsafe-io python3-venv npm default-jre-headless
+        apt-get clean'
+    rm -r "$roots.new"/base/var/cache/apt/archives/*.deb
+    mv "$roots.new" "$roots"
+}
+
+# Runs a command with only a loopback network. Its mounts and all its processes end with it.
+isolated() {
+    timeout -s KILL 600 unshare --mount --net --pid --mount-proc --kill-child sh -ec 'ip link set lo up; exec "$@"' - "$@"
+}
+
+# Runs one check of in-root.sh in a copy of a root.
+check() { # ROOT CHECK
+    say "$2"
+    cp -a "$roots/$1" "$work/root"
+    cp -r "$work/check" "$work/root/"
+    isolated unshare --mount --root "$work/root" --mount-proc env -i HOME=/root PATH=/usr/local/bin:/usr/bin:/usr/sbin \
+        bash /check/in-root.sh "$2"
+    rm -rf --one-file-system "$work/root"
+}
+
+check_image() {
+    say "image"
+    local buildah=(buildah --root "$work/storage" --runroot "$work/run" --storage-driver vfs) tree
+    export BUILDAH_ISOLATION=chroot
+    tree=$(echo "$work"/jangbu-*/)
+    "${buildah[@]}" from --name base scratch
+    "${buildah[@]}" add --quiet base "$roots/base" /
+    "${buildah[@]}" commit --quiet --rm base localhost/base
+    "${buildah[@]}" build --quiet --pull-never --build-arg BASE=localhost/base --tag localhost/jangbu \
+        --file "$tree/share/doc/jangbu/ops/deploy/container/Containerfile" "$tree"
+    "${buildah[@]}" from --pull-never --name node localhost/jangbu
+    # `buildah run` ignores the image's entry point and command, so they are passed on.
+    # shellcheck disable=SC2046 # a word for each argument
+    isolated "${buildah[@]}" run --volume "$work/check:/check:ro" --volume "$work/check/node.toml:/etc/jangbu/node.toml:ro" node \
+        bash /check/in-root.sh image $("${buildah[@]}" inspect --type image \
+        --format '{{range .OCIv1.Config.Entrypoint}}{{.}} {{end}}{{range .OCIv1.Config.Cmd}}{{.}} {{end}}' localhost/jangbu)
+}
+
+[ -d "$roots" ] || create_roots
+(cd "$out" && sha256sum --check SHA256SUMS)
+
+cp -r "$out" "$work/check"
+cp "$here/in-root.sh" "$work/check/"
+cat >"$work/check/node.toml" <<END
+node_id = 1
+data_dir = "/var/lib/jangbu"
+listen = { client = "127.0.0.1:7400", peer = "127.0.0.1:7401" }
+tls = { mode = "off" }
+END
+tar -xf "$out"/jangbu-*.tar.gz -C "$work"
+javac -cp "$(echo "$out"/jangbu-*.jar)" -d "$work/check" "$work"/jangbu-*/share/doc/jangbu/clients/java/examples/Pay.java
+chmod -R a+rX "$work/check"
+
+check base archive
+check base package
+check runtimes libraries
+check_image
+say "each artifact has made a payment"
