@@ -27,4 +27,10 @@ for ((i = 0; i < $#; i++)); do
 done
 
 say "the story"
-exec "$CARGO_TARGET_DIR/release/jangbu" demo "${arguments[@]}"
+"$CARGO_TARGET_DIR/release/jangbu" demo "${arguments[@]}"
+
+say "what to try next"
+cat >&2 <<'END'
+  1. ops/install.sh    installs jangbu and the other programs in ~/.local/bin
+  2. docs/start.md     the tutorial: your own cluster, and payments from Python that survive a killed leader
+END
