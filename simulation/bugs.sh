@@ -28,11 +28,15 @@ cat >>ledger/src/lib.rs <<'RUST'
 extern crate std;
 /// Whether the bug of this name is on.
 pub fn planted(bug: &str) -> bool {
-    static ON: std::sync::LazyLock<std::string::String> =
-        std::sync::LazyLock::new(|| std::env::var("JANGBU_BUG").unwrap_or_default());
+    static ON: std::sync::LazyLock<std::string::String> = std::sync::LazyLock::new(|| {
+        let name = std::env::var("JANGBU_BUG").unwrap_or_default();
+        assert!(name.is_empty() || BUGS.split(' ').any(|it| it == name.as_str()), "JANGBU_BUG={name} is none of: {BUGS}");
+        name
+    });
     *ON == bug
 }
 RUST
+echo "const BUGS: &str = \"$(basename -s .patch simulation/bugs/*.patch | xargs)\";" >>ledger/src/lib.rs
 echo 'pub use jangbu_ledger::planted;' >>proto/src/lib.rs # for the crates that don't know the ledger
 # A name of its own: both builds leave their binary in the same directory.
 sed -i 's/^name = "jangbu-sim"$/name = "jangbu-sim-bugs"/' simulation/Cargo.toml

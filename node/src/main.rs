@@ -20,6 +20,7 @@ use jangbu_node::{
     environment::{LinesLost, Term},
     process_stats::{memory_limit_bytes, raise_max_fds},
     systemd::ServiceManager,
+    tls::TlsIdentity,
     traces::Exporter,
 };
 use jangbu_raft_store::{
@@ -72,7 +73,7 @@ struct Arguments {
     /// Overrides one setting; may be given several times.
     #[arg(long, value_name = "KEY=VALUE", value_parser = setting)]
     set: Vec<(String, String)>,
-    /// Checks the configuration, prints its errors, and exits.
+    /// Checks the configuration and its TLS files, but not data_dir, prints the errors, and exits.
     #[arg(long)]
     check: bool,
 }
@@ -97,6 +98,10 @@ fn main() -> ExitCode {
         }
     };
     if arguments.check {
+        if let Err(error) = TlsIdentity::open(&config) {
+            eprintln!("jangbud: {}: {error}", arguments.config.display());
+            return ExitCode::from(2);
+        }
         println!("{}: this configuration is valid", arguments.config.display());
         return ExitCode::SUCCESS;
     }

@@ -222,6 +222,9 @@ async fn a_backup_under_load_restores_to_its_end_an_index_or_a_time() {
         let told = json(&restore(&place, &into, &["--time", &time]));
         assert_eq!(told["digest"], hex(&moment.digest), "as of log time {time}: {told}");
     }
+    let into = bank.place.with_file_name("end").display().to_string();
+    let (next, _) = code(WELL, &restore(&place, &into, &[]));
+    assert!(next.contains("chown -R") && next.contains("verify --deep --endpoints 127.0.0.1:2"), "{next}");
     let (_, refused) = code(CONFLICT, &restore(&place, "/nowhere/x", &["--index", "999999999"]));
     assert!(refused.contains("ends at entry"), "{refused}");
 

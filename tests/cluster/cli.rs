@@ -152,6 +152,17 @@ async fn a_misspelt_setting_is_refused_by_name_before_a_node_starts() {
     assert!(!cluster.node(1).data.exists(), "checking makes nothing");
 }
 
+#[tokio::test]
+async fn checking_a_configuration_reads_its_certificates() {
+    let cluster = Cluster::not_started(Settings { nodes_count: 1, tls: true, ..Settings::default() });
+    let mut check = Command::new(jangbud());
+    check.arg("--config").arg(&cluster.node(1).config).arg("--check");
+    assert_eq!(check.output().expect("it starts").status.code(), Some(WELL));
+    let refused = check.args(["--set", "tls.peer.certificate=mistyped.crt"]).output().expect("it starts");
+    assert_eq!(refused.status.code(), Some(USAGE));
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("mistyped.crt"), "{refused:?}");
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_low_file_descriptor_limit_is_reported_at_startup() {
     let cluster = Cluster::not_started(Settings { nodes_count: 1, ..Settings::default() });

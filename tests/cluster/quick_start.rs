@@ -185,7 +185,9 @@ async fn a_dev_cluster_accepts_a_token_alone_and_refuses_a_client_without_creden
     }
     well(&["backup", "run", "backup"]);
     assert!(!said(&well(&["backup", "verify", "backup"])).contains("not compared"));
-    assert!(said(&well(&["backup", "verify", "backup", "--endpoints", ""])).contains("not compared"));
+    let alone = said(&well(&["backup", "verify", "backup", "--endpoints", ""]));
+    assert!(alone.contains("not compared"), "{alone}");
+    assert!(alone.lines().any(|line| line.contains("not archived") && line.ends_with("unknown")), "{alone}");
     let refused = jangbu(&[&stranger[..], &ask].concat());
     assert_eq!(refused.status.code(), Some(DENIED), "{}", complaint(&refused));
     assert!(complaint(&refused).contains("--token-file"), "{}", complaint(&refused));

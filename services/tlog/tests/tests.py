@@ -409,6 +409,7 @@ class Documents(unittest.TestCase):
             output = run("bash", "-euo", "pipefail", "-c", script, cwd=directory).stdout
         proven = [json.loads(line)["transfer"] for line in output.splitlines() if '"tree_size"' in line]
         self.assertEqual([(transfer["id"], transfer["amount"]) for transfer in proven], [("77", "50000"), ("78", "12000")])
+        self.assertIn("exit code 3", output.splitlines())
 
 
 if __name__ == "__main__":

@@ -126,18 +126,18 @@ impl Arguments {
         let moment = Moment::of(self.index, self.time);
         let node = NodeInfo {
             peer_address: self.peer_address,
-            client_address: self.client_address,
+            client_address: self.client_address.clone(),
             data_center: self.data_center,
             ..NodeInfo::default()
         };
         interruption::progress(format!("restored so far: {}", work_directory(&self.into)?.display()));
         let repository = self.place.existing().await?;
         let restored = restore(&repository, moment, &self.into, self.node_id, node).await?;
-        output::show(global.output, &restored, text_of)
+        output::show(global.output, &restored, |restored| text_of(restored, &self.client_address))
     }
 }
 
-fn text_of(restored: &Restored) -> String {
+fn text_of(restored: &Restored, client_address: &str) -> String {
     let pairs = output::pairs([
         ("directory", restored.directory.display().to_string()),
         ("cluster", format!("{} (new)", restored.cluster_id)),
@@ -147,9 +147,10 @@ fn text_of(restored: &Restored) -> String {
         ("took", format!("{:.1} s", restored.seconds)),
     ]);
     format!(
-        "{pairs}\n\nNext: node_id = {} and data_dir = \"{}\" in its configuration\n(and tls.client_certificates = \"optional\" if clients use tokens); start jangbud, then\n  jangbu verify --deep\n  jangbu token list                     tokens that were revoked after that entry are valid again: revoke them\n  jangbu member add PEER --promote      for each further node, with a new id above {} and an empty directory\nCertificates, a new backup, publishers and the transparency log: docs/operating/recovery.md",
+        "{pairs}\n\nNext: node_id = {} and data_dir = \"{}\" in its configuration\n(and tls.client_certificates = \"optional\" if clients use tokens). Give the directory to the node's user:\n  chown -R jangbu:jangbu {}\nStart jangbud, then\n  jangbu verify --deep --endpoints {client_address}\n  jangbu token list                     tokens that were revoked after that entry are valid again: revoke them\n  jangbu member add PEER --promote      for each further node, with a new id above {} and an empty directory\nCertificates, a new backup, publishers and the transparency log: docs/operating/recovery.md",
         restored.node_id,
         restored.directory.display(),
+        output::shell_word(restored.directory.display()),
         restored.node_id
     )
 }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!     look up    the accounts and transfers that exist already are compared, and left out
-//!     order      the source's; by date if the dates are far from that order, unless more rows are refused then
+//!     order      the source's; by date if the dates are far from that order, unless that refuses more rows, or could change a result
 //!     rehearse   a row that lacks money or its pending transfer is held back, and tried again when that comes
 //!     date       each record gets its date, or the next free nanosecond
 //! ```
@@ -91,12 +91,17 @@ pub struct Plan {
     pub problems: Vec<Problem>,
     pub controls: Controls,
     longest_chain: usize,
+    /// Whether a new row's effect depends on the rows before it, without being refused in another place.
+    depends_on_order: bool,
     /// The timestamp before the first record. `None`: the cluster gives the timestamps.
     pub dated_after: Option<u64>,
     rehearsal: Rehearsal,
     /// What the refused rows would have posted.
     refused: HashMap<AccountId, Sums>,
 }
+
+const DEPENDS_ON_ORDER: TransferFlags =
+    TransferFlags::CONTROL.with(TransferFlags::BALANCING_DEBIT).with(TransferFlags::BALANCING_CREDIT);
 
 /// Rows that are linked; most are one row.
 type Chain = Range<usize>;
@@ -133,7 +138,7 @@ impl Plan {
             latest = latest.max(date);
             latest - date > DATES_SLACK
         });
-        let is_sorted = may_sort && is_far_from_order;
+        let is_sorted = may_sort && is_far_from_order && !plan.depends_on_order;
         if is_sorted {
             chains.sort_by_key(|chain| extract.date(chain.start));
         }
@@ -203,6 +208,7 @@ impl Plan {
                     }
                     None => {
                         self.controls.note(&row.transfer);
+                        self.depends_on_order |= row.transfer.flags.intersects(DEPENDS_ON_ORDER);
                         originals.extend(Some(row.transfer.pending_id).filter(|id| *id != TransferId::ZERO));
                         absent.push(row);
                     }
@@ -519,6 +525,8 @@ mod tests {
         assert_eq!(near.dates_moved(&extract), 1);
         let (extract, far) = plan(&["1,1,2,5,,@09:00", "2,1,2,5,,@00:00"]).await;
         assert_eq!((&far.transfers[..], far.dates_moved(&extract)), (&[1, 0][..], 0));
+        let (_, sweep) = plan(&["1,1,2,5,,@09:00", "2,2,3,9,balancing_debit,@00:00"]).await;
+        assert_eq!(sweep.transfers, [0, 1], "by date it would move nothing");
         // By date, the last row would take the money that the second needs.
         let (_, valid) = plan(&["1,1,2,5,,@00:00", "2,2,3,5,,@09:00", "3,3,2,5,,@09:01", "4,2,1,5,,@01:00"]).await;
         assert_eq!((refused(&valid), &valid.transfers[..]), (vec![], &[0, 1, 2, 3][..]));
