@@ -91,8 +91,8 @@ pub struct Plan {
     pub problems: Vec<Problem>,
     pub controls: Controls,
     longest_chain: usize,
-    /// Whether a new row's effect depends on the rows before it, without being refused in another place.
-    depends_on_order: bool,
+    /// The flags of all new rows. A balancing row or a limit has another effect in another place, without being refused.
+    flags: TransferFlags,
     /// The timestamp before the first record. `None`: the cluster gives the timestamps.
     pub dated_after: Option<u64>,
     rehearsal: Rehearsal,
@@ -100,8 +100,7 @@ pub struct Plan {
     refused: HashMap<AccountId, Sums>,
 }
 
-const DEPENDS_ON_ORDER: TransferFlags =
-    TransferFlags::CONTROL.with(TransferFlags::BALANCING_DEBIT).with(TransferFlags::BALANCING_CREDIT);
+const BALANCING: TransferFlags = TransferFlags::BALANCING_DEBIT.with(TransferFlags::BALANCING_CREDIT);
 
 /// Rows that are linked; most are one row.
 type Chain = Range<usize>;
@@ -138,7 +137,7 @@ impl Plan {
             latest = latest.max(date);
             latest - date > DATES_SLACK
         });
-        let is_sorted = may_sort && is_far_from_order && !plan.depends_on_order;
+        let is_sorted = may_sort && is_far_from_order && !plan.flags.intersects(BALANCING.with(TransferFlags::CONTROL));
         if is_sorted {
             chains.sort_by_key(|chain| extract.date(chain.start));
         }
@@ -208,7 +207,7 @@ impl Plan {
                     }
                     None => {
                         self.controls.note(&row.transfer);
-                        self.depends_on_order |= row.transfer.flags.intersects(DEPENDS_ON_ORDER);
+                        self.flags = self.flags.with(row.transfer.flags);
                         originals.extend(Some(row.transfer.pending_id).filter(|id| *id != TransferId::ZERO));
                         absent.push(row);
                     }
@@ -314,9 +313,9 @@ impl Plan {
             _ if status.name().starts_with("credit_account") => (None, Some(credit)),
             _ => (None, None),
         };
-        // A limit that is held back would replace a later one.
+        // A limit that is held back would replace a later one, and any row could change what a balancing one moves.
         let has_control = transfers.iter().any(|it| it.flags.intersects(TransferFlags::CONTROL));
-        if need.is_some() && !is_final && !has_control {
+        if need.is_some() && !is_final && !has_control && !self.flags.intersects(BALANCING) {
             return Ok(need);
         }
         let account = account.map(|id| format!(" (account {})", compare::account_key(extract, id)));
@@ -527,6 +526,8 @@ mod tests {
         assert_eq!((&far.transfers[..], far.dates_moved(&extract)), (&[1, 0][..], 0));
         let (_, sweep) = plan(&["1,1,2,5,,@09:00", "2,2,3,9,balancing_debit,@00:00"]).await;
         assert_eq!(sweep.transfers, [0, 1], "by date it would move nothing");
+        let (_, overtaken) = plan(&["1,2,3,5,,", "2,3,1,9,balancing_debit,", "3,1,2,5,,"]).await;
+        assert_eq!(refused(&overtaken), [("1", "exceeds_credits (account 2)")], "the sweep would miss its money");
         // By date, the last row would take the money that the second needs.
         let (_, valid) = plan(&["1,1,2,5,,@00:00", "2,2,3,5,,@09:00", "3,3,2,5,,@09:01", "4,2,1,5,,@01:00"]).await;
         assert_eq!((refused(&valid), &valid.transfers[..]), (vec![], &[0, 1, 2, 3][..]));
