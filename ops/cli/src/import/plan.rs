@@ -91,16 +91,12 @@ pub struct Plan {
     pub problems: Vec<Problem>,
     pub controls: Controls,
     longest_chain: usize,
-    /// The flags of all new rows. A balancing row or a limit has another effect in another place, without being refused.
-    flags: TransferFlags,
     /// The timestamp before the first record. `None`: the cluster gives the timestamps.
     pub dated_after: Option<u64>,
     rehearsal: Rehearsal,
     /// What the refused rows would have posted.
     refused: HashMap<AccountId, Sums>,
 }
-
-const BALANCING: TransferFlags = TransferFlags::BALANCING_DEBIT.with(TransferFlags::BALANCING_CREDIT);
 
 /// Rows that are linked; most are one row.
 type Chain = Range<usize>;
@@ -137,7 +133,8 @@ impl Plan {
             latest = latest.max(date);
             latest - date > DATES_SLACK
         });
-        let is_sorted = may_sort && is_far_from_order && !plan.flags.intersects(BALANCING.with(TransferFlags::CONTROL));
+        // Of two limits the later one stays.
+        let is_sorted = may_sort && is_far_from_order && plan.controls.is_empty();
         if is_sorted {
             chains.sort_by_key(|chain| extract.date(chain.start));
         }
@@ -207,7 +204,6 @@ impl Plan {
                     }
                     None => {
                         self.controls.note(&row.transfer);
-                        self.flags = self.flags.with(row.transfer.flags);
                         originals.extend(Some(row.transfer.pending_id).filter(|id| *id != TransferId::ZERO));
                         absent.push(row);
                     }
@@ -313,9 +309,9 @@ impl Plan {
             _ if status.name().starts_with("credit_account") => (None, Some(credit)),
             _ => (None, None),
         };
-        // A limit that is held back would replace a later one, and any row could change what a balancing one moves.
+        // A limit that is held back would replace a later one.
         let has_control = transfers.iter().any(|it| it.flags.intersects(TransferFlags::CONTROL));
-        if need.is_some() && !is_final && !has_control && !self.flags.intersects(BALANCING) {
+        if need.is_some() && !is_final && !has_control {
             return Ok(need);
         }
         let account = account.map(|id| format!(" (account {})", compare::account_key(extract, id)));
@@ -524,10 +520,8 @@ mod tests {
         assert_eq!(near.dates_moved(&extract), 1);
         let (extract, far) = plan(&["1,1,2,5,,@09:00", "2,1,2,5,,@00:00"]).await;
         assert_eq!((&far.transfers[..], far.dates_moved(&extract)), (&[1, 0][..], 0));
-        let (_, sweep) = plan(&["1,1,2,5,,@09:00", "2,2,3,9,balancing_debit,@00:00"]).await;
-        assert_eq!(sweep.transfers, [0, 1], "by date it would move nothing");
-        let (_, overtaken) = plan(&["1,2,3,5,,", "2,3,1,9,balancing_debit,", "3,1,2,5,,"]).await;
-        assert_eq!(refused(&overtaken), [("1", "exceeds_credits (account 2)")], "the sweep would miss its money");
+        let (_, frozen) = plan(&["1,1,2,5,,@09:00", "2,3,1,0,freezing,@00:00"]).await;
+        assert_eq!(frozen.transfers, [0, 1], "a control transfer keeps its place");
         // By date, the last row would take the money that the second needs.
         let (_, valid) = plan(&["1,1,2,5,,@00:00", "2,2,3,5,,@09:00", "3,3,2,5,,@09:01", "4,2,1,5,,@01:00"]).await;
         assert_eq!((refused(&valid), &valid.transfers[..]), (vec![], &[0, 1, 2, 3][..]));

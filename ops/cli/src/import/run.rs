@@ -182,9 +182,13 @@ impl Controls {
         }
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.0.flags == TransferFlags::NONE
+    }
+
     /// Fails if the credential may not send them, so that an import doesn't stop halfway. Blocks on a quorum.
     pub async fn check_role(&self, client: &Client, patience: Duration) -> Result<(), Failure> {
-        if self.0.flags == TransferFlags::NONE {
+        if self.is_empty() {
             return Ok(());
         }
         match retry(patience, || client.create_transfers(std::slice::from_ref(&self.0))).await {

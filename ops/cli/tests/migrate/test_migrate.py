@@ -1190,6 +1190,11 @@ class Back(Case):
         refused = bank.command("jangbu", "import", "--format", "csv", "--accounts", "a.csv", "t.csv", "--dry-run", code=7)
         self.assertIn("exceeds_credits", refused.stdout + refused.stderr)
 
+    def test_a_balancing_row_is_refused(self):
+        bank = self.bank()
+        bank.configure(transfers=TRANSFERS.replace("FROM payments", ", 'balancing_debit' AS flags FROM payments"))
+        self.assertIn("can't be balancing", bank.copy(code=2).stderr)
+
     def test_uuids_go_there_and_back(self):
         wallets = [uuid.uuid4() for _ in range(3)]
         self.assertEqual(self.there_and_back("uuid", wallets)[1], [wallet.int for wallet in wallets])

@@ -69,6 +69,10 @@ impl Row<'_> {
         if flags.contains(TransferFlags::LINKED) && self.table.origin == Origin::Query {
             return Err("flags: leave `linked` out: the next row can be of another transaction".into());
         }
+        // What it moves would depend on when it arrives, and on which holds have expired by then.
+        if flags.intersects(TransferFlags::BALANCING_DEBIT.with(TransferFlags::BALANCING_CREDIT)) {
+            return Err("flags: a row can't be balancing: leave the flag out, and write the amount that moved".into());
+        }
         if flags.contains(TransferFlags::SETTING_LIMIT) && self.text(Field::UserData128).is_empty() {
             return Err("user_data_128: `setting_limit` needs the new limit here, in the ledger's unit".into());
         }
