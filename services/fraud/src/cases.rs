@@ -1,4 +1,4 @@
-//! The cases: alerts, the orders to freeze, verdicts, and how each freeze ended. They are transfers of nothing in a ledger of their own.
+//! The cases: alerts, the orders to freeze, verdicts, and how each freeze ended. They are transfers of 0 in a ledger of their own.
 //!
 //! | code | its id is derived from | `user_data_128` | other fields |
 //! |---|---|---|---|
@@ -6,11 +6,11 @@
 //! | `ORDER` | the hour, and a number below the hour's budget; or the alert, with the slot 0 | the same | that slot; the duration in seconds |
 //! | `FRAUD`, `CLEAR` | the alert | the same | the reviewer's note as the memo |
 //! | `END` | the alert and the outcome | the same | the outcome as the memo |
-//! | `GUARD` | chance | 0 | |
+//! | `GUARD` | nothing: it is random | 0 | |
 //!
 //! Invariants
 //! * The ledger takes an id once. So any number of instances raise an alert once, keep to one budget, and accept one verdict.
-//! * An order is created in one chain with its alert, or never; but for one that has come while a freeze was being lifted.
+//! * An order is created in one chain with its alert. Only `order_uncovered` adds one later, outside the budget.
 //! * Ids are HMACs under a secret, as all ledgers of a cluster share them: no other client can take one. The `reference` is an HMAC
 //!   of the record, as a restore frees ids that others have seen.
 //! * No record's id is burnt: each chain begins with a guard, which is refused first if a writer has closed an account.
@@ -75,7 +75,7 @@ pub(crate) struct Case {
 }
 
 pub(crate) struct Cases {
-    pub(crate) client: Client,
+    client: Client,
     key: hmac::Key,
     ledger: u32,
     watched: u32,
@@ -282,8 +282,8 @@ impl Cases {
         Ok(())
     }
 
-    /// Orders a freeze for each alert that found its account frozen, and came too late for whoever lifted that freeze. It continues
-    /// that one, so it takes nothing of the budget.
+    /// Orders a freeze for an alert without one that came just before a lift, or up to a minute after it: it may have found the account
+    /// frozen, and come too late to stop the lift. That continues the lifted freeze, so it takes nothing of the budget.
     pub(crate) async fn order_uncovered(&mut self) -> Result<(), Failure> {
         while let Some(account) = self.changed.first().copied() {
             if let Some((id, freeze_ns)) = self.uncovered(account) {

@@ -145,7 +145,7 @@ fn show(case: &Case, output: Output) -> Result<(), Failure> {
     let freeze = match (case.until, &case.end) {
         (Some(_), Some(end)) => end.replace('_', " "),
         (Some(until), None) => format!("until {}", text::timestamp_text(until / SECOND_NS * SECOND_NS)),
-        (None, _) if alert.action == Action::Freeze => "asked for; it holds an earlier alert's, if that stands".into(),
+        (None, _) if alert.action == Action::Freeze => "asked for, but not ordered by this alert".into(),
         (None, _) => "none by this alert".into(),
     };
     let reasons: Vec<String> = alert.reasons.iter().map(|(name, value)| format!("{name} = {value}")).collect();

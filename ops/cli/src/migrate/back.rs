@@ -122,7 +122,7 @@ impl Arguments {
         let (_, mut differences) = source::compare(&migration, target, Duration::ZERO).await?;
         let with_holds = back.compare_holds(&mut differences).await?;
         accepted.require_all(differences).map_err(|failure| failure.advise(REPAIR))?;
-        let sequences = fence::advance_sequences(&back.writer, &migration.fence).await?;
+        let sequences = fence::setval_statements(&back.writer, &migration.fence).await?;
         back.drop_fence().await?;
         if !sequences.is_empty() {
             output::note(format!(

@@ -97,7 +97,7 @@ pub async fn standing(source: &Connection<'_>, fence: &[String]) -> Result<Optio
 }
 
 /// Returns the statements that move each sequence of these tables past its column's values. Runs none.
-pub async fn advance_sequences(source: &Connection<'_>, fence: &[String]) -> Result<Vec<String>, Failure> {
+pub async fn setval_statements(source: &Connection<'_>, fence: &[String]) -> Result<Vec<String>, Failure> {
     let query =
         "SELECT quote_ident(attname::text), name, sequence FROM (SELECT $1::text::regclass::text AS name) AS fenced
             JOIN pg_attribute ON attrelid = name::regclass::oid, pg_get_serial_sequence(name, attname::text) AS sequence

@@ -291,7 +291,7 @@ impl<'a> Comparison<'a> {
                 let row = self.extract.row(index)?;
                 (self.seen[index], self.unseen_count) = (true, self.unseen_count - 1);
                 let fields = compare::transfers(self.extract, &row.transfer, found);
-                // A balancing row leaves its amount to the ledger.
+                // A row that agrees counts as the ledger has booked it.
                 self.post(if fields.is_empty() { found } else { &row.transfer }, |sums| &mut sums.rows);
                 let different =
                     || Difference { key: row.key.clone(), line: row.line, ..of_transfer("different", found) };
