@@ -28,7 +28,7 @@ use tokio::time::Instant;
 use tonic::{Code, Response, Status};
 
 use crate::{
-    ClientError, IdGenerator, SessionToken,
+    ClientError, IdGenerator, Page, SessionToken,
     attempts::{Kind, TimeLimit},
     endpoints::{Endpoint, Endpoints},
     environment::{Clock, Entropy, system_clock, system_entropy},
@@ -124,15 +124,6 @@ pub struct Created<S> {
 pub struct Read<T> {
     pub at: ReadAt,
     pub value: T,
-}
-
-/// The accounts, transfers or balances that match a filter, up to its limit.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Page<T> {
-    pub items: Vec<T>,
-    /// Zero: the scan was complete, or reached the filter's limit. Otherwise the node stopped it early: everything up to this
-    /// timestamp (down to it, when reversed) is here; continue from the next one.
-    pub scanned_to: u64,
 }
 
 /// Whether a transfer exists.

@@ -11,6 +11,7 @@
 //! |---|---|
 //! | [`Client`] | the operations of the ledger; tries another node if one fails, and batches concurrent calls |
 //! | [`PackedStream`] | many requests in flight, for high throughput |
+//! | [`Page`] | a part of a query's results, and the filter of the next part |
 //! | [`Follower`] | the change events, page by page, as they happen |
 //! | [`IdGenerator`], [`id`] | time-ordered ids |
 //!
@@ -36,13 +37,14 @@ mod error;
 #[cfg(test)]
 mod fake;
 mod id_generator;
+mod page;
 mod response_time;
 mod retry;
 mod session;
 
 pub use client::{
-    Client, ClientConfig, Created, Follower, PackedReply, PackedStream, Page, PendingReply, Read, Resolution,
-    StreamConfig, has_gaps,
+    Client, ClientConfig, Created, Follower, PackedReply, PackedStream, PendingReply, Read, Resolution, StreamConfig,
+    has_gaps,
 };
 pub use environment::{Clock, Entropy, system_clock, system_entropy};
 pub use error::ClientError;
@@ -62,4 +64,5 @@ pub use jangbu_proto::{
 pub use jangbu_transport::{
     CertificateFiles, ClientAuth, Http2Settings, TcpTransport, TlsCredentials, TlsFiles, TlsTransport, Transport,
 };
+pub use page::{Page, Timestamped};
 pub use session::SessionToken;

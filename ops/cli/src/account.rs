@@ -1,7 +1,7 @@
 //! `jangbu account`: creates, shows and lists accounts and their history; freezes them, and sets their limits.
 
 use clap::{Args, Subcommand};
-use jangbu_client::Client;
+use jangbu_client::{Client, Page};
 use jangbu_ledger::{
     Account, AccountFilter, AccountFilterFlags, AccountFlags, AccountId, Balances, CreateAccountStatus, EVENTS_MAX,
     QueryFilter, QueryFilterFlags, Transfer, TransferFlags, TransferId,
@@ -257,9 +257,9 @@ impl Command {
                 let page = async |min, max, limit| {
                     let accounts =
                         client.query_accounts(&args.filter(min, max, limit)).await.map_err(connection::failure)?;
-                    Ok((accounts.value, 0))
+                    Ok(Page { items: accounts.value, scanned_to: 0 })
                 };
-                let accounts = args.window.collect(|account: &Account| account.timestamp, page).await?;
+                let accounts = args.window.collect(page).await?;
                 accounts.show(global.output, |_: &[AccountView]| accounts_text(&accounts.items))
             }
             Command::Freeze(args) => create_control(args, TransferFlags::FREEZING, 0, global).await,
@@ -299,13 +299,9 @@ async fn last_freeze(client: &Client, account_id: AccountId) -> Result<Option<Tr
         if let Some(freeze) = page.items.iter().find(|control| control.flags.contains(TransferFlags::FREEZING)) {
             return Ok(Some(TransferView::from(freeze)));
         }
-        let oldest = page.items.last().map_or(0, |control| control.timestamp);
-        let reached = if page.scanned_to != 0 { page.scanned_to } else { oldest };
-        if reached <= 1 {
-            return Ok(None);
-        }
+        let Some(older) = page.next_account_filter(&filter) else { return Ok(None) };
         // The first pages are small, as the node scans the account's history until a page is full.
-        (filter.timestamp_max, filter.limit) = (reached - 1, (2 * filter.limit).min(EVENTS_MAX as u32));
+        filter = AccountFilter { limit: (2 * filter.limit).min(EVENTS_MAX as u32), ..older };
     }
 }
 
@@ -413,10 +409,9 @@ async fn transfers(args: HistoryArgs, global: &Global) -> Result<(), Failure> {
     let client = args.consistency.client(global)?;
     let page = async |min, max, limit| {
         let filter = account_filter(&args, min, max, limit);
-        let page = client.get_account_transfers(&filter).await.map_err(connection::failure)?.value;
-        Ok((page.items, page.scanned_to))
+        Ok(client.get_account_transfers(&filter).await.map_err(connection::failure)?.value)
     };
-    let transfers = args.window.collect(|transfer: &Transfer| transfer.timestamp, page).await?;
+    let transfers = args.window.collect(page).await?;
     transfers.show(global.output, transfers_text)
 }
 
@@ -424,10 +419,9 @@ async fn balances(args: HistoryArgs, global: &Global) -> Result<(), Failure> {
     let client = args.consistency.client(global)?;
     let page = async |min, max, limit| {
         let filter = account_filter(&args, min, max, limit);
-        let page = client.get_account_statement(&filter).await.map_err(connection::failure)?.value;
-        Ok((page.items, page.scanned_to))
+        Ok(client.get_account_statement(&filter).await.map_err(connection::failure)?.value)
     };
-    let statement = args.window.collect(|line: &(Transfer, Balances)| line.0.timestamp, page).await?;
+    let statement = args.window.collect(page).await?;
     statement.show(global.output, |lines: &[StatementLine]| {
         statement_text(lines.iter().map(|line| (&line.transfer, line.balance_after.clone())))
     })

@@ -3,8 +3,10 @@
 use std::time::Duration;
 
 use clap::Args;
-use jangbu_client::{Client, Consistency};
-use jangbu_ledger::{Account, AccountFlags, AccountId, Amount, EVENTS_MAX, Text, TransferId};
+use jangbu_client::{Client, Consistency, Page, Timestamped};
+use jangbu_ledger::{
+    Account, AccountFlags, AccountId, Amount, EVENTS_MAX, QueryFilter, QueryFilterFlags, Text, TransferId,
+};
 use jangbu_proto::json::{TransferView, difference};
 use serde::Serialize;
 
@@ -120,45 +122,31 @@ impl<T> Found<T> {
 }
 
 impl Window {
-    /// Reads pages until `limit` or the end. `page` gets (from, to, limit), and returns items and how far it has scanned (0: to the
-    /// end).
-    pub async fn collect<T, P>(&self, timestamp: impl Fn(&T) -> u64, page: P) -> Result<Found<T>, Failure>
+    /// Reads pages until `limit` or the end. `read_page` gets (from, to, limit).
+    pub async fn collect<T: Timestamped, P>(&self, mut read_page: P) -> Result<Found<T>, Failure>
     where
-        P: AsyncFnMut(u64, u64, u32) -> Result<(Vec<T>, u64), Failure>,
+        P: AsyncFnMut(u64, u64, u32) -> Result<Page<T>, Failure>,
     {
-        // One more shows whether the list ends at the limit.
-        let mut items = self.read(self.limit.saturating_add(1), &timestamp, page).await?;
+        let flags = if self.reversed { QueryFilterFlags::REVERSED } else { QueryFilterFlags::NONE };
+        let mut range =
+            QueryFilter { timestamp_min: self.since, timestamp_max: self.until, flags, ..QueryFilter::default() };
+        let mut items: Vec<T> = Vec::new();
+        // One more than the limit shows whether the list ends there.
+        while items.len() as u64 <= self.limit {
+            range.limit = (self.limit - items.len() as u64).saturating_add(1).min(EVENTS_MAX as u64) as u32;
+            let page = read_page(range.timestamp_min, range.timestamp_max, range.limit).await?;
+            let rest = page.next_query_filter(&range);
+            items.extend(page.items);
+            let Some(rest) = rest else { break };
+            range = rest;
+        }
         let is_more = items.len() as u64 > self.limit;
         items.truncate(usize::try_from(self.limit).unwrap_or(usize::MAX));
         let next = items.last().filter(|_| is_more).map(|last| match self.reversed {
-            false => format!("--since {}", timestamp(last) + 1),
-            true => format!("--until {}", timestamp(last) - 1),
+            false => format!("--since {}", last.timestamp() + 1),
+            true => format!("--until {}", last.timestamp() - 1),
         });
         Ok(Found { items, next })
-    }
-
-    async fn read<T, P>(&self, limit: u64, timestamp: impl Fn(&T) -> u64, mut page: P) -> Result<Vec<T>, Failure>
-    where
-        P: AsyncFnMut(u64, u64, u32) -> Result<(Vec<T>, u64), Failure>,
-    {
-        let (mut since, mut until) = (self.since, self.until);
-        let mut items: Vec<T> = Vec::new();
-        loop {
-            let wanted = (limit - items.len() as u64).min(EVENTS_MAX as u64);
-            let (more, scanned_to) = page(since, until, wanted as u32).await?;
-            let is_full = more.len() as u64 == wanted;
-            let reached = if scanned_to != 0 { scanned_to } else { more.last().map_or(0, &timestamp) };
-            items.extend(more);
-            if items.len() as u64 >= limit || (scanned_to == 0 && !is_full) {
-                return Ok(items);
-            }
-            match self.reversed {
-                false if reached == until => return Ok(items),
-                false => since = reached + 1,
-                true if reached <= since.max(1) => return Ok(items),
-                true => until = reached - 1,
-            }
-        }
     }
 }
 
@@ -275,6 +263,15 @@ mod tests {
         Window { since: 0, until: 0, limit, reversed }
     }
 
+    fn page_of(timestamps: Vec<u64>, scanned_to: u64) -> Page<Account> {
+        let items = timestamps.into_iter().map(|timestamp| Account { timestamp, ..Account::default() });
+        Page { items: items.collect(), scanned_to }
+    }
+
+    fn timestamps(found: &Found<Account>) -> Vec<u64> {
+        found.items.iter().map(|account| account.timestamp).collect()
+    }
+
     /// Items 1 to 10 are there; a page gives at most three, and stops early after looking at five.
     async fn pages(window: Window) -> (Vec<u64>, Option<String>) {
         let page = async |since: u64, until: u64, limit: u32| {
@@ -286,10 +283,10 @@ mod tests {
             let seen: Vec<u64> = all.iter().copied().take(5).collect();
             let scanned_to = if all.len() > 5 { *seen.last().unwrap() } else { 0 };
             let even: Vec<u64> = seen.into_iter().filter(|item| item % 2 == 0).take(limit as usize).collect();
-            Ok((even, scanned_to))
+            Ok(page_of(even, scanned_to))
         };
-        let found = window.collect(|item| *item, page).await.unwrap();
-        (found.items, found.next)
+        let found = window.collect(page).await.unwrap();
+        (timestamps(&found), found.next)
     }
 
     #[tokio::test]
@@ -304,10 +301,10 @@ mod tests {
         for (reversed, scanned_to) in [(false, 7), (true, 3)] {
             let page = async |since: u64, until: u64, _: u32| {
                 assert!(since <= until, "a node refuses the range {since} to {until}");
-                Ok((vec![5], scanned_to))
+                Ok(page_of(vec![5], scanned_to))
             };
             let window = Window { since: 3, until: 7, ..window(100, reversed) };
-            assert_eq!(window.collect(|item: &u64| *item, page).await.unwrap().items, [5]);
+            assert_eq!(timestamps(&window.collect(page).await.unwrap()), [5]);
         }
     }
 

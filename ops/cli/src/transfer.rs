@@ -231,10 +231,9 @@ impl Command {
                 let client = args.consistency.client(global)?;
                 let page = async |min, max, limit| {
                     let filter = args.filter(min, max, limit);
-                    let page = client.query_transfers(&filter).await.map_err(connection::failure)?.value;
-                    Ok((page.items, page.scanned_to))
+                    Ok(client.query_transfers(&filter).await.map_err(connection::failure)?.value)
                 };
-                let transfers = args.window.collect(|transfer: &Transfer| transfer.timestamp, page).await?;
+                let transfers = args.window.collect(page).await?;
                 transfers.show(global.output, transfers_text)?;
                 // A post or void doesn't inherit its hold's reference, so the list may lack it.
                 let has_hold = transfers.items.iter().any(|transfer| transfer.flags.contains(TransferFlags::PENDING));

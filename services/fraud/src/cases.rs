@@ -417,15 +417,12 @@ pub(crate) async fn each_transfer(
     timestamp_min: u64,
     mut visit: impl FnMut(Transfer),
 ) -> Result<(), Failure> {
-    let mut filter =
-        AccountFilter { account_id, flags, timestamp_min, limit: EVENTS_MAX as u32, ..AccountFilter::default() };
-    loop {
+    let mut next =
+        Some(AccountFilter { account_id, flags, timestamp_min, limit: EVENTS_MAX as u32, ..AccountFilter::default() });
+    while let Some(filter) = next {
         let page = client.get_account_transfers(&filter).await.map_err(connection::failure)?.value;
-        let has_ended = page.scanned_to == 0 && page.items.len() < EVENTS_MAX;
-        filter.timestamp_min = page.items.last().map_or(0, |last| last.timestamp).max(page.scanned_to) + 1;
+        next = page.next_account_filter(&filter);
         page.items.into_iter().for_each(&mut visit);
-        if has_ended {
-            return Ok(());
-        }
     }
+    Ok(())
 }

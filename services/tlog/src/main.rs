@@ -281,7 +281,7 @@ impl ReceiptArgs {
         if found.value.is_empty() {
             return Err(Failure::general(format!("there is no account {account_id}")));
         }
-        let mut filter = AccountFilter {
+        let first = AccountFilter {
             account_id,
             timestamp_min: self.since.unwrap_or(0),
             // Up to now, or a busy account would never end. 0 would be no bound.
@@ -290,18 +290,16 @@ impl ReceiptArgs {
             flags: AccountFilterFlags::DEBITS.with(AccountFilterFlags::CREDITS),
             ..AccountFilter::default()
         };
-        if self.until.is_some_and(|until| until < filter.timestamp_min) {
+        if self.until.is_some_and(|until| until < first.timestamp_min) {
             return Err(Failure::usage("--until is before --since"));
         }
         let mut count = 0;
-        while filter.timestamp_min <= filter.timestamp_max {
+        let mut next = (first.timestamp_min <= first.timestamp_max).then_some(first);
+        while let Some(filter) = next {
             let page = client.get_account_transfers(&filter).await.map_err(connection::failure)?.value;
             self.write_receipts(&issuer, page.items.iter().map(|transfer| transfer.id)).await?;
             count += page.items.len();
-            match page.items.last().map_or(0, |last| last.timestamp).max(page.scanned_to) {
-                0 => break,
-                reached => filter.timestamp_min = reached + 1,
-            }
+            next = page.next_account_filter(&filter);
         }
         eprintln!("receipts of account {account_id}: {count}");
         Ok(())

@@ -417,14 +417,12 @@ async fn print_ids(cluster: &Cluster, wallets: Option<PathBuf>, merchants: Optio
 async fn audit(cluster: &Cluster, bank: Option<String>) -> Result<ExitCode, Error> {
     let (client, vouchers) = (cluster.connect()?, cluster.checked().await?);
     let mut audit = Audit::new(&vouchers.scheme, &vouchers.chart);
-    let mut filter = QueryFilter { ledger: vouchers.scheme.ledger, limit: EVENTS_MAX as u32, ..QueryFilter::default() };
-    loop {
+    let mut next =
+        Some(QueryFilter { ledger: vouchers.scheme.ledger, limit: EVENTS_MAX as u32, ..QueryFilter::default() });
+    while let Some(filter) = next {
         let page = client.query_transfers(&filter).await?.value;
         page.items.iter().for_each(|transfer| audit.transfer(transfer));
-        match page.items.last().map_or(0, |last| last.timestamp).max(page.scanned_to) {
-            0 => break,
-            reached => filter.timestamp_min = reached + 1,
-        }
+        next = page.next_query_filter(&filter);
     }
     let statement = match bank {
         Some(address) => Some(HttpBank::new(address).statement().await?),

@@ -42,22 +42,20 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         let until = (self.clock)().saturating_sub(age_ns);
         let start = self.cursor().await?;
         let (mut reached, mut waits_since, mut recovered) = (start, None, Recovered::default());
-        while reached < until {
-            let filter = AccountFilter {
-                account_id: self.chart.marks,
-                timestamp_min: reached + 1,
-                timestamp_max: until,
-                limit: PAGE,
-                flags: AccountFilterFlags::DEBITS,
-                ..AccountFilter::default()
-            };
+        let mut next = (start < until).then(|| AccountFilter {
+            account_id: self.chart.marks,
+            timestamp_min: start + 1,
+            timestamp_max: until,
+            limit: PAGE,
+            flags: AccountFilterFlags::DEBITS,
+            ..AccountFilter::default()
+        });
+        while let Some(filter) = next {
             let page = self.ledger.account_transfers(&filter).await?.value;
             let first_waiting = self.finish_all(&page.items, &mut recovered).await?;
             waits_since = waits_since.or(first_waiting);
-            match page.items.last().map_or(0, |mark| mark.timestamp).max(page.scanned_to) {
-                0 => break,
-                last => reached = last,
-            }
+            reached = page.items.last().map_or(reached, |mark| mark.timestamp).max(page.scanned_to);
+            next = page.next_account_filter(&filter);
         }
         let cursor = waits_since.map_or(reached, |first| first - 1);
         if cursor > start {

@@ -192,18 +192,15 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         };
         let (mut page, mut transfers) = (first.value, Vec::new());
         loop {
-            let reached = match page.scanned_to {
-                0 if page.items.len() < filter.limit as usize => 0,
-                0 => page.items.last().map_or(0, |oldest| oldest.timestamp),
-                scanned_to => scanned_to,
-            };
+            let older = page.next_account_filter(&filter);
             transfers.extend(page.items.into_iter().filter(|credit| !is_foreign(credit)));
-            let credits = Credits { transfers: &transfers, are_all: reached <= 1, log_time };
+            let credits = Credits { transfers: &transfers, are_all: older.is_none(), log_time };
             if let Some(wallet) = Wallet::read(&self.chart, &account, &credits, self.today()) {
                 return Ok(wallet);
             }
+            let older = older.expect("all credits suffice to read a wallet");
             // Growing pages, so that a long past takes few reads.
-            (filter.timestamp_max, filter.limit) = (reached - 1, (4 * filter.limit).min(EVENTS_MAX as u32));
+            filter = AccountFilter { limit: (4 * filter.limit).min(EVENTS_MAX as u32), ..older };
             page = self.ledger.account_transfers(&filter).await?.value;
         }
     }
@@ -220,7 +217,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         let Some(account) = found.value.iter().find(|account| is_usable && account.id == id) else {
             return Ok(None);
         };
-        let are_all = page.value.scanned_to == 0 && page.value.items.len() < limit as usize;
+        let are_all = page.value.next_account_filter(&filter).is_none();
         let credits = Credits { transfers: &page.value.items, are_all, log_time: page.at.timestamp };
         Ok(Wallet::read(&self.chart, &self.checked_wallet(account.clone())?, &credits, self.today()))
     }
@@ -255,14 +252,11 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         Ok(Found { transfers, log_time: read.at.timestamp })
     }
 
-    /// Reads the next page of a filter that goes forward, without foreign transfers, and advances it. `None`: it has ended.
+    /// Reads the next page of a filter, without foreign transfers, and advances it. `None`: it has ended.
     async fn next_page(&self, filter: &mut Option<AccountFilter>) -> Result<Option<Vec<Transfer>>, ClientError> {
         let Some(asked) = filter.take() else { return Ok(None) };
         let page = self.ledger.account_transfers(&asked).await?.value;
-        let reached = page.items.last().map_or(0, |last| last.timestamp).max(page.scanned_to);
-        if reached != 0 && reached != asked.timestamp_max {
-            *filter = Some(AccountFilter { timestamp_min: reached + 1, ..asked });
-        }
+        *filter = page.next_account_filter(&asked);
         Ok(Some(page.items.into_iter().filter(|transfer| !is_foreign(transfer)).collect()))
     }
 

@@ -169,7 +169,7 @@ pub async fn statement(client: &Client, id: AccountId, period: Period) -> Result
         rows: rows.collect(),
         closing: closing.map(Posted::balance),
         opening: opening.map(|balances| Posted::of(balances).balance()),
-        next_until: (!scan.is_done).then(|| scan.filter.timestamp_max.to_string()),
+        next_until: scan.filter.map(|next| next.timestamp_max.to_string()),
         read_at: found.at.into(),
     }))
 }
@@ -195,8 +195,8 @@ async fn balances_at(client: &Client, id: AccountId, time: u64) -> Result<Option
 /// Reads an account's statement page by page.
 struct Scan<'a> {
     client: &'a Client,
-    filter: AccountFilter,
-    is_done: bool,
+    /// Of the next page. `None`: the list has ended.
+    filter: Option<AccountFilter>,
     examined: u32,
 }
 
@@ -211,32 +211,20 @@ impl<'a> Scan<'a> {
             flags,
             ..AccountFilter::default()
         };
-        Scan { client, filter, is_done: from > to, examined: 0 }
+        Scan { client, filter: (from <= to).then_some(filter), examined: 0 }
     }
 
     /// `None`: there are no more. A page may be empty before that.
     async fn next(&mut self) -> Result<Option<Vec<(Transfer, Balances)>>, ClientError> {
-        if self.is_done {
-            return Ok(None);
-        }
-        let page = self.client.get_account_statement(&self.filter).await?.value;
-        let is_full = page.items.len() >= self.filter.limit as usize;
-        let reached = match page.scanned_to {
-            0 => page.items.last().map(|(last, _)| last.timestamp).filter(|_| is_full),
-            scanned_to => Some(scanned_to),
-        };
-        match reached {
-            Some(reached) => self.filter.timestamp_max = reached - 1,
-            None => self.is_done = true,
-        }
-        // 0 would stand for the newest.
-        self.is_done |= self.filter.timestamp_max < self.filter.timestamp_min.max(1);
+        let Some(filter) = self.filter else { return Ok(None) };
+        let page = self.client.get_account_statement(&filter).await?.value;
+        self.filter = page.next_account_filter(&filter);
         self.examined += page.items.len() as u32;
-        Ok(if page.items.is_empty() && self.is_done { None } else { Some(page.items) })
+        Ok(if page.items.is_empty() && self.filter.is_none() { None } else { Some(page.items) })
     }
 
     fn is_long(&self) -> bool {
-        !self.is_done && self.examined >= EXAMINED_MAX
+        self.filter.is_some() && self.examined >= EXAMINED_MAX
     }
 }
 

@@ -411,6 +411,7 @@ async fn latest_records(extract: &Extract, target: Target<'_>) -> Result<(Option
     let (mut accounts, mut transfers) = (Vec::new(), Vec::new());
     for filter in ledgers.into_iter().map(latest) {
         accounts.extend(retry(patience, || client.query_accounts(&filter)).await?.value);
+        // One page: a transfer beyond it is older than many of other ledgers, and those decide whether dates can be kept.
         transfers.extend(retry(patience, || client.query_transfers(&filter)).await?.value.items);
     }
     Ok((accounts.into_iter().max_by_key(|it| it.timestamp), transfers.into_iter().max_by_key(|it| it.timestamp)))

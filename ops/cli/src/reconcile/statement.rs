@@ -246,11 +246,10 @@ async fn read_ledger(client: &Client, account: AccountId, period: &Period) -> Re
     let page = async |timestamp_min: u64, timestamp_max: u64, limit: u32| {
         let filter =
             AccountFilter { account_id: account, timestamp_min, timestamp_max, limit, flags, ..Default::default() };
-        let page = retry(PATIENCE, || client.get_account_transfers(&filter)).await?.value;
-        Ok((page.items, page.scanned_to))
+        Ok(retry(PATIENCE, || client.get_account_transfers(&filter)).await?.value)
     };
     let window = Window { since, until, limit: u64::MAX, reversed: false };
-    Ok((opening, window.collect(|transfer: &Transfer| transfer.timestamp, page).await?.items))
+    Ok((opening, window.collect(page).await?.items))
 }
 
 /// Whole days in the statement's time zone. All fields are nanoseconds; `end` is exclusive.

@@ -120,9 +120,9 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
                 cursor: it.user_data_64,
                 at: it.timestamp,
             });
-            match read.value.items.last().map_or(read.value.scanned_to, |oldest| oldest.timestamp) {
-                reached if batch.is_some() || reached <= 1 => return Ok((batch, read.at.timestamp)),
-                reached => filter.timestamp_max = reached - 1,
+            match read.value.next_account_filter(&filter) {
+                Some(older) if batch.is_none() => filter = older,
+                _ => return Ok((batch, read.at.timestamp)),
             }
         }
     }
