@@ -223,15 +223,10 @@ test("each screen in both languages, while payments are made", { timeout: 5 * DE
 
   // For the documentation.
   const { page, words, visit, see, end } = await open(address, { viewport: { width: 960, height: 760 } });
-  for (const [name, path, key] of [
-    ["status", "", "verdict.well"],
-    ["account", `accounts/${wallet(0)}`, "closing"],
-  ]) {
-    await visit(path);
-    await see(words[key]);
-    await page.waitForLoadState("networkidle");
-    await page.screenshot({ path: join(PICTURES, `console-${name}.png`) });
-  }
+  await visit("");
+  await see(words["verdict.well"]);
+  await page.waitForLoadState("networkidle");
+  await page.screenshot({ path: join(PICTURES, "console-status.png") });
   load.kill();
   await end();
   await watched.end();

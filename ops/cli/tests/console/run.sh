@@ -3,7 +3,7 @@
 #
 #   ops/cli/tests/console/run.sh              two to three minutes; the binaries must be built
 #   ops/cli/tests/console/run.sh DIRECTORY       also leaves a picture of each screen there
-#   ops/cli/tests/console/run.sh --document   also renews the two pictures in docs/
+#   ops/cli/tests/console/run.sh --document   also renews the picture in docs/
 #   ops/cli/tests/console/run.sh --cost       instead, measures what an open tab costs; wants a quiet machine
 set -euo pipefail
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
@@ -21,5 +21,5 @@ export PICTURES=$WORK/pictures
 mkdir -p "$PICTURES"
 node --test --test-reporter=spec "$here/console.test.js"
 if [ "${1:-}" = --document ]; then
-    cp "$PICTURES"/console-*.png "$root/docs/operating/"
+    cp "$PICTURES"/console-status.png "$root/docs/operating/"
 fi
