@@ -13,25 +13,15 @@
 set -euo pipefail
 clients=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 cd "$clients"
-# shellcheck source=ops/prepare.sh
-. "$clients/../ops/prepare.sh"
+# shellcheck source=tests/prepare.sh
+. ../tests/prepare.sh
 need python3 openssl node:nodejs javac:default-jdk-headless npm curl
-python3 -c 'import ensurepip' 2>/dev/null || install_packages python3-venv
-
-binaries=$(cd .. && realpath -m "${CARGO_TARGET_DIR:-$cache/target}/release")
-[ -x "$binaries/jangbud" ] || fail "jangbud isn't built" "cargo build --release --workspace --bins"
-venv=$cache/sdk-venv
-if ! cmp -s requirements.txt "$venv/requirements.txt"; then
-    say "installing the tools of clients/requirements.txt"
-    python3 -m venv --clear "$venv"
-    "$venv/bin/pip" install --quiet --disable-pip-version-check -r requirements.txt
-    cp requirements.txt "$venv"
-fi
+use_binaries jangbu jangbud
+use_venv sdk
 
 work=$(mktemp -d)
 trap 'jangbu dev stop --dir "$work/jangbu-dev" >/dev/null 2>&1 || true; rm -rf "$work"' EXIT
-unset "${!JANGBU_@}" # never another cluster than this test's
-export PATH="$binaries:$venv/bin:$PATH" PYTHONPATH="$clients/python/src" PYTHONDONTWRITEBYTECODE=1
+export PYTHONPATH="$clients/python/src"
 # These processes end before the optimizing compiler has paid for itself.
 java=(java -XX:TieredStopAtLevel=1 -XX:+UseSerialGC)
 runner_python=(python3 python/tests/vectors.py)

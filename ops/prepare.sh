@@ -100,18 +100,6 @@ install_cargo_deny() {
     fi
 }
 
-# For a test of real processes: puts the named binaries, which must be built, on the PATH, and the harness on the PYTHONPATH.
-# `$root` is the clone. Sets BINARIES to their directory.
-use_binaries() {
-    local binary
-    BINARIES=$(cd "${root:?}" && realpath -m "${CARGO_TARGET_DIR:-$cache/target}/release")
-    for binary in "$@"; do
-        [ -x "$BINARIES/$binary" ] || fail "$binary isn't built" "cargo build --release --workspace --bins"
-    done
-    unset "${!JANGBU_@}" # never another cluster than the test's
-    export BINARIES PATH="$BINARIES:$PATH" PYTHONPATH=$root/services/publish/tests PYTHONDONTWRITEBYTECODE=1
-}
-
 # Where bindgen looks for it.
 has_libclang() {
     local directory

@@ -1,7 +1,7 @@
-# What tests of web pages need: a browser, packages that drive it, and the built binaries. Sourced, not run; `$root` is the clone.
+# What tests of web pages need: a browser, packages that drive it, and the built binaries. Sourced, not run.
 
-# shellcheck source=ops/prepare.sh
-. "$root/ops/prepare.sh"
+# shellcheck source=tests/prepare.sh
+. "$(dirname "${BASH_SOURCE[0]}")/../prepare.sh"
 
 # Sets BINARIES (a directory that has the named binaries), CHROMIUM and WORK. At the end the cluster in $WORK/cluster is stopped, and the
 # directory removed.

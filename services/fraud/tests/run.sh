@@ -5,15 +5,12 @@
 #   services/fraud/tests/run.sh -k X           only the tests with X in their name
 #   services/fraud/tests/run.sh --benchmark    throughput, freeze latency and memory; for a quiet machine
 set -euo pipefail
-here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
-root=$(cd "$here/../../.." && pwd)
-# shellcheck source=ops/prepare.sh
-. "$root/ops/prepare.sh"
+cd "$(dirname "${BASH_SOURCE[0]}")"
+# shellcheck source=tests/prepare.sh
+. ../../../tests/prepare.sh
 need python3 faketime taskset:util-linux
 use_binaries jangbu jangbud jangbu-vouchers jangbu-fraud
 
 PYTHONPATH+=:$root/services/vouchers/tests/acceptance
-cd "$here"
-[ $# -gt 0 ] || exec python3 "$root/ops/cli/tests/migrate/parallel.py"
-[ "$1" != --benchmark ] || { shift && exec python3 -m unittest benchmark "$@"; }
-exec python3 -m unittest discover --verbose "$@"
+[ "${1:-}" != --benchmark ] || { shift && exec python3 -m unittest benchmark "$@"; }
+exec_python_tests "$@"

@@ -8,7 +8,8 @@ import threading
 import time
 from pathlib import Path
 
-from harness import Nats, World, execute, free_port, wait_for, webhook
+from harness import free_port, wait_for
+from sinks import Nats, Publishing, execute, webhook
 
 RATE, SECONDS = 200, int(os.environ.get("DURATION_S", 20))
 BACKLOG = int(os.environ.get("PAYMENTS", 100_000))
@@ -100,7 +101,7 @@ def dead_sink(world):
     run("no publisher")
 
 
-with World(nodes=3) as world:
+with Publishing(nodes=3) as world:
     sinks = {"webhook": webhook_sink, "nats": nats_sink, "exec": exec_sink}
     world.pay(BACKLOG)
     print(f"catching up with {BACKLOG:,} events: events/s")

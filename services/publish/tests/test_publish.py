@@ -12,7 +12,8 @@ import subprocess
 import unittest
 from pathlib import Path
 
-from harness import GUIDE, PATIENCE_S, ROOT, Nats, World, execute, free_port, is_listening, metrics, wait_for, webhook
+from harness import PATIENCE_S, ROOT, free_port, is_listening, metrics, wait_for
+from sinks import GUIDE, Nats, Publishing, execute, webhook
 from standardwebhooks import Webhook
 
 PAYMENTS = int(os.environ.get("PAYMENTS", 2_000))
@@ -23,7 +24,7 @@ class Case(unittest.TestCase):
     nodes = 1
 
     def setUp(self):
-        self.world = World(self.nodes).__enter__()
+        self.world = Publishing(self.nodes).__enter__()
         self.addCleanup(self.world.close)
 
     def assert_chain(self, messages, events, first="0-0", ledger=0):

@@ -5,10 +5,9 @@
 #   services/tlog/tests/run.sh -k WORD        only those with the word in their name
 #   services/tlog/tests/run.sh --benchmark    throughput over 1,000,000 events, and the time from a payment to its receipt
 set -euo pipefail
-here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
-root=$(cd "$here/../../.." && pwd)
-# shellcheck source=ops/prepare.sh
-. "$root/ops/prepare.sh"
+cd "$(dirname "${BASH_SOURCE[0]}")"
+# shellcheck source=tests/prepare.sh
+. ../../../tests/prepare.sh
 need python3
 use_binaries jangbu jangbud jangbu-tlog
 
@@ -21,12 +20,12 @@ trap clean_up EXIT
 export PATH="$work:$PATH" TMPDIR=$work
 
 if [ "${1:-}" = --benchmark ]; then
-    python3 "$here/benchmark.py"
+    python3 benchmark.py
     exit
 fi
 
 need go:golang-go
 gopath=/usr/share/gocode
 [ -d "$gopath/src/golang.org/x/mod/sumdb" ] || install_packages golang-golang-x-mod-dev
-GO111MODULE=off GOPATH=$gopath GOCACHE=$cache/go GOFLAGS='' CGO_ENABLED=0 go build -o "$work/judge" "$here/judge.go"
-python3 "$here/tests.py" --verbose "$@"
+GO111MODULE=off GOPATH=$gopath GOCACHE=$cache/go GOFLAGS='' CGO_ENABLED=0 go build -o "$work/judge" judge.go
+python3 tests.py --verbose "$@"

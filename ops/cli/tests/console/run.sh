@@ -7,9 +7,8 @@
 #   ops/cli/tests/console/run.sh --cost       instead, measures what an open tab costs; wants a quiet machine
 set -euo pipefail
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
-root=$(cd "$here/../../../.." && pwd)
 # shellcheck source=tests/browser/prepare.sh
-. "$root/tests/browser/prepare.sh"
+. "$here/../../../../tests/browser/prepare.sh"
 prepare_browser_test jangbu jangbud
 
 if [ "${1:-}" = --cost ]; then

@@ -1,7 +1,4 @@
-"""The source of a migration: a temporary PostgreSQL, a wallet service's database, its load, and a faulty network.
-
-Clusters and processes come from the harness of services/publish/tests.
-"""
+"""The source of a migration: a temporary PostgreSQL, a wallet service's database, its load, and a faulty network."""
 
 import atexit
 import contextlib

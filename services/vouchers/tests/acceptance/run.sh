@@ -5,15 +5,12 @@
 #   services/vouchers/tests/acceptance/run.sh -k X           only the tests with X in their name
 #   services/vouchers/tests/acceptance/run.sh --benchmark    at full size, with figures; for a quiet machine
 set -euo pipefail
-here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
-root=$(cd "$here/../../../.." && pwd)
-# shellcheck source=ops/prepare.sh
-. "$root/ops/prepare.sh"
+cd "$(dirname "${BASH_SOURCE[0]}")"
+# shellcheck source=tests/prepare.sh
+. ../../../../tests/prepare.sh
 need python3 curl faketime
 use_binaries jangbu jangbud jangbu-vouchers
 
 unset BENCHMARK
-cd "$here"
-[ $# -gt 0 ] || exec python3 "$root/ops/cli/tests/migrate/parallel.py"
-[ "$1" != --benchmark ] || { export BENCHMARK=1 && shift; }
-exec python3 -m unittest --verbose "$@"
+[ "${1:-}" != --benchmark ] || { export BENCHMARK=1 && shift && exec python3 -m unittest --verbose "$@"; }
+exec_python_tests "$@"

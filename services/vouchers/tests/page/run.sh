@@ -5,9 +5,8 @@
 #   services/vouchers/tests/page/run.sh DIRECTORY     also leaves pictures there
 set -euo pipefail
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
-root=$(cd "$here/../../../.." && pwd)
 # shellcheck source=tests/browser/prepare.sh
-. "$root/tests/browser/prepare.sh"
+. "$here/../../../../tests/browser/prepare.sh"
 prepare_browser_test jangbu jangbud jangbu-vouchers
 
 PICTURES=$(realpath -m "${1:-$WORK/pictures}")

@@ -1,4 +1,4 @@
-"""Runs all tests in several processes, each with its own PostgreSQL, since a test mostly waits. run.sh runs it."""
+"""Runs all tests of the current directory in several processes, since a test mostly waits. tests/prepare.sh runs it."""
 
 import subprocess
 import sys

@@ -1,0 +1,142 @@
+"""The processes of the tests and the benchmark: publishers, sinks, and the consumer of the guide."""
+
+import contextlib
+import http.server
+import itertools
+import json
+import os
+import re
+import socket
+import sqlite3
+import threading
+from base64 import b64encode
+
+from harness import PATIENCE_S, ROOT, World, free_port, is_listening, wait_for
+
+GUIDE = (ROOT / "docs/guides/publish.md").read_text("utf-8")
+
+
+class Publishing(World):
+    """A cluster with the files and the environment variables of the guide."""
+
+    def __enter__(self):
+        super().__enter__()
+        for source, name in re.findall(r"^```python\n(# (\w+\.py)\n.*?)^```", GUIDE, re.M | re.S):
+            (self.directory / name).write_text(source)
+        for name in ("webhook.secret", "next.secret"):
+            (self.directory / name).write_text(f"whsec_{b64encode(os.urandom(32)).decode()}\n")
+        return self
+
+    def spawn(self, *command, **environment):
+        return super().spawn(*command, **dict(START="0-0", LEDGER="0") | environment)
+
+    def publisher(self, *words, token="all.token", preferred=0, **environment):
+        return self.spawn(
+            "jangbu-publish",
+            *words,
+            JANGBU_ENDPOINTS=",".join(self.endpoints[preferred:] + self.endpoints[:preferred]),
+            JANGBU_CA="jangbu-dev/certs/client-authority.crt",
+            JANGBU_TOKEN_FILE=token,
+            **environment,
+        )
+
+    def events(self, ledger=None):
+        events = map(json.loads, self.jangbu("events").splitlines())
+        return [event for event in events if ledger in (None, event["transfer"]["ledger"])]
+
+    def now(self):
+        """The present cursor, by the guide's command."""
+        return self.spawn("sh", "-ec", re.search(r"`(START=\$\(.*?\))`", GUIDE)[1] + '; printf %s "$START"').finish()
+
+    def query(self, statement):
+        """Reads the database of the guide's consumer, which may not exist yet."""
+        with contextlib.closing(sqlite3.connect(self.directory / "events.db", timeout=PATIENCE_S)) as database:
+            has_table = database.execute("SELECT 1 FROM sqlite_master WHERE name = 'applied'").fetchall()
+            return [value for (value,) in database.execute(statement)] if has_table else []
+
+    def applied(self):
+        return [json.loads(message) for message in self.query("SELECT message FROM applied ORDER BY rowid")]
+
+    def applied_count(self):
+        return sum(self.query("SELECT coalesce(max(rowid), 0) FROM applied"))
+
+    def receiver(self, respond, tls=None):
+        """Serves HTTP in this process, and returns the URL. `respond(request, body)` returns the status."""
+
+        class Handler(http.server.BaseHTTPRequestHandler):
+            protocol_version = "HTTP/1.1"
+
+            def do_POST(self):
+                self.send_response(respond(self, self.rfile.read(int(self.headers.get("content-length", 0)))))
+                self.send_header("location", "/elsewhere")
+                self.send_header("content-length", "0")
+                self.end_headers()
+
+            do_GET = do_POST
+
+            def log_message(self, *_):
+                pass
+
+        server = self.enter_context(http.server.ThreadingHTTPServer(("127.0.0.1", 0), Handler))
+        if tls:
+            server.socket = tls.wrap_socket(server.socket, server_side=True)
+        server.handle_error = lambda *_: None  # of publishers that are killed
+        threading.Thread(target=server.serve_forever, args=[0.01], daemon=True).start()
+        self.callback(server.shutdown)
+        return f"{'https' if tls else 'http'}://127.0.0.1:{server.server_port}/events"
+
+
+def webhook(url, *options, cursor_file="webhook.cursor"):
+    return ["webhook", url, "--allow-plain-text", "--secret-file", "webhook.secret", "--cursor-file", cursor_file, *options]
+
+
+def execute(*options, cursor_file="exec.cursor", command=("python3", "consumer.py")):
+    return ["exec", "--cursor-file", cursor_file, *options, "--", *command]
+
+
+class Nats:
+    """A nats-server with the stream EVENTS, and as much of a client as it takes to read that."""
+
+    def __init__(self, world, retention="limits"):
+        self.port = free_port()
+        self.url = f"nats://127.0.0.1:{self.port}"
+        self.server = world.spawn("nats-server", "-js", "-a", "127.0.0.1", "-p", self.port, "-sd", f"nats-{self.port}")
+        # With the shortest window, so that order and uniqueness can't come from JetStream's own deduplication.
+        config = dict(name="EVENTS", subjects=["jangbu"], storage="file", retention=retention, duplicate_window=10**8)
+        self.call("STREAM.CREATE.EVENTS", **config)
+
+    def sink(self, *options):
+        return ["nats", self.url, "--allow-plain-text", "--stream", "EVENTS", "--subject", "jangbu", *options]
+
+    def request(self, subject, body):
+        """Sends a request to the JetStream API, and yields the bodies of the replies."""
+        wait_for("nats-server", lambda: is_listening(self.port))
+        body = json.dumps(body) if body else ""
+        with socket.create_connection(("127.0.0.1", self.port), PATIENCE_S) as link, link.makefile("rb") as replies:
+            replies.readline()
+            link.sendall(b'CONNECT {"verbose":false}\r\nSUB inbox 1\r\n')
+            link.sendall(f"PUB $JS.API.{subject} inbox {len(body)}\r\n{body}\r\n".encode())
+            for line in replies:
+                if line.startswith(b"PING"):
+                    link.sendall(b"PONG\r\n")
+                elif line.startswith(b"MSG"):
+                    yield replies.read(int(line.split()[-1]) + 2)[:-2]
+
+    def call(self, subject, **body):
+        reply = json.loads(next(self.request(subject, body)))
+        assert "error" not in reply, reply
+        return reply
+
+    def count(self):
+        return self.call("STREAM.INFO.EVENTS")["state"]["messages"]
+
+    def reader(self):
+        """Creates a pull consumer at the stream's start, and returns a function that yields its next `count` messages."""
+        name = os.urandom(4).hex()
+        config = dict(durable_name=name, ack_policy="none")
+        self.call(f"CONSUMER.DURABLE.CREATE.EVENTS.{name}", stream_name="EVENTS", config=config)
+        return lambda count: itertools.islice(self.request(f"CONSUMER.MSG.NEXT.EVENTS.{name}", {"batch": count}), count)
+
+    def messages(self):
+        read, count = self.reader(), self.count()
+        return [json.loads(body) for done in range(0, count, 1000) for body in read(min(1000, count - done))]

@@ -1,0 +1,35 @@
+# What the scripts of tests with real processes have in common. Sourced, not run. Sets `root` to the clone.
+
+root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
+# shellcheck source=ops/prepare.sh
+. "$root/ops/prepare.sh"
+
+# Puts the named binaries, which must be built, on the PATH, and tests/python on the PYTHONPATH. Sets BINARIES to their directory.
+use_binaries() {
+    local binary
+    BINARIES=$(cd "$root" && realpath -m "${CARGO_TARGET_DIR:-$cache/target}/release")
+    for binary in "$@"; do
+        [ -x "$BINARIES/$binary" ] || fail "$binary isn't built" "cargo build --release --workspace --bins"
+    done
+    unset "${!JANGBU_@}" # never another cluster than the test's
+    export BINARIES PATH="$BINARIES:$PATH" PYTHONPATH=$root/tests/python PYTHONDONTWRITEBYTECODE=1
+}
+
+# Puts a virtual environment with the packages of ./requirements.txt first on the PATH. It is cached under the given name.
+use_venv() {
+    local venv=$cache/$1-venv
+    python3 -c 'import ensurepip' 2>/dev/null || install_packages python3-venv
+    if ! cmp -s requirements.txt "$venv/requirements.txt"; then
+        say "installing the tools of $PWD/requirements.txt"
+        python3 -m venv --clear "$venv"
+        "$venv/bin/pip" install --quiet --disable-pip-version-check -r requirements.txt
+        cp requirements.txt "$venv"
+    fi
+    PATH=$venv/bin:$PATH
+}
+
+# Runs the Python tests of the current directory: all in parallel, or in turn those that the arguments of unittest select.
+exec_python_tests() {
+    [ $# -gt 0 ] || exec python3 "$root/tests/python/parallel.py"
+    exec python3 -m unittest --verbose "$@"
+}

@@ -1,0 +1,149 @@
+"""The harness of the Python tests with real processes: commands, background processes, ports, polling, and a `jangbu dev` cluster.
+
+`use_binaries` of tests/prepare.sh puts this directory on the PYTHONPATH.
+"""
+
+import atexit
+import contextlib
+import itertools
+import json
+import os
+import random
+import re
+import shutil
+import signal
+import socket
+import subprocess
+import tempfile
+import time
+import urllib.request
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parents[2]
+PATIENCE_S = 120
+
+# Below the ephemeral ports, which a connection could take while a killed server restarts, and those of `jangbu dev`.
+PORTS = itertools.count(random.randrange(10_000, 15_000))
+
+signal.signal(signal.SIGTERM, signal.default_int_handler)
+
+
+def run(*command, code=0, **options):
+    """Runs a command, which must end with this exit code; with `None`, with any but 0."""
+    command = [str(word) for word in command]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=5 * PATIENCE_S, **options)
+    is_expected = done.returncode != 0 if code is None else done.returncode == code
+    assert is_expected, f"{command} ended with {done.returncode}, not {code}: {done.stdout[-2000:]}{done.stderr[-4000:]}"
+    return done
+
+
+def wait_for(what, condition):
+    """Polls until `condition` returns something true, and returns that."""
+    deadline = time.monotonic() + PATIENCE_S
+    while not (value := condition()):
+        assert time.monotonic() < deadline, f"timed out waiting for {what}"
+        time.sleep(0.01)
+    return value
+
+
+def is_listening(port):
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) == 0
+
+
+def free_port():
+    return next(port for port in PORTS if not is_listening(port))
+
+
+def metrics(port):
+    """The samples of a metrics port, by name and labels."""
+    wait_for("the metrics port", lambda: is_listening(port))
+    with urllib.request.urlopen(f"http://127.0.0.1:{port}/metrics") as response:
+        samples = re.findall(r"^(\w\S*) (\S+)$", response.read().decode(), re.M)
+    return {name: float(value) for name, value in samples}
+
+
+class Process:
+    """A background process in a group of its own, with its output in a file."""
+
+    def __init__(self, directory, command, environment):
+        self.directory, self.command, self.environment = directory, [str(word) for word in command], environment
+        self.log = directory / f"{Path(self.command[0]).name}-{len(list(directory.glob('*.log')))}.log"
+        self.groups = []
+        self.start()
+
+    def start(self):
+        with self.log.open("a") as log:
+            options = dict(stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True)
+            self.child = subprocess.Popen(self.command, cwd=self.directory, env=self.environment, **options)
+        self.groups.append(self.child.pid)
+
+    def crash_and_restart(self):
+        self.check_running()
+        self.child.kill()
+        self.child.wait()
+        self.start()
+
+    def check_running(self):
+        assert self.child.poll() is None, f"{self.command} has ended: {self.output()}"
+
+    def finish(self, code=0):
+        """Waits for its end, checks the exit code, and returns its output."""
+        actual = self.child.wait(PATIENCE_S)
+        assert actual == code, f"{self.command} ended with {actual}, not {code}: {self.output()}"
+        return self.output()
+
+    def output(self):
+        return self.log.read_text(errors="replace")
+
+    def stop(self):
+        while self.groups:
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(self.groups.pop(), signal.SIGKILL)
+        self.child.wait()
+
+
+class World(contextlib.ExitStack):
+    """A temporary directory with a cluster and `all.token`, a reader of all ledgers. Leaving it ends all processes."""
+
+    def __init__(self, nodes=1):
+        super().__init__()
+        self.nodes = nodes
+
+    def __enter__(self):
+        atexit.register(self.close)  # also after an interruption, or a failure below
+        self.directory = Path(tempfile.mkdtemp())
+        self.callback(shutil.rmtree, self.directory, ignore_errors=True)
+        self.callback(subprocess.run, ["jangbu", "dev", "stop"], cwd=self.directory, capture_output=True)
+        self.endpoints = json.loads(self.jangbu("dev", "start", "--nodes", self.nodes))["endpoints"]
+        self.jangbu("upgrade", "finalize")  # a slow start may leave the first version, without tokens
+        self.jangbu("token", "create", "all", "--role", "reader", "--ledgers", "all", "--out", "all.token")
+        return self
+
+    def jangbu(self, *words):
+        """Runs a command as the cluster's administrator, and returns its JSON text."""
+        return run("jangbu", *words, "--timeout", "60s", "-o", "json", cwd=self.directory).stdout
+
+    def spawn(self, *command, **environment):
+        process = Process(self.directory, command, os.environ | environment)
+        self.callback(process.stop)
+        return process
+
+    def pay(self, count, ledger=700):
+        load = ["--count", count, "--batch", min(count, 1000), "--clients", 1, "--duration", "10m", "--accounts", 10]
+        assert json.loads(self.jangbu("load", *load, "--ledger", ledger))["transfers_acknowledged"] == count
+
+    def restore(self, backup, node):
+        """Replaces the cluster's only node by a node that is restored from a backup, at the same addresses."""
+        self.jangbu("dev", "stop")
+        config = (self.directory / "jangbu-dev/node-1/config.toml").read_text()
+        peer = re.search(r'^peer = "(.*)"', config, re.M)[1]
+        addresses = ["--peer-address", peer, "--client-address", self.endpoints[0]]
+        (self.directory / f"jangbu-dev/node-{node}").mkdir()
+        self.jangbu("backup", "restore", backup, "--into", f"jangbu-dev/node-{node}/data", "--node-id", node, *addresses)
+        self.jangbu("cert", "node", node, "--host", "127.0.0.1", "--dir", "jangbu-dev/certs")
+        config = re.sub(r"/node-1\b", f"/node-{node}", config).replace("node_id = 1", f"node_id = {node}")
+        (self.directory / f"node-{node}.toml").write_text(config)
+        process = self.spawn("jangbud", "--config", f"node-{node}.toml")
+        self.jangbu("account", "list", "--ledger", 700)  # waits until it serves
+        return process
