@@ -11,9 +11,10 @@ import sqlite3
 import threading
 from base64 import b64encode
 
-from harness import PATIENCE_S, ROOT, World, free_port, is_listening, wait_for
+from documents import read_guide
+from harness import PATIENCE_S, World, free_port, is_listening, wait_for
 
-GUIDE = (ROOT / "docs/guides/publish.md").read_text("utf-8")
+GUIDE = read_guide("publish.md")
 
 
 class Publishing(World):

@@ -12,6 +12,7 @@ import subprocess
 import unittest
 from pathlib import Path
 
+from documents import assert_metrics_documented, commands
 from harness import PATIENCE_S, ROOT, free_port, is_listening, metrics, wait_for
 from sinks import GUIDE, Nats, Publishing, execute, webhook
 from standardwebhooks import Webhook
@@ -259,14 +260,7 @@ class Sinks(Case):
         wait_for("the failing publisher's lag", lambda: metrics(failing)[lag] > 0 and metrics(failing)[failures] > 0)
         wait_for("the idle publisher to have no lag", lambda: metrics(port)[lag] == 0 and metrics(port)[events] == 3)
         self.assertEqual((metrics(failing)[events], metrics(port)[failures]), (0, 0))
-        exported = {sample.split("{")[0] for sample in metrics(port)}
-
-        def names_in(path):
-            return set(re.findall(r"jangbu_publish_\w+", (ROOT / path).read_text("utf-8")))
-
-        self.assertEqual(names_in("docs/reference/metrics.md"), exported)
-        for path in ("ops/deploy/prometheus/alerts.yaml", "docs/operating/runbook/JangbuPublisherBehind.md"):
-            self.assertTrue(set() < names_in(path) <= exported, path)
+        assert_metrics_documented(self, metrics(port), "jangbu_publish_", [ROOT / "docs/operating/runbook/JangbuPublisherBehind.md"])
 
 
 class Restores(Case):
@@ -382,8 +376,7 @@ class Guide(Case):
         kafka = world.spawn("kcat", "-C", *mock, "-t", "events", "-p", 0)
         brokers = wait_for("the mock cluster", lambda: re.search(r"bootstrap\.servers=(\S+)\n", kafka.output()))[1]
         world.pay(250)
-        script = "".join(re.findall(r"^```sh\n(.*?)^```", GUIDE, re.M | re.S))
-        world.spawn("bash", "-euc", script, PORT=str(free_port()), NATS=nats.url, BROKERS=brokers).finish()
+        world.spawn("bash", "-euc", commands(GUIDE), PORT=str(free_port()), NATS=nats.url, BROKERS=brokers).finish()
 
         events = world.events()
         self.assert_chain(world.applied(), events)

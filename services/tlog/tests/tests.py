@@ -5,7 +5,6 @@ import functools
 import json
 import os
 import random
-import re
 import shutil
 import signal
 import subprocess
@@ -15,6 +14,7 @@ import unittest
 from pathlib import Path
 
 import record
+from documents import commands, read_guide
 from harness import PATIENCE_S, run, wait_for
 from record import sha256
 from world import AUDITOR, ORIGIN, OTHER_LEDGER, Cluster, Log, World
@@ -400,8 +400,7 @@ class Documents(unittest.TestCase):
         self.assertEqual(json.loads((HERE / "vectors.json").read_text()), list(record.vectors()))
 
     def test_the_commands_of_the_guide_run(self):
-        guide = (HERE / "../../../docs/guides/transparency-log.md").read_text()
-        script = "".join(re.findall(r"^```sh\n(.*?)^```", guide, re.MULTILINE | re.DOTALL))
+        script = commands(read_guide("transparency-log.md"))
         with World() as world:
             directory = world.path / "guide"
             directory.mkdir()
