@@ -108,14 +108,15 @@ class World(contextlib.ExitStack):
 
     def __init__(self, nodes=1):
         super().__init__()
-        self.nodes = nodes
+        self.nodes_count = nodes
 
     def __enter__(self):
         atexit.register(self.close)  # also after an interruption, or a failure below
         self.directory = Path(tempfile.mkdtemp())
         self.callback(shutil.rmtree, self.directory, ignore_errors=True)
         self.callback(subprocess.run, ["jangbu", "dev", "stop"], cwd=self.directory, capture_output=True)
-        self.endpoints = json.loads(self.jangbu("dev", "start", "--nodes", self.nodes))["endpoints"]
+        started = json.loads(self.jangbu("dev", "start", "--nodes", self.nodes_count))
+        self.endpoints, self.api_addresses = started["endpoints"], [node["api"] for node in started["nodes"]]
         self.jangbu("upgrade", "finalize")  # a slow start may leave the first version, without tokens
         self.jangbu("token", "create", "all", "--role", "reader", "--ledgers", "all", "--out", "all.token")
         return self

@@ -146,14 +146,13 @@ class Ledger(Watched, World):
         self.put("rules.toml", self.rules_text)
         for name, role in (("service", "writer"), ("person", "freezer")):
             self.jangbu("token", "create", name, "--role", role, "--ledgers", LEDGER, "--out", f"{name}.token")
-        self.addresses = [node["api"] for node in json.loads(self.jangbu("dev", "start"))["nodes"]]
         self.tls = ssl.create_default_context(cafile=self.directory / self.environment["JANGBU_CA"])
         return self
 
     def http(self, route, body=None, token="service"):
         """Repeats a request, on each node in turn, until its outcome is known. Returns the body of a success."""
         secret = (self.directory / f"{token}.token").read_text().strip()
-        headers, addresses = {"authorization": f"Bearer {secret}", "content-type": "application/json"}, itertools.cycle(self.addresses)
+        headers, addresses = {"authorization": f"Bearer {secret}", "content-type": "application/json"}, itertools.cycle(self.api_addresses)
 
         def attempt():
             if not getattr(self.local, "link", None):

@@ -256,7 +256,7 @@ class Tampering(WithCluster):
     def test_of_two_histories_the_auditor_cosigns_one(self):
         self.cluster.pay(5)
         self.log.publish()
-        other = Cluster(self.world, "other")
+        other = Cluster(self.world)
         for count in [5, 300]:
             other.pay(count, amount="999")
             Log(other, "fork").run("write")

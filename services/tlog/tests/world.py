@@ -4,14 +4,13 @@ import base64
 import contextlib
 import json
 import os
-import re
-import shutil
 import ssl
 import subprocess
 import tempfile
 import urllib.request
 from pathlib import Path
 
+import harness
 from harness import PATIENCE_S, run, wait_for
 from record import record
 
@@ -60,12 +59,9 @@ class World(contextlib.ExitStack):
 class Cluster:
     """Has the accounts 1, 2 and 3 in `LEDGER`, and 11 and 12 in `OTHER_LEDGER`."""
 
-    def __init__(self, world, name="cluster", nodes_count=1):
-        self.world, self.path, self.last_id = world, world.path / name, 0
-        self.certs = self.path / "certs"
-        world.callback(subprocess.run, ["jangbu", "dev", "stop", "--dir", self.path], capture_output=True)
-        started = run("jangbu", "dev", "start", "--dir", self.path, "--nodes", nodes_count, "--timeout", "60s", "-o", "json")
-        self.nodes = json.loads(started.stdout)["nodes"]
+    def __init__(self, world, nodes_count=1):
+        self.world, self.dev, self.last_id = world, world.enter_context(harness.World(nodes_count)), 0
+        self.certs = self.dev.directory / "jangbu-dev/certs"
         for client, (roles, ledgers) in CLIENTS.items():
             run("jangbu", "cert", "client", client, "--roles", roles, "--ledgers", ledgers, "--dir", self.certs)
         self.tls = ssl.create_default_context(cafile=self.certs / "client-authority.crt")
@@ -75,7 +71,7 @@ class Cluster:
 
     def env(self, client):
         return os.environ | {
-            "JANGBU_ENDPOINTS": ",".join(node["client"] for node in self.nodes),
+            "JANGBU_ENDPOINTS": ",".join(self.dev.endpoints),
             "JANGBU_CA": str(self.certs / "client-authority.crt"),
             "JANGBU_CERT": str(self.certs / f"client-{client}.crt"),
             "JANGBU_KEY": str(self.certs / f"client-{client}.key"),
@@ -85,7 +81,7 @@ class Cluster:
         return run("jangbu", *words, "--timeout", "60s", "-o", "json", env=self.env(client)).stdout
 
     def post(self, kind, items):
-        url, body = f"https://{self.nodes[0]['api']}/v1/{kind}?timeout=30s", json.dumps({kind: items}).encode()
+        url, body = f"https://{self.dev.api_addresses[0]}/v1/{kind}?timeout=30s", json.dumps({kind: items}).encode()
         request = urllib.request.Request(url, body, {"content-type": "application/json"})
         opener = urllib.request.build_opener(urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=self.tls))
         with opener.open(request, timeout=PATIENCE_S) as response:
@@ -120,16 +116,9 @@ class Cluster:
         return [record(secret, number, event) for number, event in enumerate(self.events())]
 
     def restore(self, backup):
-        """Replaces the node with one that is restored from a backup, at the same addresses."""
-        node, data = self.nodes[0], self.path / "node-1" / "data"
-        run("jangbu", "dev", "kill", "1", "--dir", self.path)
-        shutil.rmtree(data)
-        addresses = ["--peer-address", node["peer"], "--client-address", node["client"]]
-        run("jangbu", "backup", "restore", backup, "--into", data, "--node-id", 2, *addresses)
-        run("jangbu", "cert", "node", 2, "--host", "127.0.0.1", "--dir", self.certs)
-        config = data.with_name("config.toml")
-        config.write_text(re.sub(r"(node_id = |certs/node-)1", r"\g<1>2", config.read_text()))
-        run("jangbu", "dev", "restart", "--dir", self.path, "--timeout", "60s")
+        """Kills the node, and replaces it with one that is restored from a backup, at the same addresses."""
+        self.dev.jangbu("dev", "kill", 1)
+        self.dev.restore(backup, node=2)
         self.jangbu("reader", "account", "show", 1)
 
 
