@@ -7,10 +7,10 @@ import assert from "node:assert/strict";
 import { execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";
 import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
-import { createRequire } from "node:module";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
 
+import { axe, CLUSTER, dev, launchBrowser } from "../../../../tests/browser/harness.js";
 import {
   api,
   balanceOf,
@@ -28,19 +28,14 @@ import {
   wallet,
 } from "./books.js";
 
-const { BINARIES, WORK, CHROMIUM, PICTURES } = process.env;
-const installed = createRequire(join(WORK, "package.json"));
-const { chromium } = installed("playwright-core");
-const axe = readFileSync(installed.resolve("axe-core/axe.min.js"), "utf8");
+const { BINARIES, WORK, PICTURES } = process.env;
 
 /** Far longer than anything here takes. */
 const DEADLINE_MS = 60_000;
 const DESK = { width: 1120, height: 800 };
 const PHONE = { width: 390, height: 844 };
 
-const directory = join(WORK, "cluster");
 const jangbu = (...words) => execFileSync(join(BINARIES, "jangbu"), words, { cwd: WORK, encoding: "utf8" });
-const dev = (...words) => jangbu("dev", ...words, "--dir", directory, "--timeout", "60s");
 
 /** The messages of the pages, which are JSON behind `export default`. */
 function messages(language) {
@@ -134,12 +129,12 @@ before(
   async () => {
     mkdirSync(PICTURES, { recursive: true });
     writeFileSync(join(WORK, "names.toml"), NAMES);
-    cluster = JSON.parse(jangbu("dev", "start", "--dir", directory, "--timeout", "60s", "-o", "json"));
+    cluster = JSON.parse(dev("start", "-o", "json"));
     for (const role of ["auditor", "writer", "controller", "admin"]) {
-      jangbu("cert", "client", role, "--roles", role, "--ledgers", "all", "--dir", join(directory, "certs"));
+      jangbu("cert", "client", role, "--roles", role, "--ledgers", "all", "--dir", join(CLUSTER, "certs"));
     }
     known = await fill(cluster);
-    browser = await chromium.launch({ executablePath: CHROMIUM });
+    browser = await launchBrowser();
   },
   { timeout: 5 * DEADLINE_MS },
 );
@@ -239,7 +234,7 @@ test("each screen in both languages, while payments are made", { timeout: 5 * DE
 
 /** Of the client that has this role and no other. */
 function credentialsOf(role) {
-  const file = (name) => join(directory, "certs", name);
+  const file = (name) => join(CLUSTER, "certs", name);
   return {
     JANGBU_CA: file("client-authority.crt"),
     JANGBU_CERT: file(`client-${role}.crt`),

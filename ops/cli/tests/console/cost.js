@@ -4,12 +4,12 @@ import assert from "node:assert/strict";
 import { execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";
 import { readdirSync, readFileSync } from "node:fs";
-import { createRequire } from "node:module";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 
-const { BINARIES, WORK, CHROMIUM } = process.env;
-const { chromium } = createRequire(join(WORK, "package.json"))("playwright-core");
+import { launchBrowser } from "../../../../tests/browser/harness.js";
+
+const { BINARIES, WORK } = process.env;
 const [jangbu, directory] = [join(BINARIES, "jangbu"), join(WORK, "cluster")];
 const dev = (dir, ...words) => JSON.parse(execFileSync(jangbu, ["dev", ...words, "--dir", dir, "-o", "json"]));
 
@@ -22,7 +22,7 @@ const { endpoints } = dev(directory, "start", "--network", "metro");
 /** A cluster without tabs. What idle nodes use changes with the other work of the machine, and this one shows how. */
 const control = join(WORK, "control");
 dev(control, "start", "--network", "metro");
-const browser = await chromium.launch({ executablePath: CHROMIUM });
+const browser = await launchBrowser();
 const consoles = [];
 
 async function openTab(script = () => {}) {

@@ -8,27 +8,24 @@ import { execFileSync, spawn, spawnSync } from "node:child_process";
 import { once } from "node:events";
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { request } from "node:http";
-import { createRequire } from "node:module";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
 import { after, before } from "node:test";
 
-const { BINARIES, WORK, CHROMIUM, PICTURES } = process.env;
-const installed = createRequire(join(WORK, "package.json"));
-const { chromium } = installed("playwright-core");
-const axe = readFileSync(installed.resolve("axe-core/axe.min.js"), "utf8");
+import { CLUSTER, axe, dev, launchBrowser } from "../../../../tests/browser/harness.js";
+
+export { dev };
+
+const { BINARIES, WORK, PICTURES } = process.env;
 
 /** Far longer than anything here takes. */
 export const DEADLINE_MS = 30_000;
 const DIRECTORY = mkdtempSync(join(WORK, "files-"));
-/** run.sh stops it, however a test ends. */
-const CLUSTER = join(WORK, "cluster");
 export const SHOPS = { 12: "망원시장 과일가게", 13: "Haneul Bakery", 14: "" };
 
 export const file = (name) => join(DIRECTORY, name);
 export const bearer = (name) => `Bearer ${readFileSync(file(name), "utf8").trim()}`;
 export const jangbu = (...words) => execFileSync(join(BINARIES, "jangbu"), [...words, "--timeout", "60s"], { encoding: "utf8" });
-export const dev = (...words) => jangbu("dev", ...words, "--dir", CLUSTER);
 /** Runs a command of the service to its end. */
 export const vouchers = (words, input) => spawnSync(join(BINARIES, "jangbu-vouchers"), words, { input, encoding: "utf8", timeout: DEADLINE_MS });
 
@@ -114,7 +111,7 @@ before(async () => {
   bank = await start("bank", "--listen", "127.0.0.1:0");
   succeed(["setup", ...ledger("writer"), "--merchants", "-"], Object.entries(SHOPS).map((shop) => `${shop.filter(Boolean)}\n`).join(""));
   service = await serve("127.0.0.1:0");
-  browser = await chromium.launch({ executablePath: CHROMIUM });
+  browser = await launchBrowser();
 }, { timeout: 5 * DEADLINE_MS });
 
 after(async () => {
