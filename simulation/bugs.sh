@@ -6,10 +6,15 @@
 #   simulation/bugs.sh --check    only whether every patch still fits the sources (a second; no build)
 #
 # The patches are applied to a copy of the tree, so the product holds no trace of them. One build holds all bugs; JANGBU_BUG
-# names the one that is on, for every command: JANGBU_BUG=AckBeforeSync …/release/jangbu-sim-bugs replay 7
+# names the one that is on, for every command:
+#
+#   JANGBU_BUG=AckBeforeSync ~/.cache/jangbu/target/release/jangbu-sim-bugs replay 7
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
-target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
+root=$PWD
+# shellcheck source=ops/prepare.sh
+. ops/prepare.sh
+target=$(realpath -m "${CARGO_TARGET_DIR:-$cache/target}")
 tree=$target/tree-with-bugs
 copy=$tree.new
 
@@ -38,7 +43,9 @@ pub fn planted(bug: &str) -> bool {
 RUST
 echo "const BUGS: &str = \"$(basename -s .patch simulation/bugs/*.patch | xargs)\";" >>ledger/src/lib.rs
 echo 'pub use jangbu_ledger::planted;' >>proto/src/lib.rs # for the crates that don't know the ledger
-# A name of its own: both builds leave their binary in the same directory.
+# The copy has no commit to name in a failure.
+sed -i "s|env!(\"CARGO_MANIFEST_DIR\")|\"$root\"|" simulation/src/runner.rs
+# A name of its own: both builds leave their binary in the same directory, and the simulator knows this build by it.
 sed -i 's/^name = "jangbu-sim"$/name = "jangbu-sim-bugs"/' simulation/Cargo.toml
 # What is as it was the last time keeps its time, so that cargo doesn't build it again.
 find . -type f | while read -r file; do
@@ -47,7 +54,8 @@ done
 rm -rf "$tree"
 mv "$copy" "$tree"
 cd "$tree"
-CARGO_TARGET_DIR=$target cargo build --release --locked --workspace --bin jangbu-sim-bugs
+prepare_build
+CARGO_TARGET_DIR=$target build --bin jangbu-sim-bugs
 
 # The seeds that these runs of $bug take until an invariant breaks, and its name; nothing if none does.
 first_failure() {

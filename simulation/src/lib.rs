@@ -25,7 +25,3 @@ pub mod time;
 pub mod totals;
 pub mod vouchers;
 pub mod workload;
-
-/// Which of the two builds this is: the file `gate.toml` turns the assertions of openraft on, and those of this crate with them.
-pub const BUILD: &str =
-    if cfg!(debug_assertions) { "gate: openraft's assertions are checked" } else { "sweep: as shipped" };

@@ -229,7 +229,7 @@ fn find(name: &str) -> anyhow::Result<Scenario> {
     if name.ends_with(".toml") {
         return Scenario::read(name);
     }
-    scenarios::find(name).ok_or_else(|| anyhow!("there is no scenario {name}; `jangbu-sim list` names them"))
+    scenarios::find(name).ok_or_else(|| anyhow!("there is no scenario {name}; `{} list` names them", invocation()))
 }
 
 /// For debugging: `JANGBU_SIM_LOG` is a filter for what nodes and clients log.
@@ -274,6 +274,7 @@ fn run_many(
         }
     });
     clear_progress();
+    totals.build = describe_build(planted_bug());
     totals.finish(runner::commit(), began.elapsed().as_secs_f64(), must_meet);
     totals
 }
@@ -322,7 +323,31 @@ fn print_summary(outcome: &Outcome, again: &str) {
 fn again(seed: u64, scenario: Option<&str>, plan: Option<&Path>) -> String {
     let scenario = scenario.map_or(String::new(), |name| format!(" --scenario {name}"));
     let plan = plan.map_or(String::new(), |file| format!(" --plan {}", file.display()));
-    format!("jangbu-sim replay {seed}{scenario}{plan}")
+    format!("{} replay {seed}{scenario}{plan}", invocation())
+}
+
+/// The start of a command that runs this binary as it runs now.
+fn invocation() -> String {
+    command_line(planted_bug(), &std::env::args().next().unwrap_or_default())
+}
+
+fn command_line(bug: Option<String>, binary: &str) -> String {
+    bug.map_or(binary.to_owned(), |bug| format!("JANGBU_BUG={bug} {binary}"))
+}
+
+/// The bug that is on. Only the binary that `bugs.sh` builds has any; the others ignore the variable.
+fn planted_bug() -> Option<String> {
+    let has_bugs = env!("CARGO_BIN_NAME").ends_with("-bugs");
+    std::env::var("JANGBU_BUG").ok().filter(|bug| has_bugs && !bug.is_empty())
+}
+
+fn describe_build(bug: Option<String>) -> String {
+    match bug {
+        Some(bug) => format!("with the planted bug {bug}"),
+        // `gate.toml` turns the assertions of openraft on, and those of this crate with them.
+        None if cfg!(debug_assertions) => "gate: openraft's assertions are checked".into(),
+        None => "sweep: as shipped".into(),
+    }
 }
 
 fn print_failure(outcome: &Outcome, again: &str) {
@@ -377,5 +402,18 @@ fn list() {
     println!("\nMarks, and within how many seeds each must be reached");
     for mark in marks::TABLE {
         println!("  {:<64} {}", mark.name, mark.within);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn commands_and_the_build_name_the_planted_bug() {
+        let bug = || Some("AckBeforeSync".to_owned());
+        assert_eq!(command_line(bug(), "./jangbu-sim-bugs"), "JANGBU_BUG=AckBeforeSync ./jangbu-sim-bugs");
+        assert_eq!(command_line(None, "./jangbu-sim"), "./jangbu-sim");
+        assert_eq!(describe_build(bug()), "with the planted bug AckBeforeSync");
     }
 }

@@ -26,7 +26,7 @@ pub struct Totals {
     pub simulated_hours: f64,
     pub real_seconds: f64,
     /// `gate` checks openraft's assertions, `sweep` is what is shipped.
-    pub build: &'static str,
+    pub build: String,
     /// CPU time of all first runs, their start and end included.
     pub cpu_seconds: f64,
     /// Simulated time per CPU time.
@@ -100,7 +100,6 @@ impl Totals {
     pub fn finish(&mut self, commit: String, real_seconds: f64, must_meet: bool) {
         self.commit = commit;
         self.real_seconds = real_seconds;
-        self.build = crate::BUILD;
         self.ratio_cpu = self.simulated_hours * 3_600.0 / self.cpu_seconds.max(0.001);
         self.ratio_wall = self.simulated_hours * 3_600.0 / self.run_seconds.max(0.001);
         self.transfers_per_cpu_second = self.transfers as f64 / self.cpu_seconds.max(0.001);
