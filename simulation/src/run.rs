@@ -147,11 +147,11 @@ pub fn run(plan: &Plan, verbosity: Verbosity) -> Story {
 
 fn describe_call(call: &Call, index: usize) -> String {
     format!(
-        "\n    call {index} of c{}: {} called at {:.3} ms, answered at {:.3} ms{}",
+        "\n    call {index} of c{}: {} called at {:.3} s, answered at {:.3} s{}",
         call.client,
         call.op.name(),
-        call.invoked_ns as f64 / 1e6,
-        call.answered_ns as f64 / 1e6,
+        call.invoked_ns as f64 / 1e9,
+        call.answered_ns as f64 / 1e9,
         if call.retried { ", may have been attempted more than once" } else { "" }
     )
 }

@@ -288,6 +288,16 @@ fn an_unrequested_payment_is_found() {
 }
 
 #[test]
+fn a_payment_under_another_id_is_traced_to_its_call() {
+    let mut run = good_run();
+    run.books.events[0].transfer.id = 99;
+    let violations = judge(&run.history, &run.books).violations;
+    let phantom = violations.iter().find(|violation| violation.invariant == "no_phantom").unwrap();
+    assert_eq!(phantom.call, Some(1));
+    assert!(phantom.text.contains("log time 20") && phantom.text.ends_with("to id 7"), "{}", phantom.text);
+}
+
+#[test]
 fn a_stale_linearizable_read_is_found() {
     let mut run = good_run();
     let rows = Rows::Accounts(vec![Account { timestamp: 10, ..account(2, 0) }]);

@@ -82,7 +82,7 @@ impl Judge<'_> {
                 .collect();
             candidates.sort_by_key(|(_, call)| history[*call].invoked_ns);
             if candidates.is_empty() {
-                self.violate_phantom(id, happened_at, named.first().map(|(call, _)| *call));
+                self.violate_phantom(writes, id, happened_at, named.first().map(|(call, _)| *call));
                 continue;
             }
             steps.push(Step::Effect { timestamp: happened_at, effect: self.effects.len() });
@@ -91,9 +91,15 @@ impl Judge<'_> {
         steps
     }
 
-    fn violate_phantom(&mut self, id: u128, happened_at: u64, call: Option<usize>) {
+    fn violate_phantom(&mut self, writes: &[(u64, usize)], id: u128, happened_at: u64, call: Option<usize>) {
         match call {
-            None => self.violate("no_phantom", None, format!("id {id} is in the state, and no request had it")),
+            None => {
+                let answered = answered_for(self.history, writes, happened_at);
+                let other =
+                    answered.map_or(String::new(), |(_, id)| format!("; the response for that time is to id {id}"));
+                let text = format!("id {id} took effect at log time {happened_at}, and no request had it{other}");
+                self.violate("no_phantom", answered.map(|(call, _)| call), text);
+            }
             Some(call) => {
                 let answer = describe(&self.history[call].answer);
                 let text = format!("id {id} took effect at {happened_at}; its call was answered: {answer}");
@@ -221,13 +227,14 @@ fn first_of(last_at: u64, op: &Op) -> u64 {
 
 /// Whether a known response covers this log time and has this id.
 fn is_told(history: &[Call], writes: &[(u64, usize)], happened_at: u64, id: u128, accounts: bool) -> bool {
-    let next = writes.partition_point(|&(timestamp, _)| timestamp < happened_at);
-    writes.get(next).is_some_and(|&(timestamp, call)| {
-        let op = &history[call].op;
-        let behind = timestamp - happened_at;
-        let count = op.events_count() as u64;
-        behind < count
-            && matches!(op, Op::CreateAccounts(_)) == accounts
-            && op.event_id((count - 1 - behind) as usize) == id
-    })
+    answered_for(history, writes, happened_at)
+        .is_some_and(|(call, asked_id)| matches!(history[call].op, Op::CreateAccounts(_)) == accounts && asked_id == id)
+}
+
+/// The call whose response covers a log time, and the id of its event at that time.
+fn answered_for(history: &[Call], writes: &[(u64, usize)], at: u64) -> Option<(usize, u128)> {
+    let &(timestamp, call) = writes.get(writes.partition_point(|&(timestamp, _)| timestamp < at))?;
+    let op = &history[call].op;
+    let place = (op.events_count() as u64).checked_sub(timestamp - at + 1)?;
+    Some((call, op.event_id(place as usize)))
 }
