@@ -439,13 +439,18 @@ const STORIES: &[Story] = &[
                 while the leader crashes. While one node is old, the newer version is refused and a downgrade works; \
                 when none is, the version is raised, and the older binary is refused.",
         plan: |seed| {
-            let mut plan = Plan::quiet(seed, 3, 12_000);
+            let mut plan = Plan::quiet(seed, 3, 19_000);
             plan.older = 0b111;
-            plan.with(1_000, 300, Kind::RollingUpgrade { back: false, finalize_percent: Some(50) })
-                .with(3_000, 300, Kind::RollingUpgrade { back: true, finalize_percent: None })
-                .with(5_000, 400, Kind::RollingUpgrade { back: false, finalize_percent: Some(140) })
-                .with(5_600, 300, Kind::Kill { node: Target::Leader })
+            // A call to finalize is retried for up to 2 s. The first begins at 4.87 s, so it has ended when the last node is
+            // upgraded at 7 s; otherwise it could succeed, and no downgrade would.
+            plan.with(1_000, 3_000, Kind::RollingUpgrade { back: false, finalize_percent: Some(43) })
                 .with(9_000, 300, Kind::RollingUpgrade { back: true, finalize_percent: None })
+                .with(11_000, 400, Kind::RollingUpgrade { back: false, finalize_percent: Some(200) })
+                .with(11_600, 300, Kind::Kill { node: Target::Leader })
+                .with(16_000, 300, Kind::RollingUpgrade { back: true, finalize_percent: None })
+                .reaching(&marks::FINALIZED_MIXED)
+                .reaching(&marks::WENT_BACK)
+                .reaching(&marks::OLDER_REFUSED)
         },
     },
     Story {
