@@ -34,7 +34,11 @@ pub(crate) fn verify(receipt: &[u8], policy: &Policy) -> Result<Proven, String> 
     let text = str::from_utf8(receipt).map_err(|_| MALFORMED)?.replace("\r\n", "\n");
     let text = format!("{}\n", text.trim_end_matches('\n'));
     let (head, note) = text.split_once("\n\n").ok_or(MALFORMED)?;
-    let (record, number, proof) = parse_head(head).ok_or(MALFORMED)?;
+    let extra = parse_extra(head).ok_or(MALFORMED)?;
+    if Record::has_other_text(&extra) {
+        return Err("it was altered: its reference or memo doesn't match the hash in its record".to_owned());
+    }
+    let (record, number, proof) = parse_head(head, &extra).ok_or(MALFORMED)?;
     let checkpoint = policy.open(note.as_bytes())?;
     if tree::root_by_proof(&record.entry(), number, checkpoint.size, &proof) != Some(checkpoint.root) {
         return Err("the inclusion proof doesn't lead to the signed root".to_owned());
@@ -49,10 +53,15 @@ fn head(record: &Record, number: u64, proof: &[Hash]) -> String {
     proof.iter().fold(head, |head, hash| head + "\n" + &BASE64_STANDARD.encode(hash))
 }
 
+/// Returns the encoded record of a head, with its text.
+fn parse_extra(text: &str) -> Option<Vec<u8>> {
+    BASE64_STANDARD.decode(text.split('\n').nth(1)?.strip_prefix("extra ")?).ok()
+}
+
 /// Accepts exactly what `head` returns.
-fn parse_head(text: &str) -> Option<(Record, u64, Vec<Hash>)> {
-    let mut lines = text.split('\n').skip(1);
-    let record = Record::decode(&BASE64_STANDARD.decode(lines.next()?.strip_prefix("extra ")?).ok()?)?;
+fn parse_head(text: &str, extra: &[u8]) -> Option<(Record, u64, Vec<Hash>)> {
+    let record = Record::decode(extra)?;
+    let mut lines = text.split('\n').skip(2);
     let number = lines.next()?.strip_prefix("index ")?.parse().ok()?;
     let proof: Vec<Hash> = lines.map(note::hash).collect::<Option<_>>()?;
     (head(&record, number, &proof) == text).then_some((record, number, proof))

@@ -69,6 +69,11 @@ impl Record {
         [&head[..], &self.salt, &self.timestamp.to_le_bytes(), &transfer, &sha256(&[&text]), &text].concat()
     }
 
+    /// Whether the text after an encoded record isn't the one whose hash the record holds.
+    pub(crate) fn has_other_text(bytes: &[u8]) -> bool {
+        bytes.split_at_checked(RECORD_BYTES).is_some_and(|(record, text)| !record.ends_with(&sha256(&[text])))
+    }
+
     /// Accepts exactly what `encode` returns.
     pub(crate) fn decode(bytes: &[u8]) -> Option<Record> {
         let ([_, kind], rest) = bytes.split_first_chunk()?;

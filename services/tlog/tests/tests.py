@@ -211,6 +211,16 @@ class Receipts(WithCluster):
         [proven] = self.world.verify(*Log(self.cluster, cosigned="both").receipts("--transfer", id))
         self.assertEqual([cosignature["name"] for cosignature in proven["cosignatures"]], [AUDITOR, "second.example"])
 
+    def test_a_receipt_with_another_memo_is_reported_as_altered(self):
+        id = self.cluster.pay(memo="rent")
+        self.log.publish()
+        [receipt] = self.log.receipts("--transfer", id)
+        for memo in [b"gift", b"a longer one"]:
+            forged = base64.b64encode(extra(receipt).removesuffix(b"rent") + memo)
+            (self.world.path / "forged").write_bytes(receipt.read_bytes().replace(base64.b64encode(extra(receipt)), forged))
+            refused = self.world.tlog("verify", "--policy", "policy", "forged", code=TAMPERED)
+            self.assertIn("INVALID: it was altered", refused.stderr)
+
     def test_no_receipt_with_a_flipped_bit_is_valid(self):
         self.cluster.pay(4)
         id = self.cluster.pay(reference="A-17", memo="사과")
