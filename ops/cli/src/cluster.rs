@@ -116,7 +116,8 @@ pub struct Health {
     #[serde(rename = "unmade")]
     uninitialized: bool,
     pub leader_id: Option<u64>,
-    /// How many nodes answer, at how many of them payments get through, and at how many balances can be read.
+    /// How many members the cluster has, whether they respond or not; at how many of them payments get through, and at how
+    /// many balances can be read. Without a cluster, the nodes that respond are counted.
     nodes_count: usize,
     nodes_paying: usize,
     nodes_reading: usize,
@@ -157,12 +158,10 @@ impl Health {
         if leader_id.is_none() && !answers.is_empty() {
             problems.push("there is no leader".into());
         }
-        let voters: BTreeSet<u64> = answers
-            .iter()
-            .map(|(_, status)| *status)
-            .max_by_key(|status| status.recency())
-            .map(|status| status.voters.iter().copied().collect())
-            .unwrap_or_default();
+        let newest = answers.iter().map(|(_, status)| *status).max_by_key(|status| status.recency());
+        let voters: BTreeSet<u64> = newest.map(|status| status.voters.iter().copied().collect()).unwrap_or_default();
+        let members_count = newest.map_or(0, |status| status.voters.len() + status.learners.len());
+        let is_member = |status: &NodeStatus| newest.is_some_and(|newest| newest.is_member(status.node_id));
         let serving = answers.iter().filter(|(_, status)| status.serves() && voters.contains(&status.node_id)).count();
         let margin = serving as i64 - (voters.len() as i64 / 2 + 1);
         // Again, others may be out of reach from here only.
@@ -178,9 +177,9 @@ impl Health {
             healthy: (!answers.is_empty()).then_some(problems.is_empty()),
             uninitialized: !answers.is_empty() && answers.iter().all(|(_, status)| status.cluster_id.is_empty()),
             leader_id,
-            nodes_count: answers.len(),
-            nodes_paying: answers.iter().filter(|(_, status)| status.pays()).count(),
-            nodes_reading: answers.iter().filter(|(_, status)| status.ready).count(),
+            nodes_count: if members_count == 0 { answers.len() } else { members_count },
+            nodes_paying: answers.iter().filter(|(_, status)| is_member(status) && status.pays()).count(),
+            nodes_reading: answers.iter().filter(|(_, status)| is_member(status) && status.ready).count(),
             voters: voters.len(),
             voters_serving: serving,
             quorum_margin: (!answers.is_empty()).then_some(margin),
@@ -299,6 +298,16 @@ mod tests {
         let health = Health::of(&[node(1, "Follower", 7), node(2, "Leader", 7), gone("127.0.0.1:3")]);
         assert_eq!(health.verdict().unwrap_err().kind, Kind::Unhealthy);
         assert_eq!(health.quorum_margin, Some(0));
+    }
+
+    #[test]
+    fn availability_counts_the_members_and_not_the_responses() {
+        let counts = |third: Node| {
+            let health = Health::of(&[third, node(1, "Follower", 7), node(2, "Leader", 7)]);
+            (health.nodes_paying, health.nodes_reading, health.nodes_count)
+        };
+        assert_eq!(counts(gone("127.0.0.1:3")), (2, 2, 3));
+        assert_eq!(counts(node(4, "Follower", 7)), (2, 2, 3), "node 4 is no member");
     }
 
     #[test]
