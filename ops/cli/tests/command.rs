@@ -123,6 +123,15 @@ fn a_dry_run_without_a_cluster_applies_the_rules_as_in_an_empty_one() {
 }
 
 #[test]
+fn a_frequent_problem_is_counted_and_hides_no_other() {
+    let rows: String = (1..=25).map(|id| format!("{id},2,3,0.5,1,1\n")).collect();
+    let header = "id,debit_account_id,credit_account_id,amount,ledger,code";
+    let file = Sample::new("frequent.csv", &format!("{header}\n{rows}26,2,3,5,0,1\n"));
+    let report = stdout(&jangbu(&["import", file.path(), "--format", "csv", "--endpoints", UNREACHABLE]));
+    assert!(report.contains("… and 5 more: -o json shows all\nline 27: ledger: must not be zero"), "{report}");
+}
+
+#[test]
 fn an_invalid_row_stops_an_import_before_it_begins() {
     let file = Sample::new("rows.csv", "id,debit_account_id,credit_account_id,amount,ledger,code\n1,2,3,0.5,1,1\n");
     let output = jangbu(&["import", file.path(), "--format", "csv", "--endpoints", UNREACHABLE]);

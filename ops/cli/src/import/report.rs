@@ -1,5 +1,7 @@
 //! The result of an import or an assessment: control totals, problems, what was created, and balances that differ.
 
+use std::collections::BTreeMap;
+
 use jangbu_archive::import::extract::{ControlTotals, Extract, Problem, ProblemKind};
 use jangbu_ledger::AccountId;
 use serde::Serialize;
@@ -149,7 +151,14 @@ impl Report {
         }
         let mut lines = vec![output::pairs(pairs)];
         lines.extend(self.warnings.iter().map(|warning| format!("warning: {warning}")));
-        lines.extend(first_lines(self.problems.iter().map(Problem::to_string), "-o json shows all"));
+        // Otherwise one wrong column would hide all other problems. A reason begins with its field or its status.
+        let mut by_cause: BTreeMap<_, Vec<&Problem>> = BTreeMap::new();
+        for problem in &self.problems {
+            by_cause.entry((problem.record, problem.reason.split(' ').next())).or_default().push(problem);
+        }
+        for problems in by_cause.into_values() {
+            lines.extend(first_lines(problems.into_iter().map(Problem::to_string), "-o json shows all"));
+        }
         let balance = |it: &EndBalance| {
             format!(
                 "account {}: the source records {}, but its transfers add up to {}",
