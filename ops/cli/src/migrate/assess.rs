@@ -4,10 +4,11 @@ use std::path::PathBuf;
 
 use clap::Args;
 use jangbu_archive::import::extract::Extract;
+use tokio_postgres::types::Type;
 
 use super::{
     config::{Migration, Source},
-    postgres::{Connection, literal},
+    postgres::{self, Connection, literal},
 };
 use crate::{
     connection::Global,
@@ -98,6 +99,11 @@ async fn warnings_of_database(source: &Connection<'_>) -> Result<Vec<String>, Fa
         if plan.contains("Seq Scan") || !plan.contains("Index Cond") {
             warnings.push("transfers: `position` has no index, so each poll reads all rows: create one".into());
         }
+    }
+    let ids = source.client.prepare(&source.transfers("source.id", "")).await.map_err(postgres::failure)?;
+    if [Type::INT4, Type::INT8].contains(ids.columns()[0].type_()) {
+        let advice = "for `back`, make the id columns numeric(39), or choose ids that fit in the new application";
+        warnings.push(format!("transfers: `id` is too narrow for Jangbu's generated ids of 128 bits: {advice}"));
     }
     let open = "SELECT name::text FROM unnest(current_schemas(false)) AS name \
         WHERE has_schema_privilege('public'::name, name::text, 'CREATE')";

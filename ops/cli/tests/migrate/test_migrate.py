@@ -248,6 +248,10 @@ class Assess(Case):
         (warning,) = bank.assess()["warnings"]
         self.assertIn("positions", warning)
 
+    def test_ids_that_are_too_narrow_for_the_way_back_are_warned_of(self):
+        (warning,) = self.bank(key="bigint").assess()["warnings"]
+        self.assertIn("numeric(39)", warning)
+
     def test_a_union_of_filtered_branches_needs_only_their_index(self):
         bank = self.bank(payments=2_000)
         bank.configure(transfers=f"{TRANSFERS} WHERE payer = 1 UNION ALL {TRANSFERS} WHERE payer <> 1")
