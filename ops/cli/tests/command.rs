@@ -123,6 +123,21 @@ fn a_dry_run_without_a_cluster_applies_the_rules_as_in_an_empty_one() {
 }
 
 #[test]
+fn a_limit_is_not_held_back_behind_a_later_one() {
+    let accounts = Sample::new("limited.csv", "id,ledger,code,flags\n1,7,1,\n2,7,1,debits_must_not_exceed_credits\n");
+    let file = Sample::new(
+        "limits.csv",
+        "ledger,code,id,debit_account_id,credit_account_id,amount,flags,user_data_128\n\
+         7,1,1,2,1,0,setting_limit,100\n7,1,2,2,1,80,,\n7,1,3,2,1,0,setting_limit,0\n\
+         7,1,4,2,1,0,setting_limit,500\n7,1,5,1,2,80,,\n",
+    );
+    let import = ["import", file.path(), "--format", "csv", "--accounts", accounts.path()];
+    let output = jangbu(&[&import[..], &["--dry-run", "--endpoints", ""]].concat());
+    assert_eq!(exit_code(&output), 7, "{}", stderr(&output));
+    assert!(stdout(&output).contains("transfer 3: exceeds_credits"), "{}", stdout(&output));
+}
+
+#[test]
 fn a_frequent_problem_is_counted_and_hides_no_other() {
     let rows: String = (1..=25).map(|id| format!("{id},2,3,0.5,1,1\n")).collect();
     let header = "id,debit_account_id,credit_account_id,amount,ledger,code";

@@ -296,6 +296,11 @@ class Source(Case):
         self.assertRegex(bank.copy(code=2).stderr, "transfer 70.*linked")
         self.assert_empty(bank)
 
+    def test_a_balancing_row_is_refused(self):
+        bank = self.bank()
+        bank.configure(transfers=TRANSFERS.replace("FROM payments", ", 'balancing_debit' AS flags FROM payments"))
+        self.assertIn("can't be balancing", bank.copy(code=2).stderr)
+
     def test_tls_accepts_only_a_certificate_of_the_named_authority(self):
         bank = self.bank()
         own, other = (str(postgres().directory / f"{name}-ca.crt") for name in ("server", "other"))
@@ -1184,20 +1189,6 @@ class Back(Case):
         bank.migrate("cutover")
         (statement,) = re.findall("^SELECT setval.*", bank.migrate("back", "--finish").stderr, re.M)
         self.assertEqual(bank.sql(statement), ["500"])
-
-    def test_a_limit_is_not_held_back_behind_a_later_one(self):
-        bank = self.bank(payments=0)
-        (bank.directory / "a.csv").write_text("id,ledger,code,flags\n1,7,1,\n2,7,1,debits_must_not_exceed_credits\n")
-        rows = ["1,2,1,0,setting_limit,100", "2,2,1,80,,", "3,2,1,0,setting_limit,0", "4,2,1,0,setting_limit,500", "5,1,2,80,,"]
-        header = "ledger,code,id,debit_account_id,credit_account_id,amount,flags,user_data_128\n"
-        (bank.directory / "t.csv").write_text(header + "".join(f"7,1,{row}\n" for row in rows))
-        refused = bank.command("jangbu", "import", "--format", "csv", "--accounts", "a.csv", "t.csv", "--dry-run", code=7)
-        self.assertIn("exceeds_credits", refused.stdout + refused.stderr)
-
-    def test_a_balancing_row_is_refused(self):
-        bank = self.bank()
-        bank.configure(transfers=TRANSFERS.replace("FROM payments", ", 'balancing_debit' AS flags FROM payments"))
-        self.assertIn("can't be balancing", bank.copy(code=2).stderr)
 
     def test_uuids_go_there_and_back(self):
         wallets = [uuid.uuid4() for _ in range(3)]
