@@ -107,17 +107,18 @@ impl Resolve {
             Some(true) if standing.is_empty() => {
                 eprintln!("account {account} is frozen, until `jangbu account unfreeze`")
             }
-            Some(true) => {
-                eprintln!("account {account} is frozen, and that automatic freeze will end");
-                for open in standing.into_iter().flat_map(|case| cases.holding(case)) {
-                    eprintln!("alert {} asks for the freeze, and has no verdict", open.id);
-                }
-            }
+            Some(true) => eprintln!("account {account} is frozen, and that automatic freeze will end"),
             Some(false) if self.fraud => {
                 eprintln!("account {account} isn't frozen; `jangbu account freeze` freezes it")
             }
             Some(false) => eprintln!("account {account} isn't frozen"),
             None => eprintln!("account {account} had no automatic freeze; `jangbu account freeze` freezes it"),
+        }
+        for open in cases.of_account(account).filter(|case| case.verdict.is_none()) {
+            match standing.iter().any(|case| cases.holding(case).any(|other| other.id == open.id)) {
+                true => eprintln!("alert {} asks for the freeze, and has no verdict", open.id),
+                false => eprintln!("alert {} of this account has no verdict, and keeps no freeze in place", open.id),
+            }
         }
         Ok(())
     }

@@ -110,6 +110,17 @@ class Ends(unittest.TestCase):
             self.assertGreater(until(), first["freeze"]["until"])
             self.assertIn(f"alert {later['id']} asks for the freeze", ledger.resolve(first, "clear").stderr)
 
+    def test_a_verdict_names_the_accounts_older_open_alerts_and_which_of_them_keep_it_frozen(self):
+        with Ledger(rules(rule(), rule("small", "amount == 1"), rule("later", "amount == 2"))) as ledger:
+            ledger.pay_each(shops := ledger.shops(1), 1)
+            (unenforced,) = ledger.once()
+            ledger.pay_each(shops)
+            ledger.pay_each(shops, 2)
+            first, later = ledger.once("--enforce")
+            self.assertIn(f"alert {first['id']} asks for the freeze", ledger.resolve(later, "clear").stderr)
+            self.assertIn(f"alert {unenforced['id']} of this account has no verdict", ledger.resolve(first, "clear").stderr)
+            self.assertEqual(ledger.frozen(shops), [])
+
     def test_a_start_judges_all_payments_before_it_lifts_a_freeze(self):
         with Ledger(rules(rule(), rule("larger", f"amount > {LARGE}"), duration="2s", per_hour=1)) as ledger:
             ledger.pay_each(shops := ledger.shops(1))
