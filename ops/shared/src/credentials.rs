@@ -8,7 +8,10 @@ use clap::{ArgMatches, Args, Command, FromArgMatches, parser::ValueSource};
 use jangbu_proto::{Secret, token::BearerToken};
 use jangbu_transport::{CertificateFiles, ClientAuth, TcpTransport, TlsCredentials, TlsFiles, TlsTransport, Transport};
 
-use crate::failure::{Failure, Kind};
+use crate::{
+    failure::{Failure, Kind},
+    small_file,
+};
 
 /// TLS or plain text.
 pub type SharedTransport = Arc<dyn Transport>;
@@ -110,12 +113,8 @@ impl Credentials {
             return Ok(self.token.clone());
         }
         let path = self.token_file.as_ref().filter(|_| !self.precedence.is_token_file_overridden);
-        let Some(path) = path else { return Ok(None) };
-        let text = std::fs::read_to_string(path).map_err(|error| Failure::unreadable(path, &error))?;
-        match BearerToken::parse(text.trim()) {
-            Ok(token) => Ok(Some(token.to_secret())),
-            Err(malformed) => Err(Failure::usage(format!("{}: {malformed}", path.display()))),
-        }
+        path.map(|path| small_file::read_secret(path, |text| BearerToken::parse(text).map(|token| token.to_secret())))
+            .transpose()
     }
 }
 

@@ -3,7 +3,7 @@
 //! ```text
 //!     connection   a client of the cluster that the options name;  credentials: certificate or token
 //!     storage      objects in a directory or a bucket;  s3: the HTTP client of a bucket
-//!     atomic_file  files that are complete or absent
+//!     atomic_file  files that are complete or absent;  small_file: reads secrets and keys
 //!     dialer       connections to other systems, by TCP and TLS 1.3
 //!     metrics      the listener for Prometheus;  output: table or JSON
 //!     failure      errors with advice and exit code;  text: numbers, times and flags as people write them
@@ -17,6 +17,7 @@ pub mod failure;
 pub mod metrics;
 mod output;
 mod s3;
+pub mod small_file;
 pub mod storage;
 pub mod text;
 

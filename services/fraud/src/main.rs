@@ -26,7 +26,7 @@ use std::{path::PathBuf, process::ExitCode};
 
 use clap::{Arg, Args, Parser, Subcommand};
 use jangbu_client::Client;
-use jangbu_shared::{Failure, connection::Cluster, credentials::Credentials};
+use jangbu_shared::{Failure, connection::Cluster, credentials::Credentials, small_file};
 use ring::hmac;
 
 use crate::config::Config;
@@ -108,11 +108,10 @@ impl Access {
     fn key(&self) -> Result<hmac::Key, Failure> {
         let path =
             self.secret_file.as_ref().ok_or_else(|| Failure::usage("--secret-file is needed to read the alerts"))?;
-        let secret = std::fs::read(path).map_err(|error| Failure::unreadable(path, &error))?;
-        match secret.trim_ascii() {
-            secret if secret.len() >= 32 => Ok(hmac::Key::new(hmac::HMAC_SHA256, secret)),
-            _ => Err(Failure::usage(format!("{}: a secret has at least 32 characters", path.display()))),
-        }
+        small_file::read_secret(path, |secret| match secret.len() {
+            32.. => Ok(hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes())),
+            _ => Err("a secret has at least 32 characters"),
+        })
     }
 }
 

@@ -11,7 +11,7 @@
 //! Invariants
 //! * What the server stores of a batch is a first part of it, directly after the message that `load` or the last batch ended with.
 
-use std::{fmt::Display, fs, path::Path};
+use std::{fmt::Display, path::Path};
 
 use async_nats::{
     ConnectErrorKind, ConnectOptions, ServerAddr,
@@ -24,7 +24,7 @@ use async_nats::{
     rustls::ClientConfig,
 };
 use jangbu_client::Cursor;
-use jangbu_shared::{Failure, dialer, failure::Kind};
+use jangbu_shared::{Failure, dialer, failure::Kind, small_file};
 
 use crate::{
     position::{Position, Stored},
@@ -69,8 +69,8 @@ impl Nats {
             return Err(Failure::usage("the credentials and the events could be sent in plain text (nats://)")
                 .advise("use tls://, or allow it with --allow-plain-text"));
         }
-        let secret = auth_file.map(|path| fs::read_to_string(path).map_err(|error| Failure::unreadable(path, &error)));
-        let secret = secret.transpose()?.map(|text| text.trim().to_owned());
+        let read = |path: &Path| small_file::read_secret(path, str::parse::<String>);
+        let secret = auth_file.map(read).transpose()?;
         Ok(Nats { servers, secret, tls: dialer::tls()?, stream, subject, ledger, connection: None, last_sequence: 0 })
     }
 

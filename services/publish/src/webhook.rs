@@ -5,7 +5,6 @@
 //! * Errors name the host alone: a URL's path or query may be a secret, and a response may repeat the events.
 
 use std::{
-    fs,
     path::{Path, PathBuf},
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
@@ -18,6 +17,7 @@ use hyper_util::client::legacy::Client;
 use jangbu_shared::{
     Failure,
     dialer::{Dialer, root_cause},
+    small_file,
 };
 use ring::hmac;
 use tokio::time::timeout;
@@ -119,14 +119,9 @@ fn parse_url(url: &str, allow_plain_text: bool) -> Result<Uri, Failure> {
 }
 
 fn read_key(path: &Path) -> Result<hmac::Key, Failure> {
-    let text = fs::read_to_string(path).map_err(|error| Failure::unreadable(path, &error))?;
-    parse_key(&text).ok_or_else(|| {
-        Failure::usage(format!(
-            "{} must hold whsec_ and the base64 of at least {SECRET_BYTES_MIN} bytes",
-            path.display()
-        ))
-        .advise("make a secret: echo \"whsec_$(head -c 32 /dev/urandom | base64)\"")
-    })
+    let example = r#"echo "whsec_$(head -c 32 /dev/urandom | base64)""#;
+    let invalid = format!("a secret is whsec_ and the base64 of at least {SECRET_BYTES_MIN} bytes, as from: {example}");
+    small_file::read_secret(path, |text| parse_key(text).ok_or(invalid))
 }
 
 fn parse_key(text: &str) -> Option<hmac::Key> {

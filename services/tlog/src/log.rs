@@ -10,11 +10,11 @@ use futures_util::future::try_join_all;
 use jangbu_shared::{
     Failure,
     failure::Kind,
+    small_file,
     storage::{Storage, StorageError},
 };
 
 use crate::{
-    files,
     note::{Policy, Signed},
     tree::{File, Hash, Tile},
 };
@@ -46,7 +46,7 @@ impl Log {
     }
 
     pub(crate) async fn checkpoint(&self, policy: &Policy) -> Result<Option<Stored>, Failure> {
-        let note = self.storage.get(CHECKPOINT, files::BYTES_MAX).await.map_err(self.failed(CHECKPOINT))?;
+        let note = self.storage.get(CHECKPOINT, small_file::BYTES_MAX).await.map_err(self.failed(CHECKPOINT))?;
         let open = |note: Bytes| policy.open(&note).map(|checkpoint| Stored { checkpoint, note });
         note.map(open).transpose().map_err(|reason| alarm(format!("{}: {reason}", self.place)))
     }

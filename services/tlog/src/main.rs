@@ -8,7 +8,6 @@
 //!
 //! Formats: docs/reference/tlog.md. Any of these may be killed at any time, so signals aren't handled.
 
-mod files;
 mod log;
 mod note;
 mod receipt;
@@ -36,7 +35,7 @@ use jangbu_shared::{
     atomic_file::create_line,
     connection::{self, Cluster},
     failure::{During as _, Kind},
-    text,
+    small_file, text,
 };
 use serde_json::json;
 
@@ -324,7 +323,7 @@ impl ReceiptArgs {
 fn verify(policy: &Policy, paths: &[PathBuf], output: Output) -> Result<(), Failure> {
     let mut invalid_count = 0;
     for path in paths {
-        let receipt = files::read(path).map_err(|failure| failure.message);
+        let receipt = small_file::read(path).map_err(|failure| failure.message);
         match receipt.and_then(|receipt| receipt::verify(receipt.as_bytes(), policy)) {
             Ok(proven) => print(&describe(path, &proven, output))?,
             Err(reason) => {

@@ -15,13 +15,10 @@
 use std::{fmt, path::Path};
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
-use jangbu_shared::{Failure, text::hex};
+use jangbu_shared::{Failure, small_file, text::hex};
 use ring::signature::{ED25519, Ed25519KeyPair, KeyPair as _, UnparsedPublicKey};
 
-use crate::{
-    files,
-    tree::{Hash, sha256},
-};
+use crate::tree::{Hash, sha256};
 
 const PRIVATE: &str = "PRIVATE+KEY+";
 
@@ -100,12 +97,12 @@ impl Signer {
     }
 
     pub(crate) fn read(path: &Path, role: Role) -> Result<Signer, Failure> {
-        let text = files::read(path)?;
-        let parsed = text.trim().strip_prefix(PRIVATE).and_then(Verifier::parse);
-        let signer = parsed.map(|Verifier { name, role, key: seed }| Signer::new(name, role, seed));
-        signer.filter(|signer| signer.verifier.role == role && signer.private_text() == text.trim()).ok_or_else(|| {
-            let command = if role == Role::Log { "keygen" } else { "keygen --cosigner" };
-            Failure::usage(format!("{}: not a private key as `{command}` writes it", path.display()))
+        let command = if role == Role::Log { "keygen" } else { "keygen --cosigner" };
+        small_file::read_secret(path, |text| {
+            let parsed = text.strip_prefix(PRIVATE).and_then(Verifier::parse);
+            let signer = parsed.map(|Verifier { name, role, key: seed }| Signer::new(name, role, seed));
+            let signer = signer.filter(|signer| signer.verifier.role == role && signer.private_text() == text);
+            signer.ok_or_else(|| format!("not a private key as `{command}` writes it"))
         })
     }
 
@@ -194,7 +191,7 @@ impl Policy {
     /// It has no comments: a file that ends in one would hide the key that `cat` appends to it.
     pub(crate) fn read(path: &Path) -> Result<Policy, Failure> {
         let mut keys = Vec::new();
-        for (number, line) in (1..).zip(files::read(path)?.lines().map(str::trim)) {
+        for (number, line) in (1..).zip(small_file::read(path)?.lines().map(str::trim)) {
             if !line.is_empty() {
                 let invalid = || Failure::usage(format!("{}, line {number}: not a verifier key", path.display()));
                 keys.push(Verifier::parse(line).filter(|key| key.to_string() == line).ok_or_else(invalid)?);

@@ -13,13 +13,10 @@ use std::path::Path;
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use jangbu_client::{ChangeEvent, EventKind, Text, Transfer};
-use jangbu_shared::Failure;
+use jangbu_shared::{Failure, small_file};
 use ring::hmac;
 
-use crate::{
-    files,
-    tree::{Hash, sha256},
-};
+use crate::tree::{Hash, sha256};
 
 const VERSION: u8 = 1;
 const SALT_BYTES: usize = 16;
@@ -30,9 +27,9 @@ pub(crate) struct Salts(hmac::Key);
 
 impl Salts {
     pub(crate) fn read(path: &Path) -> Result<Salts, Failure> {
-        let invalid =
-            || Failure::usage(format!("{}: not 32 bytes in base64, as `saltgen` writes them", path.display()));
-        Salts::parse(files::read(path)?.trim()).ok_or_else(invalid)
+        small_file::read_secret(path, |text| {
+            Salts::parse(text).ok_or("not 32 bytes in base64, as `saltgen` writes them")
+        })
     }
 
     fn parse(text: &str) -> Option<Salts> {

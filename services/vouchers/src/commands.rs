@@ -6,7 +6,7 @@ use std::{
 };
 
 use clap::{Args, Subcommand};
-use jangbu_shared::{Failure, atomic_file, failure::Kind};
+use jangbu_shared::{Failure, atomic_file, failure::Kind, small_file::read_secret};
 use jangbu_vouchers::{
     bank::file::PayoutFile,
     chart::Chart,
@@ -100,7 +100,7 @@ impl Paper {
         match self {
             Paper::NewKey { file } => {
                 atomic_file::create_line(&file, 0o600, &Secret::generate())?;
-                writeln!(output, "{}", parse(&file, SigningKey::parse)?.public_key())?;
+                writeln!(output, "{}", read_secret(&file, SigningKey::parse)?.public_key())?;
             }
             Paper::Print(print) => print.run()?,
             Paper::Cancel { cluster, unsold, serials } => {
@@ -136,7 +136,7 @@ impl Paper {
 
 impl Print {
     fn run(self) -> Result<(), Error> {
-        let (scheme, key) = (self.files.scheme()?, parse(&self.signing_key, SigningKey::parse)?);
+        let (scheme, key) = (self.files.scheme()?, read_secret(&self.signing_key, SigningKey::parse)?);
         let (chart, url) = (Chart::new(scheme.ledger, &self.files.secret()?), self.url.trim_end_matches('/'));
         if !scheme.paper_keys.contains(&key.public_key()) {
             let advice = format!("add \"{}\" to paper_keys, on every instance", key.public_key());

@@ -18,6 +18,7 @@ use jangbu_proto::json::parse_number;
 use jangbu_shared::{
     atomic_file, connection,
     failure::{self, EXIT_CODES, Kind},
+    small_file::read_secret,
 };
 use jangbu_vouchers::{
     api::{self, Access, Api},
@@ -219,7 +220,7 @@ impl Files {
     }
 
     fn secret(&self) -> Result<Secret, Error> {
-        parse(&self.secret_file, Secret::parse)
+        Ok(read_secret(&self.secret_file, Secret::parse)?)
     }
 }
 
@@ -303,8 +304,10 @@ impl ServeOptions {
         let (mut listeners, mut secrets) = (Vec::new(), vec![service_secret.clone()]);
         for (address, token_file, is_for_operator) in [public, operator] {
             let Some(address) = address else { continue };
-            let (address, token) =
-                (resolve(address).await?, token_file.as_deref().map(|path| parse(path, Secret::parse)).transpose()?);
+            let (address, token) = (
+                resolve(address).await?,
+                token_file.as_deref().map(|path| read_secret(path, Secret::parse)).transpose()?,
+            );
             match &token {
                 None if !self.dev => return usage("--operator-listen needs --operator-token-file"),
                 None if !address.ip().is_loopback() => {

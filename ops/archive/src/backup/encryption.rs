@@ -17,6 +17,7 @@
 use std::path::Path;
 
 use jangbu_proto::Secret;
+use jangbu_shared::small_file;
 use ring::{
     aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey},
     hkdf,
@@ -40,11 +41,8 @@ pub struct Key(Secret);
 impl Key {
     /// 64 hexadecimal digits, as `openssl rand -hex 32` prints them.
     pub fn from_file(path: &Path) -> Result<Key, Failure> {
-        let text = std::fs::read_to_string(path).map_err(|error| Failure::unreadable(path, &error))?;
-        Key::parse(&text).ok_or_else(|| {
-            Failure::usage(format!("{}: a key is 64 hexadecimal digits", path.display()))
-                .advise("make one: openssl rand -hex 32 > backup.key; and keep a copy where the backup isn't")
-        })
+        let invalid = "a key is 64 hexadecimal digits: make one with `openssl rand -hex 32`, and keep a copy where the backup isn't";
+        small_file::read_secret(path, |text| Key::parse(text).ok_or(invalid))
     }
 
     fn parse(text: &str) -> Option<Key> {
