@@ -4,12 +4,13 @@
 //!     connection   a client of the cluster that the options name;  credentials: certificate or token
 //!     storage      objects in a directory or a bucket;  s3: the HTTP client of a bucket
 //!     atomic_file  files that are complete or absent;  small_file: reads secrets and keys
-//!     dialer       connections to other systems, by TCP and TLS 1.3
+//!     dialer       connections to other systems, by TCP and TLS 1.3;  backoff: pauses between retries
 //!     metrics      the listener for Prometheus;  output: table or JSON
 //!     failure      errors with advice and exit code;  text: numbers, times and flags as people write them
 //! ```
 
 pub mod atomic_file;
+pub mod backoff;
 pub mod connection;
 pub mod credentials;
 pub mod dialer;

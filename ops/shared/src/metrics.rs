@@ -1,30 +1,37 @@
 //! Serves a program's Prometheus metrics.
 
-use std::{future::ready, net::SocketAddr};
+use std::future::ready;
 
 use axum::{Router, routing::get};
 use http::header::CONTENT_TYPE;
 use prometheus_client::{encoding::text::encode, registry::Registry};
 use tokio::net::TcpListener;
 
-use crate::Failure;
+use crate::failure::{During as _, Failure};
 
 const MEDIA_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
-/// Serves `/metrics` until the process ends, from a registry that is made for each request. Returns the address that it listens on.
-pub async fn serve(
-    address: &str,
-    registry: impl Fn() -> Registry + Clone + Send + Sync + 'static,
-) -> Result<SocketAddr, Failure> {
-    let listener = TcpListener::bind(address).await;
-    let listener = listener.map_err(|error| Failure::general(format!("--metrics-listen {address}: {error}")))?;
-    let address = listener.local_addr()?;
-    let page = move || {
-        let mut text = String::new();
-        encode(&mut text, &registry()).expect("writing to a String cannot fail");
-        ready(([(CONTENT_TYPE, MEDIA_TYPE)], text))
-    };
-    let router: Router = Router::new().route("/metrics", get(page));
-    tokio::spawn(axum::serve(listener, router).into_future());
-    Ok(address)
+#[derive(clap::Args)]
+pub struct MetricsListener {
+    /// Serve Prometheus metrics at http://HOST:PORT/metrics, without TLS or authentication.
+    #[arg(long, value_name = "HOST:PORT")]
+    metrics_listen: Option<String>,
+}
+
+impl MetricsListener {
+    /// With an address, serves `/metrics` until the process ends, from a registry that is made for each request.
+    pub async fn serve(&self, registry: impl Fn() -> Registry + Clone + Send + Sync + 'static) -> Result<(), Failure> {
+        let Some(address) = self.metrics_listen.as_deref() else { return Ok(()) };
+        let listener = TcpListener::bind(address).await.during(|| format!("--metrics-listen {address}"))?;
+        let address = listener.local_addr()?;
+        tracing::info!(%address, "serving metrics");
+        let page = move || {
+            let mut text = String::new();
+            encode(&mut text, &registry()).expect("writing to a String cannot fail");
+            ready(([(CONTENT_TYPE, MEDIA_TYPE)], text))
+        };
+        let router: Router = Router::new().route("/metrics", get(page));
+        tokio::spawn(axum::serve(listener, router).into_future());
+        Ok(())
+    }
 }

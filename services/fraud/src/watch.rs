@@ -16,7 +16,6 @@ use std::{
     collections::{BTreeSet, VecDeque},
     io::Write as _,
     path::PathBuf,
-    time::Duration,
 };
 
 use clap::Args;
@@ -25,12 +24,11 @@ use jangbu_client::{
     reason::{LEDGER_NOT_GRANTED, ROLE_MISSING},
     system_clock,
 };
-use jangbu_shared::{Failure, connection, failure::Kind, metrics, text};
+use jangbu_shared::{Failure, backoff::Backoff, connection, failure::Kind, metrics::MetricsListener, text};
 use prometheus_client::{
     metrics::{counter::Counter, family::Family, gauge::Gauge},
     registry::Registry,
 };
-use tokio::time::sleep;
 use tracing::{info, warn};
 
 use crate::{
@@ -44,8 +42,6 @@ use crate::{
     review,
     window::SECOND_NS,
 };
-
-const RETRY_AFTER: Duration = Duration::from_millis(500);
 
 #[derive(Args)]
 pub(crate) struct Watch {
@@ -62,9 +58,8 @@ pub(crate) struct Watch {
     /// Ends when all events so far are judged.
     #[arg(long)]
     once: bool,
-    /// Serves Prometheus metrics at http://ADDRESS/metrics, without TLS or authentication.
-    #[arg(long, value_name = "ADDRESS")]
-    metrics_listen: Option<String>,
+    #[command(flatten)]
+    metrics: MetricsListener,
     #[command(flatten)]
     access: Access,
 }
@@ -105,11 +100,8 @@ impl Watch {
         }
         let detector = Detector::new(config, model.as_ref(), since);
         let (client, metrics) = (self.access.cluster.client()?, Metrics::default());
-        if let Some(address) = &self.metrics_listen {
-            let served = metrics.clone();
-            let address = metrics::serve(address, move || served.registry()).await?;
-            info!(%address, "serving metrics");
-        }
+        let served = metrics.clone();
+        self.metrics.serve(move || served.registry()).await?;
         if !self.access.cluster.credentials.are_none() {
             refuse_writer(&client, config).await?;
             refuse_writer(&self.access.alerts_client()?, config).await?;
@@ -120,9 +112,10 @@ impl Watch {
         info!(from = text::timestamp_text(detector.history_start()), enforce = self.enforce, "replaying the ledger");
         let (follower, (page, queue, sent)) =
             (history::follow(&client, config, detector.history_start()), Default::default());
+        let mut backoff = Backoff::new("cluster", metrics.failures.clone());
         let mut watcher = Watcher { config, follower, detector, cases, freezer, page, queue, sent, metrics };
         loop {
-            match watcher.step().await {
+            match watcher.step().await.inspect(|_| backoff.succeeded()) {
                 Ok(false) => {}
                 Ok(true) => {
                     if watcher.metrics.caught_up_at.set((system_clock()() / SECOND_NS) as i64) == 0 {
@@ -136,9 +129,7 @@ impl Watch {
                     }
                 }
                 Err(failure) if !self.once && matches!(failure.kind, Kind::Unavailable | Kind::OutcomeUnknown) => {
-                    warn!(%failure, "trying again");
-                    watcher.metrics.failures.inc();
-                    sleep(RETRY_AFTER).await;
+                    backoff.failed(&failure.message).await;
                 }
                 Err(failure) => return Err(failure),
             }

@@ -5,12 +5,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-use jangbu_shared::Failure;
+use jangbu_shared::{Failure, backoff::Backoff, metrics::MetricsListener};
 use prometheus_client::{
     metrics::{counter::Counter, family::Family, gauge::Gauge},
     registry::Registry,
 };
-use tracing::info;
 
 /// Not counted as lag: an idle publisher learns only at the end of each long poll, every 2 seconds, that it is still caught up.
 const LAG_ALLOWANCE: Duration = Duration::from_secs(3);
@@ -27,24 +26,21 @@ pub(crate) struct Metrics {
 }
 
 impl Metrics {
-    /// Serves them at `address`, if there is one.
-    pub(crate) async fn start(address: Option<&str>) -> Result<Metrics, Failure> {
+    pub(crate) async fn start(listener: &MetricsListener) -> Result<Metrics, Failure> {
         let metrics = Metrics {
             events: Counter::default(),
             failures: Family::default(),
             lag: Gauge::default(),
             caught_up_at: Arc::new(Mutex::new(Instant::now())),
         };
-        let Some(address) = address else { return Ok(metrics) };
         let served = metrics.clone();
-        let address = jangbu_shared::metrics::serve(address, move || served.registry()).await?;
-        info!(%address, "serving metrics");
+        listener.serve(move || served.registry()).await?;
         Ok(metrics)
     }
 
-    /// The counter of the sink's or the cluster's failures.
-    pub(crate) fn failures(&self, side: &'static str) -> Counter {
-        self.failures.get_or_create_owned(&[("side", side)])
+    /// Returns a backoff that counts the sink's or the cluster's failures.
+    pub(crate) fn backoff(&self, side: &'static str) -> Backoff {
+        Backoff::new(side, self.failures.get_or_create_owned(&[("side", side)]))
     }
 
     /// Records that the sink has every event that the cluster had at this time.

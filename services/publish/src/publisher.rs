@@ -26,10 +26,11 @@ use jangbu_client::{
 };
 use jangbu_shared::{
     Failure,
+    backoff::Backoff,
     connection::{self, Cluster},
     failure::Kind,
+    metrics::MetricsListener,
 };
-use prometheus_client::metrics::counter::Counter;
 use tokio::{
     signal::unix::{Signal, SignalKind, signal},
     time::sleep,
@@ -51,13 +52,6 @@ const SAVE_INTERVAL: Duration = Duration::from_secs(1);
 /// After another publisher was faster: lets it finish its batch.
 const OVERTAKEN_PAUSE: Duration = Duration::from_millis(10);
 
-/// The pause after a failure doubles, from the first to the second.
-const BACKOFF_MIN: Duration = Duration::from_millis(50);
-const BACKOFF_MAX: Duration = Duration::from_secs(5);
-
-/// Between two log lines about the failures of one side. The metrics count them all.
-const LOG_INTERVAL: Duration = Duration::from_secs(30);
-
 /// The options of all sinks.
 #[derive(Args)]
 pub(crate) struct Options {
@@ -75,9 +69,8 @@ pub(crate) struct Options {
     /// events. Remove the option then: it has no effect while the history is unchanged, but would apply at a start after the next restore.
     #[arg(long, value_name = "CURSOR")]
     rewind_to: Option<Cursor>,
-    /// Serve Prometheus metrics at this address, by plain HTTP, at /metrics.
-    #[arg(long, value_name = "HOST:PORT")]
-    metrics_listen: Option<String>,
+    #[command(flatten)]
+    metrics: MetricsListener,
     /// Exit when caught up, instead of waiting for more events.
     #[arg(long)]
     once: bool,
@@ -111,15 +104,15 @@ impl FromStr for Start {
 
 /// Publishes until a signal, a failure that no retry can cure, or, with `--once`, the end of the events.
 pub(crate) async fn run<S: Sink>(sink: S, options: Options) -> Result<(), Failure> {
-    let metrics = Metrics::start(options.metrics_listen.as_deref()).await?;
+    let metrics = Metrics::start(&options.metrics).await?;
     let mut publisher = Publisher {
         sink,
         client: options.cluster.client()?,
         position: Position::after(Cursor::START, options.ledger()),
         saved: None,
         stop: Stop { terminate: signal(SignalKind::terminate())?, interrupt: signal(SignalKind::interrupt())? },
-        sink_backoff: Backoff::new("sink", &metrics),
-        cluster_backoff: Backoff::new("cluster", &metrics),
+        sink_backoff: metrics.backoff("sink"),
+        cluster_backoff: metrics.backoff("cluster"),
         metrics,
         options,
     };
@@ -367,39 +360,5 @@ impl Stop {
             value = future => return Ok(value),
         };
         Err(Failure::new(kind, "stopped before all events were sent").advise("run it again to continue"))
-    }
-}
-
-/// Counts and logs the failures of one side, and pauses after each.
-struct Backoff {
-    side: &'static str,
-    failures: Counter,
-    pause: Duration,
-    logged_at: Option<Instant>,
-    /// Whether the last log line reported a failure.
-    is_reported: bool,
-}
-
-impl Backoff {
-    fn new(side: &'static str, metrics: &Metrics) -> Backoff {
-        Backoff { side, failures: metrics.failures(side), pause: BACKOFF_MIN, logged_at: None, is_reported: false }
-    }
-
-    async fn failed(&mut self, cause: &str) {
-        self.failures.inc();
-        if self.logged_at.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
-            warn!(cause, "the {} failed; retrying", self.side);
-            self.logged_at = Some(Instant::now());
-            self.is_reported = true;
-        }
-        sleep(self.pause.mul_f64(0.5 + rand::random::<f64>() / 2.0)).await;
-        self.pause = (self.pause * 2).min(BACKOFF_MAX);
-    }
-
-    fn succeeded(&mut self) {
-        self.pause = BACKOFF_MIN;
-        if std::mem::take(&mut self.is_reported) {
-            info!("the {} is available again", self.side);
-        }
     }
 }

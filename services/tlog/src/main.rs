@@ -33,6 +33,7 @@ use jangbu_proto::json::{TransferView, event_kind_name};
 use jangbu_shared::{
     Failure, Output,
     atomic_file::create_line,
+    backoff::Backoff,
     connection::{self, Cluster},
     failure::{During as _, Kind},
     small_file, text,
@@ -241,15 +242,16 @@ impl SourceArgs {
 impl Repeat {
     async fn run(self, mut round: impl AsyncFnMut() -> Result<Outcome, Failure>) -> Result<(), Failure> {
         let print_root = |signed: &Signed| print(&format!("{} {}", signed.size, BASE64_STANDARD.encode(signed.root)));
+        let mut backoff = Backoff::new("cluster or the storage", Default::default());
         loop {
-            let is_done = match round().await {
+            let is_done = match round().await.inspect(|_| backoff.succeeded()) {
                 Ok(Outcome::Unchanged(checkpoint)) if self.every.is_none() => return print_root(&checkpoint),
                 Ok(Outcome::Unchanged(_)) => true,
                 Ok(Outcome::Stored { checkpoint, has_more }) => print_root(&checkpoint).map(|()| !has_more)?,
                 Ok(Outcome::Overtaken) => self.every.is_some(),
                 Err(failure) if failure.kind == Kind::Unavailable && self.every.is_some() => {
-                    eprintln!("waiting: {}", text::printable(&failure.message));
-                    true
+                    backoff.failed(&failure.message).await;
+                    false
                 }
                 Err(failure) => return Err(failure),
             };

@@ -195,17 +195,10 @@ impl Repository {
 
     /// Succeeds if there is no such object.
     pub async fn remove(&self, name: &str) -> Result<(), Failure> {
-        let mut attempt = 1;
-        loop {
-            match self.storage.remove(name).await {
-                Ok(()) => return Ok(()),
-                Err(error) if attempt == ATTEMPTS || error.is_denied() => {
-                    return Err(self.failed("removing", name, &error));
-                }
-                Err(_) => tokio::time::sleep(self.pause * 2u32.pow(attempt)).await,
-            }
-            attempt += 1;
-        }
+        self.retry(
+            || async move { self.storage.remove(name).await.map_err(|error| self.failed("removing", name, &error)) },
+        )
+        .await
     }
 
     /// Names and payload sizes of all objects under a prefix, in order.
@@ -216,12 +209,17 @@ impl Repository {
 
     async fn write(&self, name: &str, object: Vec<u8>) -> Result<(), Failure> {
         let object = bytes::Bytes::from(object);
+        self.retry(|| self.write_once(name, object.clone())).await
+    }
+
+    async fn retry<F: Future<Output = Result<(), Failure>>>(&self, call: impl Fn() -> F) -> Result<(), Failure> {
         let mut attempt = 1;
         loop {
-            match self.write_once(name, object.clone()).await {
-                Ok(()) => return Ok(()),
-                Err(_) if attempt < ATTEMPTS => tokio::time::sleep(self.pause * 2u32.pow(attempt)).await,
-                Err(failure) => return Err(failure),
+            match call().await {
+                Err(failure) if attempt < ATTEMPTS && failure.kind != Kind::Denied => {
+                    tokio::time::sleep(self.pause * 2u32.pow(attempt)).await;
+                }
+                ended => return ended,
             }
             attempt += 1;
         }
