@@ -251,7 +251,7 @@ async fn a_hangup_ends_a_command_unless_it_was_started_to_ignore_it() {
 }
 
 /// A connection to a server that never answers, as long as this is held.
-async fn asked(silent: &TcpListener) -> Option<TcpStream> {
+pub(crate) async fn asked(silent: &TcpListener) -> Option<TcpStream> {
     let connection = tokio::time::timeout(jangbu_tests::DEADLINE, silent.accept()).await.ok()?;
     Some(connection.expect("it is accepted").0)
 }

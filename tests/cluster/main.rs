@@ -20,6 +20,7 @@
 //!     streams                the packed stream gives the same guarantees
 //!     time                   log time decides what expires, and never runs backwards
 //!     cli                    the operator's command reports the truth, in its output and its exit code
+//!     conventions            all programs have the same exit codes, errors and signals
 //!     quick_start            the commands of the README, as they are typed
 //!     interrupted_commands   an interrupted command ends at once, leaves nothing half-made, and can be repeated
 //!     interrupted_changes    … also while a change is under way whose outcome it doesn't know
@@ -49,6 +50,7 @@ mod bank_statement;
 mod checker;
 mod chosen_ids;
 mod cli;
+mod conventions;
 mod drill;
 mod durability;
 mod export;

@@ -8,13 +8,9 @@
 //!     connection    global options: which cluster, with which credentials;  operator: client of one node's operator API
 //!     nodes         asks all nodes, any node, or the leader
 //!     output        table or JSON;  progress: progress bars;  query: shared options and views of accounts and transfers
-//!     interruption  signal handling;  temporary_directory: what an interrupted command leaves
 //! ```
 //!
-//! Invariants
-//! * Results go to standard output; errors, advice and progress to standard error.
-//! * Exit codes are an interface (`error::Kind`).
-//! * In JSON, ids, amounts and timestamps are decimal strings, as they don't fit in a double.
+//! It keeps the conventions of all programs: docs/reference/programs.md.
 //!
 //! Not here: file formats of backups, exports and imports (`archive`), retries (`client`), benchmarks and outage drills
 //! (`tests/lab`). Files of a stopped node are read by the node's own code (`raft-store`).
@@ -37,7 +33,6 @@ pub mod http;
 pub mod ids;
 pub mod import;
 pub mod inspect;
-pub mod interruption;
 pub mod leader;
 pub mod load;
 pub mod member;
@@ -54,7 +49,6 @@ pub mod recover;
 pub mod retry;
 pub mod skip_entry;
 pub mod support_bundle;
-pub mod temporary_directory;
 pub mod token;
 pub mod top;
 pub mod transfer;
@@ -62,31 +56,6 @@ pub mod upgrade;
 pub mod verdict;
 pub mod verify;
 
-use std::process::ExitCode;
-
-use clap::Parser;
-use error::{Failure, Kind};
-pub use jangbu_shared::{atomic_file, credentials, failure as error, text};
-
-/// Parses the command line and runs the command that `run` makes of it, until it ends or a signal ends it.
-pub fn main<C: Parser, F: Future<Output = Result<(), Failure>>>(run: impl FnOnce(C) -> F) -> ExitCode {
-    let command = match C::try_parse() {
-        Ok(command) => command,
-        Err(error) => {
-            // clap prints help and version to standard output with 0, mistakes to standard error.
-            let _ = error.print();
-            return if error.use_stderr() { Kind::Usage.exit_code() } else { ExitCode::SUCCESS };
-        }
-    };
-    let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
-        Ok(runtime) => runtime,
-        Err(error) => return Failure::from(error).report(),
-    };
-    let outcome = runtime.block_on(interruption::run(run(command)));
-    // Abandoned calls must not keep the command from ending.
-    runtime.shutdown_background();
-    match outcome {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(failure) => failure.report(),
-    }
-}
+pub use jangbu_shared::{
+    atomic_file, credentials, failure as error, interruption, program::main, temporary_directory, text,
+};

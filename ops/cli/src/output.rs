@@ -7,7 +7,7 @@
 use std::io::{self, Write as _};
 
 use comfy_table::{ContentArrangement, Table, presets};
-pub use jangbu_shared::Output;
+pub use jangbu_shared::output::{Output, note};
 use serde::Serialize;
 
 use crate::{error::Failure, text::printable};
@@ -46,11 +46,6 @@ pub fn note_more(output: Output, what: &str, arguments: &str) {
         Output::Json => serde_json::json!({ "incomplete": true, "continue_with": arguments }).to_string(),
         Output::Table => format!("{what}; to see more: {arguments}"),
     });
-}
-
-/// Writes a line to standard error, beside the result.
-pub fn note(text: impl AsRef<str>) {
-    let _ = writeln!(io::stderr().lock(), "{}", printable(text.as_ref())); // there is no other place to report it
 }
 
 /// Quotes a word of a printed command as a shell needs it, if it does: paths may have spaces.

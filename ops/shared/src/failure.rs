@@ -4,9 +4,9 @@
 //! * Exit codes are an interface: a new kind gets a new number.
 //! * After a change was requested, no failure claims that nothing happened ([`Kind::OutcomeUnknown`]).
 
-use std::{io::Write as _, path::Path, process::ExitCode};
+use std::{path::Path, process::ExitCode};
 
-use crate::text::printable;
+use crate::output::{Output, note};
 
 /// Why a command did not succeed. The number is the exit code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,11 +32,11 @@ pub enum Kind {
 }
 
 impl Kind {
-    pub fn exit_code(self) -> ExitCode {
+    pub(crate) fn exit_code(self) -> ExitCode {
         ExitCode::from(self as u8)
     }
 
-    fn is_signal(self) -> bool {
+    pub fn is_signal(self) -> bool {
         matches!(self, Kind::HungUp | Kind::Interrupted | Kind::Terminated)
     }
 }
@@ -88,16 +88,14 @@ impl Failure {
         self
     }
 
-    /// Prints message and advice to standard error.
+    /// Prints message and advice to standard error; with `--output json`, as one line of JSON.
     pub fn report(&self) -> ExitCode {
-        let mut stderr = std::io::stderr().lock();
-        // There is no other place to report that standard error is closed.
-        let _ = match self.kind.is_signal() {
-            true => writeln!(stderr, "{}", printable(&self.message)),
-            false => writeln!(stderr, "error: {}", printable(&self.message)),
-        };
-        if let Some(advice) = &self.advice {
-            let _ = writeln!(stderr, "  -> {}", printable(advice));
+        let Failure { kind, message, advice } = self;
+        if Output::requested() == Output::Json {
+            note(serde_json::json!({"error": message, "advice": advice, "exit_code": *kind as u8}).to_string());
+        } else {
+            let advice = advice.as_ref().map(|advice| format!("\n  -> {advice}")).unwrap_or_default();
+            note(format!("{}{message}{advice}", if kind.is_signal() { "" } else { "error: " }));
         }
         self.kind.exit_code()
     }

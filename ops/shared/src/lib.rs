@@ -1,6 +1,7 @@
 //! What the programs beside the node have in common: `jangbu` and the services.
 //!
 //! ```text
+//!     program      their `main`;  interruption: signals;  temporary_directory: removed also at a signal
 //!     connection   a client of the cluster that the options name;  credentials: certificate or token
 //!     storage      objects in a directory or a bucket;  s3: the HTTP client of a bucket
 //!     atomic_file  files that are complete or absent;  small_file: reads secrets and keys
@@ -15,11 +16,14 @@ pub mod connection;
 pub mod credentials;
 pub mod dialer;
 pub mod failure;
+pub mod interruption;
 pub mod metrics;
-mod output;
+pub mod output;
+pub mod program;
 mod s3;
 pub mod small_file;
 pub mod storage;
+pub mod temporary_directory;
 pub mod text;
 
 pub use failure::Failure;

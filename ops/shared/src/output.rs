@@ -1,4 +1,15 @@
-//! The values of `--output`.
+//! The option `--output`, and lines for standard output and standard error. Control characters in them are escaped.
+
+use std::{
+    env,
+    io::{self, Write as _},
+    sync::LazyLock,
+};
+
+use crate::{
+    failure::{During as _, Failure},
+    text::printable,
+};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub enum Output {
@@ -7,4 +18,27 @@ pub enum Output {
     Table,
     /// JSON for scripts: ids, amounts and timestamps are decimal strings.
     Json,
+}
+
+impl Output {
+    /// The format that this process was asked for. Found without clap, as it also applies to a command line that clap refuses.
+    pub(crate) fn requested() -> Output {
+        static IS_JSON: LazyLock<bool> = LazyLock::new(|| {
+            let words: Vec<_> = env::args_os().take_while(|word| word != "--").collect();
+            words.windows(2).any(|pair| (pair[0] == "-o" || pair[0] == "--output") && pair[1] == "json")
+                || words.iter().any(|word| word == "-ojson" || word == "-o=json" || word == "--output=json")
+        });
+        if *IS_JSON { Output::Json } else { Output::Table }
+    }
+}
+
+/// Writes a service's result to standard output: `json` as one line, or `text`.
+pub fn print(json: &serde_json::Value, text: &str) -> Result<(), Failure> {
+    let line = if Output::requested() == Output::Json { printable(&json.to_string()) } else { printable(text) };
+    writeln!(io::stdout(), "{line}").during(|| "writing to standard output".to_owned())
+}
+
+/// Writes a line to standard error, beside the result.
+pub fn note(text: impl AsRef<str>) {
+    let _ = writeln!(io::stderr().lock(), "{}", printable(text.as_ref())); // there is no other place to report it
 }

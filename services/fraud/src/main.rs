@@ -7,7 +7,7 @@
 //!     backtest: prints them, or trains      watch: records them (cases) ─► freezer ◄─ review: verdicts
 //! ```
 //!
-//! Any of these may be killed at any time, so signals aren't handled.
+//! Any of these may be killed at any time.
 
 mod backtest;
 mod cases;
@@ -26,8 +26,9 @@ use std::{path::PathBuf, process::ExitCode};
 
 use clap::{Arg, Args, Parser, Subcommand};
 use jangbu_client::Client;
-use jangbu_shared::{Failure, connection::Cluster, credentials::Credentials, small_file};
+use jangbu_shared::{Failure, connection::Cluster, credentials::Credentials, interruption, program, small_file};
 use ring::hmac;
+use tokio::runtime::Builder;
 
 use crate::config::Config;
 
@@ -40,17 +41,7 @@ Examples:
   jangbu-fraud alerts
   jangbu-fraud resolve 1907 --fraud --note 'Kim: the shop does not exist'
   jangbu-fraud train --since 180d --until 30d --out model.json
-  jangbu-fraud backtest --model model.json --csv transfers.csv --accounts accounts.csv --scores scores.csv
-
-Exit codes:
-  0  success, with or without alerts
-  1  error
-  2  invalid command line, rules, model or file
-  3  alerts: an automatic freeze is overdue
-  4  the cluster is unavailable; once `watch` has started, it tries again for ever
-  5  not authenticated or not authorized
-  6  outcome unknown: run the command again
-  7  another secret, another verdict, or the cluster's history has changed";
+  jangbu-fraud backtest --model model.json --csv transfers.csv --accounts accounts.csv --scores scores.csv";
 
 /// Finds abnormal payments in a Jangbu ledger by rules and a trained model, and freezes accounts before they are paid out.
 #[derive(Parser)]
@@ -116,17 +107,16 @@ impl Access {
 }
 
 // The detector runs on the main thread. The worker serves the connections and the metrics meanwhile.
-#[tokio::main(worker_threads = 1)]
-async fn main() -> ExitCode {
-    tracing_subscriber::fmt().with_ansi(false).with_writer(std::io::stderr).init();
-    run(Cli::parse()).await.map_or_else(|failure| failure.report(), |()| ExitCode::SUCCESS)
+fn main() -> ExitCode {
+    program::service(Builder::new_multi_thread().worker_threads(1), run)
 }
 
 async fn run(Cli { rules, command }: Cli) -> Result<(), Failure> {
     let config = &Config::read(&rules)?;
     match command {
         Command::Backtest(command) => command.run(config).await,
-        Command::Watch(command) => command.run(config).await,
+        Command::Watch(command) if command.once => command.run(config).await,
+        Command::Watch(command) => interruption::until_signal(command.run(config)).await,
         Command::Alerts(command) => command.run(config).await,
         Command::Resolve(command) => command.run(config).await,
         Command::Train(command) => command.run(config).await,

@@ -1,10 +1,10 @@
 //! The reviewer's commands: `alerts` and `resolve`.
 
-use std::{cmp::Reverse, io::Write as _};
+use std::cmp::Reverse;
 
 use clap::{ArgGroup, Args};
 use jangbu_client::system_clock;
-use jangbu_shared::{Failure, Output, failure::Kind, text};
+use jangbu_shared::{Failure, failure::Kind, output, text};
 use serde_json::{Value, json};
 
 use crate::{
@@ -20,9 +20,6 @@ pub(crate) struct Alerts {
     /// Also those that have a verdict.
     #[arg(long)]
     all: bool,
-    /// Output format.
-    #[arg(short, long, value_enum, default_value_t)]
-    output: Output,
     #[command(flatten)]
     access: Access,
 }
@@ -42,9 +39,6 @@ pub(crate) struct Resolve {
     /// Who decided, and why; at most 255 bytes. It can never be erased, so name no customer.
     #[arg(long, default_value = "")]
     note: String,
-    /// Output format.
-    #[arg(short, long, value_enum, default_value_t)]
-    output: Output,
     #[command(flatten)]
     access: Access,
 }
@@ -54,7 +48,7 @@ impl Alerts {
         let cases = Cases::read(&self.access, config).await?;
         let mut listed: Vec<&Case> = cases.all().filter(|case| self.all || case.verdict.is_none()).collect();
         listed.sort_by_key(|case| (Reverse(case.alert.at_risk), case.raised_at));
-        listed.iter().try_for_each(|case| show(case, self.output))?;
+        listed.iter().copied().try_for_each(show)?;
         eprintln!("{} alert(s); {} automatic freeze(s) stand", listed.len(), cases.freezing.len());
         match cases.all().filter(|case| is_overdue(case, config, system_clock()())).count() {
             0 => Ok(()),
@@ -101,7 +95,7 @@ impl Resolve {
                 .advise("run the command again")
             })?);
         }
-        show(cases.get(self.alert).ok_or_else(unknown)?, self.output)?;
+        show(cases.get(self.alert).ok_or_else(unknown)?)?;
         let standing: Vec<&Case> = cases.of_account(account).filter(|it| cases.freezing.contains(&it.id)).collect();
         match is_frozen {
             Some(true) if standing.is_empty() => {
@@ -137,11 +131,8 @@ pub(crate) fn json(case: &Case) -> Value {
     line
 }
 
-fn show(case: &Case, output: Output) -> Result<(), Failure> {
-    let (alert, mut stdout) = (&case.alert, std::io::stdout());
-    if output == Output::Json {
-        return Ok(writeln!(stdout, "{}", json(case))?);
-    }
+fn show(case: &Case) -> Result<(), Failure> {
+    let alert = &case.alert;
     let freeze = match (case.until, &case.end) {
         (Some(_), Some(end)) => end.replace('_', " "),
         (Some(until), None) => format!("until {}", text::timestamp_text(until / SECOND_NS * SECOND_NS)),
@@ -164,5 +155,5 @@ fn show(case: &Case, output: Output) -> Result<(), Failure> {
         reasons.join("\n            "),
         case.note,
     );
-    Ok(writeln!(stdout, "{}", text::printable(&lines))?)
+    output::print(&json(case), &lines)
 }

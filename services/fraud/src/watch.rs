@@ -57,7 +57,7 @@ pub(crate) struct Watch {
     since: String,
     /// Ends when all events so far are judged.
     #[arg(long)]
-    once: bool,
+    pub(crate) once: bool,
     #[command(flatten)]
     metrics: MetricsListener,
     #[command(flatten)]

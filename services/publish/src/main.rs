@@ -19,12 +19,8 @@ mod webhook;
 use std::{ffi::OsString, path::PathBuf, process::ExitCode, time::Duration};
 
 use clap::{Args, Parser, Subcommand};
-use jangbu_shared::{Failure, text};
-use tracing_subscriber::{
-    filter::{LevelFilter, Targets},
-    layer::SubscriberExt as _,
-    util::SubscriberInitExt as _,
-};
+use jangbu_shared::{Failure, interruption, program, text};
+use tokio::runtime::Builder;
 
 use crate::{exec::Exec, nats::Nats, position::CursorFile, publisher::Options, webhook::Webhook};
 
@@ -34,14 +30,6 @@ Examples:
   jangbu-publish webhook https://erp.example/hook --secret-file secret --cursor-file cursor --from start
   jangbu-publish nats tls://nats1:4222 --stream EVENTS --subject jangbu --ledger 410 --from start
   jangbu-publish exec --cursor-file cursor --from start -- kcat -P -b kafka1:9092 -t events -p 0 -X enable.idempotence=true
-
-Exit codes:
-  0  stopped by SIGTERM or Ctrl-C; with --once: caught up
-  1  error, such as a cursor file that another publisher has locked
-  2  invalid command line or file, or a stream or stored position that doesn't fit it
-  5  not authenticated or not authorized by the cluster, or credentials that NATS refuses
-  7  the cluster's history has changed: see --rewind-to
-  130, 143  with --once: stopped by Ctrl-C or SIGTERM before it had caught up
 
 A sink or a cluster that is unavailable is retried for ever.";
 
@@ -117,20 +105,14 @@ struct Delivery {
 
 // The publisher runs on the main thread, which may block on the disk and outlives every command (`exec.rs`). The worker serves the
 // connections and the metrics.
-#[tokio::main(worker_threads = 1)]
-async fn main() -> ExitCode {
+fn main() -> ExitCode {
     // SAFETY: umask only sets a number of this process.
     unsafe { libc::umask(0o077) };
-    // The NATS client would log each attempt to connect. Its errors are logged where they are retried.
-    let targets = Targets::new().with_default(LevelFilter::INFO).with_target("async_nats", LevelFilter::OFF);
-    tracing_subscriber::fmt().with_ansi(false).with_writer(std::io::stderr).finish().with(targets).init();
-    match run(Cli::parse().command).await {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(failure) => failure.report(),
-    }
+    program::service(Builder::new_multi_thread().worker_threads(1), run)
 }
 
-async fn run(command: Command) -> Result<(), Failure> {
+async fn run(Cli { command }: Cli) -> Result<(), Failure> {
+    let _shutdown = interruption::graceful_shutdown("finishing the batch in flight");
     match command {
         Command::Webhook { url, secret_files, allow_plain_text, delivery, options } => {
             let file = CursorFile::lock(delivery.cursor_file)?;

@@ -13,6 +13,7 @@
 //! Invariants
 //! * One batch is in flight. It is retried until the sink acknowledges it, and only then does the position advance.
 //! * `previous` depends on the events and on `--from`, not on pages, batches or restarts: publishers with the same `--from` agree.
+//! * A signal ends only waits: the batch in flight is finished, so that an orderly restart repeats nothing.
 //! * At most one page is in memory.
 
 use std::{
@@ -29,12 +30,10 @@ use jangbu_shared::{
     backoff::Backoff,
     connection::{self, Cluster},
     failure::Kind,
+    interruption::interruptible,
     metrics::MetricsListener,
 };
-use tokio::{
-    signal::unix::{Signal, SignalKind, signal},
-    time::sleep,
-};
+use tokio::time::sleep;
 use tracing::{info, warn};
 
 use crate::{
@@ -110,7 +109,6 @@ pub(crate) async fn run<S: Sink>(sink: S, options: Options) -> Result<(), Failur
         client: options.cluster.client()?,
         position: Position::after(Cursor::START, options.ledger()),
         saved: None,
-        stop: Stop { terminate: signal(SignalKind::terminate())?, interrupt: signal(SignalKind::interrupt())? },
         sink_backoff: metrics.backoff("sink"),
         cluster_backoff: metrics.backoff("cluster"),
         metrics,
@@ -122,7 +120,7 @@ pub(crate) async fn run<S: Sink>(sink: S, options: Options) -> Result<(), Failur
         _ => Ok(()),
     };
     match ended {
-        Err(stop) if matches!(stop.kind, Kind::Terminated | Kind::Interrupted) && !publisher.options.once => saved,
+        Err(stop) if stop.kind.is_signal() && !publisher.options.once => saved,
         ended => ended.and(saved),
     }
 }
@@ -135,7 +133,6 @@ struct Publisher<S> {
     position: Position,
     /// What was stored last, and when. `None` until the cluster has accepted the cursor: a mistyped one must not be stored.
     saved: Option<(Position, Instant)>,
-    stop: Stop,
     sink_backoff: Backoff,
     cluster_backoff: Backoff,
     metrics: Metrics,
@@ -265,9 +262,9 @@ impl<S: Sink> Publisher<S> {
     /// Waits for the next page, or for an error of the cluster that isn't transient.
     async fn read(&mut self, follower: &mut Follower) -> Result<Result<ChangeEvents, ClientError>, Failure> {
         loop {
-            match self.stop.or(follower.next_page()).await? {
+            match interruptible(follower.next_page()).await? {
                 Err(error) if error.is_transient() => {
-                    self.stop.or(self.cluster_backoff.failed(&error.to_string())).await?;
+                    interruptible(self.cluster_backoff.failed(&error.to_string())).await?;
                 }
                 Err(error) => return Ok(Err(error)),
                 Ok(page) => {
@@ -282,7 +279,7 @@ impl<S: Sink> Publisher<S> {
     async fn send(&mut self, events: &[ChangeEvent]) -> Result<bool, Failure> {
         for (index, events) in events.chunks(S::BATCH_EVENTS_MAX).enumerate() {
             if index > 0 {
-                self.stop.or(std::future::ready(())).await?;
+                interruptible(std::future::ready(())).await?;
                 self.save_if_older(SAVE_INTERVAL).await?;
             }
             let batch = Message::chain(self.position.previous, self.position.ledger, events);
@@ -303,7 +300,7 @@ impl<S: Sink> Publisher<S> {
     /// Waits for the sink's position.
     async fn load(&mut self) -> Result<Stored, Failure> {
         loop {
-            let loaded = self.stop.or(self.sink.load()).await?;
+            let loaded = interruptible(self.sink.load()).await?;
             match self.settle(loaded).await? {
                 Some(Stored::At(position)) => return position.check_ledger(self.options.ledger()).map(Stored::At),
                 Some(stored) => return Ok(stored),
@@ -318,7 +315,7 @@ impl<S: Sink> Publisher<S> {
             return Ok(());
         }
         while let Err(failure) = self.sink.save(self.position) {
-            self.stop.or(self.sink_backoff.failed(&failure.message)).await?;
+            interruptible(self.sink_backoff.failed(&failure.message)).await?;
         }
         self.saved = Some((self.position, Instant::now()));
         Ok(())
@@ -331,7 +328,7 @@ impl<S: Sink> Publisher<S> {
                 self.sink_backoff.succeeded();
                 Ok(Some(value))
             }
-            Err(SinkError::Transient(cause)) => self.stop.or(self.sink_backoff.failed(&cause)).await.map(|()| None),
+            Err(SinkError::Transient(cause)) => interruptible(self.sink_backoff.failed(&cause)).await.map(|()| None),
             Err(SinkError::Fatal(failure)) => Err(failure),
         }
     }
@@ -342,23 +339,4 @@ fn position_lost() -> Failure {
         "the stream has lost its last message, and so the position: it was purged, has expired, or was replaced",
     )
     .advise("start with --from CURSOR: the last event that all consumers have applied")
-}
-
-/// SIGTERM and SIGINT. They end only waits: the batch in flight is finished, so that an orderly restart repeats nothing.
-struct Stop {
-    terminate: Signal,
-    interrupt: Signal,
-}
-
-impl Stop {
-    /// Waits for `future`, or fails at a signal.
-    async fn or<T>(&mut self, future: impl Future<Output = T>) -> Result<T, Failure> {
-        let kind = tokio::select! {
-            biased;
-            _ = self.terminate.recv() => Kind::Terminated,
-            _ = self.interrupt.recv() => Kind::Interrupted,
-            value = future => return Ok(value),
-        };
-        Err(Failure::new(kind, "stopped before all events were sent").advise("run it again to continue"))
-    }
 }

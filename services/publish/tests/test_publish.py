@@ -211,8 +211,8 @@ class Sinks(Case):
         nats = Nats(self.world)
         nats.server.child.send_signal(signal.SIGSTOP)
         publisher = self.world.publisher(*nats.sink("--from", "start"))
-        status, both = Path(f"/proc/{publisher.child.pid}/status"), 1 << signal.SIGTERM - 1 | 1 << signal.SIGINT - 1
-        wait_for("its signal handlers", lambda: int(re.search(r"SigCgt:\s*(\w+)", status.read_text())[1], 16) & both == both)
+        status = Path(f"/proc/{publisher.child.pid}/status")
+        wait_for("its signal handler", lambda: int(re.search(r"SigCgt:\s*(\w+)", status.read_text())[1], 16) & 1 << signal.SIGTERM - 1)
         publisher.child.terminate()
         nats.server.child.send_signal(signal.SIGCONT)
         self.assertNotIn("publishing", publisher.finish())

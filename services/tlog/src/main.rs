@@ -6,7 +6,7 @@
 //!     one event + tiles + checkpoint ─► receipt ─► checked offline               receipt, verify
 //! ```
 //!
-//! Formats: docs/reference/tlog.md. Any of these may be killed at any time, so signals aren't handled.
+//! Formats: docs/reference/tlog.md. Any of these may be killed at any time.
 
 mod log;
 mod note;
@@ -18,7 +18,7 @@ mod tree;
 
 use std::{
     fs::{self, File},
-    io::{self, Write as _},
+    io::Write as _,
     os::unix::fs::OpenOptionsExt as _,
     path::{Path, PathBuf},
     process::ExitCode,
@@ -31,14 +31,17 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use jangbu_client::{AccountFilter, AccountFilterFlags, AccountId, EVENTS_MAX, TransferId};
 use jangbu_proto::json::{TransferView, event_kind_name};
 use jangbu_shared::{
-    Failure, Output,
+    Failure,
     atomic_file::create_line,
     backoff::Backoff,
     connection::{self, Cluster},
     failure::{During as _, Kind},
-    small_file, text,
+    interruption,
+    output::print,
+    program, small_file, text,
 };
 use serde_json::json;
+use tokio::runtime::Builder;
 
 use crate::{
     log::Log,
@@ -64,15 +67,7 @@ const RECEIPTS_AT_ONCE: usize = 8;
   jangbu-tlog write log --signing-key log.key --salt-file salt --every 1s
   jangbu-tlog audit log --policy policy --signing-key auditor.key --salt-file salt --out cosigned --init
   jangbu-tlog receipt log --policy policy --salt-file salt --checkpoint cosigned --transfer 77
-  jangbu-tlog verify --policy policy 77.tlog-proof
-
-Exit codes:
-  0  success
-  1  error
-  2  invalid command line or input file
-  3  the history or the log isn't what was signed, or a receipt is invalid
-  4  the cluster or the storage is unavailable, or there is no checkpoint yet
-  5  not authenticated or not authorized"
+  jangbu-tlog verify --policy policy 77.tlog-proof"
 )]
 struct Cli {
     #[command(subcommand)]
@@ -141,9 +136,6 @@ enum Command {
         /// A file with the verifier keys of the log and of auditors, one on each line. All must have signed.
         #[arg(long, value_name = "FILE")]
         policy: PathBuf,
-        /// Output format.
-        #[arg(short, long, value_enum, default_value_t)]
-        output: Output,
         /// Files that `receipt` has written.
         #[arg(required = true)]
         receipts: Vec<PathBuf>,
@@ -198,18 +190,18 @@ struct ReceiptArgs {
     source: SourceArgs,
 }
 
-#[tokio::main]
-async fn main() -> ExitCode {
-    run(Cli::parse().command).await.map_or_else(|failure| failure.report(), |()| ExitCode::SUCCESS)
+fn main() -> ExitCode {
+    program::service(&mut Builder::new_multi_thread(), run)
 }
 
-async fn run(command: Command) -> Result<(), Failure> {
+async fn run(Cli { command }: Cli) -> Result<(), Failure> {
     match command {
         Command::Keygen { name, out, cosigner } => {
             let signer = Signer::new(name, if cosigner { Role::Cosigner } else { Role::Log }, secret()?);
+            let verifier = signer.verifier.to_string();
             create_line(&out, 0o600, &signer.private_text())?;
-            create_line(&out.with_added_extension("pub"), 0o644, &signer.verifier.to_string())?;
-            print(&signer.verifier.to_string())
+            create_line(&out.with_added_extension("pub"), 0o644, &verifier)?;
+            print(&json!({"verifier_key": verifier}), &verifier)
         }
         Command::Saltgen { out } => create_line(&out, 0o600, &BASE64_STANDARD.encode(secret()?)),
         Command::Write { signing_key, repeat, source } => {
@@ -229,7 +221,7 @@ async fn run(command: Command) -> Result<(), Failure> {
             repeat.run(async || auditor.audit(&source, full).await.inspect(|_| full = false)).await
         }
         Command::Receipt(args) => args.run().await,
-        Command::Verify { policy, output, receipts } => verify(&Policy::read(&policy)?, &receipts, output),
+        Command::Verify { policy, receipts } => verify(&Policy::read(&policy)?, &receipts),
     }
 }
 
@@ -240,8 +232,19 @@ impl SourceArgs {
 }
 
 impl Repeat {
-    async fn run(self, mut round: impl AsyncFnMut() -> Result<Outcome, Failure>) -> Result<(), Failure> {
-        let print_root = |signed: &Signed| print(&format!("{} {}", signed.size, BASE64_STANDARD.encode(signed.root)));
+    async fn run(self, round: impl AsyncFnMut() -> Result<Outcome, Failure>) -> Result<(), Failure> {
+        if self.every.is_some() {
+            interruption::until_signal(self.rounds(round)).await
+        } else {
+            self.rounds(round).await
+        }
+    }
+
+    async fn rounds(self, mut round: impl AsyncFnMut() -> Result<Outcome, Failure>) -> Result<(), Failure> {
+        let print_root = |signed: &Signed| {
+            let (size, root) = (signed.size.to_string(), BASE64_STANDARD.encode(signed.root));
+            print(&json!({"tree_size": size, "root": root}), &format!("{size} {root}"))
+        };
         let mut backoff = Backoff::new("cluster or the storage", Default::default());
         loop {
             let is_done = match round().await.inspect(|_| backoff.succeeded()) {
@@ -316,18 +319,18 @@ impl ReceiptArgs {
             let path = self.out.join(format!("{id}.tlog-proof"));
             let file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&path);
             file.and_then(|mut file| file.write_all(&receipt)).during(|| format!("writing {}", path.display()))?;
-            print(&path.display().to_string())?;
+            print(&json!({"file": path.to_string_lossy()}), &path.to_string_lossy())?;
         }
         Ok(())
     }
 }
 
-fn verify(policy: &Policy, paths: &[PathBuf], output: Output) -> Result<(), Failure> {
+fn verify(policy: &Policy, paths: &[PathBuf]) -> Result<(), Failure> {
     let mut invalid_count = 0;
     for path in paths {
         let receipt = small_file::read(path).map_err(|failure| failure.message);
         match receipt.and_then(|receipt| receipt::verify(receipt.as_bytes(), policy)) {
-            Ok(proven) => print(&describe(path, &proven, output))?,
+            Ok(proven) => show(path, &proven)?,
             Err(reason) => {
                 invalid_count += 1;
                 eprintln!("{}", text::printable(&format!("{:?}: INVALID: {reason}", path.display())));
@@ -340,24 +343,21 @@ fn verify(policy: &Policy, paths: &[PathBuf], output: Output) -> Result<(), Fail
     }
 }
 
-fn describe(path: &Path, Proven { number, record, checkpoint }: &Proven, output: Output) -> String {
+fn show(path: &Path, Proven { number, record, checkpoint }: &Proven) -> Result<(), Failure> {
     let (transfer, kind) = (TransferView::from(&record.transfer), event_kind_name(record.kind));
     let time_text = |seconds: u64| text::timestamp_text(seconds.saturating_mul(1_000_000_000));
-    let cosignatures = checkpoint.cosignatures().map(|(name, time)| (name, time_text(time)));
-    if let Output::Json = output {
-        let view = json!({
-            "file": path.display().to_string(),
-            "origin": checkpoint.origin,
-            "number": number.to_string(),
-            "timestamp": record.timestamp.to_string(),
-            "type": kind,
-            "transfer": transfer,
-            "tree_size": checkpoint.size.to_string(),
-            "cosignatures": Vec::from_iter(cosignatures.map(|(name, time)| json!({"name": name, "time": time}))),
-        });
-        return view.to_string();
-    }
-    let cosigned = Vec::from_iter(cosignatures.map(|(name, time)| format!("{name} at {time}"))).join(", ");
+    let cosignatures = || checkpoint.cosignatures().map(|(name, time)| (name, time_text(time)));
+    let view = json!({
+        "file": path.display().to_string(),
+        "origin": checkpoint.origin,
+        "number": number.to_string(),
+        "timestamp": record.timestamp.to_string(),
+        "type": kind,
+        "transfer": transfer,
+        "tree_size": checkpoint.size.to_string(),
+        "cosignatures": Vec::from_iter(cosignatures().map(|(name, time)| json!({"name": name, "time": time}))),
+    });
+    let cosigned = Vec::from_iter(cosignatures().map(|(name, time)| format!("{name} at {time}"))).join(", ");
     let TransferView { id, amount, debit_account_id: from, credit_account_id: to, ledger, code, .. } = &transfer;
     let rows = [
         ("transfer", format!("{id}: {amount} from account {from} to account {to}, in ledger {ledger}, code {code}")),
@@ -374,7 +374,7 @@ fn describe(path: &Path, Proven { number, record, checkpoint }: &Proven, output:
     ];
     let rows =
         rows.iter().filter(|(_, value)| !value.is_empty()).map(|(name, value)| format!("\n  {name:<10} {value}"));
-    format!("{:?}: valid{}", path.display(), String::from_iter(rows))
+    print(&view, &format!("{:?}: valid{}", path.display(), String::from_iter(rows)))
 }
 
 /// A hold and a void have an amount too, and must not pass for payments.
@@ -390,8 +390,4 @@ fn meaning(record: &record::Record) -> &'static str {
 fn secret() -> Result<[u8; 32], Failure> {
     let random = ring::rand::generate(&ring::rand::SystemRandom::new());
     random.map(ring::rand::Random::expose).map_err(|_| Failure::general("the system has no random numbers"))
-}
-
-fn print(line: &str) -> Result<(), Failure> {
-    writeln!(io::stdout(), "{}", text::printable(line)).during(|| "writing to standard output".to_owned())
 }

@@ -6,7 +6,7 @@ use std::{
 };
 
 use clap::{Args, Subcommand};
-use jangbu_shared::{Failure, atomic_file, failure::Kind, small_file::read_secret};
+use jangbu_shared::{Failure, atomic_file, failure::Kind, output::print, small_file::read_secret};
 use jangbu_vouchers::{
     bank::file::PayoutFile,
     chart::Chart,
@@ -100,9 +100,10 @@ impl Paper {
         match self {
             Paper::NewKey { file } => {
                 atomic_file::create_line(&file, 0o600, &Secret::generate())?;
-                writeln!(output, "{}", read_secret(&file, SigningKey::parse)?.public_key())?;
+                let key = read_secret(&file, SigningKey::parse)?.public_key().to_string();
+                print(&json!({"public_key": key}), &key)?;
             }
-            Paper::Print(print) => print.run()?,
+            Paper::Print(command) => command.run()?,
             Paper::Cancel { cluster, unsold, serials } => {
                 let (vouchers, mut redeemed_count) = (cluster.checked().await?, 0);
                 for serial in serials.iter().filter(|_| !unsold) {

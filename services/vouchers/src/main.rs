@@ -17,7 +17,10 @@ use jangbu_client::{Client, ClientConfig, ClientError, EVENTS_MAX, QueryFilter, 
 use jangbu_proto::json::parse_number;
 use jangbu_shared::{
     atomic_file, connection,
-    failure::{self, EXIT_CODES, Kind},
+    failure::{self, Kind},
+    interruption::{self, signalled},
+    output::print,
+    program,
     small_file::read_secret,
 };
 use jangbu_vouchers::{
@@ -32,10 +35,10 @@ use jangbu_vouchers::{
     status::{Notice, ROUND, Status},
     terms::Scheme,
 };
+use serde_json::json;
 use tokio::{
     net::{TcpListener, TcpSocket, lookup_host},
     runtime,
-    signal::unix::{SignalKind, signal},
     sync::Semaphore,
     time::{MissedTickBehavior, interval, sleep},
 };
@@ -56,7 +59,7 @@ const CHECK_SECRET_EVERY: Duration = Duration::from_millis(500);
 
 /// A service for gift vouchers on top of Jangbu.
 #[derive(Parser)]
-#[command(version, after_help = EXIT_CODES)]
+#[command(version)]
 struct Cli {
     #[command(subcommand)]
     command: Command,
@@ -225,16 +228,9 @@ impl Files {
 }
 
 fn main() -> ExitCode {
-    tracing_subscriber::fmt().with_ansi(false).with_writer(std::io::stderr).init();
-    let runtime = runtime::Builder::new_multi_thread()
-        .enable_all()
-        .max_io_events_per_tick(IO_EVENTS_MAX)
-        .max_io_events_per_busy_tick(BUSY_IO_EVENTS_MAX)
-        .build();
-    match runtime.map_err(Error::from).and_then(|runtime| runtime.block_on(run(Cli::parse().command))) {
-        Ok(code) => code,
-        Err(error) => explain(error).report(),
-    }
+    let mut runtime = runtime::Builder::new_multi_thread();
+    runtime.max_io_events_per_tick(IO_EVENTS_MAX).max_io_events_per_busy_tick(BUSY_IO_EVENTS_MAX);
+    program::service(&mut runtime, |cli: Cli| async move { run(cli.command).await.map_err(explain) })
 }
 
 /// Gives an error its exit code.
@@ -249,7 +245,7 @@ fn explain(error: Error) -> failure::Failure {
     error.downcast_ref().cloned().unwrap_or_else(|| failure::Failure::new(kind, error.to_string()))
 }
 
-async fn run(command: Command) -> Result<ExitCode, Error> {
+async fn run(command: Command) -> Result<(), Error> {
     match command {
         Command::NewSecret { file } => atomic_file::create_line(&file, 0o600, &Secret::generate())?,
         Command::Setup { cluster, merchants } => {
@@ -257,20 +253,28 @@ async fn run(command: Command) -> Result<ExitCode, Error> {
             let vouchers = cluster.vouchers("")?;
             vouchers.set_up(&[]).await?;
             vouchers.open_merchants(&merchants).await?;
-            println!("{} merchants and the accounts of the service are open", merchants.len());
+            let count = merchants.len();
+            print(
+                &json!({"merchants": count}),
+                &format!("{count} merchants and the accounts of the service are open"),
+            )?;
         }
         Command::Serve { cluster, options } => serve(cluster, options).await?,
         Command::Paper(command) => command.run().await?,
         Command::Settle(command) => command.run().await?,
         Command::PrepareImport { cluster, lots, out } => prepare_import(&cluster, &lots, &out).await?,
         Command::Ids { cluster, wallets, merchants } => print_ids(&cluster, wallets, merchants).await?,
-        Command::Audit { cluster, bank } => return audit(&cluster, bank).await,
-        Command::Bank { listen } => http::serve(bind(resolve(&listen).await?, "")?, system_entropy()).await?,
+        Command::Audit { cluster, bank } => audit(&cluster, bank).await?,
+        Command::Bank { listen } => {
+            let served = http::serve(bind(resolve(&listen).await?, false)?, system_entropy());
+            interruption::until_signal(async { served.await.map_err(failure::Failure::from) }).await?;
+        }
     }
-    Ok(ExitCode::SUCCESS)
+    Ok(())
 }
 
 async fn serve(cluster: Cluster, options: ServeOptions) -> Result<(), Error> {
+    let _shutdown = interruption::graceful_shutdown("finishing the requests in progress");
     let listeners = options.listeners(&cluster.files.secret()?).await?;
     let vouchers = cluster.vouchers(&options.bank)?;
     let (status, secret_checked) = (Status::default(), OnceLock::new());
@@ -285,9 +289,8 @@ async fn serve(cluster: Cluster, options: ServeOptions) -> Result<(), Error> {
     tokio::spawn(keep_status(api.clone(), options.notice_file));
     let mut servers = Vec::new();
     for (address, access) in listeners {
-        let mut stop = signal(SignalKind::terminate())?;
-        let socket = bind(address, if access.is_for_operator { "operator: " } else { "" })?;
-        servers.push(api::serve(socket, api.clone(), access, async move { _ = stop.recv().await }));
+        let socket = bind(address, access.is_for_operator)?;
+        servers.push(api::serve(socket, api.clone(), access, async { _ = signalled().await }));
     }
     tokio::select! {
         served = try_join_all(servers) => Ok(served.map(drop)?),
@@ -393,8 +396,8 @@ async fn prepare_import(cluster: &Cluster, lots: &Path, out: &Path) -> Result<()
         .and_then(|()| write("accounts.csv", import.accounts_csv()))
         .and_then(|()| write("transfers.csv", import.transfers_csv()))
         .map_err(|error| format!("{}: {error}", out.display()))?;
-    println!("{}", import.summary());
-    Ok(())
+    let (counts, summary) = import.summary();
+    Ok(print(&counts, &summary)?)
 }
 
 async fn print_ids(cluster: &Cluster, wallets: Option<PathBuf>, merchants: Option<PathBuf>) -> Result<(), Error> {
@@ -417,7 +420,7 @@ async fn print_ids(cluster: &Cluster, wallets: Option<PathBuf>, merchants: Optio
     Ok(output.flush()?)
 }
 
-async fn audit(cluster: &Cluster, bank: Option<String>) -> Result<ExitCode, Error> {
+async fn audit(cluster: &Cluster, bank: Option<String>) -> Result<(), Error> {
     let (client, vouchers) = (cluster.connect()?, cluster.checked().await?);
     let mut audit = Audit::new(&vouchers.scheme, &vouchers.chart);
     let mut filter = QueryFilter { ledger: vouchers.scheme.ledger, limit: EVENTS_MAX as u32, ..QueryFilter::default() };
@@ -435,14 +438,18 @@ async fn audit(cluster: &Cluster, bank: Option<String>) -> Result<ExitCode, Erro
     };
     let is_compared = statement.is_some();
     let report = audit.finish(statement);
-    println!("{}", serde_json::to_string_pretty(&report)?);
-    if is_compared && !report.breaches.is_empty() && report.owed_by_payouts > 0 {
-        eprintln!(
-            "{} won of payouts await the bank's answer: book it with `settle --result`, then run the audit again",
-            report.owed_by_payouts
-        );
+    print(&json!(report), &serde_json::to_string_pretty(&report)?)?;
+    if report.breaches.is_empty() {
+        return Ok(());
     }
-    Ok(if report.breaches.is_empty() { ExitCode::SUCCESS } else { Kind::Unhealthy.exit_code() })
+    let (count, owed) = (report.breaches.len(), report.owed_by_payouts);
+    let advice = (is_compared && owed > 0).then(|| {
+        format!(
+            "{owed} won of payouts await the bank's answer: book it with `settle --result`, then run the audit again"
+        )
+    });
+    Err(failure::Failure { kind: Kind::Unhealthy, message: format!("the audit has found {count} breach(es)"), advice }
+        .into())
 }
 
 async fn resolve(address: &str) -> Result<SocketAddr, Error> {
@@ -450,8 +457,8 @@ async fn resolve(address: &str) -> Result<SocketAddr, Error> {
     Ok(found.next().ok_or_else(|| format!("{address}: the name has no address"))?)
 }
 
-/// Listens, and prints the address after `label`.
-fn bind(address: SocketAddr, label: &str) -> Result<TcpListener, Error> {
+/// Listens, and prints the address.
+fn bind(address: SocketAddr, is_for_operator: bool) -> Result<TcpListener, Error> {
     let listen = || {
         let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
         socket.set_reuseaddr(true)?;
@@ -459,7 +466,8 @@ fn bind(address: SocketAddr, label: &str) -> Result<TcpListener, Error> {
         socket.listen(BACKLOG)
     };
     let listener = listen().map_err(|error| format!("{address}: {error}"))?;
-    println!("{label}listening on {}", listener.local_addr()?);
+    let (address, label) = (listener.local_addr()?.to_string(), if is_for_operator { "operator: " } else { "" });
+    print(&json!({"address": address, "operator": is_for_operator}), &format!("{label}listening on {address}"))?;
     Ok(listener)
 }
 

@@ -90,16 +90,20 @@ impl Import {
         Ok(Import { accounts, transfers, lines: numbers })
     }
 
-    /// Counts the lots and their won, and those that aren't refundable.
-    pub fn summary(&self) -> String {
+    /// Counts the lots and their won, and those that aren't refundable: as JSON, and as text.
+    pub fn summary(&self) -> (serde_json::Value, String) {
         let total: u128 = self.transfers.iter().map(|lot| lot.amount.0).sum();
         let plain = self.transfers.iter().filter(|lot| lot.user_data_64 == 0);
         let (plain_count, plain_total) = (plain.clone().count(), plain.map(|lot| lot.amount.0).sum::<u128>());
-        format!(
-            "wallets: {}\nlots: {} ({total} won)\n\
-             not refundable, for lack of purchase_amount, subsidy and purchase_day: {plain_count} ({plain_total} won)",
-            self.accounts.len(),
-            self.transfers.len(),
+        let (wallets, lots) = (self.accounts.len(), self.transfers.len());
+        let text = format!(
+            "wallets: {wallets}\nlots: {lots} ({total} won)\n\
+             not refundable, for lack of purchase_amount, subsidy and purchase_day: {plain_count} ({plain_total} won)"
+        );
+        let plain = serde_json::json!({"lots": plain_count, "amount": plain_total.to_string()});
+        (
+            serde_json::json!({"wallets": wallets, "lots": lots, "amount": total.to_string(), "not_refundable": plain}),
+            text,
         )
     }
 

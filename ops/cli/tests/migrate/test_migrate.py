@@ -597,7 +597,7 @@ class Cutover(Case):
             refusal = bank.migrate(*command, code=7).stderr
             self.assertIn("other queries", refusal)
         self.assertEqual((bank.count(), bank.has_fence()), (100, True))
-        bank.sql(re.search(r"UPDATE jangbu_migration.*'", refusal)[0])
+        bank.sql(re.search(r"UPDATE jangbu_migration.*?'.*?'", refusal)[0])
         bank.migrate("back", "--finish")
         bank.assert_equal()
 

@@ -19,7 +19,7 @@ fn read(service: &Service, rows: &[&str]) -> Result<Import, Vec<String>> {
 async fn lots_are_written_oldest_first_and_those_without_a_purchase_are_counted() {
     let service = World::new(0).service().await;
     let import = read(&service, &["7,1,30,100,10,2025-02-01", "7,2,20,100,15,2025-01-15", "7,3,5,,,"]).unwrap();
-    let summary = import.summary();
+    let (_, summary) = import.summary();
     assert!(summary.contains("lots: 3 (55 won)\nnot refundable") && summary.ends_with(": 1 (5 won)"), "{summary}");
     let (chart, wallet) = (&service.chart, service.chart.wallet(7));
     let row = |lot: u128, amount: u32, details: &str| {

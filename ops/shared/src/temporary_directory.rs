@@ -15,7 +15,7 @@ pub struct TemporaryDirectory(PathBuf);
 static COUNT: AtomicUsize = AtomicUsize::new(0);
 
 /// Whether something would be left behind if the process ended now.
-pub fn any_exists() -> bool {
+pub(crate) fn any_exists() -> bool {
     COUNT.load(Ordering::Relaxed) > 0
 }
 

@@ -30,7 +30,7 @@ use tokio::{
 };
 
 use crate::{
-    error::{Failure, Kind},
+    failure::{Failure, Kind},
     output, temporary_directory,
 };
 
@@ -129,19 +129,18 @@ pub fn rolled_back() {
 }
 
 /// While this exists, a signal doesn't drop the command's future: the command has to notice the signal and end.
-pub struct Shutdown(watch::Receiver<Option<Kind>>);
+pub struct Shutdown(());
 
 /// `finishing`: what the command still does after a signal, for the person who waits; empty if that is nothing.
 pub fn graceful_shutdown(finishing: &'static str) -> Shutdown {
     steps().graceful = Some(finishing);
-    Shutdown(RECEIVED.subscribe())
+    Shutdown(())
 }
 
 impl Shutdown {
     /// Returns when a signal has arrived.
     pub async fn requested(&mut self) {
-        // The sender is never dropped.
-        let _ = self.0.wait_for(Option::is_some).await;
+        signalled().await;
     }
 
     pub async fn requested_within(&mut self, limit: Duration) -> bool {
@@ -150,21 +149,17 @@ impl Shutdown {
 
     /// The result of `work`, or the failure to end with if a signal arrives first.
     pub async fn or<T>(&mut self, work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
-        tokio::select! {
-            biased;
-            () = self.requested() => Err(self.failure()),
-            done = work => done,
-        }
+        interruptible(work).await?
     }
 
     /// `Err` with the failure to end with if a signal has arrived.
     pub fn check(&self) -> Result<(), Failure> {
-        if self.0.borrow().is_some() { Err(self.failure()) } else { Ok(()) }
+        if RECEIVED.borrow().is_some() { Err(self.failure()) } else { Ok(()) }
     }
 
     /// The failure to end with after a signal.
     pub fn failure(&self) -> Failure {
-        steps().failure(self.0.borrow().unwrap_or(Kind::Interrupted))
+        steps().failure(RECEIVED.borrow().unwrap_or(Kind::Interrupted))
     }
 }
 
@@ -174,10 +169,30 @@ impl Drop for Shutdown {
     }
 }
 
-/// Runs a command until it ends or a signal ends it.
-pub async fn run(command: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
-    tokio::spawn(enforce_exit(listen()?));
+/// Returns the first signal, when one has arrived.
+pub async fn signalled() -> Kind {
     let mut received = RECEIVED.subscribe();
+    received.wait_for(Option::is_some).await.ok().and_then(|signal| *signal).unwrap_or(Kind::Interrupted)
+}
+
+/// During a graceful shutdown: the output of `work`, or the failure to end with if a signal arrives first.
+pub async fn interruptible<T>(work: impl Future<Output = T>) -> Result<T, Failure> {
+    tokio::select! {
+        biased;
+        signal = signalled() => Err(steps().failure(signal)),
+        done = work => Ok(done),
+    }
+}
+
+/// Runs work that goes on until it is stopped, and may be dropped at any time. A signal ends it with success.
+pub async fn until_signal(work: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
+    let _shutdown = graceful_shutdown("");
+    interruptible(work).await.unwrap_or(Ok(()))
+}
+
+/// Runs a command until it ends or a signal ends it.
+pub(crate) async fn run(command: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
+    tokio::spawn(enforce_exit(listen()?));
     let mut command = Box::pin(command);
     let signal = tokio::select! {
         biased;
@@ -185,7 +200,7 @@ pub async fn run(command: impl Future<Output = Result<(), Failure>>) -> Result<(
             steps().has_yielded = true;
             return ended;
         }
-        signal = received.wait_for(Option::is_some) => signal.ok().and_then(|signal| *signal).unwrap_or(Kind::Interrupted),
+        signal = signalled() => signal,
     };
     let graceful = {
         let mut steps = steps();

@@ -1,0 +1,65 @@
+//! The `main` of every program: command line, runtime, signals and exit code, as docs/reference/programs.md describes them.
+
+use std::process::ExitCode;
+
+use clap::{Arg, Command, Parser, value_parser};
+use tokio::runtime::Builder;
+use tracing_subscriber::{
+    filter::{LevelFilter, Targets},
+    prelude::*,
+};
+
+use crate::{
+    Failure, Output,
+    failure::{EXIT_CODES, Kind},
+    interruption,
+};
+
+/// Parses the command line and runs the command that `run` makes of it, until it ends or a signal ends it.
+pub fn main<C: Parser, F: Future<Output = Result<(), Failure>>>(run: impl FnOnce(C) -> F) -> ExitCode {
+    execute(C::command(), &mut Builder::new_multi_thread(), run)
+}
+
+/// The same for a service. It gets a log on standard error, the option `--output`, and the exit codes in its help.
+///
+/// The command runs on the main thread. `runtime` needs a worker, which receives the signals while that thread blocks.
+pub fn service<C: Parser, F: Future<Output = Result<(), Failure>>>(
+    runtime: &mut Builder,
+    run: impl FnOnce(C) -> F,
+) -> ExitCode {
+    // The NATS client would log each attempt to connect. Its errors are logged where they are retried.
+    let targets = Targets::new().with_default(LevelFilter::INFO).with_target("async_nats", LevelFilter::OFF);
+    tracing_subscriber::fmt().with_ansi(false).with_writer(std::io::stderr).finish().with(targets).init();
+    // Services record no steps, so the report would claim that nothing was changed.
+    interruption::progress("the command is unfinished");
+    interruption::advise("run it again to continue");
+    let output = Arg::new("output").short('o').long("output").value_name("OUTPUT").help("Output format").global(true);
+    let definition = C::command().arg(output.value_parser(value_parser!(Output)).default_value("table"));
+    let examples = definition.get_after_help().map(|examples| format!("{examples}\n\n")).unwrap_or_default();
+    execute(definition.after_help(examples + EXIT_CODES), runtime, run)
+}
+
+fn execute<C: Parser, F: Future<Output = Result<(), Failure>>>(
+    definition: Command,
+    runtime: &mut Builder,
+    run: impl FnOnce(C) -> F,
+) -> ExitCode {
+    let command = match definition.try_get_matches().and_then(|matches| C::from_arg_matches(&matches)) {
+        Ok(command) => command,
+        Err(error) if error.use_stderr() && Output::requested() == Output::Json => {
+            return Failure::usage(error.to_string().trim_start_matches("error: ").trim_end()).report();
+        }
+        Err(error) => {
+            // clap prints help and version to standard output with 0, mistakes to standard error.
+            let _ = error.print();
+            return if error.use_stderr() { Kind::Usage.exit_code() } else { ExitCode::SUCCESS };
+        }
+    };
+    let outcome = runtime.enable_all().build().map_err(Failure::from).and_then(|runtime| {
+        let outcome = runtime.block_on(interruption::run(run(command)));
+        // Abandoned calls must not keep the command from ending.
+        runtime.shutdown_background();
+        outcome
+    });
+    outcome.map_or_else(|failure| failure.report(), |()| ExitCode::SUCCESS)
+}
