@@ -28,7 +28,8 @@ use tokio::{
 use crate::{
     connection::Global,
     error::{Failure, Kind},
-    interruption, nodes,
+    interruption::until_signal,
+    nodes,
     output::{self, Output},
     text,
     top::{sample::Sample, view::View},
@@ -129,16 +130,6 @@ impl Arguments {
                 }
             }
         }
-    }
-}
-
-/// Runs until a signal, which is success.
-async fn until_signal(watching: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
-    let mut shutdown = interruption::graceful_shutdown("");
-    tokio::select! {
-        biased;
-        () = shutdown.requested() => Ok(()),
-        ended = watching => ended,
     }
 }
 

@@ -13,7 +13,7 @@ const MEDIA_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=u
 
 #[derive(clap::Args)]
 pub struct MetricsListener {
-    /// Serve Prometheus metrics at http://HOST:PORT/metrics, without TLS or authentication.
+    /// Serve Prometheus metrics at /metrics of this address, by plain HTTP without authentication.
     #[arg(long, value_name = "HOST:PORT")]
     metrics_listen: Option<String>,
 }

@@ -1,4 +1,4 @@
-//! The option `--output`, and lines for standard output and standard error. Control characters in them are escaped.
+//! The option `--output`, and lines for standard error.
 
 use std::{
     env,
@@ -6,10 +6,7 @@ use std::{
     sync::LazyLock,
 };
 
-use crate::{
-    failure::{During as _, Failure},
-    text::printable,
-};
+use crate::text::printable;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub enum Output {
@@ -30,12 +27,6 @@ impl Output {
         });
         if *IS_JSON { Output::Json } else { Output::Table }
     }
-}
-
-/// Writes a service's result to standard output: `json` as one line, or `text`.
-pub fn print(json: &serde_json::Value, text: &str) -> Result<(), Failure> {
-    let line = if Output::requested() == Output::Json { printable(&json.to_string()) } else { printable(text) };
-    writeln!(io::stdout(), "{line}").during(|| "writing to standard output".to_owned())
 }
 
 /// Writes a line to standard error, beside the result.

@@ -1,6 +1,6 @@
 //! The `main` of every program: command line, runtime, signals and exit code, as docs/reference/programs.md describes them.
 
-use std::process::ExitCode;
+use std::{io::Write as _, process::ExitCode};
 
 use clap::{Arg, Command, Parser, value_parser};
 use tokio::runtime::Builder;
@@ -11,8 +11,9 @@ use tracing_subscriber::{
 
 use crate::{
     Failure, Output,
-    failure::{EXIT_CODES, Kind},
+    failure::{During as _, EXIT_CODES, Kind},
     interruption,
+    text::printable,
 };
 
 /// Parses the command line and runs the command that `run` makes of it, until it ends or a signal ends it.
@@ -37,6 +38,12 @@ pub fn service<C: Parser, F: Future<Output = Result<(), Failure>>>(
     let definition = C::command().arg(output.value_parser(value_parser!(Output)).default_value("table"));
     let examples = definition.get_after_help().map(|examples| format!("{examples}\n\n")).unwrap_or_default();
     execute(definition.after_help(examples + EXIT_CODES), runtime, run)
+}
+
+/// Writes a service's result to standard output: `json` as one line, or `text`. Escapes control characters.
+pub fn print(json: &serde_json::Value, text: &str) -> Result<(), Failure> {
+    let line = if Output::requested() == Output::Json { printable(&json.to_string()) } else { printable(text) };
+    writeln!(std::io::stdout(), "{line}").during(|| "writing to standard output".to_owned())
 }
 
 fn execute<C: Parser, F: Future<Output = Result<(), Failure>>>(

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 
 use clap::{ArgGroup, Args};
 use jangbu_client::system_clock;
-use jangbu_shared::{Failure, failure::Kind, output, text};
+use jangbu_shared::{Failure, failure::Kind, program, text};
 use serde_json::{Value, json};
 
 use crate::{
@@ -155,5 +155,5 @@ fn show(case: &Case) -> Result<(), Failure> {
         reasons.join("\n            "),
         case.note,
     );
-    output::print(&json(case), &lines)
+    program::print(&json(case), &lines)
 }

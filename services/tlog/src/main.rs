@@ -37,8 +37,8 @@ use jangbu_shared::{
     connection::{self, Cluster},
     failure::{During as _, Kind},
     interruption,
-    output::print,
-    program, small_file, text,
+    program::{self, print},
+    small_file, text,
 };
 use serde_json::json;
 use tokio::runtime::Builder;

@@ -6,7 +6,7 @@ use std::{
 };
 
 use clap::{Args, Subcommand};
-use jangbu_shared::{Failure, atomic_file, failure::Kind, output::print, small_file::read_secret};
+use jangbu_shared::{Failure, atomic_file, failure::Kind, program::print, small_file::read_secret};
 use jangbu_vouchers::{
     bank::file::PayoutFile,
     chart::Chart,

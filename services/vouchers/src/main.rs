@@ -19,8 +19,7 @@ use jangbu_shared::{
     atomic_file, connection,
     failure::{self, Kind},
     interruption::{self, signalled},
-    output::print,
-    program,
+    program::{self, print},
     small_file::read_secret,
 };
 use jangbu_vouchers::{
@@ -253,11 +252,8 @@ async fn run(command: Command) -> Result<(), Error> {
             let vouchers = cluster.vouchers("")?;
             vouchers.set_up(&[]).await?;
             vouchers.open_merchants(&merchants).await?;
-            let count = merchants.len();
-            print(
-                &json!({"merchants": count}),
-                &format!("{count} merchants and the accounts of the service are open"),
-            )?;
+            let text = format!("{} merchants and the accounts of the service are open", merchants.len());
+            print(&json!({"merchants": merchants.len()}), &text)?;
         }
         Command::Serve { cluster, options } => serve(cluster, options).await?,
         Command::Paper(command) => command.run().await?,
@@ -307,10 +303,8 @@ impl ServeOptions {
         let (mut listeners, mut secrets) = (Vec::new(), vec![service_secret.clone()]);
         for (address, token_file, is_for_operator) in [public, operator] {
             let Some(address) = address else { continue };
-            let (address, token) = (
-                resolve(address).await?,
-                token_file.as_deref().map(|path| read_secret(path, Secret::parse)).transpose()?,
-            );
+            let address = resolve(address).await?;
+            let token = token_file.as_deref().map(|path| read_secret(path, Secret::parse)).transpose()?;
             match &token {
                 None if !self.dev => return usage("--operator-listen needs --operator-token-file"),
                 None if !address.ip().is_loopback() => {
@@ -442,14 +436,11 @@ async fn audit(cluster: &Cluster, bank: Option<String>) -> Result<(), Error> {
     if report.breaches.is_empty() {
         return Ok(());
     }
-    let (count, owed) = (report.breaches.len(), report.owed_by_payouts);
-    let advice = (is_compared && owed > 0).then(|| {
-        format!(
-            "{owed} won of payouts await the bank's answer: book it with `settle --result`, then run the audit again"
-        )
-    });
-    Err(failure::Failure { kind: Kind::Unhealthy, message: format!("the audit has found {count} breach(es)"), advice }
-        .into())
+    let found = failure::Failure::new(Kind::Unhealthy, format!("{} breach(es) of the rules", report.breaches.len()));
+    let owed = report.owed_by_payouts;
+    let advice =
+        format!("{owed} won of payouts await the bank's answer: book it with `settle --result`, and audit again");
+    Err(Error::from(if is_compared && owed > 0 { found.advise(advice) } else { found }))
 }
 
 async fn resolve(address: &str) -> Result<SocketAddr, Error> {

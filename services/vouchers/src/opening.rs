@@ -17,6 +17,7 @@ use std::collections::BTreeMap;
 
 use jangbu_client::{Account, Transfer, TransferId};
 use jangbu_proto::json::parse_number;
+use serde_json::{Value, json};
 
 use crate::{
     chart::{Chart, Kind, code},
@@ -91,7 +92,7 @@ impl Import {
     }
 
     /// Counts the lots and their won, and those that aren't refundable: as JSON, and as text.
-    pub fn summary(&self) -> (serde_json::Value, String) {
+    pub fn summary(&self) -> (Value, String) {
         let total: u128 = self.transfers.iter().map(|lot| lot.amount.0).sum();
         let plain = self.transfers.iter().filter(|lot| lot.user_data_64 == 0);
         let (plain_count, plain_total) = (plain.clone().count(), plain.map(|lot| lot.amount.0).sum::<u128>());
@@ -100,11 +101,8 @@ impl Import {
             "wallets: {wallets}\nlots: {lots} ({total} won)\n\
              not refundable, for lack of purchase_amount, subsidy and purchase_day: {plain_count} ({plain_total} won)"
         );
-        let plain = serde_json::json!({"lots": plain_count, "amount": plain_total.to_string()});
-        (
-            serde_json::json!({"wallets": wallets, "lots": lots, "amount": total.to_string(), "not_refundable": plain}),
-            text,
-        )
+        let plain = json!({"lots": plain_count, "amount": plain_total.to_string()});
+        (json!({"wallets": wallets, "lots": lots, "amount": total.to_string(), "not_refundable": plain}), text)
     }
 
     pub fn accounts_csv(&self) -> String {

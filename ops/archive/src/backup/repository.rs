@@ -195,10 +195,8 @@ impl Repository {
 
     /// Succeeds if there is no such object.
     pub async fn remove(&self, name: &str) -> Result<(), Failure> {
-        self.retry(
-            || async move { self.storage.remove(name).await.map_err(|error| self.failed("removing", name, &error)) },
-        )
-        .await
+        let failed = move |error: StorageError| self.failed("removing", name, &error);
+        self.retry(|| async move { self.storage.remove(name).await.map_err(failed) }).await
     }
 
     /// Names and payload sizes of all objects under a prefix, in order.
