@@ -8,6 +8,10 @@
 //! ```
 //!
 //! It needs only the transfers of the vouchers' ledger, so a reader of that ledger can run it.
+//!
+//! Invariants
+//! * A transfer that moves or holds money passes only if the secret derives its id, or that of its neighbour in its chain. So a
+//!   writer of the ledger can't forge one.
 
 mod shops;
 
@@ -55,6 +59,9 @@ pub struct Report {
     pub owed_by_refunds: u128,
     #[serde(serialize_with = "number")]
     pub left_of_budgets: u128,
+    /// All that was imported. The comparison with the bank assumes that the trust account has received it.
+    #[serde(serialize_with = "number")]
+    pub opening_balances: u128,
     pub breaches: Vec<String>,
 }
 
@@ -66,7 +73,9 @@ pub struct Audit<'a> {
     balances: BTreeMap<AccountId, i128>,
     /// The amounts of refunds that aren't paid out yet, by the id that their payout will have.
     payouts_due: BTreeMap<TransferId, u128>,
-    paid_in: u128,
+    budgets_paid_in: u128,
+    /// The transfer before the one that is checked. No other comes between those of a chain.
+    previous: Transfer,
     shops: Shops,
     report: Report,
 }
@@ -114,8 +123,8 @@ enum Phase {
 
 impl<'a> Audit<'a> {
     pub fn new(scheme: &'a Scheme, chart: &'a Chart) -> Self {
-        let (wallets, balances, payouts_due, shops) = Default::default();
-        Self { scheme, chart, wallets, balances, payouts_due, paid_in: 0, shops, report: Report::default() }
+        let (wallets, balances, payouts_due, previous, shops, report) = Default::default();
+        Self { scheme, chart, wallets, balances, payouts_due, budgets_paid_in: 0, previous, shops, report }
     }
 
     /// Call it with all transfers, in order.
@@ -124,8 +133,27 @@ impl<'a> Audit<'a> {
             return;
         }
         self.report.transfers += 1;
+        self.check_previous_hold(transfer);
         if let Err(breach) = self.check(transfer) {
             self.breach(format!("{breach}: transfer {} at {}", transfer.id, transfer.timestamp));
+        }
+        self.previous = transfer.clone();
+    }
+
+    /// Checks the previous transfer, if it is a hold whose id can only be verified with the next transfer of its chain.
+    fn check_previous_hold(&mut self, next: &Transfer) {
+        let (chart, hold) = (self.chart, &self.previous);
+        let is_derived = match (Phase::of(hold), hold.code) {
+            (Phase::Pending, code::DISCOUNT) => hold.id == chart.discount_id(next.id),
+            (Phase::Pending, code::PAPER_SALE) => {
+                hold.id == chart.paper_sale(next.credit_account_id, next.user_data_128, 0).id
+            }
+            (Phase::Pending, code::CHECK) => next.id == chart.void_id(hold.id),
+            _ => true,
+        };
+        if !is_derived {
+            let text = format!("the hold is in no chain of the service: transfer {} at {}", hold.id, hold.timestamp);
+            self.breach(text);
         }
     }
 
@@ -147,7 +175,8 @@ impl<'a> Audit<'a> {
         known.and(self.apply(transfer)).and(self.shops.apply(self.chart, self.scheme, transfer))
     }
 
-    /// Whether the code of a transfer fits its accounts, and its id was derived for it.
+    /// Whether the code of a transfer fits its accounts, and its id was derived for it. The ids of budgets, of the ends of notes and
+    /// of the bank's payments and answers are checked when they are applied.
     fn is_in_chart(&self, transfer: &Transfer) -> bool {
         let (chart, id, operation) = (self.chart, transfer.id, transfer.user_data_128);
         let (from, to) = (transfer.debit_account_id, transfer.credit_account_id);
@@ -163,12 +192,22 @@ impl<'a> Audit<'a> {
             (Phase::Single, code::REFUND) => {
                 to == chart.payable && id == chart.refund_id(chart.purchase_id(from, operation))
             }
-            (Phase::Single, code::DISCOUNT) => is_wallet(from) && to == chart.subsidy,
+            (Phase::Single, code::DISCOUNT) => {
+                let refund = chart.refund_id(chart.purchase_id(from, operation));
+                is_wallet(from) && to == chart.subsidy && id == chart.discount_id(refund)
+            }
             (Phase::Single, code::PAY_OUT) => (from, to) == (chart.payable, chart.trust),
-            (Phase::Single, code::OPENING) => from == chart.trust && (is_wallet(to) || is_merchant(to)),
-            (Phase::Single, code::COMPENSATION) => from == chart.subsidy && is_wallet(to),
+            (Phase::Single, code::OPENING) => {
+                let is_derived = id == chart.opening_id(to) || id == chart.purchase_id(to, operation);
+                from == chart.trust && is_wallet(to) && is_derived
+            }
+            // These two have a new id in each attempt, and follow their claim.
+            (Phase::Single, code::COMPENSATION) => {
+                from == chart.subsidy && is_wallet(to) && self.previous.id == chart.compensation_id(to, operation)
+            }
             (Phase::Single, code::RETURN) => {
-                (is_merchant(from) || Kind::of(from) == Some(Kind::MerchantDebt)) && is_wallet(to)
+                let is_claimed = self.previous.id == chart.return_id(chart.payment_id(to, operation));
+                (is_merchant(from) || Kind::of(from) == Some(Kind::MerchantDebt)) && is_wallet(to) && is_claimed
             }
             (Phase::Single, code::BUDGET) => (from, to) == (chart.trust, chart.subsidy),
             (Phase::Single, code::CLAIM | code::CURSOR | code::CHECK) => transfer.amount.is_zero(),
@@ -191,7 +230,11 @@ impl<'a> Audit<'a> {
                 _ => Ok(()),
             };
         }
-        self.paid_in += if is_posted && matches!(transfer.code, code::BUDGET | code::OPENING) { amount } else { 0 };
+        match transfer.code {
+            code::BUDGET if is_posted => self.budgets_paid_in += amount,
+            code::OPENING if is_posted => self.report.opening_balances += amount,
+            _ => {}
+        }
         if is_wallet(to) {
             let past = self.wallets.entry(to).or_default();
             return match from == self.chart.marks {
@@ -200,6 +243,11 @@ impl<'a> Audit<'a> {
             };
         }
         match transfer.code {
+            code::BUDGET => {
+                let budget = self.scheme.budgets.iter().find(|it| self.chart.budget_id(&it.name) == transfer.id);
+                let is_listed = budget.is_some_and(|it| u128::from(it.amount) == amount);
+                rule(is_listed, "the terms list no budget with this id and amount")
+            }
             // Of 0 for a purchase that was given up.
             code::PAY_OUT => {
                 let due = self.payouts_due.remove(&transfer.id).unwrap_or(0);
@@ -220,6 +268,8 @@ impl<'a> Audit<'a> {
 
     /// `bank`: what the bank says that it has moved, if nothing is in progress.
     pub fn finish(mut self, bank: Option<Statement>) -> Report {
+        // The last transfer may be a hold whose chain is missing.
+        self.check_previous_hold(&Transfer::default());
         let balance = |account: AccountId| self.balances.get(&account).copied().unwrap_or_default();
         let sum = |kind: Kind| -> i128 {
             self.balances.iter().filter(|(id, _)| Kind::of(**id) == Some(kind)).map(|(_, balance)| balance).sum()
@@ -242,7 +292,8 @@ impl<'a> Audit<'a> {
             self.breach(format!("the lots in all wallets add up to {lots}, and the balances to {}", owed[0]));
         }
         if let Some(bank) = bank {
-            let at_bank = (self.paid_in + bank.taken) as i128 - bank.paid_out as i128;
+            let paid_in = self.budgets_paid_in + self.report.opening_balances;
+            let at_bank = (paid_in + bank.taken) as i128 - bank.paid_out as i128;
             if at_bank != in_trust {
                 self.breach(format!("the bank has {at_bank} in the trust account, and the ledger {in_trust}"));
             }

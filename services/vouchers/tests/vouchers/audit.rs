@@ -1,7 +1,12 @@
-//! Alters single transfers of a correct history, and expects the audit to name the rule that each breaks.
+//! Alters or adds single transfers in a correct history, and expects the audit to name the rule that each breaks.
 
-use jangbu_client::{AccountId, Amount, Transfer, TransferId};
-use jangbu_vouchers::{actor::Actor, chart::code, service::Payment, terms::Day};
+use jangbu_client::{AccountId, Amount, Transfer, TransferFlags, TransferId};
+use jangbu_vouchers::{
+    actor::Actor,
+    chart::code,
+    service::Payment,
+    terms::{Budget, Day},
+};
 
 use crate::world::{MORNING, Service, World, audit, note, signed};
 
@@ -68,4 +73,36 @@ async fn the_audit_reports_each_breach_of_the_rules_for_paper_and_payouts() {
     reports(code::PAYOUT_PAID, 0, |it| it.id = TransferId(1), "the bank's answer has no payout");
     reports(code::PAYOUT_PAID, 0, |it| it.amount = Amount(999), "differs from its payout");
     reports(code::PAYOUT_REJECTED, 0, |it| it.credit_account_id = AccountId(1), "differs from its payout");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_audit_reports_money_that_is_moved_or_held_without_the_secret() {
+    let (world, service) = history().await;
+    let (chart, wallet, merchant) = (&service.chart, service.chart.wallet(7), service.chart.merchant(1));
+    // Each code between any two accounts, whose ids a writer can read.
+    let accounts =
+        [chart.trust, chart.subsidy, chart.payable, chart.paper, chart.settling, chart.marks, wallet, merchant];
+    let (honest, id) = (world.all_transfers(), TransferId(1));
+    for (from, to) in accounts.into_iter().flat_map(|from| accounts.map(|to| (from, to))) {
+        for code in code::PURCHASE..=code::REPAYMENT {
+            for flags in [TransferFlags::NONE, TransferFlags::PENDING] {
+                let forged = Transfer { flags, timestamp: world.now(), ..chart.transfer(id, from, to, 1, code) };
+                let transfers: Vec<Transfer> = honest.iter().cloned().chain([forged]).collect();
+                let breaches = audit(&service, &transfers, None).breaches;
+                assert!(breaches.iter().any(|it| it.contains("transfer 1 at")), "{:?}", transfers.last());
+            }
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_budget_is_paid_in_with_the_amount_of_the_terms() {
+    let (world, mut service) = history().await;
+    service.scheme.budgets.push(Budget { name: "2026".into(), amount: 1_000 });
+    world.clean_audit(&service);
+    service.set_up(&[]).await.unwrap();
+    world.clean_audit(&service);
+    service.scheme.budgets[1].amount = 999;
+    let breaches = world.audit(&service, true).breaches;
+    assert!(breaches.len() == 1 && breaches[0].contains("no budget with this id and amount"), "{breaches:?}");
 }

@@ -9,7 +9,7 @@
 //! | `interruptions` | the service ends between any two steps of any operation |
 //! | `paper` | notes: forged codes, and races for one note |
 //! | `settlement` | payouts under races and interruptions, and the bank's answer |
-//! | `audit` | the audit reports each breach of the rules for notes and payouts |
+//! | `audit` | the audit reports each breach of the rules for notes and payouts, and each forged transfer |
 //!
 //! Tests end with an audit of all that happened, and a comparison with the bank's own books.
 

@@ -83,5 +83,5 @@ async fn the_user_data_of_another_opening_balance_is_no_purchase() {
     assert_eq!(service.read(7).await.unwrap().lots[0].purchase, None);
     assert!(matches!(service.refund(Actor::Person(7), 1).await, Err(Failure::NotFound)));
     service.purchase(Actor::Person(7), 2, 7, 10_000).await.expect("the monthly limit is unused");
-    assert_eq!(world.audit(&service, true).breaches, Vec::<String>::new());
+    assert_eq!(world.clean_audit(&service).opening_balances, 10_000);
 }
