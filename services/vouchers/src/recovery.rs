@@ -1,11 +1,14 @@
 //! Recovers interrupted operations: a purchase is complete or given up, and a refund is paid out.
 //!
 //! The marks account has one transfer for each change of a wallet, in order. A pass reads them from where the last one came to,
-//! and stores in the ledger how far everything is finished. So nothing is kept outside the ledger, and several instances of the
-//! service may do this at once.
+//! and stores a cursor in the ledger: how far everything is finished. Several instances of the service may do this at once.
+//!
+//! An operation that the bank keeps refusing holds the cursor back. So an instance remembers how far it has read and which marks
+//! are waiting, and retries only those. A new instance starts at the cursor.
 //!
 //! Invariants
 //! * The cursor never passes anything that isn't finished.
+//! * Each mark up to `Backlog::read_to` is finished, or in `Backlog::waiting`.
 
 use std::slice;
 
@@ -24,6 +27,9 @@ pub const ABANDONED_AFTER: u64 = 30_000_000_000;
 
 const PAGE: u32 = 1_000;
 
+/// With a page more, the proofs of all waiting marks still fit one lookup. Later marks are read again by each pass.
+const WAITING_MAX: usize = 3_000;
+
 /// Operations that are finished at once, and share requests to the ledger: an outage leaves hundreds.
 const AT_ONCE: usize = 32;
 
@@ -36,15 +42,26 @@ pub struct Recovered {
     pub waiting: usize,
 }
 
+/// What an instance remembers between passes.
+#[derive(Default)]
+pub(crate) struct Backlog {
+    /// The time up to which the marks were read.
+    read_to: u64,
+    /// Oldest first.
+    waiting: Vec<Transfer>,
+}
+
 impl<L: Ledger, B: Bank> Vouchers<L, B> {
     /// Finishes all that is older than `age_ns`.
     pub async fn recover(&self, age_ns: u64) -> Result<Recovered, Failure> {
+        let mut backlog = self.backlog.lock().await;
         let until = (self.clock)().saturating_sub(age_ns);
         let start = self.cursor().await?;
-        let (mut reached, mut waits_since, mut recovered) = (start, None, Recovered::default());
-        let mut next = (start < until).then(|| AccountFilter {
+        backlog.read_to = backlog.read_to.max(start);
+        let (retries_count, mut recovered) = (backlog.waiting.len(), Recovered::default());
+        let mut next = (backlog.read_to < until).then(|| AccountFilter {
             account_id: self.chart.marks,
-            timestamp_min: start + 1,
+            timestamp_min: backlog.read_to + 1,
             timestamp_max: until,
             limit: PAGE,
             flags: AccountFilterFlags::DEBITS,
@@ -52,12 +69,17 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         });
         while let Some(filter) = next {
             let page = self.ledger.account_transfers(&filter).await?.value;
-            let first_waiting = self.finish_all(&page.items, &mut recovered).await?;
-            waits_since = waits_since.or(first_waiting);
-            reached = page.items.last().map_or(reached, |mark| mark.timestamp).max(page.scanned_to);
+            let waiting = self.finish_all(&page.items, &mut recovered).await?;
+            if backlog.waiting.len() < WAITING_MAX {
+                backlog.waiting.extend(waiting);
+                backlog.read_to = page.items.last().map_or(backlog.read_to, |mark| mark.timestamp).max(page.scanned_to);
+            }
             next = page.next_account_filter(&filter);
         }
-        let cursor = waits_since.map_or(reached, |first| first - 1);
+        // After the new marks, so that an error in a retry doesn't delay them.
+        let still_waiting = self.finish_all(&backlog.waiting[..retries_count], &mut recovered).await?;
+        backlog.waiting.splice(..retries_count, still_waiting);
+        let cursor = backlog.waiting.first().map_or(backlog.read_to, |first| first.timestamp - 1);
         if cursor > start {
             let note = self.chart.transfer(self.new_id(), self.chart.cursor, self.chart.marks, 0, code::CURSOR);
             self.record(Transfer { user_data_64: cursor, ..note }).await?;
@@ -70,13 +92,13 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         let flags = AccountFilterFlags::DEBITS.with(AccountFilterFlags::REVERSED);
         let newest = AccountFilter { account_id: self.chart.cursor, limit: 1, flags, ..AccountFilter::default() };
         let newest = self.ledger.account_transfers(&newest).await?.value.items.pop();
-        // After a foreign transfer, one pass starts from the beginning.
+        // After a foreign transfer, a new instance starts from the beginning.
         Ok(newest.filter(|note| !is_foreign(note)).map_or(0, |note| note.user_data_64))
     }
 
-    /// Returns the time of the first mark whose operation must wait.
-    async fn finish_all(&self, marks: &[Transfer], recovered: &mut Recovered) -> Result<Option<u64>, Failure> {
-        let mut waits_since = None;
+    /// Returns the marks whose operations must wait.
+    async fn finish_all(&self, marks: &[Transfer], recovered: &mut Recovered) -> Result<Vec<Transfer>, Failure> {
+        let mut waiting = Vec::new();
         for marks in self.unfinished(marks).await?.chunks(AT_ONCE) {
             for (mark, finished) in marks.iter().zip(join_all(marks.iter().map(|mark| self.finish_one(mark))).await) {
                 match finished {
@@ -88,13 +110,13 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
                             tracing::error!(%error, "an operation can't be recovered");
                         }
                         recovered.waiting += 1;
-                        waits_since = waits_since.or(Some(mark.timestamp));
+                        waiting.push(mark.clone());
                     }
                     Err(error) => return Err(error),
                 }
             }
         }
-        Ok(waits_since)
+        Ok(waiting)
     }
 
     /// Returns the marks whose operations have no proof of their end.

@@ -45,6 +45,7 @@ use crate::{
     bank::{Bank, NoResponse},
     chart::{Chart, Kind, code, is_foreign},
     ledger::Ledger,
+    recovery::Backlog,
     rules::{Credits, Refusal, Wallet},
     secret::Secret,
     terms::{Day, Scheme},
@@ -152,13 +153,24 @@ pub struct Vouchers<L, B> {
     pub(crate) clock: Clock,
     nonces: IdGenerator,
     wrong_codes: paper::WrongCodes,
+    /// Locked for a whole pass of recovery.
+    pub(crate) backlog: tokio::sync::Mutex<Backlog>,
 }
 
 impl<L: Ledger, B: Bank> Vouchers<L, B> {
     /// Call `set_up` or `check_secret` before any operation.
     pub fn new(ledger: L, bank: B, scheme: Scheme, secret: &Secret, clock: Clock, entropy: Entropy) -> Self {
         let (chart, nonces) = (Chart::new(scheme.ledger, secret), IdGenerator::new(clock.clone(), entropy));
-        Self { ledger, bank, scheme, chart, clock, nonces, wrong_codes: Default::default() }
+        Self {
+            ledger,
+            bank,
+            scheme,
+            chart,
+            clock,
+            nonces,
+            wrong_codes: Default::default(),
+            backlog: Default::default(),
+        }
     }
 
     pub fn today(&self) -> Day {

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use jangbu_vouchers::{
     actor::Actor,
+    recovery::Recovered,
     service::{Failure, Payment},
 };
 
@@ -165,6 +166,48 @@ async fn a_withdrawal_confirmed_after_the_timeout_is_reversed() {
     let repeated = service.purchase(holder, PURCHASE, wallet, 50_000).await;
     assert!(matches!(repeated, Err(Failure::Refused(refusal)) if refusal.reason == "bank_refused"), "{repeated:?}");
     assert_eq!(world.audit(&service, true).breaches, [""; 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refund_that_the_bank_keeps_refusing_is_retried_without_reading_later_marks_again() {
+    let world = World::new(1);
+    let service = world.service().await;
+    let (wallet, holder) = (WALLETS[0], Actor::Person(WALLETS[0]));
+    // The bank has another order under the refund's id.
+    let refund = service.chart.refund_id(service.chart.purchase_id(service.chart.wallet(wallet), PURCHASE));
+    jangbu_vouchers::bank::Bank::pay_out(&world, refund.0, wallet, 1).await.expect("it answers");
+    service.purchase(holder, PURCHASE, wallet, 50_000).await.expect("nothing disturbs it");
+    assert!(!service.refund(holder, PURCHASE).await.expect("it is owed").is_paid_out);
+    service.purchase(holder, 2, wallet, 50_000).await.expect("nothing disturbs it");
+    world.wait(Duration::from_secs(60));
+    let refused = Recovered { waiting: 1, ..Recovered::default() };
+    assert_eq!(service.recover(0).await.expect("the ledger answers"), refused);
+
+    world.behave(Manners { bank_is_silent: true, ..Manners::default() });
+    service.purchase(holder, 3, wallet, 50_000).await.expect_err("the bank is silent");
+    world.behave(Manners::default());
+    world.wait(Duration::from_secs(60));
+    world.take_listed_count();
+    assert_eq!(service.recover(0).await.expect("the ledger answers"), Recovered { given_up: 1, ..refused });
+    assert_eq!(world.take_listed_count(), 2, "the cursor and the new mark");
+
+    let restarted = world.service().await;
+    assert_eq!(restarted.recover(0).await.expect("the ledger answers"), refused, "the cursor hasn't passed it");
+}
+
+#[tokio::test(start_paused = true)]
+async fn more_waiting_purchases_than_an_instance_remembers_are_all_reversed() {
+    const COUNT: usize = 3_001;
+    let world = World::new(1);
+    let service = world.service().await;
+    world.behave(Manners { bank_is_silent: true, ..Manners::default() });
+    for wallet in 1..=COUNT as u128 {
+        service.purchase(Actor::Person(wallet), PURCHASE, wallet, 10_000).await.expect_err("the bank is silent");
+    }
+    world.wait(Duration::from_secs(60));
+    assert_eq!(service.recover(0).await.expect("the ledger answers").waiting, COUNT);
+    world.behave(Manners::default());
+    assert_eq!(service.recover(0).await.expect("all answer"), Recovered { given_up: COUNT, ..Recovered::default() });
 }
 
 #[tokio::test(start_paused = true)]

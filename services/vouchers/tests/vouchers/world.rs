@@ -50,6 +50,7 @@ struct Inner {
     began_at: AtomicU64,
     began: Instant,
     crossings: AtomicU64,
+    listed_count: AtomicU64,
     killed: Notify,
 }
 
@@ -78,6 +79,7 @@ impl World {
             began_at: AtomicU64::new(MORNING),
             began: Instant::now(),
             crossings: AtomicU64::new(0),
+            listed_count: AtomicU64::new(0),
             killed: Notify::new(),
         }))
     }
@@ -105,6 +107,11 @@ impl World {
     pub(crate) fn behave(&self, manners: Manners) -> Manners {
         self.0.crossings.store(0, Relaxed);
         std::mem::replace(&mut *self.0.manners.lock().unwrap(), manners)
+    }
+
+    /// How many transfers the histories of accounts have returned since the last call.
+    pub(crate) fn take_listed_count(&self) -> u64 {
+        self.0.listed_count.swap(0, Relaxed)
     }
 
     /// Runs an operation until it ends or the service does; then returns nothing.
@@ -321,7 +328,10 @@ impl Ledger for World {
             let transfers = events.filter(|event| event.kind.records_transfer()).map(|event| &event.transfer);
             Some(transfers.filter(|transfer| filter.matches(transfer)).take(filter.limit as usize).cloned().collect())
         };
-        self.read(|books| Page { items: matching(books).unwrap_or_default(), scanned_to: 0 }).await
+        let page: Read<Page<Transfer>> =
+            self.read(|books| Page { items: matching(books).unwrap_or_default(), scanned_to: 0 }).await?;
+        self.0.listed_count.fetch_add(page.value.items.len() as u64, Relaxed);
+        Ok(page)
     }
 
     async fn statement(&self, filter: &AccountFilter) -> Result<Read<Page<Transfer>>, ClientError> {
