@@ -20,6 +20,7 @@ use jangbu_proto::json::parse_number;
 
 use crate::{
     chart::{Chart, Kind, code},
+    json,
     terms::{Day, Form, Scheme},
 };
 
@@ -130,7 +131,9 @@ fn parse_row(line: &str, chart: &Chart, scheme: &Scheme, today: Day) -> Result<(
     let [wallet, lot, remaining, amount, subsidy, day] = cells[..] else {
         return Err(format!("cells: there are {}, and the header has 6", cells.len()));
     };
-    let (wallet, lot): (u128, u128) = (cell("wallet", wallet)?, cell("lot", lot)?);
+    let wallet: u128 = cell("wallet", wallet)?;
+    // A refund names the lot by this id.
+    let lot = json::id(lot).map_err(|error| format!("lot: {error}"))?;
     let remaining: u32 = cell("remaining", remaining)?;
     let plain = Transfer { code: code::OPENING, ..chart.purchase(chart.wallet(wallet), lot, remaining.into()) };
     if [amount, subsidy, day] == [""; 3] {

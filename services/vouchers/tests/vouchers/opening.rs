@@ -37,6 +37,8 @@ async fn an_invalid_row_is_refused_by_line_and_field() {
         ("7,2,30", "cells"),
         ("ann,2,30,,,", "wallet"),
         ("7,1,30,,,", "lot"),
+        ("7,0,30,,,", "lot"),
+        ("7,340282366920938463463374607431768211455,30,,,", "lot"),
         ("7,2,-30,,,", "remaining"),
         ("7,2,1000001,,,", "remaining"),
         ("7,2,30,29,0,2025-02-01", "purchase_amount"),
