@@ -37,6 +37,8 @@ async fn an_invalid_row_is_refused_by_line_and_field() {
         ("7,2,30", "cells"),
         ("ann,2,30,,,", "wallet"),
         ("7,1,30,,,", "lot"),
+        ("7,0,30,,,", "lot"),
+        ("7,340282366920938463463374607431768211455,30,,,", "lot"),
         ("7,2,-30,,,", "remaining"),
         ("7,2,1000001,,,", "remaining"),
         ("7,2,30,29,0,2025-02-01", "purchase_amount"),
@@ -83,5 +85,5 @@ async fn the_user_data_of_another_opening_balance_is_no_purchase() {
     assert_eq!(service.read(7).await.unwrap().lots[0].purchase, None);
     assert!(matches!(service.refund(Actor::Person(7), 1).await, Err(Failure::NotFound)));
     service.purchase(Actor::Person(7), 2, 7, 10_000).await.expect("the monthly limit is unused");
-    assert_eq!(world.audit(&service, true).breaches, Vec::<String>::new());
+    assert_eq!(world.clean_audit(&service).opening_balances, 10_000);
 }
