@@ -16,7 +16,7 @@ use jangbu_shared::{
 
 use crate::{
     note::{Policy, Signed},
-    tree::{File, Hash, Tile},
+    tree::{self, File, Hash, Tile},
 };
 
 const CHECKPOINT: &str = "checkpoint";
@@ -61,6 +61,11 @@ impl Log {
     pub(crate) async fn tiles_above(&self, leaf: u64, size: u64) -> Result<Vec<Vec<Hash>>, Failure> {
         let tiles = try_join_all(Tile::above(leaf, size).map(|tile| self.read(tile))).await?;
         Ok(tiles.iter().map(|bytes| bytes.as_chunks().0.to_vec()).collect())
+    }
+
+    /// The entries of [`Tile::bundle`].
+    pub(crate) async fn entries(&self, leaf: u64, size: u64) -> Result<Vec<Hash>, Failure> {
+        Ok(tree::entries(&self.read(Tile::bundle(leaf, size)).await?))
     }
 
     /// Fails unless the stored tile has this content.

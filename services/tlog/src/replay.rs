@@ -4,10 +4,10 @@
 //! and must reach the signed root. That one comparison checks the stored right edge, the salt, and that the cluster's history
 //! still ends as it did.
 
-use std::mem;
+use std::{mem, pin::pin};
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use jangbu_client::{ChangeEventsFilter, Client, ClientError, EVENTS_MAX, EventsStart, has_gaps};
+use jangbu_client::{ChangeEvent, ChangeEventsFilter, Client, ClientError, EVENTS_MAX, EventsStart, has_gaps};
 use jangbu_shared::{Failure, connection, failure::Kind, text::grouped};
 
 use crate::{
@@ -102,6 +102,36 @@ impl<'a> Replay<'a> {
         }
         handle_all(filled).await
     }
+}
+
+/// Returns how many events, from the first on, the cluster has as a checkpoint covers them. Reads all bundles of the checkpoint.
+///
+/// The bundles are the operator's, so they count only if they have the checkpoint's root. Each is read once, for both the root and
+/// the comparison: the operator could exchange it between two reads.
+pub(crate) async fn unchanged_count(source: &Source, checkpoint: &Signed) -> Result<u64, Failure> {
+    let (Source { log, client, salts }, size) = (source, checkpoint.size);
+    let (start, limit) = (EventsStart::Number(0), EVENTS_MAX as u32);
+    let mut follower = client.follow(ChangeEventsFilter { start, limit, ..ChangeEventsFilter::default() });
+    let (mut events, mut has_more) = (Vec::<ChangeEvent>::new().into_iter(), true);
+    let (mut tree, mut count) = (Tree::default(), 0);
+    let bundles = stream::iter((0..size).step_by(WIDTH)).map(|leaf| log.entries(leaf, size));
+    let mut bundles = pin!(bundles.buffered(FILES_AT_ONCE));
+    while let Some(entries) = bundles.try_next().await? {
+        for entry in entries {
+            if count == tree.size() {
+                if has_more && events.as_slice().is_empty() {
+                    let page = follower.next_page().await.map_err(failure)?;
+                    (events, has_more) = (page.events.into_iter(), page.has_more);
+                }
+                count += u64::from(events.next().is_some_and(|event| salts.record(&event).entry() == entry));
+            }
+            tree.append(&entry, &mut Vec::new());
+        }
+    }
+    if tree.root() != checkpoint.root {
+        return Err(alarm("the log's files were rewritten or damaged, and don't have the cosigned root"));
+    }
+    Ok(count)
 }
 
 pub(crate) async fn for_each_file<F>(files: Vec<File>, handle: impl Fn(File) -> F) -> Result<(), Failure>

@@ -12,7 +12,7 @@ use jangbu_shared::{Failure, failure::Kind};
 use crate::{
     log::{Log, alarm},
     note::{Policy, Signed, Signer},
-    replay::{Replay, Source, for_each_file},
+    replay::{Replay, Source, for_each_file, unchanged_count},
 };
 
 /// The most events between two checkpoints: a second or two of catching up, which is what a crash loses.
@@ -76,16 +76,36 @@ impl Auditor {
         // In this order: another process of this auditor may cosign in between.
         let own_policy = Policy::of(vec![self.policy.log_key().clone(), self.signer.verifier.clone()]);
         let old = self.cosigned.checkpoint(&own_policy).await?;
+        let cosigned = old.as_ref().map(|old| &old.checkpoint);
+        let offered = match (self.check(source, cosigned, is_full).await, cosigned) {
+            (Err(failure), Some(cosigned)) if failure.kind == Kind::Unhealthy => {
+                let proven = what_is_proven(source, cosigned, is_full).await;
+                let advice = format!("{proven}; {}", failure.advice.as_deref().unwrap_or_default());
+                return Err(failure.advise(advice));
+            }
+            (checked, _) => checked?,
+        };
+        // One of the same size may lack the cosignatures of the other auditors.
+        if old.as_ref().is_some_and(|old| old.checkpoint.size == offered.size && self.policy.open(&old.note).is_ok()) {
+            return Ok(Outcome::Unchanged(offered));
+        }
+        let checkpoint = self.signer.cosign(offered, SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs());
+        let is_stored = self.cosigned.replace_checkpoint(old, &checkpoint).await?;
+        Ok(if is_stored { Outcome::Stored { checkpoint, has_more: false } } else { Outcome::Overtaken })
+    }
+
+    /// Returns the offered checkpoint, if it extends the cosigned one and agrees with the cluster's events.
+    async fn check(&self, source: &Source, cosigned: Option<&Signed>, is_full: bool) -> Result<Signed, Failure> {
         let offered = self.offered.checkpoint(&self.policy).await?.map(|stored| stored.checkpoint);
         let place = &self.offered.place;
-        let mut replay = match &old {
-            Some(old) if offered.as_ref().is_none_or(|offered| offered.size < old.checkpoint.size) => {
-                let size = old.checkpoint.size;
+        let mut replay = match cosigned {
+            Some(old) if offered.as_ref().is_none_or(|offered| offered.size < old.size) => {
+                let size = old.size;
                 return Err(alarm(format!(
                     "{place}: the checkpoint is missing, or older than the cosigned one of size {size}"
                 )));
             }
-            Some(old) => Replay::at(source, &old.checkpoint, is_full).await?,
+            Some(old) => Replay::at(source, old, is_full).await?,
             None if self.is_new => Replay::from_start(source),
             None => {
                 let failure = Failure::usage(format!("{} has no cosigned checkpoint", self.cosigned.place));
@@ -97,12 +117,18 @@ impl Auditor {
         let offered =
             offered.ok_or_else(|| Failure::new(Kind::Unavailable, format!("{place} has no checkpoint yet")))?;
         replay.check_up_to(&offered).await?;
-        // One of the same size may lack the cosignatures of the other auditors.
-        if old.as_ref().is_some_and(|old| old.checkpoint.size == offered.size && self.policy.open(&old.note).is_ok()) {
-            return Ok(Outcome::Unchanged(offered));
-        }
-        let checkpoint = self.signer.cosign(offered, SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs());
-        let is_stored = self.cosigned.replace_checkpoint(old, &checkpoint).await?;
-        Ok(if is_stored { Outcome::Stored { checkpoint, has_more: false } } else { Outcome::Overtaken })
+        Ok(offered)
+    }
+}
+
+/// Says which of the cosigned events are unchanged. An alarm doesn't: the event that it names comes from the operator's tiles.
+async fn what_is_proven(source: &Source, cosigned: &Signed, is_full: bool) -> String {
+    // The proof reads all events, which must not delay the alarm of a running auditor.
+    if !is_full {
+        return "no event is proven unchanged without --full".to_owned();
+    }
+    match unchanged_count(source, cosigned).await {
+        Ok(count) => format!("the first {count} of the {} cosigned events are proven unchanged", cosigned.size),
+        Err(failure) => format!("no event is proven unchanged: {failure}"),
     }
 }

@@ -44,6 +44,11 @@ impl Tile {
         levels.map(move |level| Tile::at(level, leaf, size))
     }
 
+    /// The bundle with the entry of a leaf, in a tree of `size` leaves.
+    pub(crate) fn bundle(leaf: u64, size: u64) -> Tile {
+        Tile { level: None, ..Tile::at(0, leaf, size) }
+    }
+
     fn at(level: usize, leaf: u64, size: u64) -> Tile {
         let index = leaf >> (HEIGHT * level) >> HEIGHT;
         let width = ((size >> (HEIGHT * level)) - (index << HEIGHT)).min(WIDTH as u64) as usize;
@@ -109,7 +114,7 @@ impl Tree {
         self.size += 1;
         self.bundle.extend(ENTRY_LENGTH.iter().chain(entry));
         if self.size.is_multiple_of(WIDTH as u64) {
-            filled.push((Tile { level: None, ..Tile::at(0, leaf, self.size) }, mem::take(&mut self.bundle)));
+            filled.push((Tile::bundle(leaf, self.size), mem::take(&mut self.bundle)));
         }
         let mut hash = leaf_hash(entry);
         for level in 0.. {
@@ -125,7 +130,7 @@ impl Tree {
     }
 
     pub(crate) fn partial_tiles(&self) -> Vec<File> {
-        let bundle = (Tile { level: None, ..Tile::at(0, self.size, self.size) }, self.bundle.clone());
+        let bundle = (Tile::bundle(self.size, self.size), self.bundle.clone());
         let tiles = Tile::above(self.size, self.size).zip(self.edge.iter().map(|hashes| hashes.concat()));
         tiles.chain([bundle]).filter(|(tile, _)| tile.width > 0).collect()
     }
@@ -133,6 +138,12 @@ impl Tree {
     pub(crate) fn root(&self) -> Hash {
         root_of(&with_unfinished(&self.edge).pop().unwrap_or_default())
     }
+}
+
+/// The entries in the content of a bundle.
+pub(crate) fn entries(bundle: &[u8]) -> Vec<Hash> {
+    let items = bundle.chunks_exact(ENTRY_LENGTH.len() + size_of::<Hash>());
+    items.map(|item| *item.last_chunk().expect("an entry follows its length")).collect()
 }
 
 /// The inclusion proof of a leaf, from the tiles above it and those of the right edge.

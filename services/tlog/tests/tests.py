@@ -258,10 +258,33 @@ class Tampering(WithCluster):
             self.cluster.pay(count)
             for log in logs:
                 self.assert_refuses(log, "write")
-                self.assert_refuses(log, "audit")
+                self.assertIn("no event is proven unchanged without --full", self.assert_refuses(log, "audit"))
+                self.assertRegex(self.assert_refuses(log, "audit", "--full"), "the first 250 of the (256|262) cosigned events are proven")
             self.assert_refuses(Log(self.cluster, cosigned="new-auditor"), "audit")
         self.assertIn("at event 250\n", self.assert_refuses(self.log, "audit", "--full"))
         self.assertEqual([proven["transfer"]["id"] for proven in self.world.verify(receipt)], [lost])
+
+    def test_a_rewritten_history_does_not_pass_for_a_tail_that_a_restore_lost(self):
+        self.cluster.pay(5)
+        backup = self.world.path / "backup"
+        self.cluster.jangbu("operator", "backup", "run", backup)
+        self.cluster.pay(295)
+        self.log.publish()
+        self.cluster.restore(backup)
+        self.cluster.pay(292, amount="999")
+        rewritten = Log(self.cluster, "rewritten")
+        rewritten.run("write")
+        # The operator keeps the checkpoint, and pads the last tile and bundle to its size.
+        place = self.world.path / "rewritten"
+        shutil.copy(self.world.path / "log/checkpoint", place)
+        for directory in [place / "tile/0/001.p", place / "tile/entries/001.p"]:
+            content = (directory / "41").read_bytes()
+            (directory / "44").write_bytes(content + content[: len(content) // 41 * 3])
+
+        errors = self.assert_refuses(rewritten, "audit", "--full")
+        self.assertIn("the cluster has 297 events", errors)
+        self.assertIn("no event is proven unchanged: the log's files were rewritten", errors)
+        self.assertIn("the first 5 of the 300 cosigned events are proven", self.assert_refuses(self.log, "audit", "--full"))
 
     def test_of_two_histories_the_auditor_cosigns_one(self):
         self.cluster.pay(5)
