@@ -42,6 +42,9 @@ use crate::{
 /// How long requests in progress have after a signal.
 const GRACE: Duration = Duration::from_secs(1);
 
+/// Of browsers; a new one replaces an old one. The rest of a process's usual 1,024 file descriptors is for connections to nodes.
+const CONNECTIONS_MAX: usize = 200;
+
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   # for you, at http://127.0.0.1:7480
@@ -90,7 +93,13 @@ impl Arguments {
         output::show(global.output, &serving, |serving| format!("{}\nCtrl-C ends it", serving.url))?;
         let mut shutdown = interruption::graceful_shutdown("");
         let console = Arc::new(Console::new(viewers, names));
-        serve_http(console, listener, &Http2Settings::default(), shutdown.requested(), GRACE).await;
+        let settings = Http2Settings {
+            anonymous_connections_max: Some(CONNECTIONS_MAX),
+            // With room for those that are being closed.
+            connections_max: CONNECTIONS_MAX + 50,
+            ..Http2Settings::default()
+        };
+        serve_http(console, listener, &settings, shutdown.requested(), GRACE).await;
         Ok(())
     }
 

@@ -6,6 +6,7 @@ import os
 import re
 import select
 import signal
+import socket
 import sqlite3
 import ssl
 import subprocess
@@ -261,6 +262,15 @@ class Sinks(Case):
         wait_for("the idle publisher to have no lag", lambda: metrics(port)[lag] == 0 and metrics(port)[events] == 3)
         self.assertEqual((metrics(failing)[events], metrics(port)[failures]), (0, 0))
         assert_metrics_documented(self, metrics(port), "jangbu_publish_", [ROOT / "docs/operating/runbook/JangbuPublisherBehind.md"])
+
+    def test_idle_connections_to_the_metrics_port_do_not_use_up_the_file_descriptors(self):
+        world, port, count = self.world, free_port(), 300
+        publisher = world.publisher(*execute("--from", "start", "--metrics-listen", f"127.0.0.1:{port}"))
+        metrics(port)
+        for _ in range(count):
+            world.enter_context(socket.create_connection(("127.0.0.1", port), PATIENCE_S))
+        self.assertTrue(metrics(port))  # accepted after all of them
+        self.assertLess(len(os.listdir(f"/proc/{publisher.child.pid}/fd")), count / 2)
 
 
 class Restores(Case):

@@ -6,7 +6,8 @@
 import assert from "node:assert/strict";
 import { execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";
-import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
+import { mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
+import { connect } from "node:net";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
 
@@ -557,6 +558,20 @@ test("a phone shows all of it", async () => {
     await inspect(page, `phone-${name}`);
   }
   await end();
+});
+
+test("idle connections do not use up the file descriptors", async () => {
+  const { host, hostname, port } = new URL(await serve("--port", "0"));
+  const sockets = [];
+  while (sockets.length < 300) {
+    const socket = connect(Number(port), hostname).on("error", () => {});
+    sockets.push(socket);
+    socket.write(`HEAD / HTTP/1.1\r\nhost: ${host}\r\n\r\n`);
+    await once(socket, "data");
+  }
+  const count = readdirSync(`/proc/${running.at(-1).pid}/fd`).length;
+  for (const socket of sockets) socket.destroy();
+  assert.ok(count < sockets.length, `${count} are open`);
 });
 
 test("a token decides what a team's browser sees", async () => {
