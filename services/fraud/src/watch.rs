@@ -202,7 +202,10 @@ impl Watcher<'_> {
             self.cases.order_uncovered().await?;
         }
         let (now, mut overdue_count) = (system_clock()(), 0);
-        for id in self.cases.freezing.clone() {
+        // Oldest first: an account's first freeze takes effect, and only its own alert and later ones hold it (`Cases::holding`).
+        let mut freezing: Vec<u128> = self.cases.freezing.iter().copied().collect();
+        freezing.sort_by_key(|id| self.cases.get(*id).map(|case| case.raised_at));
+        for id in freezing {
             let Some(case) = self.cases.get(id).filter(|case| case.end.is_none()) else { continue };
             let has_verdict = self.cases.verdict_on_freeze(case).is_some();
             if self.sent.contains(&id) && !has_verdict && case.until > Some(now) {

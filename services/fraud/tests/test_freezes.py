@@ -121,6 +121,27 @@ class Ends(unittest.TestCase):
             self.assertIn(f"alert {unenforced['id']} of this account has no verdict", ledger.resolve(first, "clear").stderr)
             self.assertEqual(ledger.frozen(shops), [])
 
+    def test_of_two_alerts_with_an_order_each_a_verdict_on_the_later_lifts_nothing(self):
+        with Ledger(rules()) as ledger:
+            # Ids are random: until the later alert has the lower one.
+            for amount, shop in enumerate(ledger.shops(30), 1):
+                ledger.pay_each([shop], amount)
+                ledger.put("rules.toml", rules(rule(f"first-{amount}", f"amount == {amount}"), per_hour=100))
+                delay = Delay(ledger, "automatic freeze, by")
+                watch = ledger.watch("--enforce", JANGBU_ENDPOINTS=delay.address)
+                wait_for("the freeze that gets lost", lambda: watch.check_running() or delay.is_holding)
+                watch.stop()
+                (first,) = ledger.alerts()
+                ledger.put("rules.toml", rules(rule(f"later-{amount}", f"amount == {amount}"), per_hour=100))
+                (later,) = ledger.once("--enforce")
+                self.assertTrue(first["freeze"] and later["freeze"])
+                ledger.resolve(later, "clear")
+                self.assertEqual(ledger.frozen([shop]), [shop])
+                ledger.resolve(first, "clear")
+                self.assertEqual(ledger.frozen([shop]), [])
+                if int(later["id"]) < int(first["id"]):
+                    break
+
     def test_a_start_judges_all_payments_before_it_lifts_a_freeze(self):
         with Ledger(rules(rule(), rule("larger", f"amount > {LARGE}"), duration="2s", per_hour=1)) as ledger:
             ledger.pay_each(shops := ledger.shops(1))
