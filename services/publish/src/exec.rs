@@ -21,7 +21,6 @@ use tokio::{process::Command, time::timeout};
 
 use crate::{
     position::{CursorFile, Position, Stored},
-    publisher::PAGE_EVENTS_MAX,
     sink::{Message, Sink, SinkError},
 };
 
@@ -45,8 +44,6 @@ impl Exec {
 }
 
 impl Sink for Exec {
-    const BATCH_EVENTS_MAX: usize = PAGE_EVENTS_MAX;
-
     async fn load(&mut self) -> Result<Stored, SinkError> {
         Ok(self.file.load()?)
     }

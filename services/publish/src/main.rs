@@ -46,7 +46,7 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
-    /// POST up to 100 events at a time, signed as Standard Webhooks specifies. Status 2xx acknowledges them.
+    /// POST up to 100 events and 100 KB at a time, signed as Standard Webhooks specifies. Status 2xx acknowledges them.
     Webhook {
         /// The https URL of the receiver (TLS 1.3). Redirects are not followed.
         url: String,

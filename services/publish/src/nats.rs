@@ -28,7 +28,6 @@ use jangbu_shared::{Failure, dialer, failure::Kind, small_file};
 
 use crate::{
     position::{Position, Stored},
-    publisher::PAGE_EVENTS_MAX,
     sink::{Message, Sink, SinkError},
 };
 
@@ -174,8 +173,6 @@ impl Nats {
 }
 
 impl Sink for Nats {
-    const BATCH_EVENTS_MAX: usize = PAGE_EVENTS_MAX;
-
     async fn load(&mut self) -> Result<Stored, SinkError> {
         let connection = self.take_connection().await?;
         let stored = self.read_position(&connection).await?;

@@ -43,7 +43,7 @@ use crate::{
 };
 
 /// About 2 MB of messages: enough that one read and one sync for each page cost little.
-pub(crate) const PAGE_EVENTS_MAX: usize = 2_000;
+const PAGE_EVENTS_MAX: usize = 2_000;
 
 /// The position is stored after each page with events, and this often within a page or among other ledgers' events.
 const SAVE_INTERVAL: Duration = Duration::from_secs(1);
@@ -277,14 +277,17 @@ impl<S: Sink> Publisher<S> {
 
     /// Waits until the sink has acknowledged all `events`. Returns false if the sink is at another position.
     async fn send(&mut self, events: &[ChangeEvent]) -> Result<bool, Failure> {
-        for (index, events) in events.chunks(S::BATCH_EVENTS_MAX).enumerate() {
-            if index > 0 {
+        let messages = Message::chain(self.position.previous, self.position.ledger, events);
+        let mut sent_count = 0;
+        while sent_count < messages.len() {
+            if sent_count > 0 {
                 interruptible(std::future::ready(())).await?;
                 self.save_if_older(SAVE_INTERVAL).await?;
             }
-            let batch = Message::chain(self.position.previous, self.position.ledger, events);
+            let rest = &messages[sent_count..];
+            let batch = &rest[..S::batch_count(rest)];
             loop {
-                let sent = self.sink.send(&batch).await;
+                let sent = self.sink.send(batch).await;
                 match self.settle(sent).await? {
                     Some(true) => break,
                     Some(false) => return Ok(false),
@@ -293,6 +296,7 @@ impl<S: Sink> Publisher<S> {
             }
             self.position = Position::after(batch[batch.len() - 1].cursor, self.position.ledger);
             self.metrics.events.inc_by(batch.len() as u64);
+            sent_count += batch.len();
         }
         Ok(true)
     }

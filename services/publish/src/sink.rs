@@ -10,7 +10,10 @@ use crate::position::{Position, Stored};
 
 /// A destination of events, with the place where its position is stored. Each call ends within a time limit.
 pub(crate) trait Sink {
-    const BATCH_EVENTS_MAX: usize;
+    /// How many of the first `messages` make the next batch: at least one.
+    fn batch_count(messages: &[Message]) -> usize {
+        messages.len()
+    }
 
     /// Reads the stored position.
     async fn load(&mut self) -> Result<Stored, SinkError>;

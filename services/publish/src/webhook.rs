@@ -30,6 +30,14 @@ use crate::{
 /// The least that the specification allows.
 const SECRET_BYTES_MIN: usize = 24;
 
+/// About 90 KB without text.
+const BATCH_EVENTS_MAX: usize = 100;
+/// Within Express's default limit: a receiver would refuse a larger body in each retry. One message has less than 5 KB.
+const BODY_BYTES_MAX: usize = 100_000;
+
+const BODY_START: &[u8] = br#"{"type":"jangbu.events","data":["#;
+const BODY_END: &[u8] = b"]}";
+
 /// A response's body is read only so that the connection can be used again. If it is longer or slower, the connection is closed.
 const RESPONSE_BYTES_MAX: usize = 64 << 10;
 const RESPONSE_BODY_LIMIT: Duration = Duration::from_millis(100);
@@ -58,9 +66,9 @@ impl Webhook {
     /// Signed anew for each attempt: receivers refuse a timestamp that is more than a few minutes old.
     fn request(&self, batch: &[Message]) -> Request<Full<Bytes>> {
         let messages: Vec<&[u8]> = batch.iter().map(|message| &message.json[..]).collect();
-        let mut body = br#"{"type":"jangbu.events","data":["#.to_vec();
+        let mut body = BODY_START.to_vec();
         body.extend(messages.join(&b','));
-        body.extend_from_slice(b"]}");
+        body.extend_from_slice(BODY_END);
         // The same for the same events, in each attempt and from each publisher.
         let id = format!("msg_{}_{}_{}", batch[0].cursor, batch[batch.len() - 1].cursor, batch.len());
         let timestamp = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
@@ -77,8 +85,14 @@ impl Webhook {
 }
 
 impl Sink for Webhook {
-    /// About 90 KB, or more with long memos.
-    const BATCH_EVENTS_MAX: usize = 100;
+    fn batch_count(messages: &[Message]) -> usize {
+        let mut bytes = BODY_START.len() + BODY_END.len();
+        let fitting = messages.iter().take(BATCH_EVENTS_MAX).take_while(|message| {
+            bytes += message.json.len() + 1; // with its comma
+            bytes <= BODY_BYTES_MAX
+        });
+        fitting.count().max(1)
+    }
 
     async fn load(&mut self) -> Result<Stored, SinkError> {
         Ok(self.file.load()?)

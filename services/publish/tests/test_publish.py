@@ -135,6 +135,19 @@ class Sinks(Case):
             delivered += payload["data"] if status == 204 else []
         self.assert_chain(delivered, world.events())
 
+    def test_long_text_does_not_grow_a_webhooks_body_beyond_its_limit(self):
+        world, bodies = self.world, []
+        fields = ["--ledger", 700, "--code", 1, "--reference", '"' * 64, "--memo", '"' * 255]
+        for account in (1, 2):
+            world.jangbu("account", "create", "--id", account, *fields)
+        for _ in range(80):
+            world.jangbu("transfer", "create", "--from", 1, "--to", 2, "--amount", 1, *fields)
+        url = world.receiver(lambda _, body: bodies.append(body) or 204)
+        world.publisher(*webhook(url, "--from", "start", "--once")).finish()
+        self.assertGreater(sum(map(len, bodies)), 100_000)
+        self.assertLessEqual(max(map(len, bodies)), 100_000)
+        self.assert_chain([message for body in bodies for message in json.loads(body)["data"]], world.events())
+
     def test_https_needs_a_trusted_certificate_and_tls_1_3(self):
         world, bodies = self.world, []
         world.pay(3)
