@@ -6,6 +6,7 @@ import os
 import re
 import select
 import signal
+import socket
 import sqlite3
 import ssl
 import subprocess
@@ -134,6 +135,19 @@ class Sinks(Case):
             delivered += payload["data"] if status == 204 else []
         self.assert_chain(delivered, world.events())
 
+    def test_long_text_does_not_grow_a_webhooks_body_beyond_its_limit(self):
+        world, bodies = self.world, []
+        fields = ["--ledger", 700, "--code", 1, "--reference", '"' * 64, "--memo", '"' * 255]
+        for account in (1, 2):
+            world.jangbu("account", "create", "--id", account, *fields)
+        for _ in range(80):
+            world.jangbu("transfer", "create", "--from", 1, "--to", 2, "--amount", 1, *fields)
+        url = world.receiver(lambda _, body: bodies.append(body) or 204)
+        world.publisher(*webhook(url, "--from", "start", "--once")).finish()
+        self.assertGreater(sum(map(len, bodies)), 100_000)
+        self.assertLessEqual(max(map(len, bodies)), 100_000)
+        self.assert_chain([message for body in bodies for message in json.loads(body)["data"]], world.events())
+
     def test_https_needs_a_trusted_certificate_and_tls_1_3(self):
         world, bodies = self.world, []
         world.pay(3)
@@ -261,6 +275,15 @@ class Sinks(Case):
         wait_for("the idle publisher to have no lag", lambda: metrics(port)[lag] == 0 and metrics(port)[events] == 3)
         self.assertEqual((metrics(failing)[events], metrics(port)[failures]), (0, 0))
         assert_metrics_documented(self, metrics(port), "jangbu_publish_", [ROOT / "docs/operating/runbook/JangbuPublisherBehind.md"])
+
+    def test_idle_connections_to_the_metrics_port_do_not_use_up_the_file_descriptors(self):
+        world, port, count = self.world, free_port(), 300
+        publisher = world.publisher(*execute("--from", "start", "--metrics-listen", f"127.0.0.1:{port}"))
+        metrics(port)
+        for _ in range(count):
+            world.enter_context(socket.create_connection(("127.0.0.1", port), PATIENCE_S))
+        self.assertTrue(metrics(port))  # accepted after all of them
+        self.assertLess(len(os.listdir(f"/proc/{publisher.child.pid}/fd")), count / 2)
 
 
 class Restores(Case):
