@@ -2,7 +2,7 @@
 
 use std::{
     fs,
-    os::unix::fs::PermissionsExt as _,
+    os::unix::fs::{PermissionsExt as _, symlink},
     path::{Path, PathBuf},
     process::{Command, Output},
 };
@@ -38,6 +38,13 @@ impl Bank {
         let cluster = Cluster::start_with(Settings { nodes_count, ..Settings::default() }).await;
         let place = cluster.node(1).data.with_file_name("backups");
         Bank { cluster, place }
+    }
+
+    /// One node, and one full backup of it.
+    async fn backed_up() -> Bank {
+        let bank = Bank::open(1).await;
+        exits(WELL, &bank.cluster, &["backup", "run", &bank.place()]);
+        bank
     }
 
     fn place(&self) -> String {
@@ -341,7 +348,7 @@ async fn missing_damaged_or_truncated_objects_are_reported_and_not_restored() {
     // All done but the name, which a link stands in the way of: as a kill just before the last step leaves it.
     let elsewhere = bank.place.with_file_name("elsewhere");
     fs::create_dir(&elsewhere).expect("a directory");
-    std::os::unix::fs::symlink(&elsewhere, &into).expect("a link");
+    symlink(&elsewhere, &into).expect("a link");
     let (_, refused) = code(GENERAL, &arguments);
     assert!(refused.contains("renaming"), "{refused}");
     fs::remove_file(&into).expect("the link");
@@ -652,6 +659,31 @@ async fn a_gap_or_a_deleted_end_fails_restore_and_test_restore_and_a_damaged_rec
     fs::remove_file(stray).expect("prune leaves what it can't date");
     code(WELL, &["backup", "verify", &place]);
     assert!(!fulls[0].exists(), "a damaged record is pruned like another");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn prune_follows_no_link_and_removes_only_objects_of_backups() {
+    let bank = Bank::backed_up().await;
+    let (place, victim) = (bank.place(), bank.place.with_file_name("victim"));
+    let prune = ["backup", "prune", &place, "--keep", "1"];
+    let plant = |file: &Path| {
+        fs::create_dir_all(file.parent().expect("a directory")).expect("it can be made");
+        fs::write(file, "no object").expect("a file");
+    };
+
+    // Under the name of a segment that is older than the full backup.
+    let outside = victim.join(format!("{0:020}-{0:020}", 0));
+    plant(&outside);
+    let _ = fs::remove_dir_all(bank.place.join("log"));
+    symlink(&victim, bank.place.join("log")).expect("a link");
+    let (_, refused) = code(GENERAL, &prune);
+    assert!(refused.contains("symbolic link") && outside.exists(), "{refused}");
+    fs::remove_file(bank.place.join("log")).expect("the link");
+
+    let strays = ["files/zz/backup.key", "full/0-zz/backup.key"].map(|name| bank.place.join(name));
+    strays.iter().for_each(|stray| plant(stray));
+    code(WELL, &prune);
+    assert!(strays.iter().all(|stray| stray.exists()));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -110,8 +110,8 @@ fn remove_directory(directory: &Path) -> io::Result<()> {
     }
 }
 
-/// A hidden file in the same directory. A storage never lists it as an object.
-pub(crate) fn beside(path: &Path, extension: impl std::fmt::Display) -> io::Result<PathBuf> {
+/// A hidden file in the same directory.
+fn beside(path: &Path, extension: impl std::fmt::Display) -> io::Result<PathBuf> {
     let name = path.file_name().ok_or_else(|| io::Error::other("the path has no file name"))?;
     Ok(path.with_file_name(format!(".{}.{extension}", name.display())))
 }

@@ -3,13 +3,14 @@
 //! Invariants
 //! * An object is complete or absent, and durable when `put` returns: in a directory it is written aside, synced and renamed.
 //! * Of concurrent calls of `put_if` that expect the same, at most one succeeds: by a link or a lock, or by S3's conditional writes.
+//! * In a directory, no name leads out of it, whatever links it has (`storage/directory.rs`).
 //!
 //! Not here: what the objects contain, the HTTP client of a bucket (`s3.rs`).
 
+mod directory;
+
 use std::{
-    fs::{self, File},
-    io::{self, Read as _},
-    os::unix::fs::OpenOptionsExt as _,
+    fs, io,
     path::{Path, PathBuf},
     sync::Arc,
 };
@@ -29,13 +30,23 @@ pub enum Storage {
 #[derive(Debug, thiserror::Error)]
 pub enum StorageError {
     #[error(transparent)]
-    Directory(#[from] io::Error),
+    Directory(io::Error),
     #[error(transparent)]
     Bucket(#[from] object_store::Error),
     #[error("it has {0} bytes, more than such an object can have")]
     TooLarge(u64),
-    #[error("it isn't a regular file")]
+    #[error("it isn't a regular file, or its path has a symbolic link")]
     NotAFile,
+}
+
+impl From<io::Error> for StorageError {
+    fn from(error: io::Error) -> StorageError {
+        match error.raw_os_error() {
+            // A link; a socket, or a named pipe without a reader.
+            Some(libc::ELOOP | libc::ENXIO) => StorageError::NotAFile,
+            _ => StorageError::Directory(error),
+        }
+    }
 }
 
 impl StorageError {
@@ -65,7 +76,7 @@ impl Storage {
         match self {
             Storage::Directory(directory) => {
                 let directory = directory.clone();
-                Ok(blocking(move || fs::create_dir_all(directory)).await?)
+                blocking(move || fs::create_dir_all(directory)).await
             }
             Storage::Bucket { .. } => Ok(()),
         }
@@ -73,9 +84,9 @@ impl Storage {
 
     pub async fn put(&self, name: &str, object: Bytes) -> Result<(), StorageError> {
         match self {
-            Storage::Directory(directory) => {
-                let path = directory.join(name);
-                Ok(blocking(move || put_file(&path, &object)).await?)
+            Storage::Directory(root) => {
+                let (root, name) = (root.clone(), name.to_owned());
+                blocking(move || directory::put(&root, &name, &object)).await
             }
             Storage::Bucket { store, prefix } => Ok(store.put(&key(prefix, name), object.into()).await.map(drop)?),
         }
@@ -85,9 +96,9 @@ impl Storage {
     pub async fn put_if(&self, name: &str, expected: Option<Bytes>, object: Bytes) -> Result<bool, StorageError> {
         use object_store::Error::{AlreadyExists, Precondition};
         let (store, key) = match self {
-            Storage::Directory(directory) => {
-                let path = directory.join(name);
-                return Ok(blocking(move || put_file_if(&path, expected.as_deref(), &object)).await?);
+            Storage::Directory(root) => {
+                let (root, name) = (root.clone(), name.to_owned());
+                return blocking(move || directory::put_if(&root, &name, expected.as_deref(), &object)).await;
             }
             Storage::Bucket { store, prefix } => (store, key(prefix, name)),
         };
@@ -109,9 +120,9 @@ impl Storage {
     /// `None`: there is no such object.
     pub async fn size(&self, name: &str) -> Result<Option<u64>, StorageError> {
         match self {
-            Storage::Directory(directory) => {
-                let path = directory.join(name);
-                Ok(blocking(move || found(fs::metadata(path).map(|meta| meta.len()))).await?)
+            Storage::Directory(root) => {
+                let (root, name) = (root.clone(), name.to_owned());
+                blocking(move || directory::size(&root, &name)).await
             }
             Storage::Bucket { store, prefix } => match store.head(&key(prefix, name)).await {
                 Err(object_store::Error::NotFound { .. }) => Ok(None),
@@ -123,9 +134,9 @@ impl Storage {
     /// `None`: there is no such object. An object of more than `bytes_max` is an error, and isn't read.
     pub async fn get(&self, name: &str, bytes_max: u64) -> Result<Option<Bytes>, StorageError> {
         let (store, key) = match self {
-            Storage::Directory(directory) => {
-                let path = directory.join(name);
-                return blocking(move || Ok(read_file(&path, bytes_max))).await?;
+            Storage::Directory(root) => {
+                let (root, name) = (root.clone(), name.to_owned());
+                return blocking(move || directory::get(&root, &name, bytes_max)).await;
             }
             Storage::Bucket { store, prefix } => (store, key(prefix, name)),
         };
@@ -146,9 +157,9 @@ impl Storage {
     /// Succeeds if there is no such object.
     pub async fn remove(&self, name: &str) -> Result<(), StorageError> {
         match self {
-            Storage::Directory(directory) => {
-                let path = directory.join(name);
-                Ok(blocking(move || found(remove_file(&path)).map(drop)).await?)
+            Storage::Directory(root) => {
+                let (root, name) = (root.clone(), name.to_owned());
+                blocking(move || directory::remove(&root, &name)).await
             }
             Storage::Bucket { store, prefix } => match store.delete(&key(prefix, name)).await {
                 Err(object_store::Error::NotFound { .. }) => Ok(()),
@@ -161,13 +172,8 @@ impl Storage {
     pub async fn list(&self, directory: &str) -> Result<Vec<(String, u64)>, StorageError> {
         match self {
             Storage::Directory(root) => {
-                let (path, name) = (root.join(directory), directory.to_owned());
-                Ok(blocking(move || {
-                    let mut files = Vec::new();
-                    list_files(&path, &name, &mut files)?;
-                    Ok(files)
-                })
-                .await?)
+                let (root, name) = (root.clone(), directory.to_owned());
+                blocking(move || directory::list(&root, &name)).await
             }
             Storage::Bucket { store, prefix } => {
                 let below = key(prefix, directory);
@@ -186,96 +192,21 @@ pub fn unusable(place: &str, error: impl std::fmt::Display) -> Failure {
     Failure::usage(format!("{place}: {error}")).advise("name a directory, or s3://BUCKET/PREFIX")
 }
 
-async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
-    tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?
+async fn blocking<T, E>(work: impl FnOnce() -> Result<T, E> + Send + 'static) -> Result<T, StorageError>
+where
+    T: Send + 'static,
+    E: Into<StorageError> + Send + 'static,
+{
+    tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?.map_err(Into::into)
 }
 
 fn key(prefix: &path::Path, name: &str) -> path::Path {
     name.split('/').fold(prefix.clone(), |path, part| path.join(part))
 }
 
-fn found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
-    match result {
-        // NotADirectory: a parent of the name is a file.
-        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => Ok(None),
-        result => result.map(Some),
-    }
-}
-
-/// The directory may be another party's, with a link to a device or a named pipe in it.
-fn read_file(path: &Path, bytes_max: u64) -> Result<Option<Bytes>, StorageError> {
-    let file = match found(File::options().read(true).custom_flags(libc::O_NONBLOCK).open(path)) {
-        Err(error) if matches!(error.raw_os_error(), Some(libc::ELOOP | libc::ENXIO)) => {
-            return Err(StorageError::NotAFile);
-        }
-        file => file?,
-    };
-    let Some(file) = file else { return Ok(None) };
-    match file.metadata()? {
-        meta if !meta.is_file() => Err(StorageError::NotAFile),
-        meta if meta.len() > bytes_max => Err(StorageError::TooLarge(meta.len())),
-        meta => {
-            let mut bytes = Vec::with_capacity(meta.len() as usize);
-            file.take(meta.len()).read_to_end(&mut bytes)?;
-            Ok(Some(bytes.into()))
-        }
-    }
-}
-
-/// Writes a file aside, syncs it and renames it. Blocks on the disk.
+/// Writes a file aside, syncs it and renames it. Its directory must exist. Blocks on the disk.
 pub fn put_file(path: &Path, object: &[u8]) -> io::Result<()> {
-    write_aside(path, object, |aside| fs::rename(aside, path))
-}
-
-fn put_file_if(path: &Path, expected: Option<&[u8]>, object: &[u8]) -> io::Result<bool> {
-    let Some(expected) = expected else {
-        return match write_aside(path, object, |aside| fs::hard_link(aside, path)) {
-            Err(error) if error.kind() == io::ErrorKind::AlreadyExists && path.is_file() => Ok(false),
-            linked => linked.map(|()| true),
-        };
-    };
-    // Not the object itself: it is replaced, and whoever may read it could lock it.
-    let lock = File::options().create(true).append(true).mode(0o600).open(atomic_file::beside(path, "lock")?)?;
-    lock.lock()?;
-    if found(fs::read(path))?.as_deref() != Some(expected) {
-        return Ok(false);
-    }
-    put_file(path, object).map(|()| true)
-}
-
-/// Also creates the directories of `path`. `name`: gives the synced file its name.
-fn write_aside(path: &Path, object: &[u8], name: impl FnOnce(&Path) -> io::Result<()>) -> io::Result<()> {
-    let path = std::path::absolute(path)?;
-    let parent = path.parent().unwrap_or(&path);
-    // Each new directory is an entry of its parent. At least one: another writer may have made `parent` a moment ago.
-    let new_count = parent.ancestors().take_while(|directory| !directory.exists()).count().max(1);
-    fs::create_dir_all(parent)?;
-    atomic_file::write_aside(&path, object, 0o666, name)?;
-    parent.ancestors().skip(1).take(new_count).try_for_each(|directory| File::open(directory)?.sync_all())
-}
-
-fn remove_file(path: &Path) -> io::Result<()> {
-    fs::remove_file(path)?;
-    // Fails while the directory has other objects, and then it should stay.
-    if let Some(parent) = path.parent() {
-        let _ = fs::remove_dir(parent);
-    }
-    Ok(())
-}
-
-fn list_files(directory: &Path, name: &str, files: &mut Vec<(String, u64)>) -> io::Result<()> {
-    let Some(entries) = found(fs::read_dir(directory))? else { return Ok(()) };
-    for entry in entries {
-        let entry = entry?;
-        let (own, meta) = (entry.file_name().to_string_lossy().into_owned(), entry.metadata()?);
-        let name = format!("{name}/{own}");
-        match meta.is_dir() {
-            true => list_files(&entry.path(), &name, files)?,
-            false if own.starts_with('.') => {}
-            false => files.push((name, meta.len())),
-        }
-    }
-    Ok(())
+    atomic_file::write_aside(path, object, 0o666, |aside| fs::rename(aside, path))
 }
 
 #[cfg(test)]
@@ -295,6 +226,31 @@ mod tests {
             let read = Storage::Directory(directory.path().into()).get(name, 10).await;
             assert!(matches!(read, Err(StorageError::NotAFile)), "{name}: {read:?}");
         }
+    }
+
+    #[tokio::test]
+    async fn no_name_leads_out_of_a_directory() {
+        let directory = tempfile::tempdir().unwrap();
+        let (root, outside) = (directory.path().join("root"), directory.path().join("outside"));
+        let storage = Storage::Directory(root.clone());
+        storage.put("files/kept", "kept".into()).await.unwrap();
+        fs::create_dir(&outside).unwrap();
+        fs::write(outside.join("key"), "secret").unwrap();
+        std::os::unix::fs::symlink(&outside, root.join("files/link")).unwrap();
+        for parent in ["files/link", "files/../../outside"] {
+            let name = format!("{parent}/key");
+            assert!(storage.list(parent).await.is_err(), "{name}");
+            assert!(storage.size(&name).await.is_err(), "{name}");
+            assert!(storage.get(&name, 10).await.is_err(), "{name}");
+            assert!(storage.put_if(&name, Some("secret".into()), "forged".into()).await.is_err(), "{name}");
+            assert!(storage.put(&name, "forged".into()).await.is_err(), "{name}");
+            assert!(storage.remove(&name).await.is_err(), "{name}");
+        }
+        std::os::unix::fs::symlink(outside.join("key"), root.join("key")).unwrap();
+        assert!(matches!(storage.get("key", 10).await, Err(StorageError::NotAFile)));
+        storage.put("key", "forged".into()).await.unwrap();
+        assert_eq!(fs::read(outside.join("key")).unwrap(), b"secret");
+        assert_eq!(fs::read_dir(&outside).unwrap().count(), 1);
     }
 
     #[tokio::test]

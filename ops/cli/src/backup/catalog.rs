@@ -66,7 +66,7 @@ impl FullBackup {
     }
 
     pub fn name(&self) -> String {
-        format!("full/{:020}-{}", self.last.index, self.last.term)
+        record_name(self.last.index, self.last.term)
     }
 
     pub fn manifest_bytes(&self) -> &[u8] {
@@ -107,6 +107,25 @@ pub fn parse(manifest: &[u8]) -> Result<Manifest, Failure> {
     Manifest::parse(manifest).map_err(|malformed| {
         Failure::general(malformed.to_string()).advise("is this binary older than the node's? Compare `jangbu version`")
     })
+}
+
+fn record_name(index: u64, term: u64) -> String {
+    format!("full/{index:020}-{term}")
+}
+
+/// Whether a backup writes a record or a piece of a file under this name.
+pub fn is_record_or_piece(name: &str) -> bool {
+    let record = || {
+        let (index, term) = name.strip_prefix("full/")?.split_once('-')?;
+        Some(record_name(index.parse().ok()?, term.parse().ok()?))
+    };
+    let piece = || {
+        let (file, piece) = name.strip_prefix("files/")?.split_once('/')?;
+        let (xxh3_128, bytes) = file.split_once('-')?;
+        let xxh3_128 = format!("{:032x}", u128::from_str_radix(xxh3_128, 16).ok()?);
+        Some(piece_name(&xxh3_128, bytes.parse().ok()?, piece.parse().ok()?))
+    };
+    record().or_else(piece).is_some_and(|written| written == name)
 }
 
 /// The name of the object with a piece of a file.

@@ -3,6 +3,7 @@
 //! Invariants
 //! * Everything from one full backup on is kept: it, newer ones, and the log after it. The newest is always kept.
 //! * Nothing is removed unless every piece of the kept backups exists, and no full backup unless they are intact.
+//! * Only objects with names of the forms that a backup writes are removed.
 //! * A record is removed before its pieces: after an interruption, every listed backup is still complete.
 //! * A backup that runs at the same time may rely on a piece that is being removed. It checks its pieces after it has stored its
 //!   record, and `prune` checks them after the removal: at least one of the two notices and reports it.
@@ -17,7 +18,7 @@ use serde::Serialize;
 
 use super::{
     PlaceArguments,
-    catalog::{Catalog, FullBackup},
+    catalog::{Catalog, FullBackup, is_record_or_piece},
     megabytes, verify,
 };
 use crate::{
@@ -86,12 +87,13 @@ impl Arguments {
         let oldest = kept[0].last.index;
         let is_old = |name: &String| Span::parse(name).is_some_and(|span| span.last <= oldest);
         let damaged = catalog.damaged.iter().filter(|record| record.index().is_some_and(|index| index < oldest));
+        let damaged = damaged.map(|record| record.name.clone()).filter(|name| is_record_or_piece(name));
         Ok(Plan {
             oldest: kept[0].clone(),
             fulls_kept: kept.len(),
-            fulls: old.iter().map(FullBackup::name).chain(damaged.map(|record| record.name.clone())).collect(),
+            fulls: old.iter().map(FullBackup::name).chain(damaged).collect(),
             segments: segments.into_iter().filter(|(name, _)| is_old(name)).collect(),
-            pieces: pieces.into_iter().filter(|(name, _)| !needed.contains(name)).collect(),
+            pieces: pieces.into_iter().filter(|(name, _)| is_record_or_piece(name) && !needed.contains(name)).collect(),
         })
     }
 }
