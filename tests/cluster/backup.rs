@@ -687,6 +687,32 @@ async fn prune_follows_no_link_and_removes_only_objects_of_backups() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_work_directory_that_another_user_could_have_planted_is_refused() {
+    let bank = Bank::backed_up().await;
+    let (place, out) = (bank.place(), bank.place.with_file_name("out").display().to_string());
+    for (suffix, command) in
+        [("restoring", restore(&place, &out, &[])), ("exporting", vec!["export", &out, "--from", &place])]
+    {
+        let (work, elsewhere) = (format!("{out}.{suffix}"), bank.place.with_file_name(suffix));
+        fs::create_dir(&work).expect("a directory");
+        fs::set_permissions(&work, fs::Permissions::from_mode(0o777)).expect("it is there");
+        let (_, refused) = code(USAGE, &command);
+        assert!(refused.contains("other users can write to it"), "{refused}");
+
+        fs::set_permissions(&work, fs::Permissions::from_mode(0o755)).expect("it is there");
+        fs::rename(&work, &elsewhere).expect("it is there");
+        symlink(&elsewhere, &work).expect("a link");
+        let (_, refused) = code(USAGE, &command);
+        assert!(refused.contains("it is a link"), "{refused}");
+
+        fs::remove_file(&work).expect("the link");
+        fs::rename(&elsewhere, &work).expect("it is there");
+        code(WELL, &command);
+        fs::remove_dir_all(&out).expect("it was made");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_node_without_a_quorum_ends_the_log_stream_instead_of_looking_idle() {
     let mut bank = Bank::open(3).await;
     let status = bank.status().await;

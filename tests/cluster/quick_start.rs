@@ -3,6 +3,8 @@
 
 use std::{
     fs,
+    os::unix::fs::PermissionsExt as _,
+    path::Path,
     process::{Command, Output},
 };
 
@@ -215,6 +217,23 @@ fn dev_start_prints_why_a_node_exited_and_refuses_options_that_the_cluster_lacks
         let option = options.split(' ').next().expect("it has a name");
         assert!(complaint(&refused).contains(&format!("{option} differs")), "{}", complaint(&refused));
     }
+}
+
+#[test]
+fn dev_start_refuses_a_cluster_that_another_user_could_have_planted() {
+    let directory = TempDir::new().expect("a temporary directory");
+    assert!(start_without_nodes(directory.path()).status.success());
+    fs::set_permissions(directory.path(), fs::Permissions::from_mode(0o777)).expect("it is there");
+    let refused = start_without_nodes(directory.path());
+    assert_eq!(refused.status.code(), Some(USAGE), "{}", complaint(&refused));
+    assert!(complaint(&refused).contains("other users can write to it"), "{}", complaint(&refused));
+}
+
+/// `dev start` with a binary that ends at once, so that nothing is left running.
+fn start_without_nodes(directory: &Path) -> Output {
+    let mut command = Command::new(jangbu());
+    command.args(["dev", "start", "--nodes", "1", "--no-init", "--jangbud", "/bin/true", "--dir"]).arg(directory);
+    command.output().expect("the command starts")
 }
 
 fn pay(cluster: &Cluster) {

@@ -44,7 +44,7 @@ use crate::{
     connection::Global,
     error::{During as _, Failure, Kind},
     export::state_copy::StateCopy,
-    interruption, output, progress,
+    interruption, output, private_directory, progress,
     temporary_directory::TemporaryDirectory,
     text,
 };
@@ -186,15 +186,8 @@ impl Work {
             name.ok_or_else(|| Failure::usage(format!("{}: no valid directory name", out.display())))?.to_owned();
         name.push(".exporting");
         let path = out.with_file_name(name);
-        let unusable = |error: io::Error| {
-            Failure::usage(format!("{}: {error}", path.display()))
-                .advise("the parent directory must exist and be writable")
-        };
-        match fs::create_dir(&path) {
-            Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(unusable(error)),
-            _ => {}
-        }
-        let lock = fs::File::open(&path).map_err(unusable)?;
+        private_directory::create(&path)?;
+        let lock = fs::File::open(&path).during(|| path.display().to_string())?;
         if lock.try_lock().is_err() {
             return Err(Failure::new(Kind::Conflict, format!("another export is running in {}", path.display()))
                 .advise("wait for it, or name another directory"));

@@ -9,6 +9,7 @@
 //!     nodes         asks all nodes, any node, or the leader
 //!     output        table or JSON;  progress: progress bars;  query: shared options and views of accounts and transfers
 //!     interruption  signal handling;  temporary_directory: what an interrupted command leaves
+//!     private_directory  working directories that no other user controls
 //! ```
 //!
 //! Invariants
@@ -46,6 +47,7 @@ pub mod node;
 pub mod nodes;
 pub mod operator;
 pub mod output;
+pub mod private_directory;
 pub mod progress;
 pub mod query;
 pub mod quota;

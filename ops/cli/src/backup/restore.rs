@@ -28,6 +28,7 @@ use jangbu_proto::entry::NodeInfo;
 use jangbu_raft_store::{
     Identity, LogId, StoreError,
     restore::{AuditNote, RestoreError, RestoreProgress, Restoring},
+    vfs::{StdVfs, create_dir_durable},
 };
 use serde::Serialize;
 
@@ -40,7 +41,7 @@ use crate::{
     clock::now_ns,
     connection::Global,
     error::{During as _, Failure, Kind},
-    interruption, output, progress, text,
+    interruption, output, private_directory, progress, text,
 };
 
 /// How many segments after the wanted moment are searched for a recorded digest, at most: their changes are kept in memory.
@@ -348,6 +349,10 @@ impl Restorer<'_> {
         work: &'a Path,
         node_id: u64,
     ) -> Result<Restorer<'a>, Failure> {
+        if let Some(parent) = work.parent() {
+            create_dir_durable(&StdVfs, parent).during(|| parent.display().to_string())?;
+        }
+        private_directory::create(work)?;
         let drawn = (rand::random(), rand::random());
         let opened = Restoring::open(work, node_id, drawn, plan.full.manifest_bytes()).await;
         let mut restoring = opened.map_err(|error| failed(work, error))?;

@@ -26,7 +26,7 @@ use crate::{
     },
     error::{During as _, Failure, Kind},
     operator::Operator,
-    output,
+    output, private_directory,
     temporary_directory::TemporaryDirectory,
     text,
 };
@@ -160,9 +160,7 @@ fn text_of(report: &Report) -> String {
 
 fn scratch(parent: &Path) -> Result<TemporaryDirectory, Failure> {
     let path = parent.join(format!("jangbu-test-restore-{:016x}", rand::random::<u64>()));
-    std::fs::create_dir(&path).map_err(|error| {
-        Failure::usage(format!("{}: {error}", path.display())).advise("name another directory with --dir")
-    })?;
+    private_directory::create(&path).map_err(|failure| failure.advise("name another directory with --dir"))?;
     Ok(TemporaryDirectory::new(path))
 }
 

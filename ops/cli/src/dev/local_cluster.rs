@@ -12,6 +12,7 @@
 //!
 //! Invariants
 //! * `cluster.toml` is written last: a directory with it is complete.
+//! * The directory is this user's alone: `cluster.toml` names a binary to execute.
 //! * Ports are chosen once, so that a restarted node keeps its addresses.
 
 use std::{
@@ -34,6 +35,7 @@ use crate::{
     credentials::{self, Credentials, SharedTransport},
     error::{During as _, Failure, Kind},
     operator::Operator,
+    private_directory,
 };
 
 pub const DEFAULT: &str = "jangbu-dev";
@@ -88,6 +90,10 @@ const CLUSTER: &str = "dev";
 impl LocalCluster {
     /// `None` where there is no cluster in `path`.
     pub fn open(path: &Path) -> Result<Option<LocalCluster>, Failure> {
+        if fs::symlink_metadata(path).is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
+            return Ok(None);
+        }
+        private_directory::check(path)?;
         let text = match fs::read_to_string(path.join(DESCRIPTION)) {
             Ok(text) => text,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -109,7 +115,10 @@ impl LocalCluster {
     }
 
     pub fn create(path: &Path, spec: &ClusterSpec) -> Result<LocalCluster, Failure> {
-        fs::create_dir_all(path).during(|| path.display().to_string())?;
+        if let Some(parent) = path.parent() {
+            fs::create_dir_all(parent).during(|| parent.display().to_string())?;
+        }
+        private_directory::create(path)?;
         let path = fs::canonicalize(path).during(|| path.display().to_string())?;
         let mut ports = free_ports(spec.nodes_count * 4).during(|| "looking for free ports".into())?.into_iter();
         let nodes = (1..=spec.nodes_count)
