@@ -229,6 +229,15 @@ fn dev_start_refuses_a_cluster_that_another_user_could_have_planted() {
     assert!(complaint(&refused).contains("other users can write to it"), "{}", complaint(&refused));
 }
 
+#[test]
+fn dev_start_refuses_a_directory_whose_files_dev_stop_would_remove() {
+    let directory = TempDir::new().expect("a temporary directory");
+    fs::write(directory.path().join("notes.txt"), "mine").expect("a file");
+    let refused = start_without_nodes(directory.path());
+    assert_eq!(refused.status.code(), Some(CONFLICT), "{}", complaint(&refused));
+    assert_eq!(fs::read_dir(directory.path()).expect("a directory").count(), 1, "nothing was added");
+}
+
 /// `dev start` with a binary that ends at once, so that nothing is left running.
 fn start_without_nodes(directory: &Path) -> Output {
     let mut command = Command::new(jangbu());

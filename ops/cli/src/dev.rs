@@ -43,6 +43,7 @@ pub enum Command {
   jangbu dev start -o json
 
 Free ports are chosen when the cluster is created; `jangbu dev env` prints the addresses.
+A new cluster needs a directory that is empty or doesn't exist.
 A cluster keeps the options that it was created with; other ones are refused.")]
     Start(StartArgs),
     /// Stop all nodes gracefully.
@@ -339,6 +340,7 @@ pub async fn start(args: &StartArgs, timeout: Duration) -> Result<Started, Failu
             cluster
         }
         None => {
+            LocalCluster::check_empty(&args.dir.dir)?;
             let data_centers = ["seoul", "daejeon", "busan"].map(String::from);
             let spec = ClusterSpec {
                 nodes_count: usize::from(args.nodes.unwrap_or(3)),

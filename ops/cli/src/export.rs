@@ -38,13 +38,15 @@ use serde::Serialize;
 use crate::{
     backup::{
         PlaceArguments, megabytes,
-        restore::{Moment, finish_directory, is_taken},
+        restore::{Moment, finish_directory},
     },
     clock,
     connection::Global,
     error::{During as _, Failure, Kind},
     export::state_copy::StateCopy,
-    interruption, output, private_directory, progress,
+    interruption, output,
+    private_directory::{self, is_taken},
+    progress,
     temporary_directory::TemporaryDirectory,
     text,
 };

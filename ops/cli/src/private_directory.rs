@@ -11,7 +11,7 @@ use std::{
     path::Path,
 };
 
-use crate::error::Failure;
+use crate::error::{During as _, Failure};
 
 /// Creates a directory that only this user can enter, or accepts an existing one that passes [`check`]. Its parent must exist.
 pub fn create(path: &Path) -> Result<(), Failure> {
@@ -40,6 +40,14 @@ pub fn check(path: &Path) -> Result<(), Failure> {
         return Ok(());
     };
     Err(unusable(path, why).advise("name another directory: another user may have chosen what is in this one"))
+}
+
+/// Whether a directory exists and isn't empty.
+pub fn is_taken(directory: &Path) -> Result<bool, Failure> {
+    match fs::read_dir(directory) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+        listed => Ok(listed.during(|| directory.display().to_string())?.next().is_some()),
+    }
 }
 
 fn unusable(path: &Path, why: impl std::fmt::Display) -> Failure {

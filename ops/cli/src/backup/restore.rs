@@ -41,7 +41,9 @@ use crate::{
     clock::now_ns,
     connection::Global,
     error::{During as _, Failure, Kind},
-    interruption, output, private_directory, progress, text,
+    interruption, output,
+    private_directory::{self, is_taken},
+    progress, text,
 };
 
 /// How many segments after the wanted moment are searched for a recorded digest, at most: their changes are kept in memory.
@@ -314,14 +316,6 @@ fn work_directory(into: &Path) -> Result<PathBuf, Failure> {
     let mut name = name.to_owned();
     name.push(".restoring");
     Ok(into.with_file_name(name))
-}
-
-/// Whether a directory exists and isn't empty.
-pub fn is_taken(directory: &Path) -> Result<bool, Failure> {
-    match std::fs::read_dir(directory) {
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(false),
-        listed => Ok(listed.during(|| directory.display().to_string())?.next().is_some()),
-    }
 }
 
 /// Renames a complete directory to its final name. Durable when it returns.

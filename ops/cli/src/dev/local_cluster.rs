@@ -35,11 +35,14 @@ use crate::{
     credentials::{self, Credentials, SharedTransport},
     error::{During as _, Failure, Kind},
     operator::Operator,
-    private_directory,
+    private_directory::{self, is_taken},
 };
 
 pub const DEFAULT: &str = "jangbu-dev";
 const DESCRIPTION: &str = "cluster.toml";
+
+/// The certificates while they are made. It is created first, also without TLS, and so marks an interrupted creation.
+const MAKING: &str = "certs.making";
 
 /// A local cluster, as `cluster.toml` describes it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -136,30 +139,33 @@ impl LocalCluster {
             })
             .collect();
         let cluster = LocalCluster { path, jangbud: spec.jangbud.clone(), nodes };
+        fs::create_dir_all(cluster.path.join(MAKING)).during(|| cluster.path.display().to_string())?;
         for node in &cluster.nodes {
             cluster.write_config(node, spec)?;
         }
-        if !spec.plain {
-            cluster.make_certs()?;
-        }
+        cluster.make_certs(spec.plain)?;
         let text = toml::to_string(&cluster).expect("the value is serializable");
         atomic_file::replace(&cluster.path.join(DESCRIPTION), text.as_bytes(), 0o644)
             .during(|| cluster.path.join(DESCRIPTION).display().to_string())?;
         Ok(cluster)
     }
 
-    /// Certificates of an interrupted attempt are replaced.
-    fn make_certs(&self) -> Result<(), Failure> {
-        let (certs, making) = (self.certs(), self.path.join("certs.making"));
-        if certs.exists() {
-            return Err(Failure::new(Kind::Conflict, format!("{} exists without a cluster", certs.display()))
-                .advise("remove it if you don't need it, or name another directory with --dir"));
+    /// Fails if a directory without a cluster has content, which [`Self::remove`] would delete; that of an interrupted
+    /// [`Self::create`] is accepted.
+    pub fn check_empty(path: &Path) -> Result<(), Failure> {
+        if !is_taken(path)? || path.join(MAKING).exists() {
+            return Ok(());
         }
-        match fs::remove_dir_all(&making) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                return Err(error).during(|| making.display().to_string());
-            }
-            _ => {}
+        Err(Failure::new(Kind::Conflict, format!("{} has no cluster, and isn't empty", path.display()))
+            .advise("name a new or empty directory with --dir: `jangbu dev stop --remove` deletes everything in it"))
+    }
+
+    /// Certificates of an interrupted attempt are replaced.
+    fn make_certs(&self, plain: bool) -> Result<(), Failure> {
+        let (certs, making) = (self.certs(), self.path.join(MAKING));
+        fs::remove_dir_all(&making).during(|| making.display().to_string())?;
+        if plain {
+            return Ok(());
         }
         cert::for_local_cluster(&making, CLUSTER, self.nodes.iter().map(|node| (node.id, node.host())))?;
         fs::rename(&making, &certs).during(|| certs.display().to_string())
