@@ -9,6 +9,7 @@ use std::{
 
 use hyper::server::conn::http1;
 use hyper_util::rt::TokioIo;
+use jangbu_archive::backup::repository::Place;
 use jangbu_proto::{
     cluster::v1::{EntryId, ReadLogRequest, StatusReply},
     reason,
@@ -709,6 +710,20 @@ async fn a_work_directory_that_another_user_could_have_planted_is_refused() {
         fs::rename(&elsewhere, &work).expect("it is there");
         code(WELL, &command);
         fs::remove_dir_all(&out).expect("it was made");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_forged_piece_of_the_wrong_length_is_refused_by_name() {
+    let bank = Bank::backed_up().await;
+    let (place, into) = (bank.place(), bank.place.with_file_name("into").display().to_string());
+    let repository = Place::at(&place, None).expect("a directory").existing().await.expect("it has a backup");
+    let name = repository.list("files").await.expect("it can be listed").into_keys().next().expect("a piece");
+    let piece = repository.get(&name).await.expect("it is intact");
+    for length in [0, piece.len() - 1] {
+        repository.put(&name, &piece[..length]).await.expect("it can be replaced");
+        let running = Process::start(&jangbu(), &restore(&place, &into, &[]), &bank.place.with_file_name("log"));
+        running.ended("a piece is forged").await.assert_gave_up_saying(&[&name, "bytes instead of"]);
     }
 }
 

@@ -34,7 +34,7 @@ use serde::Serialize;
 
 use super::{
     PlaceArguments,
-    catalog::{Catalog, FullBackup, PIECE_BYTES, piece_name},
+    catalog::{Catalog, FullBackup, PIECE_BYTES},
     operator_name, verify,
 };
 use crate::{
@@ -372,7 +372,7 @@ impl Restorer<'_> {
             let Some(file) = manifest.file(&name) else { continue };
             let mut offset = offset;
             while offset < file.bytes {
-                let piece = self.repository.get(&piece_name(&file.xxh3_128, file.bytes, offset / PIECE_BYTES)).await?;
+                let piece = verify::piece(self.repository, &file.xxh3_128, file.bytes, offset / PIECE_BYTES).await?;
                 let skip = (offset % PIECE_BYTES) as usize;
                 let data = Bytes::from(piece).slice(skip..);
                 let bytes = data.len() as u64;

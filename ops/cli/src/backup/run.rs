@@ -274,7 +274,7 @@ impl Copying<'_> {
     async fn file(&mut self, file: &FileInfo, there: &BTreeMap<String, u64>) -> Result<(), Failure> {
         let (mut count, mut hasher) = (0, Xxh3::new());
         for (piece, bytes) in pieces(file.bytes).take_while(|(piece, _)| there.contains_key(&name(file, *piece))) {
-            match self.repository.get(&name(file, piece)).await {
+            match super::verify::piece(self.repository, &file.xxh3_128, file.bytes, piece).await {
                 Ok(stored) => hasher.update(&stored),
                 Err(damage) if damage.kind == Kind::Unhealthy => {
                     self.bar.suspend(|| output::note(format!("copying it again: {damage}")));

@@ -14,7 +14,7 @@ use xxhash_rust::xxh3::Xxh3;
 
 use super::{
     PlaceArguments,
-    catalog::{Catalog, FullBackup, piece_name, pieces},
+    catalog::{Catalog, FullBackup, PIECE_BYTES, piece_name, pieces},
     megabytes,
     recorded_end::RecordedEnd,
 };
@@ -43,6 +43,16 @@ struct Report {
 pub async fn segment(repository: &Repository, span: Span) -> Result<Segment, Failure> {
     let name = span.name();
     Segment::parse(repository.get(&name).await?, span).map_err(|why| repository.damaged(&name, &why))
+}
+
+/// Reads a piece of a file of `bytes` bytes, and checks its length: without a key, its checksum can be forged.
+pub async fn piece(repository: &Repository, xxh3_128: &str, bytes: u64, number: u64) -> Result<Vec<u8>, Failure> {
+    let (name, expected) = (piece_name(xxh3_128, bytes, number), PIECE_BYTES.min(bytes - number * PIECE_BYTES));
+    let data = repository.get(&name).await?;
+    if data.len() as u64 != expected {
+        return Err(repository.damaged(&name, &format!("it has {} bytes instead of {expected}", data.len())));
+    }
+    Ok(data)
 }
 
 pub async fn run(arguments: &PlaceArguments, global: &Global) -> Result<(), Failure> {
@@ -108,8 +118,8 @@ pub fn files_of(fulls: &[FullBackup]) -> Result<BTreeSet<(String, u64)>, Failure
 /// Reads a file's pieces, and compares its checksum.
 pub async fn read_file(repository: &Repository, xxh3_128: &str, bytes: u64) -> Result<(), Failure> {
     let mut hasher = Xxh3::new();
-    for (piece, _) in pieces(bytes) {
-        hasher.update(&repository.get(&piece_name(xxh3_128, bytes, piece)).await?);
+    for (number, _) in pieces(bytes) {
+        hasher.update(&piece(repository, xxh3_128, bytes, number).await?);
     }
     if text::hex(&hasher.digest128().to_be_bytes()) == xxh3_128 {
         return Ok(());
