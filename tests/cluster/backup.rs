@@ -728,6 +728,53 @@ async fn a_forged_piece_of_the_wrong_length_is_refused_by_name() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_restore_does_not_continue_that_of_another_backup() {
+    let (bank, other) = (Bank::open(1).await, Bank::backed_up().await);
+    let workload = Workload::start(&bank.cluster).await;
+    workload.until_progress(100, "so that its log is the longer one").await;
+    workload.stop().await;
+    exits(WELL, &bank.cluster, &["backup", "run", &bank.place()]);
+    let into = bank.place.with_file_name("into").display().to_string();
+    let first = restore_but_for_the_rename(&bank.place(), &into, &[]);
+
+    let (_, refused) = code(CONFLICT, &restore(&other.place(), &into, &[]));
+    assert!(refused.contains(&hex(&bank.status().await.cluster_id)), "{refused}");
+    assert_eq!(restore_but_for_the_rename(&bank.place(), &into, &[])["digest"], first["digest"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_continued_restore_reports_only_what_it_compared_and_stays_within_the_backup() {
+    let bank = Bank::open(1).await;
+    let follower = bank.follow("archiver.log");
+    until("it follows", async || follower.output().contains("archived_to").then_some(())).await;
+    let workload = Workload::start(&bank.cluster).await;
+    workload.until_progress(20, "so that there is a log").await;
+    workload.stop().await;
+    bank.archives(bank.status().await.applied_index).await;
+    follower.kill();
+    let (place, into) = (bank.place(), bank.place.with_file_name("into").display().to_string());
+    let full = bank.list()["backups"][0]["log_index"].as_u64().expect("an index");
+
+    let index = full + 2;
+    let moment = ["--index", &index.to_string()];
+    restore_but_for_the_rename(&place, &into, &moment);
+    let continued = restore_but_for_the_rename(&place, &into, &moment);
+    let compared = continued["proven_at"].as_array().and_then(|all| all.first()?.as_u64());
+    assert!(compared >= Some(index), "{continued}");
+
+    fs::remove_dir_all(bank.place.join("log")).expect("it is there");
+    let (_, refused) = code(CONFLICT, &restore(&place, &into, &[]));
+    assert!(refused.contains(&format!("restored to entry {index} already")), "{refused}");
+}
+
+/// Leaves what a restore leaves that is killed before its last step, and returns its report.
+fn restore_but_for_the_rename(place: &str, into: &str, more: &[&str]) -> Value {
+    let told = json(&restore(place, into, more));
+    fs::rename(into, format!("{into}.restoring")).expect("it was made");
+    told
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_node_without_a_quorum_ends_the_log_stream_instead_of_looking_idle() {
     let mut bank = Bank::open(3).await;
     let status = bank.status().await;

@@ -8,6 +8,7 @@
 //! Invariants
 //! * If a digest differs from the recorded one, the restore fails.
 //! * It reaches the wanted moment, or fails: it never stops at a gap unless `--index` names an entry before it.
+//! * It continues only a restore of the same full backup, and only one that hasn't passed the wanted moment.
 //! * A directory under its final name is complete.
 //! * The cluster has a new id, and its audit trail records what it was restored from.
 //!
@@ -38,6 +39,7 @@ use super::{
     operator_name, verify,
 };
 use crate::{
+    atomic_file,
     clock::now_ns,
     connection::Global,
     error::{During as _, Failure, Kind},
@@ -48,6 +50,9 @@ use crate::{
 
 /// How many segments after the wanted moment are searched for a recorded digest, at most: their changes are kept in memory.
 const SEGMENTS_AHEAD_MAX: usize = 16;
+
+/// The file in the work directory that names the full backup from which it is restored. Nodes ignore it.
+const SOURCE_FILE: &str = "restored-from";
 
 #[derive(Debug, Args)]
 pub struct Arguments {
@@ -115,9 +120,12 @@ pub struct Restored {
 
 impl Restored {
     pub fn proof(&self) -> String {
+        let Some(last) = self.verified_at.last() else {
+            return "no digest was compared: none is recorded from where this attempt continued".to_owned();
+        };
         let proven: Vec<String> = self.verified_at.iter().map(|index| text::grouped(*index)).collect();
         let mut proof = format!("equal to the recorded digest at entry {}", proven.join(" and at entry "));
-        if self.verified_at.last().is_none_or(|last| *last < self.log_index) {
+        if *last < self.log_index {
             proof.push_str("; there is none after that: later entries are verified by their checksums and order only");
         }
         proof
@@ -215,6 +223,8 @@ pub async fn restore_state(
 struct Plan {
     full: FullBackup,
     spans: Vec<Span>,
+    /// The last entry that they have.
+    end: u64,
     moment: Moment,
 }
 
@@ -250,7 +260,7 @@ impl Plan {
             }
             _ => {}
         }
-        Ok(Plan { full, spans, moment })
+        Ok(Plan { full, spans, end, moment })
     }
 
     /// Against the members in the snapshot; later ones are checked at the end.
@@ -318,6 +328,27 @@ fn work_directory(into: &Path) -> Result<PathBuf, Failure> {
     Ok(into.with_file_name(name))
 }
 
+/// Creates the work directory and records its source, or accepts one with the same source. The store can't tell: it takes any
+/// state at a later index for a continuation of the snapshot.
+fn claim_work_directory(work: &Path, repository: &Repository, full: &FullBackup) -> Result<(), Failure> {
+    if let Some(parent) = work.parent() {
+        create_dir_durable(&StdVfs, parent).during(|| parent.display().to_string())?;
+    }
+    private_directory::create(work)?;
+    let path = work.join(SOURCE_FILE);
+    let source = format!("{} of cluster {} with digest {}", full.name(), repository.cluster_id(), full.digest);
+    if !is_taken(work)? {
+        return atomic_file::create_line(&path, 0o600, &source);
+    }
+    let recorded = std::fs::read_to_string(&path).unwrap_or_else(|_| "an unknown backup".to_owned());
+    let recorded = recorded.trim_end();
+    if recorded == source {
+        return Ok(());
+    }
+    Err(Failure::new(Kind::Conflict, format!("{} is restored from {recorded}, not from {source}", work.display()))
+        .advise("rename it if you need it; otherwise remove it to start again"))
+}
+
 /// Renames a complete directory to its final name. Durable when it returns.
 pub fn finish_directory(work: &Path, into: &Path) -> Result<(), Failure> {
     // It is empty or doesn't exist.
@@ -343,10 +374,7 @@ impl Restorer<'_> {
         work: &'a Path,
         node_id: u64,
     ) -> Result<Restorer<'a>, Failure> {
-        if let Some(parent) = work.parent() {
-            create_dir_durable(&StdVfs, parent).during(|| parent.display().to_string())?;
-        }
-        private_directory::create(work)?;
+        claim_work_directory(work, repository, &plan.full)?;
         let drawn = (rand::random(), rand::random());
         let opened = Restoring::open(work, node_id, drawn, plan.full.manifest_bytes()).await;
         let mut restoring = opened.map_err(|error| failed(work, error))?;
@@ -361,7 +389,7 @@ impl Restorer<'_> {
                     .advise("rename it if you need it; otherwise remove it to start again"));
             }
         }
-        Ok(Restorer { repository, plan, restoring, work, verified_at: vec![plan.full.last.index] })
+        Ok(Restorer { repository, plan, restoring, work, verified_at: Vec::new() })
     }
 
     /// Copies missing files, and opens the state. Fails if its digest isn't the snapshot's.
@@ -382,15 +410,20 @@ impl Restorer<'_> {
             }
         }
         bar.finish_and_clear();
-        self.restoring.install().await.map_err(|error| failed(self.work, error))
+        self.restoring.install().await.map_err(|error| failed(self.work, error))?;
+        // Installing compares the digest. An earlier attempt may have applied entries since.
+        if self.index() == manifest.last_index() {
+            self.verified_at.push(manifest.last_index());
+        }
+        Ok(())
     }
 
     /// Applies log entries up to the wanted moment; then, in memory only, up to the next recorded digest.
     async fn apply_entries(&mut self) -> Result<(LogId, StateMark), Failure> {
         let (standing, standing_time) = (self.index(), self.restoring.mark().at.timestamp);
-        let bar = progress::bar("applying entries", self.plan.spans.last().map_or(0, |span| span.last));
+        let bar = progress::bar("applying entries", self.plan.end);
         let (mut settled, mut ahead) = (None, 0);
-        for span in &self.plan.spans {
+        for span in self.plan.spans.iter().filter(|span| span.last >= standing) {
             let segment = verify::segment(self.repository, *span).await?;
             for (index, entry) in &segment.entries {
                 if *index <= self.index() {
@@ -432,6 +465,7 @@ impl Restorer<'_> {
                 Err(ends_before_time(settled.0.index, settled.1.timestamp))
             }
             // An earlier attempt has restored more.
+            _ if standing > self.plan.end => Err(restored_further()),
             Moment::Index(index) if standing > index => Err(restored_further()),
             Moment::Time(time) if standing_time > time => Err(restored_further()),
             _ => Ok(settled),
