@@ -775,6 +775,17 @@ fn restore_but_for_the_rename(place: &str, into: &str, more: &[&str]) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn verify_and_restore_name_the_cluster_that_was_backed_up() {
+    let bank = Bank::backed_up().await;
+    let (place, into) = (bank.place(), bank.place.with_file_name("into").display().to_string());
+    let cluster_id = hex(&bank.status().await.cluster_id);
+    for command in [vec!["backup", "verify", &place], restore(&place, &into, &[])] {
+        let (said, _) = code(WELL, &command);
+        assert!(said.contains(&cluster_id), "{said}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_node_without_a_quorum_ends_the_log_stream_instead_of_looking_idle() {
     let mut bank = Bank::open(3).await;
     let status = bank.status().await;

@@ -11,7 +11,8 @@
 //! * An object is complete or absent; its size is checked after it was stored, and a failed put is retried.
 //! * An intact object is never changed, only removed (`jangbu backup prune`).
 //! * Every object is protected together with its name and the marker's cluster id (`encryption.rs`), so neither the marker nor an
-//!   object can be exchanged for another cluster's. Damage is reported by name.
+//!   object can be exchanged for another cluster's. A whole repository of the same key can: only its cluster id shows that.
+//! * Damage is reported by name.
 //!
 //! Not here: what the objects contain (`segment.rs`, `ops/cli/src/backup/catalog.rs`).
 

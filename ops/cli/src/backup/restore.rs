@@ -106,6 +106,8 @@ pub struct Restored {
     pub directory: PathBuf,
     pub node_id: u64,
     pub cluster_id: String,
+    /// Of the cluster that was backed up.
+    pub source_cluster_id: String,
     /// The last restored log entry of the old cluster.
     pub log_index: u64,
     /// Log time of its last event.
@@ -152,6 +154,7 @@ fn text_of(restored: &Restored, client_address: &str) -> String {
     let pairs = output::pairs([
         ("directory", restored.directory.display().to_string()),
         ("cluster", format!("{} (new)", restored.cluster_id)),
+        ("backup of cluster", restored.source_cluster_id.clone()),
         ("as of", format!("entry {}, log time {}", text::grouped(restored.log_index), restored.time)),
         ("digest", restored.digest.clone()),
         ("verified", restored.proof()),
@@ -196,6 +199,7 @@ pub async fn restore(
         directory: into.to_owned(),
         node_id,
         cluster_id: text::hex(&identity.cluster_id.unwrap_or_default()),
+        source_cluster_id: repository.cluster_id().to_owned(),
         log_index: at.index,
         time: text::timestamp_text(mark.timestamp),
         digest: mark.digest,

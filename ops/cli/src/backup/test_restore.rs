@@ -138,6 +138,7 @@ fn compare(restored: &Restored, verified: &VerifyReply) -> Result<(), Failure> {
 
 fn text_of(report: &Report) -> String {
     output::pairs([
+        ("backup of cluster", report.restored.source_cluster_id.clone()),
         ("restored", format!("entry {}, digest {}", text::grouped(report.restored.log_index), report.restored.digest)),
         ("verified", report.restored.proof()),
         ("recorded in the cluster", report.recorded_to.to_string()),

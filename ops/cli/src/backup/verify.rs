@@ -27,6 +27,7 @@ use crate::{
 #[derive(Serialize)]
 struct Report {
     place: String,
+    cluster_id: String,
     fulls_count: usize,
     segments_count: usize,
     bytes_read: String,
@@ -76,6 +77,7 @@ async fn read_all(repository: &Repository, recorded_to: RecordedEnd) -> Result<R
     let catalog = Catalog::read(repository).await?;
     let mut report = Report {
         place: repository.place().to_owned(),
+        cluster_id: repository.cluster_id().to_owned(),
         fulls_count: catalog.fulls.len(),
         segments_count: catalog.spans.len(),
         bytes_read: String::new(),
@@ -133,6 +135,7 @@ fn text_of(report: &Report) -> String {
     let without_gaps = if report.recorded_to.is_known() { "none" } else { "unknown" };
     let mut text = output::pairs([
         ("place", report.place.clone()),
+        ("backup of cluster", report.cluster_id.clone()),
         ("full backups", report.fulls_count.to_string()),
         ("segments of the log", report.segments_count.to_string()),
         ("read", megabytes(report.bytes_read.parse().unwrap_or(0))),
