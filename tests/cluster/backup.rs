@@ -5,6 +5,7 @@ use std::{
     os::unix::fs::{PermissionsExt as _, symlink},
     path::{Path, PathBuf},
     process::{Command, Output},
+    sync::Arc,
 };
 
 use hyper::server::conn::http1;
@@ -15,13 +16,14 @@ use jangbu_proto::{
     reason,
 };
 use jangbu_tests::{
-    Cluster, DEADLINE, Payments, Process, Settings, Signal, Storage, StorageFault, Workload, check_history, damage,
-    jangbu, replicas_agree, until,
+    Cluster, DEADLINE, NodeClient, Payments, Process, Settings, Signal, Storage, StorageFault, Workload, check_history,
+    damage, jangbu, jangbud, replicas_agree, until,
 };
+use jangbu_transport::TcpTransport;
 use s3s::{auth::SimpleAuth, service::S3ServiceBuilder};
 use s3s_fs::FileSystem;
 use serde_json::Value;
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
 
 use crate::access_control::{knows_tokens, metrics};
 use crate::cli::{CONFLICT, DENIED, GENERAL, UNAVAILABLE, UNHEALTHY, USAGE, WELL, exits};
@@ -783,6 +785,33 @@ async fn verify_and_restore_name_the_cluster_that_was_backed_up() {
         let (said, _) = code(WELL, &command);
         assert!(said.contains(&cluster_id), "{said}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_node_of_a_test_restore_serves_no_other_client() {
+    let bank = Bank::backed_up().await;
+    let [binary, config, log] = ["jangbud", "test-node.toml", "log"].map(|name| bank.place.with_file_name(name));
+    // Pauses the command, so that its node stays; and shows the node's configuration.
+    let script = format!(
+        "#!/bin/sh\nkill -STOP $PPID\nln -s \"$2\" {}\nexec {} \"$@\"\n",
+        config.display(),
+        jangbud().display()
+    );
+    fs::write(&binary, script).expect("a file");
+    fs::set_permissions(&binary, fs::Permissions::from_mode(0o755)).expect("a binary");
+    let (place, binary) = (bank.place(), binary.display().to_string());
+    let beside = format!("{place}/..");
+    let test_restore = ["backup", "test-restore", &place, "--jangbud", &binary, "--dir", &beside];
+    let running = Process::start(&jangbu(), &test_restore, &log);
+
+    let config = until("its node is started", async || fs::read_to_string(&config).ok()).await;
+    let config: toml::Table = config.parse().expect("a configuration");
+    let address = config["listen"]["client"].as_str().expect("an address");
+    until("its node listens", async || TcpStream::connect(address).await.ok().map(drop)).await;
+    let answer = NodeClient::new(Arc::new(TcpTransport), address).status().await;
+    assert!(answer.is_err(), "{answer:?}");
+    running.signal(Signal::Resume);
+    running.ended("the backup is verified").await.assert_clean();
 }
 
 #[tokio::test(flavor = "multi_thread")]

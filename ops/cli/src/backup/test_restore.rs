@@ -1,6 +1,7 @@
 //! `jangbu backup test-restore`: tests the newest backup by restoring it and starting a node with it.
 //!
-//! The node listens on loopback only, in plain text, with a temporary directory.
+//! The node has a temporary directory, and listens on loopback only. Other users of the machine can reach that, so it accepts only
+//! certificates that are made for this run.
 
 use std::{
     path::{Path, PathBuf},
@@ -17,8 +18,9 @@ use super::{
     restore::{Moment, Restored, restore},
 };
 use crate::{
+    cert::{self, issue::Files},
     connection::Global,
-    credentials,
+    credentials::Credentials,
     dev::{
         self, NotServing,
         local_cluster::free_ports,
@@ -35,6 +37,9 @@ use crate::{
 const START_TIMEOUT: Duration = Duration::from_secs(900);
 const VERIFY_TIMEOUT: Duration = Duration::from_secs(24 * 3_600);
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The cluster's name in the test node's certificates.
+const CLUSTER: &str = "test-restore";
 
 #[derive(Debug, Args)]
 pub struct Arguments {
@@ -86,12 +91,14 @@ impl Arguments {
         let data = directory.path().join("data");
         let restored = restore(&repository, Moment::End, &data, node_id, node).await?;
 
+        let (tls, credentials) = make_certificates(&directory.path().join("certs"), node_id)?;
         let config = format!(
-            "node_id = {node_id}\ndata_dir = {data:?}\nnetwork = \"loopback\"\n[listen]\nclient = {client_address:?}\npeer = {peer_address:?}\n[tls]\nmode = \"off\"\n"
+            "node_id = {node_id}\ndata_dir = {data:?}\nnetwork = \"loopback\"\n[listen]\nclient = {client_address:?}\npeer = {peer_address:?}\n{tls}"
         );
+        let transport = credentials.transport()?.expect("they name an authority");
         let started = Instant::now();
         let running = Running::start(&jangbud, directory.path(), &config)?;
-        let operator = Operator::new(&credentials::plain_text(), &client_address, VERIFY_TIMEOUT)?;
+        let operator = Operator::new(&transport, &client_address, VERIFY_TIMEOUT)?;
         running.serves(&operator).await?;
         let started_after_seconds = started.elapsed().as_secs_f64();
         let verified = operator.verify_deep().await?;
@@ -163,6 +170,24 @@ fn scratch(parent: &Path) -> Result<TemporaryDirectory, Failure> {
     let path = parent.join(format!("jangbu-test-restore-{:016x}", rand::random::<u64>()));
     private_directory::create(&path).map_err(|failure| failure.advise("name another directory with --dir"))?;
     Ok(TemporaryDirectory::new(path))
+}
+
+/// Issues certificates for the test node. Returns the `tls` section of its configuration, and the credentials of its only client.
+fn make_certificates(certs: &Path, node_id: u64) -> Result<(String, Credentials), Failure> {
+    cert::for_local_cluster(certs, CLUSTER, std::iter::once((node_id, "127.0.0.1")))?;
+    let section = |port: &str, Files { certificate, key }: Files, authority: Files| {
+        format!("[tls.{port}]\ncertificate = {certificate:?}\nkey = {key:?}\nauthority = {:?}\n", authority.certificate)
+    };
+    let client = section("client", Files::node_to_clients(certs, node_id), Files::client_authority(certs));
+    let peer = section("peer", Files::node_to_peers(certs, node_id), Files::peer_authority(certs));
+    let own = Files::client(certs, cert::DEV_CLIENT);
+    let credentials = Credentials {
+        ca: Some(Files::client_authority(certs).certificate),
+        cert: Some(own.certificate),
+        key: Some(own.key),
+        ..Credentials::default()
+    };
+    Ok((format!("[tls]\nmode = \"on\"\ncluster = {CLUSTER:?}\n{client}{peer}"), credentials))
 }
 
 /// The test node. Killed on drop, and by the system if this process is killed.
