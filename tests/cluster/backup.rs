@@ -2,25 +2,28 @@
 
 use std::{
     fs,
-    os::unix::fs::PermissionsExt as _,
+    os::unix::fs::{PermissionsExt as _, symlink},
     path::{Path, PathBuf},
     process::{Command, Output},
+    sync::Arc,
 };
 
 use hyper::server::conn::http1;
 use hyper_util::rt::TokioIo;
+use jangbu_archive::backup::repository::Place;
 use jangbu_proto::{
     cluster::v1::{EntryId, ReadLogRequest, StatusReply},
     reason,
 };
 use jangbu_tests::{
-    Cluster, DEADLINE, Payments, Process, Settings, Signal, Storage, StorageFault, Workload, check_history, damage,
-    jangbu, replicas_agree, until,
+    Cluster, DEADLINE, NodeClient, Payments, Process, Settings, Signal, Storage, StorageFault, Workload, check_history,
+    damage, jangbu, jangbud, replicas_agree, until,
 };
+use jangbu_transport::TcpTransport;
 use s3s::{auth::SimpleAuth, service::S3ServiceBuilder};
 use s3s_fs::FileSystem;
 use serde_json::Value;
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
 
 use crate::access_control::{knows_tokens, metrics};
 use crate::cli::{CONFLICT, DENIED, GENERAL, UNAVAILABLE, UNHEALTHY, USAGE, WELL, exits};
@@ -38,6 +41,13 @@ impl Bank {
         let cluster = Cluster::start_with(Settings { nodes_count, ..Settings::default() }).await;
         let place = cluster.node(1).data.with_file_name("backups");
         Bank { cluster, place }
+    }
+
+    /// One node, and one full backup of it.
+    async fn backed_up() -> Bank {
+        let bank = Bank::open(1).await;
+        exits(WELL, &bank.cluster, &["backup", "run", &bank.place()]);
+        bank
     }
 
     fn place(&self) -> String {
@@ -341,7 +351,7 @@ async fn missing_damaged_or_truncated_objects_are_reported_and_not_restored() {
     // All done but the name, which a link stands in the way of: as a kill just before the last step leaves it.
     let elsewhere = bank.place.with_file_name("elsewhere");
     fs::create_dir(&elsewhere).expect("a directory");
-    std::os::unix::fs::symlink(&elsewhere, &into).expect("a link");
+    symlink(&elsewhere, &into).expect("a link");
     let (_, refused) = code(GENERAL, &arguments);
     assert!(refused.contains("renaming"), "{refused}");
     fs::remove_file(&into).expect("the link");
@@ -652,6 +662,156 @@ async fn a_gap_or_a_deleted_end_fails_restore_and_test_restore_and_a_damaged_rec
     fs::remove_file(stray).expect("prune leaves what it can't date");
     code(WELL, &["backup", "verify", &place]);
     assert!(!fulls[0].exists(), "a damaged record is pruned like another");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn prune_follows_no_link_and_removes_only_objects_of_backups() {
+    let bank = Bank::backed_up().await;
+    let (place, victim) = (bank.place(), bank.place.with_file_name("victim"));
+    let prune = ["backup", "prune", &place, "--keep", "1"];
+    let plant = |file: &Path| {
+        fs::create_dir_all(file.parent().expect("a directory")).expect("it can be made");
+        fs::write(file, "no object").expect("a file");
+    };
+
+    // Under the name of a segment that is older than the full backup.
+    let outside = victim.join(format!("{0:020}-{0:020}", 0));
+    plant(&outside);
+    let _ = fs::remove_dir_all(bank.place.join("log"));
+    symlink(&victim, bank.place.join("log")).expect("a link");
+    let (_, refused) = code(GENERAL, &prune);
+    assert!(refused.contains("symbolic link") && outside.exists(), "{refused}");
+    fs::remove_file(bank.place.join("log")).expect("the link");
+
+    let strays = ["files/zz/backup.key", "full/0-zz/backup.key"].map(|name| bank.place.join(name));
+    strays.iter().for_each(|stray| plant(stray));
+    code(WELL, &prune);
+    assert!(strays.iter().all(|stray| stray.exists()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_work_directory_that_another_user_could_have_planted_is_refused() {
+    let bank = Bank::backed_up().await;
+    let (place, out) = (bank.place(), bank.place.with_file_name("out").display().to_string());
+    for (suffix, command) in
+        [("restoring", restore(&place, &out, &[])), ("exporting", vec!["export", &out, "--from", &place])]
+    {
+        let (work, elsewhere) = (format!("{out}.{suffix}"), bank.place.with_file_name(suffix));
+        fs::create_dir(&work).expect("a directory");
+        fs::set_permissions(&work, fs::Permissions::from_mode(0o777)).expect("it is there");
+        let (_, refused) = code(USAGE, &command);
+        assert!(refused.contains("other users can write to it"), "{refused}");
+
+        fs::set_permissions(&work, fs::Permissions::from_mode(0o755)).expect("it is there");
+        fs::rename(&work, &elsewhere).expect("it is there");
+        symlink(&elsewhere, &work).expect("a link");
+        let (_, refused) = code(USAGE, &command);
+        assert!(refused.contains("it is a link"), "{refused}");
+
+        fs::remove_file(&work).expect("the link");
+        fs::rename(&elsewhere, &work).expect("it is there");
+        code(WELL, &command);
+        fs::remove_dir_all(&out).expect("it was made");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_forged_piece_of_the_wrong_length_is_refused_by_name() {
+    let bank = Bank::backed_up().await;
+    let (place, into) = (bank.place(), bank.place.with_file_name("into").display().to_string());
+    let repository = Place::at(&place, None).expect("a directory").existing().await.expect("it has a backup");
+    let name = repository.list("files").await.expect("it can be listed").into_keys().next().expect("a piece");
+    let piece = repository.get(&name).await.expect("it is intact");
+    for length in [0, piece.len() - 1] {
+        repository.put(&name, &piece[..length]).await.expect("it can be replaced");
+        let running = Process::start(&jangbu(), &restore(&place, &into, &[]), &bank.place.with_file_name("log"));
+        running.ended("a piece is forged").await.assert_gave_up_saying(&[&name, "bytes instead of"]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_does_not_continue_that_of_another_backup() {
+    let (bank, other) = (Bank::open(1).await, Bank::backed_up().await);
+    let workload = Workload::start(&bank.cluster).await;
+    workload.until_progress(100, "so that its log is the longer one").await;
+    workload.stop().await;
+    exits(WELL, &bank.cluster, &["backup", "run", &bank.place()]);
+    let into = bank.place.with_file_name("into").display().to_string();
+    let first = restore_but_for_the_rename(&bank.place(), &into, &[]);
+
+    let (_, refused) = code(CONFLICT, &restore(&other.place(), &into, &[]));
+    assert!(refused.contains(&hex(&bank.status().await.cluster_id)), "{refused}");
+    assert_eq!(restore_but_for_the_rename(&bank.place(), &into, &[])["digest"], first["digest"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_continued_restore_reports_only_what_it_compared_and_stays_within_the_backup() {
+    let bank = Bank::open(1).await;
+    let follower = bank.follow("archiver.log");
+    until("it follows", async || follower.output().contains("archived_to").then_some(())).await;
+    let workload = Workload::start(&bank.cluster).await;
+    workload.until_progress(20, "so that there is a log").await;
+    workload.stop().await;
+    bank.archives(bank.status().await.applied_index).await;
+    follower.kill();
+    let (place, into) = (bank.place(), bank.place.with_file_name("into").display().to_string());
+    let full = bank.list()["backups"][0]["log_index"].as_u64().expect("an index");
+
+    let index = full + 2;
+    let moment = ["--index", &index.to_string()];
+    restore_but_for_the_rename(&place, &into, &moment);
+    let continued = restore_but_for_the_rename(&place, &into, &moment);
+    let compared = continued["proven_at"].as_array().and_then(|all| all.first()?.as_u64());
+    assert!(compared >= Some(index), "{continued}");
+
+    fs::remove_dir_all(bank.place.join("log")).expect("it is there");
+    let (_, refused) = code(CONFLICT, &restore(&place, &into, &[]));
+    assert!(refused.contains(&format!("restored to entry {index} already")), "{refused}");
+}
+
+/// Leaves what a restore leaves that is killed before its last step, and returns its report.
+fn restore_but_for_the_rename(place: &str, into: &str, more: &[&str]) -> Value {
+    let told = json(&restore(place, into, more));
+    fs::rename(into, format!("{into}.restoring")).expect("it was made");
+    told
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn verify_and_restore_name_the_cluster_that_was_backed_up() {
+    let bank = Bank::backed_up().await;
+    let (place, into) = (bank.place(), bank.place.with_file_name("into").display().to_string());
+    let cluster_id = hex(&bank.status().await.cluster_id);
+    for command in [vec!["backup", "verify", &place], restore(&place, &into, &[])] {
+        let (said, _) = code(WELL, &command);
+        assert!(said.contains(&cluster_id), "{said}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_node_of_a_test_restore_serves_no_other_client() {
+    let bank = Bank::backed_up().await;
+    let [binary, config, log] = ["jangbud", "test-node.toml", "log"].map(|name| bank.place.with_file_name(name));
+    // Pauses the command, so that its node stays; and shows the node's configuration.
+    let script = format!(
+        "#!/bin/sh\nkill -STOP $PPID\nln -s \"$2\" {}\nexec {} \"$@\"\n",
+        config.display(),
+        jangbud().display()
+    );
+    fs::write(&binary, script).expect("a file");
+    fs::set_permissions(&binary, fs::Permissions::from_mode(0o755)).expect("a binary");
+    let (place, binary) = (bank.place(), binary.display().to_string());
+    let beside = format!("{place}/..");
+    let test_restore = ["backup", "test-restore", &place, "--jangbud", &binary, "--dir", &beside];
+    let running = Process::start(&jangbu(), &test_restore, &log);
+
+    let config = until("its node is started", async || fs::read_to_string(&config).ok()).await;
+    let config: toml::Table = config.parse().expect("a configuration");
+    let address = config["listen"]["client"].as_str().expect("an address");
+    until("its node listens", async || TcpStream::connect(address).await.ok().map(drop)).await;
+    let answer = NodeClient::new(Arc::new(TcpTransport), address).status().await;
+    assert!(answer.is_err(), "{answer:?}");
+    running.signal(Signal::Resume);
+    running.ended("the backup is verified").await.assert_clean();
 }
 
 #[tokio::test(flavor = "multi_thread")]

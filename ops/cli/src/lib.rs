@@ -8,6 +8,7 @@
 //!     connection    global options: which cluster, with which credentials;  operator: client of one node's operator API
 //!     nodes         asks all nodes, any node, or the leader
 //!     output        table or JSON;  progress: progress bars;  query: shared options and views of accounts and transfers
+//!     private_directory  working directories that no other user controls
 //! ```
 //!
 //! It keeps the conventions of all programs: docs/reference/programs.md.
@@ -41,6 +42,7 @@ pub mod node;
 pub mod nodes;
 pub mod operator;
 pub mod output;
+pub mod private_directory;
 pub mod progress;
 pub mod query;
 pub mod quota;

@@ -8,6 +8,7 @@
 //! Invariants
 //! * If a digest differs from the recorded one, the restore fails.
 //! * It reaches the wanted moment, or fails: it never stops at a gap unless `--index` names an entry before it.
+//! * It continues only a restore of the same full backup, and only one that hasn't passed the wanted moment.
 //! * A directory under its final name is complete.
 //! * The cluster has a new id, and its audit trail records what it was restored from.
 //!
@@ -28,23 +29,30 @@ use jangbu_proto::entry::NodeInfo;
 use jangbu_raft_store::{
     Identity, LogId, StoreError,
     restore::{AuditNote, RestoreError, RestoreProgress, Restoring},
+    vfs::{StdVfs, create_dir_durable},
 };
 use serde::Serialize;
 
 use super::{
     PlaceArguments,
-    catalog::{Catalog, FullBackup, PIECE_BYTES, piece_name},
+    catalog::{Catalog, FullBackup, PIECE_BYTES},
     operator_name, verify,
 };
 use crate::{
+    atomic_file,
     clock::now_ns,
     connection::Global,
     error::{During as _, Failure, Kind},
-    interruption, output, progress, text,
+    interruption, output,
+    private_directory::{self, is_taken},
+    progress, text,
 };
 
 /// How many segments after the wanted moment are searched for a recorded digest, at most: their changes are kept in memory.
 const SEGMENTS_AHEAD_MAX: usize = 16;
+
+/// The file in the work directory that names the full backup from which it is restored. Nodes ignore it.
+const SOURCE_FILE: &str = "restored-from";
 
 #[derive(Debug, Args)]
 pub struct Arguments {
@@ -98,6 +106,8 @@ pub struct Restored {
     pub directory: PathBuf,
     pub node_id: u64,
     pub cluster_id: String,
+    /// Of the cluster that was backed up.
+    pub source_cluster_id: String,
     /// The last restored log entry of the old cluster.
     pub log_index: u64,
     /// Log time of its last event.
@@ -112,9 +122,12 @@ pub struct Restored {
 
 impl Restored {
     pub fn proof(&self) -> String {
+        let Some(last) = self.verified_at.last() else {
+            return "no digest was compared: none is recorded from where this attempt continued".to_owned();
+        };
         let proven: Vec<String> = self.verified_at.iter().map(|index| text::grouped(*index)).collect();
         let mut proof = format!("equal to the recorded digest at entry {}", proven.join(" and at entry "));
-        if self.verified_at.last().is_none_or(|last| *last < self.log_index) {
+        if *last < self.log_index {
             proof.push_str("; there is none after that: later entries are verified by their checksums and order only");
         }
         proof
@@ -141,6 +154,7 @@ fn text_of(restored: &Restored, client_address: &str) -> String {
     let pairs = output::pairs([
         ("directory", restored.directory.display().to_string()),
         ("cluster", format!("{} (new)", restored.cluster_id)),
+        ("backup of cluster", restored.source_cluster_id.clone()),
         ("as of", format!("entry {}, log time {}", text::grouped(restored.log_index), restored.time)),
         ("digest", restored.digest.clone()),
         ("verified", restored.proof()),
@@ -185,6 +199,7 @@ pub async fn restore(
         directory: into.to_owned(),
         node_id,
         cluster_id: text::hex(&identity.cluster_id.unwrap_or_default()),
+        source_cluster_id: repository.cluster_id().to_owned(),
         log_index: at.index,
         time: text::timestamp_text(mark.timestamp),
         digest: mark.digest,
@@ -212,6 +227,8 @@ pub async fn restore_state(
 struct Plan {
     full: FullBackup,
     spans: Vec<Span>,
+    /// The last entry that they have.
+    end: u64,
     moment: Moment,
 }
 
@@ -247,7 +264,7 @@ impl Plan {
             }
             _ => {}
         }
-        Ok(Plan { full, spans, moment })
+        Ok(Plan { full, spans, end, moment })
     }
 
     /// Against the members in the snapshot; later ones are checked at the end.
@@ -315,12 +332,25 @@ fn work_directory(into: &Path) -> Result<PathBuf, Failure> {
     Ok(into.with_file_name(name))
 }
 
-/// Whether a directory exists and isn't empty.
-pub fn is_taken(directory: &Path) -> Result<bool, Failure> {
-    match std::fs::read_dir(directory) {
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(false),
-        listed => Ok(listed.during(|| directory.display().to_string())?.next().is_some()),
+/// Creates the work directory and records its source, or accepts one with the same source. The store can't tell: it takes any
+/// state at a later index for a continuation of the snapshot.
+fn claim_work_directory(work: &Path, repository: &Repository, full: &FullBackup) -> Result<(), Failure> {
+    if let Some(parent) = work.parent() {
+        create_dir_durable(&StdVfs, parent).during(|| parent.display().to_string())?;
     }
+    private_directory::create(work)?;
+    let path = work.join(SOURCE_FILE);
+    let source = format!("{} of cluster {} with digest {}", full.name(), repository.cluster_id(), full.digest);
+    if !is_taken(work)? {
+        return atomic_file::create_line(&path, 0o600, &source);
+    }
+    let recorded = std::fs::read_to_string(&path).unwrap_or_else(|_| "an unknown backup".to_owned());
+    let recorded = recorded.trim_end();
+    if recorded == source {
+        return Ok(());
+    }
+    Err(Failure::new(Kind::Conflict, format!("{} is restored from {recorded}, not from {source}", work.display()))
+        .advise("rename it if you need it; otherwise remove it to start again"))
 }
 
 /// Renames a complete directory to its final name. Durable when it returns.
@@ -348,6 +378,7 @@ impl Restorer<'_> {
         work: &'a Path,
         node_id: u64,
     ) -> Result<Restorer<'a>, Failure> {
+        claim_work_directory(work, repository, &plan.full)?;
         let drawn = (rand::random(), rand::random());
         let opened = Restoring::open(work, node_id, drawn, plan.full.manifest_bytes()).await;
         let mut restoring = opened.map_err(|error| failed(work, error))?;
@@ -362,7 +393,7 @@ impl Restorer<'_> {
                     .advise("rename it if you need it; otherwise remove it to start again"));
             }
         }
-        Ok(Restorer { repository, plan, restoring, work, verified_at: vec![plan.full.last.index] })
+        Ok(Restorer { repository, plan, restoring, work, verified_at: Vec::new() })
     }
 
     /// Copies missing files, and opens the state. Fails if its digest isn't the snapshot's.
@@ -373,7 +404,7 @@ impl Restorer<'_> {
             let Some(file) = manifest.file(&name) else { continue };
             let mut offset = offset;
             while offset < file.bytes {
-                let piece = self.repository.get(&piece_name(&file.xxh3_128, file.bytes, offset / PIECE_BYTES)).await?;
+                let piece = verify::piece(self.repository, &file.xxh3_128, file.bytes, offset / PIECE_BYTES).await?;
                 let skip = (offset % PIECE_BYTES) as usize;
                 let data = Bytes::from(piece).slice(skip..);
                 let bytes = data.len() as u64;
@@ -383,15 +414,20 @@ impl Restorer<'_> {
             }
         }
         bar.finish_and_clear();
-        self.restoring.install().await.map_err(|error| failed(self.work, error))
+        self.restoring.install().await.map_err(|error| failed(self.work, error))?;
+        // Installing compares the digest. An earlier attempt may have applied entries since.
+        if self.index() == manifest.last_index() {
+            self.verified_at.push(manifest.last_index());
+        }
+        Ok(())
     }
 
     /// Applies log entries up to the wanted moment; then, in memory only, up to the next recorded digest.
     async fn apply_entries(&mut self) -> Result<(LogId, StateMark), Failure> {
         let (standing, standing_time) = (self.index(), self.restoring.mark().at.timestamp);
-        let bar = progress::bar("applying entries", self.plan.spans.last().map_or(0, |span| span.last));
+        let bar = progress::bar("applying entries", self.plan.end);
         let (mut settled, mut ahead) = (None, 0);
-        for span in &self.plan.spans {
+        for span in self.plan.spans.iter().filter(|span| span.last >= standing) {
             let segment = verify::segment(self.repository, *span).await?;
             for (index, entry) in &segment.entries {
                 if *index <= self.index() {
@@ -433,6 +469,7 @@ impl Restorer<'_> {
                 Err(ends_before_time(settled.0.index, settled.1.timestamp))
             }
             // An earlier attempt has restored more.
+            _ if standing > self.plan.end => Err(restored_further()),
             Moment::Index(index) if standing > index => Err(restored_further()),
             Moment::Time(time) if standing_time > time => Err(restored_further()),
             _ => Ok(settled),

@@ -14,7 +14,7 @@ use xxhash_rust::xxh3::Xxh3;
 
 use super::{
     PlaceArguments,
-    catalog::{Catalog, FullBackup, piece_name, pieces},
+    catalog::{Catalog, FullBackup, PIECE_BYTES, piece_name, pieces},
     megabytes,
     recorded_end::RecordedEnd,
 };
@@ -27,6 +27,7 @@ use crate::{
 #[derive(Serialize)]
 struct Report {
     place: String,
+    cluster_id: String,
     fulls_count: usize,
     segments_count: usize,
     bytes_read: String,
@@ -43,6 +44,16 @@ struct Report {
 pub async fn segment(repository: &Repository, span: Span) -> Result<Segment, Failure> {
     let name = span.name();
     Segment::parse(repository.get(&name).await?, span).map_err(|why| repository.damaged(&name, &why))
+}
+
+/// Reads a piece of a file of `bytes` bytes, and checks its length: without a key, its checksum can be forged.
+pub async fn piece(repository: &Repository, xxh3_128: &str, bytes: u64, number: u64) -> Result<Vec<u8>, Failure> {
+    let (name, expected) = (piece_name(xxh3_128, bytes, number), PIECE_BYTES.min(bytes - number * PIECE_BYTES));
+    let data = repository.get(&name).await?;
+    if data.len() as u64 != expected {
+        return Err(repository.damaged(&name, &format!("it has {} bytes instead of {expected}", data.len())));
+    }
+    Ok(data)
 }
 
 pub async fn run(arguments: &PlaceArguments, global: &Global) -> Result<(), Failure> {
@@ -66,6 +77,7 @@ async fn read_all(repository: &Repository, recorded_to: RecordedEnd) -> Result<R
     let catalog = Catalog::read(repository).await?;
     let mut report = Report {
         place: repository.place().to_owned(),
+        cluster_id: repository.cluster_id().to_owned(),
         fulls_count: catalog.fulls.len(),
         segments_count: catalog.spans.len(),
         bytes_read: String::new(),
@@ -108,8 +120,8 @@ pub fn files_of(fulls: &[FullBackup]) -> Result<BTreeSet<(String, u64)>, Failure
 /// Reads a file's pieces, and compares its checksum.
 pub async fn read_file(repository: &Repository, xxh3_128: &str, bytes: u64) -> Result<(), Failure> {
     let mut hasher = Xxh3::new();
-    for (piece, _) in pieces(bytes) {
-        hasher.update(&repository.get(&piece_name(xxh3_128, bytes, piece)).await?);
+    for (number, _) in pieces(bytes) {
+        hasher.update(&piece(repository, xxh3_128, bytes, number).await?);
     }
     if text::hex(&hasher.digest128().to_be_bytes()) == xxh3_128 {
         return Ok(());
@@ -123,6 +135,7 @@ fn text_of(report: &Report) -> String {
     let without_gaps = if report.recorded_to.is_known() { "none" } else { "unknown" };
     let mut text = output::pairs([
         ("place", report.place.clone()),
+        ("backup of cluster", report.cluster_id.clone()),
         ("full backups", report.fulls_count.to_string()),
         ("segments of the log", report.segments_count.to_string()),
         ("read", megabytes(report.bytes_read.parse().unwrap_or(0))),

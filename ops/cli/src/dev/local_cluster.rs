@@ -12,6 +12,7 @@
 //!
 //! Invariants
 //! * `cluster.toml` is written last: a directory with it is complete.
+//! * The directory is this user's alone: `cluster.toml` names a binary to execute.
 //! * Ports are chosen once, so that a restarted node keeps its addresses.
 
 use std::{
@@ -34,10 +35,14 @@ use crate::{
     credentials::{self, Credentials, SharedTransport},
     error::{During as _, Failure, Kind},
     operator::Operator,
+    private_directory::{self, is_taken},
 };
 
 pub const DEFAULT: &str = "jangbu-dev";
 const DESCRIPTION: &str = "cluster.toml";
+
+/// The certificates while they are made. It is created first, also without TLS, and so marks an interrupted creation.
+const MAKING: &str = "certs.making";
 
 /// A local cluster, as `cluster.toml` describes it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -88,6 +93,10 @@ const CLUSTER: &str = "dev";
 impl LocalCluster {
     /// `None` where there is no cluster in `path`.
     pub fn open(path: &Path) -> Result<Option<LocalCluster>, Failure> {
+        if fs::symlink_metadata(path).is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
+            return Ok(None);
+        }
+        private_directory::check(path)?;
         let text = match fs::read_to_string(path.join(DESCRIPTION)) {
             Ok(text) => text,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -109,7 +118,10 @@ impl LocalCluster {
     }
 
     pub fn create(path: &Path, spec: &ClusterSpec) -> Result<LocalCluster, Failure> {
-        fs::create_dir_all(path).during(|| path.display().to_string())?;
+        if let Some(parent) = path.parent() {
+            fs::create_dir_all(parent).during(|| parent.display().to_string())?;
+        }
+        private_directory::create(path)?;
         let path = fs::canonicalize(path).during(|| path.display().to_string())?;
         let mut ports = free_ports(spec.nodes_count * 4).during(|| "looking for free ports".into())?.into_iter();
         let nodes = (1..=spec.nodes_count)
@@ -127,30 +139,33 @@ impl LocalCluster {
             })
             .collect();
         let cluster = LocalCluster { path, jangbud: spec.jangbud.clone(), nodes };
+        fs::create_dir_all(cluster.path.join(MAKING)).during(|| cluster.path.display().to_string())?;
         for node in &cluster.nodes {
             cluster.write_config(node, spec)?;
         }
-        if !spec.plain {
-            cluster.make_certs()?;
-        }
+        cluster.make_certs(spec.plain)?;
         let text = toml::to_string(&cluster).expect("the value is serializable");
         atomic_file::replace(&cluster.path.join(DESCRIPTION), text.as_bytes(), 0o644)
             .during(|| cluster.path.join(DESCRIPTION).display().to_string())?;
         Ok(cluster)
     }
 
-    /// Certificates of an interrupted attempt are replaced.
-    fn make_certs(&self) -> Result<(), Failure> {
-        let (certs, making) = (self.certs(), self.path.join("certs.making"));
-        if certs.exists() {
-            return Err(Failure::new(Kind::Conflict, format!("{} exists without a cluster", certs.display()))
-                .advise("remove it if you don't need it, or name another directory with --dir"));
+    /// Fails if a directory without a cluster has content, which [`Self::remove`] would delete; that of an interrupted
+    /// [`Self::create`] is accepted.
+    pub fn check_empty(path: &Path) -> Result<(), Failure> {
+        if !is_taken(path)? || path.join(MAKING).exists() {
+            return Ok(());
         }
-        match fs::remove_dir_all(&making) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                return Err(error).during(|| making.display().to_string());
-            }
-            _ => {}
+        Err(Failure::new(Kind::Conflict, format!("{} has no cluster, and isn't empty", path.display()))
+            .advise("name a new or empty directory with --dir: `jangbu dev stop --remove` deletes everything in it"))
+    }
+
+    /// Certificates of an interrupted attempt are replaced.
+    fn make_certs(&self, plain: bool) -> Result<(), Failure> {
+        let (certs, making) = (self.certs(), self.path.join(MAKING));
+        fs::remove_dir_all(&making).during(|| making.display().to_string())?;
+        if plain {
+            return Ok(());
         }
         cert::for_local_cluster(&making, CLUSTER, self.nodes.iter().map(|node| (node.id, node.host())))?;
         fs::rename(&making, &certs).during(|| certs.display().to_string())
