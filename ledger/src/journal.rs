@@ -87,7 +87,7 @@ impl PendingState {
 /// A change event: one transfer's effect on the balances of its two accounts. Accounts are named by their slots.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JournalEvent {
-    /// Log time. For an imported transfer it is later than the transfer's own timestamp.
+    /// Log time. An imported transfer's own timestamp is before the time of its request, so it may be up to 8,187 ns later than this.
     pub timestamp: u64,
     pub kind: EventKind,
     /// The transfer that was created; for an expiry the pending transfer that expired.

@@ -175,7 +175,7 @@ impl StateReader {
     }
 
     /// The first transfer whose own timestamp is not before `timestamp`; `end` if there is none below it. Log time can't find it: an imported
-    /// transfer is recorded later than its own timestamp says.
+    /// transfer's own timestamp may be earlier or later than that of its event.
     async fn first_transfer_at(&self, timestamp: u64, end: EventNumber) -> Result<EventNumber, StoreError> {
         let flushed = {
             let state = self.loaded_state();

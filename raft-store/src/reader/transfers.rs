@@ -208,7 +208,10 @@ impl StateReader {
                 }
                 recent.truncate(limit);
             }
-            event.timestamp >= filter.timestamp_min && !(filter.is_reversed() && recent.len() == limit)
+            // Not by log time: an imported transfer's own timestamp may be later than that of its event.
+            let is_too_old = event.kind.records_transfer() && event.transfer.timestamp < filter.timestamp_min;
+            let is_full = filter.is_reversed() && recent.len() == limit;
+            !is_too_old && !is_full
         };
         let (before, flushed) = self.walk_history(walk, visit).await;
         let recent = Vec::from(recent);
