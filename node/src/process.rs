@@ -70,7 +70,7 @@ impl Process {
             peers: Arc::new(peers),
             admission: Arc::new(Admission::new(limits, environment.entropy.clone(), metrics.clone())),
             concurrency: ConcurrencyLimit::new(latency_target, environment.entropy.clone(), metrics.clone()),
-            tenant_reads: Arc::default(),
+            tenant_reads: Arc::new(TenantReads::new(limits.reads_max, metrics.clone())),
             long_polls: Arc::new(IdentityLimit::new(LONG_POLLS_MAX, "long polls of this identity")),
             clock_skew: Arc::new(ClockSkew::new(clock, metrics.clone(), limits.clock_skew_max())),
             draining: watch::Sender::new(false),

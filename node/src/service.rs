@@ -31,7 +31,10 @@ use jangbu_proto::{
     request::{PackedRequest, Priority},
 };
 use jangbu_raft_store::{Page, Read, StateReader, StoreError};
-use tokio::time::{Instant, timeout_at};
+use tokio::{
+    sync::OwnedSemaphorePermit,
+    time::{Instant, timeout_at},
+};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
@@ -253,7 +256,7 @@ impl LedgerService {
         consistency: Consistency,
         filters: &[AccountFilter],
     ) -> Result<Vec<(ReadAt, Page<Transfer>)>, CallError> {
-        let (_started, permit) = self.start_read(call, consistency, QUERY_ITEMS * filters.len()).await?;
+        let (_started, permit, _of_tenant) = self.start_read(call, consistency, QUERY_ITEMS * filters.len()).await?;
         let mut reads = Vec::with_capacity(filters.len());
         for filters in filters.chunks(QUERIES_AT_ONCE) {
             let queries = try_join_all(filters.iter().map(|filter| {
@@ -414,13 +417,15 @@ impl LedgerService {
         call: &CallContext,
         consistency: Consistency,
         items_count: usize,
-    ) -> Result<(Permit, ReadPermit), CallError> {
+    ) -> Result<(Permit, ReadPermit, Option<OwnedSemaphorePermit>), CallError> {
         check_loaded(&self.state)?;
         let started = self.start(call, Demand::read(consistency, call.caller.own_ledger(), items_count)).await?;
         if consistency != Consistency::Linearizable {
             started.take_turn().await;
         }
-        Ok((started, self.reader.prepare(consistency, call.deadline).await?))
+        let permit = self.reader.prepare(consistency, call.deadline).await?;
+        // Only now: a tenant's reads that wait for a round may take all slots, as they free them together and soon.
+        Ok((started, permit, self.tenant_reads.admit(call.caller.tenant())?))
     }
 
     /// The same, and runs a query that can go to the disk.
@@ -447,7 +452,7 @@ impl LedgerService {
         items_count: usize,
         query: impl Future<Output = Result<Read<T>, StoreError>>,
     ) -> Result<(ReadAt, T), CallError> {
-        let (_started, permit) = self.start_read(call, consistency, items_count).await?;
+        let (_started, permit, _of_tenant) = self.start_read(call, consistency, items_count).await?;
         let Read { at, value } = timeout_at(call.deadline, query).await.map_err(|_| slow())??;
         call.caller.check_credential()?;
         Ok((self.reader.read_at(&permit, &at)?, value))

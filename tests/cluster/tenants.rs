@@ -15,14 +15,15 @@ use jangbu_proto::{
     token::BearerToken,
 };
 use jangbu_tests::{
-    ACCOUNTS, Certs, Cluster, DEADLINE, LEDGER, NodeClient, Process, Settings, Sizes, jangbu, open_accounts, payment,
-    until,
+    ACCOUNTS, Certs, Cluster, Consistency, DEADLINE, LEDGER, NodeClient, Process, Settings, Sizes, jangbu,
+    open_accounts, payment, until,
 };
 use jangbu_transport::Transport;
 use serde_json::{Value, json};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::TcpStream,
+    task::JoinSet,
     time::timeout,
 };
 use tonic::{Code, Request, Status, codegen::http};
@@ -225,6 +226,41 @@ async fn repeats_stored_ids(bank: Bank) {
     let new: Vec<Transfer> = (0..4_000).map(|_| payment(1)).collect();
     writer.create_transfers(&new, DEADLINE).await.expect("new ids need no lookup, or few");
     bank.root.create_transfers(&posts, DEADLINE).await.expect("a writer of all ledgers has no limit");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_burst_of_slow_queries_does_not_block_the_reads_of_another_ledger() {
+    let bank = Bank::open().await;
+    // More events than a query examines.
+    for _ in 0..9 {
+        bank.pay(8_000).await;
+    }
+    let (own, other) = (bank.token("own", "reader", &[OWN]).await, bank.client("other", "reader", &[LEDGER]).await);
+    other.accounts(&ACCOUNTS, Consistency::Linearizable).await.expect("it serves");
+    let mut burst = JoinSet::new();
+    // As many as `limits.reads_max`. A connection takes 256 calls.
+    for _ in 0..4 {
+        let client = NodeClient::new(own.clone(), &bank.cluster.node(1).addresses.client);
+        for _ in 0..250 {
+            let filter = wire::QueryFilter { ledger: OWN, code: 999, limit: 1, ..Default::default() };
+            let mut request = Request::new(wire::QueryTransfersRequest { filter: Some(filter), read: None });
+            request.set_timeout(DEADLINE);
+            let mut ledger = client.ledger();
+            burst.spawn(async move { ledger.query_transfers(request).await.is_ok() });
+        }
+    }
+    // Enough for the concurrency limit to fall, while most of the burst still waits.
+    let mut answered_count = 0;
+    while answered_count < 200
+        && let Some(is_answered) = burst.join_next().await
+    {
+        if is_answered.expect("no panic") {
+            answered_count += 1;
+            let read = other.accounts(&ACCOUNTS, Consistency::Linearizable).await;
+            assert!(read.is_ok(), "after {answered_count} slow queries: {read:?}");
+        }
+    }
+    assert!(answered_count > 0, "no slow query was answered");
 }
 
 /// Sends the headers of a call, revokes its token, sends its body, and returns the response's status and its gRPC status.

@@ -20,7 +20,8 @@ use crate::metrics;
 const CALLS_MIN: f64 = 80.0;
 
 /// Ledgers that have less than their part may take a class to so many times the limit, and no further: callers can make up
-/// ledgers.
+/// ledgers. Not while the class has fewer ledgers than [`CALLS_MIN`]: one alone can exceed this, by posts and voids, or by slow
+/// reads that were admitted before the limit fell, and would keep all others out.
 const OVERDRAFT: f64 = 1.5;
 
 /// That of 16 transfers.
@@ -136,7 +137,8 @@ impl Shares {
         // Posts and voids take the place of new transfers, not that of inquiries.
         let ceded = if demand.class == Class::Start { used(Class::Finish).min(0.5) } else { 0.0 };
         let used = used(demand.class);
-        used < share - ceded || (used < OVERDRAFT && ledgers.get(&demand.tenant()).is_none_or(is_modest))
+        let may_overdraw = used < OVERDRAFT || (ledgers.len() as f64) < CALLS_MIN;
+        used < share - ceded || (may_overdraw && ledgers.get(&demand.tenant()).is_none_or(is_modest))
     }
 
     pub(super) fn add(&mut self, demand: Demand) {

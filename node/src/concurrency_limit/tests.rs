@@ -198,6 +198,21 @@ async fn made_up_ledgers_do_not_lift_the_limit() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_flood_of_voids_leaves_a_share_to_other_ledgers() {
+    let (limit, void) = (learned_limit(), |ledger| transfer(ledger, TransferFlags::VOID_PENDING_TRANSFER));
+    let started = [1, 2].map(|ledger| (0..1_000).flat_map(|_| limit.start(void(ledger))).collect::<Vec<_>>());
+    assert_eq!(started.each_ref().map(Vec::len), [400, 200]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn reads_admitted_before_the_limit_fell_leave_a_share_to_other_ledgers() {
+    let (limit, read) = (limit(), |ledger| Demand::read(Consistency::Linearizable, ledger, 1));
+    let _burst: Vec<_> = (0..900).map(|_| limit.start(read(1)).expect("no limit yet")).collect();
+    limit.lock().expect("it is on").limit = 1.0;
+    assert!(limit.start(read(1)).is_err() && limit.start(read(2)).is_ok());
+}
+
+#[tokio::test(start_paused = true)]
 async fn reads_waiting_for_a_leader_do_not_block_stale_reads() {
     let limit = learned_limit();
     let waiting: Vec<_> = (0..1_000).flat_map(|_| limit.start(lookup(Consistency::Linearizable))).collect();
