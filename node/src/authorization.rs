@@ -341,6 +341,7 @@ impl ClientAuthorizer {
         let rate_limit = self.rate_limit(&grant.name);
         let credential = Some(Arc::new(credential));
         let authorization = Authorization { grant: Some(grant), credential, forwarded: None, address, rate_limit };
+        client.set_tenant(authorization.own_ledger());
         if let RequiredRoles::OfAllLedgers(_) = required {
             authorization.check_all_ledgers()?;
         }

@@ -102,7 +102,6 @@ impl Authorizer for ClientAuthorizer {
     ) -> Result<(), Status> {
         let authorization = self.authorize(client, path, || bearer_token(headers)).map_err(to_status)?;
         authorization.count_call().map_err(to_status)?;
-        client.set_tenant(authorization.own_ledger());
         extensions.insert(authorization);
         Ok(())
     }
@@ -316,6 +315,17 @@ mod tests {
         for scheme in ["bearer", "BEARER"] {
             let header = format!("{scheme} {}", bearer().to_secret().reveal());
             assert!(call(Some(credentials(known(), 0, 0)), &[&header]).is_ok(), "{scheme}");
+        }
+    }
+
+    #[test]
+    fn a_health_check_does_not_change_the_tenant_of_its_connection() {
+        let authorizer = ClientAuthorizer::new(Some(credentials(Token { ledgers: vec![700], ..known() }, 0, 0)), 0);
+        let (client, mut headers) = (ConnectionInfo::default(), HeaderMap::new());
+        headers.insert(AUTHORIZATION, format!("Bearer {}", bearer().to_secret().reveal()).parse().unwrap());
+        for path in ["/jangbu.v1.Ledger/CreateTransfers", "/grpc.health.v1.Health/Check"] {
+            Authorizer::authorize(&authorizer, &client, path, &headers, &mut Extensions::new()).unwrap();
+            assert_eq!(client.tenant(), 700, "{path}");
         }
     }
 

@@ -76,22 +76,70 @@ impl EarlyRefusal for LedgerRefusal {
     }
 }
 
-/// `None`: the message is long, so receiving it costs little beside its work; or malformed, and the service will say why.
+/// `None`: the message is long, so receiving it costs little beside its work; or malformed, and the service will say why; or its
+/// connection is anonymous, and must neither reserve capacity nor prolong an overload.
 fn demand_of(call: &EarlyCall<'_>) -> Option<Demand> {
+    call.client.identity()?;
     let message = call.message?;
     // The two lookups begin with the same fields, and so do the two queries.
     let (options, items_count) = match PATHS[call.path] {
         CREATE_TRANSFERS => {
             let request = v1::CreateTransfersRequest::decode(message).ok()?;
-            return Some(Demand::write(&convert::pack_transfers(&request).ok()?));
+            let demand = Demand::write(&convert::pack_transfers(&request).ok()?);
+            // The message's ledger isn't authorized yet, and may be another tenant's.
+            return Some(match call.client.tenant() {
+                0 => demand,
+                tenant => demand.of_ledger(tenant),
+            });
         }
         LOOKUP_ACCOUNTS | LOOKUP_TRANSFERS => {
             v1::LookupAccountsRequest::decode(message).map(|request| (request.read, request.ids.len())).ok()?
         }
         _ => {
             let request = v1::GetAccountTransfersRequest::decode(message).ok()?;
-            (request.read, QUERY_ITEMS * (1 + request.further_filters.len()))
+            let filters_count =
+                Some(1 + request.further_filters.len()).filter(|count| *count <= convert::FILTERS_MAX)?;
+            (request.read, QUERY_ITEMS * filters_count)
         }
     };
     Some(Demand::read(convert::consistency(options.as_ref()).ok()?, call.client.tenant(), items_count))
+}
+
+#[cfg(test)]
+mod tests {
+    use jangbu_ledger::Transfer;
+    use jangbu_transport::ConnectionInfo;
+
+    use super::*;
+
+    fn connection(tenant: u32) -> ConnectionInfo {
+        let client = ConnectionInfo::default();
+        client.set_identity("shop");
+        client.set_tenant(tenant);
+        client
+    }
+
+    fn demand(client: &ConnectionInfo, path: &str, message: &[u8]) -> Option<Demand> {
+        let path = PATHS.iter().position(|known| *known == path).expect("it may be refused early");
+        demand_of(&EarlyCall { client, path, message: Some(message), is_late: false, is_connection_full: false })
+    }
+
+    #[test]
+    fn anonymous_connections_and_overlong_lists_reserve_nothing() {
+        let further_filters = |count: usize| [0x1a_u8, 0].repeat(count);
+        let (most, too_many) = (further_filters(convert::FILTERS_MAX - 1), further_filters(convert::FILTERS_MAX));
+        assert!(demand(&connection(700), ACCOUNT_TRANSFERS, &most).is_some());
+        assert_eq!(demand(&connection(700), ACCOUNT_TRANSFERS, &too_many), None);
+        assert_eq!(demand(&ConnectionInfo::default(), ACCOUNT_TRANSFERS, &most), None);
+    }
+
+    #[test]
+    fn a_write_of_a_tenant_reserves_its_own_share_whichever_ledger_it_names() {
+        let write = |tenant: u32, ledger: u32| {
+            let message = convert::transfers_to_wire(&[Transfer { ledger, ..Transfer::default() }]).encode_to_vec();
+            demand(&connection(tenant), CREATE_TRANSFERS, &message).expect("it is well formed")
+        };
+        assert_eq!(write(700, 710), write(0, 700));
+        assert_ne!(write(0, 710), write(0, 700), "callers of all ledgers");
+    }
 }

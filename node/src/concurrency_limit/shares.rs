@@ -67,6 +67,11 @@ impl Demand {
         Self { class, ledger, waits: false, work: 7 + items_count as u64 / 2 }
     }
 
+    /// The same, counted against this ledger.
+    pub fn of_ledger(self, ledger: u32) -> Self {
+        Self { ledger, ..self }
+    }
+
     /// The same for a call that waits for capacity. `None`: it is an import, which would hold up the others, or too large: no limit on memory
     /// covers it meanwhile.
     pub(super) fn waiting(self) -> Option<Self> {

@@ -80,7 +80,7 @@ impl ConnectionInfo {
     }
 
     /// `None`: the connection is anonymous.
-    pub(crate) fn identity(&self) -> Option<&str> {
+    pub fn identity(&self) -> Option<&str> {
         self.0.identity.get().map(String::as_str)
     }
 
@@ -89,7 +89,7 @@ impl ConnectionInfo {
         self.0.usage.charge(bytes)
     }
 
-    /// Whose share of the server the latest authorised call has used; 0 before the first. For decisions that are made before a
+    /// Whose share of the server the latest authenticated call has used; 0 before the first. For decisions that are made before a
     /// call's credentials are read.
     pub fn tenant(&self) -> u32 {
         self.0.tenant.load(Ordering::Relaxed)
