@@ -33,8 +33,8 @@ const WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// The most file descriptors that the connections of a server with this limit take, waiting ones included.
 pub fn descriptors_max(connections_max: usize) -> usize {
-    // One more is open while it is accepted.
-    connections_max + waiting_max(connections_max) + 1
+    // One more is open while it is accepted, and one until the connection that it replaces has closed.
+    connections_max + waiting_max(connections_max) + 2
 }
 
 fn waiting_max(connections_max: usize) -> usize {

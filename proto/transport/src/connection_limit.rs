@@ -6,7 +6,8 @@
 //! | connections that aren't authenticated  | the oldest one of the address that has the most is closed             |
 //! | memory                                 | an idle one is closed, or the largest of the identity that holds most |
 //!
-//! The last two close an existing connection because refusing new work would let one client lock out all others.
+//! The last two close an existing connection because refusing new work would let one client lock out all others. For the same reason,
+//! at the limit in total, a new connection from an address with few replaces one of the identity that has the most.
 //!
 //! Not here: what counts as a connection's memory (`usage.rs`).
 
@@ -47,7 +48,7 @@ pub(crate) struct ConnectionLimit {
 
 #[derive(Default)]
 struct Open {
-    /// Including those that are being closed: they still have their descriptors.
+    /// Including those that are being closed: they still have their descriptors. At most one more than the limit.
     count: usize,
     by_address: BTreeMap<IpAddr, usize>,
     next_number: u64,
@@ -81,8 +82,12 @@ impl ConnectionLimit {
     pub(crate) fn acquire(self: &Arc<Self>, info: &ConnectionInfo) -> Option<ConnectionPermit> {
         let (mut open, from) = (self.lock(), info.address());
         if let Some(reached) = self.reached(&open, from) {
-            self.warn(from, reached, "connection refused: the connection limit is reached");
-            return None;
+            let replaced = if reached == LimitReached::Total { open.replaced_by(from) } else { None };
+            let Some(closed) = replaced.and_then(|number| open.close(number)) else {
+                self.warn(from, reached, "connection refused: the connection limit is reached");
+                return None;
+            };
+            self.warn(closed.address(), reached, "connection closed: the connection limit is reached");
         }
         let (number, close) = (open.next_number, self.close.child_token());
         open.next_number += 1;
@@ -106,11 +111,10 @@ impl ConnectionLimit {
     }
 
     fn reached(&self, open: &Open, from: Option<IpAddr>) -> Option<LimitReached> {
-        let from_there = from.and_then(|from| open.by_address.get(&from)).copied().unwrap_or(0);
         if open.count >= self.settings.connections_max {
             return Some(LimitReached::Total);
         }
-        (from_there >= self.settings.connections_per_address_max).then_some(LimitReached::PerAddress)
+        (open.count_from(from) >= self.settings.connections_per_address_max).then_some(LimitReached::PerAddress)
     }
 
     /// Closes connections until the others are within the limit on memory.
@@ -168,6 +172,24 @@ impl ConnectionLimit {
 }
 
 impl Open {
+    fn count_from(&self, address: Option<IpAddr>) -> usize {
+        address.and_then(|address| self.by_address.get(&address)).copied().unwrap_or(0)
+    }
+
+    /// The connection that makes room for a new one at a full port: of the identity that has the most, the newest from its busiest
+    /// address. The new one has no identity yet, so addresses are compared: clients that reconnect must not replace each other for ever.
+    fn replaced_by(&self, from: Option<IpAddr>) -> Option<u64> {
+        let is_crowded = |count: usize| count > 2 * (self.count_from(from) + 1);
+        // One at a time: a connection that is being closed still has its descriptor.
+        if self.count > self.all.len() || !is_crowded(*self.by_address.values().max()?) {
+            return None;
+        }
+        let identity = largest_group(self.all.values().filter_map(|entry| Some((entry.info.identity()?, 1))))?;
+        let own = self.all.iter().filter(|(_, entry)| entry.info.identity() == Some(identity));
+        let (count, number) = own.map(|(number, entry)| (self.count_from(entry.info.address()), *number)).max()?;
+        is_crowded(count).then_some(number)
+    }
+
     /// The connection that must go before another anonymous one is added, if there are `max` of them.
     fn anonymous_to_close(&mut self, max: usize) -> Option<u64> {
         if self.anonymous.len() >= max {
@@ -270,6 +292,19 @@ mod tests {
         drop(others);
         let open = limit.lock();
         assert!(open.by_address.is_empty() && open.all.is_empty(), "closed connections are forgotten");
+    }
+
+    #[test]
+    fn at_a_full_port_a_new_address_replaces_a_connection_of_the_identity_with_the_most() {
+        let limit = ConnectionLimit::new(&Http2Settings { connections_max: 5, ..Default::default() });
+        let permits = ["greedy", "greedy", "greedy", "greedy", "shop"].map(|name| limit.acquire(&of(name)).unwrap());
+        assert!(limit.acquire(&from(1)).is_none(), "their own address replaces none");
+        let _admin = limit.acquire(&from(2)).expect("room is made");
+        assert_eq!(closed(&permits), [false, false, false, true, false]);
+        assert!(limit.acquire(&from(3)).is_none(), "the closed one still has its descriptor");
+        let [_first, _second, _third, replaced, _shop] = permits;
+        drop(replaced);
+        assert!([1, 2].into_iter().all(|host| limit.acquire(&from(host)).is_none()), "the shares are even enough");
     }
 
     #[test]

@@ -111,7 +111,7 @@ pub struct Http2Settings {
     pub reset_stream_duration: Option<Duration>,
     /// Whether all responses carry the same `date`, for which hyper would otherwise read the real clock. For simulations.
     pub fixed_date: bool,
-    /// The most open connections of a server; those beyond are closed at once.
+    /// The most open connections of a server; those beyond are closed at once, or replace one from an address with many more.
     pub connections_max: usize,
     /// The most open connections from one address; those beyond are closed at once.
     pub connections_per_address_max: usize,
