@@ -4,15 +4,16 @@
 //!
 //! Not here: which nodes there are (`nodes.rs`).
 
-use std::time::Duration;
+use std::{error::Error as _, iter, time::Duration};
 
 use futures_util::Stream;
 use jangbu_proto::{
     PEER_MESSAGE_BYTES_MAX,
     cluster::v1::{operator_client::OperatorClient, *},
+    reason,
 };
 use jangbu_transport::{Channel, HandshakeRefused, Http2Settings};
-use tonic::{Code, Request, Status, Streaming};
+use tonic::{Code, ConnectError, Request, Status, Streaming};
 use tonic_types::StatusExt as _;
 
 use crate::{
@@ -187,7 +188,8 @@ impl Operator {
         what: impl Into<String>,
         call: impl Future<Output = Result<tonic::Response<T>, Status>>,
     ) -> Result<T, Failure> {
-        interruption::track(what, async { self.answer(call.await) }).await
+        let failed = |status: Status| change_failure(&self.address, &status);
+        interruption::track(what, async { call.await.map(tonic::Response::into_inner).map_err(failed) }).await
     }
 
     fn answer<T>(&self, answer: Result<tonic::Response<T>, Status>) -> Result<T, Failure> {
@@ -206,6 +208,25 @@ pub fn status_failure(address: &str, status: &Status) -> Failure {
     }
 }
 
+/// As [`failure`], for a change. Its outcome is unknown unless a node's reason, or the lack of a connection, proves that nothing was
+/// done: a timeout, a broken connection and a proxy's error can all follow the change.
+fn change_failure(address: &str, status: &Status) -> Failure {
+    let was_not_sent =
+        iter::successors(status.source(), |&error| error.source()).any(|error| error.is::<ConnectError>());
+    let nothing_was_done = match reason::details(status).reason.as_str() {
+        reason::OUTCOME_UNKNOWN | reason::INTERNAL => false,
+        "" => was_not_sent || status.code() == Code::Unimplemented,
+        _ => true,
+    };
+    if nothing_was_done {
+        return failure(address, status);
+    }
+    Failure::new(Kind::OutcomeUnknown, format!("{address}: {}", status.message())).advise(CHECK_THE_OUTCOME)
+}
+
+const CHECK_THE_OUTCOME: &str =
+    "it may have been done: check with `jangbu cluster status` or `jangbu audit list`; repeating it is safe";
+
 /// A gRPC status with advice and exit code.
 pub fn failure(address: &str, status: &Status) -> Failure {
     let reason = status.get_details_error_info().map(|info| info.reason).unwrap_or_default();
@@ -213,8 +234,7 @@ pub fn failure(address: &str, status: &Status) -> Failure {
     match (status.code(), reason.as_str()) {
         // The message says what to do.
         _ if HandshakeRefused::caused(status) => Failure::new(Kind::Denied, message),
-        (_, "OUTCOME_UNKNOWN") => Failure::new(Kind::OutcomeUnknown, message)
-            .advise("check with `jangbu cluster status` whether it was done; repeating it is safe"),
+        (_, "OUTCOME_UNKNOWN") => Failure::new(Kind::OutcomeUnknown, message).advise(CHECK_THE_OUTCOME),
         (Code::Unavailable, _) => {
             Failure::new(Kind::Unavailable, message).advise("see which nodes are reachable: jangbu cluster health")
         }
@@ -230,5 +250,22 @@ pub fn failure(address: &str, status: &Status) -> Failure {
             Failure::new(Kind::Conflict, message)
         }
         _ => Failure::general(format!("{message} ({:?})", status.code())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_outcome_of_a_change_is_unknown_unless_the_error_proves_otherwise() {
+        let kind = |status: Status| change_failure("a", &status).kind;
+        for code in [Code::Unavailable, Code::Cancelled, Code::DeadlineExceeded, Code::Unknown, Code::Internal] {
+            assert_eq!(kind(Status::new(code, "without a reason")), Kind::OutcomeUnknown, "{code:?}");
+        }
+        assert_eq!(kind(reason::status(Code::Internal, reason::INTERNAL, "")), Kind::OutcomeUnknown);
+        assert_eq!(kind(reason::status(Code::Unavailable, reason::NO_LEADER, "")), Kind::Unavailable);
+        assert_eq!(kind(reason::status(Code::DeadlineExceeded, reason::NOT_PROPOSED, "")), Kind::Unavailable);
+        assert_eq!(kind(Status::from_error(Box::new(ConnectError("refused".into())))), Kind::Unavailable);
     }
 }

@@ -18,6 +18,8 @@ where
 }
 
 /// Retries until `patience` is over. Waits `interval` between attempts, or longer if an overloaded node asks for it.
+///
+/// After an unknown outcome, no error says that nothing was done: a retry's error says nothing about earlier attempts.
 pub async fn retry_every<T, F>(
     interval: Duration,
     patience: Duration,
@@ -27,14 +29,28 @@ where
     F: Future<Output = Result<T, ClientError>>,
 {
     let began = Instant::now();
-    loop {
-        let pause = match call().await {
-            Err(error) if began.elapsed() >= patience => return Err(error),
-            Err(ClientError::Overloaded { retry_after, .. }) => retry_after.max(interval),
-            Err(ClientError::Unavailable { .. } | ClientError::OutcomeUnknown { .. }) => interval,
-            result => return result,
+    let mut ids_in_doubt = None;
+    let last = loop {
+        let error = match call().await {
+            Err(error) => error,
+            done => return done,
         };
+        if !error.is_transient() || began.elapsed() >= patience {
+            break error;
+        }
+        let mut pause = interval;
+        match error {
+            ClientError::Overloaded { retry_after, .. } => pause = retry_after.max(interval),
+            ClientError::OutcomeUnknown { ids, .. } => ids_in_doubt = Some(ids),
+            _ => {}
+        }
         tokio::time::sleep(pause).await;
+    };
+    match ids_in_doubt {
+        Some(ids) if last.nothing_was_done() => {
+            Err(ClientError::OutcomeUnknown { ids, message: format!("of an earlier attempt; the last one: {last}") })
+        }
+        _ => Err(last),
     }
 }
 
@@ -54,5 +70,16 @@ mod tests {
         assert!(succeeds(unknown(), Duration::MAX).await);
         assert!(!succeeds(unknown(), Duration::ZERO).await);
         assert!(!succeeds(ClientError::at_limit("full"), Duration::MAX).await);
+    }
+
+    #[tokio::test]
+    async fn an_unknown_outcome_is_not_hidden_by_later_errors() {
+        let mut errors = vec![
+            ClientError::at_limit("full"),
+            ClientError::Unavailable { reason: String::new(), message: String::new() },
+            ClientError::OutcomeUnknown { ids: vec![1], message: String::new() },
+        ];
+        let result = retry_every(Duration::ZERO, Duration::MAX, || ready(Err::<(), _>(errors.pop().unwrap()))).await;
+        assert!(matches!(&result, Err(ClientError::OutcomeUnknown { ids, .. }) if *ids == [1]), "{result:?}");
     }
 }

@@ -1,6 +1,7 @@
 //! Tests of the command that need no cluster: messages, formats and exit codes.
 
 use std::{
+    net::TcpListener,
     path::PathBuf,
     process::{Command, Output},
 };
@@ -82,6 +83,14 @@ fn reads_from_an_unreachable_cluster_exit_with_4_and_no_output() {
         assert_eq!(exit_code(&output), 4, "{command:?}: {}", stderr(&output));
         assert!(stdout(&output).is_empty(), "{command:?}");
     }
+}
+
+#[test]
+fn a_change_without_a_response_exits_with_6() {
+    let silent = TcpListener::bind("127.0.0.1:0").expect("there are ports");
+    let address = silent.local_addr().expect("it is bound").to_string();
+    let output = jangbu(&["cluster", "init", UNREACHABLE, "--endpoints", &address, "--timeout", "300ms"]);
+    assert_eq!(exit_code(&output), 6, "{}", stderr(&output));
 }
 
 #[test]
