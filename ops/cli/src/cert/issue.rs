@@ -76,6 +76,16 @@ impl Files {
             None => Ok(()),
         }
     }
+
+    /// By content, as an authority may have been copied to any name.
+    fn refuse_to_replace_authority(&self) -> Result<(), Failure> {
+        let pem = fs::read(&self.certificate).unwrap_or_default();
+        if parse_x509_pem(&pem).is_ok_and(|(_, pem)| pem.parse_x509().is_ok_and(|parsed| parsed.is_ca())) {
+            let message = format!("{} is a certificate authority, which is never replaced", self.certificate.display());
+            return Err(Failure::new(Kind::Conflict, message).advise("use another name, or another --dir"));
+        }
+        Ok(())
+    }
 }
 
 /// A certificate and its key, as text (PEM).
@@ -95,9 +105,8 @@ impl Installation {
     /// Removes what a killed command has left under this name. Then none of the files may exist, unless they are renewed.
     fn begin(dir: &Path, name: &str, wanted: &[&Files], renew: bool) -> Result<Installation, Failure> {
         let set = FileSet::begin(dir, name).during(|| dir.display().to_string())?;
-        if !renew {
-            wanted.iter().try_for_each(|files| files.refuse_to_replace())?;
-        }
+        let check = if renew { Files::refuse_to_replace_authority } else { Files::refuse_to_replace };
+        wanted.iter().copied().try_for_each(check)?;
         Ok(Installation { set, dir: dir.to_owned(), renew })
     }
 
@@ -157,6 +166,11 @@ pub fn node(dir: &Path, id: u64, hosts: &[String], term: Validity) -> Result<[Fi
 /// Issues a client's certificate.
 pub fn client(dir: &Path, grant: Grant, term: Validity) -> Result<Files, Failure> {
     check_name("NAME", &grant.name)?;
+    // Some file systems ignore case.
+    if grant.name.eq_ignore_ascii_case("authority") {
+        return Err(Failure::usage("a client can't be named `authority`: its files would be those of the authority")
+            .advise("use another name"));
+    }
     let authority = Authority::open(Files::client_authority(dir))?;
     let files = Files::client(dir, &grant.name);
     let name = grant.name.clone();
@@ -337,6 +351,19 @@ mod tests {
         assert_eq!(fs::read(Files::client_authority(&dir).key).unwrap(), authority);
         let left: Vec<_> = fs::read_dir(&dir).unwrap().map(|entry| entry.unwrap().file_name()).collect();
         assert!(left.iter().all(|name| !name.to_string_lossy().starts_with('.')), "{left:?}");
+        fs::remove_dir_all(dir).unwrap();
+    }
+
+    #[test]
+    fn a_renewal_never_replaces_an_authority() {
+        let dir = directory("authority");
+        authorities(&dir, "demo", 3_650).unwrap();
+        let renew = |name: &str| client(&dir, Grant { name: name.into(), ..shop() }, Validity { renew: true, ..YEAR });
+        for name in ["authority", "Authority"] {
+            assert_eq!(renew(name).unwrap_err().kind, Kind::Usage, "{name}");
+        }
+        fs::copy(Files::client_authority(&dir).certificate, Files::client(&dir, "old").certificate).unwrap();
+        assert_eq!(renew("old").unwrap_err().kind, Kind::Conflict);
         fs::remove_dir_all(dir).unwrap();
     }
 
