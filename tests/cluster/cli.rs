@@ -31,6 +31,8 @@ async fn commands_detect_and_replace_a_dead_node_and_verify_the_ledger() {
         (ask(&cluster, &["cluster", "health"]).status.code() == Some(UNHEALTHY)).then_some(())
     })
     .await;
+    let unverified = String::from_utf8(exits(UNHEALTHY, &cluster, &["audit", "verify"]).stderr).unwrap();
+    assert!(unverified.contains(&format!("not verified: {}", cluster.node(dead).addresses.client)), "{unverified}");
     cluster.new_node(4).start();
     let fresh = cluster.node(4).addresses.peer.clone();
     until("the fresh node answers", async || cluster.client(4).status().await.ok()).await;

@@ -36,7 +36,8 @@ pub enum Command {
         #[arg(long, default_value_t = 50)]
         last: u64,
     },
-    /// Recompute the hash chain on every node.
+    /// Recompute the hash chain on every node, and compare the trails.
+    #[command(after_help = "Exit code 3 if a trail is damaged, trails differ, or a node doesn't respond.")]
     Verify,
 }
 
@@ -107,6 +108,8 @@ fn describe(command: &AdminCommand) -> (String, String, String) {
 #[derive(Serialize)]
 struct Verified {
     nodes: Vec<VerifiedNode>,
+    /// Nodes without a response, and why.
+    absent: Vec<String>,
 }
 
 #[derive(Serialize)]
@@ -116,6 +119,9 @@ struct VerifiedNode {
     last_hash: String,
     /// What is wrong, if anything.
     fault: Option<String>,
+    /// The hashes of its valid records, oldest first.
+    #[serde(skip)]
+    hashes: Vec<Vec<u8>>,
 }
 
 impl Command {
@@ -173,20 +179,15 @@ fn show(output: Output, records: &[Record]) -> Result<(), Failure> {
 async fn verify(global: &Global) -> Result<(), Failure> {
     let answers = nodes::ask_all(global).await?;
     nodes::check_any_answer(&answers)?;
-    let mut nodes = Vec::new();
-    for node in answers.into_iter().filter(|node| node.status.is_some()) {
-        nodes.push(verify_node(&global.operator(&node.endpoint)?).await?);
-    }
-    // A node may lag behind, but two trails of equal length must have the same last hash.
-    for at in 1..nodes.len() {
-        let same_length = nodes[..at].iter().find(|node| node.records == nodes[at].records);
-        if same_length.is_some_and(|same_length| same_length.last_hash != nodes[at].last_hash)
-            && nodes[at].fault.is_none()
-        {
-            nodes[at].fault = Some("its last hash differs from another node's with the same number of records".into());
+    let (mut nodes, mut absent) = (Vec::new(), Vec::new());
+    for node in answers {
+        match node.error {
+            None => nodes.push(verify_node(&global.operator(&node.endpoint)?).await?),
+            Some(error) => absent.push(error),
         }
     }
-    let verified = Verified { nodes };
+    compare(&mut nodes);
+    let verified = Verified { nodes, absent };
     output::show(global.output, &verified, |verified| {
         let rows = verified.nodes.iter().map(|node| {
             [
@@ -198,15 +199,33 @@ async fn verify(global: &Global) -> Result<(), Failure> {
         });
         output::table(&["endpoint", "records", "last hash", "trail"], rows)
     })?;
-    match verified.nodes.iter().any(|node| node.fault.is_some()) {
-        false => Ok(()),
-        true => Err(Failure::new(Kind::Unhealthy, "an audit trail was changed or damaged")
-            .advise("keep that node's directory for analysis, and replace the node: jangbu node replace")),
+    if verified.nodes.iter().any(|node| node.fault.is_some()) {
+        return Err(Failure::new(Kind::Unhealthy, "an audit trail was changed or damaged").advise(
+            "keep the directory of the node whose trail is damaged or differs from the majority's, and replace the node: \
+             jangbu node replace",
+        ));
+    }
+    if !verified.absent.is_empty() {
+        return Err(Failure::new(Kind::Unhealthy, format!("not verified: {}", verified.absent.join("; ")))
+            .advise("repeat this when all nodes respond: jangbu cluster health"));
+    }
+    Ok(())
+}
+
+/// Marks the trails that differ from another. A node may lag behind, so two trails are compared up to the end of the shorter one.
+fn compare(nodes: &mut [VerifiedNode]) {
+    for at in 0..nodes.len() {
+        let differing = nodes.iter().filter(|other| other.hashes.iter().zip(&nodes[at].hashes).any(|(a, b)| a != b));
+        let differing: Vec<String> = differing.map(|other| other.endpoint.clone()).collect();
+        if !differing.is_empty() && nodes[at].fault.is_none() {
+            nodes[at].fault = Some(format!("differs from that of {}", differing.join(", ")));
+        }
     }
 }
 
 async fn verify_node(operator: &Operator) -> Result<VerifiedNode, Failure> {
     let mut end = (0, vec![0; 32]);
+    let mut hashes = Vec::new();
     let (records, last_hash) = loop {
         let page = operator.audit(end.0 + 1, PAGE).await?;
         let is_end = page.records.is_empty();
@@ -219,9 +238,11 @@ async fn verify_node(operator: &Operator) -> Result<VerifiedNode, Failure> {
                     records: page.records_count,
                     last_hash,
                     fault: Some(fault),
+                    hashes,
                 });
             }
         }
+        hashes.extend(page.records.iter().map(|record| record.hash.to_vec()));
         if is_end {
             break (page.records_count, page.last_hash);
         }
@@ -231,5 +252,28 @@ async fn verify_node(operator: &Operator) -> Result<VerifiedNode, Failure> {
         (false, _) => Some(format!("only {} of {records} records exist", end.0)),
         (_, false) => Some("its last hash isn't the one in the state".into()),
     };
-    Ok(VerifiedNode { endpoint: operator.address.clone(), records, last_hash: text::hex(&last_hash), fault })
+    Ok(VerifiedNode { endpoint: operator.address.clone(), records, last_hash: text::hex(&last_hash), fault, hashes })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn trails_are_compared_up_to_the_end_of_the_shorter_one() {
+        // A letter stands for the hash of a record.
+        let faults = |trails: [&str; 3]| {
+            let mut nodes = trails.map(|trail| VerifiedNode {
+                endpoint: trail.to_owned(),
+                records: trail.len() as u64,
+                last_hash: String::new(),
+                fault: None,
+                hashes: trail.bytes().map(|hash| vec![hash]).collect(),
+            });
+            compare(&mut nodes);
+            nodes.map(|node| node.fault.is_some())
+        };
+        assert_eq!(faults(["abc", "ab", ""]), [false, false, false]);
+        assert_eq!(faults(["abc", "ax", "a"]), [true, true, false]);
+    }
 }
