@@ -1,5 +1,11 @@
 //! All programs keep the conventions of docs/reference/programs.md: exit codes, errors as JSON, secret files and signals.
 
+use std::{
+    net::Shutdown,
+    os::{fd::OwnedFd, unix::net::UnixStream},
+    process::Command,
+};
+
 use jangbu_tests::{Process, Signal, jangbu};
 use serde_json::Value;
 use tokio::net::TcpListener;
@@ -76,6 +82,24 @@ async fn all_programs_have_the_same_exit_codes_errors_and_signals() {
                 _ => _ = ends_with(WELL, running).await,
             }
         }
+    }
+}
+
+#[test]
+fn a_closed_standard_output_ends_a_program_silently_with_141() {
+    let directory = tempfile::tempdir().expect("there is room");
+    for (program, arguments) in [
+        ("jangbu", "cert authority --cluster a"),
+        ("jangbu-tlog", "keygen a --out log.key"),
+        ("jangbu-vouchers", "paper new-key paper.key"),
+    ] {
+        // A write fails as on a pipe without a reader. A pipe's reader could live on in a process that another test is starting.
+        let (closed, _reader) = UnixStream::pair().expect("there are sockets");
+        closed.shutdown(Shutdown::Write).expect("it is connected");
+        let mut command = Command::new(jangbu().with_file_name(program));
+        command.args(arguments.split(' ')).current_dir(directory.path()).stdout(OwnedFd::from(closed));
+        let output = command.output().expect("it starts");
+        assert!(output.status.code() == Some(141) && output.stderr.is_empty(), "{program}: {output:?}");
     }
 }
 

@@ -1,12 +1,12 @@
 //! Writes results as a table for people, or as JSON for scripts.
 //!
 //! Invariants
-//! * When the reader closes the pipe (`| head`), the command ends without an error.
 //! * Control characters are escaped, as text from a node, a file or a backup may be hostile. A row of a table is one line.
 
 use std::io::{self, Write as _};
 
 use comfy_table::{ContentArrangement, Table, presets};
+use jangbu_shared::output::Stdout;
 pub use jangbu_shared::output::{Output, note};
 use serde::Serialize;
 
@@ -32,11 +32,9 @@ pub fn line(text: &str) -> Result<(), Failure> {
 
 /// Writes to standard output through a buffer, for long results. Escapes nothing: `write` passes foreign text through `printable`.
 pub fn stream(write: impl FnOnce(&mut dyn io::Write) -> io::Result<()>) -> Result<(), Failure> {
-    let mut stdout = io::BufWriter::new(io::stdout().lock());
-    match write(&mut stdout).and_then(|()| stdout.flush()) {
-        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => std::process::exit(0),
-        other => Ok(other?),
-    }
+    let mut stdout = io::BufWriter::new(Stdout);
+    write(&mut stdout)?;
+    Ok(stdout.flush()?)
 }
 
 /// Says on standard error that a list isn't complete, and with which arguments it goes on. In JSON, too, it is beside

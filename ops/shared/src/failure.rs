@@ -53,6 +53,7 @@ Exit codes:
   6  outcome unknown: it may have been done; repeating it with the same ids is safe
   7  refused by the ledger's rules or by the state of the cluster
   129, 130, 143  interrupted by SIGHUP, Ctrl-C or SIGTERM: standard error says what is done and what to do next
+  141  the reader of standard output has gone; the command's result is unknown
 ";
 
 /// An error for a person: what failed, what to do next, and the exit code.

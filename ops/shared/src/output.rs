@@ -1,8 +1,8 @@
-//! The option `--output`, and lines for standard error.
+//! The option `--output`, standard output, and lines for standard error.
 
 use std::{
     env,
-    io::{self, Write as _},
+    io::{self, Write},
     sync::LazyLock,
 };
 
@@ -26,6 +26,28 @@ impl Output {
                 || words.iter().any(|word| word == "-ojson" || word == "-o=json" || word == "--output=json")
         });
         if *IS_JSON { Output::Json } else { Output::Table }
+    }
+}
+
+/// Standard output, for all results. If its reader has gone (`| head`), the process ends silently with exit code 141, as by SIGPIPE.
+///
+/// The signal itself stays ignored: it would also end the process when a connection breaks.
+pub struct Stdout;
+
+impl Write for Stdout {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        io::stdout().write(bytes).inspect_err(exit_if_closed)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        io::stdout().flush().inspect_err(exit_if_closed)
+    }
+}
+
+fn exit_if_closed(error: &io::Error) {
+    if error.kind() == io::ErrorKind::BrokenPipe {
+        // SAFETY: it takes a number and doesn't return. The usual exit would run destructors that other threads still depend on.
+        unsafe { libc::_exit(128 + libc::SIGPIPE) }
     }
 }
 

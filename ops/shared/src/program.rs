@@ -13,6 +13,7 @@ use crate::{
     Failure, Output,
     failure::{During as _, EXIT_CODES, Kind},
     interruption,
+    output::Stdout,
     text::printable,
 };
 
@@ -43,7 +44,7 @@ pub fn service<C: Parser, F: Future<Output = Result<(), Failure>>>(
 /// Writes a service's result to standard output: `json` as one line, or `text`. Escapes control characters.
 pub fn print(json: &serde_json::Value, text: &str) -> Result<(), Failure> {
     let line = if Output::requested() == Output::Json { printable(&json.to_string()) } else { printable(text) };
-    writeln!(std::io::stdout(), "{line}").during(|| "writing to standard output".to_owned())
+    writeln!(Stdout, "{line}").during(|| "writing to standard output".to_owned())
 }
 
 fn execute<C: Parser, F: Future<Output = Result<(), Failure>>>(

@@ -8,7 +8,7 @@ use std::{
 };
 
 use clap::Args;
-use jangbu_shared::{Failure, atomic_file, failure::During as _};
+use jangbu_shared::{Failure, atomic_file, failure::During as _, output::Stdout};
 use serde_json::json;
 
 use crate::{
@@ -51,7 +51,7 @@ impl Backtest {
         let mut by_rule: BTreeMap<String, u64> = config.rules.iter().map(|rule| (rule.name.clone(), 0)).collect();
         let (mut accounts, mut alerted, mut frozen) = (HashSet::new(), HashSet::new(), HashSet::new());
         let (mut payments_count, mut scored, mut scores) = (0_u64, Vec::new(), String::from("id,score\n"));
-        let mut stdout = BufWriter::new(std::io::stdout());
+        let mut stdout = BufWriter::new(Stdout);
         let replay = self.history.replay(config, model.as_ref(), |Replayed { event, finding, is_fraud }| {
             let Some(finding) = finding else { return Ok(()) };
             payments_count += 1;
@@ -117,7 +117,7 @@ impl Train {
             eprintln!("warning: the model is untested: no payment from --until on is a fraud");
         }
         let tested = Quality::of(later.iter().map(|(features, is_fraud)| (model.score(features), *is_fraud)).collect());
-        Ok(writeln!(std::io::stdout(), "{:#}", json!({"trained": trained, "tested": tested}))?)
+        Ok(writeln!(Stdout, "{:#}", json!({"trained": trained, "tested": tested}))?)
     }
 }
 

@@ -24,7 +24,9 @@ use jangbu_client::{
     reason::{LEDGER_NOT_GRANTED, ROLE_MISSING},
     system_clock,
 };
-use jangbu_shared::{Failure, backoff::Backoff, connection, failure::Kind, metrics::MetricsListener, text};
+use jangbu_shared::{
+    Failure, backoff::Backoff, connection, failure::Kind, metrics::MetricsListener, output::Stdout, text,
+};
 use prometheus_client::{
     metrics::{counter::Counter, family::Family, gauge::Gauge},
     registry::Registry,
@@ -193,7 +195,7 @@ impl Watcher<'_> {
             warn!(alert = %id, "the account isn't frozen: the hour's budget of freezes is used up");
             self.metrics.over_budget.inc();
         }
-        Ok(writeln!(std::io::stdout(), "{}", review::json(case))?)
+        Ok(writeln!(Stdout, "{}", review::json(case))?)
     }
 
     /// Raises an alert for each freeze that is overdue, and does what is due.

@@ -6,7 +6,7 @@ use std::{
 };
 
 use clap::{Args, Subcommand};
-use jangbu_shared::{Failure, atomic_file, failure::Kind, program::print, small_file::read_secret};
+use jangbu_shared::{Failure, atomic_file, failure::Kind, output::Stdout, program::print, small_file::read_secret};
 use jangbu_vouchers::{
     bank::file::PayoutFile,
     chart::Chart,
@@ -96,7 +96,7 @@ pub(crate) struct Settle {
 
 impl Paper {
     pub(crate) async fn run(self) -> Result<(), Error> {
-        let mut output = std::io::stdout();
+        let mut output = Stdout;
         match self {
             Paper::NewKey { file } => {
                 atomic_file::create_line(&file, 0o600, &Secret::generate())?;
@@ -150,7 +150,7 @@ impl Print {
         if !matches!(url.split_once("://"), Some(("https" | "http", host)) if is_plain(host)) {
             return Err(Failure::usage("--url: must be like https://vouchers.example, without a path").into());
         }
-        let (last, mut output) = (self.first.saturating_add(self.count - 1), BufWriter::new(std::io::stdout().lock()));
+        let (last, mut output) = (self.first.saturating_add(self.count - 1), BufWriter::new(Stdout));
         Serial::new(&self.series, self.amount, last).map_err(Failure::usage)?;
         writeln!(output, "serial,amount,short_code,url")?;
         for number in self.first..=last {
@@ -165,7 +165,7 @@ impl Print {
 impl Settle {
     pub(crate) async fn run(self) -> Result<(), Error> {
         let answer = self.result.map(|path| parse(&path, PayoutFile::parse)).transpose()?;
-        let (vouchers, mut output) = (self.cluster.checked().await?, BufWriter::new(std::io::stdout()));
+        let (vouchers, mut output) = (self.cluster.checked().await?, BufWriter::new(Stdout));
         if let Some(answer) = answer {
             writeln!(output, "{}", json!(vouchers.book_answer(&answer).await?))?;
             output.flush()?;

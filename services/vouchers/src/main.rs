@@ -19,6 +19,7 @@ use jangbu_shared::{
     atomic_file, connection,
     failure::{self, Kind},
     interruption::{self, signalled},
+    output::Stdout,
     program::{self, print},
     small_file::read_secret,
 };
@@ -396,7 +397,7 @@ async fn prepare_import(cluster: &Cluster, lots: &Path, out: &Path) -> Result<()
 
 async fn print_ids(cluster: &Cluster, wallets: Option<PathBuf>, merchants: Option<PathBuf>) -> Result<(), Error> {
     let vouchers = cluster.checked().await?;
-    let (chart, mut output) = (&vouchers.chart, BufWriter::new(std::io::stdout().lock()));
+    let (chart, mut output) = (&vouchers.chart, BufWriter::new(Stdout));
     if let Some(wallets) = wallets.as_deref().map(numbers).transpose()? {
         writeln!(output, "wallet,account_id,trust_account_id,opening_transfer_id")?;
         for number in wallets {
