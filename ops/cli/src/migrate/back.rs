@@ -170,6 +170,8 @@ struct Back<'a> {
     extract: Extract,
     /// Whether the ids of its accounts, and of its transfers, are UUIDs.
     has_uuids: [bool; 2],
+    /// Whether the database's encoding lacks characters. SQL_ASCII takes any bytes, and can't decode an escape.
+    needs_escapes: bool,
 }
 
 impl<'a> Back<'a> {
@@ -211,6 +213,7 @@ impl<'a> Back<'a> {
             highest,
             extract,
             has_uuids,
+            needs_escapes: reader.value("SELECT getdatabaseencoding() NOT IN ('UTF8', 'SQL_ASCII')").await?,
         }))
     }
 
@@ -383,7 +386,7 @@ impl<'a> Back<'a> {
         // Its balances are the sums of transfers that are applied after it.
         let [debits_pending, debits_posted, credits_pending, credits_posted] = Default::default();
         let opened = Account { debits_pending, debits_posted, credits_pending, credits_posted, ..account.clone() };
-        let json = serde_json::to_string(&AccountView::from(&opened)).map_err(std::io::Error::other)?;
+        let json = self.json(&AccountView::from(&opened))?;
         self.execute(Change::Account, account.id.0, &[Some(self.account_key(account.id)), Some(json)]).await
     }
 
@@ -400,7 +403,7 @@ impl<'a> Back<'a> {
             Some(self.account_key(transfer.credit_account_id)),
             Some(text::decimal_text(amount, self.extract.scale)),
             (transfer.pending_id != TransferId::ZERO).then(|| self.transfer_key(transfer.pending_id)).transpose()?,
-            Some(serde_json::to_string(&ChangeEventView::from(event)).map_err(std::io::Error::other)?),
+            Some(self.json(&ChangeEventView::from(event))?),
         ];
         self.execute(change_of(event), transfer.id.0, &parameters).await
     }
@@ -413,6 +416,14 @@ impl<'a> Back<'a> {
             _ => Ok(()),
         });
         applied.map_err(|failure| within(&format!("back.{}, for id {id}", change.name()))(failure))
+    }
+
+    /// PostgreSQL converts each parameter to the database's encoding, even one that the statement doesn't use.
+    fn json(&self, view: &impl Serialize) -> Result<String, Failure> {
+        let json = serde_json::to_string(view).map_err(std::io::Error::other)?;
+        let escape =
+            |unit: u16| if unit < 0x80 { char::from(unit as u8).to_string() } else { format!("\\u{unit:04x}") };
+        Ok(if self.needs_escapes { json.encode_utf16().map(escape).collect() } else { json })
     }
 
     fn account_key(&self, id: AccountId) -> String {

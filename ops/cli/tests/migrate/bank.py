@@ -113,14 +113,14 @@ class Session:
 class Bank(World):
     """An empty cluster, a database with schema.sql, and a migrate.toml for both."""
 
-    def __init__(self, wallets=20, payments=100, key="numeric(39)", nodes=1):
+    def __init__(self, wallets=20, payments=100, key="numeric(39)", nodes=1, encoding="UTF8"):
         super().__init__(nodes)
-        self.wallets, self.payments, self.key = wallets, payments, key
+        self.wallets, self.payments, self.key, self.encoding = wallets, payments, key, encoding
 
     def __enter__(self):
         self.name = f"bank{next(NUMBERS)}"
         self.address = postgres().address(self.name)
-        postgres().administer(f"CREATE DATABASE {self.name} OWNER owner")
+        postgres().administer(f"CREATE DATABASE {self.name} OWNER owner ENCODING '{self.encoding}' TEMPLATE template0")
         self.callback(postgres().administer, f"DROP DATABASE {self.name} WITH (FORCE)")
         super().__enter__()
         self.sql = Session(self, "-v", f"key={self.key}")

@@ -1183,6 +1183,21 @@ class Back(Case):
         bank.sql("INSERT INTO wallets VALUES ('bob ')")
         self.assertIn("white space", bank.copy(code=2).stderr)
 
+    def test_text_that_the_encoding_lacks_stops_no_statement_that_ignores_it(self):
+        bank = self.fenced_bank(encoding="EUC_KR")
+        bank.jangbu("account", "create", "--id", 50, "--ledger", LEDGER, "--code", 1, "--debits-must-not-exceed-credits", "--memo", "😀")
+        bank.transfer(101, 2, 50, 100, "--memo", "😀")
+        bank.migrate("back", "--finish")
+        bank.assert_equal()
+
+    def test_a_statement_reads_text_that_the_encoding_has(self):
+        back = dict(transfer=rf"{BACK['transfer']} WHERE convert_to($6::json->'transfer'->>'memo', 'UTF8') = '\xeab080'")
+        for encoding in ("EUC_KR", "SQL_ASCII"):
+            bank = self.fenced_bank(encoding=encoding)
+            bank.configure("owner", back=back)
+            bank.transfer(101, 2, 3, 100, "--memo", "가")
+            bank.migrate("back", "--finish")
+
     def test_finish_prints_the_statements_that_advance_the_sequences(self):
         bank = self.copied_bank()
         bank.sql('ALTER TABLE wallets ADD "No" serial, ADD gone serial; ALTER TABLE wallets DROP gone; UPDATE wallets SET "No" = 500')
