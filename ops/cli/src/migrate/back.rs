@@ -85,7 +85,7 @@ struct Applied {
 impl Arguments {
     pub async fn run(self, global: &Global) -> Result<(), Failure> {
         let migration = Migration::read(&self.config)?;
-        migration.postgres()?;
+        let postgres = migration.postgres()?;
         if self.dry_run {
             let statements =
                 migration.back.iter().map(|(change, sql)| format!("-- for each {}:\n{sql};\n", change.name()));
@@ -108,6 +108,7 @@ impl Arguments {
         let Some(back) = caught_up.await? else {
             output::note("there is no fence: the source takes writes");
             if self.finish {
+                warn_of_sequences(&fence::setval_statements(&postgres.connect().await?, &migration.fence).await?);
                 // A `--finish` may have been killed before its last check. The source's later rows are no error.
                 let (_, mut differences) = source::compare(&migration, target, Duration::ZERO).await?;
                 differences.retain(|difference| matches!(difference.kind, "extra" | "different"));
@@ -124,12 +125,7 @@ impl Arguments {
         accepted.require_all(differences).map_err(|failure| failure.advise(REPAIR))?;
         let sequences = fence::setval_statements(&back.writer, &migration.fence).await?;
         back.drop_fence().await?;
-        if !sequences.is_empty() {
-            output::note(format!(
-                "warning: if [back] has inserted ids that a sequence draws, run this before the application starts:\n{}",
-                sequences.join("\n")
-            ));
-        }
+        warn_of_sequences(&sequences);
         if with_holds > 0 {
             output::note(format!(
                 "warning: {with_holds} account(s) have pending transfers, which the application must post, void or expire in the source"
@@ -141,6 +137,15 @@ impl Arguments {
             let ledgers = ledgers.join(", ");
             format!("both sides agree, and the fence is dropped: the source takes writes\nledgers compared: {ledgers}")
         })
+    }
+}
+
+fn warn_of_sequences(statements: &[String]) {
+    if !statements.is_empty() {
+        output::note(format!(
+            "warning: if [back] has inserted ids that a sequence draws, run this before the application starts:\n{}",
+            statements.join("\n")
+        ));
     }
 }
 

@@ -96,18 +96,20 @@ pub async fn standing(source: &Connection<'_>, fence: &[String]) -> Result<Optio
     Ok(Some(position))
 }
 
-/// Returns the statements that move each sequence of these tables past its column's values. Runs none.
+/// Returns the statements that move each sequence of these tables past its column's values, except those beyond its range.
+/// Runs none.
 pub async fn setval_statements(source: &Connection<'_>, fence: &[String]) -> Result<Vec<String>, Failure> {
     let query =
-        "SELECT quote_ident(attname::text), name, sequence FROM (SELECT $1::text::regclass::text AS name) AS fenced
+        "SELECT quote_ident(attname::text), name, sequence, (SELECT seqmax FROM pg_sequence WHERE seqrelid = sequence::regclass::oid)
+        FROM (SELECT $1::text::regclass::text AS name) AS fenced
             JOIN pg_attribute ON attrelid = name::regclass::oid, pg_get_serial_sequence(name, attname::text) AS sequence
         WHERE NOT attisdropped AND sequence IS NOT NULL";
     let mut statements = Vec::new();
     for name in fence {
         for row in source.rows(query, &[name]).await? {
             let (column, table, sequence): (&str, &str, _) = (row.get(0), row.get(1), literal(row.get(2)));
-            statements
-                .push(format!("SELECT setval({sequence}, greatest(max({column}), nextval({sequence}))) FROM {table};"));
+            let (value, max) = (format!("greatest(max({column})::bigint, nextval({sequence}))"), row.get::<_, i64>(3));
+            statements.push(format!("SELECT setval({sequence}, {value}) FROM {table} WHERE {column} <= {max};"));
         }
     }
     Ok(statements)

@@ -1201,9 +1201,11 @@ class Back(Case):
     def test_finish_prints_the_statements_that_advance_the_sequences(self):
         bank = self.copied_bank()
         bank.sql('ALTER TABLE wallets ADD "No" serial, ADD gone serial; ALTER TABLE wallets DROP gone; UPDATE wallets SET "No" = 500')
+        bank.sql("CREATE SEQUENCE numbers OWNED BY payments.id")
         bank.migrate("cutover")
-        (statement,) = re.findall("^SELECT setval.*", bank.migrate("back", "--finish").stderr, re.M)
-        self.assertEqual(bank.sql(statement), ["500"])
+        bank.transfer(LARGE_ID, 2, 3, 100)
+        first, repeated = (re.findall("^SELECT setval.*", bank.migrate("back", "--finish").stderr, re.M) for _ in range(2))
+        self.assertEqual((bank.sql("".join(first)), repeated), (["500", "100"], first))
 
     def test_uuids_go_there_and_back(self):
         wallets = [uuid.uuid4() for _ in range(3)]
