@@ -100,10 +100,16 @@ async fn warnings_of_database(source: &Connection<'_>) -> Result<Vec<String>, Fa
             warnings.push("transfers: `position` has no index, so each poll reads all rows: create one".into());
         }
     }
-    let ids = source.client.prepare(&source.transfers("source.id", "")).await.map_err(postgres::failure)?;
-    if [Type::INT4, Type::INT8].contains(ids.columns()[0].type_()) {
+    let query =
+        source.client.prepare(&source.transfers("source.id, source.position", "")).await.map_err(postgres::failure)?;
+    if [Type::INT4, Type::INT8].contains(query.columns()[0].type_()) {
         let advice = "for `back`, make the id columns numeric(39), or choose ids that fit in the new application";
         warnings.push(format!("transfers: `id` is too narrow for Jangbu's generated ids of 128 bits: {advice}"));
+    }
+    if [Type::TIMESTAMP, Type::DATE].contains(query.columns()[1].type_()) {
+        warnings.push(
+            "transfers: `position` has no time zone, so `run` can miss rows: use a sequence or a timestamptz".into(),
+        );
     }
     let open = "SELECT name::text FROM unnest(current_schemas(false)) AS name \
         WHERE has_schema_privilege('public'::name, name::text, 'CREATE')";

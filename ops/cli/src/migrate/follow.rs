@@ -10,7 +10,7 @@
 //! Meanwhile each pass reads from the old watermark, and leaves out the rows that the ledger has.
 //!
 //! Invariants
-//! * Every row up to the watermark is in the ledger, if positions come from an uncached sequence or from `now()`.
+//! * Every row up to the watermark is in the ledger, if positions come from an uncached sequence, or are a `timestamptz` from `now()`.
 //! * A stored watermark counts only for the same source and query, and for a cluster whose history has its cursor.
 //! * Passes never overlap, also between processes: each holds `PASS_LOCK`.
 

@@ -241,8 +241,9 @@ pub fn literal(text: &str) -> String {
 /// Names the setting that an error is about.
 pub fn within(setting: &str) -> impl Fn(Failure) -> Failure {
     move |failure| match failure.message.contains("column source.position does not exist") {
-        true => Failure::usage("transfers: the query has no column `position`")
-            .advise("add one that the database fills from a sequence or with now(), as in `seq AS position`"),
+        true => Failure::usage("transfers: the query has no column `position`").advise(
+            "add one that the database fills from a sequence, or a timestamptz from now(), as in `seq AS position`",
+        ),
         false => Failure { message: format!("{setting}: {}", failure.message), ..failure },
     }
 }

@@ -248,6 +248,12 @@ class Assess(Case):
         (warning,) = bank.assess()["warnings"]
         self.assertIn("positions", warning)
 
+    def test_a_position_without_a_time_zone_is_warned_of(self):
+        bank = self.bank()
+        for type, is_warned in [("timestamptz", False), ("timestamp", True), ("date", True)]:
+            bank.configure(transfers=TRANSFERS.replace("seq AS", f"created_at::{type} AS"))
+            self.assertEqual("time zone" in "".join(bank.assess()["warnings"]), is_warned, type)
+
     def test_ids_that_are_too_narrow_for_the_way_back_are_warned_of(self):
         (warning,) = self.bank(key="bigint").assess()["warnings"]
         self.assertIn("numeric(39)", warning)
