@@ -62,8 +62,9 @@ impl Position {
             return Err(Failure::new(Kind::Conflict, message)
                 .advise("a database has one migration at a time: see who created it"));
         }
-        let state = source.rows("SELECT cursor, log_time FROM jangbu_migration.state", &[]).await?.pop();
-        let position = state.and_then(|row| {
+        let state = source.rows("SELECT cursor, log_time FROM jangbu_migration.state", &[]).await;
+        let Some(state) = unless_dropped(source, state).await? else { return Ok(None) };
+        let position = state.last().and_then(|row| {
             let (cursor, log_time) = (row.try_get::<_, &str>(0).ok()?, row.try_get::<_, i64>(1).ok()?);
             Some(Position { cursor: cursor.parse().ok()?, log_time: log_time.try_into().ok()? })
         });
@@ -79,6 +80,16 @@ impl Position {
 /// The position, if the fence stands. Fails if there is one that doesn't cover these tables, or was created for other queries.
 pub async fn standing(source: &Connection<'_>, fence: &[String]) -> Result<Option<Position>, Failure> {
     let Some(position) = Position::read(source, fence).await? else { return Ok(None) };
+    unless_dropped(source, check_matches(source, fence).await.map(|()| position)).await
+}
+
+/// `None` instead of a failure if `back --finish` has dropped the fence since its schema was seen.
+async fn unless_dropped<T>(source: &Connection<'_>, read: Result<T, Failure>) -> Result<Option<T>, Failure> {
+    let is_dropped = "SELECT NOT EXISTS (SELECT FROM pg_namespace WHERE nspname = 'jangbu_migration')";
+    if read.is_err() && source.value::<bool>(is_dropped).await? { Ok(None) } else { read.map(Some) }
+}
+
+async fn check_matches(source: &Connection<'_>, fence: &[String]) -> Result<(), Failure> {
     let tables = tables(source, fence).await?;
     if let Some(table) = tables.iter().find(|table| !table.is_fenced) {
         let message = format!("the database has a fence, but table {} takes writes", table.name);
@@ -93,7 +104,7 @@ pub async fn standing(source: &Connection<'_>, fence: &[String]) -> Result<Optio
              edited a query that still returns the same rows: UPDATE jangbu_migration.state SET mapping = '{mapping}'"
         )));
     }
-    Ok(Some(position))
+    Ok(())
 }
 
 /// Returns the statements that move each sequence of these tables past its column's values, except those beyond its range.

@@ -1009,6 +1009,13 @@ class Back(Case):
         bank.start("back", "--finish").finish()
         bank.assert_equal()
 
+    def test_a_fence_that_is_dropped_while_it_is_read_counts_as_absent(self):
+        bank = self.copied_bank()
+        for query in (b"SELECT cursor, log_time", b"WITH RECURSIVE tree", b"SELECT mapping"):
+            bank.migrate("cutover")
+            intercept(bank, "request", query, lambda: bank.sql("DROP SCHEMA jangbu_migration CASCADE"))
+            self.assertIn("there is no fence", bank.migrate("back", "--finish").stderr)
+
     def test_finish_drops_no_object_of_the_user(self):
         bank = self.fenced_bank()
         bank.sql("CREATE VIEW monitor AS TABLE jangbu_migration.state")
