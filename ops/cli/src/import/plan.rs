@@ -10,7 +10,7 @@
 //! Invariants
 //! * Planning only reads.
 //! * The ledger accepts every row of a plan, unless another client has written to its accounts since; with dates, to the cluster.
-//!   That needs a credential for all ledgers.
+//!   That needs a credential for all ledgers. A killed run's last request counts as such a write: balances are read before ids.
 
 use std::{
     collections::{HashMap, VecDeque},

@@ -1,6 +1,7 @@
 """End-to-end tests of `jangbu migrate` and `jangbu reconcile`. run.sh runs them."""
 
 import csv
+import hashlib
 import json
 import re
 import signal
@@ -1186,6 +1187,24 @@ class Back(Case):
         self.assertEqual(ids[3], 123)
         for key, id in [("123", 123), ("0123", ids[4]), ("지갑 7", ids[5])]:
             self.assertEqual(json.loads(bank.jangbu("account", "show", f"text:{key}"))[0]["id"], str(id))
+
+    def test_keys_with_a_prefix_come_back_by_their_references(self):
+        def ledger_id(key):
+            data = f"p:{key}".encode()
+            return int.from_bytes(hashlib.sha256(len(data).to_bytes(8, "big") + data).digest()[:16], "big")
+
+        bank = self.bank(payments=0, key="text")
+        bank.sql("INSERT INTO wallets VALUES ('bank', true), ('al', false); SELECT apply_payment('1', 'bank', 'al', 1)")
+        accounts, transfers = (query.replace("SELECT id", "SELECT 'p:' || id AS id, id AS reference") for query in (ACCOUNTS, TRANSFERS))
+        keys = ", ".join(f"$6::json->'{name}'->>'reference'" for name in ("transfer", "debit_account", "credit_account"))
+        back = dict(transfer=f"SELECT apply_payment({keys}, $4::numeric)", account="INSERT INTO wallets VALUES ($2::json->>'reference', true)")
+        bank.configure("owner", text_ids=True, accounts=accounts, transfers=re.sub("(paye[re]) AS", r"'p:' || \1 AS", transfers), back=back)
+        bank.copy()
+        bank.migrate("cutover")
+        bank.jangbu("account", "create", "--id", ledger_id("alice"), "--ledger", LEDGER, "--code", 1, "--reference", "alice")
+        bank.transfer(ledger_id("order-77"), ledger_id("al"), ledger_id("alice"), 25, "--reference", "order-77")
+        bank.migrate("back", "--finish")
+        self.assertEqual(bank.sql("SELECT id, payer, payee FROM payments WHERE amount < 1"), ["order-77,al,alice"])
 
     def test_white_space_is_kept_in_a_memo_and_refused_in_an_id(self):
         bank = self.bank(payments=0, key="text")
