@@ -9,8 +9,8 @@
 //! * A node whose peer certificate isn't of its own cluster and id doesn't start.
 //! * A node whose certificate has expired does start, and says so: no other node or client accepts it, so it does no
 //!   harm, and it is back as soon as the files are replaced, or the machine's clock is right.
-//! * New files apply to new connections. Files that can't be used, or that other ends would refuse, are ignored, and
-//!   the old ones stay in use (`proto/transport/src/tls/credentials.rs`).
+//! * New files apply to new connections, and the removal of an authority to open ones as well. Files that can't be used,
+//!   or that other ends would refuse, are ignored, and the old ones stay in use (`proto/transport/src/tls/credentials.rs`).
 //!
 //! Not here: TLS itself (`transport`), the identity in a certificate (`credentials.rs`).
 

@@ -695,6 +695,29 @@ async fn certificates_are_replaced_under_load_without_a_dropped_request() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn replacing_the_clients_authority_revokes_a_certificate_on_its_open_connection() {
+    let cluster = Cluster::start_with(ONE).await;
+    let certs = cluster.certs.clone().expect("it is secured");
+    let stolen = certs.client("thief", "operator", "all");
+    let next = Certs::new(&certs.dir.join("next"));
+    next.node(1);
+    let authority = certs.dir.join("client-authority.crt");
+    let both = [&certs, &next].map(|of| std::fs::read_to_string(of.dir.join("client-authority.crt")).unwrap());
+    std::fs::write(authority, both.concat()).unwrap();
+    let thief = client_of(&cluster, &certs, Some(stolen));
+    let honest = client_of(&cluster, &certs, Some(next.client("anna", "operator", "all")));
+    until("the new authority is trusted", async || honest.status().await.ok()).await;
+    thief.status().await.expect("so is the old one");
+
+    for name in ["node-1-client-port.key", "node-1-client-port.crt", "client-authority.crt"] {
+        std::fs::rename(next.dir.join(name), certs.dir.join(name)).unwrap();
+    }
+    until("the stolen certificate is refused", async || thief.status().await.err()).await;
+    thief.status().await.expect_err("also on a new connection");
+    honest.status().await.expect("a connection of the remaining authority goes on");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn nodes_whose_certificates_were_renewed_in_time_outlive_the_old_ones() {
     const VALID: Duration = Duration::from_secs(12);
     let mut cluster = Cluster::not_started(SECURED);

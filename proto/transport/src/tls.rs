@@ -6,6 +6,8 @@
 //! Invariants
 //! * A node is identified by its certificate, whatever its address; a client port is identified by its address.
 //! * Credentials are only replaced by usable ones (`tls/credentials.rs`).
+//! * After an authority was removed, no byte is read from or written to an end that only this authority had signed for:
+//!   its connection fails at its next use, whichever end has opened it.
 //!
 //! Not here: what the holder of a certificate may do (`node/src/authorization.rs`).
 
@@ -14,7 +16,7 @@ mod credentials;
 mod node_verifier;
 
 use std::{
-    io,
+    io, mem,
     pin::Pin,
     sync::Arc,
     task::{Context, Poll, ready},
@@ -23,7 +25,7 @@ use std::{
 use futures_util::{FutureExt, StreamExt, future::BoxFuture};
 use jangbu_proto::{Malformed, Secret};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio_rustls::{Accept, TlsAcceptor, TlsConnector, rustls::pki_types::ServerName, server::TlsStream};
+use tokio_rustls::{Accept, TlsAcceptor, TlsConnector, TlsStream, rustls::pki_types::ServerName};
 
 use crate::{CertificateInfo, ConnectionInfo, Incoming, Io, Listener, Transport, log_rate_limit::LogRateLimit};
 pub use credentials::{CertificateFiles, ClientAuth, OwnName, TlsCredentials, TlsFileError, TlsFiles};
@@ -96,12 +98,13 @@ impl Transport for TlsTransport {
 
     fn connect(&self, address: String) -> BoxFuture<'static, io::Result<Io>> {
         let connecting = self.inner.connect(address.clone());
-        let (credentials, expected) = (self.credentials.loaded(), self.expected.clone());
+        let (credentials, expected) = (self.credentials.clone(), self.expected.clone());
         async move {
-            let config = credentials.client_config(&expected).map_err(io::Error::other)?;
+            let config = credentials.loaded().client_config(&expected).map_err(io::Error::other)?;
             let name = server_name(&address)?;
             let io = TlsConnector::from(Arc::new(config)).connect(name, connecting.await?).await?;
-            Ok(Box::new(io) as Io)
+            let state = State::Open(Box::new(TlsStream::Client(io)));
+            Ok(Box::new(EncryptedIo { state, credentials, removals_count: 0 }) as Io)
         }
         .boxed()
     }
@@ -119,44 +122,52 @@ fn server_name(address: &str) -> io::Result<ServerName<'static>> {
 
 /// `None`: these credentials have no certificate of their own, and so can only be used by clients.
 fn encrypted(
-    credentials: &TlsCredentials,
+    credentials: &Arc<TlsCredentials>,
     accepts_http1: bool,
     Incoming { io, info }: Incoming,
     log_rate_limit: Arc<LogRateLimit>,
 ) -> Option<Incoming> {
     let loaded = credentials.loaded();
     let config = if accepts_http1 { &loaded.http1_server } else { &loaded.server }.clone()?;
-    let state = State::Handshake(Box::new(TlsAcceptor::from(config).accept(io)));
-    let io = Box::new(EncryptedIo { info: info.clone(), state, log_rate_limit });
+    let accept = Box::new(TlsAcceptor::from(config).accept(io));
+    let state = State::Handshake { accept, info: info.clone(), log_rate_limit };
+    let io = Box::new(EncryptedIo { state, credentials: credentials.clone(), removals_count: 0 });
     Some(Incoming { io, info })
 }
 
-/// The server's end of an encrypted connection.
+/// One end of an encrypted connection.
 struct EncryptedIo {
-    info: ConnectionInfo,
     state: State,
-    /// Shared by all connections of the listener.
-    log_rate_limit: Arc<LogRateLimit>,
+    credentials: Arc<TlsCredentials>,
+    /// The removals of authorities that the other end was checked after. It starts at 0, as one may overlap the handshake.
+    removals_count: u64,
 }
 
 enum State {
-    Handshake(Box<Accept<Io>>),
+    /// Only at the server's end.
+    Handshake {
+        accept: Box<Accept<Io>>,
+        info: ConnectionInfo,
+        /// Shared by all connections of the listener.
+        log_rate_limit: Arc<LogRateLimit>,
+    },
     Open(Box<TlsStream<Io>>),
     Failed,
 }
 
 impl EncryptedIo {
-    /// Completes the handshake, if it isn't yet.
+    /// Completes the handshake, if it isn't yet, and fails if the other end is no longer trusted.
     fn poll_open(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Pin<&mut TlsStream<Io>>>> {
-        if let State::Handshake(handshake) = &mut self.state {
-            match ready!(handshake.poll_unpin(cx)) {
+        if let State::Handshake { accept, info, log_rate_limit } = &mut self.state {
+            match ready!(accept.poll_unpin(cx)) {
                 Ok(stream) => {
-                    self.info.set_certificate(client_certificate(&stream));
+                    let stream = TlsStream::Server(stream);
+                    info.set_certificate(client_certificate(&stream));
                     self.state = State::Open(Box::new(stream));
                 }
                 Err(error) => {
-                    if let Some(suppressed) = self.log_rate_limit.acquire() {
-                        let from = self.info.address();
+                    if let Some(suppressed) = log_rate_limit.acquire() {
+                        let from = info.address();
                         tracing::info!(?from, %error, suppressed, "connection refused: TLS handshake failed");
                     }
                     self.state = State::Failed;
@@ -164,10 +175,23 @@ impl EncryptedIo {
                 }
             }
         }
+        self.close_if_untrusted();
         Poll::Ready(match &mut self.state {
             State::Open(stream) => Ok(Pin::new(&mut **stream)),
             _ => Err(io::ErrorKind::NotConnected.into()),
         })
+    }
+
+    /// Sends no alert: to the other end it is a lost connection, whose calls it retries on a new one.
+    fn close_if_untrusted(&mut self) {
+        let removals_count = self.credentials.removals_count();
+        if mem::replace(&mut self.removals_count, removals_count) != removals_count
+            && let State::Open(stream) = &self.state
+            && let Err(error) = self.credentials.loaded().verify_other_end(stream)
+        {
+            tracing::info!(%error, "connection closed: the certificate of its other end is no longer trusted");
+            self.state = State::Failed;
+        }
     }
 }
 

@@ -154,6 +154,42 @@ fn a_certificate_with_a_fault_is_opened_and_named_and_its_successor_may_have_the
     assert_eq!(credentials.faults(now()).len(), 1);
 }
 
+/// The client's and the server's end of a new connection.
+async fn ends(client: &Arc<TlsCredentials>, server: &Arc<TlsCredentials>) -> (Io, Io) {
+    let [client, server] = [client, server].map(|own| TlsTransport::to_hosts(Arc::new(TcpTransport), own.clone()));
+    let Listener { address, mut incoming } = server.listen("127.0.0.1:0".into()).await.unwrap();
+    let accepting = async {
+        let mut io = incoming.next().await.unwrap().io;
+        io.flush().await.expect("the handshake succeeds");
+        io
+    };
+    let (opened, accepted) = tokio::join!(client.connect(address), accepting);
+    (opened.unwrap(), accepted)
+}
+
+#[tokio::test]
+async fn removing_an_authority_closes_only_its_connections_whichever_end_has_opened_them() {
+    let (old, new) = (authority("old"), authority("new"));
+    let both = [old.pem(), new.pem()].concat();
+    let files_of = |issuer: &Authority| Files::new(&both, &certificate(issuer, "127.0.0.1", 2020..2100));
+    for (issuer, stays) in [(&old, false), (&new, true)] {
+        let files = files_of(&new);
+        let (here, there) = (files.open(), files_of(issuer).open());
+        let (opened, mut its_server) = ends(&here, &there).await;
+        let (mut its_client, accepted) = ends(&there, &here).await;
+        for other_end in [&mut its_server, &mut its_client] {
+            other_end.write_u8(7).await.unwrap();
+            other_end.flush().await.unwrap();
+        }
+        files.put("authority", &new.pem());
+        assert!(here.refresh(now()).unwrap());
+        for mut end in [opened, accepted] {
+            assert_eq!(end.read_u8().await.is_ok(), stays);
+            assert_eq!(end.write_u8(7).await.is_ok(), stays);
+        }
+    }
+}
+
 #[tokio::test]
 async fn tls_against_plain_text_or_the_reverse_is_reported_as_such() {
     let root = authority("root");

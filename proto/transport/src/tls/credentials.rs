@@ -9,11 +9,15 @@
 use std::{
     fmt,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, PoisonError, RwLock},
+    sync::{
+        Arc, Mutex, PoisonError, RwLock,
+        atomic::{AtomicU64, Ordering},
+    },
     time::Duration,
 };
 
 use jangbu_proto::{Malformed, identity::Identity};
+use tokio_rustls::TlsStream;
 use tokio_rustls::rustls::{
     CertificateError, ClientConfig, Error as TlsError, RootCertStore, ServerConfig,
     client::{Resumption, verify_server_cert_signed_by_trust_anchor, verify_server_name},
@@ -33,7 +37,7 @@ use super::{
     node_verifier::{ExpectedServer, NodeVerifier},
     server_name,
 };
-use crate::CertificateInfo;
+use crate::{CertificateInfo, Io};
 
 /// The protocol inside TLS.
 const ALPN: &[u8] = b"h2";
@@ -88,6 +92,8 @@ pub struct TlsCredentials {
     own_name: Option<OwnName>,
     loaded: RwLock<Arc<Loaded>>,
     last_read: Mutex<LastRead>,
+    /// The reloads that have removed an authority. Raised after `loaded` is replaced.
+    removals_count: AtomicU64,
 }
 
 struct LastRead {
@@ -132,12 +138,12 @@ impl TlsCredentials {
     ) -> Result<Arc<Self>, TlsFileError> {
         let last_read = Mutex::new(LastRead { versions: files.versions(), failures_count: 0 });
         let loaded = RwLock::new(Arc::new(Loaded::read(&files, client_auth, own_name.as_ref())?));
-        Ok(Arc::new(Self { files, client_auth, own_name, loaded, last_read }))
+        Ok(Arc::new(Self { files, client_auth, own_name, loaded, last_read, removals_count: AtomicU64::new(0) }))
     }
 
-    /// Reloads the files if they have changed, and returns whether new ones are in use. Open connections keep the
-    /// credentials they have. To be called about once a second, with the time since the Unix epoch: files that can't be
-    /// used are tried again each time, and reported once, at the second failure.
+    /// Reloads the files if they have changed, and returns whether new ones are in use. Open connections go on, unless
+    /// the authority of their other end was removed. To be called about once a second, with the time since the Unix epoch:
+    /// files that can't be used are tried again each time, and reported once, at the second failure.
     pub fn refresh(&self, now: Duration) -> Result<bool, TlsFileError> {
         // Taken before the files are read: a change in between is found the next time.
         let versions = self.files.versions();
@@ -150,7 +156,9 @@ impl TlsCredentials {
         match self.read_successor(now) {
             Ok(loaded) => {
                 last_read.failures_count = 0;
+                let keeps_all = self.loaded().authority.roots.iter().all(|root| loaded.authority.roots.contains(root));
                 *self.loaded.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(loaded);
+                self.removals_count.fetch_add(u64::from(!keeps_all), Ordering::Release);
                 Ok(true)
             }
             Err(error) => {
@@ -215,6 +223,10 @@ impl TlsCredentials {
         self.loaded().own.as_ref().map(|own| own.info.expires_at_s)
     }
 
+    pub(super) fn removals_count(&self) -> u64 {
+        self.removals_count.load(Ordering::Acquire)
+    }
+
     pub(super) fn loaded(&self) -> Arc<Loaded> {
         self.loaded.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -259,6 +271,15 @@ impl Loaded {
             Arc::new(config)
         });
         Ok(Self { authority, own, server, http1_server })
+    }
+
+    /// Whether a handshake would still accept the chain that the other end has shown, if it has shown one.
+    pub(super) fn verify_other_end(&self, stream: &TlsStream<Io>) -> Result<(), TlsError> {
+        match (stream, stream.get_ref().1.peer_certificates()) {
+            (TlsStream::Client(_), Some(chain @ [_, ..])) => verify_server(chain, &self.authority, UnixTime::now()),
+            (TlsStream::Server(_), Some(chain @ [_, ..])) => verify_client(chain, &self.authority, UnixTime::now()),
+            _ => Ok(()),
+        }
     }
 
     pub(super) fn client_config(&self, expected: &ExpectedServer) -> Result<ClientConfig, TlsError> {
@@ -318,14 +339,9 @@ impl Own {
         let (first, last) = (self.validity.not_before.timestamp(), self.validity.not_after.timestamp());
         let at =
             UnixTime::since_unix_epoch(Duration::from_secs((now.as_secs() as i64).max(first).min(last).max(0) as u64));
-        let (own, intermediates) = (&self.chain[0], &self.chain[1..]);
-        let algorithms = provider().signature_verification_algorithms.all;
-        let parsed = ParsedCertificate::try_from(own)?;
-        verify_server_cert_signed_by_trust_anchor(&parsed, authority, intermediates, at, algorithms)?;
+        verify_server(&self.chain, authority, at)?;
         if let Some(OwnName::Node(_)) = name {
-            let verifier = WebPkiClientVerifier::builder_with_provider(authority.clone(), provider()).build();
-            let verifier = verifier.map_err(|error| TlsError::General(error.to_string()))?;
-            verifier.verify_client_cert(own, intermediates, at)?;
+            verify_client(&self.chain, authority, at)?;
         }
         Ok(())
     }
@@ -337,6 +353,20 @@ impl Own {
         verify_server_name(&parsed, &host)
             .map_err(|_| format!("it doesn't name the host of {address}, where clients connect to this node"))
     }
+}
+
+/// Verifies a server's chain, which isn't empty, but not its name.
+fn verify_server(chain: &[CertificateDer<'_>], authority: &RootCertStore, at: UnixTime) -> Result<(), TlsError> {
+    let algorithms = provider().signature_verification_algorithms.all;
+    let parsed = ParsedCertificate::try_from(&chain[0])?;
+    verify_server_cert_signed_by_trust_anchor(&parsed, authority, &chain[1..], at, algorithms)
+}
+
+/// Verifies a client's chain, which isn't empty.
+fn verify_client(chain: &[CertificateDer<'_>], authority: &Arc<RootCertStore>, at: UnixTime) -> Result<(), TlsError> {
+    let verifier = WebPkiClientVerifier::builder_with_provider(authority.clone(), provider()).build();
+    let verifier = verifier.map_err(|error| TlsError::General(error.to_string()))?;
+    verifier.verify_client_cert(&chain[0], &chain[1..], at).map(drop)
 }
 
 /// Fails if the key isn't that of the first certificate.
