@@ -34,6 +34,11 @@ async fn commands_detect_and_replace_a_dead_node_and_verify_the_ledger() {
     cluster.new_node(4).start();
     let fresh = cluster.node(4).addresses.peer.clone();
     until("the fresh node answers", async || cluster.client(4).status().await.ok()).await;
+    // A node without a quorum is passed over, although it is named first.
+    until("the leader is found", async || {
+        ask_at(&cluster, &[4, leader], &["leader", "show"]).status.success().then_some(())
+    })
+    .await;
     // It advertises another name than the one that is typed.
     let typed = fresh.replace("127.0.0.1", "localhost");
     exits(WELL, &cluster, &["member", "add", &typed, "--promote", "--timeout", "60s"]);
@@ -46,6 +51,17 @@ async fn commands_detect_and_replace_a_dead_node_and_verify_the_ledger() {
     let history = workload.stop().await;
     exits(WELL, &cluster, &["verify", "--audit", "--deep", "--timeout", "60s"]);
     check_history(&mut cluster, &history).await;
+
+    let last = cluster.leader().await;
+    for id in cluster.ids().into_iter().filter(|id| *id != last) {
+        cluster.node_mut(id).kill();
+    }
+    until("stale state is shown with a note", async || {
+        let listed = exits(WELL, &cluster, &["member", "list"]);
+        String::from_utf8_lossy(&listed.stderr).contains("may be stale").then_some(())
+    })
+    .await;
+    exits(UNAVAILABLE, &cluster, &["leader", "show"]);
     cluster.kill_all();
     exits(UNAVAILABLE, &cluster, &["cluster", "health", "--timeout", "2s"]);
 }

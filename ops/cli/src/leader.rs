@@ -50,7 +50,7 @@ impl Command {
         let leader = match self {
             Command::Show => {
                 let (operator, status) = nodes::any(global).await?;
-                if status.leader_id == 0 {
+                if status.leader_id == 0 || !nodes::has_quorum(&status) {
                     return Err(nodes::no_leader(&operator.address));
                 }
                 Leader { leader_id: status.leader_id, term: status.term }

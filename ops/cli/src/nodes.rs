@@ -1,6 +1,9 @@
 //! Asks nodes for their status: all of them, any of them, or the leader.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Once,
+};
 
 use jangbu_proto::cluster::v1::StatusReply;
 use serde::Serialize;
@@ -10,7 +13,7 @@ use crate::{
     connection::Global,
     error::{Failure, Kind},
     operator::{Operator, USE_A_CERTIFICATE},
-    text,
+    output, text,
 };
 
 /// What to do when too few voters are ready.
@@ -33,33 +36,42 @@ pub fn no_answer<'a>(endpoints: impl Iterator<Item = &'a str>) -> Failure {
         .advise("check the addresses, and that the nodes run")
 }
 
-/// The first node that answers: for questions that any node can answer.
+/// The first node that has a quorum, or else the first that answers: for questions that any node can answer.
 pub async fn any(global: &Global) -> Result<(Operator, StatusReply), Failure> {
-    let endpoints = global.endpoints()?;
-    let mut last = no_answer(endpoints.iter().map(String::as_str));
-    for endpoint in endpoints {
-        let operator = global.operator(&endpoint)?;
-        match operator.status().await {
-            Ok(status) => return Ok((operator, status)),
-            Err(failure) => last = failure,
-        }
-    }
-    Err(last)
+    let (operator, status) = choose(global).await?;
+    Ok((operator, status?))
 }
 
 /// As [`any`], or else a node that denies the caller its status: the error of the next call then names that call and its roles.
 pub async fn reachable(global: &Global) -> Result<Operator, Failure> {
+    Ok(choose(global).await?.0)
+}
+
+/// The best of the named nodes, with its status or its denial. A node that is cut off still answers, with an old leader and state.
+async fn choose(global: &Global) -> Result<(Operator, Result<StatusReply, Failure>), Failure> {
+    // Some commands poll.
+    static NOTED: Once = Once::new();
     let endpoints = global.endpoints()?;
-    let (mut last, mut denying) = (no_answer(endpoints.iter().map(String::as_str)), None);
+    let (mut last, mut stale, mut denying) = (no_answer(endpoints.iter().map(String::as_str)), None, None);
     for endpoint in endpoints {
         let operator = global.operator(&endpoint)?;
         match operator.status().await {
-            Ok(_) => return Ok(operator),
-            Err(failure) if failure.kind == Kind::Denied => denying = Some(operator),
+            Ok(status) if has_quorum(&status) => return Ok((operator, Ok(status))),
+            Ok(status) => stale = stale.or(Some((operator, status))),
+            Err(failure) if failure.kind == Kind::Denied => denying = Some((operator, Err(failure))),
             Err(failure) => last = failure,
         }
     }
-    denying.ok_or(last)
+    let Some((operator, status)) = stale else { return denying.ok_or(last) };
+    NOTED.call_once(|| {
+        output::note(format!("no named node has a quorum: asking {}, whose state may be stale", operator.address))
+    });
+    Ok((operator, Ok(status)))
+}
+
+/// As [`NodeStatus::has_quorum`].
+pub fn has_quorum(status: &StatusReply) -> bool {
+    status.staleness_ns <= QUORUM_SILENCE_NS_MAX
 }
 
 /// The leader: only it changes membership and leadership.
@@ -80,7 +92,7 @@ pub async fn leader(global: &Global) -> Result<(Operator, StatusReply), Failure>
 }
 
 pub fn no_leader(asked: &str) -> Failure {
-    Failure::new(Kind::Unavailable, format!("{asked} knows no leader")).advise(NO_QUORUM)
+    Failure::new(Kind::Unavailable, format!("{asked} knows no leader that a quorum confirms")).advise(NO_QUORUM)
 }
 
 /// A node and its status, if it answered.
