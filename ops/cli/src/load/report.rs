@@ -1,6 +1,6 @@
 //! The result of `jangbu load`, as text and JSON.
 
-use std::{borrow::Cow, collections::BTreeMap, fmt::Display, ops::Range};
+use std::{borrow::Cow, collections::BTreeMap, fmt::Display, ops::Range, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
@@ -22,7 +22,7 @@ pub struct Report {
     pub clients: u32,
     pub batch: u32,
     pub packed: bool,
-    /// From the first request to the last response.
+    /// From the first request to the end of the last, answered or not.
     pub seconds: f64,
     pub transfers_acknowledged: u64,
     pub transfers_per_second: f64,
@@ -59,9 +59,11 @@ pub struct Pause {
 impl Report {
     pub fn of(run: &Run, tally: &Tally, by_endpoint: BTreeMap<String, u64>) -> Report {
         let (arguments, counts) = (&run.arguments, run.counts());
-        let seconds = (tally.answers(|_| true).until - tally.began).as_secs_f64();
+        let total = Summary::of(tally, 0..tally.seconds_count());
         let writes = tally.answers(|answer| answer.class != Class::Read as usize);
-        let (paused_at, pause) = writes.longest_pause();
+        let seconds = (writes.until - writes.from).as_secs_f64();
+        let has_writes = total.classes.pay.offered + total.classes.finish.offered > 0;
+        let (paused_at, pause) = if has_writes { writes.longest_pause() } else { (tally.began, Duration::ZERO) };
         Report {
             run_id: run.id.to_string(),
             rate: arguments.rate.map(|open| open.per_second),
@@ -72,7 +74,7 @@ impl Report {
             transfers_acknowledged: run.acknowledged(),
             transfers_per_second: per_second(run.acknowledged(), seconds),
             transfers_refused: counts.refused.clone(),
-            total: Summary::of(tally, 0..tally.seconds_count()),
+            total,
             failures: tally.failures.clone(),
             errors: counts.errors.clone(),
             unknown_resolved: counts.unknown_resolved,
@@ -101,7 +103,7 @@ impl Report {
     }
 
     pub fn text(&self) -> String {
-        // The responses of an open loop may end long before its requests.
+        // The rates of an open loop are over its schedule, without the wait for its last requests.
         let offered = self.total.all(|class| class.offered) as f64;
         let seconds = self.rate.map_or(self.seconds, |rate| offered / f64::from(rate));
         let rate = |count: u64| format!("{} ({:.0}/s)", text::grouped(count), per_second(count, seconds));

@@ -35,6 +35,8 @@ impl Outcome {
 
 pub struct Tally {
     pub began: Instant,
+    /// When the last request ended, whatever its outcome.
+    ended: Instant,
     /// Failed requests, by reason.
     pub failures: BTreeMap<Cow<'static, str>, u64>,
     /// By second and class.
@@ -60,10 +62,11 @@ pub struct Answer {
 
 impl Tally {
     pub fn new(began: Instant) -> Tally {
-        Tally { began, failures: BTreeMap::new(), buckets: BTreeMap::new() }
+        Tally { began, ended: began, failures: BTreeMap::new(), buckets: BTreeMap::new() }
     }
 
     pub fn record(&mut self, class: usize, due: Instant, latency: Duration, outcome: Outcome) {
+        self.ended = self.ended.max(due + latency);
         let bucket = self.bucket(class, due);
         bucket.offered += 1;
         match outcome {
@@ -88,6 +91,7 @@ impl Tally {
     /// Adds the tally of another driver, which began within milliseconds of this one. The later start is kept.
     pub fn add(&mut self, other: Tally) {
         self.began = self.began.max(other.began);
+        self.ended = self.ended.max(other.ended);
         other.failures.into_iter().for_each(|(why, count)| *self.failures.entry(why).or_default() += count);
         for (key, other) in other.buckets {
             let bucket = self.buckets.entry(key).or_default();
@@ -131,12 +135,12 @@ impl Tally {
         ClassSummary { offered, answered, refused, failed: offered - answered - refused, p50_ms, p99_ms }
     }
 
-    /// The responses that `keep` selects, from the start until the last of them.
+    /// The responses that `keep` selects, from the start until the last request ended: an outage at the end is part of the period.
     pub fn answers(&self, keep: impl Fn(&Answer) -> bool) -> Answers {
         let all = self.buckets.values().flat_map(|bucket| &bucket.answers);
         let mut answers: Vec<Answer> = all.copied().filter(keep).collect();
         answers.sort_unstable_by_key(|answer| answer.at);
-        Answers { from: self.began, until: answers.last().map_or(self.began, |last| last.at), answers }
+        Answers { from: self.began, until: self.ended, answers }
     }
 }
 
@@ -252,6 +256,16 @@ mod tests {
         assert_eq!(tally.answers(|_| true).longest_pause(), (began, 400 * MS));
         tally.add(answered(began, [250, 1_080]));
         assert_eq!(tally.answers(|_| true).longest_pause(), (began + 700 * MS, 380 * MS));
+    }
+
+    #[test]
+    fn an_outage_that_lasts_to_the_end_is_a_pause_and_lowers_the_rate() {
+        let began = Instant::now();
+        let (mut tally, mut other) = (answered(began, [100, 200]), Tally::new(began));
+        other.record(0, began + 1_000 * MS, 1_000 * MS, Outcome::failed("unavailable"));
+        tally.add(other);
+        let answers = tally.answers(|_| true);
+        assert_eq!((answers.longest_pause(), answers.per_second()), ((began + 200 * MS, 1_800 * MS), 1.0));
     }
 
     #[test]
