@@ -6,18 +6,18 @@ use std::{
     backtrace::{Backtrace, BacktraceStatus},
     fmt, fs,
     panic::{self, PanicHookInfo},
-    path::PathBuf,
+    path::{Path, PathBuf},
     process::ExitCode,
     sync::{Arc, Mutex, atomic::Ordering, mpsc},
     thread,
-    time::Duration,
+    time::{Duration, UNIX_EPOCH},
 };
 
 use clap::Parser;
 use jangbu_node::{
     Environment, Node, NodeConfig,
     config::{ENVIRONMENT_PREFIX, LogFormat, Logging},
-    environment::{LinesLost, Term},
+    environment::{LinesLost, Term, system_time},
     process_stats::{memory_limit_bytes, raise_max_fds},
     systemd::ServiceManager,
     tls::TlsIdentity,
@@ -98,12 +98,7 @@ fn main() -> ExitCode {
         }
     };
     if arguments.check {
-        if let Err(error) = TlsIdentity::open(&config) {
-            eprintln!("jangbud: {}: {error}", arguments.config.display());
-            return ExitCode::from(2);
-        }
-        println!("{}: this configuration is valid", arguments.config.display());
-        return ExitCode::SUCCESS;
+        return check(&config, &arguments.config);
     }
     let term = Term::default();
     let (writer, lines_lost) = log_to_stderr(&config.logging, config.node_id, term.clone());
@@ -132,6 +127,27 @@ fn main() -> ExitCode {
     // As a task: this thread isn't one of the runtime's, and waking it costs more than the work to be done.
     let ended = core.block_on(core.spawn(critical_task(serve(config, environment))));
     end(ended.expect("its panic ends the process").map_err(|error| error.to_string()))
+}
+
+/// A certificate that other ends refuse is only a warning: systemd checks before each start, and the node can start with it.
+fn check(config: &NodeConfig, file: &Path) -> ExitCode {
+    let now = system_time().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let faults = match TlsIdentity::open(config) {
+        Ok(tls) => tls.map(|tls| tls.faults(now)).unwrap_or_default(),
+        Err(error) => {
+            eprintln!("jangbud: {}: {error}", file.display());
+            return ExitCode::from(2);
+        }
+    };
+    for fault in &faults {
+        eprintln!("jangbud: warning: {fault}");
+    }
+    let verdict = match faults.is_empty() {
+        true => "this configuration is valid",
+        false => "the node can start, but peers or clients with the same authorities refuse its certificates",
+    };
+    println!("{}: {verdict}", file.display());
+    ExitCode::SUCCESS
 }
 
 /// Logs every panic, and ends the process at a critical one, before any lock is released (`raft-store/log/src/panics.rs`).

@@ -66,6 +66,11 @@ impl TlsIdentity {
         TlsTransport::to_nodes(below, self.peer.clone(), &self.cluster)
     }
 
+    /// Why clients or nodes with the same authorities refuse the certificates at `now`, the time since the Unix epoch.
+    pub fn faults(&self, now: Duration) -> Vec<TlsFileError> {
+        self.ports().into_iter().flat_map(|(_, credentials)| credentials.faults(now)).collect()
+    }
+
     fn ports(&self) -> [(&'static str, &TlsCredentials); 2] {
         [(CLIENTS, &self.client), (PEERS, &self.peer)]
     }

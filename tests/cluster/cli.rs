@@ -3,6 +3,7 @@
 use std::{
     path::Path,
     process::{Command, Output},
+    time::Duration,
 };
 
 use jangbu_tests::{Cluster, Payments, Process, Settings, Sizes, Workload, check_history, jangbu, jangbud, until};
@@ -174,6 +175,10 @@ async fn checking_a_configuration_reads_its_certificates() {
     let mut check = Command::new(jangbud());
     check.arg("--config").arg(&cluster.node(1).config).arg("--check");
     assert_eq!(check.output().expect("it starts").status.code(), Some(WELL));
+    cluster.certs.as_ref().expect("it is secured").expiring_node(1, Duration::ZERO);
+    let warned = check.output().expect("it starts");
+    assert_eq!(warned.status.code(), Some(WELL), "the node can start with it");
+    assert!(String::from_utf8_lossy(&warned.stderr).contains("node-1-peer.crt: it has expired"), "{warned:?}");
     let refused = check.args(["--set", "tls.peer.certificate=mistyped.crt"]).output().expect("it starts");
     assert_eq!(refused.status.code(), Some(USAGE));
     assert!(String::from_utf8_lossy(&refused.stderr).contains("mistyped.crt"), "{refused:?}");
