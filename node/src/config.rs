@@ -735,6 +735,9 @@ fn dotted_key(name: &str) -> Option<String> {
     Some(name.strip_prefix(ENVIRONMENT_PREFIX)?.to_lowercase().replace("__", "."))
 }
 
+/// Settings whose text may look like a number or a truth value.
+const NAME_SETTINGS: [&str; 3] = ["data_center", "data_dir", "tls.cluster"];
+
 /// Puts one value in its place, as TOML would read it: a number, a truth value, or else text.
 fn overlay(table: &mut toml::Table, key: &str, text: &str) -> Result<(), String> {
     let (sections, name) = match key.rsplit_once('.') {
@@ -750,6 +753,7 @@ fn overlay(table: &mut toml::Table, key: &str, text: &str) -> Result<(), String>
             .ok_or_else(|| format!("{key}: `{section}` is a setting, not a section"))?;
     }
     let value = match (text.parse::<i64>(), text.parse::<bool>()) {
+        _ if NAME_SETTINGS.contains(&key) => toml::Value::String(text.to_owned()),
         (Ok(number), _) => toml::Value::Integer(number),
         (_, Ok(truth)) => toml::Value::Boolean(truth),
         _ => toml::Value::String(text.to_owned()),
@@ -858,6 +862,12 @@ mod tests {
         let flags = [("node_id".to_owned(), "3".to_owned()), ("network".to_owned(), "metro".to_owned())];
         let config = NodeConfig::read(SMALLEST, environment, flags).unwrap();
         assert_eq!((config.node_id, config.limits.requests_max, config.network), (3, 7, Network::Metro));
+    }
+
+    #[test]
+    fn a_name_may_be_a_number() {
+        let config = NodeConfig::read(SMALLEST, [("JANGBU__DATA_CENTER".into(), "01".into())], []).unwrap();
+        assert_eq!(config.data_center, "01");
     }
 
     #[test]

@@ -293,7 +293,14 @@ async fn serve(config: NodeConfig, environment: Environment) -> anyhow::Result<(
 
 fn read_config(arguments: &Arguments) -> Result<NodeConfig, String> {
     let toml = fs::read_to_string(&arguments.config).map_err(|error| error.to_string())?;
-    let environment = std::env::vars().filter(|(name, _)| name.starts_with(ENVIRONMENT_PREFIX));
+    let mut environment = Vec::new();
+    for (name, value) in std::env::vars_os() {
+        let name = name.to_string_lossy().into_owned();
+        if name.starts_with(ENVIRONMENT_PREFIX) {
+            let value = value.into_string().map_err(|_| format!("the environment variable {name} is not UTF-8"))?;
+            environment.push((name, value));
+        }
+    }
     NodeConfig::read(&toml, environment, arguments.set.clone())
 }
 

@@ -1,6 +1,8 @@
 //! The operator's command: output, exit codes, and the common procedures.
 
 use std::{
+    ffi::OsStr,
+    os::unix::ffi::OsStrExt as _,
     path::Path,
     process::{Command, Output},
     time::Duration,
@@ -167,6 +169,16 @@ async fn a_misspelt_setting_is_refused_by_name_before_a_node_starts() {
     assert_eq!(refused.status.code(), Some(USAGE));
     assert!(String::from_utf8_lossy(&refused.stderr).contains("requests_maximum"), "{refused:?}");
     assert!(!cluster.node(1).data.exists(), "checking makes nothing");
+}
+
+#[tokio::test]
+async fn a_variable_that_is_not_utf_8_is_refused_only_if_it_is_a_setting() {
+    let cluster = Cluster::not_started(Settings::default());
+    for (name, expected) in [("OTHER", WELL), ("JANGBU__DATA_CENTER", USAGE)] {
+        let mut check = Command::new(jangbud());
+        check.arg("--config").arg(&cluster.node(1).config).arg("--check").env(name, OsStr::from_bytes(b"\xff"));
+        assert_eq!(check.output().expect("it starts").status.code(), Some(expected), "{name}");
+    }
 }
 
 #[tokio::test]
