@@ -65,10 +65,9 @@ impl StateHeader {
         self.applied.map_or(0, |id| id.index)
     }
 
-    /// The voters of the newest configuration.
+    /// The voters; those of both configurations while they change.
     pub fn voters(&self) -> Vec<u64> {
-        let configs = self.membership.membership().get_joint_config();
-        configs.last().map(|voters| voters.iter().copied().collect()).unwrap_or_default()
+        self.membership.voter_ids().collect()
     }
 
     pub fn encode(&self) -> Vec<u8> {
@@ -158,6 +157,14 @@ mod tests {
     use std::collections::{BTreeMap, BTreeSet};
 
     use super::*;
+
+    #[test]
+    fn the_voters_of_a_joint_membership_are_those_of_both_configurations() {
+        let nodes = BTreeMap::from([1, 2].map(|id| (id, entry::NodeInfo::default())));
+        let joint = openraft::Membership::new(vec![BTreeSet::from([1, 2]), BTreeSet::from([1])], nodes).unwrap();
+        let header = StateHeader { membership: StoredMembership::new(None, joint), ..StateHeader::start() };
+        assert_eq!(header.voters(), [1, 2]);
+    }
 
     #[test]
     fn a_header_decodes_as_it_was_encoded() {

@@ -9,7 +9,7 @@
 //!
 //! Not here: a cluster without survivors (`jangbu backup restore`).
 
-use std::{path::PathBuf, time::Duration};
+use std::{collections::BTreeSet, path::PathBuf, time::Duration};
 
 use clap::Args;
 use jangbu_raft_store::{
@@ -239,6 +239,7 @@ impl Survivor {
 }
 
 struct Members {
+    /// Of both configurations while they change: a quorum of each is needed.
     voters: Vec<u64>,
     /// All nodes with their peer addresses.
     nodes: Vec<(u64, String)>,
@@ -247,7 +248,8 @@ struct Members {
 fn members(entry: &EntryView) -> Option<Members> {
     match &entry.payload {
         PayloadView::Membership { configs, nodes } => {
-            Some(Members { voters: configs.last()?.clone(), nodes: nodes.clone() })
+            let voters: BTreeSet<u64> = configs.iter().flatten().copied().collect();
+            Some(Members { voters: voters.into_iter().collect(), nodes: nodes.clone() })
         }
         _ => None,
     }
@@ -276,4 +278,17 @@ fn text_of(report: &Report) -> String {
         "May be lost: payments that the other nodes acknowledged after that entry. Their number is unknown.\nKept: all entries up to it, also those that this node didn't know to be committed."
     };
     format!("{pairs}\n\n{}", what.replace("{id}", &survivor.node_id.to_string()))
+}
+
+#[cfg(test)]
+mod tests {
+    use jangbu_raft_store::log_id;
+
+    use super::*;
+
+    #[test]
+    fn the_voters_of_a_joint_membership_are_those_of_both_configurations() {
+        let payload = PayloadView::Membership { configs: vec![vec![1, 2], vec![1]], nodes: Vec::new() };
+        assert_eq!(members(&EntryView { log_id: log_id(1, 1, 5), payload }).unwrap().voters, [1, 2]);
+    }
 }
