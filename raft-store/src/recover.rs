@@ -5,7 +5,7 @@
 //! acknowledged.
 //!
 //! Invariants
-//! * Nothing is removed from the log: a membership of this node alone, and an audit record, are appended.
+//! * Nothing that the state lacks is removed from the log: a membership of this node alone, and an audit record, are appended.
 //! * A directory that is in use, that was fenced, or whose node had no vote is refused.
 //!
 //! Not here: whether there is a better survivor, and whether the other nodes are really lost (`ops/cli/src/recover.rs`).
@@ -54,13 +54,18 @@ pub async fn make_only_member(data_dir: &Path, note: &AuditNote) -> Result<LogId
         new_key: Keys::random().log,
     };
     let mut log = LogStore::open(setup, Arc::new(StdVfs), Arc::new(Lanes::new("recover")), Fatal::default()).await?;
-    let last = log.get_log_state().await?.last_log_id;
-    let last = last.ok_or_else(|| refuse("its log is empty: there is nothing to recover".into()))?;
+    let logged = log.get_log_state().await?.last_log_id;
+    // The state is ahead of the log if the node stopped between the installation of a snapshot and the purge that follows it.
+    let ahead = state.header.applied.filter(|applied| logged.is_none_or(|logged| logged.index < applied.index));
+    let last = ahead.or(logged).ok_or_else(|| refuse("its log is empty: there is nothing to recover".into()))?;
     let (membership, version) = as_of_the_log(&mut log, &state.header).await?;
     let node = membership.membership().get_node(&node_id).cloned();
     let node = node.filter(|_| membership.voter_ids().any(|id| id == node_id));
     let node = node
         .ok_or_else(|| refuse(format!("node {node_id} had no vote in its cluster: it may lack committed entries")))?;
+    if ahead.is_some() {
+        log.purge(last).await?;
+    }
     append_single_member(&mut log, last, node_id, node, version, note).await?;
     Ok(last)
 }

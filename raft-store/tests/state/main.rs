@@ -8,6 +8,7 @@ mod harness;
 mod model;
 mod readers;
 mod recounts;
+mod recover;
 mod restart;
 mod skipped;
 mod snapshots;
