@@ -98,7 +98,8 @@ impl Inspector {
     /// Reads and verifies the whole log; returns the entries of `wanted`, at most `entries_max`.
     pub fn log(&self, wanted: Range<u64>, entries_max: usize) -> Result<LogView, StoreError> {
         let dir = self.group.log();
-        let (inspection, held) = inspect_part(&*self.vfs, &dir, GROUP, wanted, entries_max)?;
+        let must_exist = self.directory.is_initialized();
+        let (inspection, held) = inspect_part(&*self.vfs, &dir, GROUP, must_exist, wanted, entries_max)?;
         Ok(LogView {
             vote: inspection.vote,
             committed: inspection.committed,

@@ -16,7 +16,7 @@ use jangbu_proto::{cluster::v1::TakeSnapshotRequest, jangbu::v1 as wire};
 use jangbu_tests::{Cluster, Payments, Workload, check_history, damage, jangbu, replicas_agree, until};
 use serde_json::Value;
 
-use crate::cli::{CONFLICT, USAGE, WELL, ask, exits};
+use crate::cli::{CONFLICT, UNHEALTHY, USAGE, WELL, ask, exits};
 use crate::export::write_wallet;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -75,6 +75,20 @@ async fn a_stopped_nodes_log_vote_snapshots_and_state_are_shown_and_nothing_is_c
     let differing: Vec<&PathBuf> =
         after.keys().chain(before.keys()).filter(|path| before.get(*path) != after.get(*path)).collect();
     assert_eq!(differing, Vec::<&PathBuf>::new(), "looking changes nothing");
+
+    // Each damage is undone, so that the node can start again.
+    let group = Path::new(&dir).join("group-0");
+    let manifest = damage::files_ending(&group.join("snapshots"), "jangbu.manifest").pop().expect("it took one");
+    damage::flip(&manifest, 0);
+    assert_eq!(inspect(&["snapshot", &dir]).status.code(), Some(UNHEALTHY));
+    damage::flip(&manifest, 0);
+    fs::rename(group.join("log"), group.join("aside")).unwrap();
+    fs::create_dir(group.join("log")).unwrap();
+    for what in ["log", "vote"] {
+        assert_eq!(inspect(&[what, &dir]).status.code(), Some(UNHEALTHY), "the log is missing");
+    }
+    fs::rename(group.join("aside"), group.join("log")).unwrap();
+
     cluster.node_mut(stopped).start();
     cluster.until_serving().await;
     check_history(&mut cluster, &workload.stop().await).await;

@@ -77,7 +77,14 @@ impl Command {
             }
             Command::Vote(directory) => output::show(output, &VoteRecord::read(&open(&directory)?)?, vote_text),
             Command::Snapshot(directory) => {
-                output::show(output, &snapshots(&open(&directory)?)?, |found| snapshots_text(found))
+                let found = snapshots(&open(&directory)?)?;
+                output::show(output, &found, |found| snapshots_text(found))?;
+                match found.iter().find(|snapshot| snapshot.damage.is_some()) {
+                    Some(damaged) => {
+                        Err(Failure::new(Kind::Unhealthy, format!("the manifest of {} is damaged", damaged.name)))
+                    }
+                    None => Ok(()),
+                }
             }
             Command::State(directory) => output::show(output, &State::read(&open(&directory)?)?, state_text),
         }

@@ -114,21 +114,22 @@ pub struct Inspection {
 
 /// Reads the log of a stopped node by the rules of recovery, and changes nothing. Blocks on a disk.
 pub fn inspect(vfs: &dyn Vfs, dir: &Path, group: u32) -> Result<Inspection, StoreError> {
-    inspect_part(vfs, dir, group, 0..u64::MAX, usize::MAX).map(|(inspection, _)| inspection)
+    inspect_part(vfs, dir, group, false, 0..u64::MAX, usize::MAX).map(|(inspection, _)| inspection)
 }
 
 /// The same, with only the entries of `wanted`, at most `entries_max`; also returns the range of all entries. Every record is read and
-/// verified all the same. Memory: one segment, and the entries returned.
+/// verified all the same. Memory: one segment, and the entries returned. `must_exist`: as in [`LogSetup`].
 pub fn inspect_part(
     vfs: &dyn Vfs,
     dir: &Path,
     group: u32,
+    must_exist: bool,
     wanted: Range<u64>,
     entries_max: usize,
 ) -> Result<(Inspection, Range<u64>), StoreError> {
     let directory = Directory { vfs, dir, group };
     let Scan { files, replay: Replay { vote, committed, index, .. }, .. } =
-        directory.scan(&directory.list()?, false, &mut Vec::new())?;
+        directory.scan(&directory.list()?, must_exist, &mut Vec::new())?;
     let held = index.first()..index.next_or_first();
     let mut entries = Vec::new();
     let mut indexes = (held.start.max(wanted.start)..held.end.min(wanted.end)).take(entries_max).peekable();
