@@ -1,8 +1,11 @@
 //! The operator's command: output, exit codes, and the common procedures.
 
 use std::{
+    ffi::OsStr,
+    os::unix::ffi::OsStrExt as _,
     path::Path,
     process::{Command, Output},
+    time::Duration,
 };
 
 use jangbu_tests::{Cluster, Payments, Process, Settings, Sizes, Workload, check_history, jangbu, jangbud, until};
@@ -36,6 +39,11 @@ async fn commands_detect_and_replace_a_dead_node_and_verify_the_ledger() {
     cluster.new_node(4).start();
     let fresh = cluster.node(4).addresses.peer.clone();
     until("the fresh node answers", async || cluster.client(4).status().await.ok()).await;
+    // A node without a quorum is passed over, although it is named first.
+    until("the leader is found", async || {
+        ask_at(&cluster, &[4, leader], &["leader", "show"]).status.success().then_some(())
+    })
+    .await;
     // It advertises another name than the one that is typed.
     let typed = fresh.replace("127.0.0.1", "localhost");
     exits(WELL, &cluster, &["member", "add", &typed, "--promote", "--timeout", "60s"]);
@@ -48,6 +56,17 @@ async fn commands_detect_and_replace_a_dead_node_and_verify_the_ledger() {
     let history = workload.stop().await;
     exits(WELL, &cluster, &["verify", "--audit", "--deep", "--timeout", "60s"]);
     check_history(&mut cluster, &history).await;
+
+    let last = cluster.leader().await;
+    for id in cluster.ids().into_iter().filter(|id| *id != last) {
+        cluster.node_mut(id).kill();
+    }
+    until("stale state is shown with a note", async || {
+        let listed = exits(WELL, &cluster, &["member", "list"]);
+        String::from_utf8_lossy(&listed.stderr).contains("may be stale").then_some(())
+    })
+    .await;
+    exits(UNAVAILABLE, &cluster, &["leader", "show"]);
     cluster.kill_all();
     exits(UNAVAILABLE, &cluster, &["cluster", "health", "--timeout", "2s"]);
 }
@@ -155,11 +174,25 @@ async fn a_misspelt_setting_is_refused_by_name_before_a_node_starts() {
 }
 
 #[tokio::test]
+async fn a_variable_that_is_not_utf_8_is_refused_only_if_it_is_a_setting() {
+    let cluster = Cluster::not_started(Settings::default());
+    for (name, expected) in [("OTHER", WELL), ("JANGBU__DATA_CENTER", USAGE)] {
+        let mut check = Command::new(jangbud());
+        check.arg("--config").arg(&cluster.node(1).config).arg("--check").env(name, OsStr::from_bytes(b"\xff"));
+        assert_eq!(check.output().expect("it starts").status.code(), Some(expected), "{name}");
+    }
+}
+
+#[tokio::test]
 async fn checking_a_configuration_reads_its_certificates() {
     let cluster = Cluster::not_started(Settings { nodes_count: 1, tls: true, ..Settings::default() });
     let mut check = Command::new(jangbud());
     check.arg("--config").arg(&cluster.node(1).config).arg("--check");
     assert_eq!(check.output().expect("it starts").status.code(), Some(WELL));
+    cluster.certs.as_ref().expect("it is secured").expiring_node(1, Duration::ZERO);
+    let warned = check.output().expect("it starts");
+    assert_eq!(warned.status.code(), Some(WELL), "the node can start with it");
+    assert!(String::from_utf8_lossy(&warned.stderr).contains("node-1-peer.crt: it has expired"), "{warned:?}");
     let refused = check.args(["--set", "tls.peer.certificate=mistyped.crt"]).output().expect("it starts");
     assert_eq!(refused.status.code(), Some(USAGE));
     assert!(String::from_utf8_lossy(&refused.stderr).contains("mistyped.crt"), "{refused:?}");
