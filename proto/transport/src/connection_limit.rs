@@ -176,18 +176,22 @@ impl Open {
         address.and_then(|address| self.by_address.get(&address)).copied().unwrap_or(0)
     }
 
-    /// The connection that makes room for a new one at a full port: of the identity that has the most, the newest from its busiest
-    /// address. The new one has no identity yet, so addresses are compared: clients that reconnect must not replace each other for ever.
+    /// The connection that makes room for a new one at a full port. The new one has no identity yet, so addresses are compared: only
+    /// those from crowded addresses are replaced, or clients that reconnect would replace each other for ever. Of these an anonymous
+    /// one goes first, or else one of the identity that has the most.
     fn replaced_by(&self, from: Option<IpAddr>) -> Option<u64> {
         let is_crowded = |count: usize| count > 2 * (self.count_from(from) + 1);
         // One at a time: a connection that is being closed still has its descriptor.
         if self.count > self.all.len() || !is_crowded(*self.by_address.values().max()?) {
             return None;
         }
-        let identity = largest_group(self.all.values().filter_map(|entry| Some((entry.info.identity()?, 1))))?;
-        let own = self.all.iter().filter(|(_, entry)| entry.info.identity() == Some(identity));
-        let (count, number) = own.map(|(number, entry)| (self.count_from(entry.info.address()), *number)).max()?;
-        is_crowded(count).then_some(number)
+        let crowded = self.all.iter().filter(|(_, entry)| is_crowded(self.count_from(entry.info.address())));
+        let mut crowded = crowded.map(|(number, entry)| (entry.info.identity(), *number));
+        let identity = match crowded.clone().any(|(identity, _)| identity.is_none()) {
+            true => None,
+            false => largest_group(crowded.clone().map(|(identity, _)| (identity, 1)))?,
+        };
+        crowded.rfind(|(own, _)| *own == identity).map(|(_, number)| number)
     }
 
     /// The connection that must go before another anonymous one is added, if there are `max` of them.
@@ -305,6 +309,18 @@ mod tests {
         let [_first, _second, _third, replaced, _shop] = permits;
         drop(replaced);
         assert!([1, 2].into_iter().all(|host| limit.acquire(&from(host)).is_none()), "the shares are even enough");
+    }
+
+    #[test]
+    fn at_a_full_port_only_crowded_addresses_lose_connections_and_anonymous_ones_first() {
+        for (second, replaced) in [(of("b"), 2), (from(1), 1)] {
+            let limit = ConnectionLimit::new(&Http2Settings { connections_max: 6, ..Default::default() });
+            let [x, y, z] = [7, 8, 9].map(from);
+            [&x, &y, &z].into_iter().for_each(|decoy| decoy.set_identity("decoy"));
+            let permits = [of("a"), second, of("a"), x, y, z].map(|info| limit.acquire(&info).unwrap());
+            let _admin = limit.acquire(&from(2)).expect("room is made");
+            assert_eq!(closed(&permits), std::array::from_fn(|index| index == replaced));
+        }
     }
 
     #[test]

@@ -295,8 +295,13 @@ impl AsyncWrite for Connection {
         self.check_unread_if_blocked(cx, flushed)
     }
 
+    /// Never waits. All responses are flushed by now, and HTTP/2 polls nothing else: a client that leaves no room for TLS's
+    /// close_notify would hold its connection for ever.
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.io).poll_shutdown(cx)
+        match Pin::new(&mut self.io).poll_shutdown(cx) {
+            Poll::Pending => Poll::Ready(Ok(())),
+            done => done,
+        }
     }
 
     fn poll_write_vectored(
@@ -311,5 +316,26 @@ impl AsyncWrite for Connection {
 
     fn is_write_vectored(&self) -> bool {
         self.io.is_write_vectored()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::{FutureExt, stream};
+    use tokio::io::{AsyncWriteExt, BufWriter, duplex};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_shutdown_does_not_wait_for_a_client_that_reads_nothing() {
+        // Like TLS, the buffer has something left to write at the shutdown.
+        let (socket, _client) = duplex(1);
+        let incoming = Incoming::from(Box::new(BufWriter::new(socket)) as Io);
+        let listener = Listener { address: String::new(), incoming: stream::iter([incoming]).boxed() };
+        let settings = Http2Settings::default();
+        let mut accepted = pin!(connections(listener, &settings, ConnectionLimit::new(&settings), Arc::default()));
+        let Ok(mut connection) = accepted.next().await.unwrap();
+        connection.write_all(b"close_notify").await.unwrap();
+        assert!(connection.shutdown().now_or_never().is_some());
     }
 }
