@@ -61,6 +61,28 @@ async fn create_history(cluster: &Cluster) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn differences_are_written_through_a_link_only_if_the_user_names_it() {
+    let cluster = Cluster::start_with(Settings { nodes_count: 1, ..Settings::default() }).await;
+    create_history(&cluster).await;
+    let directory = TempDir::new().unwrap();
+    let [statement, link, key] =
+        ["statement.csv", "differences.csv", "backup.key"].map(|name| directory.path().join(name));
+    fs::write(&statement, STATEMENT).unwrap();
+    let options =
+        "--account 41 --day 1970-01-11 --scale 2 --utc-offset +09:00 --map timestamp=Date --map signed_amount=Amount";
+    let always = ["reconcile", statement.to_str().unwrap(), "--map", "id=Id"];
+    for out in [vec!["--out", link.to_str().unwrap()], vec![]] {
+        fs::write(&key, "secret").unwrap();
+        let _ = fs::remove_file(&link);
+        std::os::unix::fs::symlink(&key, &link).unwrap();
+        let arguments: Vec<&str> = always.into_iter().chain(options.split(' ')).chain(out.iter().copied()).collect();
+        exits(UNHEALTHY, &cluster, &arguments);
+        assert!(fs::read_to_string(&link).unwrap().contains("missing"));
+        assert_eq!(fs::read_to_string(&key).unwrap() == "secret", out.is_empty());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_statement_is_reconciled_with_its_account() {
     let cluster = Cluster::start_with(Settings { nodes_count: 1, ..Settings::default() }).await;
     create_history(&cluster).await;

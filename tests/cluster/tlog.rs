@@ -51,7 +51,11 @@ async fn a_log_in_a_bucket_is_written_and_audited_and_gives_receipts() {
         assert_eq!(audited, written);
 
         let receipt = format!("receipt {place} --policy policy --salt-file salt --checkpoint {cosigned}");
+        // Followed, this link would cost the log its key.
+        let planted = tlog.directory.join(format!("{id}.tlog-proof"));
+        std::os::unix::fs::symlink("log.key", &planted).expect("a link");
         tlog.run(WELL, &format!("{receipt} --transfer {id}"));
+        assert!(!planted.is_symlink());
         let (proven, _) = tlog.run(WELL, &format!("verify --policy policy {id}.tlog-proof -o json"));
         let proven: Value = serde_json::from_str(&proven).expect("JSON was asked for");
         assert_eq!(proven["transfer"]["id"], id.as_str(), "{proven}");

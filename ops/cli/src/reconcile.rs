@@ -95,7 +95,8 @@ impl Arguments {
         let count = differences.iter().filter(|difference| difference.kind != IN_TRANSIT).count();
         let out = self.out.clone().unwrap_or_else(|| self.file.with_file_name("differences.csv"));
         if self.out.is_some() || count > 0 || difference::is_unexplained(&out) {
-            difference::write(&out, &differences, [Some(&self.file), self.accept.as_ref()].into_iter().flatten())?;
+            let inputs = [Some(&self.file), self.accept.as_ref()].into_iter().flatten();
+            difference::write(&out, self.out.is_some(), &differences, inputs)?;
         }
         pairs.extend((accepted > 0).then(|| ("accepted differences", text::grouped(accepted as u64))));
         pairs.push(("differences", text::grouped(count as u64)));

@@ -7,11 +7,15 @@
 //!                                 interrupted before that: the next attempt removes the links, which it tells by their inodes
 //! ```
 //!
+//! Invariants
+//! * A link under a file's own name isn't followed, nor a named pipe waited for: another user who can write to the directory may have
+//!   planted it. The exception is [`write_output`]. The directories of a path are trusted.
+//!
 //! Not here: files too long for memory (exports write into a directory that is renamed), objects of a backup (`storage.rs`).
 
 use std::{
-    fs::{self, File},
-    io::{self, Write as _},
+    fs::{self, File, OpenOptions},
+    io::{self, Read as _, Write as _},
     os::unix::fs::{MetadataExt as _, OpenOptionsExt as _},
     path::{Path, PathBuf},
 };
@@ -30,14 +34,35 @@ pub fn create_line(path: &Path, mode: u32, line: &str) -> Result<(), Failure> {
     written.map_err(|error| Failure::usage(format!("{} can't be created: {error}", path.display())))
 }
 
-/// Creates or replaces a file, through symbolic links. Durable when it returns. A pipe or a device is written to directly.
+/// Creates a file, or replaces whatever has its name, also a link or a pipe. Durable when it returns.
 pub fn replace(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
-    let path = match fs::metadata(path) {
-        Ok(there) if !there.is_file() => return File::options().write(true).open(path)?.write_all(bytes),
-        Ok(_) => &fs::canonicalize(path)?,
-        Err(_) => path,
-    };
     write_aside(path, bytes, mode, |new| fs::rename(new, path))
+}
+
+/// Like [`replace`], but follows links, and writes to a pipe or a device directly. Only for a path that the user has typed in full.
+pub fn write_output(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
+    match fs::metadata(path) {
+        Ok(there) if !there.is_file() => File::options().write(true).open(path)?.write_all(bytes),
+        Ok(_) => replace(&fs::canonicalize(path)?, bytes, mode),
+        Err(_) => replace(path, bytes, mode),
+    }
+}
+
+/// Opens a regular file; fails if anything else has its name.
+pub fn open(path: &Path, options: &mut OpenOptions) -> io::Result<File> {
+    match options.custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK | libc::O_NOCTTY).open(path) {
+        Ok(file) if file.metadata()?.is_file() => Ok(file),
+        // ELOOP: a link. ENXIO: a socket, or a named pipe without a reader.
+        Err(error) if !matches!(error.raw_os_error(), Some(libc::ELOOP | libc::ENXIO)) => Err(error),
+        _ => Err(io::Error::other("it is a symbolic link, or not a regular file")),
+    }
+}
+
+/// Reads a regular file; fails if anything else has its name.
+pub fn read(path: &Path) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    open(path, File::options().read(true))?.read_to_end(&mut bytes)?;
+    Ok(bytes)
 }
 
 /// Creates several files of one directory, all or none.
@@ -87,11 +112,11 @@ impl FileSet {
 
     fn roll_back(&self) -> io::Result<()> {
         remove_directory(&self.made)?;
-        let there = match fs::read_dir(&self.making) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-            there => there?,
-        };
-        for file in there {
+        // Through a link to the directory itself, every file there would pass for ours.
+        if !fs::symlink_metadata(&self.making).is_ok_and(|there| there.is_dir()) {
+            return remove_directory(&self.making);
+        }
+        for file in fs::read_dir(&self.making)? {
             let file = file?;
             let (ours, path) = (file.metadata()?, self.directory.join(file.file_name()));
             let is_ours = |there: fs::Metadata| (there.dev(), there.ino()) == (ours.dev(), ours.ino());
@@ -117,12 +142,7 @@ fn beside(path: &Path, extension: impl std::fmt::Display) -> io::Result<PathBuf>
 }
 
 /// `name`: gives the synced file its name.
-pub(crate) fn write_aside(
-    path: &Path,
-    bytes: &[u8],
-    mode: u32,
-    name: impl FnOnce(&Path) -> io::Result<()>,
-) -> io::Result<()> {
+fn write_aside(path: &Path, bytes: &[u8], mode: u32, name: impl FnOnce(&Path) -> io::Result<()>) -> io::Result<()> {
     // Not the process id: writers in two containers have the same.
     let new = beside(&std::path::absolute(path)?, rand::random::<u64>())?;
     let written = write(&new, bytes, mode).and_then(|()| name(&new));
@@ -149,12 +169,38 @@ mod tests {
         assert_eq!(fs::read(&path).unwrap(), b"first");
         replace(&path, b"third", 0o600).unwrap();
         assert_eq!(fs::read(&path).unwrap(), b"third");
-        replace(Path::new("/dev/null"), b"fourth", 0o600).unwrap();
+        write_output(Path::new("/dev/null"), b"fourth", 0o600).unwrap();
         let name = path.file_name().unwrap().to_string_lossy().into_owned();
         let beside = fs::read_dir(path.parent().unwrap()).unwrap().filter_map(Result::ok);
         let left: Vec<_> = beside.filter(|one| one.file_name().to_string_lossy().contains(&name)).collect();
         assert_eq!(left.len(), 1, "nothing is left beside it");
         fs::remove_file(path).unwrap();
+    }
+
+    #[test]
+    fn only_write_output_follows_a_link_or_uses_a_pipe() {
+        let directory = tempfile::tempdir().unwrap();
+        let [key, link, pipe] = ["key", "link", "pipe"].map(|name| directory.path().join(name));
+        fs::write(&key, "old").unwrap();
+        std::os::unix::fs::symlink(&key, &link).unwrap();
+        assert!(std::process::Command::new("mkfifo").arg(&pipe).status().unwrap().success());
+        write_output(&link, b"secret", 0o600).unwrap();
+        for planted in [&link, &pipe] {
+            assert!(read(planted).is_err() && open(planted, File::options().append(true)).is_err());
+            replace(planted, b"result", 0o600).unwrap();
+            assert_eq!(read(planted).unwrap(), b"result");
+        }
+        assert_eq!(fs::read(&key).unwrap(), b"secret");
+    }
+
+    #[test]
+    fn a_file_set_does_not_roll_back_through_a_link() {
+        let directory = tempfile::tempdir().unwrap();
+        let key = directory.path().join("key");
+        fs::write(&key, "secret").unwrap();
+        std::os::unix::fs::symlink(".", directory.path().join("pair.making")).unwrap();
+        FileSet::begin(directory.path(), "pair").unwrap();
+        assert!(key.exists());
     }
 
     #[test]

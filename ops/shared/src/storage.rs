@@ -19,7 +19,7 @@ use bytes::Bytes;
 use futures_util::TryStreamExt as _;
 use object_store::{ObjectStore, ObjectStoreExt as _, PutMode, UpdateVersion, path};
 
-use crate::{Failure, atomic_file, s3};
+use crate::{Failure, s3};
 
 pub enum Storage {
     Directory(PathBuf),
@@ -202,11 +202,6 @@ where
 
 fn key(prefix: &path::Path, name: &str) -> path::Path {
     name.split('/').fold(prefix.clone(), |path, part| path.join(part))
-}
-
-/// Writes a file aside, syncs it and renames it. Its directory must exist. Blocks on the disk.
-pub fn put_file(path: &Path, object: &[u8]) -> io::Result<()> {
-    atomic_file::write_aside(path, object, 0o666, |aside| fs::rename(aside, path))
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use std::{
 };
 
 use jangbu_client::Cursor;
-use jangbu_shared::{Failure, failure::During as _, storage::put_file};
+use jangbu_shared::{Failure, atomic_file, failure::During as _};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,9 +75,8 @@ pub(crate) struct CursorFile {
 
 impl CursorFile {
     pub(crate) fn lock(path: PathBuf) -> Result<CursorFile, Failure> {
-        let mut lock_path = path.clone().into_os_string();
-        lock_path.push(".lock");
-        let lock = File::options().create(true).append(true).open(&lock_path);
+        let lock_path = path.with_added_extension("lock");
+        let lock = atomic_file::open(&lock_path, File::options().create(true).append(true));
         let lock = lock.map_err(|error| Failure::usage(format!("{} can't be opened: {error}", lock_path.display())))?;
         match lock.try_lock() {
             Ok(()) => Ok(CursorFile { path, _lock: lock }),
@@ -105,7 +104,8 @@ impl CursorFile {
 
     /// Blocks on the disk.
     pub(crate) fn save(&self, position: Position) -> Result<(), Failure> {
-        put_file(&self.path, position.to_line().as_bytes()).during(|| format!("writing {}", self.path.display()))
+        atomic_file::replace(&self.path, position.to_line().as_bytes(), 0o600)
+            .during(|| format!("writing {}", self.path.display()))
     }
 }
 
@@ -115,6 +115,15 @@ mod tests {
 
     fn cursor(number: u64) -> Cursor {
         Cursor { number, timestamp: number * 100 }
+    }
+
+    #[test]
+    fn a_link_under_the_name_of_the_lock_is_not_followed() {
+        let directory = tempfile::tempdir().unwrap();
+        let elsewhere = directory.path().join("elsewhere");
+        std::os::unix::fs::symlink(&elsewhere, directory.path().join("cursor.lock")).unwrap();
+        assert!(CursorFile::lock(directory.path().join("cursor")).is_err());
+        assert!(!elsewhere.exists());
     }
 
     #[test]

@@ -315,7 +315,9 @@ impl ReceiptArgs {
         let mut receipts = std::pin::pin!(receipts.buffered(RECEIPTS_AT_ONCE));
         while let Some((id, receipt)) = receipts.try_next().await? {
             let path = self.out.join(format!("{id}.tlog-proof"));
-            let file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&path);
+            // A new file, so that no link or pipe under this name is opened. `atomic_file` would sync twice for each receipt.
+            let _ = fs::remove_file(&path);
+            let file = File::options().write(true).create_new(true).mode(0o600).open(&path);
             file.and_then(|mut file| file.write_all(&receipt)).during(|| format!("writing {}", path.display()))?;
             print(&json!({"file": path.to_string_lossy()}), &path.to_string_lossy())?;
         }

@@ -79,7 +79,7 @@ impl Files {
 
     /// By content, as an authority may have been copied to any name.
     fn refuse_to_replace_authority(&self) -> Result<(), Failure> {
-        let pem = fs::read(&self.certificate).unwrap_or_default();
+        let pem = atomic_file::read(&self.certificate).unwrap_or_default();
         if parse_x509_pem(&pem).is_ok_and(|(_, pem)| pem.parse_x509().is_ok_and(|parsed| parsed.is_ca())) {
             let message = format!("{} is a certificate authority, which is never replaced", self.certificate.display());
             return Err(Failure::new(Kind::Conflict, message).advise("use another name, or another --dir"));
@@ -364,6 +364,18 @@ mod tests {
         }
         fs::copy(Files::client_authority(&dir).certificate, Files::client(&dir, "old").certificate).unwrap();
         assert_eq!(renew("old").unwrap_err().kind, Kind::Conflict);
+        fs::remove_dir_all(dir).unwrap();
+    }
+
+    #[test]
+    fn a_renewal_replaces_a_link_and_not_its_target() {
+        let dir = directory("link");
+        authorities(&dir, "demo", 3_650).unwrap();
+        let target = Files::peer_authority(&dir).key;
+        let before = fs::read(&target).unwrap();
+        std::os::unix::fs::symlink(&target, Files::client(&dir, &shop().name).key).unwrap();
+        client(&dir, shop(), Validity { renew: true, ..YEAR }).unwrap();
+        assert_eq!(fs::read(&target).unwrap(), before);
         fs::remove_dir_all(dir).unwrap();
     }
 

@@ -365,7 +365,7 @@ impl<'a> Follower<'a> {
     }
 
     pub async fn stored_watermark(&self, target: Target<'_>) -> Result<Option<String>, Failure> {
-        let bytes = match std::fs::read(&self.path) {
+        let bytes = match atomic_file::read(&self.path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             bytes => bytes.during(|| self.path.display().to_string())?,
         };

@@ -3,6 +3,7 @@
 use std::{
     collections::HashMap,
     fmt,
+    fs::File,
     path::{Path, PathBuf},
 };
 
@@ -82,14 +83,17 @@ impl fmt::Display for Difference {
 }
 
 /// Writes a file for a spreadsheet, which evaluates none of its cells. Refuses to replace one of the `inputs`, or reasons.
+/// `is_named`: the user has typed the path, so it may be a link or a pipe.
 pub fn write<'a>(
     path: &Path,
+    is_named: bool,
     differences: &[Difference],
     mut inputs: impl Iterator<Item = &'a PathBuf>,
 ) -> Result<(), Failure> {
-    let is_input =
-        path.canonicalize().is_ok_and(|out| inputs.any(|input| input.canonicalize().is_ok_and(|it| it == out)));
-    if is_input || (path.is_file() && rows(path).is_ok_and(|rows| rows.iter().any(|row| !row[10].trim().is_empty()))) {
+    let resolved = path.canonicalize().unwrap_or_else(|_| path.to_owned());
+    let is_input = inputs.any(|input| input.canonicalize().is_ok_and(|it| it == resolved));
+    let replaced = if is_named { resolved.as_path() } else { path };
+    if is_input || earlier_rows(replaced).iter().any(|row| !row[10].trim().is_empty()) {
         let message = format!("{} isn't replaced: it is an input of this command, or has reasons", path.display());
         return Err(Failure::usage(message).advise("name another file with --out"));
     }
@@ -105,21 +109,29 @@ pub fn write<'a>(
         });
         file += &(cells.join(",") + "\n");
     }
-    atomic_file::replace(path, file.as_bytes(), 0o600).during(|| path.display().to_string())
+    let put = if is_named { atomic_file::write_output } else { atomic_file::replace };
+    put(path, file.as_bytes(), 0o600).during(|| path.display().to_string())
 }
 
 /// Whether this is a file of an earlier run without reasons, which would pass for the present result.
 pub fn is_unexplained(path: &Path) -> bool {
-    path.is_file() && rows(path).is_ok_and(|rows| !rows.is_empty() && rows.iter().all(|row| row[10].trim().is_empty()))
+    let rows = earlier_rows(path);
+    !rows.is_empty() && rows.iter().all(|row| row[10].trim().is_empty())
+}
+
+/// Empty unless a regular file of differences has this name.
+fn earlier_rows(path: &Path) -> Vec<Vec<String>> {
+    let file = atomic_file::open(path, File::options().read(true)).ok();
+    file.and_then(|file| rows(path, file).ok()).unwrap_or_default()
 }
 
 fn one_line(cell: &str) -> String {
     text::printable(cell).replace('\n', "\\n").replace('\t', "\\t")
 }
 
-fn rows(path: &Path) -> Result<Vec<Vec<String>>, Failure> {
+fn rows(path: &Path, file: File) -> Result<Vec<Vec<String>>, Failure> {
     let invalid = |error: csv::Error| Failure::usage(format!("{}: {error}", path.display()));
-    let mut reader = csv::Reader::from_path(path).map_err(invalid)?;
+    let mut reader = csv::Reader::from_reader(file);
     if !reader.headers().map_err(invalid)?.iter().eq(COLUMNS) {
         return Err(Failure::usage(format!("{}: the header must be {}", path.display(), COLUMNS.join(","))));
     }
@@ -133,7 +145,7 @@ pub struct Accepted(HashMap<Vec<String>, usize>);
 impl Accepted {
     pub fn read(path: Option<&Path>) -> Result<Accepted, Failure> {
         let Some(path) = path else { return Ok(Accepted::default()) };
-        let rows = rows(path)?;
+        let rows = rows(path, File::open(path).map_err(|error| Failure::unreadable(path, &error))?)?;
         if let Some(index) = rows.iter().position(|row| row[10].trim().is_empty()) {
             let message =
                 format!("{}, line {}: reason: must say why the difference is accepted", path.display(), index + 2);
@@ -182,7 +194,7 @@ mod tests {
         };
         let balance =
             Difference { kind: "balance", id: "7".into(), difference: "-0.10".into(), ..Difference::default() };
-        write(&path, &[text.clone(), balance.clone()], [].iter()).unwrap();
+        write(&path, false, &[text.clone(), balance.clone()], [].iter()).unwrap();
         let written = std::fs::read_to_string(&path).unwrap();
         assert!(written.contains(",'=1+1,") && written.contains("\"'-2+3") && written.contains(",-0.10,"), "{written}");
         assert!(Accepted::read(Some(&path)).is_err_and(|failure| failure.message.contains("line 2: reason")));
@@ -194,6 +206,9 @@ mod tests {
         assert_eq!(removed(&[text.clone(), text.clone()]), 1, "a row accepts one difference");
         assert_eq!(removed(&[Difference { ledger: "5".into(), ..text }]), 0);
         assert_eq!(removed(&[Difference { difference: "-0.11".into(), ..balance }]), 0);
-        assert!(write(&path, &[], [].iter()).is_err(), "the reasons would be lost");
+        assert!(write(&path, false, &[], [].iter()).is_err(), "the reasons would be lost");
+        let link = directory.path().join("link");
+        std::os::unix::fs::symlink(&path, &link).unwrap();
+        assert!(write(&link, true, &[], [].iter()).is_err(), "also through a link");
     }
 }

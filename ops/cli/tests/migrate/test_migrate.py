@@ -390,6 +390,14 @@ class Run(Case):
         bank.sql("UPDATE payments SET amount = 2 WHERE id = 777001")
         self.assertIn("777001", bank.copy("--rescan", code=3).stderr)
 
+    def test_a_link_under_the_name_of_the_state_is_not_followed(self):
+        bank = self.bank()
+        key = bank.directory / "backup.key"
+        key.write_text("secret")
+        (bank.directory / "migrate.toml.state").symlink_to(key)
+        self.assertIn("symbolic link", bank.copy(code=1).stderr)
+        self.assertEqual(key.read_text(), "secret")
+
     def test_positions_that_a_restored_source_draws_again_are_read(self):
         bank = self.copied_bank()
         self.assertEqual(json.loads((bank.directory / "migrate.toml.state").read_text())["watermark"], "100")
