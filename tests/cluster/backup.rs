@@ -348,13 +348,7 @@ async fn missing_damaged_or_truncated_objects_are_reported_and_not_restored() {
     .await;
     half.kill();
     assert!(!Path::new(&into).exists(), "half a directory has no name");
-    // All done but the name, which a link stands in the way of: as a kill just before the last step leaves it.
-    let elsewhere = bank.place.with_file_name("elsewhere");
-    fs::create_dir(&elsewhere).expect("a directory");
-    symlink(&elsewhere, &into).expect("a link");
-    let (_, refused) = code(GENERAL, &arguments);
-    assert!(refused.contains("renaming"), "{refused}");
-    fs::remove_file(&into).expect("the link");
+    restore_but_for_the_rename(&place, &into, &["--key-file", &key]);
     let told = json(&arguments);
     assert_ne!(told["proven_at"], Value::Array(vec![]), "{told}");
     let (_, refused) = code(CONFLICT, &arguments);
@@ -713,6 +707,24 @@ async fn a_work_directory_that_another_user_could_have_planted_is_refused() {
         code(WELL, &command);
         fs::remove_dir_all(&out).expect("it was made");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_link_or_a_mount_point_is_refused_as_a_target_before_any_work() {
+    let bank = Bank::backed_up().await;
+    let (place, link) = (bank.place(), bank.place.with_file_name("link").display().to_string());
+    let empty = bank.place.with_file_name("empty");
+    fs::create_dir(&empty).expect("a directory");
+    symlink(&empty, &link).expect("a link");
+    // `/proc` isn't empty, like a new file system with its `lost+found`.
+    for target in [link.as_str(), &format!("{link}/"), "/proc"] {
+        for command in [restore(&place, target, &[]), vec!["export", target, "--from", &place]] {
+            let (_, refused) = code(USAGE, &command);
+            assert!(refused.contains("name a subdirectory"), "{refused}");
+        }
+    }
+    assert!(!Path::new(&format!("{link}.restoring")).exists());
+    code(WELL, &restore(&place, &format!("{link}/data/."), &[]));
 }
 
 #[tokio::test(flavor = "multi_thread")]

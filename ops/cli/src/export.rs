@@ -44,9 +44,7 @@ use crate::{
     connection::Global,
     error::{During as _, Failure, Kind},
     export::state_copy::StateCopy,
-    interruption, output,
-    private_directory::{self, is_taken},
-    progress,
+    interruption, output, private_directory, progress,
     temporary_directory::TemporaryDirectory,
     text,
 };
@@ -63,7 +61,7 @@ use crate::{
 Writes accounts, transfers, expiries and manifest.json. Needs the role operator for all ledgers, and disk space beside OUT for a
 copy of the state. An interrupted export leaves nothing.")]
 pub struct Arguments {
-    /// The directory to write. It must not exist, or be empty.
+    /// The directory to write. It must not exist, or be empty; it can't be a link or a mount point.
     #[arg(value_name = "OUT")]
     pub out: PathBuf,
     /// csv, which can be imported again, or parquet.
@@ -179,15 +177,7 @@ const COPY: &str = "books";
 
 impl Work {
     fn beside(out: &Path) -> Result<Work, Failure> {
-        if is_taken(out)? {
-            return Err(Failure::new(Kind::Conflict, format!("{} exists already, and isn't empty", out.display()))
-                .advise("name another directory: an export is never overwritten"));
-        }
-        let name = out.file_name();
-        let mut name =
-            name.ok_or_else(|| Failure::usage(format!("{}: no valid directory name", out.display())))?.to_owned();
-        name.push(".exporting");
-        let path = out.with_file_name(name);
+        let path = private_directory::work_path(out, "exporting")?;
         private_directory::create(&path)?;
         let lock = fs::File::open(&path).during(|| path.display().to_string())?;
         if lock.try_lock().is_err() {

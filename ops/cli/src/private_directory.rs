@@ -8,10 +8,10 @@
 use std::{
     fs, io,
     os::unix::fs::{DirBuilderExt as _, MetadataExt as _},
-    path::Path,
+    path::{Path, PathBuf},
 };
 
-use crate::error::{During as _, Failure};
+use crate::error::{During as _, Failure, Kind};
 
 /// Creates a directory that only this user can enter, or accepts an existing one that passes [`check`]. Its parent must exist.
 pub fn create(path: &Path) -> Result<(), Failure> {
@@ -40,6 +40,27 @@ pub fn check(path: &Path) -> Result<(), Failure> {
         return Ok(());
     };
     Err(unusable(path, why).advise("name another directory: another user may have chosen what is in this one"))
+}
+
+/// Returns `TARGET.extension`, in which a command works before it renames that to `target`. Fails if `target` can't be replaced so.
+pub fn work_path(target: &Path, extension: &str) -> Result<PathBuf, Failure> {
+    // Without a trailing slash, with which a link would be followed.
+    let target = target.components().as_path();
+    if target.is_symlink() || is_mount_point(target) {
+        return Err(unusable(target, "it is a link or a mount point, which the finished directory can't replace")
+            .advise(format!("name a subdirectory of it, such as {}", target.join("data").display())));
+    }
+    if is_taken(target)? {
+        return Err(Failure::new(Kind::Conflict, format!("{} exists already, and isn't empty", target.display()))
+            .advise("name another directory: nothing is overwritten"));
+    }
+    target.file_name().ok_or_else(|| unusable(target, "no valid directory name"))?;
+    Ok(target.with_added_extension(extension))
+}
+
+/// Device numbers don't show a bind mount. Renaming `.` always fails, and Linux first checks that both names are on one mount.
+fn is_mount_point(path: &Path) -> bool {
+    fs::rename(path.join("."), path).is_err_and(|error| error.kind() == io::ErrorKind::CrossesDevices)
 }
 
 /// Whether a directory exists and isn't empty.

@@ -58,7 +58,7 @@ const SOURCE_FILE: &str = "restored-from";
 pub struct Arguments {
     #[command(flatten)]
     pub place: PlaceArguments,
-    /// The node's data_dir. It must not exist, or be empty.
+    /// The node's data_dir. It must not exist, or be empty; it can't be a link or a mount point.
     #[arg(long, value_name = "DIR")]
     pub into: PathBuf,
     /// The new node's id: higher than any that the old cluster has used, as ids are never reused.
@@ -319,17 +319,8 @@ fn check_node_id(node_id: u64, used: u64) -> Result<(), Failure> {
         .advise(format!("use an id above {used}, here and in the node's configuration")))
 }
 
-/// The directory to work in, `INTO.restoring`. Fails if `into` exists and isn't empty.
 fn work_directory(into: &Path) -> Result<PathBuf, Failure> {
-    if is_taken(into)? {
-        return Err(Failure::new(Kind::Conflict, format!("{} exists already, and isn't empty", into.display()))
-            .advise("name another directory: a node's data is never overwritten"));
-    }
-    let name =
-        into.file_name().ok_or_else(|| Failure::usage(format!("{}: no valid directory name", into.display())))?;
-    let mut name = name.to_owned();
-    name.push(".restoring");
-    Ok(into.with_file_name(name))
+    private_directory::work_path(into, "restoring")
 }
 
 /// Creates the work directory and records its source, or accepts one with the same source. The store can't tell: it takes any
@@ -355,6 +346,8 @@ fn claim_work_directory(work: &Path, repository: &Repository, full: &FullBackup)
 
 /// Renames a complete directory to its final name. Durable when it returns.
 pub fn finish_directory(work: &Path, into: &Path) -> Result<(), Failure> {
+    // `DIR/.` can't be removed or replaced.
+    let into = into.components().as_path();
     // It is empty or doesn't exist.
     let _ = std::fs::remove_dir(into);
     std::fs::rename(work, into).during(|| format!("renaming {}", work.display()))?;
