@@ -659,6 +659,24 @@ async fn a_gap_or_a_deleted_end_fails_restore_and_test_restore_and_a_damaged_rec
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn following_fails_when_the_directory_has_vanished() {
+    let bank = Bank::open(1).await;
+    let (busy, gone) = (bank.follow("busy.log"), bank.place.with_file_name("gone"));
+    until("it follows", async || busy.output().contains("archived_to").then_some(())).await;
+    fs::rename(&bank.place, &gone).expect("it is there");
+    exits(WELL, &bank.cluster, &["account", "create", "--ledger", "1", "--code", "1"]);
+    busy.ended("it has a segment to store").await.assert_gave_up_saying(&["the backups are gone"]);
+    assert!(!bank.place.exists());
+
+    // Without a segment to store, the last record is what would claim a backup.
+    let idle = bank.follow("idle.log");
+    until("it follows again", async || idle.output().contains("archived_to").then_some(())).await;
+    fs::remove_file(bank.place.join("jangbu-backup")).expect("the marker");
+    idle.signal(Signal::Terminate);
+    idle.ended("it was told to").await.assert_gave_up_saying(&["the backups are gone"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn prune_follows_no_link_and_removes_only_objects_of_backups() {
     let bank = Bank::backed_up().await;
     let (place, victim) = (bank.place(), bank.place.with_file_name("victim"));

@@ -10,7 +10,7 @@
 mod directory;
 
 use std::{
-    fs, io,
+    io,
     path::{Path, PathBuf},
     sync::Arc,
 };
@@ -71,12 +71,13 @@ impl Storage {
         }
     }
 
-    /// Creates the directory; a bucket must exist.
+    /// Creates the directory, durably; a bucket must exist. No other call does: objects must not go on into a directory that has
+    /// lost the earlier ones.
     pub async fn create(&self) -> Result<(), StorageError> {
         match self {
-            Storage::Directory(directory) => {
-                let directory = directory.clone();
-                blocking(move || fs::create_dir_all(directory)).await
+            Storage::Directory(root) => {
+                let root = root.clone();
+                blocking(move || directory::create(&root)).await
             }
             Storage::Bucket { .. } => Ok(()),
         }
@@ -206,6 +207,8 @@ fn key(prefix: &path::Path, name: &str) -> path::Path {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use futures_util::future::try_join_all;
     use object_store::memory::InMemory;
 
@@ -228,6 +231,8 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let (root, outside) = (directory.path().join("root"), directory.path().join("outside"));
         let storage = Storage::Directory(root.clone());
+        assert!(storage.put("files/kept", "kept".into()).await.is_err(), "only `create` creates the root");
+        storage.create().await.unwrap();
         storage.put("files/kept", "kept".into()).await.unwrap();
         fs::create_dir(&outside).unwrap();
         fs::write(outside.join("key"), "secret").unwrap();

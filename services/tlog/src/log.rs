@@ -45,6 +45,10 @@ impl Log {
         Ok(Log { place: place.to_owned(), storage: Storage::at(place)? })
     }
 
+    pub(crate) async fn create_directory(&self) -> Result<(), Failure> {
+        self.storage.create().await.map_err(self.failed(""))
+    }
+
     pub(crate) async fn checkpoint(&self, policy: &Policy) -> Result<Option<Stored>, Failure> {
         let note = self.storage.get(CHECKPOINT, small_file::BYTES_MAX).await.map_err(self.failed(CHECKPOINT))?;
         let open = |note: Bytes| policy.open(&note).map(|checkpoint| Stored { checkpoint, note });

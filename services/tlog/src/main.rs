@@ -206,6 +206,7 @@ async fn run(Cli { command }: Cli) -> Result<(), Failure> {
         Command::Saltgen { out } => create_line(&out, 0o600, &BASE64_STANDARD.encode(secret()?)),
         Command::Write { signing_key, repeat, source } => {
             let (signer, source) = (Signer::read(&signing_key, Role::Log)?, source.open()?);
+            source.log.create_directory().await?;
             repeat.run(async || rounds::write(&source, &signer).await).await
         }
         Command::Audit { policy, signing_key, out, init, checkpoint, mut full, repeat, source } => {
@@ -218,6 +219,9 @@ async fn run(Cli { command }: Cli) -> Result<(), Failure> {
                 is_new: init,
             };
             let source = source.open()?;
+            if init {
+                auditor.cosigned.create_directory().await?;
+            }
             repeat.run(async || auditor.audit(&source, full).await.inspect(|_| full = false)).await
         }
         Command::Receipt(args) => args.run().await,

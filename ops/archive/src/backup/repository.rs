@@ -48,8 +48,8 @@ struct Marker {
 pub struct Place(Repository);
 
 impl Place {
-    /// `place`: a directory, or s3://bucket/prefix with the usual AWS_ variables in the environment. A directory is created with the first
-    /// object.
+    /// `place`: a directory, or s3://bucket/prefix with the usual AWS_ variables in the environment. A directory is created by
+    /// [`Place::claim`].
     pub fn at(place: &str, key_file: Option<&Path>) -> Result<Place, Failure> {
         let key = key_file.map(Key::from_file).transpose()?;
         Ok(Place(Repository::over(Storage::at(place)?, key, place)))
@@ -169,6 +169,19 @@ impl Repository {
         let why =
             format!("{} holds backups of cluster {}, and this is cluster {cluster_id}", self.place, self.cluster_id);
         Err(Failure::new(Kind::Conflict, why).advise("name another place for this cluster"))
+    }
+
+    /// Reads the marker again. Fails if the place was removed, unmounted or replaced since it was opened.
+    pub async fn check_marker(&self) -> Result<(), Failure> {
+        self.retry(|| async move {
+            let place = Place(self.clone());
+            let present = place.open().await?.ok_or_else(|| {
+                Failure::new(Kind::Unhealthy, format!("{} is missing: the backups are gone", self.named(MARKER)))
+                    .advise("find out what has removed or unmounted them, then repeat the command")
+            })?;
+            present.check_cluster(&self.cluster_id)
+        })
+        .await
     }
 
     /// The full name of an object, for messages.
@@ -444,6 +457,17 @@ mod tests {
         place.claim("aa").await.unwrap();
         assert_eq!(place.existing().await.unwrap().cluster_id(), "aa");
         assert_eq!(place.claim("bb").await.err().unwrap().kind, Kind::Conflict);
+    }
+
+    #[tokio::test]
+    async fn a_removed_or_replaced_marker_is_noticed() {
+        let place = Place(testing::repository().0);
+        let repository = place.claim("aa").await.unwrap();
+        repository.check_marker().await.unwrap();
+        repository.remove(MARKER).await.unwrap();
+        assert_eq!(repository.check_marker().await.unwrap_err().kind, Kind::Unhealthy);
+        place.claim("bb").await.unwrap();
+        assert_eq!(repository.check_marker().await.unwrap_err().kind, Kind::Conflict);
     }
 
     #[tokio::test]

@@ -9,6 +9,7 @@
 //!   after a new full backup.
 //! * A file's last piece is stored only when the file has the checksum that the node gave for it.
 //! * A piece that is stored already is read and checked before a new full backup relies on it.
+//! * A segment is stored, and progress is recorded in the cluster, only while the place has this cluster's marker.
 //! * With --follow, a node, a leader or the storage may be away for a while: it retries, and changes to another node.
 //!
 //! Not here: restoring (`restore.rs`).
@@ -121,7 +122,7 @@ impl Arguments {
         archiver.follow = self.follow;
         archiver.show_progress(report.timestamp)?;
         if self.follow {
-            archiver.record_in_cluster(&source).await;
+            archiver.record_in_cluster(&source).await?;
         }
         let is_current = loop {
             match archiver.archive_log(&source, &mut shutdown).await {
@@ -146,7 +147,7 @@ impl Arguments {
         archiver.line.finish_and_clear();
         // The record silences the alert on the backup's age.
         if is_current {
-            archiver.record_in_cluster(&source).await;
+            archiver.record_in_cluster(&source).await?;
         }
         // Only a signal ends `--follow`: that is success.
         if !self.follow {
@@ -404,7 +405,7 @@ impl LogArchiver<'_> {
                 () = shutdown.requested() => return self.put(&mut segment).await,
                 () = sleep_until(began + self.every), if is_due => self.put(&mut segment).await?,
                 () = sleep_until(self.recorded_at + RECORD_INTERVAL), if self.follow && segment.is_empty() => {
-                    self.record_in_cluster(source).await;
+                    self.record_in_cluster(source).await?;
                 }
                 reply = replies.message() => match reply {
                     Ok(Some(reply)) => {
@@ -443,6 +444,7 @@ impl LogArchiver<'_> {
         if segment.is_empty() {
             return Ok(());
         }
+        self.repository.check_marker().await?;
         self.repository.put(&segment.span().name(), &segment.encode()).await?;
         self.after = segment.last();
         self.show_progress(segment.mark().map_or(0, |mark| mark.timestamp))?;
@@ -456,8 +458,10 @@ impl LogArchiver<'_> {
         self.after.index.max(self.full.index)
     }
 
-    /// Records the backup in the cluster, for the metrics of all nodes and the audit trail. The backup is valid without that.
-    async fn record_in_cluster(&mut self, source: &SnapshotSource) {
+    /// Records the backup in the cluster, for the metrics of all nodes and the audit trail. The backup is valid without that, so
+    /// this fails only if its marker can't be confirmed.
+    async fn record_in_cluster(&mut self, source: &SnapshotSource) -> Result<(), Failure> {
+        self.repository.check_marker().await?;
         self.recorded_at = tokio::time::Instant::now();
         let recorded = match self.repository.canonical_place() {
             Ok(place) => source.operator.record_backup(self.archived_to(), place).await,
@@ -466,6 +470,7 @@ impl LogArchiver<'_> {
         if let Err(failure) = recorded {
             self.line.suspend(|| output::note(format!("the backup isn't recorded in the cluster: {failure}")));
         }
+        Ok(())
     }
 
     /// Shows the progress. `timestamp`: log time of the last event.

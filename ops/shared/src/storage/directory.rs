@@ -24,6 +24,14 @@ use super::StorageError;
 /// As long as a path can be; it bounds the recursion of a listing.
 const NAME_BYTES_MAX: usize = 4_096;
 
+/// The root's entry is always synced: another writer may have made it a moment ago.
+pub(super) fn create(root: &Path) -> io::Result<()> {
+    let root = std::path::absolute(root)?;
+    let new_count = root.ancestors().take_while(|directory| !directory.exists()).count();
+    fs::create_dir_all(&root)?;
+    root.ancestors().skip(1).take(new_count.max(1)).try_for_each(|directory| File::open(directory)?.sync_all())
+}
+
 pub(super) fn put(root: &Path, name: &str, object: &[u8]) -> io::Result<()> {
     let (parent, own) = create_parent(root, name)?;
     replace(&parent, own, object)
@@ -139,16 +147,11 @@ fn open_parent<'a>(root: &Path, name: &'a str) -> io::Result<(File, &'a str)> {
     Ok((parent, own))
 }
 
-/// Like [`open_parent`], and creates what is missing, durably. The entry of the last directory is always synced: another writer may
+/// Like [`open_parent`], and creates what is missing beneath the root, durably. The entry of the last directory is always synced: another writer may
 /// have made it a moment ago.
 fn create_parent<'a>(root: &Path, name: &'a str) -> io::Result<(File, &'a str)> {
     let (directories, own) = split(name)?;
-    let root = std::path::absolute(root)?;
-    let new_count = root.ancestors().take_while(|directory| !directory.exists()).count();
-    fs::create_dir_all(&root)?;
-    let synced_count = new_count.max(usize::from(directories.is_empty()));
-    root.ancestors().skip(1).take(synced_count).try_for_each(|directory| File::open(directory)?.sync_all())?;
-    let mut parent = open_root(&root)?;
+    let mut parent = open_root(root)?;
     for (index, &part) in directories.iter().enumerate() {
         match mkdirat(&parent, part, Mode::from_raw_mode(0o777)) {
             Err(Errno::EXIST) if index + 1 < directories.len() => {}
