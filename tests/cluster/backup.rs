@@ -712,7 +712,7 @@ async fn a_work_directory_that_another_user_could_have_planted_is_refused() {
         fs::create_dir(&work).expect("a directory");
         fs::set_permissions(&work, fs::Permissions::from_mode(0o777)).expect("it is there");
         let (_, refused) = code(USAGE, &command);
-        assert!(refused.contains("other users can write to it"), "{refused}");
+        assert!(refused.contains("other users can write to it") && refused.contains("remove it"), "{refused}");
 
         fs::set_permissions(&work, fs::Permissions::from_mode(0o755)).expect("it is there");
         fs::rename(&work, &elsewhere).expect("it is there");

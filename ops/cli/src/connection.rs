@@ -62,7 +62,8 @@ impl Global {
             return Ok(self.credentials.clone());
         }
         let endpoints = self.endpoints()?;
-        match local_cluster()? {
+        // If the endpoints were named, a directory that can't be used is no reason to fail.
+        match local_cluster().ok().flatten() {
             Some(cluster) if endpoints.iter().all(|endpoint| cluster.client_addresses().contains(endpoint)) => {
                 match self.credentials.are_none() {
                     true => Ok(cluster.credentials()),

@@ -39,7 +39,8 @@ pub fn check(path: &Path) -> Result<(), Failure> {
     } else {
         return Ok(());
     };
-    Err(unusable(path, why).advise("name another directory: another user may have chosen what is in this one"))
+    Err(unusable(path, why)
+        .advise("remove it, or name another directory: another user may have chosen what is in this one"))
 }
 
 /// Returns `TARGET.extension`, in which a command works before it renames that to `target`. Fails if `target` can't be replaced so.

@@ -75,7 +75,7 @@ impl Arguments {
     pub async fn run(self, global: &Global) -> Result<(), Failure> {
         let mut bundle = Bundle::default();
         self.ask_cluster(global, &mut bundle).await;
-        for Source { name, config, log } in self.sources()? {
+        for Source { name, config, log } in self.sources(&mut bundle) {
             if let Some(config) = config {
                 bundle.add_config(&name, &config);
             }
@@ -116,11 +116,14 @@ impl Arguments {
     }
 
     /// The nodes whose files are on this machine.
-    fn sources(&self) -> Result<Vec<Source>, Failure> {
+    fn sources(&self, bundle: &mut Bundle) -> Vec<Source> {
         let mut sources = Vec::new();
         if self.config.is_empty()
             && self.log.is_empty()
-            && let Some(cluster) = LocalCluster::open(Path::new(local_cluster::DEFAULT))?
+            && let Some(cluster) = LocalCluster::open(Path::new(local_cluster::DEFAULT)).unwrap_or_else(|failure| {
+                bundle.missing(local_cluster::DEFAULT, &failure.message);
+                None
+            })
         {
             for node in &cluster.nodes {
                 let (config, log) = (cluster.config_path(node), cluster.log_path(node));
@@ -138,7 +141,7 @@ impl Arguments {
             config: None,
             log: Some(path.clone()),
         }));
-        Ok(sources)
+        sources
     }
 }
 

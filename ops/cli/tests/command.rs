@@ -86,6 +86,21 @@ fn reads_from_an_unreachable_cluster_exit_with_4_and_no_output() {
 }
 
 #[test]
+fn an_untrusted_local_cluster_fails_only_commands_that_name_no_other() {
+    let directory = tempfile::tempdir().expect("there is room");
+    std::os::unix::fs::symlink(".", directory.path().join("jangbu-dev")).expect("a link");
+    let named = format!("--endpoints {UNREACHABLE} --timeout 300ms");
+    for (line, expected) in
+        [("account list".to_owned(), 2), (format!("account list {named}"), 4), (format!("support-bundle {named}"), 0)]
+    {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_jangbu"));
+        command.args(line.split(' ')).env_remove("JANGBU_ENDPOINTS").current_dir(directory.path());
+        let output = command.output().expect("the command was built beside this test");
+        assert_eq!(exit_code(&output), expected, "{line}: {}", stderr(&output));
+    }
+}
+
+#[test]
 fn a_change_without_a_response_exits_with_6() {
     let silent = TcpListener::bind("127.0.0.1:0").expect("there are ports");
     let address = silent.local_addr().expect("it is bound").to_string();

@@ -333,7 +333,9 @@ fn claim_work_directory(work: &Path, repository: &Repository, full: &FullBackup)
     let path = work.join(SOURCE_FILE);
     let source = format!("{} of cluster {} with digest {}", full.name(), repository.cluster_id(), full.digest);
     if !is_taken(work)? {
-        return atomic_file::create_line(&path, 0o600, &source);
+        // Not `create`, which needs a file system with hard links.
+        let line = format!("{source}\n");
+        return atomic_file::replace(&path, line.as_bytes(), 0o600).during(|| path.display().to_string());
     }
     let recorded = std::fs::read_to_string(&path).unwrap_or_else(|_| "an unknown backup".to_owned());
     let recorded = recorded.trim_end();
