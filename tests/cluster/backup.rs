@@ -348,13 +348,7 @@ async fn missing_damaged_or_truncated_objects_are_reported_and_not_restored() {
     .await;
     half.kill();
     assert!(!Path::new(&into).exists(), "half a directory has no name");
-    // All done but the name, which a link stands in the way of: as a kill just before the last step leaves it.
-    let elsewhere = bank.place.with_file_name("elsewhere");
-    fs::create_dir(&elsewhere).expect("a directory");
-    symlink(&elsewhere, &into).expect("a link");
-    let (_, refused) = code(GENERAL, &arguments);
-    assert!(refused.contains("renaming"), "{refused}");
-    fs::remove_file(&into).expect("the link");
+    restore_but_for_the_rename(&place, &into, &["--key-file", &key]);
     let told = json(&arguments);
     assert_ne!(told["proven_at"], Value::Array(vec![]), "{told}");
     let (_, refused) = code(CONFLICT, &arguments);
@@ -665,6 +659,24 @@ async fn a_gap_or_a_deleted_end_fails_restore_and_test_restore_and_a_damaged_rec
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn following_fails_when_the_directory_has_vanished() {
+    let bank = Bank::open(1).await;
+    let (busy, gone) = (bank.follow("busy.log"), bank.place.with_file_name("gone"));
+    until("it follows", async || busy.output().contains("archived_to").then_some(())).await;
+    fs::rename(&bank.place, &gone).expect("it is there");
+    exits(WELL, &bank.cluster, &["account", "create", "--ledger", "1", "--code", "1"]);
+    busy.ended("it has a segment to store").await.assert_gave_up_saying(&["the backups are gone"]);
+    assert!(!bank.place.exists());
+
+    // Without a segment to store, the last record is what would claim a backup.
+    let idle = bank.follow("idle.log");
+    until("it follows again", async || idle.output().contains("archived_to").then_some(())).await;
+    fs::remove_file(bank.place.join("jangbu-backup")).expect("the marker");
+    idle.signal(Signal::Terminate);
+    idle.ended("it was told to").await.assert_gave_up_saying(&["the backups are gone"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn prune_follows_no_link_and_removes_only_objects_of_backups() {
     let bank = Bank::backed_up().await;
     let (place, victim) = (bank.place(), bank.place.with_file_name("victim"));
@@ -700,7 +712,7 @@ async fn a_work_directory_that_another_user_could_have_planted_is_refused() {
         fs::create_dir(&work).expect("a directory");
         fs::set_permissions(&work, fs::Permissions::from_mode(0o777)).expect("it is there");
         let (_, refused) = code(USAGE, &command);
-        assert!(refused.contains("other users can write to it"), "{refused}");
+        assert!(refused.contains("other users can write to it") && refused.contains("remove it"), "{refused}");
 
         fs::set_permissions(&work, fs::Permissions::from_mode(0o755)).expect("it is there");
         fs::rename(&work, &elsewhere).expect("it is there");
@@ -713,6 +725,24 @@ async fn a_work_directory_that_another_user_could_have_planted_is_refused() {
         code(WELL, &command);
         fs::remove_dir_all(&out).expect("it was made");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_link_or_a_mount_point_is_refused_as_a_target_before_any_work() {
+    let bank = Bank::backed_up().await;
+    let (place, link) = (bank.place(), bank.place.with_file_name("link").display().to_string());
+    let empty = bank.place.with_file_name("empty");
+    fs::create_dir(&empty).expect("a directory");
+    symlink(&empty, &link).expect("a link");
+    // `/proc` isn't empty, like a new file system with its `lost+found`.
+    for target in [link.as_str(), &format!("{link}/"), "/proc"] {
+        for command in [restore(&place, target, &[]), vec!["export", target, "--from", &place]] {
+            let (_, refused) = code(USAGE, &command);
+            assert!(refused.contains("name a subdirectory"), "{refused}");
+        }
+    }
+    assert!(!Path::new(&format!("{link}.restoring")).exists());
+    code(WELL, &restore(&place, &format!("{link}/data/."), &[]));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -206,6 +206,7 @@ async fn run(Cli { command }: Cli) -> Result<(), Failure> {
         Command::Saltgen { out } => create_line(&out, 0o600, &BASE64_STANDARD.encode(secret()?)),
         Command::Write { signing_key, repeat, source } => {
             let (signer, source) = (Signer::read(&signing_key, Role::Log)?, source.open()?);
+            source.log.create_directory().await?;
             repeat.run(async || rounds::write(&source, &signer).await).await
         }
         Command::Audit { policy, signing_key, out, init, checkpoint, mut full, repeat, source } => {
@@ -218,6 +219,9 @@ async fn run(Cli { command }: Cli) -> Result<(), Failure> {
                 is_new: init,
             };
             let source = source.open()?;
+            if init {
+                auditor.cosigned.create_directory().await?;
+            }
             repeat.run(async || auditor.audit(&source, full).await.inspect(|_| full = false)).await
         }
         Command::Receipt(args) => args.run().await,
@@ -315,7 +319,9 @@ impl ReceiptArgs {
         let mut receipts = std::pin::pin!(receipts.buffered(RECEIPTS_AT_ONCE));
         while let Some((id, receipt)) = receipts.try_next().await? {
             let path = self.out.join(format!("{id}.tlog-proof"));
-            let file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&path);
+            // A new file, so that no link or pipe under this name is opened. `atomic_file` would sync twice for each receipt.
+            let _ = fs::remove_file(&path);
+            let file = File::options().write(true).create_new(true).mode(0o600).open(&path);
             file.and_then(|mut file| file.write_all(&receipt)).during(|| format!("writing {}", path.display()))?;
             print(&json!({"file": path.to_string_lossy()}), &path.to_string_lossy())?;
         }
