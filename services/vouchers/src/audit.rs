@@ -11,7 +11,10 @@
 //!
 //! Invariants
 //! * A transfer that moves or holds money passes only if the secret derives its id, or that of its neighbour in its chain. So a
-//!   writer of the ledger can't forge one.
+//!   writer of the ledger can't forge one under an id that it hasn't seen.
+//!
+//! Not here: who made a transfer. An id binds neither the amount nor the payee, so a writer can use one that it has seen and that
+//! is free: that of an opening balance, or of a transfer that a restore has lost.
 
 mod shops;
 

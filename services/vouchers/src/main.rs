@@ -107,6 +107,10 @@ enum Command {
         out: PathBuf,
     },
     /// Print the ledger's ids of wallets or merchants as CSV, for imports and freezes.
+    ///
+    /// The output for wallets is as valuable as money: with an unused opening_transfer_id, a writer of the ledger can credit that
+    /// wallet up to the holding cap. The audit then reports no breach, only higher opening_balances, which must stay constant
+    /// after the imports.
     Ids {
         #[command(flatten)]
         cluster: Cluster,
