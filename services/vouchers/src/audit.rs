@@ -23,7 +23,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use jangbu_client::{AccountId, Transfer, TransferFlags, TransferId};
 use serde::Serialize;
 
-use self::shops::Shops;
+use self::shops::{Shops, is_takings};
 use crate::{
     bank::Statement,
     chart::{Chart, Kind, code},
@@ -175,7 +175,15 @@ impl<'a> Audit<'a> {
         if u64::try_from(transfer.amount.0).is_err() {
             return known.and(Err("it is too large"));
         }
-        known.and(self.apply(transfer)).and(self.shops.apply(self.chart, self.scheme, transfer))
+        let applied = self.apply(transfer).and(self.shops.apply(self.chart, self.scheme, transfer));
+        known.and(applied).and(self.check_overdraft(transfer))
+    }
+
+    /// The ledger allows an overdraft under a limit, which may be set after the service has checked for one. No debt is booked then.
+    fn check_overdraft(&self, applied: &Transfer) -> Checked {
+        let from = applied.debit_account_id;
+        let has_moved = matches!(Phase::of(applied), Phase::Single | Phase::Post) && !applied.amount.is_zero();
+        rule(!(has_moved && is_takings(from) && self.balances[&from] < 0), "a merchant's account is overdrawn")
     }
 
     /// Whether the code of a transfer fits its accounts, and its id was derived for it. The ids of budgets, of the ends of notes and

@@ -149,6 +149,6 @@ impl Takings {
     }
 }
 
-fn is_takings(account: AccountId) -> bool {
+pub(super) fn is_takings(account: AccountId) -> bool {
     matches!(Kind::of(account), Some(Kind::Merchant | Kind::MerchantPaper))
 }

@@ -96,6 +96,18 @@ async fn the_audit_reports_money_that_is_moved_or_held_without_the_secret() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_audit_reports_a_return_that_overdraws_a_merchant() {
+    let (world, service) = history().await;
+    // As under an overdraft limit: the sale is paid out, and its return debits the sales instead of the debt.
+    let mut transfers = world.all_transfers();
+    transfers.iter_mut().find(|it| it.code == code::RETURN && !it.amount.is_zero()).unwrap().debit_account_id =
+        service.chart.merchant(1);
+    transfers.retain(|it| it.code != code::REPAYMENT);
+    let breaches = audit(&service, &transfers, None).breaches;
+    assert!(breaches.len() == 1 && breaches[0].contains("account is overdrawn"), "{breaches:?}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_budget_is_paid_in_with_the_amount_of_the_terms() {
     let (world, mut service) = history().await;
     service.scheme.budgets.push(Budget { name: "2026".into(), amount: 1_000 });
