@@ -23,7 +23,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use jangbu_client::{AccountId, Transfer, TransferFlags, TransferId};
 use serde::Serialize;
 
-use self::shops::{Shops, is_takings};
+use self::shops::{Shops, is_closing, is_takings};
 use crate::{
     bank::Statement,
     chart::{Chart, Kind, code},
@@ -194,6 +194,7 @@ impl<'a> Audit<'a> {
         let is_merchant = |account| Kind::of(account) == Some(Kind::Merchant);
         match (Phase::of(transfer), transfer.code) {
             (Phase::Post, code::PURCHASE | code::DISCOUNT | code::PAYMENT) => id == chart.post_id(transfer.pending_id),
+            (Phase::Pending | Phase::Void, code::CLOSING) => is_closing(transfer),
             (Phase::Void, _) => id == chart.void_id(transfer.pending_id),
             (Phase::Single, _) if from == chart.marks => id == chart.mark_id(to, transfer.user_data_32),
             (Phase::Pending, code::PURCHASE) => from == chart.trust && id == chart.purchase_id(to, operation),

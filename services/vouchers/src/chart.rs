@@ -88,6 +88,8 @@ pub mod code {
     pub const PAYOUT_REJECTED: u16 = 21;
     /// Of a merchant's debt.
     pub const REPAYMENT: u16 = 22;
+    /// Moves no money; the operator closes a merchant's account with it, past the service.
+    pub const CLOSING: u16 = 99;
 }
 
 #[derive(Clone)]

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use jangbu_client::{AccountId, Transfer, TransferId};
+use jangbu_client::{AccountId, Transfer, TransferFlags, TransferId};
 
 use super::{Checked, DECISION_MAX_NS, Phase, rule};
 use crate::{
@@ -147,6 +147,21 @@ impl Takings {
         let is_covered = may_be_early || self.taken.values().sum::<u128>() <= due;
         rule(day <= today && is_covered, "a sale is paid out before its payout day")
     }
+}
+
+/// Whether a transfer of 0 between a merchant's accounts closes its sales or its paper account, or is the void that reopens it.
+pub(super) fn is_closing(transfer: &Transfer) -> bool {
+    let (from, to, flags) = (transfer.debit_account_id, transfer.credit_account_id, transfer.flags);
+    let accounts = Kind::OF_MERCHANT.map(|kind| kind.beside(from));
+    let has_effect = match (flags.contains(TransferFlags::CLOSING_DEBIT), flags.contains(TransferFlags::CLOSING_CREDIT))
+    {
+        (true, true) => is_takings(from) && is_takings(to),
+        (true, false) => is_takings(from),
+        (false, true) => is_takings(to),
+        // It has the accounts, amount and code of its pending transfer, which was checked.
+        (false, false) => Phase::of(transfer) == Phase::Void,
+    };
+    transfer.amount.is_zero() && accounts.contains(&from) && accounts.contains(&to) && has_effect
 }
 
 pub(super) fn is_takings(account: AccountId) -> bool {

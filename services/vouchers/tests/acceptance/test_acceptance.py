@@ -266,11 +266,14 @@ class Settlement(unittest.TestCase):
                 self.assertEqual(["settled before" in run.stderr for run in (first, second)], [False, True])
 
             sales, _, debt = scheme.accounts(1)
-            closing = ["--amount", 0, "--ledger", 410, "--code", 99, "--pending", "--closing-debit"]
-            scheme.jangbu("transfer", "create", "--from", sales, "--to", debt, *closing)
+            closing = ["--amount", 0, "--ledger", 410, "--code", 99, "--pending", "--closing-credit"]
+            closed = json.loads(scheme.jangbu("transfer", "create", "--from", debt, "--to", sales, *closing))
             scheme.write("answer.csv", scheme.answer(first.stdout, refuse_percent=100))
             self.assertIn("merchants {1} aren't booked", scheme.vouchers("settle", "--result", "answer.csv", code=7).stderr)
             self.assertEqual([scheme.balance(merchant)["unpaid"] for merchant in (1, 2)], ["0", "1000"])
+            scheme.jangbu("transfer", "void", closed["id"])
+            scheme.vouchers("settle", "--result", "answer.csv")
+            self.assertEqual(scheme.audit()["owed_to_merchants"], "3000")
 
     def test_neither_an_overdraft_limit_nor_a_closed_debt_account_hides_a_debt(self):
         with Scheme(nodes=1, day=FRIDAY, settlement_days=0) as scheme:

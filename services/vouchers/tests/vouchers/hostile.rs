@@ -258,6 +258,31 @@ async fn a_frozen_wallet_refuses_new_payments_and_refunds_until_it_is_unfrozen()
 }
 
 #[tokio::test(start_paused = true)]
+async fn closing_and_reopening_is_no_breach_only_for_a_merchants_sales_and_paper() {
+    let (world, service) = world().await;
+    let chart = &service.chart;
+    let [sales, paper, debt] = Kind::OF_MERCHANT.map(|kind| kind.beside(chart.merchant(1)));
+    let cases = [
+        (debt, sales, TransferFlags::CLOSING_CREDIT, true),
+        (debt, paper, TransferFlags::CLOSING_CREDIT, true),
+        (sales, debt, TransferFlags::CLOSING_DEBIT, true),
+        (sales, debt, TransferFlags::CLOSING_CREDIT, false),
+        (sales, debt, TransferFlags::NONE, false),
+        (sales, chart.trust, TransferFlags::CLOSING_DEBIT, false),
+        (chart.wallet(7), sales, TransferFlags::CLOSING_DEBIT, false),
+    ];
+    for ((from, to, closes, is_allowed), id) in cases.into_iter().zip(1_u128..) {
+        let (pending_id, flags) = (TransferId(id), TransferFlags::PENDING.with(closes));
+        plant(&world, Transfer { flags, ..chart.transfer(pending_id, from, to, 0, code::CLOSING) }).await;
+        let flags = TransferFlags::VOID_PENDING_TRANSFER;
+        plant(&world, Transfer { id: TransferId(100 + id), pending_id, flags, ..Transfer::default() }).await;
+        let breaches = world.audit(&service, true).breaches;
+        let is_reported = breaches.iter().any(|it| it.contains(&format!("transfer {id} at")));
+        assert!(if is_allowed { breaches.is_empty() } else { is_reported }, "case {id}: {breaches:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_control_transfer_is_neither_a_mark_nor_a_cursor() {
     let (world, service) = world().await;
     let (chart, wallet) = (&service.chart, service.chart.wallet(7));
