@@ -171,6 +171,8 @@ impl<'a> Audit<'a> {
             true => Err("a transfer was refunded past the service"),
             false => rule(self.is_in_chart(transfer), "the service makes no transfer with this id, code and accounts"),
         };
+        let is_ahead = transfer.debit_account_id == self.chart.cursor && transfer.user_data_64 > transfer.timestamp;
+        let known = known.and(rule(!is_ahead, "the cursor of recovery is in the future"));
         // No sum could hold larger amounts.
         if u64::try_from(transfer.amount.0).is_err() {
             return known.and(Err("it is too large"));

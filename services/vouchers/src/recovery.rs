@@ -9,6 +9,8 @@
 //! Invariants
 //! * The cursor never passes anything that isn't finished.
 //! * Each mark up to `Backlog::read_to` is finished, or in `Backlog::waiting`.
+//!
+//! Both assume that only the service writes to the ledger: a cursor's id proves nothing.
 
 use std::slice;
 
@@ -92,8 +94,9 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         let flags = AccountFilterFlags::DEBITS.with(AccountFilterFlags::REVERSED);
         let newest = AccountFilter { account_id: self.chart.cursor, limit: 1, flags, ..AccountFilter::default() };
         let newest = self.ledger.account_transfers(&newest).await?.value.items.pop();
-        // After a foreign transfer, a new instance starts from the beginning.
-        Ok(newest.filter(|note| !is_foreign(note)).map_or(0, |note| note.user_data_64))
+        // After a foreign transfer, a new instance starts from the beginning. A cursor in the future would skip all marks to come.
+        let is_valid = |note: &Transfer| !is_foreign(note) && note.user_data_64 <= note.timestamp;
+        Ok(newest.filter(is_valid).map_or(0, |note| note.user_data_64))
     }
 
     /// Returns the marks whose operations must wait.

@@ -301,6 +301,21 @@ async fn a_control_transfer_is_neither_a_mark_nor_a_cursor() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_cursor_in_the_future_is_ignored_and_reported() {
+    let (world, service) = world().await;
+    let chart = &service.chart;
+    let cursor = chart.transfer(TransferId(1), chart.cursor, chart.marks, 0, code::CURSOR);
+    plant(&world, Transfer { user_data_64: 1 << 62, ..cursor }).await;
+    world.behave(Manners { bank_is_silent: true, ..Manners::default() });
+    service.refund(ANN, 1).await.expect("it is owed");
+    world.behave(Manners::default());
+    world.wait(std::time::Duration::from_secs(1));
+    assert_eq!(service.recover(0).await.expect("it answers").paid_out, 1);
+    let breaches = world.audit(&service, true).breaches;
+    assert!(breaches.len() == 1 && breaches[0].contains("in the future"), "{breaches:?}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_frozen_account_of_the_service_only_delays_cancels_and_purchases() {
     let (world, service) = world().await;
     let chart = &service.chart;
