@@ -10,7 +10,8 @@ mod commands;
 
 use std::{
     fs,
-    os::unix::fs::PermissionsExt as _,
+    io::Write as _,
+    os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _},
     path::{Path, PathBuf},
     time::{Duration, Instant},
 };
@@ -215,9 +216,7 @@ async fn waits_in_vain(line: &'static str, word: &'static str, signal: Signal, c
 async fn a_busy_command_can_be_interrupted() {
     let directory = TempDir::new().expect("a temporary directory");
     let (pipe, log) = (directory.path().join("payments.csv"), directory.path().join("log"));
-    let named = std::ffi::CString::new(pipe.as_os_str().as_encoded_bytes()).expect("a plain path");
-    // SAFETY: a plain system call on a string that lives.
-    assert_eq!(unsafe { libc::mkfifo(named.as_ptr(), 0o600) }, 0, "a pipe");
+    create_pipe(&pipe);
     // No process writes to the pipe, so the reader blocks in the kernel.
     let import = ["import", pipe.to_str().expect("a plain path"), "--format", "csv", "--endpoints", "127.0.0.1:1"];
     let running = Process::start(&jangbu(), &import, &log);
@@ -225,6 +224,29 @@ async fn a_busy_command_can_be_interrupted() {
     let ended = interrupted(running, Signal::Interrupt).await;
     assert_eq!(ended.status.code(), Some(INTERRUPTED), "{}", ended.output);
     ended.assert_gave_up_saying(&[UNCHANGED, "run the command again"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_pipe_that_ends_with_the_signal_is_not_taken_for_the_whole_input() {
+    let directory = TempDir::new().expect("a temporary directory");
+    let (pipe, log) = (directory.path().join("payments.csv"), directory.path().join("log"));
+    create_pipe(&pipe);
+    let import = ["import", pipe.to_str().expect("a plain path"), "--format", "csv", "--dry-run"];
+    let running = Process::start(&jangbu(), &import, &log);
+    let open = || fs::File::options().write(true).custom_flags(libc::O_NONBLOCK).open(&pipe);
+    let mut writer = until("it opens the pipe", async || open().ok()).await;
+    let rows = b"id,debit_account_id,credit_account_id,amount,ledger,code\n9,1,2,1,7,1\n";
+    writer.write_all(rows).expect("the pipe has room");
+    running.signal(Signal::Interrupt);
+    drop(writer);
+    let ended = running.ended("it was told to").await;
+    assert_eq!(ended.status.code(), Some(INTERRUPTED), "{}", ended.output);
+}
+
+fn create_pipe(path: &Path) {
+    let named = std::ffi::CString::new(path.as_os_str().as_encoded_bytes()).expect("a plain path");
+    // SAFETY: a plain system call on a string that lives.
+    assert_eq!(unsafe { libc::mkfifo(named.as_ptr(), 0o600) }, 0, "a pipe");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -103,6 +103,26 @@ class Process:
         self.child.wait()
 
 
+def interrupt_pipeline(directory, text, *command):
+    """Runs a command that reads `text` from the file `pipe`, which ends right after a signal, as in a shell's pipeline."""
+
+    def open_pipe():
+        process.check_running()
+        with contextlib.suppress(OSError):  # until the command opens it
+            return os.open(directory / "pipe", os.O_WRONLY | os.O_NONBLOCK)
+
+    os.mkfifo(directory / "pipe")
+    process = Process(directory, command, os.environ)
+    try:
+        with open(wait_for("the reader of the pipe", open_pipe), "w") as pipe:
+            os.set_blocking(pipe.fileno(), True)
+            print(text, end="", file=pipe, flush=True)
+            process.child.terminate()
+        return process.finish(128 + signal.SIGTERM)
+    finally:
+        process.stop()
+
+
 class World(contextlib.ExitStack):
     """A temporary directory with a cluster and `all.token`, a reader of all ledgers. Leaving it ends all processes."""
 

@@ -39,7 +39,7 @@ use self::{
     plan::{Plan, Target},
     report::Report,
 };
-use crate::{connection::Global, error::Failure, output, progress, text};
+use crate::{connection::Global, error::Failure, interruption, output, progress, text};
 
 /// How long to retry while the cluster is unavailable: many elections.
 pub const PATIENCE: Duration = Duration::from_secs(60);
@@ -215,6 +215,7 @@ pub fn read_files(
     let bar = progress::bytes("reading", transfers.metadata()?.len());
     let extract = Extract::read(bar.wrap_read(transfers), accounts, reading, Origin::File, is_whole_history);
     bar.finish_and_clear();
+    interruption::check()?;
     extract
 }
 

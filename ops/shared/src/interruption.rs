@@ -11,6 +11,7 @@
 //!
 //! Invariants
 //! * A change that was requested and not answered is never reported as undone.
+//! * Input that a signal has cut off isn't taken for complete, if its reader calls [`check`] at its end.
 //! * A second signal ends the process immediately; so does the first after half a second if the command doesn't yield
 //!   (`YIELD_MAX`), or after ten more if it still has to clean up (`CLEANUP_MAX`).
 //! * A signal that the parent process had ignored (`nohup`, a script's background job) stays ignored.
@@ -19,7 +20,10 @@
 
 use std::{
     io,
-    sync::{LazyLock, Mutex, MutexGuard, PoisonError},
+    sync::{
+        LazyLock, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicI32, Ordering},
+    },
     time::Duration,
 };
 
@@ -40,11 +44,16 @@ const YIELD_MAX: Duration = Duration::from_millis(500);
 /// Additional time for a command that has temporary directories to remove or a graceful shutdown to finish.
 const CLEANUP_MAX: Duration = Duration::from_secs(10);
 
+const SIGNALS: [Kind; 3] = [Kind::HungUp, Kind::Interrupted, Kind::Terminated];
+
 /// One per process, like the signals: a process runs one command.
 static STEPS: Mutex<Steps> = Mutex::new(Steps::NEW);
 
 /// The first signal that arrived.
 static RECEIVED: LazyLock<watch::Sender<Option<Kind>>> = LazyLock::new(|| watch::Sender::new(None));
+
+/// The number of the last signal, or 0. The handler itself sets it, while `RECEIVED` waits for a worker of the runtime.
+static CAUGHT: AtomicI32 = AtomicI32::new(0);
 
 /// What the command has done so far, for the report of an interruption.
 #[derive(Debug)]
@@ -128,6 +137,18 @@ pub fn rolled_back() {
     *steps = Steps { graceful: steps.graceful, has_yielded: steps.has_yielded, ..Steps::NEW };
 }
 
+/// `Err` with the failure to end with if a signal has arrived, unless a graceful shutdown is wanted.
+///
+/// Call it after reading a file that may be a pipe, before acting on it: Ctrl-C also ends the pipe's writer, and a blocking read
+/// then returns the end of the file.
+pub fn check() -> Result<(), Failure> {
+    let (caught, steps) = (CAUGHT.load(Ordering::SeqCst), steps());
+    match SIGNALS.into_iter().find(|kind| number(*kind) == caught) {
+        Some(signal) if steps.graceful.is_none() => Err(steps.failure(signal)),
+        _ => Ok(()),
+    }
+}
+
 /// While this exists, a signal doesn't drop the command's future: the command has to notice the signal and end.
 pub struct Shutdown(());
 
@@ -193,6 +214,8 @@ pub async fn until_signal(work: impl Future<Output = Result<(), Failure>>) -> Re
 /// Runs a command until it ends or a signal ends it.
 pub(crate) async fn run(command: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
     tokio::spawn(enforce_exit(listen()?));
+    // Tokio misses a signal that arrives between the installation of `catch` and that of its own handler.
+    check()?;
     let mut command = Box::pin(command);
     let signal = tokio::select! {
         biased;
@@ -250,12 +273,14 @@ async fn command_blocks(signal: Kind) {
 
 fn listen() -> io::Result<mpsc::UnboundedReceiver<Kind>> {
     let (sender, signals) = mpsc::unbounded_channel();
-    for kind in [Kind::HungUp, Kind::Interrupted, Kind::Terminated] {
-        // By convention, the exit code is 128 plus the signal's number.
-        let number = kind as i32 - 128;
+    for kind in SIGNALS {
+        let number = number(kind);
         if is_ignored(number) {
             continue;
         }
+        // Tokio's handler, which replaces this one, calls it first.
+        // SAFETY: `catch` has the signature of a handler, and an atomic store is async-signal-safe.
+        unsafe { libc::signal(number, catch as *const () as libc::sighandler_t) };
         let (mut stream, sender) = (signal(SignalKind::from_raw(number))?, sender.clone());
         tokio::spawn(async move {
             while stream.recv().await.is_some() {
@@ -264,6 +289,15 @@ fn listen() -> io::Result<mpsc::UnboundedReceiver<Kind>> {
         });
     }
     Ok(signals)
+}
+
+extern "C" fn catch(number: libc::c_int) {
+    CAUGHT.store(number, Ordering::SeqCst);
+}
+
+/// By convention, the exit code is 128 plus the signal's number.
+fn number(signal: Kind) -> libc::c_int {
+    signal as libc::c_int - 128
 }
 
 fn is_ignored(number: libc::c_int) -> bool {

@@ -11,7 +11,7 @@ use jangbu_client::{
     Account, AccountId, Amount, ChangeEvent, ChangeEventsFilter, Client, Cursor, Follower, Transfer, TransferId,
     system_clock,
 };
-use jangbu_shared::{Failure, connection, text};
+use jangbu_shared::{Failure, connection, interruption, text};
 
 use crate::{
     Access,
@@ -223,7 +223,7 @@ fn read_csv(path: &Path, mut visit: impl FnMut(Row<'_>) -> Result<(), Failure>) 
     while reader.read_record(&mut cells).map_err(invalid)? {
         visit(Row { path, header: &header, cells: &cells })?;
     }
-    Ok(())
+    interruption::check()
 }
 
 impl Row<'_> {

@@ -6,6 +6,7 @@ import random
 import time
 import unittest
 
+from harness import interrupt_pipeline
 from watched import FILES, LEDGER, OWN, PAYMENT, SHOP, TRUST, WALLET, Files, Ledger, rule, rules
 
 HEADER = "id,debit_account_id,credit_account_id,amount,ledger,code,timestamp"
@@ -68,6 +69,13 @@ class Models(unittest.TestCase):
 
             files.put("rules.toml", rules('[[signal]]\nname = "new"\nwhen = "amount > 1"\n'))
             self.assertIn("other signals", files.fraud("backtest", *FILES, "--model", "model.json", code=2).stderr)
+
+    def test_an_interrupted_pipeline_trains_no_model(self):
+        with Files(rules(SUSPECT)) as files:
+            write_payments(files)
+            train = ["jangbu-fraud", *TRAIN, "--csv", "pipe", "--accounts", "accounts.csv", "--labels", "frauds.csv"]
+            interrupt_pipeline(files.directory, (files.directory / "transfers.csv").read_text(), *train)
+            self.assertFalse((files.directory / "model.json").exists())
 
     def test_verdicts_train_a_model_that_alerts_with_reasons_and_never_freezes(self):
         with Ledger(rules(SUSPECT)) as ledger:

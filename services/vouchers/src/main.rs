@@ -494,6 +494,7 @@ fn read(path: &Path) -> Result<String, Error> {
         true => std::io::stdin().read_to_string(&mut text),
         false => std::fs::File::open(path).and_then(|mut file| file.read_to_string(&mut text)),
     };
+    interruption::check()?;
     read.map_err(|error| failure::Failure::unreadable(path, &error))?;
     Ok(text)
 }

@@ -17,7 +17,7 @@ import urllib.request
 from collections import Counter
 from pathlib import Path
 
-from harness import PATIENCE_S, ROOT, Process, wait_for
+from harness import PATIENCE_S, ROOT, Process, interrupt_pipeline, wait_for
 from scheme import Scheme, in_parallel, signed
 
 IS_BENCHMARK = "BENCHMARK" in os.environ
@@ -304,6 +304,11 @@ class Settlement(unittest.TestCase):
 
 
 class Commands(unittest.TestCase):
+    def test_an_interrupted_pipeline_prints_no_ids(self):
+        with Scheme(nodes=1) as scheme:
+            ids = ["jangbu-vouchers", "ids", "--wallets", "pipe", *scheme.options("reader")]
+            self.assertNotIn("account_id", interrupt_pipeline(scheme.directory, "7\n", *ids))
+
     def test_bad_input_is_refused_with_its_exit_code_and_cause(self):
         with Scheme(nodes=1, day=FRIDAY, settlement_days=0) as scheme:
 
