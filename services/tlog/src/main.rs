@@ -218,7 +218,12 @@ async fn run(Cli { command }: Cli) -> Result<(), Failure> {
                 is_new: init,
             };
             let source = source.open()?;
-            repeat.run(async || auditor.audit(&source, full).await.inspect(|_| full = false)).await
+            let audited = repeat.run(async || auditor.audit(&source, full).await.inspect(|_| full = false)).await;
+            // Outside the rounds, which a signal ends with success.
+            match audited {
+                Err(alarm) if alarm.kind == Kind::Unhealthy => Err(auditor.add_proof(&source, alarm, full).await),
+                audited => audited,
+            }
         }
         Command::Receipt(args) => args.run().await,
         Command::Verify { policy, receipts } => verify(&Policy::read(&policy)?, &receipts),

@@ -7,10 +7,10 @@
 
 use std::time::SystemTime;
 
-use jangbu_shared::{Failure, failure::Kind};
+use jangbu_shared::{Failure, failure::Kind, interruption, output};
 
 use crate::{
-    log::{Log, alarm},
+    log::{Log, Stored, alarm},
     note::{Policy, Signed, Signer},
     replay::{Replay, Source, for_each_file, unchanged_count},
 };
@@ -74,17 +74,8 @@ impl Auditor {
     /// Checks the offered checkpoint against the cluster's events since the last cosigned one, or against all, and cosigns it.
     pub(crate) async fn audit(&self, source: &Source, is_full: bool) -> Result<Outcome, Failure> {
         // In this order: another process of this auditor may cosign in between.
-        let own_policy = Policy::of(vec![self.policy.log_key().clone(), self.signer.verifier.clone()]);
-        let old = self.cosigned.checkpoint(&own_policy).await?;
-        let cosigned = old.as_ref().map(|old| &old.checkpoint);
-        let offered = match (self.check(source, cosigned, is_full).await, cosigned) {
-            (Err(failure), Some(cosigned)) if failure.kind == Kind::Unhealthy => {
-                let proven = what_is_proven(source, cosigned, is_full).await;
-                let advice = format!("{proven}; {}", failure.advice.as_deref().unwrap_or_default());
-                return Err(failure.advise(advice));
-            }
-            (checked, _) => checked?,
-        };
+        let old = self.last_cosigned().await?;
+        let offered = self.check(source, old.as_ref().map(|old| &old.checkpoint), is_full).await?;
         // One of the same size may lack the cosignatures of the other auditors.
         if old.as_ref().is_some_and(|old| old.checkpoint.size == offered.size && self.policy.open(&old.note).is_ok()) {
             return Ok(Outcome::Unchanged(offered));
@@ -92,6 +83,38 @@ impl Auditor {
         let checkpoint = self.signer.cosign(offered, SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs());
         let is_stored = self.cosigned.replace_checkpoint(old, &checkpoint).await?;
         Ok(if is_stored { Outcome::Stored { checkpoint, has_more: false } } else { Outcome::Overtaken })
+    }
+
+    /// Adds to an alarm which of the cosigned events are unchanged: the event that it names comes from the operator's tiles, and
+    /// proves nothing. A signal ends the proof, and the alarm is still returned.
+    pub(crate) async fn add_proof(&self, source: &Source, alarm: Failure, is_full: bool) -> Failure {
+        let mut shutdown = interruption::graceful_shutdown("");
+        if is_full {
+            // The proof reads all events, which may take hours.
+            output::note(format!("alarm: {alarm}"));
+        }
+        let proven = match shutdown.or(self.what_is_proven(source, is_full)).await {
+            Ok(Some(proven)) => proven,
+            Ok(None) => return alarm,
+            Err(failure) => format!("no event is proven unchanged: {failure}"),
+        };
+        let advice = format!("{proven}; {}", alarm.advice.as_deref().unwrap_or_default());
+        alarm.advise(advice)
+    }
+
+    /// `None`: nothing was cosigned yet.
+    async fn what_is_proven(&self, source: &Source, is_full: bool) -> Result<Option<String>, Failure> {
+        let Some(Stored { checkpoint, .. }) = self.last_cosigned().await? else { return Ok(None) };
+        if !is_full {
+            return Ok(Some("no event is proven unchanged without --full".to_owned()));
+        }
+        let count = unchanged_count(source, &checkpoint).await?;
+        Ok(Some(format!("the first {count} of the {} cosigned events are proven unchanged", checkpoint.size)))
+    }
+
+    async fn last_cosigned(&self) -> Result<Option<Stored>, Failure> {
+        let own_policy = Policy::of(vec![self.policy.log_key().clone(), self.signer.verifier.clone()]);
+        self.cosigned.checkpoint(&own_policy).await
     }
 
     /// Returns the offered checkpoint, if it extends the cosigned one and agrees with the cluster's events.
@@ -118,17 +141,5 @@ impl Auditor {
             offered.ok_or_else(|| Failure::new(Kind::Unavailable, format!("{place} has no checkpoint yet")))?;
         replay.check_up_to(&offered).await?;
         Ok(offered)
-    }
-}
-
-/// Says which of the cosigned events are unchanged. An alarm doesn't: the event that it names comes from the operator's tiles.
-async fn what_is_proven(source: &Source, cosigned: &Signed, is_full: bool) -> String {
-    // The proof reads all events, which must not delay the alarm of a running auditor.
-    if !is_full {
-        return "no event is proven unchanged without --full".to_owned();
-    }
-    match unchanged_count(source, cosigned).await {
-        Ok(count) => format!("the first {count} of the {} cosigned events are proven unchanged", cosigned.size),
-        Err(failure) => format!("no event is proven unchanged: {failure}"),
     }
 }

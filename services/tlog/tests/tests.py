@@ -7,6 +7,7 @@ import os
 import random
 import shutil
 import signal
+import socket
 import subprocess
 import threading
 import time
@@ -15,7 +16,7 @@ from pathlib import Path
 
 import record
 from documents import commands, read_guide
-from harness import PATIENCE_S, run, wait_for
+from harness import PATIENCE_S, Process, run, wait_for
 from record import sha256
 from world import AUDITOR, ORIGIN, OTHER_LEDGER, Cluster, Log, World
 
@@ -285,6 +286,20 @@ class Tampering(WithCluster):
         self.assertIn("the cluster has 297 events", errors)
         self.assertIn("no event is proven unchanged: the log's files were rewritten", errors)
         self.assertIn("the first 5 of the 300 cosigned events are proven", self.assert_refuses(self.log, "audit", "--full"))
+
+    def test_an_alarm_is_printed_before_its_proof_and_survives_a_signal(self):
+        self.cluster.pay()
+        self.log.publish()
+        (self.world.path / "log/checkpoint").unlink()
+        # This alarm needs no node, and its proof waits for one that never responds.
+        silent = self.world.enter_context(socket.create_server(("127.0.0.1", 0)))
+        env = self.log.env | {"JANGBU_ENDPOINTS": f"127.0.0.1:{silent.getsockname()[1]}"}
+        for words in [[], ["--every", "1s"]]:
+            auditor = Process(self.world.path, ["jangbu-tlog", *self.log.commands["audit"], "--full", "--timeout", "60s", *words], env)
+            self.addCleanup(auditor.stop)
+            wait_for("the alarm", lambda: "alarm: log: the checkpoint is missing" in auditor.output())
+            auditor.child.terminate()
+            self.assertIn("no event is proven unchanged: terminated", auditor.finish(TAMPERED))
 
     def test_of_two_histories_the_auditor_cosigns_one(self):
         self.cluster.pay(5)
