@@ -11,7 +11,10 @@
 //!
 //! Invariants
 //! * A transfer that moves or holds money passes only if the secret derives its id, or that of its neighbour in its chain. So a
-//!   writer of the ledger can't forge one.
+//!   writer of the ledger can't forge one under an id that it hasn't seen.
+//!
+//! Not here: who made a transfer. An id binds neither the amount nor the payee, so a writer can use one that it has seen and that
+//! is free: that of an opening balance, or of a transfer that a restore has lost.
 
 mod shops;
 
@@ -20,7 +23,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use jangbu_client::{AccountId, Transfer, TransferFlags, TransferId};
 use serde::Serialize;
 
-use self::shops::Shops;
+use self::shops::{Shops, is_closing, is_takings};
 use crate::{
     bank::Statement,
     chart::{Chart, Kind, code},
@@ -168,11 +171,21 @@ impl<'a> Audit<'a> {
             true => Err("a transfer was refunded past the service"),
             false => rule(self.is_in_chart(transfer), "the service makes no transfer with this id, code and accounts"),
         };
+        let is_ahead = transfer.debit_account_id == self.chart.cursor && transfer.user_data_64 > transfer.timestamp;
+        let known = known.and(rule(!is_ahead, "the cursor of recovery is in the future"));
         // No sum could hold larger amounts.
         if u64::try_from(transfer.amount.0).is_err() {
             return known.and(Err("it is too large"));
         }
-        known.and(self.apply(transfer)).and(self.shops.apply(self.chart, self.scheme, transfer))
+        let applied = self.apply(transfer).and(self.shops.apply(self.chart, self.scheme, transfer));
+        known.and(applied).and(self.check_overdraft(transfer))
+    }
+
+    /// The ledger allows an overdraft under a limit, which may be set after the service has checked for one. No debt is booked then.
+    fn check_overdraft(&self, applied: &Transfer) -> Checked {
+        let from = applied.debit_account_id;
+        let has_moved = matches!(Phase::of(applied), Phase::Single | Phase::Post) && !applied.amount.is_zero();
+        rule(!(has_moved && is_takings(from) && self.balances[&from] < 0), "a merchant's account is overdrawn")
     }
 
     /// Whether the code of a transfer fits its accounts, and its id was derived for it. The ids of budgets, of the ends of notes and
@@ -183,6 +196,7 @@ impl<'a> Audit<'a> {
         let is_merchant = |account| Kind::of(account) == Some(Kind::Merchant);
         match (Phase::of(transfer), transfer.code) {
             (Phase::Post, code::PURCHASE | code::DISCOUNT | code::PAYMENT) => id == chart.post_id(transfer.pending_id),
+            (Phase::Pending | Phase::Void, code::CLOSING) => is_closing(transfer),
             (Phase::Void, _) => id == chart.void_id(transfer.pending_id),
             (Phase::Single, _) if from == chart.marks => id == chart.mark_id(to, transfer.user_data_32),
             (Phase::Pending, code::PURCHASE) => from == chart.trust && id == chart.purchase_id(to, operation),

@@ -17,7 +17,7 @@ import urllib.request
 from collections import Counter
 from pathlib import Path
 
-from harness import PATIENCE_S, ROOT, Process, wait_for
+from harness import PATIENCE_S, ROOT, Process, interrupt_pipeline, wait_for
 from scheme import Scheme, in_parallel, signed
 
 IS_BENCHMARK = "BENCHMARK" in os.environ
@@ -266,11 +266,14 @@ class Settlement(unittest.TestCase):
                 self.assertEqual(["settled before" in run.stderr for run in (first, second)], [False, True])
 
             sales, _, debt = scheme.accounts(1)
-            closing = ["--amount", 0, "--ledger", 410, "--code", 99, "--pending", "--closing-debit"]
-            scheme.jangbu("transfer", "create", "--from", sales, "--to", debt, *closing)
+            closing = ["--amount", 0, "--ledger", 410, "--code", 99, "--pending", "--closing-credit"]
+            closed = json.loads(scheme.jangbu("transfer", "create", "--from", debt, "--to", sales, *closing))
             scheme.write("answer.csv", scheme.answer(first.stdout, refuse_percent=100))
             self.assertIn("merchants {1} aren't booked", scheme.vouchers("settle", "--result", "answer.csv", code=7).stderr)
             self.assertEqual([scheme.balance(merchant)["unpaid"] for merchant in (1, 2)], ["0", "1000"])
+            scheme.jangbu("transfer", "void", closed["id"])
+            scheme.vouchers("settle", "--result", "answer.csv")
+            self.assertEqual(scheme.audit()["owed_to_merchants"], "3000")
 
     def test_neither_an_overdraft_limit_nor_a_closed_debt_account_hides_a_debt(self):
         with Scheme(nodes=1, day=FRIDAY, settlement_days=0) as scheme:
@@ -301,6 +304,11 @@ class Settlement(unittest.TestCase):
 
 
 class Commands(unittest.TestCase):
+    def test_an_interrupted_pipeline_prints_no_ids(self):
+        with Scheme(nodes=1) as scheme:
+            ids = ["jangbu-vouchers", "ids", "--wallets", "pipe", *scheme.options("reader")]
+            self.assertNotIn("account_id", interrupt_pipeline(scheme.directory, "7\n", *ids))
+
     def test_bad_input_is_refused_with_its_exit_code_and_cause(self):
         with Scheme(nodes=1, day=FRIDAY, settlement_days=0) as scheme:
 

@@ -258,6 +258,31 @@ async fn a_frozen_wallet_refuses_new_payments_and_refunds_until_it_is_unfrozen()
 }
 
 #[tokio::test(start_paused = true)]
+async fn closing_and_reopening_is_no_breach_only_for_a_merchants_sales_and_paper() {
+    let (world, service) = world().await;
+    let chart = &service.chart;
+    let [sales, paper, debt] = Kind::OF_MERCHANT.map(|kind| kind.beside(chart.merchant(1)));
+    let cases = [
+        (debt, sales, TransferFlags::CLOSING_CREDIT, true),
+        (debt, paper, TransferFlags::CLOSING_CREDIT, true),
+        (sales, debt, TransferFlags::CLOSING_DEBIT, true),
+        (sales, debt, TransferFlags::CLOSING_CREDIT, false),
+        (sales, debt, TransferFlags::NONE, false),
+        (sales, chart.trust, TransferFlags::CLOSING_DEBIT, false),
+        (chart.wallet(7), sales, TransferFlags::CLOSING_DEBIT, false),
+    ];
+    for ((from, to, closes, is_allowed), id) in cases.into_iter().zip(1_u128..) {
+        let (pending_id, flags) = (TransferId(id), TransferFlags::PENDING.with(closes));
+        plant(&world, Transfer { flags, ..chart.transfer(pending_id, from, to, 0, code::CLOSING) }).await;
+        let flags = TransferFlags::VOID_PENDING_TRANSFER;
+        plant(&world, Transfer { id: TransferId(100 + id), pending_id, flags, ..Transfer::default() }).await;
+        let breaches = world.audit(&service, true).breaches;
+        let is_reported = breaches.iter().any(|it| it.contains(&format!("transfer {id} at")));
+        assert!(if is_allowed { breaches.is_empty() } else { is_reported }, "case {id}: {breaches:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_control_transfer_is_neither_a_mark_nor_a_cursor() {
     let (world, service) = world().await;
     let (chart, wallet) = (&service.chart, service.chart.wallet(7));
@@ -273,6 +298,21 @@ async fn a_control_transfer_is_neither_a_mark_nor_a_cursor() {
     assert_eq!((recovered.paid_out, recovered.waiting), (1, 0));
     let breaches = world.audit(&service, true).breaches;
     assert!(breaches.len() == 2 && breaches.iter().all(|it| it.contains("own accounts")), "{breaches:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cursor_in_the_future_is_ignored_and_reported() {
+    let (world, service) = world().await;
+    let chart = &service.chart;
+    let cursor = chart.transfer(TransferId(1), chart.cursor, chart.marks, 0, code::CURSOR);
+    plant(&world, Transfer { user_data_64: 1 << 62, ..cursor }).await;
+    world.behave(Manners { bank_is_silent: true, ..Manners::default() });
+    service.refund(ANN, 1).await.expect("it is owed");
+    world.behave(Manners::default());
+    world.wait(std::time::Duration::from_secs(1));
+    assert_eq!(service.recover(0).await.expect("it answers").paid_out, 1);
+    let breaches = world.audit(&service, true).breaches;
+    assert!(breaches.len() == 1 && breaches[0].contains("in the future"), "{breaches:?}");
 }
 
 #[tokio::test(start_paused = true)]
