@@ -120,10 +120,10 @@ fn a_list_of_imported_transfers_continues_at_their_own_timestamps() {
 fn a_history_includes_imported_transfers_that_are_dated_after_their_events() {
     let replica = &mut replica(&[account(1), account(2)]);
     let (time, flags) = (2 * SECOND, TransferFlags::IMPORTED);
-    // The first three get the log times `time - 9` to `time - 7`. The others are refused: they don't precede the request.
-    create(replica, time, 1..11, |id| Transfer { flags, timestamp: time - 4 + id as u64, ..wanted(id) });
+    // The first three get the log times `time` to `time + 2`. The others are refused: they don't precede the request.
+    create(replica, time, 1..11, |id| Transfer { flags, timestamp: time + 5 + id as u64, ..wanted(id) });
     for place in ["in memory", "on disk"] {
-        let (flags, timestamp_min) = (AccountFilterFlags::DEBITS, time - 2);
+        let (flags, timestamp_min) = (AccountFilterFlags::DEBITS, time + 7);
         let filter = AccountFilter { account_id: AccountId(1), timestamp_min, limit: 10, flags, ..Default::default() };
         let page = now(replica.store().reader.get_account_transfers(filter)).unwrap().value;
         assert_eq!(Vec::from_iter(page.items.iter().map(|transfer| transfer.id.0)), [2, 3], "{place}");
