@@ -31,7 +31,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use jangbu_client::{AccountFilter, AccountFilterFlags, AccountId, EVENTS_MAX, TransferId};
 use jangbu_proto::json::{TransferView, event_kind_name};
 use jangbu_shared::{
-    Failure,
+    Failure, Output,
     atomic_file::create_line,
     backoff::Backoff,
     connection::{self, Cluster},
@@ -139,6 +139,8 @@ enum Command {
         /// Files that `receipt` has written.
         #[arg(required = true)]
         receipts: Vec<PathBuf>,
+        #[arg(from_global)]
+        output: Output,
     },
 }
 
@@ -230,7 +232,7 @@ async fn run(Cli { command }: Cli) -> Result<(), Failure> {
             }
         }
         Command::Receipt(args) => args.run().await,
-        Command::Verify { policy, receipts } => verify(&Policy::read(&policy)?, &receipts),
+        Command::Verify { policy, receipts, output } => verify(&Policy::read(&policy)?, &receipts, output),
     }
 }
 
@@ -334,7 +336,7 @@ impl ReceiptArgs {
     }
 }
 
-fn verify(policy: &Policy, paths: &[PathBuf]) -> Result<(), Failure> {
+fn verify(policy: &Policy, paths: &[PathBuf], output: Output) -> Result<(), Failure> {
     let mut invalid_count = 0;
     for path in paths {
         let receipt = small_file::read(path).map_err(|failure| failure.message);
@@ -343,6 +345,9 @@ fn verify(policy: &Policy, paths: &[PathBuf]) -> Result<(), Failure> {
             Err(reason) => {
                 invalid_count += 1;
                 eprintln!("{}", text::printable(&format!("{:?}: INVALID: {reason}", path.display())));
+                if output == Output::Json {
+                    print(&json!({"file": path.display().to_string(), "valid": false, "reason": reason}), "")?;
+                }
             }
         }
     }
@@ -358,6 +363,7 @@ fn show(path: &Path, Proven { number, record, checkpoint }: &Proven) -> Result<(
     let cosignatures = || checkpoint.cosignatures().map(|(name, time)| (name, time_text(time)));
     let view = json!({
         "file": path.display().to_string(),
+        "valid": true,
         "origin": checkpoint.origin,
         "number": number.to_string(),
         "timestamp": record.timestamp.to_string(),

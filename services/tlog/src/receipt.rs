@@ -41,12 +41,14 @@ pub(crate) fn verify(receipt: &[u8], policy: &Policy) -> Result<Proven, String> 
     let (record, number, proof) = parse_head(head, &extra).ok_or(MALFORMED)?;
     let checkpoint = policy.open(note.as_bytes())?;
     if tree::root_by_proof(&record.entry(), number, checkpoint.size, &proof) != Some(checkpoint.root) {
-        return Err("the inclusion proof doesn't lead to the signed root".to_owned());
+        return Err(NOT_INCLUDED.to_owned());
     }
     Ok(Proven { number, record, checkpoint })
 }
 
 const MALFORMED: &str = "it isn't a receipt, or is damaged";
+const NOT_INCLUDED: &str = "it was altered or damaged: this transfer is not the one that the log signed \
+                            (the inclusion proof doesn't lead to the signed root)";
 
 fn head(record: &Record, number: u64, proof: &[Hash]) -> String {
     let head = format!("c2sp.org/tlog-proof@v1\nextra {}\nindex {number}", BASE64_STANDARD.encode(record.encode()));

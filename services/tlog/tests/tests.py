@@ -221,6 +221,18 @@ class Receipts(WithCluster):
             (self.world.path / "forged").write_bytes(receipt.read_bytes().replace(base64.b64encode(extra(receipt)), forged))
             refused = self.world.tlog("verify", "--policy", "policy", "forged", code=TAMPERED)
             self.assertIn("INVALID: it was altered", refused.stderr)
+            self.assertEqual(refused.stdout, "")
+
+    def test_a_receipt_with_another_amount_is_reported_as_altered_in_json(self):
+        id = self.cluster.pay()
+        self.log.publish()
+        [receipt] = self.log.receipts("--transfer", id)
+        forged = base64.b64encode(flipped(extra(receipt), 8 * (26 + 48)))  # the amount's first byte
+        (self.world.path / "forged").write_bytes(receipt.read_bytes().replace(base64.b64encode(extra(receipt)), forged))
+        lines = self.world.tlog("verify", "--policy", "policy", "-o", "json", "forged", receipt, code=TAMPERED).stdout
+        invalid, valid = map(json.loads, lines.splitlines())
+        self.assertRegex(invalid.pop("reason"), "^it was altered or damaged: .*inclusion proof")
+        self.assertEqual((invalid, valid["valid"]), ({"file": "forged", "valid": False}, True))
 
     def test_no_receipt_with_a_flipped_bit_is_valid(self):
         self.cluster.pay(4)

@@ -48,7 +48,7 @@ class World(contextlib.ExitStack):
     def verify(self, *files, policy="policy", code=0):
         """Returns the JSON of the valid receipts."""
         lines = self.tlog("verify", "--policy", policy, "-o", "json", *files, code=code).stdout.splitlines()
-        return [json.loads(line) for line in lines]
+        return [verdict for verdict in map(json.loads, lines) if verdict["valid"]]
 
     def files(self, directory):
         """The content of each object, by name. Files with a leading dot are locks and unfinished writes."""
