@@ -6,17 +6,16 @@ import re
 import subprocess
 from pathlib import Path
 
-from cluster import NODES, SETTINGS
+from cluster import dev
 
 RECIPES = Path(__file__).resolve().parents[2] / "docs/guides/recipes"
 
 pages = ["README.md", *re.findall(r"^\d+\. \[.*?\]\((.*?)\)", (RECIPES / "README.md").read_text("utf-8"), re.M)]
 assert sorted(pages) == sorted(page.name for page in RECIPES.glob("*.md")), "the index must list each page once"
 
-# The shell of the tutorial, in which `jangbu` finds the cluster and its credentials in ./jangbu-dev.
+# The shell of the tutorial, beside ./jangbu-dev.
 os.chdir(Path(os.environ["CLUSTER"]).parent)
-os.environ.update(NODES=" ".join(NODES), CA=SETTINGS["ca"])
-del os.environ["JANGBU_CA"], os.environ["JANGBU_TOKEN"]
+os.environ.update(dev("env"))
 
 program = {}
 for page in pages:
