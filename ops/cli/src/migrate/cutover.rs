@@ -209,9 +209,9 @@ async fn compare_accounts(
     at: Position,
     accepted: &Accepted,
 ) -> Result<Report, Failure> {
-    if let Some(row) = extract.accounts.iter().find(|row| row.balance.is_none()) {
-        return Err(Failure::usage(format!("account {} has no `balance` to compare", row.key))
-            .advise("give every account one in the query, if need be as the sum of its rows"));
+    if extract.accounts.iter().any(|row| row.balance.is_none()) {
+        return Err(Failure::usage("accounts: the query has no column `balance` to compare")
+            .advise("add one, if need be as the sum of the account's rows"));
     }
     let (mut found, mut differences) = (HashMap::new(), Vec::new());
     source::each_account(target, &import::ledgers(extract), 1..=at.log_time, |account| {

@@ -61,6 +61,9 @@ impl Postgres {
         // So would the server's, if it were taken for a part of a name.
         let is_plain = |name: Option<&str>| !name.unwrap_or_default().contains([':', '=']);
         let config = config.ok().filter(|config| is_plain(config.get_user()) && is_plain(config.get_dbname()));
+        // After an `@` in the password, its rest would go to the resolver.
+        let has_at = |host: &Host| matches!(host, Host::Tcp(name) if name.contains('@'));
+        let config = config.filter(|config| !config.get_hosts().iter().any(has_at));
         let mut config = config.ok_or({
             "write postgres://USER@HOST:PORT/DATABASE; sslmode can be disable, require or verify-full, and the \
              certificate authority comes from PGSSLROOTCERT"
@@ -208,9 +211,15 @@ impl Connection<'_> {
     }
 
     fn extract(&self, transfers: File, accounts: Option<File>, after: Option<&str>) -> Result<Extract, Failure> {
-        tokio::task::block_in_place(|| {
+        let mut extract = tokio::task::block_in_place(|| {
             Extract::read(transfers, accounts, &self.source.reading, Origin::Query, after.is_none())
-        })
+        })?;
+        // NULL is what an outer join or an empty sum gives. Were it not compared, a lost balance would pass.
+        let [balance, held] = ["balance", "debits_pending"].map(|it| extract.account_fields.contains(it).then_some(0));
+        for row in &mut extract.accounts {
+            (row.balance, row.debits_pending) = (row.balance.or(balance), row.debits_pending.or(held));
+        }
+        Ok(extract)
     }
 
     async fn copy_transfers(&self, after: Option<&str>) -> Result<File, Failure> {
@@ -298,7 +307,12 @@ mod tests {
 
     #[test]
     fn a_password_in_the_wrong_place_is_neither_sent_nor_printed() {
-        for url in ["postgres://old/bank&password=secret", "host=old user=me:secret", "pg+x://me:secret@old/bank?a=b"] {
+        for url in [
+            "postgres://old/bank&password=secret",
+            "host=old user=me:secret",
+            "pg+x://me:secret@old/bank?a=b",
+            "postgres://me:a@secret@old/bank",
+        ] {
             assert!(Postgres::new(url, "", "", Reading::default()).is_err_and(|why| !why.contains("secret")), "{url}");
         }
     }

@@ -948,6 +948,15 @@ class Back(Case):
         bank.migrate("back", "--finish")
         self.assertEqual(bank.sql("SELECT balance FROM wallets WHERE id = 50"), ["2.00"])
 
+    def test_a_balance_that_the_source_lacks_keeps_the_fence(self):
+        bank = self.fenced_bank()
+        bank.sql("ALTER TABLE wallets ALTER balance DROP NOT NULL, ALTER balance DROP DEFAULT")
+        bank.jangbu("account", "create", "--id", 50, "--ledger", LEDGER, "--code", 1, "--debits-must-not-exceed-credits")
+        bank.transfer(101, 2, 50, 300)
+        bank.migrate("back", "--finish", code=3)
+        self.assertTrue(bank.has_fence())
+        self.assertEqual([(it["kind"], it["key"]) for it in bank.reconcile(code=3)["differences"]], [("balance", "50")])
+
     def test_holds_their_posts_and_voids_and_refunds_come_back(self):
         bank = self.bank()
         bank.sql("ALTER TABLE payments ADD pending_id key, ADD flags text")
@@ -1007,7 +1016,9 @@ class Back(Case):
         bank = self.bank_with_holds(back=dict(pending="INSERT INTO payments VALUES ($1::key, $2::key, $3::key, $4::numeric, DEFAULT, DEFAULT, 'pending')"))
         bank.migrate("cutover")
         bank.transfer(101, 2, 3, 500, "--pending")
-        self.assertRegex(bank.migrate("back", "--finish", code=3).stderr, "(?s)held account 2.*SET jangbu.back = on")
+        failure = json.loads(bank.migrate("back", "--finish", code=3).stderr.splitlines()[-1])
+        self.assertIn("held account 2", failure["error"])
+        self.assertIn("SET jangbu.back = on", failure["advice"])
         bank.sql("SET jangbu.back = on; UPDATE wallets SET held = 5 WHERE id = 2")
         bank.migrate("back", "--finish")
 
