@@ -72,7 +72,8 @@ async fn differences_are_written_through_a_link_only_if_the_user_names_it() {
         "--account 41 --day 1970-01-11 --scale 2 --utc-offset +09:00 --map timestamp=Date --map signed_amount=Amount";
     let always = ["reconcile", statement.to_str().unwrap(), "--map", "id=Id"];
     for out in [vec!["--out", link.to_str().unwrap()], vec![]] {
-        fs::write(&key, "secret").unwrap();
+        // A named file with other content is refused.
+        fs::write(&key, if out.is_empty() { "secret" } else { "" }).unwrap();
         let _ = fs::remove_file(&link);
         std::os::unix::fs::symlink(&key, &link).unwrap();
         let arguments: Vec<&str> = always.into_iter().chain(options.split(' ')).chain(out.iter().copied()).collect();

@@ -82,7 +82,8 @@ impl fmt::Display for Difference {
     }
 }
 
-/// Writes a file for a spreadsheet, which evaluates none of its cells. Refuses to replace one of the `inputs`, or reasons.
+/// Writes a file for a spreadsheet, which evaluates none of its cells. Refuses to replace one of the `inputs`, reasons, or a file
+/// that it can't read as differences: a spreadsheet may have saved reasons in another dialect.
 /// `is_named`: the user has typed the path, so it may be a link or a pipe.
 pub fn write<'a>(
     path: &Path,
@@ -93,8 +94,11 @@ pub fn write<'a>(
     let resolved = path.canonicalize().unwrap_or_else(|_| path.to_owned());
     let is_input = inputs.any(|input| input.canonicalize().is_ok_and(|it| it == resolved));
     let replaced = if is_named { resolved.as_path() } else { path };
-    if is_input || earlier_rows(replaced).iter().any(|row| !row[10].trim().is_empty()) {
-        let message = format!("{} isn't replaced: it is an input of this command, or has reasons", path.display());
+    if is_input || unexplained_count(replaced).is_none() {
+        let message = format!(
+            "{} isn't replaced: it is an input of this command, has reasons, or has other content",
+            path.display()
+        );
         return Err(Failure::usage(message).advise("name another file with --out"));
     }
     // The byte order mark tells spreadsheets that it is UTF-8.
@@ -115,14 +119,15 @@ pub fn write<'a>(
 
 /// Whether this is a file of an earlier run without reasons, which would pass for the present result.
 pub fn is_unexplained(path: &Path) -> bool {
-    let rows = earlier_rows(path);
-    !rows.is_empty() && rows.iter().all(|row| row[10].trim().is_empty())
+    unexplained_count(path).is_some_and(|count| count > 0)
 }
 
-/// Empty unless a regular file of differences has this name.
-fn earlier_rows(path: &Path) -> Vec<Vec<String>> {
+/// The differences in the regular file of this name, or 0 without one. `None`: it has reasons, or other content.
+fn unexplained_count(path: &Path) -> Option<usize> {
     let file = atomic_file::open(path, File::options().read(true)).ok();
-    file.and_then(|file| rows(path, file).ok()).unwrap_or_default()
+    let Some(file) = file.filter(|file| file.metadata().is_ok_and(|it| it.len() > 0)) else { return Some(0) };
+    let rows = rows(path, file).ok()?;
+    rows.iter().all(|row| row[10].trim().is_empty()).then_some(rows.len())
 }
 
 fn one_line(cell: &str) -> String {
@@ -210,5 +215,7 @@ mod tests {
         let link = directory.path().join("link");
         std::os::unix::fs::symlink(&path, &link).unwrap();
         assert!(write(&link, true, &[], [].iter()).is_err(), "also through a link");
+        std::fs::write(&path, written.replace(",\n", ",known, ticket 7\n")).unwrap();
+        assert!(write(&path, false, &[], [].iter()).is_err(), "also in a file that isn't valid CSV");
     }
 }
