@@ -39,7 +39,7 @@ const SPREADSHEET_DIGITS_MAX: usize = 15;
 A balance is posted credits less posted debits; pending amounts don't count. The result is exact while writes go on.
 Needs the role reader. Exits with 3 if a ledger's debits differ from its credits.")]
 pub struct Arguments {
-    /// As of this past time, inclusive (RFC 3339, or nanoseconds since 1970). Default: the cluster's last event.
+    /// As of this past time, inclusive (RFC 3339, or nanoseconds since 1970). Default: that of the last log entry.
     #[arg(long, value_name = "TIME", value_parser = text::timestamp)]
     at: Option<u64>,
     /// Only this ledger. Required with a credential that is limited to some ledgers.

@@ -63,7 +63,7 @@ impl From<&Account> for PostedAccount {
 }
 
 impl BalancesAsOf {
-    /// Reads the accounts of a ledger (0: of all) as of `at` (`None`: the cluster's last event); blocks on a quorum.
+    /// Reads the accounts of a ledger (0: of all) as of `at` (`None`: the last log entry); blocks on a quorum.
     ///
     /// Retries each call for `patience`, and passes a line to `progress` for each page. Refuses a time that isn't past, or that is
     /// before the first account: it is probably mistyped.
@@ -154,7 +154,7 @@ impl BalancesAsOf {
 
     fn not_past(&self) -> Failure {
         let [at, log_time] = [self.at, self.log_time].map(text::timestamp_text);
-        Failure::new(Kind::Conflict, format!("{at} is not past yet: the cluster's last event was at {log_time}"))
+        Failure::new(Kind::Conflict, format!("{at} is not past yet: the cluster's last log entry was at {log_time}"))
             .advise("repeat this after that time, or name an earlier one")
     }
 }
