@@ -99,6 +99,7 @@ impl Arguments {
     pub async fn run(self, global: &Global) -> Result<(), Failure> {
         let (migration, client) = (Migration::read(&self.config)?, global.client()?);
         let mut loader = Loader::new(Target { client: &client, patience: PATIENCE }, !self.no_dates);
+        loader.is_rescan = self.rescan;
         if let Source::Files { .. } = migration.source {
             let (began, (extract, _)) = (Instant::now(), migration.read_all().await?);
             let loaded = loader.load(&extract, true).await?;
@@ -180,18 +181,23 @@ impl Status {
     }
 }
 
+const IDS_COLLIDE: &str =
+    "give the rows ids that the cluster doesn't have; or, if they were copied and then updated, pass --rescan";
+
 /// Plans and creates the rows of extracts.
 pub struct Loader<'a> {
     target: Target<'a>,
     keeps_dates: bool,
     has_loaded: bool,
-    /// The rows that are in the ledger with other fields. They stop nothing, as no run can change them.
+    /// The operator has said that the source was copied before.
+    is_rescan: bool,
+    /// The rows that were updated after their copy. They stop nothing, as no run can change them.
     different: HashSet<String>,
 }
 
 impl<'a> Loader<'a> {
     pub fn new(target: Target<'a>, keeps_dates: bool) -> Loader<'a> {
-        Loader { target, keeps_dates, has_loaded: false, different: HashSet::new() }
+        Loader { target, keeps_dates, has_loaded: false, is_rescan: false, different: HashSet::new() }
     }
 
     /// `is_all`: the extract has all rows of the source. Only then are dates kept.
@@ -213,6 +219,11 @@ impl<'a> Loader<'a> {
             }
         }
         spinner.inspect(indicatif::ProgressBar::finish_and_clear);
+        // In a first copy it is another record with the same id, and the source's payments would be booked on its account.
+        let is_first_copy = is_all && !self.has_loaded && !self.is_rescan;
+        if is_first_copy && plan.problems.iter().any(|problem| problem.kind == ProblemKind::Different) {
+            stop_at(&plan.problems).map_err(|failure| failure.advise(IDS_COLLIDE))?;
+        }
         for problem in plan.problems.extract_if(.., |problem| problem.kind == ProblemKind::Different) {
             if self.different.insert(problem.to_string()) {
                 output::note(format!("warning: {problem}"));

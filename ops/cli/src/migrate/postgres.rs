@@ -91,7 +91,9 @@ impl Postgres {
     /// Changes with the database and with the mapping of transfers.
     pub fn fingerprint(&self) -> String {
         let Postgres { config, transfers, reading, .. } = self;
-        let place = (config.get_hosts(), config.get_ports(), config.get_dbname());
+        // The options can choose the schema. Not the user: `run` and `cutover` share the watermark, and have their own roles.
+        let place =
+            (config.get_hosts(), config.get_ports(), config.get_dbname().or(config.get_user()), config.get_options());
         let all = format!("{place:?} {transfers} {} {}", reading.scale, reading.text_ids);
         format!("{:016x}", xxhash_rust::xxh3::xxh3_64(all.as_bytes()))
     }

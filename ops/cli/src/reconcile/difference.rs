@@ -96,7 +96,7 @@ pub fn write<'a>(
     let replaced = if is_named { resolved.as_path() } else { path };
     if is_input || unexplained_count(replaced).is_none() {
         let message = format!(
-            "{} isn't replaced: it is an input of this command, has reasons, or has other content",
+            "{} isn't replaced: it is an input of this command, has reasons, or can't be read as differences",
             path.display()
         );
         return Err(Failure::usage(message).advise("name another file with --out"));
@@ -122,11 +122,12 @@ pub fn is_unexplained(path: &Path) -> bool {
     unexplained_count(path).is_some_and(|count| count > 0)
 }
 
-/// The differences in the regular file of this name, or 0 without one. `None`: it has reasons, or other content.
+/// The differences in the regular file of this name, or 0 without one. `None`: it has reasons or other content, or is unreadable.
 fn unexplained_count(path: &Path) -> Option<usize> {
-    let file = atomic_file::open(path, File::options().read(true)).ok();
-    let Some(file) = file.filter(|file| file.metadata().is_ok_and(|it| it.len() > 0)) else { return Some(0) };
-    let rows = rows(path, file).ok()?;
+    if !path.symlink_metadata().is_ok_and(|it| it.is_file() && it.len() > 0) {
+        return Some(0);
+    }
+    let rows = rows(path, atomic_file::open(path, File::options().read(true)).ok()?).ok()?;
     rows.iter().all(|row| row[10].trim().is_empty()).then_some(rows.len())
 }
 

@@ -390,6 +390,29 @@ class Run(Case):
         bank.sql("UPDATE payments SET amount = 2 WHERE id = 777001")
         self.assertIn("777001", bank.copy("--rescan", code=3).stderr)
 
+    def test_a_first_copy_books_nothing_on_another_account_with_the_same_id(self):
+        bank = self.bank()
+        bank.jangbu("account", "create", "--id", 1, "--ledger", LEDGER, "--code", 9)
+        self.assertIn("exists_with_different_code", bank.copy("--no-dates", code=7).stderr)
+        self.assertFalse(bank.has_transfer(1))
+
+    def test_a_later_row_whose_id_another_ledger_has_is_not_skipped(self):
+        bank = self.copied_bank()
+        for id in 900, 901:
+            bank.jangbu("account", "create", "--id", id, "--ledger", 7, "--code", 1)
+        bank.jangbu("transfer", "create", "--id", 101, "--from", 900, "--to", 901, "--amount", 1, "--ledger", 7, "--code", 1)
+        bank.sql("SELECT apply_payment(101, 2, 3, 1); SELECT apply_payment(102, 2, 3, 1)")
+        for _ in range(2):
+            self.assertIn("another ledger has this id", bank.copy(code=7).stderr)
+        self.assertFalse(bank.has_transfer(102))
+
+    def test_the_watermark_is_not_used_with_another_search_path(self):
+        bank = self.copied_bank()
+        bank.sql("SELECT apply_payment(101, 2, 3, 1, 5)")  # below the watermark
+        bank.configure(parameters="?options=-csearch_path%3Dpublic")
+        bank.copy("--no-dates")
+        self.assertTrue(bank.has_transfer(101))
+
     def test_a_link_under_the_name_of_the_state_is_not_followed(self):
         bank = self.bank()
         key = bank.directory / "backup.key"
