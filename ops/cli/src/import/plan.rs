@@ -93,6 +93,8 @@ pub struct Plan {
     /// Rows that the ledger would refuse, or has with other fields. They aren't in the plan.
     pub problems: Vec<Problem>,
     pub controls: Controls,
+    /// Of each account that exists: its posted debits and credits together, less those of the rows that exist.
+    other_postings: HashMap<AccountId, u128>,
     longest_chain: usize,
     /// The timestamp before the first record. `None`: the cluster gives the timestamps.
     pub dated_after: Option<u64>,
@@ -127,6 +129,8 @@ impl Plan {
         let mut plan = Plan::default();
         if let Some(target) = target {
             plan.rehearsal.accounts = target.accounts(extract.account_keys.keys().copied()).await?;
+            let turnover = |it: &Account| (it.id, it.debits_posted.0.saturating_add(it.credits_posted.0));
+            plan.other_postings = plan.rehearsal.accounts.values().map(turnover).collect();
         }
         plan.add_accounts(extract);
         let mut chains = plan.new_chains(extract, target).await?;
@@ -242,7 +246,15 @@ impl Plan {
         Ok(chains)
     }
 
+    /// The first account on which the ledger has posted a transfer that isn't in the extract.
+    pub fn account_with_other_postings(&self) -> Option<AccountId> {
+        self.other_postings.iter().filter(|(_, amount)| **amount > 0).map(|(id, _)| *id).min()
+    }
+
     fn compare(&mut self, extract: &Extract, row: &TransferRow, found: &Transfer) {
+        for id in [found.debit_account_id, found.credit_account_id] {
+            self.other_postings.entry(id).and_modify(|amount| *amount = amount.saturating_sub(posted(found)));
+        }
         self.newest_there = self.newest_there.max(found.timestamp);
         match different(compare::transfers(extract, &row.transfer, found)) {
             // A post, a void or a refund may leave its ledger to its original.

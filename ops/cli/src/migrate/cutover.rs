@@ -151,7 +151,7 @@ impl Arguments {
         accepted: &Accepted,
     ) -> Result<Report, Failure> {
         // After the second pass only the rows of a moment are left.
-        let mut loader = Loader::new(target, false);
+        let mut loader = Loader::reconciled(target);
         follower.pass(&mut loader, false).await?;
         follower.pass(&mut loader, false).await?;
         let copied =

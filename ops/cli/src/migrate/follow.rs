@@ -79,6 +79,9 @@ pub struct Arguments {
     /// Read all rows again, and add those that are missing.
     #[arg(long)]
     rescan: bool,
+    /// Copy rows although their accounts have transfers that the source lacks, such as rows that it has deleted.
+    #[arg(long)]
+    allow_extra: bool,
     /// The pause between polls.
     #[arg(long, value_name = "DURATION", default_value = "200ms", value_parser = text::duration)]
     interval: Duration,
@@ -98,8 +101,14 @@ struct Status {
 impl Arguments {
     pub async fn run(self, global: &Global) -> Result<(), Failure> {
         let (migration, client) = (Migration::read(&self.config)?, global.client()?);
-        let mut loader = Loader::new(Target { client: &client, patience: PATIENCE }, !self.no_dates);
-        loader.is_rescan = self.rescan;
+        let mut loader = Loader {
+            target: Target { client: &client, patience: PATIENCE },
+            keeps_dates: !self.no_dates,
+            has_loaded: false,
+            allows_different: self.rescan,
+            allows_extra: self.allow_extra,
+            different: HashSet::new(),
+        };
         if let Source::Files { .. } = migration.source {
             let (began, (extract, _)) = (Instant::now(), migration.read_all().await?);
             let loaded = loader.load(&extract, true).await?;
@@ -181,23 +190,23 @@ impl Status {
     }
 }
 
-const IDS_COLLIDE: &str =
-    "give the rows ids that the cluster doesn't have; or, if they were copied and then updated, pass --rescan";
-
 /// Plans and creates the rows of extracts.
 pub struct Loader<'a> {
     target: Target<'a>,
     keeps_dates: bool,
     has_loaded: bool,
-    /// The operator has said that the source was copied before.
-    is_rescan: bool,
+    /// What the first read of all rows tolerates in the ledger. Otherwise these are signs of another's ids, or of changed ones.
+    allows_different: bool,
+    allows_extra: bool,
     /// The rows that were updated after their copy. They stop nothing, as no run can change them.
     different: HashSet<String>,
 }
 
 impl<'a> Loader<'a> {
-    pub fn new(target: Target<'a>, keeps_dates: bool) -> Loader<'a> {
-        Loader { target, keeps_dates, has_loaded: false, is_rescan: false, different: HashSet::new() }
+    /// For a source that was just reconciled with the ledger.
+    pub fn reconciled(target: Target<'a>) -> Loader<'a> {
+        let different = HashSet::new();
+        Loader { target, keeps_dates: false, has_loaded: true, allows_different: true, allows_extra: true, different }
     }
 
     /// `is_all`: the extract has all rows of the source. Only then are dates kept.
@@ -211,6 +220,9 @@ impl<'a> Loader<'a> {
         }
         let spinner = is_all.then(|| progress::spinner("trying the rows"));
         let mut plan = Plan::of(extract, Some(self.target)).await?;
+        if is_all && !self.has_loaded {
+            self.check_ids(extract, &plan)?;
+        }
         if is_all && self.keeps_dates {
             match plan.keep_dates(extract, Some(self.target)).await {
                 // After the copy, rows get the cluster's time anyway.
@@ -219,11 +231,6 @@ impl<'a> Loader<'a> {
             }
         }
         spinner.inspect(indicatif::ProgressBar::finish_and_clear);
-        // In a first copy it is another record with the same id, and the source's payments would be booked on its account.
-        let is_first_copy = is_all && !self.has_loaded && !self.is_rescan;
-        if is_first_copy && plan.problems.iter().any(|problem| problem.kind == ProblemKind::Different) {
-            stop_at(&plan.problems).map_err(|failure| failure.advise(IDS_COLLIDE))?;
-        }
         for problem in plan.problems.extract_if(.., |problem| problem.kind == ProblemKind::Different) {
             if self.different.insert(problem.to_string()) {
                 output::note(format!("warning: {problem}"));
@@ -241,6 +248,21 @@ impl<'a> Loader<'a> {
         let loaded = run::run(extract, &plan, self.target, EVENTS_MAX).await?;
         self.has_loaded = true;
         Ok(loaded)
+    }
+
+    /// Fails if the plan of all rows might book payments on another's account, or a second time under new ids.
+    fn check_ids(&self, extract: &Extract, plan: &Plan) -> Result<(), Failure> {
+        if !self.allows_different && plan.problems.iter().any(|problem| problem.kind == ProblemKind::Different) {
+            let advice = "give the rows ids that the cluster doesn't have; or, if they were copied and then updated, pass --rescan";
+            stop_at(&plan.problems).map_err(|failure| failure.advise(advice))?;
+        }
+        let Some(id) = plan.account_with_other_postings().filter(|_| !self.allows_extra && !plan.transfers.is_empty())
+        else {
+            return Ok(());
+        };
+        let (key, count) = (&extract.account_keys[&id], plan.transfers.len());
+        Err(Failure::new(Kind::Conflict, format!("account {key} has transfers that the source lacks, so the {count} new row(s) may be booked already under other ids"))
+            .advise("keep the ids of the first copy. `jangbu reconcile` names these transfers as extra; if they are rightly so, pass --allow-extra"))
     }
 }
 

@@ -406,6 +406,15 @@ class Run(Case):
             self.assertIn("another ledger has this id", bank.copy(code=7).stderr)
         self.assertFalse(bank.has_transfer(102))
 
+    def test_the_history_is_not_copied_again_under_other_ids(self):
+        bank = self.copied_bank()
+        bank.configure(transfers=TRANSFERS.replace("SELECT id,", "SELECT id + 1000 AS id,"))
+        for options in [], ["--no-dates", "--rescan"]:
+            self.assertIn("--allow-extra", bank.copy(*options, code=7).stderr)
+        self.assertFalse(bank.has_transfer(1001))
+        bank.copy("--no-dates", "--allow-extra")
+        self.assertTrue(bank.has_transfer(1001))
+
     def test_the_watermark_is_not_used_with_another_search_path(self):
         bank = self.copied_bank()
         bank.sql("SELECT apply_payment(101, 2, 3, 1, 5)")  # below the watermark
