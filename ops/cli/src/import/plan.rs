@@ -75,8 +75,8 @@ impl Target<'_> {
 pub const OTHER_LEDGERS: &str = "the credential isn't granted all ledgers, so it can't see whether others have used these ids \
     or have later records; then a row is refused, and the rows that need its money burn their ids";
 
-/// Not [`ProblemKind::Different`], which a migration takes for a row that was updated after its copy.
-const TAKEN: &str = "exists_with_different_ledger: a record of another ledger has this id";
+/// The reason of a row that differs, and can't have been updated after its copy.
+pub const TAKEN: &str = "exists_with_different_ledger: a record of another ledger has this id";
 
 /// What to create. Rows are named by their indexes in the extract.
 #[derive(Default)]
@@ -175,7 +175,7 @@ impl Plan {
             for row in rows {
                 match self.rehearsal.accounts.get(&row.account.id) {
                     Some(found) if found.ledger != row.account.ledger => {
-                        self.problems.push(row.problem(ProblemKind::Refused, TAKEN));
+                        self.problems.push(row.problem(ProblemKind::Different, TAKEN));
                     }
                     Some(found) => match different(compare::accounts(extract, &row.account, found)) {
                         Some(reason) => self.problems.push(row.problem(ProblemKind::Different, reason)),
@@ -259,7 +259,7 @@ impl Plan {
         match different(compare::transfers(extract, &row.transfer, found)) {
             // A post, a void or a refund may leave its ledger to its original.
             Some(_) if ![0, found.ledger].contains(&row.transfer.ledger) => {
-                self.problems.push(row.problem(ProblemKind::Refused, TAKEN));
+                self.problems.push(row.problem(ProblemKind::Different, TAKEN));
             }
             Some(reason) => self.problems.push(row.problem(ProblemKind::Different, reason)),
             None => self.transfers_there += 1,

@@ -39,7 +39,7 @@ use crate::{
     error::{During as _, Failure, Kind},
     import::{
         PATIENCE,
-        plan::{OTHER_LEDGERS, Plan, Target},
+        plan::{OTHER_LEDGERS, Plan, TAKEN, Target},
         report,
         run::{self, Loaded},
     },
@@ -105,6 +105,7 @@ impl Arguments {
             target: Target { client: &client, patience: PATIENCE },
             keeps_dates: !self.no_dates,
             has_loaded: false,
+            is_reconciled: false,
             allows_different: self.rescan,
             allows_extra: self.allow_extra,
             different: HashSet::new(),
@@ -195,6 +196,8 @@ pub struct Loader<'a> {
     target: Target<'a>,
     keeps_dates: bool,
     has_loaded: bool,
+    /// The caller compares the rows itself, and knows which differences are accepted.
+    is_reconciled: bool,
     /// What the first read of all rows tolerates in the ledger. Otherwise these are signs of another's ids, or of changed ones.
     allows_different: bool,
     allows_extra: bool,
@@ -206,7 +209,15 @@ impl<'a> Loader<'a> {
     /// For a source that was just reconciled with the ledger.
     pub fn reconciled(target: Target<'a>) -> Loader<'a> {
         let different = HashSet::new();
-        Loader { target, keeps_dates: false, has_loaded: true, allows_different: true, allows_extra: true, different }
+        Loader {
+            target,
+            keeps_dates: false,
+            has_loaded: true,
+            is_reconciled: true,
+            allows_different: true,
+            allows_extra: true,
+            different,
+        }
     }
 
     /// `is_all`: the extract has all rows of the source. Only then are dates kept.
@@ -231,7 +242,9 @@ impl<'a> Loader<'a> {
             }
         }
         spinner.inspect(indicatif::ProgressBar::finish_and_clear);
-        for problem in plan.problems.extract_if(.., |problem| problem.kind == ProblemKind::Different) {
+        let is_tolerated =
+            |it: &mut Problem| it.kind == ProblemKind::Different && (self.is_reconciled || it.reason != TAKEN);
+        for problem in plan.problems.extract_if(.., is_tolerated) {
             if self.different.insert(problem.to_string()) {
                 output::note(format!("warning: {problem}"));
             }
@@ -337,6 +350,8 @@ impl<'a> Follower<'a> {
     /// Creates what the source has and the ledger lacks. Call `lock` first. Blocks on the source and on a quorum.
     pub async fn pass(&mut self, loader: &mut Loader<'_>, rescan: bool) -> Result<(Extract, Loaded), Failure> {
         self.watermark = self.stored_watermark(loader.target).await?;
+        // A stored watermark is of the same query, so the ids haven't changed.
+        loader.allows_extra |= self.watermark.is_some();
         if self.watermark.is_some() && self.source.highest_position(self.watermark.as_deref()).await?.is_none() {
             // The source was restored, and draws these positions again.
             (self.watermark, self.barrier) = (None, None);

@@ -39,7 +39,7 @@ const CONNECT_LIMIT: Duration = Duration::from_secs(10);
 /// Startup options, not `SET`: a pooler would pass a `SET` on to the application's sessions. Without row security a query
 /// fails where it would have lacked rows. The keepalives free the locks of a client that is cut off.
 const SETTINGS: &str = "-c TimeZone=UTC -c DateStyle=ISO -c standard_conforming_strings=on -c row_security=off \
-    -c tcp_keepalives_idle=10 -c tcp_keepalives_interval=5 -c tcp_keepalives_count=3";
+    -c extra_float_digits=3 -c tcp_keepalives_idle=10 -c tcp_keepalives_interval=5 -c tcp_keepalives_count=3";
 
 /// Frees the locks of a client that is suspended between two statements. The `options` of `source` can override it.
 const IDLE_LIMIT: &str = "-c idle_in_transaction_session_timeout=10s";

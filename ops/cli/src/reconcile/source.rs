@@ -359,8 +359,10 @@ impl<'a> Comparison<'a> {
         }
         self.add_missing_transfers()?;
 
-        let recorded: HashMap<AccountId, i128> =
-            extract.accounts.iter().filter_map(|it| Some((it.account.id, it.balance?))).collect();
+        let listed = rows_by_id(extract);
+        // Money that the source's rows have moved to an account that it doesn't list is in none of its balances.
+        let unlisted =
+            |id| (extract.account_fields.contains("balance") && extract.account_keys.contains_key(&id)).then_some(0);
         let (mut ids, mut digest): (Vec<AccountId>, _) = (self.sums.keys().copied().collect(), Xxh3::new());
         ids.sort_unstable();
         for id in ids {
@@ -369,7 +371,8 @@ impl<'a> Comparison<'a> {
                 debits: ledger.debits.saturating_sub(later.debits),
                 credits: ledger.credits.saturating_sub(later.credits),
             };
-            let recorded = recorded.get(&id).or(extract.closing_balances.get(&id)).copied();
+            let recorded = listed.get(&id).map_or_else(|| unlisted(id), |row| row.balance);
+            let recorded = recorded.or(extract.closing_balances.get(&id).copied());
             let balances = Balances { recorded, rows: Some(rows), ledger: ledger.balance() };
             self.differences.extend(balances.difference(extract, id));
             if extract.account_keys.contains_key(&id) {

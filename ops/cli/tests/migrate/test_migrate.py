@@ -415,6 +415,13 @@ class Run(Case):
         bank.copy("--no-dates", "--allow-extra")
         self.assertTrue(bank.has_transfer(1001))
 
+    def test_a_database_setting_does_not_round_floats(self):
+        bank = self.bank()
+        bank.sql(f"ALTER DATABASE {bank.name} SET extra_float_digits = 0; SELECT apply_payment(101, 1, 2, 12345.67)")
+        bank.configure(transfers=TRANSFERS.replace(" amount,", " amount::real AS amount,"))
+        bank.copy()
+        bank.reconcile()
+
     def test_the_watermark_is_not_used_with_another_search_path(self):
         bank = self.copied_bank()
         bank.sql("SELECT apply_payment(101, 2, 3, 1, 5)")  # below the watermark
@@ -979,6 +986,16 @@ class Back(Case):
         bank.create(["101,2,50,300", "102,50,3,100"])
         bank.migrate("back", "--finish")
         self.assertEqual(bank.sql("SELECT balance FROM wallets WHERE id = 50"), ["2.00"])
+
+    def test_a_payment_to_an_accepted_extra_account_keeps_the_fence(self):
+        bank = self.copied_bank()
+        bank.jangbu("account", "create", "--id", 50, "--ledger", LEDGER, "--code", 1)
+        bank.reconcile(code=3)
+        accepted = write_accepted(bank, listed(bank))
+        bank.migrate("cutover", "--accept", accepted)
+        bank.transfer(101, 2, 50, 300)
+        self.assertIn("balance account 50", bank.migrate("back", "--finish", "--accept", accepted, code=3).stderr)
+        self.assertTrue(bank.has_fence())
 
     def test_a_balance_that_the_source_lacks_keeps_the_fence(self):
         bank = self.fenced_bank()
