@@ -331,7 +331,8 @@ mod tests {
         // Like TLS, the buffer has something left to write at the shutdown.
         let (socket, _client) = duplex(1);
         let incoming = Incoming::from(Box::new(BufWriter::new(socket)) as Io);
-        let listener = Listener { address: String::new(), incoming: stream::iter([incoming]).boxed() };
+        let listener =
+            Listener { address: String::new(), incoming: stream::iter([incoming]).chain(stream::pending()).boxed() };
         let settings = Http2Settings::default();
         let mut accepted = pin!(connections(listener, &settings, ConnectionLimit::new(&settings), Arc::default()));
         let Ok(mut connection) = accepted.next().await.unwrap();
