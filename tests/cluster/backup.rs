@@ -16,8 +16,8 @@ use jangbu_proto::{
     reason,
 };
 use jangbu_tests::{
-    Cluster, DEADLINE, NodeClient, Payments, Process, Settings, Signal, Storage, StorageFault, Workload, check_history,
-    damage, jangbu, jangbud, replicas_agree, until,
+    Cluster, DEADLINE, Node, NodeClient, Payments, Process, Settings, Signal, Storage, StorageFault, Workload,
+    check_history, damage, jangbu, jangbud, replicas_agree, until,
 };
 use jangbu_transport::TcpTransport;
 use s3s::{auth::SimpleAuth, service::S3ServiceBuilder};
@@ -156,8 +156,14 @@ fn restore<'a>(place: &'a str, into: &'a str, more: &[&'a str]) -> Vec<&'a str> 
 /// Starts a restored cluster of one, as node 4.
 pub(crate) async fn restored(bank: &Bank) -> Cluster {
     let mut cluster = Cluster::not_started(Settings { nodes_count: 0, ..Settings::default() });
-    let node = cluster.new_node(4);
-    let (into, addresses) = (node.data.display().to_string(), node.addresses.clone());
+    restore_to(bank, cluster.new_node(4));
+    cluster.node_mut(4).start();
+    cluster.until_serving().await;
+    cluster
+}
+
+fn restore_to(bank: &Bank, node: &Node) {
+    let (into, addresses) = (node.data.display().to_string(), &node.addresses);
     let place = bank.place();
     let told = json(&[
         "backup",
@@ -175,9 +181,6 @@ pub(crate) async fn restored(bank: &Bank) -> Cluster {
         "dc-4",
     ]);
     assert_ne!(told["cluster_id"].as_str(), bank.list()["cluster_id"].as_str(), "the new cluster has an id of its own");
-    cluster.node_mut(4).start();
-    cluster.until_serving().await;
-    cluster
 }
 
 pub(crate) fn hex(bytes: &[u8]) -> String {
@@ -224,6 +227,7 @@ async fn a_backup_under_load_restores_to_its_end_an_index_or_a_time() {
         let told = json(&restore(&place, &into, &["--index", &index]));
         assert_eq!(told["digest"], hex(&moment.digest), "as of entry {index}: {told}");
         assert_eq!(told["log_index"], moment.applied_index);
+        assert_eq!(told["events_count"], moment.events_count);
         let last = told["proven_at"].as_array().and_then(|all| all.last()?.as_u64());
         assert!(last >= Some(moment.applied_index), "a digest from there on was compared: {told}");
         fs::remove_dir_all(&into).expect("it was made");
@@ -674,6 +678,65 @@ async fn following_fails_when_the_directory_has_vanished() {
     fs::remove_file(bank.place.join("jangbu-backup")).expect("the marker");
     idle.signal(Signal::Terminate);
     idle.ended("it was told to").await.assert_gave_up_saying(&["the backups are gone"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn following_ends_when_a_restored_cluster_answers_instead_of_the_lost_one() {
+    let mut bank = Bank::open(1).await;
+    bank.cluster.new_node(4);
+    let following = bank.follow("follow.log");
+    until("it follows", async || following.output().contains("archived_to").then_some(())).await;
+    bank.archives(bank.status().await.applied_index).await;
+    bank.cluster.node_mut(1).kill();
+    until("it waits", async || following.output().contains("waiting:").then_some(())).await;
+    let archived = bank.list();
+
+    restore_to(&bank, bank.cluster.node(4));
+    bank.cluster.node_mut(4).start();
+    following.ended("another cluster answers").await.assert_gave_up_saying(&["holds backups of cluster"]);
+    assert_eq!(bank.list()["backups"], archived["backups"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_location_from_before_a_recovery_is_neither_continued_nor_verified() {
+    let mut bank = Bank::open(3).await;
+    let following = bank.follow("follow.log");
+    until("it follows", async || following.output().contains("archived_to").then_some(())).await;
+    replicas_agree(&bank.cluster).await;
+    bank.cluster.node_mut(3).kill();
+    let workload = Workload::start_at(&bank.cluster, &[1, 2], Payments::default()).await;
+    workload.until_progress(300, "without the survivor").await;
+    workload.stop().await;
+    bank.archives(bank.status().await.applied_index).await;
+    for lost in [1, 2] {
+        bank.cluster.detach(lost).kill();
+    }
+    let dir = bank.cluster.node(3).data.display().to_string();
+    let (told, _) = ask(&[], CONFLICT, &[], &["recover", &dir, "-o", "json"]);
+    json(&["recover", &dir, "--i-understand", &told["survivor"]["last_index"].to_string()]);
+    bank.cluster.node_mut(3).start();
+    bank.cluster.until_serving().await;
+
+    let (old, new) = (bank.place(), format!("{}-new", bank.place()));
+    exits(UNHEALTHY, &bank.cluster, &["backup", "verify", &old]);
+    exits(UNHEALTHY, &bank.cluster, &["backup", "test-restore", &old]);
+    exits(CONFLICT, &bank.cluster, &["backup", "run", &old]);
+    following.ended("the cluster was recovered").await.assert_gave_up_saying(&["needs a new backup location"]);
+    for step in ["run", "run", "verify"] {
+        exits(WELL, &bank.cluster, &["backup", step, &new]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_full_backup_replaces_stored_pieces_that_are_not_those_of_their_file() {
+    let bank = Bank::backed_up().await;
+    let repository = Place::at(&bank.place(), None).expect("a directory").existing().await.expect("it has a backup");
+    // Sealed like any other, as when a node's disk had damaged the file that an earlier attempt read.
+    for (name, bytes) in repository.list("files").await.expect("it can be listed") {
+        repository.put(&name, &vec![0; bytes as usize]).await.expect("it can be replaced");
+    }
+    exits(WELL, &bank.cluster, &["backup", "run", &bank.place()]);
+    code(WELL, &restore(&bank.place(), &bank.place.with_file_name("into").display().to_string(), &[]));
 }
 
 #[tokio::test(flavor = "multi_thread")]

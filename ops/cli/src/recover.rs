@@ -33,6 +33,9 @@ use crate::{
 /// For a connection to another member, which is on the same network or lost.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// Of its record in the audit trail.
+pub const ACTION: &str = "recover";
+
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   # shows what would be kept, and what may be lost
@@ -164,7 +167,7 @@ impl Arguments {
             survivor.voters.iter().filter(|id| **id != survivor.node_id).map(ToString::to_string).collect();
         let record = AuditNote {
             actor: backup::operator_name(),
-            action: "recover".into(),
+            action: ACTION.into(),
             detail: format!("single member after entry {}, without nodes {}", survivor.last_index, lost.join(", ")),
             time: clock::now_ns(),
         };

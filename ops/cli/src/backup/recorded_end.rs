@@ -1,6 +1,7 @@
 //! The last entry that `backup run` has reported to the cluster as archived in a repository.
 //!
 //! A repository whose newest objects were deleted looks complete. Only the cluster's audit trail shows that it was longer.
+//! So does a repository of a history that `jangbu recover` has abandoned: the cluster keeps its id, and uses the indexes again.
 
 use std::fmt;
 
@@ -16,7 +17,9 @@ use serde::Serialize;
 use crate::{
     connection::Global,
     error::{Failure, Kind},
-    nodes, text,
+    nodes,
+    operator::Operator,
+    recover, text,
 };
 
 /// A log index. `None`: it wasn't compared.
@@ -29,7 +32,7 @@ impl RecordedEnd {
         if !global.has_cluster()? {
             return Ok(RecordedEnd(None));
         }
-        newest_record(global, repository).await.map(|index| RecordedEnd(Some(index))).map_err(|failure| {
+        recorded_index(global, repository).await.map(|index| RecordedEnd(Some(index))).map_err(|failure| {
             Failure::new(failure.kind, format!("the end of the backup wasn't compared with the cluster: {failure}"))
                 .advise("to check the backup by itself, repeat the command with --endpoints ''")
         })
@@ -61,25 +64,48 @@ impl fmt::Display for RecordedEnd {
     }
 }
 
-/// Searches the audit trail backwards.
-async fn newest_record(global: &Global, repository: &Repository) -> Result<u64, Failure> {
-    let place = repository.canonical_place()?;
+async fn recorded_index(global: &Global, repository: &Repository) -> Result<u64, Failure> {
     let (operator, status) = nodes::any(global).await?;
     repository.check_cluster(&text::hex(&status.cluster_id))?;
-    let mut last = operator.audit(1, 1).await?.records_count;
-    while last > 0 {
-        let count = last.min(RECORDS_MAX as u64);
-        last -= count;
-        let page = operator.audit(last + 1, count as u32).await?.records;
-        if let Some(index) = page.iter().rev().find_map(|record| archived_to(record, &place)) {
-            return Ok(index);
-        }
+    let place = repository.canonical_place()?;
+    match Newest::find(&operator, &place).await? {
+        Some(Newest::Backup { index }) => Ok(index),
+        Some(Newest::Recovery(_)) => Err(Failure::new(Kind::Unhealthy, recovered_since(&place))),
+        None => Err(Failure::new(Kind::Unhealthy, format!("its audit trail has no record of a backup in {place}"))),
     }
-    Err(Failure::new(Kind::Unhealthy, format!("its audit trail has no record of a backup in {place}")))
 }
 
-fn archived_to(record: &AuditRecord, place: &str) -> Option<u64> {
-    let Command::Note(note) = AdminCommand::decode(&record.command[..]).ok()?.command? else { return None };
-    let (index, recorded_place) = backup_of(&note)?;
-    (recorded_place == place).then_some(index)
+pub fn recovered_since(place: &str) -> String {
+    format!("the cluster was recovered, and has no later record of a backup in {place}: it needs a new backup location")
+}
+
+/// The newest record in the audit trail that concerns a backup location.
+#[derive(PartialEq)]
+pub enum Newest {
+    Backup { index: u64 },
+    Recovery(AuditRecord),
+}
+
+impl Newest {
+    pub async fn find(operator: &Operator, place: &str) -> Result<Option<Newest>, Failure> {
+        let mut last = operator.audit(1, 1).await?.records_count;
+        while last > 0 {
+            let count = last.min(RECORDS_MAX as u64);
+            last -= count;
+            let page = operator.audit(last + 1, count as u32).await?.records;
+            if let Some(newest) = page.into_iter().rev().find_map(|record| Newest::of(record, place)) {
+                return Ok(Some(newest));
+            }
+        }
+        Ok(None)
+    }
+
+    fn of(record: AuditRecord, place: &str) -> Option<Newest> {
+        let Command::Note(note) = AdminCommand::decode(&record.command[..]).ok()?.command? else { return None };
+        if note.action == recover::ACTION {
+            return Some(Newest::Recovery(record));
+        }
+        let (index, recorded_place) = backup_of(&note)?;
+        (recorded_place == place).then_some(Newest::Backup { index })
+    }
 }

@@ -191,8 +191,8 @@ pub async fn restore(
         at.index,
         mark.digest
     );
-    let (identity, events_count) = restorer.create_cluster(at, node, detail).await?;
-    let verified_at = restorer.verified_at;
+    let identity = restorer.create_cluster(at, node, detail).await?;
+    let (verified_at, events_count) = (restorer.verified_at, restorer.events_count);
     drop(restorer.restoring);
     finish_directory(&work, into)?;
     Ok(Restored {
@@ -364,6 +364,8 @@ struct Restorer<'a> {
     restoring: Restoring,
     work: &'a Path,
     verified_at: Vec<u64>,
+    /// Of the restored state, without the entries that are applied only to verify it.
+    events_count: u64,
 }
 
 impl Restorer<'_> {
@@ -388,7 +390,7 @@ impl Restorer<'_> {
                     .advise("rename it if you need it; otherwise remove it to start again"));
             }
         }
-        Ok(Restorer { repository, plan, restoring, work, verified_at: Vec::new() })
+        Ok(Restorer { repository, plan, restoring, work, verified_at: Vec::new(), events_count: 0 })
     }
 
     /// Copies missing files, and opens the state. Fails if its digest isn't the snapshot's.
@@ -484,6 +486,7 @@ impl Restorer<'_> {
 
     async fn settle(&mut self) -> Result<(LogId, StateMark), Failure> {
         self.restoring.persist().await.map_err(|error| failed(self.work, error))?;
+        self.events_count = self.restoring.events_count();
         let last = self.restoring.last().ok_or_else(|| Failure::general("the backup is empty"))?;
         Ok((last, mark_of(&self.restoring)))
     }
@@ -522,7 +525,7 @@ impl Restorer<'_> {
     }
 
     /// Creates a new cluster with this node as its only member.
-    async fn create_cluster(&mut self, at: LogId, node: NodeInfo, detail: String) -> Result<(Identity, u64), Failure> {
+    async fn create_cluster(&mut self, at: LogId, node: NodeInfo, detail: String) -> Result<Identity, Failure> {
         let identity = self.restoring.identity();
         check_node_id(identity.node_id, self.restoring.highest_node_id())?;
         let record = AuditNote { actor: operator_name(), action: "backup restore".into(), detail, time: now_ns() };
@@ -532,7 +535,7 @@ impl Restorer<'_> {
         let before = self.verified_at.iter().rfind(|index| **index <= at.index).copied();
         let after = self.verified_at.iter().find(|index| **index > at.index).copied();
         self.verified_at = before.into_iter().chain(after).collect();
-        Ok((identity, self.restoring.events_count()))
+        Ok(identity)
     }
 }
 

@@ -10,6 +10,7 @@
 //! * A file's last piece is stored only when the file has the checksum that the node gave for it.
 //! * A piece that is stored already is read and checked before a new full backup relies on it.
 //! * A segment is stored, and progress is recorded in the cluster, only while the place has this cluster's marker.
+//! * Nothing of another cluster is stored, though one may come to answer at the same address; and nothing after a recovery.
 //! * With --follow, a node, a leader or the storage may be away for a while: it retries, and changes to another node.
 //!
 //! Not here: restoring (`restore.rs`).
@@ -38,6 +39,7 @@ use super::{
     PlaceArguments,
     catalog::{Catalog, FullBackup, PIECE_BYTES, piece_name, pieces},
     megabytes,
+    recorded_end::{Newest, recovered_since},
     snapshot_reader::{RateLimit, SnapshotReader, SnapshotSource},
 };
 use crate::{
@@ -115,6 +117,7 @@ impl Arguments {
             follow: false,
             full: LogId { term: 0, node_id: 0, index: 0 },
             recorded_at: tokio::time::Instant::now(),
+            began_after: None,
         };
         let mut shutdown = interruption::graceful_shutdown("storing the log entries that were read");
         archiver.resume(&source, &mut shutdown).await?;
@@ -172,6 +175,7 @@ impl Arguments {
         let mut reading = SnapshotReader::open(&source.operator).await?;
         let first = reading.describe().await?;
         let full = FullBackup::new(&first.manifest, first.timestamp, source.status.node_id, now_ns())?;
+        repository.check_cluster(&full.manifest()?.cluster_id)?;
         let bytes_new = copy_files(repository, &there, &mut reading, &full, &mut archiver.pace, &archiver.line).await?;
         full.put(repository).await?;
         check_pieces(repository, &full).await?;
@@ -287,11 +291,10 @@ impl Copying<'_> {
             count += 1;
             self.bar.inc(bytes);
         }
-        if count == pieces(file.bytes).count() as u64 {
-            return Ok(());
-        }
-        // Pieces of an interrupted attempt may be damaged: then copy the whole file again.
-        if self.rest(file, count, hasher).await? || (count > 0 && self.rest(file, 0, Xxh3::new()).await?) {
+        let is_whole = count == pieces(file.bytes).count() as u64;
+        let is_intact = if is_whole { has_checksum(file, &hasher) } else { self.rest(file, count, hasher).await? };
+        // An earlier attempt may have stored pieces of a file that its node's disk had damaged: then copy the whole file again.
+        if is_intact || (count > 0 && self.rest(file, 0, Xxh3::new()).await?) {
             return Ok(());
         }
         Err(Failure::new(
@@ -324,7 +327,7 @@ impl Copying<'_> {
                 (piece, gathered) = (piece + 1, rest);
             }
         }
-        if text::hex(&hasher.digest128().to_be_bytes()) != file.xxh3_128 {
+        if !has_checksum(file, &hasher) {
             return Ok(false);
         }
         for bytes in gathered.chunks(PIECE_BYTES as usize) {
@@ -333,6 +336,10 @@ impl Copying<'_> {
         }
         Ok(true)
     }
+}
+
+fn has_checksum(file: &FileInfo, hasher: &Xxh3) -> bool {
+    text::hex(&hasher.digest128().to_be_bytes()) == file.xxh3_128
 }
 
 fn name(file: &FileInfo, piece: u64) -> String {
@@ -353,6 +360,8 @@ struct LogArchiver<'a> {
     full: LogId,
     /// When the progress was last recorded in the cluster.
     recorded_at: tokio::time::Instant,
+    /// If this run has found the location empty: what the audit trail had then.
+    began_after: Option<Newest>,
 }
 
 impl LogArchiver<'_> {
@@ -360,7 +369,10 @@ impl LogArchiver<'_> {
     async fn resume(&mut self, source: &SnapshotSource, shutdown: &mut Shutdown) -> Result<(), Failure> {
         let catalog = shutdown.or(Catalog::read(self.repository)).await?;
         self.line.suspend(|| catalog.warn_of_damage());
-        let Some(newest) = catalog.newest() else { return Ok(()) };
+        let Some(newest) = catalog.newest() else {
+            self.began_after = shutdown.or(Newest::find(&source.operator, &self.repository.canonical_place()?)).await?;
+            return Ok(());
+        };
         self.after = newest.last;
         if let Some(span) = catalog.segments_after(newest.last.index).last() {
             match super::verify::segment(self.repository, *span).await {
@@ -391,10 +403,15 @@ impl LogArchiver<'_> {
 
     /// Archives entries to the end of the log, or until a signal arrives.
     async fn archive_log(&mut self, source: &SnapshotSource, shutdown: &mut Shutdown) -> Result<(), Failure> {
+        let opened = async {
+            let replies = source.operator.read_log(self.after.into(), self.follow).await?;
+            // After the call has begun: from then on it stays with its node.
+            self.check_history(source).await.map(|()| replies)
+        };
         let mut replies = tokio::select! {
             biased;
             () = shutdown.requested() => return Ok(()),
-            replies = source.operator.read_log(self.after.into(), self.follow) => replies?,
+            replies = opened => replies?,
         };
         let mut segment = Builder::after(self.after);
         let mut began = tokio::time::Instant::now();
@@ -458,16 +475,29 @@ impl LogArchiver<'_> {
         self.after.index.max(self.full.index)
     }
 
+    /// Fails if the node that answers now has another history. A restored cluster even continues the archived log, and a recovered
+    /// one looks like a replica that is behind.
+    async fn check_history(&self, source: &SnapshotSource) -> Result<(), Failure> {
+        self.repository.check_cluster(&text::hex(&source.operator.status().await?.cluster_id))?;
+        let place = self.repository.canonical_place()?;
+        let newest = Newest::find(&source.operator, &place).await?;
+        if matches!(newest, Some(Newest::Recovery(_))) && newest != self.began_after {
+            return Err(Failure::new(Kind::Conflict, recovered_since(&place))
+                .advise("keep this one: it may have transfers that the recovery has lost"));
+        }
+        Ok(())
+    }
+
     /// Records the backup in the cluster, for the metrics of all nodes and the audit trail. The backup is valid without that, so
     /// this fails only if its marker can't be confirmed.
     async fn record_in_cluster(&mut self, source: &SnapshotSource) -> Result<(), Failure> {
         self.repository.check_marker().await?;
         self.recorded_at = tokio::time::Instant::now();
-        let recorded = match self.repository.canonical_place() {
-            Ok(place) => source.operator.record_backup(self.archived_to(), place).await,
-            Err(failure) => Err(failure),
+        let recorded = async {
+            self.check_history(source).await?;
+            source.operator.record_backup(self.archived_to(), self.repository.canonical_place()?).await
         };
-        if let Err(failure) = recorded {
+        if let Err(failure) = recorded.await {
             self.line.suspend(|| output::note(format!("the backup isn't recorded in the cluster: {failure}")));
         }
         Ok(())
