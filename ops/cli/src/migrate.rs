@@ -66,7 +66,12 @@ impl Command {
             Command::Assess(arguments) => arguments.run(global).await,
             Command::Run(arguments) => arguments.run(global).await,
             Command::Cutover(arguments) => arguments.run(global).await,
-            Command::Back(arguments) => arguments.run(global).await,
+            Command::Back(arguments) => arguments.run(global).await.map_err(|mut failure| {
+                failure.advice.get_or_insert_with(|| {
+                    "correct the cause, and run the command again: no change is applied twice".into()
+                });
+                failure
+            }),
         }
     }
 }

@@ -30,6 +30,9 @@ pub enum ProblemKind {
     Refused,
     /// Its id exists with other fields.
     Different,
+    /// A record of another ledger has its id, so it can't be a row that was updated after its copy.
+    #[serde(rename = "different")]
+    Taken,
     /// The balance that it records isn't the previous one plus its amount.
     BalanceAfter,
 }

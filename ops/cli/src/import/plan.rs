@@ -13,7 +13,7 @@
 //!   That needs a credential for all ledgers. A killed run's last request counts as such a write: balances are read before ids.
 
 use std::{
-    collections::{HashMap, VecDeque},
+    collections::{HashMap, HashSet, VecDeque},
     io,
     ops::Range,
     time::Duration,
@@ -62,6 +62,46 @@ impl Target<'_> {
         Ok(found)
     }
 
+    /// The first of the extract's accounts that has posted or pending amounts beyond those of its rows. Blocks on a quorum and
+    /// on the disk.
+    ///
+    /// A hold counts as open unless a row has posted or voided it: one that is looked up may have expired since the balances
+    /// were read. So an expired hold can hide another's, but is never taken for one.
+    pub async fn account_with_other_transfers(self, extract: &Extract) -> Result<Option<AccountId>, Failure> {
+        let (mut other_posted, mut other_pending) = (HashMap::new(), HashMap::new());
+        for (id, account) in self.accounts(extract.account_keys.keys().copied()).await? {
+            other_posted.insert(id, account.debits_posted.0.saturating_add(account.credits_posted.0));
+            other_pending.insert(id, account.debits_pending.0.saturating_add(account.credits_pending.0));
+        }
+        if other_posted.is_empty() {
+            return Ok(None);
+        }
+        let subtract = |sums: &mut HashMap<AccountId, u128>, accounts: [AccountId; 2], amount: u128| {
+            for id in accounts {
+                sums.entry(id).and_modify(|sum| *sum = sum.saturating_sub(amount));
+            }
+        };
+        let resolving = TransferFlags::POST_PENDING_TRANSFER.with(TransferFlags::VOID_PENDING_TRANSFER);
+        let (mut holds, mut resolved) = (Vec::new(), HashSet::new());
+        for start in (0..extract.len()).step_by(EVENTS_MAX) {
+            let rows = read(extract, start..extract.len().min(start + EVENTS_MAX))?;
+            let ids: Vec<TransferId> = rows.iter().map(|row| row.transfer.id).collect();
+            for found in retry(self.patience, || self.client.lookup_transfers(&ids)).await?.value {
+                let accounts = [found.debit_account_id, found.credit_account_id];
+                subtract(&mut other_posted, accounts, posted(&found));
+                if found.flags.contains(TransferFlags::PENDING) {
+                    holds.push((found.id, accounts, found.amount.0));
+                } else if found.flags.intersects(resolving) {
+                    resolved.insert(found.pending_id);
+                }
+            }
+        }
+        for (_, accounts, amount) in holds.into_iter().filter(|(id, ..)| !resolved.contains(id)) {
+            subtract(&mut other_pending, accounts, amount);
+        }
+        Ok(other_posted.into_iter().chain(other_pending).filter(|(_, sum)| *sum > 0).map(|(id, _)| id).min())
+    }
+
     /// Whether the credential is granted all ledgers. Blocks on a quorum.
     pub async fn sees_all_ledgers(self) -> Result<bool, Failure> {
         let filter = QueryFilter { limit: 1, ..QueryFilter::default() };
@@ -75,8 +115,7 @@ impl Target<'_> {
 pub const OTHER_LEDGERS: &str = "the credential isn't granted all ledgers, so it can't see whether others have used these ids \
     or have later records; then a row is refused, and the rows that need its money burn their ids";
 
-/// The reason of a row that differs, and can't have been updated after its copy.
-pub const TAKEN: &str = "exists_with_different_ledger: a record of another ledger has this id";
+const TAKEN: &str = "exists_with_different_ledger: a record of another ledger has this id";
 
 /// What to create. Rows are named by their indexes in the extract.
 #[derive(Default)]
@@ -93,8 +132,6 @@ pub struct Plan {
     /// Rows that the ledger would refuse, or has with other fields. They aren't in the plan.
     pub problems: Vec<Problem>,
     pub controls: Controls,
-    /// Of each account that exists: its posted debits and credits together, less those of the rows that exist.
-    other_postings: HashMap<AccountId, u128>,
     longest_chain: usize,
     /// The timestamp before the first record. `None`: the cluster gives the timestamps.
     pub dated_after: Option<u64>,
@@ -129,8 +166,6 @@ impl Plan {
         let mut plan = Plan::default();
         if let Some(target) = target {
             plan.rehearsal.accounts = target.accounts(extract.account_keys.keys().copied()).await?;
-            let turnover = |it: &Account| (it.id, it.debits_posted.0.saturating_add(it.credits_posted.0));
-            plan.other_postings = plan.rehearsal.accounts.values().map(turnover).collect();
         }
         plan.add_accounts(extract);
         let mut chains = plan.new_chains(extract, target).await?;
@@ -175,7 +210,7 @@ impl Plan {
             for row in rows {
                 match self.rehearsal.accounts.get(&row.account.id) {
                     Some(found) if found.ledger != row.account.ledger => {
-                        self.problems.push(row.problem(ProblemKind::Different, TAKEN));
+                        self.problems.push(row.problem(ProblemKind::Taken, TAKEN));
                     }
                     Some(found) => match different(compare::accounts(extract, &row.account, found)) {
                         Some(reason) => self.problems.push(row.problem(ProblemKind::Different, reason)),
@@ -246,20 +281,12 @@ impl Plan {
         Ok(chains)
     }
 
-    /// The first account on which the ledger has posted a transfer that isn't in the extract.
-    pub fn account_with_other_postings(&self) -> Option<AccountId> {
-        self.other_postings.iter().filter(|(_, amount)| **amount > 0).map(|(id, _)| *id).min()
-    }
-
     fn compare(&mut self, extract: &Extract, row: &TransferRow, found: &Transfer) {
-        for id in [found.debit_account_id, found.credit_account_id] {
-            self.other_postings.entry(id).and_modify(|amount| *amount = amount.saturating_sub(posted(found)));
-        }
         self.newest_there = self.newest_there.max(found.timestamp);
         match different(compare::transfers(extract, &row.transfer, found)) {
             // A post, a void or a refund may leave its ledger to its original.
             Some(_) if ![0, found.ledger].contains(&row.transfer.ledger) => {
-                self.problems.push(row.problem(ProblemKind::Different, TAKEN));
+                self.problems.push(row.problem(ProblemKind::Taken, TAKEN));
             }
             Some(reason) => self.problems.push(row.problem(ProblemKind::Different, reason)),
             None => self.transfers_there += 1,
@@ -268,10 +295,10 @@ impl Plan {
 
     fn add_transfers(&mut self, extract: &Extract, chains: Vec<Chain>) -> io::Result<()> {
         let mut held: HashMap<Need, VecDeque<Chain>> = HashMap::new();
-        let mut supplied = Vec::new();
+        let (mut supplied, mut held_rows) = (Vec::new(), HashSet::new());
         for chain in chains {
             if let Some(need) = self.attempt(extract, &chain, false, &mut supplied)? {
-                self.held_back += chain.len() as u64;
+                held_rows.extend(chain.clone());
                 held.entry(need).or_default().push_back(chain);
             }
             // Only the first of each queue is tried again, which keeps the work linear if an account never gets enough.
@@ -299,6 +326,8 @@ impl Plan {
             }
             is_last_round = self.transfers.len() == planned;
         }
+        // A row that stays refused counts as a problem.
+        self.held_back = self.transfers.iter().filter(|index| held_rows.contains(*index)).count() as u64;
         Ok(())
     }
 
@@ -510,6 +539,7 @@ mod tests {
         ];
         assert_eq!((refused(&plan), &plan.transfers[..]), (expected.to_vec(), &[2, 1][..]));
         assert_eq!(plan.balance(AccountId(2)), Some(-900), "the sum of its rows");
+        assert_eq!(plan.held_back, 1, "a refused row isn't also counted as held back");
     }
 
     #[tokio::test(flavor = "multi_thread")]

@@ -188,6 +188,7 @@ pub fn check(problems: &[Problem]) -> Result<(), Failure> {
             "don't add up to their balance",
             "check the direction and --newest-first; to load them all the same, leave the balance column out",
         ),
+        (ProblemKind::Taken, Kind::Conflict, "have ids that another ledger has", "give them other ids"),
         (
             ProblemKind::Different,
             Kind::Conflict,

@@ -47,6 +47,9 @@ const BOOK_BY_HAND: &str = "revoke the application's credential, and book in the
 
 const REPAIR: &str = "the fence stands: correct [back], and the rows after `SET jangbu.back = on` as the role that ran `cutover`; or use --accept";
 
+const NOT_APPLIED: &str = "it was rolled back: correct the statement or the source, and run the command again. If the source \
+    can't take the record, see --accept in docs/reference/migration.md";
+
 #[derive(Debug, Args)]
 #[group(id = "back")]
 #[command(after_help = "Examples:
@@ -155,9 +158,18 @@ pub async fn prepare(source: &Connection<'_>, migration: &Migration) -> Result<B
     for (change, sql) in &migration.back {
         let types = vec![Type::TEXT; if *change == Change::Account { 2 } else { 6 }];
         let statement = source.client.prepare_typed(sql, &types).await.map_err(postgres::failure);
+        let statement = statement.map_err(advise_after_hint("correct the statement, and run the command again"));
         statements.insert(*change, statement.map_err(within(&format!("back.{}", change.name())))?);
     }
     Ok(statements)
+}
+
+/// Adds advice, and keeps PostgreSQL's hint before it.
+fn advise_after_hint(advice: &'static str) -> impl Fn(Failure) -> Failure {
+    move |failure| {
+        let hint = failure.advice.as_ref().map(|hint| format!("{hint} ")).unwrap_or_default();
+        failure.advise(format!("{hint}{advice}"))
+    }
 }
 
 struct Back<'a> {
@@ -420,6 +432,7 @@ impl<'a> Back<'a> {
             0 => Err(Failure::new(Kind::Conflict, "the statement neither changed nor returned a row")),
             _ => Ok(()),
         });
+        let applied = applied.map_err(advise_after_hint(NOT_APPLIED));
         applied.map_err(|failure| within(&format!("back.{}, for id {id}", change.name()))(failure))
     }
 

@@ -1,11 +1,17 @@
 //! Reads migrate.toml, which names a source and maps it to accounts and transfers. Reference: docs/reference/migration.md.
+//!
+//! Invariants
+//! * An error in reading it quotes no line and no value: a URL with a password can be under any key.
 
 use std::{
     collections::BTreeMap,
     path::{Path, PathBuf},
 };
 
-use clap::Parser;
+use clap::{
+    Parser,
+    error::{ContextKind, ErrorKind},
+};
 use jangbu_archive::import::{csv::Reading, extract::Extract};
 use serde::Deserialize;
 
@@ -79,14 +85,27 @@ impl Migration {
     pub fn read(path: &Path) -> Result<Migration, Failure> {
         let invalid = |reason: &str| Failure::usage(format!("{}: {reason}", path.display()));
         let text = std::fs::read_to_string(path).map_err(|error| Failure::unreadable(path, &error))?;
-        // Without the line's text, which may have a password.
-        let file: File = toml::from_str(&text).map_err(|error| {
-            let line = error.span().map_or(1, |span| text[..span.start].matches('\n').count() + 1);
-            invalid(&format!("line {line}: {}", error.message())).advise("`jangbu migrate --help` has an example")
-        })?;
+        let file: File = toml::from_str(&text)
+            .map_err(|error| invalid(&toml_reason(&text, error)).advise("`jangbu migrate --help` has an example"))?;
+        // Later errors name files and tables.
+        let files = [("accounts_file", &file.accounts_file), ("transfers_file", &file.transfers_file)];
+        let files = files.into_iter().filter_map(|(key, name)| Some((key, name.as_ref()?.to_str()?)));
+        for (key, name) in files.chain(file.fence.iter().map(|table| ("fence", table.as_str()))) {
+            if name.contains("://") || name.contains("password=") {
+                return Err(
+                    invalid(&format!("{key}: expected a name, not a URL")).advise("a database belongs in `source`")
+                );
+            }
+        }
         let options = file.import_options.iter().cloned().chain(file.scale.map(|scale| format!("--scale={scale}")));
         let options = ImportOptions::try_parse_from(options.chain(file.text_ids.then(|| "--text-ids".into())));
-        let options = options.map_err(|error| invalid(error.to_string().lines().next().unwrap_or_default()))?;
+        let options = options.map_err(|error| {
+            // A known option is named by its definition, an unknown one by its text.
+            let option = error.get(ContextKind::InvalidArg).filter(|_| error.kind() != ErrorKind::UnknownArgument);
+            let option = option.map(|option| format!(": {option}")).unwrap_or_default();
+            invalid(&format!("import_options or scale: {}{option}", error.kind()))
+                .advise("`jangbu import --help` describes the options; `scale` is 0 to 18")
+        })?;
         let reading = options.reading.reading()?;
         let beside = |name: PathBuf| path.parent().unwrap_or(path).join(name);
         let source = match (file.source, file.accounts, file.transfers, file.accounts_file, file.transfers_file) {
@@ -129,6 +148,52 @@ impl Migration {
                 spinner.finish_and_clear();
                 Ok((snapshot.extract, Some(snapshot.name)))
             }
+        }
+    }
+}
+
+/// The line, column, key and cause of an error, without the value that the parser's message quotes.
+fn toml_reason(text: &str, mut error: toml::de::Error) -> String {
+    let span = error.span().unwrap_or_default();
+    let before = text.get(..span.start).unwrap_or_default();
+    let (line, column) =
+        (before.matches('\n').count() + 1, before.chars().rev().take_while(|it| *it != '\n').count() + 1);
+    // Without the input, the message is followed by the key's path.
+    error.set_input(None);
+    let (shown, message) = (error.to_string(), error.message());
+    let cause = message.split([':', ',', '`', '"']).next().unwrap_or_default().trim_end();
+    let is_bare = |key: &&str| key.chars().all(|it| it.is_ascii_alphanumeric() || "_-".contains(it));
+    let key = match cause {
+        "unknown field" | "unknown variant" | "duplicate key" => text.get(span).filter(is_bare),
+        _ => shown.strip_prefix(message).and_then(|path| path.split('`').nth(1)),
+    };
+    let key = key.map(|key| format!("{key}: ")).unwrap_or_default();
+    let expected = message.rsplit_once(", expected ").map(|(_, what)| format!(", expected {what}")).unwrap_or_default();
+    format!("line {line}, column {column}: {key}{cause}{expected}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_error_names_the_place_and_quotes_no_value() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for (text, expected) in [
+            ("\nscale = 'URL'", "line 2, column 9: scale: invalid type, expected u32"),
+            ("fence = 'URL'", "fence: invalid type"),
+            ("url = 'URL'", "line 1, column 1: url: unknown field, expected one of `source`"),
+            ("'URL' = 1", "line 1, column 1: unknown field"),
+            ("[back]\n'URL' = ''", "line 2, column 1: unknown variant"),
+            ("source = URL", "line 1, column "),
+            ("fence = ['URL']", "fence: expected a name"),
+            ("accounts_file = 'URL'\ntransfers_file = 't'", "accounts_file: expected a name"),
+            ("import_options = ['URL']", "import_options"),
+            ("import_options = ['--dates', 'URL']", "--dates"),
+        ] {
+            std::fs::write(file.path(), text.replace("URL", "postgres://me:secret@old/bank")).unwrap();
+            let Err(Failure { message, .. }) = Migration::read(file.path()) else { panic!("{text} is accepted") };
+            assert!(message.contains(expected) && !message.contains("secret"), "{text}: {message}");
         }
     }
 }

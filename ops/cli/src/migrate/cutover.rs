@@ -17,7 +17,7 @@ use std::{
 
 use clap::Args;
 use jangbu_archive::import::extract::Extract;
-use jangbu_ledger::{ChangeEventsFilter, Cursor};
+use jangbu_ledger::Cursor;
 use serde::Serialize;
 use tokio::time::timeout;
 
@@ -37,7 +37,6 @@ use crate::{
         difference::Accepted,
         source::{self, Balances},
     },
-    retry::retry,
     text,
 };
 
@@ -122,11 +121,9 @@ impl Arguments {
         follower.lock().await?;
         fence::require_no_creation(&follower.source).await?;
         let report = match fence::standing(&follower.source, &migration.fence).await? {
-            Some(Position { cursor, .. }) => {
-                // The fence must be this cluster's.
-                let filter = ChangeEventsFilter { limit: 1, ..ChangeEventsFilter::after(cursor) };
-                retry(PATIENCE, || client.get_change_events(&filter)).await?;
-                Report { fenced: true, already: true, cursor: cursor.to_string(), ..Report::default() }
+            Some(position) => {
+                position.require_in_history(target).await?;
+                Report { fenced: true, already: true, cursor: position.cursor.to_string(), ..Report::default() }
             }
             None if was_fenced => {
                 return Err(

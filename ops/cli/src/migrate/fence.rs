@@ -9,12 +9,14 @@
 
 use std::{fmt::Write as _, time::Duration};
 
-use jangbu_ledger::Cursor;
+use jangbu_ledger::{ChangeEventsFilter, Cursor};
 
 use super::postgres::{Connection, literal, within};
 use crate::{
     error::{Failure, Kind},
+    import::plan::Target,
     output,
+    retry::retry,
 };
 
 /// Without its `COMMIT`. Dropping a trigger locks out readers too, so it neither waits long nor keeps its locks long.
@@ -69,6 +71,18 @@ impl Position {
             Some(Position { cursor: cursor.parse().ok()?, log_time: log_time.try_into().ok()? })
         });
         position.map(Some).ok_or_else(|| Failure::general("jangbu_migration.state has no valid position"))
+    }
+
+    /// Fails if the fence is of another cluster, or of events that a restore has lost. Blocks on a quorum.
+    pub async fn require_in_history(self, target: Target<'_>) -> Result<(), Failure> {
+        let filter = ChangeEventsFilter { limit: 1, ..ChangeEventsFilter::after(self.cursor) };
+        match retry(target.patience, || target.client.get_change_events(&filter)).await {
+            Err(failure) if failure.kind == Kind::Conflict => Err(failure.advise(
+                "the source is fenced, and has rows that this cluster lacks. If it is the right cluster, stop all writers of both, \
+                 run `DROP SCHEMA jangbu_migration CASCADE` in the source, then `jangbu migrate run` and `cutover` again",
+            )),
+            read => read.map(drop),
+        }
     }
 
     /// The statement that stores it.

@@ -39,7 +39,7 @@ use crate::{
     error::{During as _, Failure, Kind},
     import::{
         PATIENCE,
-        plan::{OTHER_LEDGERS, Plan, TAKEN, Target},
+        plan::{OTHER_LEDGERS, Plan, Target},
         report,
         run::{self, Loaded},
     },
@@ -104,10 +104,8 @@ impl Arguments {
         let mut loader = Loader {
             target: Target { client: &client, patience: PATIENCE },
             keeps_dates: !self.no_dates,
-            has_loaded: false,
             is_reconciled: false,
-            allows_different: self.rescan,
-            allows_extra: self.allow_extra,
+            first_load: Some(FirstLoad { allows_different: self.rescan, allows_extra: self.allow_extra }),
             different: HashSet::new(),
         };
         if let Source::Files { .. } = migration.source {
@@ -131,15 +129,17 @@ impl Arguments {
         // The session of a follower that was just killed needs a moment to end.
         if let Some(holder) = follower.try_lock(FOLLOWER_LOCK, Duration::from_secs(3)).await? {
             // After a lost connection the lock may still be this command's own.
-            let kind = if loader.has_loaded { Kind::Unavailable } else { Kind::Conflict };
+            let kind = if loader.first_load.is_some() { Kind::Conflict } else { Kind::Unavailable };
             return Err(Failure::new(kind, format!("another `jangbu migrate run` follows this database: {holder}"))
                 .advise("end it first; the session of one that was cut off ends within half a minute"));
         }
         let (mut began, mut shown, mut sum) = (Instant::now(), None, Status::default());
         loop {
             follower.lock().await?;
-            if fence::standing(&follower.source, &migration.fence).await?.is_some() {
-                if self.rescan && !loader.has_loaded {
+            let rescan = self.rescan && loader.first_load.is_some();
+            if let Some(position) = fence::standing(&follower.source, &migration.fence).await? {
+                position.require_in_history(loader.target).await?;
+                if rescan {
                     return Err(Failure::new(Kind::Conflict, "the source is fenced, so nothing is copied any more")
                         .advise("book a missing row in the ledger, with the id that `jangbu reconcile` names"));
                 }
@@ -147,7 +147,7 @@ impl Arguments {
                 return Ok(());
             }
             let previous = std::mem::replace(&mut began, Instant::now());
-            let (extract, loaded) = follower.pass(loader, self.rescan && !loader.has_loaded).await?;
+            let (extract, loaded) = follower.pass(loader, rescan).await?;
             follower.source.execute(&format!("SELECT pg_advisory_unlock({PASS_LOCK})")).await?;
 
             let mut status = Status::of(&extract, &loaded, previous, follower.watermark.clone());
@@ -195,35 +195,32 @@ impl Status {
 pub struct Loader<'a> {
     target: Target<'a>,
     keeps_dates: bool,
-    has_loaded: bool,
     /// The caller compares the rows itself, and knows which differences are accepted.
     is_reconciled: bool,
-    /// What the first read of all rows tolerates in the ledger. Otherwise these are signs of another's ids, or of changed ones.
-    allows_different: bool,
-    allows_extra: bool,
+    /// `None` once rows were loaded or reconciled.
+    first_load: Option<FirstLoad>,
     /// The rows that were updated after their copy. They stop nothing, as no run can change them.
     different: HashSet<String>,
+}
+
+/// What the first read of all rows tolerates in the ledger. Otherwise these are signs of another's ids, or of changed ones.
+#[derive(Clone, Copy)]
+struct FirstLoad {
+    allows_different: bool,
+    allows_extra: bool,
 }
 
 impl<'a> Loader<'a> {
     /// For a source that was just reconciled with the ledger.
     pub fn reconciled(target: Target<'a>) -> Loader<'a> {
-        let different = HashSet::new();
-        Loader {
-            target,
-            keeps_dates: false,
-            has_loaded: true,
-            is_reconciled: true,
-            allows_different: true,
-            allows_extra: true,
-            different,
-        }
+        Loader { target, keeps_dates: false, is_reconciled: true, first_load: None, different: HashSet::new() }
     }
 
     /// `is_all`: the extract has all rows of the source. Only then are dates kept.
     pub async fn load(&mut self, extract: &Extract, is_all: bool) -> Result<Loaded, Failure> {
         stop_at(&extract.problems)?;
-        if is_all && !self.has_loaded {
+        let first_load = self.first_load.filter(|_| is_all);
+        if first_load.is_some() {
             let unbalanced = extract.unbalanced.iter().map(Problem::to_string);
             for line in report::first_lines(unbalanced, "`jangbu migrate assess` names all") {
                 output::note(format!("warning: {line}"));
@@ -231,19 +228,20 @@ impl<'a> Loader<'a> {
         }
         let spinner = is_all.then(|| progress::spinner("trying the rows"));
         let mut plan = Plan::of(extract, Some(self.target)).await?;
-        if is_all && !self.has_loaded {
-            self.check_ids(extract, &plan)?;
+        if let Some(first_load) = first_load {
+            first_load.check_ids(extract, &plan, self.target).await?;
         }
         if is_all && self.keeps_dates {
             match plan.keep_dates(extract, Some(self.target)).await {
                 // After the copy, rows get the cluster's time anyway.
-                Err(failure) if failure.kind == Kind::Conflict && self.has_loaded => {}
+                Err(failure) if failure.kind == Kind::Conflict && first_load.is_none() => {}
                 kept => kept?,
             }
         }
         spinner.inspect(indicatif::ProgressBar::finish_and_clear);
-        let is_tolerated =
-            |it: &mut Problem| it.kind == ProblemKind::Different && (self.is_reconciled || it.reason != TAKEN);
+        let is_tolerated = |it: &mut Problem| {
+            it.kind == ProblemKind::Different || (it.kind == ProblemKind::Taken && self.is_reconciled)
+        };
         for problem in plan.problems.extract_if(.., is_tolerated) {
             if self.different.insert(problem.to_string()) {
                 output::note(format!("warning: {problem}"));
@@ -251,7 +249,7 @@ impl<'a> Loader<'a> {
         }
         stop_at(&plan.problems)?;
         plan.check_chains(EVENTS_MAX)?;
-        if is_all && !self.has_loaded && !plan.transfers.is_empty() {
+        if first_load.is_some() && !plan.transfers.is_empty() {
             if !self.target.sees_all_ledgers().await? {
                 output::note(format!("warning: {OTHER_LEDGERS}"));
             }
@@ -259,20 +257,25 @@ impl<'a> Loader<'a> {
             output::note(format!("copying {} transfers; dates {dates}", text::grouped(plan.transfers.len() as u64)));
         }
         let loaded = run::run(extract, &plan, self.target, EVENTS_MAX).await?;
-        self.has_loaded = true;
+        self.first_load = None;
         Ok(loaded)
     }
+}
 
-    /// Fails if the plan of all rows might book payments on another's account, or a second time under new ids.
-    fn check_ids(&self, extract: &Extract, plan: &Plan) -> Result<(), Failure> {
-        if !self.allows_different && plan.problems.iter().any(|problem| problem.kind == ProblemKind::Different) {
+impl FirstLoad {
+    /// Fails if the plan of all rows might book payments on another's account, or a second time under new ids. Blocks
+    /// on a quorum.
+    async fn check_ids(self, extract: &Extract, plan: &Plan, target: Target<'_>) -> Result<(), Failure> {
+        if !self.allows_different
+            && plan.problems.iter().any(|it| matches!(it.kind, ProblemKind::Different | ProblemKind::Taken))
+        {
             let advice = "give the rows ids that the cluster doesn't have; or, if they were copied and then updated, pass --rescan";
             stop_at(&plan.problems).map_err(|failure| failure.advise(advice))?;
         }
-        let Some(id) = plan.account_with_other_postings().filter(|_| !self.allows_extra && !plan.transfers.is_empty())
-        else {
+        if self.allows_extra || plan.transfers.is_empty() {
             return Ok(());
-        };
+        }
+        let Some(id) = target.account_with_other_transfers(extract).await? else { return Ok(()) };
         let (key, count) = (&extract.account_keys[&id], plan.transfers.len());
         Err(Failure::new(Kind::Conflict, format!("account {key} has transfers that the source lacks, so the {count} new row(s) may be booked already under other ids"))
             .advise("keep the ids of the first copy. `jangbu reconcile` names these transfers as extra; if they are rightly so, pass --allow-extra"))
@@ -350,8 +353,10 @@ impl<'a> Follower<'a> {
     /// Creates what the source has and the ledger lacks. Call `lock` first. Blocks on the source and on a quorum.
     pub async fn pass(&mut self, loader: &mut Loader<'_>, rescan: bool) -> Result<(Extract, Loaded), Failure> {
         self.watermark = self.stored_watermark(loader.target).await?;
-        // A stored watermark is of the same query, so the ids haven't changed.
-        loader.allows_extra |= self.watermark.is_some();
+        if let Some(first_load) = &mut loader.first_load {
+            // A stored watermark is of the same query, so the ids haven't changed.
+            first_load.allows_extra |= self.watermark.is_some();
+        }
         if self.watermark.is_some() && self.source.highest_position(self.watermark.as_deref()).await?.is_none() {
             // The source was restored, and draws these positions again.
             (self.watermark, self.barrier) = (None, None);
@@ -382,7 +387,7 @@ impl<'a> Follower<'a> {
             }
         };
         if let Some(Barrier { position, .. }) = settled.filter(|it| Some(&it.position) != self.watermark.as_ref()) {
-            self.store_watermark(position, loader.target).await?;
+            self.store_watermark(position, &read.0, loader.target).await?;
         }
         Ok(read)
     }
@@ -427,8 +432,20 @@ impl<'a> Follower<'a> {
         }
     }
 
-    async fn store_watermark(&mut self, watermark: String, target: Target<'_>) -> Result<(), Failure> {
+    async fn store_watermark(
+        &mut self,
+        watermark: String,
+        loaded: &Extract,
+        target: Target<'_>,
+    ) -> Result<(), Failure> {
         let cursor = retry(target.patience, || target.client.latest_cursor()).await?.to_string();
+        // A restored cluster may have begun to answer within the pass. Checked after the cursor, which shows any later loss.
+        let lacking = Plan::of(loaded, Some(target)).await?;
+        let has_older_rows = self.watermark.is_none() || self.stored_watermark(target).await?.is_some();
+        if !(has_older_rows && lacking.accounts.is_empty() && lacking.transfers.is_empty()) {
+            return Err(Failure::new(Kind::Unavailable, "the cluster has lost rows that were copied")
+                .advise("run the command again: it copies them"));
+        }
         let stored = Stored { source: self.source.source.fingerprint(), watermark, cursor };
         let bytes = serde_json::to_vec(&stored).map_err(io::Error::other)?;
         atomic_file::replace(&self.path, &bytes, 0o644).during(|| self.path.display().to_string())?;

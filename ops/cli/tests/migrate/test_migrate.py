@@ -415,6 +415,27 @@ class Run(Case):
         bank.copy("--no-dates", "--allow-extra")
         self.assertTrue(bank.has_transfer(1001))
 
+    def test_holds_are_not_copied_again_under_other_ids(self):
+        bank = self.bank(payments=0)
+        bank.sql(
+            """ALTER TABLE payments ADD pending_id key, ADD flags text; INSERT INTO wallets VALUES (1, true), (2, true);
+            INSERT INTO payments (id, payer, payee, amount, pending_id, flags)
+            VALUES (1, 1, 2, 5, NULL, 'pending'), (2, 1, 2, 7, NULL, 'pending'), (3, 1, 2, 7, 2, 'void_pending_transfer')"""
+        )
+        transfers = TRANSFERS.replace(" FROM", ", pending_id, flags FROM")
+        bank.configure(transfers=transfers)
+        bank.copy("--no-dates")
+        # The voided hold must not hide the open one.
+        bank.configure(transfers=transfers.replace("SELECT id,", "SELECT CASE id WHEN 1 THEN 1001 ELSE id END AS id,"))
+        self.assertIn("--allow-extra", bank.copy("--no-dates", code=7).stderr)
+        self.assertFalse(bank.has_transfer(1001))
+
+        # Another query has no watermark. The source's own holds stop nothing.
+        bank.configure(transfers=f"{transfers} WHERE true")
+        bank.sql("SELECT apply_payment(4, 1, 2, 1)")
+        bank.copy("--no-dates")
+        self.assertTrue(bank.has_transfer(4))
+
     def test_a_database_setting_does_not_round_floats(self):
         bank = self.bank()
         bank.sql(f"ALTER DATABASE {bank.name} SET extra_float_digits = 0; SELECT apply_payment(101, 1, 2, 12345.67)")
@@ -436,6 +457,20 @@ class Run(Case):
         (bank.directory / "migrate.toml.state").symlink_to(key)
         self.assertIn("symbolic link", bank.copy(code=1).stderr)
         self.assertEqual(key.read_text(), "secret")
+
+    def test_rows_that_a_restore_of_the_cluster_loses_within_a_pass_are_copied_again(self):
+        bank = self.bank()
+        proxy = bank.enter_context(Proxy())
+        bank.configure(port=proxy.port)
+        bank.copy()
+        bank.jangbu("backup", "run", "backup")
+        bank.sql("SELECT apply_payment(101, 2, 3, 1)")
+        bank.copy()
+        bank.sql("SELECT apply_payment(102, 2, 3, 1)")
+        proxy.before("request", rb"pg_prepared_xacts", lambda: bank.restore("backup", node=2))
+        self.assertIn("lost rows", bank.copy(code=4).stderr)
+        bank.copy()
+        bank.assert_equal()
 
     def test_positions_that_a_restored_source_draws_again_are_read(self):
         bank = self.copied_bank()
@@ -1097,7 +1132,7 @@ class Back(Case):
         for id, cents in [(101, 10**30), (103, 2**127)]:
             bank.transfer(id, 1, 3, cents)
             bank.transfer(id + 1, 3, 1, cents)
-        self.assertIn("for id 101", bank.migrate("back", "--finish", code=2).stderr)
+        self.assertRegex(bank.migrate("back", "--finish", code=2).stderr, "(?s)(?=.*for id 101)(?=.*run the command again.*--accept)")
         bank.reconcile("--wait", "100ms", code=3)
         file = write_accepted(bank, listed(bank))
         bank.transfer(105, 2, 3, 100)
@@ -1232,6 +1267,19 @@ class Back(Case):
         self.assertIn("history", bank.migrate("back", "--finish", code=7).stderr.lower())
         self.assertEqual(bank.count(), 103)
         self.assertTrue(bank.has_fence())
+
+    def test_a_cluster_that_was_restored_to_before_the_cut_over_is_filled_again(self):
+        bank = self.copied_bank()
+        bank.jangbu("backup", "run", "backup")
+        bank.sql("SELECT apply_payment(101, 2, 3, 1)")
+        bank.copy()
+        bank.migrate("cutover")
+        bank.restore("backup", node=2)
+        self.assertIn("DROP SCHEMA jangbu_migration CASCADE", bank.copy(code=7).stderr)
+        bank.sql("DROP SCHEMA jangbu_migration CASCADE")
+        bank.copy()
+        bank.migrate("cutover")
+        bank.assert_equal()
 
     def there_and_back(self, key, wallets, **settings):
         """The first wallet pays n to the nth other one. In Jangbu each returns 0.25. Returns the bank, and their ids in Jangbu."""

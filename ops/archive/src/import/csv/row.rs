@@ -167,6 +167,9 @@ impl Row<'_> {
 
     fn id(&self, field: Field) -> Result<u128, String> {
         match self.id_or_zero(field)? {
+            0 if self.text(field).is_empty() => {
+                Err(format!("{}: is {}", field.name(), self.table.origin.choose("empty", "NULL")))
+            }
             0 | u128::MAX => Err(format!("{}: must lie between 1 and 2^128 - 2", field.name())),
             id => Ok(id),
         }

@@ -446,6 +446,7 @@ fn the_rows_of_a_query_are_named_by_their_keys() {
     let reading = Reading { scale: 3, ..Reading::default() };
     let read = |csv: &str| Extract::read(csv.as_bytes(), None::<&[u8]>, &reading, Origin::Query, true).unwrap();
     assert_eq!(reasons(&read(HEADER)), []);
+    assert_eq!(texts(&read(&format!("{HEADER},2,3,1,1,1\n")).problems), ["transfers: id: is NULL"]);
     assert!(texts(&read("id\n").problems)[0].starts_with("transfers: the query has no column `debit_account_id`"));
     let rows = "1,2,3,1.000,1,1,1,2026-12-24 10:00:00+00\n1,2,3,1.0000,1,1,2,2026-12-24 10:00:00+00\n\
                 2,2,3,1,1,1,,2026-12-24 10:00:00+00\n3,2,3,1,1,1,4,\n4,2,3,1,1,1,5,2026-12-24\n,,,,,,,\n";
