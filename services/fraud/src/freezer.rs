@@ -17,6 +17,7 @@
 
 use jangbu_client::{
     AccountFilterFlags, AccountFlags, AccountId, Client, CreateTransferStatus as Status, Text, Transfer, TransferFlags,
+    TransferId,
 };
 use jangbu_shared::{Failure, connection, failure::Kind};
 
@@ -98,7 +99,7 @@ impl<'a> Freezer<'a> {
     /// The account's freezes and unfreezes after this case's freeze.
     async fn controls_since_freeze(&self, cases: &Cases, case: &Case) -> Result<Vec<Transfer>, Failure> {
         let (flags, freeze) =
-            (AccountFilterFlags::DEBITS.with(AccountFilterFlags::CONTROL), cases.derive("freeze", case.id, 0));
+            (AccountFilterFlags::DEBITS.with(AccountFilterFlags::CONTROL), step_id(cases, case, "freeze"));
         let (account, mut controls) = (AccountId(case.alert.account), Vec::new());
         cases::each_transfer(&self.client, account, flags, case.raised_at, |it| controls.push(it)).await?;
         let later = controls.into_iter().skip_while(|control| control.id != freeze).skip(1);
@@ -107,7 +108,7 @@ impl<'a> Freezer<'a> {
 
     fn control(&self, cases: &Cases, case: &Case, step: &str, flags: TransferFlags, memo: &str) -> Transfer {
         Transfer {
-            id: cases.derive(step, case.id, 0),
+            id: step_id(cases, case, step),
             debit_account_id: AccountId(case.alert.account),
             credit_account_id: self.against,
             ledger: self.config.ledger,
@@ -131,4 +132,9 @@ impl<'a> Freezer<'a> {
             }
         }
     }
+}
+
+/// With the alert's timestamp: a restore frees ids that every reader has seen, and an alert that is raised again must not need them.
+fn step_id(cases: &Cases, case: &Case, step: &str) -> TransferId {
+    cases.derive(step, case.id, case.raised_at)
 }

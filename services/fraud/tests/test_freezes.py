@@ -359,6 +359,17 @@ class Access(unittest.TestCase):
             restored.once("--enforce")
             self.assertEqual((restored.alerts("--all"), restored.frozen([PAYER])), ([], []))
 
+    def test_the_id_of_a_freeze_that_a_restore_has_lost_cannot_be_taken_to_prevent_the_next(self):
+        with Ledger(rules()) as ledger, Ledger(rules()) as restored:
+            ledger.pay_each(shops := ledger.shops(1))
+            ledger.once("--enforce")
+            (freeze,) = ledger.controls(shops[0])
+            restored.shops(1)
+            restored.put("fraud.secret", (ledger.directory / "fraud.secret").read_text())
+            restored.create(restored.transfer(PAYER, shops[0], LARGE) | dict(id=freeze["id"]))
+            restored.once("--enforce")
+            self.assertEqual(restored.frozen(shops), shops)
+
     def test_two_watched_ledgers_cannot_share_a_ledger_of_alerts(self):
         with Ledger(rules()) as ledger:
             ledger.once()
