@@ -49,6 +49,8 @@ async fn commands_detect_and_replace_a_dead_node_and_verify_the_ledger() {
     exits(WELL, &cluster, &["member", "add", &typed, "--promote", "--timeout", "60s"]);
     exits(WELL, &cluster, &["member", "remove", &dead.to_string()]);
     let _dead = cluster.detach(dead);
+    let repeated = exits(WELL, &cluster, &["member", "remove", &dead.to_string()]);
+    assert!(String::from_utf8_lossy(&repeated.stderr).contains("wasn't a member"));
     until_healthy(&cluster).await;
     exits(CONFLICT, &cluster, &["member", "promote", "99"]);
     exits(USAGE, &cluster, &["cluster", "halth"]);

@@ -76,7 +76,6 @@ Example:
 
 impl Command {
     pub async fn run(self, global: &Global) -> Result<(), Failure> {
-        let leader = async || nodes::leader(global).await.map(|(leader, _)| leader);
         let reply = match self {
             Command::List => {
                 let (_, status) = nodes::any(global).await?;
@@ -84,8 +83,16 @@ impl Command {
             }
             Command::Add { peers, promote } => add(global, peers, promote).await?,
             Command::Update { peers } => update(global, &peers).await?,
-            Command::Promote { nodes } => leader().await?.promote_members(nodes).await?,
-            Command::Remove { node, force } => leader().await?.remove_member(node, force).await?,
+            Command::Promote { nodes } => nodes::leader(global).await?.0.promote_members(nodes).await?,
+            Command::Remove { node, force } => {
+                let (leader, status) = nodes::leader(global).await?;
+                let reply = leader.remove_member(node, force).await?;
+                // To the cluster it is a retry, but the id may be mistyped.
+                if status.members.iter().all(|member| member.node.as_ref().is_none_or(|it| it.node_id != node)) {
+                    output::note(format!("warning: node {node} wasn't a member, so nothing has changed"));
+                }
+                reply
+            }
         };
         show(global.output, &reply)
     }
