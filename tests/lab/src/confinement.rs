@@ -8,6 +8,7 @@ use std::{
     os::unix::fs::PermissionsExt as _,
     path::{Path, PathBuf},
     process::Command,
+    sync::OnceLock,
     time::Duration,
 };
 
@@ -30,8 +31,10 @@ pub struct Confinement {
     /// Starts a node in its place.
     pub program: PathBuf,
     pub cpu_percent: f64,
+    jangbud: PathBuf,
     /// Removed on drop.
     quota: Option<Quota>,
+    newcomers: OnceLock<Quota>,
 }
 
 impl Confinement {
@@ -42,26 +45,39 @@ impl Confinement {
         if !pinned.during(|| "taskset".into())?.status.success() {
             return Err(Failure::general("this needs two CPUs: one for the nodes, one for their clients"));
         }
-        let quota = match (cpu < 1_000_000).then(|| Quota::new(cpu)).transpose() {
+        let quota = match (cpu < 1_000_000).then(|| Quota::new("nodes", cpu)).transpose() {
             Ok(quota) => quota,
             Err(error) => {
                 output::note(format!("the nodes can't be limited, and get a whole CPU: {error}"));
                 None
             }
         };
-        let join =
-            quota.as_ref().map_or(String::new(), |quota| format!("echo $$ > '{}'\n", quota.processes().display()));
-        let script = format!("#!/bin/sh -e\n{join}exec taskset -c {NODES_CPU} '{}' \"$@\"\n", jangbud.display());
-        let program = directory.join("jangbud");
-        let written =
-            fs::write(&program, script).and_then(|()| fs::set_permissions(&program, fs::Permissions::from_mode(0o755)));
-        written.during(|| program.display().to_string())?;
-        Ok(Confinement { program, cpu_percent: if quota.is_some() { f64::from(cpu) / 1e4 } else { 100.0 }, quota })
+        let confinement = Confinement {
+            program: directory.join("jangbud"),
+            cpu_percent: if quota.is_some() { f64::from(cpu) / 1e4 } else { 100.0 },
+            jangbud: jangbud.to_owned(),
+            quota,
+            newcomers: OnceLock::new(),
+        };
+        confinement.write_program(confinement.quota.as_ref()).during(|| confinement.program.display().to_string())?;
+        Ok(confinement)
     }
 
-    /// Gives the nodes so many times their share: those that join bring CPUs of their own.
-    pub fn scale(&self, factor: f64) -> io::Result<()> {
-        self.quota.as_ref().map_or(Ok(()), |quota| quota.set((self.cpu_percent * factor * 1e4) as u32))
+    /// Gives the nodes that start from now on a share of their own, so many times the first nodes'. In one share with those,
+    /// catching up would take the leader's CPU, which a new machine can't.
+    pub fn separate_newcomers(&self, factor: f64) -> io::Result<()> {
+        if self.quota.is_none() || self.newcomers.get().is_some() {
+            return Ok(());
+        }
+        let quota = Quota::new("newcomers", (self.cpu_percent * factor * 1e4) as u32)?;
+        self.write_program(Some(self.newcomers.get_or_init(|| quota)))
+    }
+
+    fn write_program(&self, quota: Option<&Quota>) -> io::Result<()> {
+        let join = quota.map_or(String::new(), |quota| format!("echo $$ > '{}'\n", quota.processes().display()));
+        let script = format!("#!/bin/sh -e\n{join}exec taskset -c {NODES_CPU} '{}' \"$@\"\n", self.jangbud.display());
+        fs::write(&self.program, script)?;
+        fs::set_permissions(&self.program, fs::Permissions::from_mode(0o755))
     }
 
     /// A command for another program on the nodes' CPU, which gets what they leave of it.
@@ -76,14 +92,14 @@ impl Confinement {
 struct Quota(PathBuf);
 
 impl Quota {
-    fn new(cpu: u32) -> io::Result<Quota> {
+    fn new(name: &str, cpu: u32) -> io::Result<Quota> {
         let (root, version_1) = (Path::new("/sys/fs/cgroup"), Path::new("/sys/fs/cgroup/cpu"));
         let is_version_1 = version_1.join("tasks").exists();
         if !is_version_1 {
             fs::write(root.join("cgroup.subtree_control"), "+cpu")?;
         }
         let parent = if is_version_1 { version_1 } else { root };
-        let group = parent.join(format!("jangbu-dev-{}", std::process::id()));
+        let group = parent.join(format!("jangbu-dev-{}-{name}", std::process::id()));
         fs::create_dir(&group)?;
         let quota = Quota(group);
         quota.set(cpu)?;

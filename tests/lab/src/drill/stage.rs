@@ -347,7 +347,7 @@ impl Stage<'_> {
     /// Adds two nodes, and makes voters of them in one change.
     pub async fn grow(&self) -> Result<String, Failure> {
         let nodes = &self.cluster.nodes[FOUNDERS_COUNT..];
-        self.confinement.scale(NODES_COUNT as f64 / FOUNDERS_COUNT as f64)?;
+        self.confinement.separate_newcomers(nodes.len() as f64 / FOUNDERS_COUNT as f64)?;
         self.start_nodes(nodes)?;
         for node in nodes {
             dev::wait_answering(&self.cluster, node, TIMEOUT).await?;
