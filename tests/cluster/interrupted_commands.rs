@@ -293,51 +293,70 @@ async fn an_interrupted_request_reports_an_unknown_outcome_and_how_to_resolve_it
     cluster.move_leader(1).await;
     knows_tokens(&cluster).await;
     let directory = TempDir::new().expect("a temporary directory");
-    let (secret, log) = (directory.path().join("shop.token"), directory.path().join("log"));
-    let pause = |signal| [2, 3].into_iter().for_each(|id| cluster.node(id).signal(signal));
-    let out = secret.display().to_string();
-    let token = ["token", "create", "shop", "--role", "reader", "--ledgers", "all", "--out", &out];
+    let log = directory.path().join("log");
+    let followers = |cluster: &Cluster, signal| [2, 3].into_iter().for_each(|id| cluster.node(id).signal(signal));
+    let create = ["token", "create", "--role", "reader", "--ledgers", "all", "--out"];
 
-    // A command that starts after the leader has noticed is refused, and removes its file.
-    let running = until("the token is asked for", async || {
-        pause(Signal::Resume);
+    // The request waits only until the leader notices that it has no quorum, and the signal may come later. Such an attempt
+    // may still create its token, so each has its own name.
+    let mut attempts_count = 0;
+    let (name, out, ended) = until("the request for a token is interrupted", async || {
+        attempts_count += 1;
+        let name = format!("shop{attempts_count}");
+        let out = directory.path().join(&name).display().to_string();
+        cluster.move_leader(1).await;
         cluster.client(1).status().await.ok().filter(|status| status.ready)?;
-        pause(Signal::Pause);
-        let mut running = cluster.start_command(&[1], &token, &log);
-        // The file is written before the request is sent.
-        until("it asks, or ends", async || (secret.exists() || running.exit_status().is_some()).then_some(())).await;
-        secret.exists().then_some(running)
+        followers(&cluster, Signal::Pause);
+        let running = cluster.start_command(&[1], &[&create[..], &[out.as_str(), name.as_str()]].concat(), &log);
+        let ended = interrupted_when(running, |_| Path::new(&out).exists()).await;
+        followers(&cluster, Signal::Resume);
+        // The file is synced before the request is sent, which can take longer than a signal waits.
+        Some((name, out, ended.filter(|ended| !ended.output.contains(UNCHANGED))?))
     })
     .await;
-    let ended = interrupted(running, Signal::Interrupt).await;
-    assert_eq!(ended.status.code(), Some(INTERRUPTED), "{}", ended.output);
-    ended.assert_gave_up_saying(&["perhaps done: token shop", "if `jangbu token list` has shop, the token in"]);
-    pause(Signal::Resume);
+    ended.assert_gave_up_saying(&[
+        format!("perhaps done: token {name}").as_str(),
+        format!("if `jangbu token list` has {name}, the token in").as_str(),
+    ]);
+    let token = [&create[..], &[out.as_str(), name.as_str()]].concat();
     // As it was told: it is there, or is made.
-    until("token shop is there", async || {
+    until("the token is there", async || {
         let listed = ask(&cluster, &["token", "list"]);
-        if listed.status.code() != Some(WELL) || String::from_utf8_lossy(&listed.stdout).contains("shop") {
+        if listed.status.code() != Some(WELL) || String::from_utf8_lossy(&listed.stdout).contains(&name) {
             return (listed.status.code() == Some(WELL)).then_some(());
         }
-        let _ = fs::remove_file(&secret); // gone already, if it was tried before
+        let _ = fs::remove_file(&out); // gone already, if it was tried before
         (ask(&cluster, &token).status.code() == Some(WELL)).then_some(())
     })
     .await;
 
-    cluster.move_leader(1).await;
-    cluster.node(2).signal(Signal::Pause);
-    let running = cluster.start_command(&[1], &["leader", "move", "2"], &log);
-    // Whether it has sent the request by then can't be seen from outside.
-    until("it listens", async || listens(running.pid()).then_some(())).await;
-    let ended = interrupted(running, Signal::Interrupt).await;
-    assert_eq!(ended.status.code(), Some(INTERRUPTED), "{}", ended.output);
+    let ended = until("the transfer of leadership is interrupted", async || {
+        cluster.move_leader(1).await;
+        cluster.node(2).signal(Signal::Pause);
+        let running = cluster.start_command(&[1], &["leader", "move", "2"], &log);
+        // Whether it has sent the request by then can't be seen from outside.
+        let ended = interrupted_when(running, listens).await;
+        cluster.node(2).signal(Signal::Resume);
+        ended
+    })
+    .await;
     let is_told = ["perhaps done: the transfer of leadership to node 2", UNCHANGED]
         .iter()
         .any(|word| ended.output.contains(word));
     assert!(is_told, "{}", ended.output);
-    cluster.node(2).signal(Signal::Resume);
     cluster.until_serving().await;
     typed_until_done(&cluster, &cluster.ids(), &["leader", "move", "2"]).await;
+}
+
+/// Sends SIGINT once a condition holds for the process id. `None` unless that ends it: it may get its response first.
+async fn interrupted_when(mut running: Process, is_due: impl Fn(u32) -> bool) -> Option<Ended> {
+    let pid = running.pid();
+    until("it can be interrupted, or ends", async || (is_due(pid) || running.exit_status().is_some()).then_some(()))
+        .await;
+    if running.exit_status().is_some() {
+        return None;
+    }
+    Some(interrupted(running, Signal::Interrupt).await).filter(|ended| ended.status.code() == Some(INTERRUPTED))
 }
 
 /// Whether it has installed its signal handler. Before that it ends by any signal, having done nothing.
