@@ -44,15 +44,6 @@ pub struct Recovered {
     pub waiting: usize,
 }
 
-/// What an instance remembers between passes.
-#[derive(Default)]
-pub(crate) struct Backlog {
-    /// The time up to which the marks were read.
-    read_to: u64,
-    /// Oldest first.
-    waiting: Vec<Transfer>,
-}
-
 impl<L: Ledger, B: Bank> Vouchers<L, B> {
     /// Finishes all that is older than `age_ns`.
     pub async fn recover(&self, age_ns: u64) -> Result<Recovered, Failure> {

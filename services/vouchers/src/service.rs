@@ -45,7 +45,6 @@ use crate::{
     bank::{Bank, NoResponse},
     chart::{Chart, Kind, code, is_foreign},
     ledger::Ledger,
-    recovery::Backlog,
     rules::{Credits, Refusal, Wallet},
     secret::Secret,
     terms::{Day, Scheme},
@@ -155,6 +154,15 @@ pub struct Vouchers<L, B> {
     wrong_codes: paper::WrongCodes,
     /// Locked for a whole pass of recovery.
     pub(crate) backlog: tokio::sync::Mutex<Backlog>,
+}
+
+/// What an instance remembers between passes of recovery.
+#[derive(Default)]
+pub(crate) struct Backlog {
+    /// The time up to which the marks were read.
+    pub(crate) read_to: u64,
+    /// Oldest first.
+    pub(crate) waiting: Vec<Transfer>,
 }
 
 impl<L: Ledger, B: Bank> Vouchers<L, B> {
