@@ -12,7 +12,8 @@
 //!
 //! Invariants
 //! * A call's results and errors are those that it would have had alone. What a node refuses because of one call is sent again
-//!   call by call. One exception: if a node can't look up a repeated chain, the outcome of its whole batch is unknown.
+//!   call by call. Two exceptions: if a node can't look up a repeated chain, the outcome of its whole batch is unknown;
+//!   and a batch meets a quota or its tenant's limit of lookups as a whole, so a call may be refused that alone would just have fitted.
 //! * A call is answered by its deadline. A batch ends at the earliest deadline of its calls, so only calls with similar deadlines
 //!   share one: none has less than half or more than twice the time of the newest.
 //! * A call that ends before it is sent never is; after that, the others are unaffected. Slots belong to tasks of their own, so a
