@@ -26,7 +26,7 @@
 //!
 //! Not here: which calls are refused (`node/src/api/early_refusal.rs`), malformed frames (hyper answers them).
 
-mod frame;
+pub(crate) mod frame;
 mod hpack;
 mod tarpit;
 

@@ -25,6 +25,7 @@ use crate::{
     accept_queue::AcceptQueue,
     auth::{AuthLayer, Authorizer, NoAuth},
     connection_limit::{ConnectionLimit, ConnectionPermit},
+    early_refusal::frame::{DATA, Position},
     usage::Charge,
 };
 
@@ -144,6 +145,8 @@ pub(crate) struct Connection {
     /// Until the preface has arrived: when it times out.
     preface_timeout: Option<Pin<Box<Sleep>>>,
     read_bytes: usize,
+    /// In the frames that were read. The text of HTTP/1.1 has no DATA frame, whose type is a zero byte.
+    position: Position,
     disconnected: Arc<Notify>,
     /// The next check for unread responses.
     stall_check: Pin<Box<Sleep>>,
@@ -198,6 +201,7 @@ impl Connection {
             closed: Box::pin(permit.close.clone().cancelled_owned()),
             preface_timeout: Some(Box::pin(sleep(PREFACE_TIMEOUT))),
             read_bytes: 0,
+            position: Position::new(PREFACE_BYTES),
             disconnected,
             stall_check: Box::pin(sleep(stall_timeout / STALL_CHECKS)),
             stall_timeout,
@@ -248,9 +252,15 @@ impl Connection {
         }
     }
 
-    fn count_read(&mut self, bytes: usize) {
-        self.info.usage().read(bytes);
-        self.read_bytes = self.read_bytes.saturating_add(bytes);
+    fn count_read(&mut self, bytes: &[u8]) {
+        let usage = self.info.usage();
+        usage.read(bytes.len());
+        self.position.advance(bytes, |head| {
+            if head.kind == DATA {
+                usage.read_data_frame();
+            }
+        });
+        self.read_bytes = self.read_bytes.saturating_add(bytes.len());
         if self.read_bytes >= PREFACE_BYTES {
             self.preface_timeout = None;
         }
@@ -277,7 +287,7 @@ impl AsyncRead for Connection {
         }
         let filled_before = buf.filled().len();
         ready!(Pin::new(&mut self.io).poll_read(cx, buf))?;
-        self.count_read(buf.filled().len() - filled_before);
+        self.count_read(&buf.filled()[filled_before..]);
         Poll::Ready(Ok(()))
     }
 }
@@ -322,20 +332,46 @@ impl AsyncWrite for Connection {
 #[cfg(test)]
 mod tests {
     use futures_util::{FutureExt, stream};
-    use tokio::io::{AsyncWriteExt, BufWriter, duplex};
+    use tokio::io::{AsyncReadExt, AsyncWriteExt, BufWriter, duplex};
 
     use super::*;
+    use crate::usage::BACKLOG_AGE;
+
+    async fn accepted(io: Io) -> Connection {
+        let incoming = stream::iter([Incoming::from(io)]).chain(stream::pending()).boxed();
+        let (listener, settings) = (Listener { address: String::new(), incoming }, Http2Settings::default());
+        let mut accepted = pin!(connections(listener, &settings, ConnectionLimit::new(&settings), Arc::default()));
+        let Ok(connection) = accepted.next().await.unwrap();
+        connection
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_most_data_frames_that_have_waited_together_stay_charged() {
+        let (socket, mut client) = duplex(1 << 20);
+        let mut connection = accepted(Box::new(socket)).await;
+        let usage = connection.info().usage().clone();
+        client.write_all(&[0; PREFACE_BYTES]).await.unwrap();
+        connection.read_exact(&mut [0; PREFACE_BYTES]).await.unwrap();
+        let mut frames = [0, 0, 1, DATA, 0, 0, 0, 0, 1, 7].repeat(1000);
+        for is_taken in [true, false, false] {
+            client.write_all(&frames).await.unwrap();
+            connection.read_exact(&mut frames).await.unwrap();
+            if is_taken {
+                (0..1000).for_each(|_| usage.taken(1));
+            }
+            for _ in 0..2 {
+                sleep(BACKLOG_AGE).await;
+                usage.write_off_backlog();
+            }
+            assert_eq!(usage.bytes(), 256_000);
+        }
+    }
 
     #[tokio::test]
     async fn a_shutdown_does_not_wait_for_a_client_that_reads_nothing() {
         // Like TLS, the buffer has something left to write at the shutdown.
         let (socket, _client) = duplex(1);
-        let incoming = Incoming::from(Box::new(BufWriter::new(socket)) as Io);
-        let listener =
-            Listener { address: String::new(), incoming: stream::iter([incoming]).chain(stream::pending()).boxed() };
-        let settings = Http2Settings::default();
-        let mut accepted = pin!(connections(listener, &settings, ConnectionLimit::new(&settings), Arc::default()));
-        let Ok(mut connection) = accepted.next().await.unwrap();
+        let mut connection = accepted(Box::new(BufWriter::new(socket))).await;
         connection.write_all(b"close_notify").await.unwrap();
         assert!(connection.shutdown().now_or_never().is_some());
     }

@@ -9,10 +9,12 @@
 //! | replies that a service has queued   | a [`Charge`] (the service)                      |
 //! | hyper's read buffer                 | a [`Charge`] (`server`)                         |
 //! | frames that HTTP/2 has queued       | the backlog                                     |
+//! | the slots of that queue             | the most DATA frames that the backlog has had   |
 //!
 //! HTTP/2 doesn't report what it has queued, so the backlog is an estimate: the bytes read from the connection, less those that
 //! request bodies have taken. Headers and pings are never taken: so what has stayed in it for [`BACKLOG_AGE`] is written off
-//! when no body is [`Paused`].
+//! when no body is [`Paused`]. Its DATA frames are counted in the same way: each takes a slot, however few its bytes, and the
+//! slots are freed only with the connection.
 //!
 //! Invariants
 //! * A port's total is the sum over its attached connections.
@@ -36,6 +38,9 @@ const CALL_BYTES: usize = 2 * 1024;
 /// A header's entry in a map, beside its name and value.
 const HEADER_BYTES: usize = 80;
 
+/// A frame's slot in HTTP/2's queue, which grows by doubling.
+const SLOT_BYTES: usize = 256;
+
 /// The buffer that tonic allocates for each direction of a call, and the futures that wait on it.
 pub(crate) const STREAM_BUFFER_BYTES: usize = 12 * 1024;
 
@@ -54,6 +59,10 @@ struct State {
     backlog_bytes: usize,
     /// The lowest that the backlog has been since the last write-off.
     backlog_bytes_min: usize,
+    /// The DATA frames in the backlog; their lowest number since the last write-off; their highest ever.
+    frames_count: usize,
+    frames_count_min: usize,
+    frames_count_max: usize,
     written_off_at: Option<Instant>,
     paused_count: usize,
     /// Without auxiliary ones.
@@ -76,7 +85,9 @@ impl State {
         }
     }
 
-    fn reduce_backlog(&mut self, bytes: usize) {
+    fn reduce_backlog(&mut self, bytes: usize, frames_count: usize) {
+        self.frames_count = self.frames_count.saturating_sub(frames_count);
+        self.frames_count_min = self.frames_count_min.min(self.frames_count);
         let bytes = bytes.min(self.backlog_bytes);
         self.backlog_bytes -= bytes;
         self.backlog_bytes_min = self.backlog_bytes_min.min(self.backlog_bytes);
@@ -85,7 +96,8 @@ impl State {
 
     fn write_off_backlog(&mut self) {
         if self.paused_count == 0 && self.written_off_at.is_none_or(|at| at.elapsed() >= BACKLOG_AGE) {
-            self.reduce_backlog(self.backlog_bytes_min);
+            self.reduce_backlog(self.backlog_bytes_min, self.frames_count_min);
+            self.frames_count_min = self.frames_count;
             (self.backlog_bytes_min, self.written_off_at) = (self.backlog_bytes, Some(Instant::now()));
         }
     }
@@ -149,9 +161,19 @@ impl Usage {
         state.add(bytes);
     }
 
-    /// Removes bytes that a request body has taken from the backlog.
+    /// Adds a DATA frame that was read from the connection to the backlog.
+    pub(crate) fn read_data_frame(&self) {
+        let mut state = self.lock();
+        state.frames_count += 1;
+        if state.frames_count > state.frames_count_max {
+            state.frames_count_max += 1;
+            state.add(SLOT_BYTES);
+        }
+    }
+
+    /// Removes a frame of so many bytes, which a request body has taken, from the backlog.
     pub(crate) fn taken(&self, bytes: usize) {
-        self.lock().reduce_backlog(bytes);
+        self.lock().reduce_backlog(bytes, 1);
     }
 
     /// Writes off the old part of the backlog, unless a body is paused.
