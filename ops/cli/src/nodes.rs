@@ -248,6 +248,7 @@ pub async fn ask_all(global: &Global) -> Result<Vec<Node>, Failure> {
         .filter_map(|member| member.node.as_ref())
         .map(|node| (node.client_address.clone(), (node.node_id, node.data_center.clone())))
         .collect();
+    let displaced = displaced_members(&answers);
     // A node that is reachable at two addresses is listed once.
     let mut seen = BTreeSet::new();
     let mut nodes: Vec<Node> = answers
@@ -270,9 +271,30 @@ pub async fn ask_all(global: &Global) -> Result<Vec<Node>, Failure> {
                 Some(Node { endpoint, status: None, error, refusal, member })
             }
         })
+        .chain(displaced)
         .collect();
     nodes.sort_by_key(|node| node.status.as_ref().map_or(u64::MAX, |status| status.node_id));
     Ok(nodes)
+}
+
+/// The members that haven't answered because another node has at their address. Otherwise nothing would show their absence.
+fn displaced_members(answers: &BTreeMap<String, Result<StatusReply, Failure>>) -> Vec<Node> {
+    let id_of = |status: &StatusReply| status.node.as_ref().map(|node| node.node_id);
+    let newest = answers.values().flatten().max_by_key(|status| status.applied_index);
+    let members = newest.into_iter().flat_map(|status| &status.members).filter_map(|member| member.node.as_ref());
+    members
+        .filter(|node| answers.values().flatten().all(|status| id_of(status) != Some(node.node_id)))
+        .filter_map(|node| {
+            let other = id_of(answers.get(&node.client_address)?.as_ref().ok()?)?;
+            Some(Node {
+                endpoint: node.client_address.clone(),
+                status: None,
+                error: Some(format!("node {other} answers at the client address of node {}", node.node_id)),
+                refusal: None,
+                member: Some((node.node_id, node.data_center.clone())),
+            })
+        })
+        .collect()
 }
 
 /// Whether a node that runs has refused to return its status.
@@ -290,6 +312,24 @@ pub mod tests {
 
     use super::*;
     use crate::operator::status_failure;
+
+    #[test]
+    fn a_member_is_absent_if_another_node_answers_at_its_address() {
+        let status = |node_id, applied_index, members: &[(u64, &str)]| {
+            let members = members.iter().map(|&(node_id, address)| MemberStatus {
+                node: Some(NodeInfo { node_id, client_address: address.into(), ..NodeInfo::default() }),
+                ..MemberStatus::default()
+            });
+            let node = Some(NodeInfo { node_id, ..NodeInfo::default() });
+            Ok(StatusReply { node, applied_index, members: members.collect(), ..StatusReply::default() })
+        };
+        let all = [(1, "a"), (2, "b"), (3, "b")];
+        let mut answers = BTreeMap::from([("a".into(), status(1, 5, &all)), ("b".into(), status(2, 5, &all))]);
+        let absent: Vec<_> = displaced_members(&answers).into_iter().map(|node| node.member).collect();
+        assert_eq!(absent, [Some((3, String::new()))]);
+        answers.insert("b".into(), status(2, 6, &all[..2]));
+        assert!(displaced_members(&answers).is_empty(), "only a replica that is behind still has it");
+    }
 
     #[test]
     fn a_node_that_does_not_know_a_token_yet_is_not_reported_as_down() {
