@@ -34,10 +34,10 @@ expect_version() { # FILE TEXT
     grep -qxF "$2" "$1" || fail "$1 doesn't have the version of Cargo.toml, $version" "change it to: $2"
 }
 
-# Copies the files that git doesn't ignore, with their paths.
+# Copies tracked files, with their paths: any other may be a key.
 copy_sources() { # DIRECTORY PATTERN…
     local file
-    git ls-files --cached --others --exclude-standard "${@:2}" | while read -r file; do
+    git ls-files "${@:2}" | while read -r file; do
         [ ! -e "$file" ] || cp --parents "$file" "$1"
     done
 }
