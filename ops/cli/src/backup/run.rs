@@ -109,6 +109,7 @@ impl Arguments {
         interruption::progress(format!("what is stored in {} stays, and isn't copied again", repository.place()));
         let mut archiver = LogArchiver {
             repository: &repository,
+            place: repository.canonical_place()?,
             every: self.every,
             pace: RateLimit::new(self.rate),
             after: LogId { term: 0, node_id: 0, index: 0 },
@@ -349,6 +350,8 @@ fn name(file: &FileInfo, piece: u64) -> String {
 /// Copies log entries into the repository, in segments.
 struct LogArchiver<'a> {
     repository: &'a Repository,
+    /// As the audit trail names it. Resolved once, as a directory may vanish.
+    place: String,
     every: Duration,
     pace: RateLimit,
     /// The last entry that is archived.
@@ -370,7 +373,7 @@ impl LogArchiver<'_> {
         let catalog = shutdown.or(Catalog::read(self.repository)).await?;
         self.line.suspend(|| catalog.warn_of_damage());
         let Some(newest) = catalog.newest() else {
-            self.began_after = shutdown.or(Newest::find(&source.operator, &self.repository.canonical_place()?)).await?;
+            self.began_after = shutdown.or(Newest::find(&source.operator, &self.place)).await?;
             return Ok(());
         };
         self.after = newest.last;
@@ -479,10 +482,9 @@ impl LogArchiver<'_> {
     /// one looks like a replica that is behind.
     async fn check_history(&self, source: &SnapshotSource) -> Result<(), Failure> {
         self.repository.check_cluster(&text::hex(&source.operator.status().await?.cluster_id))?;
-        let place = self.repository.canonical_place()?;
-        let newest = Newest::find(&source.operator, &place).await?;
+        let newest = Newest::find(&source.operator, &self.place).await?;
         if matches!(newest, Some(Newest::Recovery(_))) && newest != self.began_after {
-            return Err(Failure::new(Kind::Conflict, recovered_since(&place))
+            return Err(Failure::new(Kind::Conflict, recovered_since(&self.place))
                 .advise("keep this one: it may have transfers that the recovery has lost"));
         }
         Ok(())
@@ -495,7 +497,7 @@ impl LogArchiver<'_> {
         self.recorded_at = tokio::time::Instant::now();
         let recorded = async {
             self.check_history(source).await?;
-            source.operator.record_backup(self.archived_to(), self.repository.canonical_place()?).await
+            source.operator.record_backup(self.archived_to(), self.place.clone()).await
         };
         if let Err(failure) = recorded.await {
             self.line.suspend(|| output::note(format!("the backup isn't recorded in the cluster: {failure}")));
