@@ -45,6 +45,9 @@ use tracing_subscriber::{
     util::SubscriberInitExt as _,
 };
 
+#[global_allocator]
+static ALLOCATOR: jangbu_transport::MeteredAllocator = jangbu_transport::MeteredAllocator;
+
 /// Log lines that may wait to be written: a few seconds of a busy node, and a few megabytes.
 const LOG_LINES_MAX: usize = 16_384;
 

@@ -9,12 +9,13 @@ use jangbu_proto::{
     cluster::v1::{operator_server::OperatorServer, peer_server::PeerServer},
     jangbu::v1::ledger_server::LedgerServer,
 };
-use jangbu_transport::{Http2Settings, Listener, Server, Transport, serve, serve_http, server_with_auth};
+use jangbu_transport::{Http2Settings, Listener, Server, Transport, serve, serve_http};
 use tokio::{
     sync::Notify,
     time::{MissedTickBehavior, interval},
 };
 use tokio_util::sync::CancellationToken;
+use tonic::service::Routes;
 use tonic_health::{
     ServingStatus,
     server::{HealthReporter, health_reporter},
@@ -167,11 +168,11 @@ async fn client_server(
     let limits = &process.config.limits;
     let service = LedgerService::new(process, group);
     let ledger = LedgerServer::new(LedgerApi { process: process.clone(), service });
-    Ok(server_with_auth(&process.config.http2_of_clients(), authorizer)
-        .add_service(ledger.max_decoding_message_size(limits.message_bytes_max))
+    let routes = Routes::new(ledger.max_decoding_message_size(limits.message_bytes_max))
         .add_service(operator.max_decoding_message_size(SMALL_MESSAGE_BYTES_MAX))
         .add_service(health_service.max_decoding_message_size(SMALL_MESSAGE_BYTES_MAX))
-        .add_service(reflection.max_decoding_message_size(SMALL_MESSAGE_BYTES_MAX)))
+        .add_service(reflection.max_decoding_message_size(SMALL_MESSAGE_BYTES_MAX));
+    Ok(Server::with_auth(routes, authorizer))
 }
 
 fn peer_server(process: &Arc<Process>, group: &Arc<Group>, operator: OperatorServer<OperatorApi>) -> Server {
@@ -180,7 +181,7 @@ fn peer_server(process: &Arc<Process>, group: &Arc<Group>, operator: OperatorSer
     let peer = PeerServer::new(PeerApi { process: process.clone(), group: group.clone() })
         .max_decoding_message_size(PEER_MESSAGE_BYTES_MAX)
         .max_encoding_message_size(PEER_MESSAGE_BYTES_MAX);
-    server_with_auth(&process.config.http2(), Arc::new(authorizer)).add_service(peer).add_service(operator)
+    Server::with_auth(Routes::new(peer).add_service(operator), Arc::new(authorizer))
 }
 
 /// Serves a port until `stop`; its calls then have the time of `grace` to end.
@@ -192,10 +193,7 @@ async fn keep_serving(
     stop: CancellationToken,
     grace: Duration,
 ) {
-    let address = listener.address.clone();
-    if let Err(error) = serve(server, listener, &settings, connection_ended, stop.cancelled_owned(), grace).await {
-        tracing::error!(address, %error, "a port is closed");
-    }
+    serve(server, listener, &settings, connection_ended, stop.cancelled_owned(), grace).await;
 }
 
 /// Keeps gRPC's health service up to date, which load balancers ask.

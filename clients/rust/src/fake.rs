@@ -28,13 +28,13 @@ use jangbu_proto::{
     },
     reason,
 };
-use jangbu_transport::{Http2Settings, Io, Listener, Transport, serve, server};
+use jangbu_transport::{Http2Settings, Io, Listener, Server, Transport, serve};
 use tokio::{
     sync::mpsc,
     task::JoinHandle,
     time::{Instant, sleep},
 };
-use tonic::{Code, Request, Response, Status, Streaming, metadata::MetadataMap};
+use tonic::{Code, Request, Response, Status, Streaming, metadata::MetadataMap, service::Routes};
 
 use crate::{Client, ClientConfig};
 
@@ -197,10 +197,10 @@ impl Cluster {
         let node = self.nodes[index].clone();
         let settings = Http2Settings::default();
         let service = LedgerServer::new(node.clone());
-        let server = server(&settings).add_service(service);
+        let server = Server::new(Routes::new(service));
         let serving = async move {
             let forever = std::future::pending();
-            serve(server, listener, &settings, Arc::default(), forever, Duration::ZERO).await.expect("nothing ends it");
+            serve(server, listener, &settings, Arc::default(), forever, Duration::ZERO).await;
         };
         self.nodes[index].lock().serving = Some(tokio::spawn(serving));
     }

@@ -230,6 +230,29 @@ async fn short_deadlines_do_not_fill_the_log_faster_than_it_is_applied() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_short_deadline_does_not_pass_for_a_silent_leader() {
+    let (cluster, faults) = cluster().await;
+    let follower = others(cluster.leader(1).await)[0];
+    cluster.pay(follower, 1, 1).await;
+    let ledger = cluster.ledger(follower).await;
+    // The entry is answered, but only after its caller has given up.
+    faults[follower as usize - 1]
+        .delayed
+        .send_replace(cluster.nodes.values().map(|node| node.peer_address.clone()).collect());
+    let mut request = Request::new(CreateTransfersRequest { transfers: vec![payment(2, 1)] });
+    request.set_timeout(Duration::from_millis(50));
+    ledger.clone().create_transfers(request).await.expect_err("the response is delayed");
+    faults[follower as usize - 1].delayed.send_replace(Vec::new());
+    // Longer than a change of the leader takes.
+    sleep(Duration::from_secs(4)).await;
+    let payments = (10..30).map(async |id| {
+        sleep(Duration::from_millis(id as u64)).await;
+        pay_once(&mut ledger.clone(), id, 1).await.expect("the leader was never silent");
+    });
+    futures_util::future::join_all(payments).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_leader_with_a_stalled_disk_reports_it_and_steps_down() {
     let (cluster, faults) = cluster().await;
     let sick = cluster.leader(1).await;

@@ -4,6 +4,9 @@ use std::process::ExitCode;
 
 use jangbu_ops::cli::Cli;
 
+#[global_allocator]
+static ALLOCATOR: jangbu_transport::MeteredAllocator = jangbu_transport::MeteredAllocator;
+
 fn main() -> ExitCode {
     // Exports, backups and data directories hold every transfer: only their owner may read what this command creates.
     // SAFETY: umask only sets a number of this process.

@@ -280,7 +280,7 @@ pub async fn ask_all(global: &Global) -> Result<Vec<Node>, Failure> {
 /// The members that haven't answered because another node has at their address. Otherwise nothing would show their absence.
 fn displaced_members(answers: &BTreeMap<String, Result<StatusReply, Failure>>) -> Vec<Node> {
     let id_of = |status: &StatusReply| status.node.as_ref().map(|node| node.node_id);
-    let newest = answers.values().flatten().max_by_key(|status| status.applied_index);
+    let newest = answers.values().flatten().max_by_key(|status| NodeStatus::from((*status).clone()).recency());
     let members = newest.into_iter().flat_map(|status| &status.members).filter_map(|member| member.node.as_ref());
     members
         .filter(|node| answers.values().flatten().all(|status| id_of(status) != Some(node.node_id)))

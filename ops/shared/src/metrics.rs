@@ -1,7 +1,8 @@
 //! Serves a program's Prometheus metrics.
 //!
 //! Invariants
-//! * Callers aren't authenticated, so connections are few, idle ones are closed, and a new one replaces an old one.
+//! * Callers aren't authenticated, so connections are few, idle ones are closed, and a new one replaces an old one. Their memory
+//!   is limited if the program's allocator is [`MeteredAllocator`].
 
 use std::{
     future::{pending, ready},
@@ -12,6 +13,7 @@ use std::{
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use http::{HeaderValue, Method, Request, Response, StatusCode, header::CONTENT_TYPE};
+pub use jangbu_transport::MeteredAllocator;
 use jangbu_transport::{Handler, Http2Settings, RequestBody, TcpTransport, Transport as _, serve_http};
 use prometheus_client::{encoding::text::encode, registry::Registry};
 

@@ -41,8 +41,6 @@ pub(crate) struct ConnectionLimit {
     /// The memory of connections that were closed for it, until their tasks have ended and freed it.
     unfreed_bytes: Arc<AtomicUsize>,
     open: Mutex<Open>,
-    /// Closes all connections.
-    pub(crate) close: CancellationToken,
     log_rate_limit: LogRateLimit,
 }
 
@@ -74,8 +72,8 @@ enum LimitReached {
 
 impl ConnectionLimit {
     pub(crate) fn new(settings: &Http2Settings) -> Arc<Self> {
-        let (bytes, unfreed_bytes, open, close, log_rate_limit) = Default::default();
-        Arc::new(Self { settings: settings.clone(), bytes, unfreed_bytes, open, close, log_rate_limit })
+        let (bytes, unfreed_bytes, open, log_rate_limit) = Default::default();
+        Arc::new(Self { settings: settings.clone(), bytes, unfreed_bytes, open, log_rate_limit })
     }
 
     /// Counts one more connection until the permit is dropped. Where the address isn't known, only the total is limited.
@@ -89,7 +87,7 @@ impl ConnectionLimit {
             };
             self.warn(closed.address(), reached, "connection closed: the connection limit is reached");
         }
-        let (number, close) = (open.next_number, self.close.child_token());
+        let (number, close) = (open.next_number, CancellationToken::new());
         open.next_number += 1;
         open.count += 1;
         if let Some(from) = from {
@@ -124,6 +122,8 @@ impl ConnectionLimit {
             return;
         }
         let mut open = self.lock();
+        // A connection is measured when it reads, and may have freed much since.
+        open.all.values().for_each(|entry| entry.info.usage().measure());
         while is_exceeded()
             && let Some(closed) = open.largest_idle().or_else(|| open.heaviest()).and_then(|number| open.close(number))
         {
@@ -336,7 +336,7 @@ mod tests {
         let limit = ConnectionLimit::new(&Http2Settings { connections_bytes_max: 10 * MIB, ..Default::default() });
         let infos = ["idle", "shop", "greedy", "greedy"].map(of);
         let permits = infos.each_ref().map(|info| limit.acquire(info).unwrap());
-        let call = |info: &ConnectionInfo| info.usage().open_call(&http::Request::new(()), false);
+        let call = |info: &ConnectionInfo| info.usage().open_call(false);
         let _calls: Vec<_> = infos[1..].iter().map(call).collect();
         let mut charges: Vec<_> =
             infos.iter().zip([1, 4, 2, 3]).map(|(info, mib)| info.usage().charge(mib * MIB)).collect();

@@ -26,7 +26,7 @@
 //!
 //! Not here: which calls are refused (`node/src/api/early_refusal.rs`), malformed frames (hyper answers them).
 
-pub(crate) mod frame;
+mod frame;
 mod hpack;
 mod tarpit;
 
@@ -57,7 +57,7 @@ use self::frame::{
 };
 pub use self::tarpit::RETRY_AFTER_MIN;
 use self::tarpit::Tarpit;
-use crate::{ConnectionInfo, Incoming, Io, Listener, server::PREFACE_BYTES};
+use crate::{ConnectionInfo, Incoming, Io, Listener, connection::PREFACE_BYTES};
 
 /// Bytes read at once. The headers of a call that are longer are left to hyper.
 const INBOX_BYTES: usize = 16 * 1024;

@@ -10,34 +10,27 @@
 //!   stalls.
 //! * A body is kept only when the handler asks for it: what is refused by its headers costs no memory.
 //! * On HTTP/1.1 one request of a connection is answered at a time. What a client sends beyond it stays in the socket.
-//! * When the server has stopped, none of its connections is left.
 //!
-//! Not here: gRPC (`server`), routes and messages (`node/src/api/http.rs`).
+//! Not here: gRPC (`grpc_server`), routes and messages (`node/src/api/http.rs`).
 
-use std::{convert::Infallible, pin::pin, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use bytes::{Bytes, BytesMut};
-use futures_util::{StreamExt, future::BoxFuture};
+use futures_util::future::BoxFuture;
 use http::{
     HeaderValue, Method, Request, Response, Version,
     header::{CONTENT_LENGTH, EXPECT},
 };
 use http_body::Body as _;
 use http_body_util::{BodyExt as _, Full};
-use hyper::{body::Incoming, service::service_fn};
-use hyper_util::{
-    rt::{TokioExecutor, TokioIo, TokioTimer},
-    server::conn::auto::Builder,
-};
-use tokio::{sync::Notify, task::JoinSet, time::timeout};
-use tokio_util::sync::CancellationToken;
+use hyper::body::Incoming;
+use hyper_util::rt::TokioTimer;
+use tokio::time::timeout;
+use tonic::body::Body;
 
 use crate::{
-    ConnectionInfo, HEADERS_BYTES_MAX, Http2Settings, Listener,
-    auth::tracked,
-    connection_limit::ConnectionLimit,
-    request_memory,
-    server::{Connection, RESETS_MAX, connections, drain},
+    ConnectionInfo, HEADERS_BYTES_MAX, Http2Settings, Listener, request_memory,
+    server::{Builder, Protocol, serve_port},
     usage::{Charge, Usage},
 };
 
@@ -89,7 +82,7 @@ impl RequestBody {
         let Self { incoming, client, timeout: limit, .. } = self;
         let reading = async {
             let reserved = (announced as usize).min(request_memory::BYTES_MAX) as u32;
-            let (memory, _paused) = (client.request_memory().semaphore(), client.usage().pause());
+            let memory = client.request_memory().semaphore();
             let _reserved = memory.acquire_many_owned(reserved).await.expect("it is never closed");
             collect(incoming, bytes_max, client.usage()).await
         };
@@ -99,7 +92,7 @@ impl RequestBody {
     /// Reads and drops the body of a refused request, within limits of bytes and time. A connection that is closed with
     /// unread bytes is reset, and its client sees a failed write instead of the refusal.
     pub async fn discard(self) {
-        let Self { mut incoming, client, is_unstoppable, .. } = self;
+        let Self { mut incoming, is_unstoppable, .. } = self;
         if !is_unstoppable || incoming.size_hint().lower() > DISCARD_BYTES_MAX {
             return;
         }
@@ -107,9 +100,7 @@ impl RequestBody {
             let mut discarded_bytes = 0;
             while discarded_bytes <= DISCARD_BYTES_MAX {
                 let Some(Ok(frame)) = incoming.frame().await else { break };
-                let bytes = frame.data_ref().map_or(0, Bytes::len);
-                client.usage().taken(bytes);
-                discarded_bytes += bytes as u64;
+                discarded_bytes += frame.data_ref().map_or(0, Bytes::len) as u64;
             }
         };
         let _ = timeout(DISCARD_TIME_MAX, reading).await; // beyond a limit, the connection is closed after the response
@@ -136,7 +127,6 @@ async fn collect(mut incoming: Incoming, bytes_max: usize, usage: &Arc<Usage>) -
             return Err(BodyError::TooLarge { bytes_max });
         }
         body.extend_from_slice(&data);
-        usage.taken(data.len());
         charge.raise_to(body.capacity());
     }
     Ok(Bytes::from_owner(ChargedBody { body, _charge: charge }))
@@ -152,95 +142,47 @@ pub async fn serve_http(
     stop: impl Future<Output = ()>,
     grace: Duration,
 ) {
-    let (stopping, limit) = (CancellationToken::new(), ConnectionLimit::new(settings));
-    let mut incoming = Box::pin(connections(listener, settings, limit.clone(), Arc::<Notify>::default()));
-    let mut open = JoinSet::new();
-    let mut stop = pin!(stop);
-    loop {
-        tokio::select! {
-            biased;
-            () = &mut stop => break,
-            Some(_) = open.join_next() => {}
-            Some(Ok(connection)) = incoming.next() => {
-                // HTTP/1.1 may neither read nor write while a request is answered, and wouldn't notice that it must close.
-                let close = connection.close();
-                let serving = serve_connection(handler.clone(), connection, settings.clone(), stopping.clone());
-                open.spawn(async move { close.run_until_cancelled(serving).await });
-            }
-        }
-    }
-    drop(incoming);
-    stopping.cancel();
-    let ended = async { while open.join_next().await.is_some() {} };
-    // Those that are left end with the set.
-    tokio::select! {
-        biased;
-        () = ended => {}
-        () = drain(&limit, grace) => {}
-    }
+    let http = Arc::new(Http { handler, stall_timeout: settings.stall_timeout });
+    serve_port(http, listener, settings, Arc::default(), stop, grace).await;
 }
 
-async fn serve_connection(
+struct Http {
     handler: Arc<dyn Handler>,
-    connection: Connection,
-    settings: Http2Settings,
-    stopping: CancellationToken,
-) {
-    let (client, fixed_date, limit) = (connection.info().clone(), settings.fixed_date, settings.stall_timeout);
-    let service = service_fn(move |request: Request<Incoming>| {
-        let (handler, client) = (handler.clone(), client.clone());
-        async move {
-            let call = client.usage().open_call(&request, false);
-            let is_head = request.method() == Method::HEAD;
-            let is_unstoppable = request.version() < Version::HTTP_2 && !request.headers().contains_key(EXPECT);
-            let mut request = request.map(|incoming| RequestBody {
-                incoming,
-                client: client.clone(),
-                timeout: limit,
-                is_unstoppable,
-            });
-            request.extensions_mut().insert(client.clone());
+    stall_timeout: Duration,
+}
+
+impl Protocol for Http {
+    fn configure(&self, mut builder: Builder) -> Builder {
+        builder
+            .http1()
+            .timer(TokioTimer::new())
+            // It also closes connections that are idle for so long.
+            .header_read_timeout(self.stall_timeout)
+            .max_buf_size(HEADERS_BYTES_MAX as usize);
+        builder
+            .http2()
+            .initial_stream_window_size(STREAM_WINDOW_BYTES)
+            .initial_connection_window_size(CONNECTION_WINDOW_BYTES);
+        builder
+    }
+
+    fn is_auxiliary(&self, _: &str) -> bool {
+        false
+    }
+
+    fn call(&self, request: Request<Incoming>, client: &ConnectionInfo) -> BoxFuture<'static, Response<Body>> {
+        let is_head = request.method() == Method::HEAD;
+        let is_unstoppable = request.version() < Version::HTTP_2 && !request.headers().contains_key(EXPECT);
+        let (handler, client, timeout) = (self.handler.clone(), client.clone(), self.stall_timeout);
+        let request = request.map(|incoming| RequestBody { incoming, client, timeout, is_unstoppable });
+        Box::pin(async move {
             let mut response = handler.answer(request).await;
             // hyper leaves the body out only over HTTP/1.1.
             if is_head {
                 let length = std::mem::take(response.body_mut()).len();
                 response.headers_mut().insert(CONTENT_LENGTH, HeaderValue::from(length));
             }
-            Ok::<_, Infallible>(tracked(response.map(Full::new), &client, call, fixed_date))
-        }
-    });
-    let builder = builder(&settings);
-    let mut serving = pin!(builder.serve_connection(TokioIo::new(connection), service));
-    let ended = tokio::select! {
-        biased;
-        ended = &mut serving => ended,
-        () = stopping.cancelled() => {
-            serving.as_mut().graceful_shutdown();
-            serving.await
-        }
-    };
-    if let Err(error) = ended {
-        tracing::debug!(%error, "an HTTP connection has ended");
+            response.map(|body| Body::new(Full::new(body)))
+        })
     }
-}
-
-fn builder(settings: &Http2Settings) -> Builder<TokioExecutor> {
-    let mut builder = Builder::new(TokioExecutor::new());
-    builder
-        .http1()
-        .timer(TokioTimer::new())
-        // It also closes connections that are idle for so long.
-        .header_read_timeout(settings.stall_timeout)
-        .max_buf_size(HEADERS_BYTES_MAX as usize);
-    builder
-        .http2()
-        .timer(TokioTimer::new())
-        .keep_alive_interval(settings.keepalive_interval)
-        .keep_alive_timeout(settings.keepalive_timeout)
-        .initial_stream_window_size(STREAM_WINDOW_BYTES)
-        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-        .max_concurrent_streams(settings.streams_max)
-        .max_header_list_size(HEADERS_BYTES_MAX)
-        .max_pending_accept_reset_streams(RESETS_MAX);
-    builder
 }

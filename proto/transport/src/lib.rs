@@ -2,8 +2,8 @@
 //!
 //! ```text
 //! Transport (TCP, TLS over another transport, or a simulated network)
-//!    listen  -> Listener -> server, serve    the client port and the peer port of a node
-//!               serve_http                HTTP/1.1 and HTTP/2, for messages that aren't gRPC
+//!    listen  -> Listener -> serve            gRPC: the client port and the peer port of a node
+//!               serve_http                   HTTP/1.1 and HTTP/2, for messages that aren't gRPC
 //!               with_early_refusal           calls refused for overload before HTTP/2 reads them
 //!    connect -> channel                      a client's or a peer's connection to a node
 //!               CallStream                   its calls as messages of an open stream, while it is busy
@@ -17,19 +17,21 @@
 //! * A listener survives any error of a single connection, and closes only on request (`tcp`, `server`).
 //! * When many clients connect at once, most are served, and none waits for long (`accept_queue`).
 //! * Each client is limited in connections, concurrent calls, headers, time to start, incomplete requests and unread responses
-//!   (`server`).
-//! * All connections of a port together are limited in memory (`connection_limit`, `usage`).
+//!   (`server`, `connection`).
+//! * All connections of a port together are limited in memory (`connection_limit`, `usage`, `allocator`).
 //! * When a server has stopped, none of its connections is left (`server`).
 //!
 //! Not here: messages (`proto`), which node to call (`client`, `node/src/peers`).
 
 mod accept_queue;
-mod auth;
+mod allocator;
 mod call_stream;
 mod channel;
+mod connection;
 mod connection_info;
 mod connection_limit;
 mod early_refusal;
+mod grpc_server;
 mod handshake_error;
 mod http_server;
 mod log_rate_limit;
@@ -47,15 +49,15 @@ use jangbu_proto::Secret;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 pub use accept_queue::descriptors_max;
-pub use auth::{Authorizer, CallKind};
+pub use allocator::MeteredAllocator;
 pub use call_stream::{Call, CallStream, OpenStream, Requests};
 pub use channel::{Channel, channel};
 pub use connection_info::{CertificateInfo, ConnectionInfo, Incoming};
 pub use early_refusal::{EarlyCall, EarlyRefusal, RETRY_AFTER_MIN, RefusalFrame, Verdict};
+pub use grpc_server::{Authorizer, CallKind, Server, serve};
 pub use handshake_error::HandshakeRefused;
 pub use http_server::{BodyError, Handler, RequestBody, serve_http};
 pub use request_memory::Messages;
-pub use server::{Server, ServerBuilder, serve, server, server_with_auth};
 pub use tcp::{TcpTransport, is_loopback};
 pub use tls::{CertificateFiles, ClientAuth, OwnName, TlsCredentials, TlsFileError, TlsFiles, TlsTransport};
 pub use usage::Charge;

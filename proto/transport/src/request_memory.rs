@@ -37,7 +37,7 @@ use tonic::{Code, Status};
 
 use crate::{
     ConnectionInfo,
-    usage::{Charge, Paused, STREAM_BUFFER_BYTES, Usage},
+    usage::{Charge, STREAM_BUFFER_BYTES},
 };
 
 /// The incomplete messages of one connection: four of the largest, or sixteen full batches. They arrive faster than they are
@@ -75,16 +75,14 @@ pub enum Messages {
 }
 
 /// A request body whose messages are limited in time, and reserve their connection's memory.
-pub struct MeteredBody<B> {
+pub(crate) struct MeteredBody<B> {
     body: B,
-    /// `None`: the client is trusted to complete its messages.
-    meter: Option<Meter>,
+    meter: Meter,
 }
 
 struct Meter {
     messages: Messages,
     memory: Arc<Semaphore>,
-    usage: Arc<Usage>,
     prefix: Prefix,
     /// The bytes that the current message lacks.
     missing: usize,
@@ -98,7 +96,6 @@ struct Meter {
     /// A frame that waits for its message's reservation, or for the end of a unary request.
     held: Option<Bytes>,
     has_ended: bool,
-    paused: Option<Paused>,
     timeout: Duration,
     waiting_since: Option<Instant>,
     /// Reset when it fires, not with each message.
@@ -118,7 +115,6 @@ impl<B> MeteredBody<B> {
         let meter = Meter {
             messages,
             memory: client.request_memory().semaphore(),
-            usage: client.usage().clone(),
             prefix: Prefix::default(),
             missing: 0,
             completed_count: 0,
@@ -128,16 +124,11 @@ impl<B> MeteredBody<B> {
             reserved: None,
             held: None,
             has_ended: false,
-            paused: None,
             timeout,
             waiting_since: None,
             timer: None,
         };
-        Self { body, meter: Some(meter) }
-    }
-
-    pub(crate) fn trusted(body: B) -> Self {
-        Self { body, meter: None }
+        Self { body, meter }
     }
 }
 
@@ -168,7 +159,6 @@ impl Meter {
     }
 
     fn receive(&mut self, data: Bytes) -> Result<(), Status> {
-        self.usage.taken(data.len());
         self.received_bytes += data.len();
         self.buffer.raise_to(self.received_bytes);
         let (completed_before, was_between_messages) = (self.completed_count, self.is_between_messages());
@@ -177,14 +167,10 @@ impl Meter {
             if self.completed_count + u64::from(!self.is_between_messages()) > 1 {
                 return Err(reason::malformed(&Malformed::new("request", "has more than one message")));
             }
-        } else {
-            // The service may take its time until it asks for the next frame.
-            self.pause();
-            if self.completed_count > completed_before {
-                (self.reserved, self.received_bytes, self.waiting_since) = (None, 0, None);
-            } else if was_between_messages {
-                self.waiting_since = None;
-            }
+        } else if self.completed_count > completed_before {
+            (self.reserved, self.received_bytes, self.waiting_since) = (None, 0, None);
+        } else if was_between_messages {
+            self.waiting_since = None;
         }
         if let Some(length) = started {
             // A message above tonic's limit is refused as soon as its prefix is read; until then it takes all the memory.
@@ -221,11 +207,6 @@ impl Meter {
     /// Accounts for a wait for the client or for memory, and ends it at the timeout.
     fn poll_timeout(&mut self, cx: &mut Context<'_>) -> Poll<Status> {
         self.buffer.raise_to(STREAM_BUFFER_BYTES);
-        // A unary call's path and held frame are slices of the buffers that they were read into, and keep all of them.
-        match self.is_unary() || self.reserving.is_some() {
-            true => self.pause(),
-            false => self.paused = None,
-        }
         if self.messages == Messages::UntimedStream && self.is_between_messages() {
             return Poll::Pending;
         }
@@ -248,10 +229,6 @@ impl Meter {
         ))
     }
 
-    fn pause(&mut self) {
-        self.paused.get_or_insert_with(|| self.usage.pause());
-    }
-
     fn is_unary(&self) -> bool {
         self.messages == Messages::Unary
     }
@@ -270,7 +247,6 @@ where
 
     fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<NextFrame> {
         let Self { body, meter } = self.get_mut();
-        let Some(meter) = meter else { return Pin::new(body).poll_frame(cx) };
         match meter.poll_frame(body, cx) {
             Poll::Pending => meter.poll_timeout(cx).map(|status| Some(Err(status))),
             next => next,
@@ -278,7 +254,7 @@ where
     }
 
     fn is_end_stream(&self) -> bool {
-        self.meter.as_ref().is_none_or(|meter| meter.held.is_none()) && self.body.is_end_stream()
+        self.meter.held.is_none() && self.body.is_end_stream()
     }
 
     fn size_hint(&self) -> SizeHint {
@@ -295,7 +271,6 @@ mod tests {
     };
 
     use super::*;
-    use crate::usage::BACKLOG_AGE;
 
     const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -435,24 +410,13 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_stream_is_charged_for_its_largest_message_and_for_frames_that_it_leaves_unread() {
+    async fn a_stream_is_charged_for_its_largest_message() {
         const MIB: usize = 1 << 20;
         let client = ConnectionInfo::default();
         let (_open, mut body) = metered(&client, Messages::Stream, [message(MIB), message(1)]);
         next(&mut body).await.unwrap().unwrap();
         next(&mut body).await.unwrap().unwrap();
-        client.usage().read(2 * MIB);
-        for _ in 0..3 {
-            client.usage().write_off_backlog();
-            advance(BACKLOG_AGE).await;
-        }
-        assert_eq!(client.usage().bytes() / MIB, 3, "the service hasn't asked for more");
-        assert!(next(&mut body).now_or_never().is_none());
-        client.usage().write_off_backlog();
-        assert_eq!(client.usage().bytes() / MIB, 3, "they may be for a stream whose task has yet to run");
-        advance(BACKLOG_AGE).await;
-        client.usage().write_off_backlog();
-        assert_eq!(client.usage().bytes() / MIB, 1, "those bytes weren't for this stream");
+        assert_eq!(client.usage().bytes() / MIB, 1);
         drop(body);
         assert_eq!(client.usage().bytes(), 0);
     }

@@ -14,7 +14,7 @@ use tokio::{
     sync::{mpsc, oneshot},
     time::{Instant, advance, sleep, timeout},
 };
-use tonic::{Code, Request, Response, Status, server::NamedService};
+use tonic::{Code, Request, Response, Status, server::NamedService, service::Routes};
 
 use super::*;
 use jangbu_proto::cluster::v1::{DigestsReply, DigestsRequest, Envelope, peer_client::PeerClient};
@@ -38,10 +38,10 @@ impl tower::Service<http::Request<tonic::body::Body>> for Echo {
         std::task::Poll::Ready(Ok(()))
     }
 
-    fn call(&mut self, _: http::Request<tonic::body::Body>) -> Self::Future {
+    fn call(&mut self, request: http::Request<tonic::body::Body>) -> Self::Future {
         let hold = self.hold.clone();
         Box::pin(async move {
-            let _go = hold.acquire().await;
+            let (_unread, _go) = (request, hold.acquire().await);
             Ok(Status::new(Code::Aborted, "echo").into_http())
         })
     }
@@ -62,7 +62,7 @@ struct Served {
     connections: mpsc::UnboundedSender<Io>,
     stop: oneshot::Sender<()>,
     hold: Arc<tokio::sync::Semaphore>,
-    ended: tokio::task::JoinHandle<Result<(), tonic::transport::Error>>,
+    ended: tokio::task::JoinHandle<()>,
 }
 
 fn served(settings: Http2Settings, grace: Duration) -> Served {
@@ -78,7 +78,7 @@ fn served(settings: Http2Settings, grace: Duration) -> Served {
     let echo = Echo { hold: hold.clone() };
     let ended = tokio::spawn(async move {
         let stop = async { stopped.await.unwrap_or(()) };
-        serve(server(&settings).add_service(echo), listener, &settings, Arc::default(), stop, grace).await
+        serve(Server::new(Routes::new(echo)), listener, &settings, Arc::default(), stop, grace).await
     });
     Served { connections, stop, hold, ended }
 }
@@ -246,7 +246,7 @@ async fn a_stopping_server_lets_calls_in_progress_finish() {
     assert!(!served.ended.is_finished());
     drop(held);
     assert!(is_echo(call.await.unwrap()));
-    served.ended.await.unwrap().unwrap();
+    served.ended.await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
@@ -258,7 +258,7 @@ async fn a_stopping_server_aborts_calls_after_the_grace_period() {
     sleep(Duration::from_millis(10)).await;
     let stopped_at = Instant::now();
     served.stop.send(()).unwrap();
-    served.ended.await.unwrap().unwrap();
+    served.ended.await.unwrap();
     assert!((5_000..5_100).contains(&stopped_at.elapsed().as_millis()), "{:?}", stopped_at.elapsed());
     assert!(!is_echo(call.await.unwrap()));
 }
@@ -272,7 +272,7 @@ async fn a_stopping_server_does_not_wait_for_connections_without_calls() {
         let _connection = raw(&served, &sent).await;
         sleep(Duration::from_millis(10)).await;
         served.stop.send(()).unwrap();
-        timeout(Duration::from_millis(500), served.ended).await.expect("it stops at once").unwrap().unwrap();
+        timeout(Duration::from_millis(500), served.ended).await.expect("it stops at once").unwrap();
     }
 }
 
@@ -308,6 +308,41 @@ async fn large_frames_that_are_begun_on_many_connections_take_bounded_memory() {
     assert!(is_echo(ask(&honest).await));
 }
 
+fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
+    [&(payload.len() as u32).to_be_bytes()[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
+}
+
+/// Each of these clients sends much less than the limit between two pauses, or in all.
+#[tokio::test(start_paused = true)]
+async fn whatever_http2_keeps_for_a_client_counts_as_its_memory() {
+    const DATA: u8 = 0;
+    const HEADERS: u8 = 1;
+    const END_STREAM: u8 = 1;
+    const END_HEADERS: u8 = 4;
+    let path = b"/cluster.v1.Peer/Digests";
+    let headers = [&[0x83, 0x86, 0x04, path.len() as u8][..], path].concat();
+    let call = |round: u32| frame(HEADERS, END_HEADERS, 2 * round + 1, &headers);
+    let byte = frame(DATA, 0, 1, &[0]);
+    let bytes_that_keep_their_buffers = |_| [byte.clone(), frame(0xff, 0, 0, &[0; 16_000])].concat().repeat(4);
+    let bytes_that_take_slots = |_| byte.repeat(300);
+    let fields = [&b"\x40\x01a\x00"[..], &[0xbe; 1_900]].concat();
+    let trailers = |round| frame(HEADERS, END_HEADERS | END_STREAM, 2 * round + 1, &fields);
+    let attacks: [&dyn Fn(u32) -> Vec<u8>; 4] =
+        [&|_| Vec::new(), &bytes_that_keep_their_buffers, &bytes_that_take_slots, &trailers];
+    for (number, attack) in attacks.into_iter().enumerate() {
+        let keepalive_interval = Duration::from_secs(3_600);
+        let settings = Http2Settings { connections_bytes_max: 2 << 20, keepalive_interval, ..Default::default() };
+        let served = served(settings, Duration::ZERO);
+        let _held = served.hold.clone().acquire_many_owned(1_000).await.unwrap();
+        let (mut connection, mut is_open) = (raw(&served, &preface()).await, true);
+        for round in 0..100 {
+            is_open &= connection.write_all(&[call(round), attack(round)].concat()).await.is_ok();
+            sleep(Duration::from_secs(1)).await;
+        }
+        assert_eq!(is_open, number == 0, "attack {number}");
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn dropping_a_server_leaves_no_connection() {
     let served = served(Http2Settings::default(), Duration::from_secs(5));
@@ -332,25 +367,6 @@ async fn a_server_at_its_connection_limit_refuses_the_next_one() {
     drop(first);
     advance(Duration::from_millis(10)).await;
     connected(&served).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_connection_is_closed_on_request() {
-    let (settings, info) = (Http2Settings::default(), ConnectionInfo::default());
-    let (mut here, there) = tokio::io::duplex(1 << 16);
-    here.write_all(&[0; server::PREFACE_BYTES]).await.unwrap();
-    let incoming = stream::iter([Incoming { io: Box::new(there), info: info.clone() }]).chain(stream::pending());
-    let listener = Listener { address: "memory:1".into(), incoming: incoming.boxed() };
-    let mut connections = Box::pin(server::connections(
-        listener,
-        &settings,
-        connection_limit::ConnectionLimit::new(&settings),
-        Arc::default(),
-    ));
-    let (mut connection, mut read) = (connections.next().await.unwrap().unwrap(), Vec::new());
-    timeout(settings.stall_timeout, connection.read_to_end(&mut read)).await.expect_err("it stays open");
-    info.close_soon();
-    timeout(settings.stall_timeout, connection.read_to_end(&mut read)).await.unwrap().expect_err("it is closed");
 }
 
 /// As in a TLS handshake that never ends: the server's first write doesn't complete.

@@ -2,8 +2,8 @@
 //!
 //! HTTP/2 holds back what the client's flow-control window has no space for. A client that sends requests and never reads costs
 //! itself nothing and the server the memory of all responses, forever, as long as it answers pings. So each response is tracked
-//! until its last byte is written to the connection. One that waits too long closes its connection (`server`), and a connection
-//! with too many waiting gets RESOURCE_EXHAUSTED instead of more responses (`auth`).
+//! until its last byte is written to the connection. One that waits too long closes its connection (`connection`), and a connection
+//! with too many waiting gets RESOURCE_EXHAUSTED instead of more responses (`grpc_server`).
 //!
 //! Invariants
 //! * Waiting for the service isn't the client's fault, and isn't counted: a quiet stream may stay open forever.
@@ -20,7 +20,11 @@ use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 use tokio::time::Instant;
 
-use crate::usage::{Charge, OpenCall, STREAM_BUFFER_BYTES, Usage};
+use crate::{
+    ConnectionInfo,
+    allocator::with_owner,
+    usage::{Charge, OpenCall, STREAM_BUFFER_BYTES, Usage},
+};
 
 /// Several of the largest responses: a client that reads at all never has as much waiting.
 const BYTES_MAX: usize = 64 * 1024 * 1024;
@@ -108,7 +112,7 @@ impl AsRef<[u8]> for TrackedBytes {
 }
 
 /// A response body whose frames are tracked until they are written.
-pub struct TrackedBody<B> {
+pub(crate) struct TrackedBody<B> {
     body: B,
     unread: Arc<UnreadResponses>,
     /// From when the next frame could be taken until it is: HTTP/2 has no space for it.
@@ -121,7 +125,8 @@ pub struct TrackedBody<B> {
 }
 
 impl<B> TrackedBody<B> {
-    pub(crate) fn new(body: B, unread: Arc<UnreadResponses>, usage: Arc<Usage>, call: OpenCall) -> Self {
+    pub(crate) fn new(body: B, client: &ConnectionInfo, call: OpenCall) -> Self {
+        let (unread, usage) = (client.unread_responses().clone(), client.usage().clone());
         let not_taken = Some(unread.track(0));
         Self { body, unread, not_taken, frame_bytes_max: 0, buffer: usage.charge(0), usage, _call: call }
     }
@@ -137,7 +142,7 @@ where
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, B::Error>>> {
         let this = &mut *self;
         this.not_taken = None;
-        let frame = match Pin::new(&mut this.body).poll_frame(cx) {
+        let frame = match with_owner(None, || Pin::new(&mut this.body).poll_frame(cx)) {
             Poll::Ready(Some(Ok(frame))) => frame,
             Poll::Ready(end) => return Poll::Ready(end),
             Poll::Pending => {

@@ -32,6 +32,9 @@ use tokio::runtime::Builder;
 
 use crate::config::Config;
 
+#[global_allocator]
+static ALLOCATOR: jangbu_shared::metrics::MeteredAllocator = jangbu_shared::metrics::MeteredAllocator;
+
 const AFTER_HELP: &str = "\
 Examples:
   export JANGBU_ENDPOINTS=node1:7400,node2:7400,node3:7400 JANGBU_CA=ca.crt JANGBU_TOKEN_FILE=freezer.token

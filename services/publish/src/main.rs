@@ -24,6 +24,9 @@ use tokio::runtime::Builder;
 
 use crate::{exec::Exec, nats::Nats, position::CursorFile, publisher::Options, webhook::Webhook};
 
+#[global_allocator]
+static ALLOCATOR: jangbu_shared::metrics::MeteredAllocator = jangbu_shared::metrics::MeteredAllocator;
+
 const AFTER_HELP: &str = "\
 Examples:
   export JANGBU_ENDPOINTS=node1:7400,node2:7400,node3:7400

@@ -34,7 +34,7 @@ use futures_util::{StreamExt, future::BoxFuture, stream, stream::BoxStream};
 use http::uri::PathAndQuery;
 use jangbu_proto::PEER_MESSAGE_BYTES_MAX;
 use jangbu_raft_store::manifest;
-use jangbu_transport::{Channel, Io, Listener, Transport, channel, serve, server};
+use jangbu_transport::{Channel, Io, Listener, Server, Transport, channel, serve};
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     time::timeout,
@@ -45,6 +45,7 @@ use tonic::{
     body::Body,
     codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder},
     server::NamedService,
+    service::Routes,
 };
 use tower::Service;
 
@@ -79,11 +80,10 @@ pub fn intercept(faults: MessageFaults, from: &str, to: String, connection: Io) 
     let listener = Listener { address: to, incoming };
     let ended = closed.clone();
     tokio::spawn(async move {
-        let server = server(&http2())
-            .add_service(Relay::<Peer>::new(link.clone()))
+        let routes = Routes::new(Relay::<Peer>::new(link.clone()))
             .add_service(Relay::<Operator>::new(link.clone()))
             .add_service(Relay::<Ledger>::new(link));
-        let _ = serve(server, listener, &http2(), Arc::default(), ended.cancelled_owned(), Duration::ZERO).await;
+        serve(Server::new(routes), listener, &http2(), Arc::default(), ended.cancelled_owned(), Duration::ZERO).await;
     });
     Box::new(Linked { io: Box::new(near), _close_other: closed.drop_guard() })
 }

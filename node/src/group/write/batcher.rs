@@ -654,10 +654,10 @@ impl BatchLoop {
         self.metrics.entry(entry.iter().map(|work| work.size.events).sum(), entry.len());
         let dispatcher = self.dispatcher.clone();
         let finished = self.finished_sender.clone();
-        let epoch = self.epoch;
+        let (epoch, silence_max) = (self.epoch, self.silence_max);
         let requests_count = entry.iter().map(|work| work.size.requests).sum();
         self.tasks.spawn(async move {
-            let (is_answered, returned) = settle(&dispatcher, route, entry).await;
+            let (is_answered, returned) = settle(&dispatcher, route, entry, silence_max).await;
             // If the batcher has stopped, the submissions are dropped, and their callers get an error.
             let _ = finished.send(Finished { epoch, requests_count, took: now.elapsed(), is_answered, returned });
         });
@@ -665,11 +665,17 @@ impl BatchLoop {
 }
 
 /// Sends one entry and answers its submissions. Returns whether the leader has answered, and the submissions that may be retried.
-async fn settle(dispatcher: &Dispatcher, route: Route, mut entry: Vec<Submission>) -> (bool, Vec<Submission>) {
+/// Waits for `silence_max` at least, or one caller's short deadline would pass for a silent leader, and have others refused.
+async fn settle(
+    dispatcher: &Dispatcher,
+    route: Route,
+    mut entry: Vec<Submission>,
+    silence_max: Duration,
+) -> (bool, Vec<Submission>) {
     let observer = EntryObserver::sent(!matches!(route, Route::Here), entry.iter_mut().map(|work| &mut work.trace));
     let deadline = entry.iter().map(|work| work.deadline).max().expect("an entry has submissions");
     let events_count: usize = entry.iter().map(|work| work.size.events).sum();
-    let deadline = deadline.max(Instant::now() + AWAITED_PER_EVENT * events_count as u32);
+    let deadline = deadline.max(Instant::now() + silence_max.max(AWAITED_PER_EVENT * events_count as u32));
     let mut builder = BatchBuilder::new();
     for request in entry.iter().flat_map(|work| &work.requests) {
         builder.push(request.operation, &request.packed);

@@ -4,7 +4,7 @@ use bytes::{BufMut, BytesMut};
 
 pub(super) const HEAD_BYTES: usize = 9;
 
-pub(crate) const DATA: u8 = 0;
+pub(super) const DATA: u8 = 0;
 pub(super) const HEADERS: u8 = 1;
 pub(super) const RST_STREAM: u8 = 3;
 pub(super) const SETTINGS: u8 = 4;
@@ -23,10 +23,10 @@ pub(super) const PRIORITY_BYTES: usize = 5;
 
 /// What each frame begins with.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Head {
+pub(super) struct Head {
     /// Bytes of payload.
     pub(super) length: usize,
-    pub(crate) kind: u8,
+    pub(super) kind: u8,
     pub(super) flags: u8,
     pub(super) stream: u32,
 }
@@ -54,7 +54,7 @@ pub(super) fn write(out: &mut BytesMut, kind: u8, flags: u8, stream: u32, payloa
 
 /// How far into its current frame a stream of bytes is.
 #[derive(Debug)]
-pub(crate) struct Position {
+pub(super) struct Position {
     /// The bytes until the next head, unless that has begun.
     pub(super) left: usize,
     head: [u8; HEAD_BYTES],
@@ -63,7 +63,7 @@ pub(crate) struct Position {
 
 impl Position {
     /// So many bytes before the first frame.
-    pub(crate) fn new(left: usize) -> Self {
+    pub(super) fn new(left: usize) -> Self {
         Self { left, head: [0; HEAD_BYTES], head_bytes: 0 }
     }
 
@@ -76,7 +76,7 @@ impl Position {
     }
 
     /// Moves on by these bytes. Calls `on_head` for each frame whose head ends among them.
-    pub(crate) fn advance(&mut self, mut bytes: &[u8], mut on_head: impl FnMut(Head)) {
+    pub(super) fn advance(&mut self, mut bytes: &[u8], mut on_head: impl FnMut(Head)) {
         while !bytes.is_empty() {
             if self.left > 0 {
                 let here = self.left.min(bytes.len());

@@ -25,10 +25,10 @@ use tokio::{
     io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex},
     time::{sleep, timeout},
 };
-use tonic::{Code, Request, body::Body, server::NamedService};
+use tonic::{Code, Request, body::Body, server::NamedService, service::Routes};
 
 use super::*;
-use crate::{Authorizer, Channel, ConnectionInfo, Http2Settings, Transport, channel, serve, server, server_with_auth};
+use crate::{Authorizer, Channel, ConnectionInfo, Http2Settings, Server, Transport, channel, serve};
 
 const PATH: &str = "/cluster.v1.Peer/Forward";
 const STREAMS_MAX: u32 = 256;
@@ -173,7 +173,7 @@ fn connected(settings: Http2Settings, gate: &Arc<Gate>) -> Channel {
     let transport = OneConnection(Mutex::new(Some(Box::new(here))));
     let channel = channel(Arc::new(transport), "node:1", &settings).expect("it is an address");
     tokio::spawn(async move {
-        let server = server(&settings).add_service(Echo);
+        let server = Server::new(Routes::new(Echo));
         serve(server, listener, &settings, Arc::default(), pending(), Duration::ZERO).await
     });
     channel
@@ -672,7 +672,7 @@ fn the_cost_of_a_refusal() {
             if is_filtered {
                 listener = listener.with_early_refusal(gate.clone(), STREAMS_MAX);
             }
-            let server = server_with_auth(&settings, gate.clone()).add_service(Echo);
+            let server = Server::with_auth(Routes::new(Echo), gate.clone());
             let serving = serve(server, listener, &settings, Arc::default(), pending(), Duration::ZERO);
             let calling = async {
                 client.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await.expect("it is open");

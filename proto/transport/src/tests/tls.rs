@@ -202,7 +202,7 @@ async fn tls_against_plain_text_or_the_reverse_is_reported_as_such() {
         let listener = there.listen("127.0.0.1:0".into()).await.unwrap();
         let address = listener.address.clone();
         let echo = Echo { hold: Arc::new(tokio::sync::Semaphore::new(1_000)) };
-        let server = server(&settings).add_service(echo);
+        let server = Server::new(Routes::new(echo));
         let serving = tokio::spawn(async move {
             let never = std::future::pending();
             serve(server, listener, &Http2Settings::default(), Arc::default(), never, Duration::ZERO).await

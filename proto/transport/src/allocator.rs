@@ -1,0 +1,192 @@
+//! Measures the heap memory that each connection holds.
+//!
+//! hyper, h2 and rustls don't report what they keep for a client, and it isn't proportional to what the client has sent: a frame
+//! of one byte keeps the whole buffer that it was read into. So each allocation records the [`Owner`] for which its thread was
+//! working, and counts for that owner until it is freed, by whichever thread.
+//!
+//! ```text
+//! ┌─ what the program asked for ─┬─ *const Owner, or null ─┐
+//! ```
+//!
+//! Invariants
+//! * An allocation holds one strong reference to its owner, and keeps that owner when it is resized.
+//!
+//! Not here: which code runs for a connection (`server.rs`), what else counts as its memory (`usage.rs`).
+
+use std::{
+    alloc::{GlobalAlloc, Layout, System},
+    cell::Cell,
+    future::poll_fn,
+    pin::pin,
+    ptr,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
+};
+
+const TAG_BYTES: usize = size_of::<*const Owner>();
+
+thread_local! {
+    /// Not null only during [`with_owner`], which borrows the `Arc`.
+    static CURRENT: Cell<*const Owner> = const { Cell::new(ptr::null()) };
+}
+
+/// The system's allocator, which also measures the memory of each connection. A program that serves untrusted clients must make
+/// it the `#[global_allocator]`; otherwise [`crate::Http2Settings::connections_bytes_max`] covers only messages.
+pub struct MeteredAllocator;
+
+/// The sum of the live allocations that were made for it.
+#[derive(Debug, Default)]
+pub(crate) struct Owner(AtomicUsize);
+
+impl Owner {
+    pub(crate) fn bytes(&self) -> usize {
+        self.0.load(Ordering::Relaxed)
+    }
+}
+
+/// What `work` allocates on this thread counts for `owner`; `None`: for nobody.
+pub(crate) fn with_owner<T>(owner: Option<&Arc<Owner>>, work: impl FnOnce() -> T) -> T {
+    struct Restore(*const Owner);
+    impl Drop for Restore {
+        fn drop(&mut self) {
+            CURRENT.set(self.0);
+        }
+    }
+    let _restore = Restore(CURRENT.replace(owner.map_or(ptr::null(), Arc::as_ptr)));
+    work()
+}
+
+/// The same for each poll of a future. It doesn't extend to tasks that the future spawns.
+pub(crate) async fn owned_by<F: Future>(owner: Option<Arc<Owner>>, future: F) -> F::Output {
+    let mut future = pin!(future);
+    poll_fn(|cx| with_owner(owner.as_ref(), || future.as_mut().poll(cx))).await
+}
+
+/// `None`: too large for any allocator.
+#[inline]
+fn tagged(size: usize, align: usize) -> Option<Layout> {
+    Layout::from_size_align(size.checked_add(TAG_BYTES)?, align).ok()
+}
+
+/// Where the tag of a block of `size` bytes is. It may be unaligned.
+#[inline]
+fn tag_of(block: *mut u8, size: usize) -> *mut *const Owner {
+    block.wrapping_add(size).cast()
+}
+
+/// # Safety
+/// `system` returns null, or a new block of the layout that it is given.
+#[inline]
+unsafe fn allocate(layout: Layout, system: impl FnOnce(Layout) -> *mut u8) -> *mut u8 {
+    let block = tagged(layout.size(), layout.align()).map_or(ptr::null_mut(), system);
+    if block.is_null() {
+        return block;
+    }
+    let owner = CURRENT.get();
+    // SAFETY: the block has room for the tag, and the `Arc` of the current owner is alive.
+    unsafe {
+        tag_of(block, layout.size()).write_unaligned(owner);
+        if !owner.is_null() {
+            Arc::increment_strong_count(owner);
+            (*owner).0.fetch_add(layout.size(), Ordering::Relaxed);
+        }
+    }
+    block
+}
+
+// SAFETY: every block is the system's, with the alignment that was asked for. It is longer by its tag, which the program can't reach.
+unsafe impl GlobalAlloc for MeteredAllocator {
+    #[inline]
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        // SAFETY: a tagged layout is never empty.
+        unsafe { allocate(layout, |tagged| System.alloc(tagged)) }
+    }
+
+    #[inline]
+    unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
+        // SAFETY: a tagged layout is never empty.
+        unsafe { allocate(layout, |tagged| System.alloc_zeroed(tagged)) }
+    }
+
+    #[inline]
+    unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
+        let Some(resized) = tagged(size, layout.align()) else { return ptr::null_mut() };
+        // SAFETY: the block was allocated here for `layout`, so it has a tag, whose reference keeps the owner alive.
+        unsafe {
+            let owner = tag_of(block, layout.size()).read_unaligned();
+            let layout_tagged = Layout::from_size_align_unchecked(layout.size() + TAG_BYTES, layout.align());
+            let block = System.realloc(block, layout_tagged, resized.size());
+            if !block.is_null() {
+                tag_of(block, size).write_unaligned(owner);
+                if !owner.is_null() {
+                    (*owner).0.fetch_add(size.wrapping_sub(layout.size()), Ordering::Relaxed);
+                }
+            }
+            block
+        }
+    }
+
+    #[inline]
+    unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
+        // SAFETY: as in `realloc`. The tag's reference is given up last; that may free the owner, through this function.
+        unsafe {
+            let owner = tag_of(block, layout.size()).read_unaligned();
+            System.dealloc(block, Layout::from_size_align_unchecked(layout.size() + TAG_BYTES, layout.align()));
+            if !owner.is_null() {
+                (*owner).0.fetch_sub(layout.size(), Ordering::Relaxed);
+                Arc::decrement_strong_count(owner);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{hint::black_box, panic::catch_unwind, thread};
+
+    use super::*;
+
+    #[global_allocator]
+    static ALLOCATOR: MeteredAllocator = MeteredAllocator;
+
+    #[test]
+    fn an_allocation_counts_for_its_first_owner_until_any_thread_frees_it() {
+        let (owner, other) = (Arc::<Owner>::default(), Arc::<Owner>::default());
+        let (mut block, _unowned) =
+            with_owner(Some(&owner), || black_box((vec![7_u8; 1_001], with_owner(None, || vec![0_u8; 50]))));
+        assert_eq!(owner.bytes(), 1_001);
+        with_owner(Some(&other), || block.reserve_exact(1 << 20));
+        assert_eq!((owner.bytes(), other.bytes()), (1_001 + (1 << 20), 0));
+        block.truncate(3);
+        block.shrink_to_fit();
+        assert_eq!((owner.bytes(), &block[..]), (3, &[7; 3][..]));
+        thread::spawn(move || drop(block)).join().unwrap();
+        assert_eq!((owner.bytes(), Arc::strong_count(&owner)), (0, 1));
+    }
+
+    #[test]
+    fn an_owner_lives_as_long_as_its_last_allocation() {
+        let owner = Arc::<Owner>::default();
+        let (block, weak) = (with_owner(Some(&owner), || black_box(vec![0_u8; 9])), Arc::downgrade(&owner));
+        drop(owner);
+        assert_eq!((weak.strong_count(), &block[..]), (1, &[0; 9][..]));
+        drop(block);
+        assert_eq!(weak.strong_count(), 0);
+    }
+
+    #[test]
+    fn a_panic_leaves_no_current_owner() {
+        let owner = Arc::<Owner>::default();
+        catch_unwind(|| with_owner(Some(&owner), || panic!("planted"))).unwrap_err();
+        assert!(CURRENT.get().is_null());
+    }
+
+    #[test]
+    fn a_size_without_room_for_the_tag_is_refused() {
+        let mut block = black_box(vec![7_u8]);
+        assert!(block.try_reserve_exact(isize::MAX as usize - 1).is_err());
+        assert_eq!(block, [7]);
+    }
+}

@@ -1,0 +1,145 @@
+//! A gRPC server that authorises each call before its service sees it, and before a byte of its message is read.
+//!
+//! Invariants
+//! * A connection with too many unread responses gets no further calls until some are read (`unread_responses`).
+//! * A request is limited in time and memory until it has ended (`request_memory`).
+//!
+//! Not here: who may make which call (`node/src/authorization.rs`), `grpc-timeout` (each service keeps the deadline itself, as only
+//! it can tell the caller whether anything was done).
+
+use std::{future::ready, sync::Arc, time::Duration};
+
+use futures_util::{FutureExt as _, future::BoxFuture};
+use http::{Extensions, HeaderMap, Request, Response};
+use hyper::body::Incoming;
+use jangbu_proto::reason;
+use tokio::sync::Notify;
+use tonic::{Status, body::Body, service::Routes};
+use tower::Service as _;
+
+use crate::{
+    CONNECTION_WINDOW_BYTES, ConnectionInfo, FRAME_BYTES_MAX, Http2Settings, Listener, STREAM_WINDOW_BYTES,
+    request_memory::{Messages, MeteredBody},
+    server::{Builder, Protocol, serve_port},
+};
+
+/// When a client with too many unread responses may try again.
+const UNREAD_RETRY: Duration = Duration::from_millis(500);
+
+/// Decides which calls a server accepts.
+pub trait Authorizer: Send + Sync + 'static {
+    /// Accepts or refuses a call of `path` (`/package.Service/Method`). What it adds to `extensions`, the service finds in
+    /// its request.
+    fn authorize(
+        &self,
+        client: &ConnectionInfo,
+        path: &str,
+        headers: &HeaderMap,
+        extensions: &mut Extensions,
+    ) -> Result<(), Status>;
+
+    /// Whether authorised clients are trusted to complete their messages; all others are held to `request_memory`.
+    fn trusts_clients(&self) -> bool {
+        false
+    }
+
+    /// The limits that apply to a call of `path`.
+    fn call_kind(&self, _path: &str) -> CallKind {
+        CallKind { messages: Messages::UntimedStream, is_auxiliary: false }
+    }
+}
+
+/// What a server must know of a call to limit it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct CallKind {
+    pub messages: Messages,
+    /// Health and reflection: a stopping server doesn't wait for them.
+    pub is_auxiliary: bool,
+}
+
+/// Accepts every call.
+struct NoAuth;
+
+impl Authorizer for NoAuth {
+    fn authorize(&self, _: &ConnectionInfo, _: &str, _: &HeaderMap, _: &mut Extensions) -> Result<(), Status> {
+        Ok(())
+    }
+}
+
+/// The services of a port, and who may call them.
+pub struct Server {
+    routes: Routes,
+    authorizer: Arc<dyn Authorizer>,
+}
+
+impl Server {
+    /// Accepts every call.
+    pub fn new(routes: Routes) -> Self {
+        Self::with_auth(routes, Arc::new(NoAuth))
+    }
+
+    /// Accepts the calls which `authorizer` authorises.
+    pub fn with_auth(routes: Routes, authorizer: Arc<dyn Authorizer>) -> Self {
+        Self { routes: routes.prepare(), authorizer }
+    }
+}
+
+/// Serves the listener's connections until `stop`, or until the listener ends. Then no new connection is accepted, those without
+/// calls are closed, and calls in progress have `grace` to finish. Dropping the future closes all connections at once.
+/// `disconnected` is notified whenever a connection has ended.
+pub async fn serve(
+    server: Server,
+    listener: Listener,
+    settings: &Http2Settings,
+    disconnected: Arc<Notify>,
+    stop: impl Future<Output = ()>,
+    grace: Duration,
+) {
+    let grpc = Arc::new(Grpc { server, message_timeout: settings.stall_timeout });
+    serve_port(grpc, listener, settings, disconnected, stop, grace).await;
+}
+
+struct Grpc {
+    server: Server,
+    /// How long a request message may take from its first byte to its last, and a stream may be idle.
+    message_timeout: Duration,
+}
+
+impl Protocol for Grpc {
+    fn configure(&self, mut builder: Builder) -> Builder {
+        builder
+            .http2()
+            .initial_stream_window_size(STREAM_WINDOW_BYTES)
+            .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+            .max_frame_size(FRAME_BYTES_MAX)
+            // It is counted over a connection's life, and includes the streams that are refused under overload.
+            .max_local_error_reset_streams(None);
+        builder.http2_only()
+    }
+
+    fn is_auxiliary(&self, path: &str) -> bool {
+        self.server.authorizer.call_kind(path).is_auxiliary
+    }
+
+    fn call(&self, request: Request<Incoming>, client: &ConnectionInfo) -> BoxFuture<'static, Response<Body>> {
+        let Server { routes, authorizer } = &self.server;
+        let (mut head, body) = request.into_parts();
+        let authorized = match client.has_too_many_unread_responses() {
+            false => authorizer.authorize(client, head.uri.path(), &head.headers, &mut head.extensions),
+            true => Err(reason::overloaded(
+                "too many responses on this connection are unread: read them first",
+                UNREAD_RETRY,
+            )),
+        };
+        if let Err(status) = authorized {
+            return ready(status.into_http()).boxed();
+        }
+        let mut body = Body::new(body);
+        if !authorizer.trusts_clients() {
+            let messages = authorizer.call_kind(head.uri.path()).messages;
+            body = Body::new(MeteredBody::new(body, client, messages, self.message_timeout));
+        }
+        // Routes are always ready.
+        routes.clone().call(Request::from_parts(head, body)).map(|Ok(response)| response).boxed()
+    }
+}
