@@ -333,7 +333,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn beyond_the_memory_limit_idle_connections_are_closed_and_then_those_of_the_heaviest_identity() {
         const MIB: usize = 1 << 20;
-        let limit = ConnectionLimit::new(&Http2Settings { connections_bytes_max: 10 * MIB, ..Default::default() });
+        let limit = ConnectionLimit::new(&Http2Settings { connections_bytes_max: 9 * MIB, ..Default::default() });
         let infos = ["idle", "shop", "greedy", "greedy"].map(of);
         let permits = infos.each_ref().map(|info| limit.acquire(info).unwrap());
         let call = |info: &ConnectionInfo| info.usage().open_call(false);
