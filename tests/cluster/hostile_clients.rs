@@ -184,11 +184,12 @@ async fn calls_beyond_the_stream_limit_of_a_connection_are_refused() {
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const FLOOD: u32 = 2_000;
 
-// Kinds of frames, and a flag (RFC 9113).
+// Kinds of frames, and flags (RFC 9113).
 const HEADERS: u8 = 1;
 const RST_STREAM: u8 = 3;
 const SETTINGS: u8 = 4;
 const GOAWAY: u8 = 7;
+const END_STREAM: u8 = 1;
 const END_HEADERS: u8 = 4;
 const REFUSED_STREAM: u32 = 7;
 
@@ -375,6 +376,35 @@ async fn compressed_messages_and_large_ones_for_health_and_operators_are_refused
     let mut compressed = call(&cluster, "/jangbu.v1.Ledger/CreateTransfers");
     compressed.headers_mut().insert("grpc-encoding", "gzip".parse().expect("a header"));
     assert_eq!(code_of(&cluster, compressed, vec![1, 0, 0, 0, 0].into(), true).await, Code::Unimplemented);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn unread_errors_that_quote_their_requests_count_as_memory() {
+    // Each is quoted in 7 kB, and there are more than the socket's buffers take.
+    let encoding = [&b"\x40\x0dgrpc-encoding\x7f\xe9\x06"[..], &[0xff; 1_000]].concat();
+    let cluster = cluster("connections_bytes_max = 67108864\nunread_ms_max = 600000", false).await;
+    let port = &cluster.node(1).addresses.client;
+    let check = begun_call(port, "/grpc.health.v1.Health/Check", "application/grpc");
+    let mut connections = Vec::new();
+    for _ in 0..120 {
+        let socket = TcpSocket::new_v4().expect("a socket");
+        socket.set_recv_buffer_size(4_096).expect("it is set");
+        let mut io = socket.connect(port.parse().expect("an address")).await.expect("the port is open");
+        io.write_all(&[PREFACE, &frame(SETTINGS, 0, 0, &[])].concat()).await.expect("it listens");
+        connections.push(io);
+    }
+    for round in 0..10 {
+        let calls = (round * 250..(round + 1) * 250).flat_map(|number| {
+            let field = if number == 0 { &encoding[..] } else { &[0xbe] };
+            frame(HEADERS, END_HEADERS | END_STREAM, 2 * number + 1, &[&check[..], field].concat())
+        });
+        let calls: Vec<_> = calls.collect();
+        for io in &mut connections {
+            let _ = timeout(Duration::from_millis(10), io.write_all(&calls)).await; // it may be closed
+        }
+        tokio::time::sleep(Duration::from_millis(200)).await;
+    }
+    until("some are closed", async || cluster.node(1).output().contains("memory limit is reached").then_some(())).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -37,6 +37,8 @@ pub(crate) struct Connection {
     /// The next check for unread responses.
     stall_check: Pin<Box<Sleep>>,
     stall_timeout: Duration,
+    /// Since when nothing could be written.
+    blocked_since: Option<Instant>,
     /// Until its first read or write, and no longer: a client that stays silent must keep no other waiting.
     starting: Option<OwnedSemaphorePermit>,
     permit: ConnectionPermit,
@@ -59,6 +61,7 @@ impl Connection {
         cx: &mut Context<'_>,
         written: Poll<io::Result<T>>,
     ) -> Poll<io::Result<T>> {
+        self.blocked_since = written.is_pending().then(|| self.blocked_since.unwrap_or_else(Instant::now));
         if written.is_pending() {
             self.check_open()?;
             self.check_unread(cx)?;
@@ -81,6 +84,7 @@ impl Connection {
             disconnected,
             stall_check: Box::pin(sleep(stall_timeout / STALL_CHECKS)),
             stall_timeout,
+            blocked_since: None,
             starting: Some(starting),
             permit,
         }
@@ -103,7 +107,8 @@ impl Connection {
                 return Err(io::ErrorKind::ConnectionAborted.into());
             }
             let unread = self.info.unread_responses();
-            if let Some(waited) = unread.oldest().filter(|waited| *waited >= self.stall_timeout) {
+            let waited = unread.oldest().max(self.blocked_since.map(|since| since.elapsed()));
+            if let Some(waited) = waited.filter(|waited| *waited >= self.stall_timeout) {
                 let (from, bytes) = (self.info.address(), unread.bytes());
                 tracing::warn!(?from, ?waited, bytes, "connection closed: responses are left unread");
                 return Err(io::ErrorKind::TimedOut.into());
@@ -214,6 +219,16 @@ mod tests {
         timeout(connection.stall_timeout, connection.read_to_end(&mut read)).await.expect_err("it stays open");
         connection.info().close_soon();
         timeout(connection.stall_timeout, connection.read_to_end(&mut read)).await.unwrap().expect_err("it is closed");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_connection_that_takes_no_bytes_is_closed_although_no_response_is_tracked() {
+        let (socket, mut client) = duplex(PREFACE_BYTES);
+        client.write_all(&[0; PREFACE_BYTES]).await.unwrap();
+        let mut connection = accepted(Box::new(socket));
+        connection.read_exact(&mut [0; PREFACE_BYTES]).await.unwrap();
+        let written = timeout(2 * connection.stall_timeout, connection.write_all(&[0; 100])).await;
+        assert_eq!(written.unwrap().unwrap_err().kind(), io::ErrorKind::TimedOut);
     }
 
     #[tokio::test]

@@ -9,6 +9,8 @@
 //! The last two close an existing connection because refusing new work would let one client lock out all others. For the same reason,
 //! at the limit in total, a new connection from an address with few replaces one of the identity that has the most.
 //!
+//! The identities of one tenant count together first, because its admin can make many.
+//!
 //! Not here: what counts as a connection's memory (`usage.rs`).
 
 use std::{
@@ -186,12 +188,12 @@ impl Open {
             return None;
         }
         let crowded = self.all.iter().filter(|(_, entry)| is_crowded(self.count_from(entry.info.address())));
-        let mut crowded = crowded.map(|(number, entry)| (entry.info.identity(), *number));
-        let identity = match crowded.clone().any(|(identity, _)| identity.is_none()) {
+        let mut crowded = crowded.map(|(number, entry)| (&entry.info, *number));
+        let identity = match crowded.clone().any(|(info, _)| info.identity().is_none()) {
             true => None,
-            false => largest_group(crowded.clone().map(|(identity, _)| (identity, 1)))?,
+            false => heaviest_identity(crowded.clone().map(|(info, _)| (info, 1)))?,
         };
-        crowded.rfind(|(own, _)| *own == identity).map(|(_, number)| number)
+        crowded.rfind(|(info, _)| info.identity() == identity).map(|(_, number)| number)
     }
 
     /// The connection that must go before another anonymous one is added, if there are `max` of them.
@@ -213,8 +215,7 @@ impl Open {
 
     /// The largest connection of the identity that holds the most memory. All anonymous ones are one identity.
     fn heaviest(&self) -> Option<u64> {
-        let identity =
-            largest_group(self.all.values().map(|Entry { info, .. }| (info.identity(), info.usage().bytes())))?;
+        let identity = heaviest_identity(self.all.values().map(|Entry { info, .. }| (info, info.usage().bytes())))?;
         self.largest(|info| info.identity() == identity).map(|(_, number)| number)
     }
 
@@ -231,6 +232,16 @@ impl Open {
         close.cancel();
         Some(info)
     }
+}
+
+/// The identity with the highest sum of weights, within the tenant that has the highest. One of no tenant stands alone.
+fn heaviest_identity<'a>(weights: impl Iterator<Item = (&'a ConnectionInfo, usize)>) -> Option<Option<&'a str>> {
+    // Read once: calls change them meanwhile.
+    let weights: Vec<_> = weights.map(|(info, weight)| (info.tenant(), info.identity(), weight)).collect();
+    let group_of = |tenant: u32, identity: Option<&'a str>| (tenant, identity.filter(|_| tenant == 0));
+    let group = largest_group(weights.iter().map(|&(tenant, identity, weight)| (group_of(tenant, identity), weight)))?;
+    let members = weights.into_iter().filter(|&(tenant, identity, _)| group_of(tenant, identity) == group);
+    largest_group(members.map(|(_, identity, weight)| (identity, weight)))
 }
 
 /// The key with the highest sum of weights.
@@ -328,6 +339,19 @@ mod tests {
         let limit = ConnectionLimit::new(&Http2Settings { anonymous_connections_max: Some(3), ..Default::default() });
         let permits = [of("shop"), from(2), from(1), from(1), from(3)].map(|info| limit.acquire(&info).unwrap());
         assert_eq!(closed(&permits), [false, false, true, false, false]);
+    }
+
+    #[tokio::test]
+    async fn many_identities_of_one_tenant_count_together() {
+        let limit = ConnectionLimit::new(&Http2Settings { connections_bytes_max: 100, ..Default::default() });
+        let clients = [("shop", 2, 40), ("a", 9, 20), ("b", 9, 21), ("c", 9, 20)].map(|(name, tenant, bytes)| {
+            let info = of(name);
+            info.set_tenant(tenant);
+            (info.charge(bytes), info)
+        });
+        let permits = clients.each_ref().map(|(_, info)| limit.acquire(info).unwrap());
+        limit.enforce_memory();
+        assert_eq!(closed(&permits), [false, false, true, false]);
     }
 
     #[tokio::test(start_paused = true)]

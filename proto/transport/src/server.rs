@@ -33,7 +33,7 @@ use crate::{
     allocator::{Owner, owned_by},
     connection::Connection,
     connection_limit::ConnectionLimit,
-    unread_responses::TrackedBody,
+    unread_responses::{TrackedBody, copy_headers},
 };
 
 /// How many streams a client may open and reset at once before its connection is closed (the "rapid reset" attack).
@@ -136,6 +136,7 @@ async fn serve_connection(
         request.extensions_mut().insert(client.clone());
         let (answering, client) = (protocol.call(request, &client), client.clone());
         owned_by(None, answering).map(move |mut response| {
+            *response.headers_mut() = copy_headers(response.headers());
             if fixed_date {
                 response.headers_mut().insert(DATE, HeaderValue::from_static("Thu, 01 Jan 1970 00:00:00 GMT"));
             }
