@@ -206,7 +206,9 @@ impl Meter {
 
     /// Accounts for a wait for the client or for memory, and ends it at the timeout.
     fn poll_timeout(&mut self, cx: &mut Context<'_>) -> Poll<Status> {
-        self.buffer.raise_to(STREAM_BUFFER_BYTES);
+        // tonic asks for more only if it has accepted the message's prefix, and then it has allocated the whole length.
+        let announced_bytes = if self.reserving.is_none() { self.received_bytes + self.missing } else { 0 };
+        self.buffer.raise_to(announced_bytes.max(STREAM_BUFFER_BYTES));
         if self.messages == Messages::UntimedStream && self.is_between_messages() {
             return Poll::Pending;
         }
@@ -406,6 +408,19 @@ mod tests {
         {
             let (_open, mut body) = metered(&ConnectionInfo::default(), Messages::Unary, frames);
             assert_eq!(next(&mut body).await.unwrap().unwrap_err().code(), Code::InvalidArgument);
+        }
+    }
+
+    #[tokio::test]
+    async fn an_announced_message_is_charged_in_full_once_its_prefix_is_accepted() {
+        const MIB: usize = 1 << 20;
+        for messages in [Messages::Unary, Messages::Stream] {
+            let client = ConnectionInfo::default();
+            let (_open, mut body) = metered(&client, messages, [prefix(3 * MIB)]);
+            next(&mut body).await.unwrap().unwrap();
+            assert_eq!(client.usage().bytes() / MIB, 0, "it may be refused as too large");
+            assert!(next(&mut body).now_or_never().is_none());
+            assert_eq!(client.usage().bytes() / MIB, 3);
         }
     }
 
