@@ -257,14 +257,20 @@ impl LedgerService {
         filters: &[AccountFilter],
     ) -> Result<Vec<(ReadAt, Page<Transfer>)>, CallError> {
         let (_started, permit, _of_tenant) = self.start_read(call, consistency, QUERY_ITEMS * filters.len()).await?;
-        let mut reads = Vec::with_capacity(filters.len());
-        for filters in filters.chunks(QUERIES_AT_ONCE) {
-            let queries = try_join_all(filters.iter().map(|filter| {
-                let query = self.state.get_account_transfers(*filter);
-                self.queued(&call.caller, self.of_granted_account(&call.caller, filter.account_id, query))
-            }));
-            reads.extend(timeout_at(call.deadline, queries).await.map_err(|_| slow())??);
-        }
+        // A tenant's call takes one turn for all its queries, or each of its waiting calls would hold the pages read so far.
+        let at_once = if call.caller.tenant().is_some() { 1 } else { QUERIES_AT_ONCE };
+        let reading = async {
+            let mut reads = Vec::with_capacity(filters.len());
+            for filters in filters.chunks(at_once) {
+                let queries = filters.iter().map(|filter| {
+                    let query = self.state.get_account_transfers(*filter);
+                    self.of_granted_account(&call.caller, filter.account_id, query)
+                });
+                reads.extend(try_join_all(queries).await?);
+            }
+            Ok::<_, StoreError>(reads)
+        };
+        let reads = timeout_at(call.deadline, self.queued(&call.caller, reading)).await.map_err(|_| slow())??;
         call.caller.check_credential()?;
         reads.into_iter().map(|Read { at, value }| Ok((self.reader.read_at(&permit, &at)?, value))).collect()
     }

@@ -54,7 +54,8 @@ impl Ledger for LedgerApi {
         request: Request<v1::CreateAccountsRequest>,
     ) -> Result<Response<v1::CreateAccountsReply>, Status> {
         let work = async |call: CallContext, asked: v1::CreateAccountsRequest| {
-            let created = self.service.create(&call, convert::pack_accounts(&asked)?).await?;
+            let request = converted(asked, convert::pack_accounts)?;
+            let created = self.service.create(&call, request).await?;
             Ok(convert::create_accounts_reply(applied_at(&created), &created.reply))
         };
         self.answer("create_accounts", request, work).await
@@ -65,7 +66,8 @@ impl Ledger for LedgerApi {
         request: Request<v1::CreateTransfersRequest>,
     ) -> Result<Response<v1::CreateTransfersReply>, Status> {
         let work = async |call: CallContext, asked: v1::CreateTransfersRequest| {
-            let created = self.service.create(&call, convert::pack_transfers(&asked)?).await?;
+            let request = converted(asked, convert::pack_transfers)?;
+            let created = self.service.create(&call, request).await?;
             Ok(convert::create_transfers_reply(applied_at(&created), &created.reply))
         };
         self.answer("create_transfers", request, work).await
@@ -157,7 +159,7 @@ impl Ledger for LedgerApi {
         request: Request<v1::QueryAccountsRequest>,
     ) -> Result<Response<v1::AccountsReply>, Status> {
         let work = async |call: CallContext, asked: v1::QueryAccountsRequest| {
-            let filter = convert::query_filter(asked.filter.as_ref())?;
+            let filter = converted(asked.filter, |filter| convert::query_filter(filter.as_ref()))?;
             let (at, accounts) = self.service.query_accounts(&call, consistency(asked.read.as_ref())?, filter).await?;
             Ok(convert::accounts_reply(at.into(), &accounts))
         };
@@ -169,7 +171,7 @@ impl Ledger for LedgerApi {
         request: Request<v1::QueryTransfersRequest>,
     ) -> Result<Response<v1::TransfersReply>, Status> {
         let work = async |call: CallContext, asked: v1::QueryTransfersRequest| {
-            let filter = convert::query_filter(asked.filter.as_ref())?;
+            let filter = converted(asked.filter, |filter| convert::query_filter(filter.as_ref()))?;
             let (at, page) = self.service.query_transfers(&call, consistency(asked.read.as_ref())?, filter).await?;
             Ok(convert::transfers_reply(at.into(), &page.items, page.scanned_to))
         };
@@ -203,6 +205,12 @@ impl Ledger for LedgerApi {
     ) -> Result<Response<Self::HistoriesStream>, Status> {
         Ok(Response::new(histories::serve(self.clone(), self.stream_caller(&request), request.into_inner())))
     }
+}
+
+/// Frees a message with text before its call waits. A field that was sent twice keeps the capacity of its first value, which no
+/// check has seen and no limit counts.
+fn converted<M, T>(message: M, convert: impl FnOnce(&M) -> T) -> T {
+    convert(&message)
 }
 
 impl LedgerApi {
