@@ -19,6 +19,9 @@ use tonic::metadata::MetadataMap;
 
 use crate::config::Limits;
 
+/// The largest request of an operator, of health and of reflection: names, addresses, the ledgers of a token.
+pub const SMALL_MESSAGE_BYTES_MAX: usize = 16 * 1024;
+
 /// The longest verification: enough to read terabytes.
 const VERIFICATION_MAX: Duration = Duration::from_secs(24 * 3_600);
 

@@ -334,8 +334,9 @@ pub struct Limits {
     pub connections_max: usize,
     /// Open connections of each port from one address. 1 to 1,000,000.
     pub connections_per_address_max: usize,
-    /// Bytes that all connections of a port for clients hold together: requests being received, buffers of streams, unread
-    /// responses. Beyond it, connections of the identity that holds the most are closed. 64 MiB to 1 TiB.
+    /// Bytes that all connections of a port for clients hold together: buffers, calls in progress, unread responses. Beyond it,
+    /// connections of the identity that holds the most are closed. Queued writes count too, so keep it at twice
+    /// `requests_bytes_max`. 64 MiB to 1 TiB.
     pub connections_bytes_max: usize,
     /// Milliseconds that a client may leave a response unread before its connection is cut, or a request unfinished or a stream
     /// idle before its call is ended. 100 to 3,600,000.
@@ -378,7 +379,7 @@ impl Default for Limits {
             // A fifth of them: several services often share an address, but no address needs all connections.
             connections_per_address_max: 2_000,
             // A hundred full batches on their way in, and as many of the largest responses on their way out.
-            connections_bytes_max: 256 << 20,
+            connections_bytes_max: 512 << 20,
             // As long as the slowest honest link takes for the largest response: 16 MiB at 5 Mbit/s.
             unread_ms_max: 30_000,
             // A useful limit depends on the callers; admission limits the total.

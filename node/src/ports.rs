@@ -9,12 +9,8 @@ use jangbu_proto::{
     cluster::v1::{operator_server::OperatorServer, peer_server::PeerServer},
     jangbu::v1::ledger_server::LedgerServer,
 };
-use jangbu_transport::{Http2Settings, Listener, Server, Transport, serve, serve_http};
-use tokio::{
-    sync::Notify,
-    time::{MissedTickBehavior, interval},
-};
-use tokio_util::sync::CancellationToken;
+use jangbu_transport::{Listener, Server, Transport, serve, serve_http};
+use tokio::time::{MissedTickBehavior, interval};
 use tonic::service::Routes;
 use tonic_health::{
     ServingStatus,
@@ -23,8 +19,8 @@ use tonic_health::{
 
 use crate::{
     api::{
-        authentication::PeerAuthorizer, backup::BackupApi, early_refusal::LedgerRefusal, http::HttpApi,
-        ledger::LedgerApi, operator::OperatorApi, peer::PeerApi,
+        SMALL_MESSAGE_BYTES_MAX, authentication::PeerAuthorizer, backup::BackupApi, early_refusal::LedgerRefusal,
+        http::HttpApi, ledger::LedgerApi, operator::OperatorApi, peer::PeerApi,
     },
     authorization::ClientAuthorizer,
     config::NodeConfig,
@@ -41,9 +37,6 @@ use crate::{
 
 /// How often gRPC's health service is updated from [`Health`].
 const HEALTH_EVERY: Duration = Duration::from_millis(100);
-
-/// The largest request of an operator, of health and of reflection: names, addresses, the ledgers of a token.
-const SMALL_MESSAGE_BYTES_MAX: usize = 16 * 1024;
 
 pub struct Listeners {
     pub client: Listener,
@@ -99,22 +92,19 @@ impl Listeners {
         let peer = peer_server(process, group, operator);
         let connection_ended = process.peers.common.connection_ended.clone();
         let (background, clients) = (&process.background, &process.clients);
-        let stop = background.stop.clone();
-        background.spawn_to_end(keep_serving(
-            process.config.http2(),
-            peer,
-            self.peer,
-            connection_ended,
-            stop,
-            Duration::ZERO,
-        ));
+        let (stop, settings) = (background.stop.clone(), process.config.http2());
+        background.spawn_to_end(async move {
+            serve(peer, self.peer, &settings, connection_ended, stop.cancelled(), Duration::ZERO).await;
+        });
         let (stop, grace) = (clients.stop.clone(), process.config.limits.drain_max());
         let settings = process.config.http2_of_clients();
         let listener = self.client.with_early_refusal(
             LedgerRefusal::new(process.concurrency.clone(), process.config.tls.accepted_cluster().is_some()),
             settings.streams_max,
         );
-        clients.spawn_to_end(keep_serving(settings, client, listener, Arc::default(), stop, grace));
+        clients.spawn_to_end(async move {
+            serve(client, listener, &settings, Arc::default(), stop.cancelled(), grace).await
+        });
         if let Some(listener) = self.api {
             let (process, service) = (process.clone(), LedgerService::new(process, group));
             let api = Arc::new(HttpApi { process: process.clone(), service, authorizer });
@@ -182,18 +172,6 @@ fn peer_server(process: &Arc<Process>, group: &Arc<Group>, operator: OperatorSer
         .max_decoding_message_size(PEER_MESSAGE_BYTES_MAX)
         .max_encoding_message_size(PEER_MESSAGE_BYTES_MAX);
     Server::with_auth(Routes::new(peer).add_service(operator), Arc::new(authorizer))
-}
-
-/// Serves a port until `stop`; its calls then have the time of `grace` to end.
-async fn keep_serving(
-    settings: Http2Settings,
-    server: Server,
-    listener: Listener,
-    connection_ended: Arc<Notify>,
-    stop: CancellationToken,
-    grace: Duration,
-) {
-    serve(server, listener, &settings, connection_ended, stop.cancelled_owned(), grace).await;
 }
 
 /// Keeps gRPC's health service up to date, which load balancers ask.

@@ -62,6 +62,9 @@ pub const QUERY_ITEMS: usize = 16;
 /// Of one call, as many as threads read the disk, so that other calls get their turn in between.
 const QUERIES_AT_ONCE: usize = 4;
 
+/// Where callers of all ledgers queue their calls of many queries: no ledger has this number.
+const ALL_LEDGERS_QUEUE: u32 = 0;
+
 /// Bloom filters fail to rule out some new ids: one in 1,000 for each run, and ten billion transfers have under 50. A tenant isn't charged for those.
 const EVENTS_PER_FREE_LOOKUP: usize = 16;
 
@@ -257,8 +260,12 @@ impl LedgerService {
         filters: &[AccountFilter],
     ) -> Result<Vec<(ReadAt, Page<Transfer>)>, CallError> {
         let (_started, permit, _of_tenant) = self.start_read(call, consistency, QUERY_ITEMS * filters.len()).await?;
-        // A tenant's call takes one turn for all its queries, or each of its waiting calls would hold the pages read so far.
-        let at_once = if call.caller.tenant().is_some() { 1 } else { QUERIES_AT_ONCE };
+        // A call takes one turn for all its queries, or each waiting call would hold the pages read so far. The read threads
+        // allocate them, so they don't count as its connection's memory.
+        let (queue, at_once) = match call.caller.tenant() {
+            Some(tenant) => (Some(tenant), 1),
+            None => ((filters.len() > QUERIES_AT_ONCE).then_some(ALL_LEDGERS_QUEUE), QUERIES_AT_ONCE),
+        };
         let reading = async {
             let mut reads = Vec::with_capacity(filters.len());
             for filters in filters.chunks(at_once) {
@@ -270,7 +277,7 @@ impl LedgerService {
             }
             Ok::<_, StoreError>(reads)
         };
-        let reads = timeout_at(call.deadline, self.queued(&call.caller, reading)).await.map_err(|_| slow())??;
+        let reads = timeout_at(call.deadline, self.tenant_reads.run(queue, reading)).await.map_err(|_| slow())??;
         call.caller.check_credential()?;
         reads.into_iter().map(|Read { at, value }| Ok((self.reader.read_at(&permit, &at)?, value))).collect()
     }

@@ -2,7 +2,8 @@
 //!
 //! A query's cost isn't known before it runs: a filter that matches nothing examines thousands of events. So the bound is on
 //! queries in progress. The others wait in order of arrival, each with its slot of `limits.reads_max`; so one tenant gets only nine
-//! tenths of the slots. A tenant is the first ledger of a caller that was granted only some; callers of all ledgers don't wait.
+//! tenths of the slots. A tenant is the first ledger of a caller that was granted only some; callers of all ledgers wait only
+//! with calls of many queries.
 //!
 //! Not here: a tenant's writes (`admission.rs`), the load of the whole node (`concurrency_limit.rs`).
 

@@ -408,6 +408,20 @@ async fn unread_errors_that_quote_their_requests_count_as_memory() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn what_reflection_may_queue_counts_as_memory() {
+    let cluster = cluster("connections_bytes_max = 67108864\nunread_ms_max = 600000", false).await;
+    let path = "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo";
+    let mut calls = Vec::new();
+    for _ in 0..2 {
+        let (sender, _) = http2(&cluster.node(1).addresses.client, 0).await;
+        for _ in 0..200 {
+            calls.push(send(&sender, call(&cluster, path), Bytes::new(), false).await);
+        }
+    }
+    until("one is closed", async || cluster.node(1).output().contains("memory limit is reached").then_some(())).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn one_identity_on_many_connections_takes_bounded_memory() {
     const CONNECTIONS: usize = 24;
     const LIMIT_KIB: u64 = 64 << 10;

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use http::{Extensions, HeaderMap, header::AUTHORIZATION};
 use jangbu_proto::{
-    Malformed,
+    CLIENT_API_DESCRIPTORS, Malformed,
     identity::Identity,
     reason,
     token::{self, BearerToken},
@@ -24,7 +24,7 @@ use tonic::{
     metadata::{MetadataMap, MetadataValue},
 };
 
-use super::status::to_status;
+use super::{SMALL_MESSAGE_BYTES_MAX, status::to_status};
 use crate::{
     authorization::{Authorization, ClientAuthorizer},
     credentials::verify,
@@ -32,6 +32,8 @@ use crate::{
     error::CallError,
     peers::envelope::{self, EnvelopeCheck, PeerIdentity},
 };
+
+const REFLECTION: &str = "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo";
 
 /// The calls whose messages have an envelope, which their service checks.
 const PEER_CALLS: &str = "/cluster.v1.Peer/";
@@ -108,14 +110,15 @@ impl Authorizer for ClientAuthorizer {
 
     fn call_kind(&self, path: &str) -> CallKind {
         let messages = match path {
-            "/jangbu.v1.Ledger/Submit"
-            | "/jangbu.v1.Ledger/Histories"
-            | "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo" => Messages::Stream,
+            "/jangbu.v1.Ledger/Submit" | "/jangbu.v1.Ledger/Histories" | REFLECTION => Messages::Stream,
             // A backup stores one file before it asks for the next (`backup.rs`).
             "/cluster.v1.Operator/ReadSnapshot" => Messages::UntimedStream,
             _ => Messages::Unary,
         };
-        CallKind { messages, is_auxiliary: path.starts_with("/grpc.") }
+        // Reflection's task keeps a request and two replies, each of which has a file's descriptor and quotes the request twice.
+        let reflection_bytes = 2 * CLIENT_API_DESCRIPTORS.len() + 8 * SMALL_MESSAGE_BYTES_MAX;
+        let unmetered_bytes = if path == REFLECTION { reflection_bytes } else { 0 };
+        CallKind { messages, is_auxiliary: path.starts_with("/grpc."), unmetered_bytes }
     }
 }
 

@@ -41,9 +41,6 @@ use crate::{
 /// When a client with too many unread responses may try again.
 const UNREAD_RETRY: Duration = Duration::from_millis(500);
 
-/// What a call takes, beside its parameters, while it waits for its body. Admission hasn't seen it yet.
-const WAITING_CALL_BYTES: usize = 8 * 1024;
-
 pub struct HttpApi {
     pub process: Arc<Process>,
     pub service: LedgerService,
@@ -76,8 +73,6 @@ impl HttpApi {
             }
         };
         let body = if route.operation.has_body() {
-            let waiting_bytes = WAITING_CALL_BYTES + 2 * head.uri.query().map_or(0, str::len);
-            let _charge = head.extensions.get::<ConnectionInfo>().map(|client| client.charge(waiting_bytes));
             body.read(self.process.config.limits.message_bytes_max).await?
         } else {
             drop(body);

@@ -159,7 +159,7 @@ impl Ledger for LedgerApi {
         request: Request<v1::QueryAccountsRequest>,
     ) -> Result<Response<v1::AccountsReply>, Status> {
         let work = async |call: CallContext, asked: v1::QueryAccountsRequest| {
-            let filter = converted(asked.filter, |filter| convert::query_filter(filter.as_ref()))?;
+            let filter = convert::query_filter(asked.filter.as_ref())?;
             let (at, accounts) = self.service.query_accounts(&call, consistency(asked.read.as_ref())?, filter).await?;
             Ok(convert::accounts_reply(at.into(), &accounts))
         };
@@ -171,7 +171,7 @@ impl Ledger for LedgerApi {
         request: Request<v1::QueryTransfersRequest>,
     ) -> Result<Response<v1::TransfersReply>, Status> {
         let work = async |call: CallContext, asked: v1::QueryTransfersRequest| {
-            let filter = converted(asked.filter, |filter| convert::query_filter(filter.as_ref()))?;
+            let filter = convert::query_filter(asked.filter.as_ref())?;
             let (at, page) = self.service.query_transfers(&call, consistency(asked.read.as_ref())?, filter).await?;
             Ok(convert::transfers_reply(at.into(), &page.items, page.scanned_to))
         };
@@ -207,8 +207,7 @@ impl Ledger for LedgerApi {
     }
 }
 
-/// Frees a message with text before its call waits. A field that was sent twice keeps the capacity of its first value, which no
-/// check has seen and no limit counts.
+/// Frees a message before its call waits: decoded, it is several times as large as what it is converted to.
 fn converted<M, T>(message: M, convert: impl FnOnce(&M) -> T) -> T {
     convert(&message)
 }

@@ -11,13 +11,11 @@
 //! Invariants
 //! * An allocation holds one strong reference to its owner, and keeps that owner when it is resized.
 //!
-//! Not here: which code runs for a connection (`server.rs`), what else counts as its memory (`usage.rs`).
+//! Not here: which code runs for a connection (`usage.rs`).
 
 use std::{
     alloc::{GlobalAlloc, Layout, System},
     cell::Cell,
-    future::poll_fn,
-    pin::pin,
     ptr,
     sync::{
         Arc,
@@ -33,7 +31,7 @@ thread_local! {
 }
 
 /// The system's allocator, which also measures the memory of each connection. A program that serves untrusted clients must make
-/// it the `#[global_allocator]`; otherwise [`crate::Http2Settings::connections_bytes_max`] covers only messages.
+/// it the `#[global_allocator]`; otherwise [`crate::Http2Settings::connections_bytes_max`] has no effect.
 pub struct MeteredAllocator;
 
 /// The sum of the live allocations that were made for it.
@@ -46,22 +44,16 @@ impl Owner {
     }
 }
 
-/// What `work` allocates on this thread counts for `owner`; `None`: for nobody.
-pub(crate) fn with_owner<T>(owner: Option<&Arc<Owner>>, work: impl FnOnce() -> T) -> T {
+/// What `work` allocates on this thread counts for `owner`.
+pub(crate) fn with_owner<T>(owner: &Arc<Owner>, work: impl FnOnce() -> T) -> T {
     struct Restore(*const Owner);
     impl Drop for Restore {
         fn drop(&mut self) {
             CURRENT.set(self.0);
         }
     }
-    let _restore = Restore(CURRENT.replace(owner.map_or(ptr::null(), Arc::as_ptr)));
+    let _restore = Restore(CURRENT.replace(Arc::as_ptr(owner)));
     work()
-}
-
-/// The same for each poll of a future. It doesn't extend to tasks that the future spawns.
-pub(crate) async fn owned_by<F: Future>(owner: Option<Arc<Owner>>, future: F) -> F::Output {
-    let mut future = pin!(future);
-    poll_fn(|cx| with_owner(owner.as_ref(), || future.as_mut().poll(cx))).await
 }
 
 /// `None`: too large for any allocator.
@@ -154,10 +146,10 @@ mod tests {
     #[test]
     fn an_allocation_counts_for_its_first_owner_until_any_thread_frees_it() {
         let (owner, other) = (Arc::<Owner>::default(), Arc::<Owner>::default());
-        let (mut block, _unowned) =
-            with_owner(Some(&owner), || black_box((vec![7_u8; 1_001], with_owner(None, || vec![0_u8; 50]))));
+        let mut block = with_owner(&owner, || black_box(vec![7_u8; 1_001]));
+        let _unowned = black_box(vec![0_u8; 50]);
         assert_eq!(owner.bytes(), 1_001);
-        with_owner(Some(&other), || block.reserve_exact(1 << 20));
+        with_owner(&other, || block.reserve_exact(1 << 20));
         assert_eq!((owner.bytes(), other.bytes()), (1_001 + (1 << 20), 0));
         block.truncate(3);
         block.shrink_to_fit();
@@ -169,7 +161,7 @@ mod tests {
     #[test]
     fn an_owner_lives_as_long_as_its_last_allocation() {
         let owner = Arc::<Owner>::default();
-        let (block, weak) = (with_owner(Some(&owner), || black_box(vec![0_u8; 9])), Arc::downgrade(&owner));
+        let (block, weak) = (with_owner(&owner, || black_box(vec![0_u8; 9])), Arc::downgrade(&owner));
         drop(owner);
         assert_eq!((weak.strong_count(), &block[..]), (1, &[0; 9][..]));
         drop(block);
@@ -179,7 +171,7 @@ mod tests {
     #[test]
     fn a_panic_leaves_no_current_owner() {
         let owner = Arc::<Owner>::default();
-        catch_unwind(|| with_owner(Some(&owner), || panic!("planted"))).unwrap_err();
+        catch_unwind(|| with_owner(&owner, || panic!("planted"))).unwrap_err();
         assert!(CURRENT.get().is_null());
     }
 

@@ -92,8 +92,7 @@ impl Connection {
 
     /// Fails if the server has closed the connection, or closes it now for the memory that it holds.
     fn check_open(&self) -> io::Result<()> {
-        self.info.usage().measure();
-        self.permit.limit.enforce_memory();
+        self.info.usage().enforce_memory();
         match self.permit.close.is_cancelled() {
             true => Err(io::ErrorKind::ConnectionAborted.into()),
             false => Ok(()),

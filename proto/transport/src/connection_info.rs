@@ -12,12 +12,7 @@ use std::{
 
 use jangbu_proto::{Malformed, identity::Identity};
 
-use crate::{
-    Io,
-    request_memory::RequestMemory,
-    unread_responses::UnreadResponses,
-    usage::{Charge, Usage},
-};
+use crate::{Io, request_memory::RequestMemory, unread_responses::UnreadResponses, usage::Usage};
 
 /// A connection that has just been accepted.
 pub struct Incoming {
@@ -84,9 +79,9 @@ impl ConnectionInfo {
         self.0.identity.get().map(String::as_str)
     }
 
-    /// Counts memory that a service holds for this connection.
-    pub fn charge(&self, bytes: usize) -> Charge {
-        self.0.usage.charge(bytes)
+    /// For a task that a service spawns for a call: what it allocates counts as this connection's memory, like that of the call.
+    pub fn metered<F: Future>(&self, task: F) -> impl Future<Output = F::Output> + use<F> {
+        self.0.usage.clone().metered(task)
     }
 
     /// Whose share of the server the latest authenticated call has used; 0 before the first. For decisions that are made before a

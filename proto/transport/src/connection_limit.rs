@@ -106,6 +106,7 @@ impl ConnectionLimit {
             open.anonymous.insert(number, info.clone());
         }
         info.usage().attach(self.bytes.clone());
+        info.usage().limit.get_or_init(|| self.clone());
         open.all.insert(number, Entry { info: info.clone(), close: close.clone() });
         Some(ConnectionPermit { limit: self.clone(), number, from, close })
     }
@@ -124,7 +125,7 @@ impl ConnectionLimit {
             return;
         }
         let mut open = self.lock();
-        // A connection is measured when it reads, and may have freed much since.
+        // Other threads may have freed much of a connection's memory since it was measured.
         open.all.values().for_each(|entry| entry.info.usage().measure());
         while is_exceeded()
             && let Some(closed) = open.largest_idle().or_else(|| open.heaviest()).and_then(|number| open.close(number))
@@ -347,7 +348,7 @@ mod tests {
         let clients = [("shop", 2, 40), ("a", 9, 20), ("b", 9, 21), ("c", 9, 20)].map(|(name, tenant, bytes)| {
             let info = of(name);
             info.set_tenant(tenant);
-            (info.charge(bytes), info)
+            (info.usage().allocate(bytes), info)
         });
         let permits = clients.each_ref().map(|(_, info)| limit.acquire(info).unwrap());
         limit.enforce_memory();
@@ -362,16 +363,16 @@ mod tests {
         let permits = infos.each_ref().map(|info| limit.acquire(info).unwrap());
         let call = |info: &ConnectionInfo| info.usage().open_call(false);
         let _calls: Vec<_> = infos[1..].iter().map(call).collect();
-        let mut charges: Vec<_> =
-            infos.iter().zip([1, 4, 2, 3]).map(|(info, mib)| info.usage().charge(mib * MIB)).collect();
+        let mut held: Vec<_> =
+            infos.iter().zip([1, 4, 2, 3]).map(|(info, mib)| info.usage().allocate(mib * MIB)).collect();
         limit.enforce_memory();
         assert_eq!(closed(&permits), [true, false, false, false]);
-        charges[1].raise_to(4 * MIB + MIB / 2);
-        charges[3].raise_to(4 * MIB);
+        held.extend([infos[1].usage().allocate(4 * MIB + MIB / 2), infos[3].usage().allocate(4 * MIB)]);
         limit.enforce_memory();
         assert_eq!(closed(&permits), [true, false, false, true]);
         assert!(limit.is_freeing_memory());
-        drop(charges);
+        drop(held);
+        infos.iter().for_each(|info| info.usage().measure());
         assert!(!limit.is_freeing_memory());
         drop(permits);
         assert_eq!(limit.bytes.load(Ordering::Relaxed), 0);

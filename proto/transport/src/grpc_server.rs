@@ -45,7 +45,7 @@ pub trait Authorizer: Send + Sync + 'static {
 
     /// The limits that apply to a call of `path`.
     fn call_kind(&self, _path: &str) -> CallKind {
-        CallKind { messages: Messages::UntimedStream, is_auxiliary: false }
+        CallKind { messages: Messages::UntimedStream, is_auxiliary: false, unmetered_bytes: 0 }
     }
 }
 
@@ -55,6 +55,9 @@ pub struct CallKind {
     pub messages: Messages,
     /// Health and reflection: a stopping server doesn't wait for them.
     pub is_auxiliary: bool,
+    /// The most that its service keeps in a task that can't be [metered](ConnectionInfo::metered), because a library spawns it.
+    /// It counts as the connection's memory until the request is dropped.
+    pub unmetered_bytes: usize,
 }
 
 /// Accepts every call.
@@ -136,8 +139,8 @@ impl Protocol for Grpc {
         }
         let mut body = Body::new(body);
         if !authorizer.trusts_clients() {
-            let messages = authorizer.call_kind(head.uri.path()).messages;
-            body = Body::new(MeteredBody::new(body, client, messages, self.message_timeout));
+            let kind = authorizer.call_kind(head.uri.path());
+            body = Body::new(MeteredBody::new(body, client, kind, self.message_timeout));
         }
         // Routes are always ready.
         routes.clone().call(Request::from_parts(head, body)).map(|Ok(response)| response).boxed()

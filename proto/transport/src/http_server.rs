@@ -31,7 +31,6 @@ use tonic::body::Body;
 use crate::{
     ConnectionInfo, HEADERS_BYTES_MAX, Http2Settings, Listener, request_memory,
     server::{Builder, Protocol, serve_port},
-    usage::{Charge, Usage},
 };
 
 /// The flow-control windows of HTTP/2: a body that the handler doesn't read yet takes no more than this.
@@ -70,8 +69,7 @@ pub enum BodyError {
 }
 
 impl RequestBody {
-    /// Reads the whole body, and waits while the connection's other bodies take its memory. The body counts as the
-    /// connection's memory until it is dropped.
+    /// Reads the whole body, and waits while the connection's other bodies take its memory.
     pub async fn read(self, bytes_max: usize) -> Result<Bytes, BodyError> {
         // Without a length (`transfer-encoding: chunked`) it may become the largest.
         let announced = self.incoming.size_hint().upper().unwrap_or(bytes_max as u64);
@@ -84,7 +82,7 @@ impl RequestBody {
             let reserved = (announced as usize).min(request_memory::BYTES_MAX) as u32;
             let memory = client.request_memory().semaphore();
             let _reserved = memory.acquire_many_owned(reserved).await.expect("it is never closed");
-            collect(incoming, bytes_max, client.usage()).await
+            collect(incoming, bytes_max).await
         };
         timeout(limit, reading).await.unwrap_or(Err(BodyError::TimedOut(limit)))
     }
@@ -107,19 +105,8 @@ impl RequestBody {
     }
 }
 
-struct ChargedBody {
-    body: BytesMut,
-    _charge: Charge,
-}
-
-impl AsRef<[u8]> for ChargedBody {
-    fn as_ref(&self) -> &[u8] {
-        &self.body
-    }
-}
-
-async fn collect(mut incoming: Incoming, bytes_max: usize, usage: &Arc<Usage>) -> Result<Bytes, BodyError> {
-    let (mut body, mut charge) = (BytesMut::new(), usage.charge(0));
+async fn collect(mut incoming: Incoming, bytes_max: usize) -> Result<Bytes, BodyError> {
+    let mut body = BytesMut::new();
     while let Some(frame) = incoming.frame().await {
         let frame = frame.map_err(|error| BodyError::Broken(error.to_string()))?;
         let Ok(data) = frame.into_data() else { continue };
@@ -127,9 +114,8 @@ async fn collect(mut incoming: Incoming, bytes_max: usize, usage: &Arc<Usage>) -
             return Err(BodyError::TooLarge { bytes_max });
         }
         body.extend_from_slice(&data);
-        charge.raise_to(body.capacity());
     }
-    Ok(Bytes::from_owner(ChargedBody { body, _charge: charge }))
+    Ok(body.freeze())
 }
 
 /// Serves the listener's connections until `stop`. Then no new connection is accepted, those without requests are

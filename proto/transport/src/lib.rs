@@ -60,7 +60,6 @@ pub use http_server::{BodyError, Handler, RequestBody, serve_http};
 pub use request_memory::Messages;
 pub use tcp::{TcpTransport, is_loopback};
 pub use tls::{CertificateFiles, ClientAuth, OwnName, TlsCredentials, TlsFileError, TlsFiles, TlsTransport};
-pub use usage::Charge;
 
 /// The network, real or simulated.
 pub trait Transport: Send + Sync + 'static {
@@ -120,7 +119,7 @@ pub struct Http2Settings {
     /// The most open connections without an identity ([`ConnectionInfo::set_identity`]); a new one replaces an old one. `None`:
     /// the server doesn't authenticate its clients.
     pub anonymous_connections_max: Option<usize>,
-    /// The most memory that all connections of a server hold together; beyond it some are closed.
+    /// The most memory that all connections of a server and their calls hold together; beyond it some are closed.
     pub connections_bytes_max: usize,
     /// How long a client may leave a response unread before its connection is closed, and a request incomplete or a stream idle
     /// before its call fails.
@@ -143,7 +142,7 @@ impl Default for Http2Settings {
             connections_max: 10_000,
             connections_per_address_max: 2_000,
             anonymous_connections_max: None,
-            connections_bytes_max: 256 << 20,
+            connections_bytes_max: 512 << 20,
             stall_timeout: Duration::from_secs(30),
             // Each call may have a response of megabytes in flight. A client with more calls queues them.
             streams_max: 256,

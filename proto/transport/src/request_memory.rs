@@ -14,7 +14,6 @@
 //! * A message reserves its full length up front, so reservations can't deadlock.
 //! * A connection waits for its own messages only.
 //! * The message of a unary call is decoded only once its request has ended: decoded, it may be many times as large.
-//! * The buffer that tonic keeps for a request counts as its connection's memory until the call ends (`usage`).
 //!
 //! Not here: how large one message may be (tonic's own limit, set with each service), how long its lists (`proto::codec`).
 
@@ -35,10 +34,7 @@ use tokio::{
 };
 use tonic::{Code, Status};
 
-use crate::{
-    ConnectionInfo,
-    usage::{Charge, STREAM_BUFFER_BYTES},
-};
+use crate::{CallKind, ConnectionInfo};
 
 /// The incomplete messages of one connection: four of the largest, or sixteen full batches. They arrive faster than they are
 /// processed.
@@ -78,6 +74,8 @@ pub enum Messages {
 pub(crate) struct MeteredBody<B> {
     body: B,
     meter: Meter,
+    /// Is measured in the place of [`CallKind::unmetered_bytes`], and never written.
+    _placeholder: Vec<u8>,
 }
 
 struct Meter {
@@ -87,10 +85,6 @@ struct Meter {
     /// The bytes that the current message lacks.
     missing: usize,
     completed_count: u64,
-    /// Of the current message, and of others in the same frames.
-    received_bytes: usize,
-    /// tonic's buffer keeps the size of the largest message.
-    buffer: Charge,
     reserving: Option<BoxFuture<'static, OwnedSemaphorePermit>>,
     reserved: Option<OwnedSemaphorePermit>,
     /// A frame that waits for its message's reservation, or for the end of a unary request.
@@ -111,15 +105,13 @@ struct Prefix {
 type NextFrame = Option<Result<Frame<Bytes>, Status>>;
 
 impl<B> MeteredBody<B> {
-    pub(crate) fn new(body: B, client: &ConnectionInfo, messages: Messages, timeout: Duration) -> Self {
+    pub(crate) fn new(body: B, client: &ConnectionInfo, kind: CallKind, timeout: Duration) -> Self {
         let meter = Meter {
-            messages,
+            messages: kind.messages,
             memory: client.request_memory().semaphore(),
             prefix: Prefix::default(),
             missing: 0,
             completed_count: 0,
-            received_bytes: 0,
-            buffer: client.usage().charge(0),
             reserving: None,
             reserved: None,
             held: None,
@@ -128,7 +120,7 @@ impl<B> MeteredBody<B> {
             waiting_since: None,
             timer: None,
         };
-        Self { body, meter }
+        Self { body, meter, _placeholder: Vec::with_capacity(kind.unmetered_bytes) }
     }
 }
 
@@ -159,8 +151,6 @@ impl Meter {
     }
 
     fn receive(&mut self, data: Bytes) -> Result<(), Status> {
-        self.received_bytes += data.len();
-        self.buffer.raise_to(self.received_bytes);
         let (completed_before, was_between_messages) = (self.completed_count, self.is_between_messages());
         let started = self.scan(&data);
         if self.is_unary() {
@@ -168,7 +158,7 @@ impl Meter {
                 return Err(reason::malformed(&Malformed::new("request", "has more than one message")));
             }
         } else if self.completed_count > completed_before {
-            (self.reserved, self.received_bytes, self.waiting_since) = (None, 0, None);
+            (self.reserved, self.waiting_since) = (None, None);
         } else if was_between_messages {
             self.waiting_since = None;
         }
@@ -204,11 +194,8 @@ impl Meter {
         started.filter(|_| self.missing > 0)
     }
 
-    /// Accounts for a wait for the client or for memory, and ends it at the timeout.
+    /// Ends a wait for the client or for memory at the timeout.
     fn poll_timeout(&mut self, cx: &mut Context<'_>) -> Poll<Status> {
-        // tonic asks for more only if it has accepted the message's prefix, and then it has allocated the whole length.
-        let announced_bytes = if self.reserving.is_none() { self.received_bytes + self.missing } else { 0 };
-        self.buffer.raise_to(announced_bytes.max(STREAM_BUFFER_BYTES));
         if self.messages == Messages::UntimedStream && self.is_between_messages() {
             return Poll::Pending;
         }
@@ -248,7 +235,7 @@ where
     type Error = Status;
 
     fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<NextFrame> {
-        let Self { body, meter } = self.get_mut();
+        let Self { body, meter, .. } = self.get_mut();
         match meter.poll_frame(body, cx) {
             Poll::Pending => meter.poll_timeout(cx).map(|status| Some(Err(status))),
             next => next,
@@ -302,7 +289,15 @@ mod tests {
     ) -> (mpsc::UnboundedSender<Vec<u8>>, MeteredBody<Frames>) {
         let (sender, receiver) = mpsc::unbounded_channel();
         frames.into_iter().for_each(|frame| sender.send(frame).unwrap());
-        (sender, MeteredBody::new(Frames(receiver), client, messages, TIMEOUT))
+        (
+            sender,
+            MeteredBody::new(
+                Frames(receiver),
+                client,
+                CallKind { messages, is_auxiliary: false, unmetered_bytes: 0 },
+                TIMEOUT,
+            ),
+        )
     }
 
     async fn next(body: &mut MeteredBody<Frames>) -> Option<Result<Bytes, Status>> {
@@ -409,30 +404,5 @@ mod tests {
             let (_open, mut body) = metered(&ConnectionInfo::default(), Messages::Unary, frames);
             assert_eq!(next(&mut body).await.unwrap().unwrap_err().code(), Code::InvalidArgument);
         }
-    }
-
-    #[tokio::test]
-    async fn an_announced_message_is_charged_in_full_once_its_prefix_is_accepted() {
-        const MIB: usize = 1 << 20;
-        for messages in [Messages::Unary, Messages::Stream] {
-            let client = ConnectionInfo::default();
-            let (_open, mut body) = metered(&client, messages, [prefix(3 * MIB)]);
-            next(&mut body).await.unwrap().unwrap();
-            assert_eq!(client.usage().bytes() / MIB, 0, "it may be refused as too large");
-            assert!(next(&mut body).now_or_never().is_none());
-            assert_eq!(client.usage().bytes() / MIB, 3);
-        }
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_stream_is_charged_for_its_largest_message() {
-        const MIB: usize = 1 << 20;
-        let client = ConnectionInfo::default();
-        let (_open, mut body) = metered(&client, Messages::Stream, [message(MIB), message(1)]);
-        next(&mut body).await.unwrap().unwrap();
-        next(&mut body).await.unwrap().unwrap();
-        assert_eq!(client.usage().bytes() / MIB, 1);
-        drop(body);
-        assert_eq!(client.usage().bytes(), 0);
     }
 }

@@ -2,12 +2,10 @@
 //!
 //! ```text
 //! listener ─► accept_queue ─► connection_limit ─► connection ─► hyper ─► Protocol: grpc_server or http_server
-//!                                                 └──── measured ────┘   └─ charged, or bounded by admission ─┘
+//!                                                 └──────── measured as the connection's memory (usage) ───────┘
 //! ```
 //!
 //! Invariants
-//! * What a connection's task and the tasks of its calls allocate is the connection's memory (`allocator`). The work of a service
-//!   is not: what it allocates may be shared, or outlive the call.
 //! * When the server has stopped, none of its connections is left.
 
 use std::{convert::Infallible, pin::pin, sync::Arc, time::Duration};
@@ -28,12 +26,8 @@ use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
 
 use crate::{
-    ConnectionInfo, HEADERS_BYTES_MAX, Http2Settings, Listener,
-    accept_queue::AcceptQueue,
-    allocator::{Owner, owned_by},
-    connection::Connection,
-    connection_limit::ConnectionLimit,
-    unread_responses::{TrackedBody, copy_headers},
+    ConnectionInfo, HEADERS_BYTES_MAX, Http2Settings, Listener, accept_queue::AcceptQueue, connection::Connection,
+    connection_limit::ConnectionLimit, unread_responses::TrackedBody,
 };
 
 /// How many streams a client may open and reset at once before its connection is closed (the "rapid reset" attack).
@@ -58,11 +52,11 @@ pub(crate) trait Protocol: Send + Sync + 'static {
 
 /// Spawns the tasks of one connection's HTTP/2 streams.
 #[derive(Clone)]
-pub(crate) struct CallExecutor(Arc<Owner>);
+pub(crate) struct CallExecutor(ConnectionInfo);
 
 impl<F: Future<Output = ()> + Send + 'static> Executor<F> for CallExecutor {
     fn execute(&self, call: F) {
-        tokio::spawn(owned_by(Some(self.0.clone()), call));
+        tokio::spawn(self.0.metered(call));
     }
 }
 
@@ -86,13 +80,16 @@ pub(crate) async fn serve_port(
             Some(_) = open.join_next() => continue,
             accepted = incoming.next() => accepted,
         };
-        let Some((accepted, starting)) = accepted else { break };
+        let Some((accepted, starting)) = accepted else {
+            tracing::error!(address = listener.address, "the listener has ended: this port is no longer served");
+            break;
+        };
         let Some(permit) = limit.acquire(&accepted.info) else { continue };
-        let (close, owner) = (permit.close.clone(), accepted.info.usage().owner().clone());
+        let (close, client) = (permit.close.clone(), accepted.info.clone());
         let connection = Connection::new(accepted, starting, permit, disconnected.clone(), settings.stall_timeout);
         let serving = serve_connection(protocol.clone(), connection, settings.clone(), stopping.clone());
         // Boxed, as each wrapper would have room for it twice.
-        open.spawn(close.run_until_cancelled_owned(owned_by(Some(owner), serving.boxed())));
+        open.spawn(close.run_until_cancelled_owned(client.metered(serving.boxed())));
     }
     drop(incoming);
     stopping.cancel();
@@ -121,7 +118,7 @@ async fn serve_connection(
     stopping: CancellationToken,
 ) {
     let (client, fixed_date) = (connection.info().clone(), settings.fixed_date);
-    let mut builder = Builder::new(CallExecutor(client.usage().owner().clone()));
+    let mut builder = Builder::new(CallExecutor(client.clone()));
     builder
         .http2()
         .timer(TokioTimer::new())
@@ -135,8 +132,7 @@ async fn serve_connection(
         let call = client.usage().open_call(protocol.is_auxiliary(request.uri().path()));
         request.extensions_mut().insert(client.clone());
         let (answering, client) = (protocol.call(request, &client), client.clone());
-        owned_by(None, answering).map(move |mut response| {
-            *response.headers_mut() = copy_headers(response.headers());
+        answering.map(move |mut response| {
             if fixed_date {
                 response.headers_mut().insert(DATE, HeaderValue::from_static("Thu, 01 Jan 1970 00:00:00 GMT"));
             }

@@ -19,7 +19,7 @@ use tonic::{Code, Request, Response, Status, server::NamedService, service::Rout
 use super::*;
 use jangbu_proto::cluster::v1::{DigestsReply, DigestsRequest, Envelope, peer_client::PeerClient};
 
-/// Answers every call with ABORTED, once `hold` has a permit.
+/// Answers every call with ABORTED, once `hold` has a permit. With the header `keep`, it takes a mebibyte after a second.
 #[derive(Clone)]
 struct Echo {
     hold: Arc<tokio::sync::Semaphore>,
@@ -41,7 +41,12 @@ impl tower::Service<http::Request<tonic::body::Body>> for Echo {
     fn call(&mut self, request: http::Request<tonic::body::Body>) -> Self::Future {
         let hold = self.hold.clone();
         Box::pin(async move {
-            let (_unread, _go) = (request, hold.acquire().await);
+            let mut kept = Vec::<u8>::new();
+            if request.headers().contains_key("keep") {
+                sleep(Duration::from_secs(1)).await;
+                kept.reserve(1 << 20);
+            }
+            let (_unread, _kept, _go) = (request, std::hint::black_box(kept), hold.acquire().await);
             Ok(Status::new(Code::Aborted, "echo").into_http())
         })
     }
@@ -340,6 +345,23 @@ async fn whatever_http2_keeps_for_a_client_counts_as_its_memory() {
             sleep(Duration::from_secs(1)).await;
         }
         assert_eq!(is_open, number == 0, "attack {number}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn what_a_waiting_call_keeps_counts_as_memory_while_its_client_is_silent() {
+    const HEADERS: u8 = 1;
+    const END_HEADERS: u8 = 4;
+    let headers = b"\x83\x86\x04\x18/cluster.v1.Peer/Digests\x00\x04keep\x00";
+    for (calls_count, is_closed) in [(3, false), (5, true)] {
+        let keepalive_interval = Duration::from_secs(3_600);
+        let settings = Http2Settings { connections_bytes_max: 4 << 20, keepalive_interval, ..Default::default() };
+        let served = served(settings, Duration::ZERO);
+        let _held = served.hold.clone().acquire_many_owned(1_000).await.unwrap();
+        let calls = (0..calls_count).flat_map(|number| frame(HEADERS, END_HEADERS, 2 * number + 1, headers));
+        let mut connection = raw(&served, &[preface(), calls.collect()].concat()).await;
+        let closed = timeout(Duration::from_millis(1_100), connection.read_to_end(&mut Vec::new())).await;
+        assert_eq!(closed.is_ok(), is_closed, "{calls_count} calls");
     }
 }
 

@@ -7,26 +7,20 @@
 //!
 //! Invariants
 //! * Waiting for the service isn't the client's fault, and isn't counted: a quiet stream may stay open forever.
-//! * All of a response that HTTP/2 can keep counts as the connection's memory: headers and trailers are copied, data is charged.
 
 use std::{
     collections::BTreeMap,
     pin::Pin,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
-    task::{Context, Poll},
+    task::{Context, Poll, ready},
     time::Duration,
 };
 
 use bytes::Bytes;
-use http::{HeaderMap, HeaderValue};
 use http_body::{Body, Frame, SizeHint};
 use tokio::time::Instant;
 
-use crate::{
-    ConnectionInfo,
-    allocator::with_owner,
-    usage::{Charge, OpenCall, STREAM_BUFFER_BYTES, Usage},
-};
+use crate::{ConnectionInfo, usage::OpenCall};
 
 /// Several of the largest responses: a client that reads at all never has as much waiting.
 const BYTES_MAX: usize = 64 * 1024 * 1024;
@@ -35,21 +29,6 @@ const BYTES_MAX: usize = 64 * 1024 * 1024;
 const PARTS_MAX: usize = 64;
 /// … unless none of them was read for this long.
 const PARTS_LATE: Duration = Duration::from_secs(1);
-
-/// gRPC's libraries accept no more of all headers together. tonic quotes parts of a request in its errors, whatever their length.
-const STATUS_MESSAGE_BYTES_MAX: usize = 8 * 1024;
-
-/// A copy that shares no value with the service's headers, so that it is measured as the connection's memory (`allocator`).
-pub(crate) fn copy_headers(headers: &HeaderMap) -> HeaderMap {
-    let copies = headers.iter().map(|(name, value)| {
-        let copy = match value.len() > STATUS_MESSAGE_BYTES_MAX && name == "grpc-message" {
-            true => HeaderValue::from_static("the error's message is too long to be sent"),
-            false => HeaderValue::from_bytes(value.as_bytes()).expect("they are the bytes of a value"),
-        };
-        (name.clone(), copy)
-    });
-    copies.collect()
-}
 
 /// The responses of one connection that are ready and not yet written to it.
 #[derive(Debug, Default)]
@@ -119,8 +98,6 @@ impl Drop for Tracker {
 struct TrackedBytes {
     bytes: Bytes,
     _tracker: Tracker,
-    _charge: Charge,
-    _buffer: Arc<Mutex<Charge>>,
 }
 
 impl AsRef<[u8]> for TrackedBytes {
@@ -135,31 +112,19 @@ pub(crate) struct TrackedBody<B> {
     unread: Arc<UnreadResponses>,
     /// From when the next frame could be taken until it is: HTTP/2 has no space for it.
     not_taken: Option<Tracker>,
-    usage: Arc<Usage>,
-    frame_bytes_max: usize,
-    /// A stream keeps the buffer of its largest reply. So does each later frame, which may be a slice of it.
-    buffer: Arc<Mutex<Charge>>,
     _call: OpenCall,
 }
 
 impl<B> TrackedBody<B> {
     pub(crate) fn new(body: B, client: &ConnectionInfo, call: OpenCall) -> Self {
-        let (unread, usage) = (client.unread_responses().clone(), client.usage().clone());
+        let unread = client.unread_responses().clone();
         let not_taken = Some(unread.track(0));
-        let buffer = Arc::new(Mutex::new(usage.charge(0)));
-        Self { body, unread, not_taken, frame_bytes_max: 0, buffer, usage, _call: call }
+        Self { body, unread, not_taken, _call: call }
     }
 
-    fn charge_buffer(&self) {
-        let mut buffer = self.buffer.lock().unwrap_or_else(PoisonError::into_inner);
-        buffer.raise_to(STREAM_BUFFER_BYTES + self.frame_bytes_max);
-    }
-
-    fn track(&mut self, bytes: Bytes) -> Bytes {
-        self.charge_buffer();
-        self.frame_bytes_max = self.frame_bytes_max.max(bytes.len());
-        let (_tracker, _charge) = (self.unread.track(bytes.len()), self.usage.charge(bytes.len()));
-        Bytes::from_owner(TrackedBytes { bytes, _tracker, _charge, _buffer: self.buffer.clone() })
+    fn track(&self, bytes: Bytes) -> Bytes {
+        let _tracker = self.unread.track(bytes.len());
+        Bytes::from_owner(TrackedBytes { bytes, _tracker })
     }
 }
 
@@ -173,19 +138,9 @@ where
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, B::Error>>> {
         let this = &mut *self;
         this.not_taken = None;
-        let frame = match with_owner(None, || Pin::new(&mut this.body).poll_frame(cx)) {
-            Poll::Ready(Some(Ok(frame))) => frame,
-            Poll::Ready(end) => return Poll::Ready(end),
-            Poll::Pending => {
-                this.charge_buffer();
-                return Poll::Pending;
-            }
-        };
-        this.not_taken = Some(this.unread.track(0));
-        Poll::Ready(Some(Ok(match frame.trailers_ref() {
-            Some(trailers) => Frame::trailers(copy_headers(trailers)),
-            None => frame.map_data(|bytes| this.track(bytes)),
-        })))
+        let frame = ready!(Pin::new(&mut this.body).poll_frame(cx)?);
+        this.not_taken = frame.is_some().then(|| this.unread.track(0));
+        Poll::Ready(frame.map(|frame| Ok(frame.map_data(|bytes| this.track(bytes)))))
     }
 
     fn is_end_stream(&self) -> bool {
@@ -194,31 +149,5 @@ where
 
     fn size_hint(&self) -> SizeHint {
         self.body.size_hint()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use futures_util::{FutureExt as _, stream};
-    use http_body_util::{BodyExt as _, StreamBody};
-
-    use super::*;
-
-    #[test]
-    fn a_frame_or_trailers_that_outlive_their_body_stay_counted() {
-        const MIB: usize = 1 << 20;
-        let client = ConnectionInfo::default();
-        let mut buffer = Bytes::from(vec![0; MIB + 1]);
-        let trailers = ["grpc-message", "other"].map(|name| (name.parse().unwrap(), "x".repeat(MIB).parse().unwrap()));
-        let frames =
-            [Frame::data(buffer.split_to(MIB)), Frame::data(buffer), Frame::trailers(trailers.into_iter().collect())];
-        let body = StreamBody::new(stream::iter(frames.map(Ok::<_, ()>)));
-        let mut body = TrackedBody::new(body, &client, client.usage().open_call(false));
-        let [large, small, trailers] =
-            with_owner(Some(client.usage().owner()), || [(); 3].map(|()| body.frame().now_or_never().unwrap()));
-        drop((body, large));
-        assert_eq!((client.usage().bytes() / MIB, client.usage().owner().bytes() / MIB), (1, 1));
-        drop((small, trailers));
-        assert_eq!((client.usage().bytes(), client.usage().owner().bytes() / MIB), (0, 0));
     }
 }

@@ -1,22 +1,20 @@
 //! Counts the calls of one connection, and the memory that its client makes the server hold.
 //!
-//! | memory                                                   | counted by                                     |
-//! |----------------------------------------------------------|------------------------------------------------|
-//! | TLS and HTTP: buffers, queued frames, headers, and tasks | the allocator (`allocator`)                    |
-//! | messages and bodies, as they arrive                      | a [`Charge`] (`request_memory`, `http_server`) |
-//! | the buffers that a gRPC stream keeps                     | a [`Charge`] (each of its two bodies)          |
-//! | unread responses                                         | a [`Charge`] (`unread_responses`)              |
-//! | replies that a service has queued                        | a [`Charge`] (the service)                     |
+//! A connection's memory is all that its own task and the tasks of its calls have allocated and not yet freed (`allocator`): buffers
+//! of TLS and HTTP, messages, and whatever a service keeps while a call waits. What other threads allocate for a call is not.
 //!
 //! Invariants
+//! * The port's limit is enforced whenever one of these tasks has run, so also while all clients are silent.
 //! * A port's total is the sum over its attached connections, each as it was last measured.
 //!
 //! Not here: what happens when a port's total is too high (`connection_limit.rs`).
 
 use std::{
-    mem,
+    fmt,
+    future::poll_fn,
+    pin::pin,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc, Mutex, MutexGuard, OnceLock, PoisonError,
         atomic::{AtomicUsize, Ordering},
     },
     time::Duration,
@@ -24,17 +22,19 @@ use std::{
 
 use tokio::time::Instant;
 
-use crate::allocator::Owner;
+use crate::{
+    allocator::{Owner, with_owner},
+    connection_limit::ConnectionLimit,
+};
 
 /// So much of what is allocated is part of every connection, and limited by their number.
 const FIXED_BYTES: usize = 64 * 1024;
 
-/// The buffer that tonic allocates for each direction of a call, and the futures that wait on it.
-pub(crate) const STREAM_BUFFER_BYTES: usize = 12 * 1024;
-
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(crate) struct Usage {
     owner: Arc<Owner>,
+    /// That of the port which has accepted the connection.
+    pub(crate) limit: OnceLock<Arc<ConnectionLimit>>,
     state: Mutex<State>,
 }
 
@@ -42,28 +42,33 @@ pub(crate) struct Usage {
 struct State {
     /// The total that this connection is attached to.
     port_bytes: Option<Arc<AtomicUsize>>,
-    /// Charged and measured.
+    /// As last measured.
     bytes: usize,
-    measured_bytes: usize,
     /// Without auxiliary ones.
     calls_count: usize,
     last_call_ended_at: Option<Instant>,
 }
 
 impl State {
-    /// Replaces one part of the connection's memory.
-    fn replace(&mut self, old_bytes: usize, new_bytes: usize) {
-        self.bytes = self.bytes - old_bytes + new_bytes;
-        if let Some(port_bytes) = self.port_bytes.as_ref().filter(|_| old_bytes != new_bytes) {
-            port_bytes.fetch_add(new_bytes.wrapping_sub(old_bytes), Ordering::Relaxed);
+    fn set_bytes(&mut self, bytes: usize) {
+        if let Some(port_bytes) = self.port_bytes.as_ref().filter(|_| bytes != self.bytes) {
+            port_bytes.fetch_add(bytes.wrapping_sub(self.bytes), Ordering::Relaxed);
         }
+        self.bytes = bytes;
     }
 }
 
 impl Drop for State {
     /// What was measured of a closed connection is freed with the last of its calls.
     fn drop(&mut self) {
-        self.replace(self.bytes, 0);
+        self.set_bytes(0);
+    }
+}
+
+/// Without the limit, which lists its connections.
+impl fmt::Debug for Usage {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.state.fmt(formatter)
     }
 }
 
@@ -87,28 +92,41 @@ impl Usage {
         self.lock().bytes
     }
 
-    pub(crate) fn owner(&self) -> &Arc<Owner> {
-        &self.owner
+    pub(crate) fn measure(&self) {
+        self.lock().set_bytes(self.owner.bytes().saturating_sub(FIXED_BYTES));
     }
 
-    /// Brings the allocator's part up to date.
-    pub(crate) fn measure(&self) {
-        let mut state = self.lock();
-        let new_bytes = self.owner.bytes().saturating_sub(FIXED_BYTES);
-        let old_bytes = mem::replace(&mut state.measured_bytes, new_bytes);
-        state.replace(old_bytes, new_bytes);
+    /// Measures this connection. If the port then holds too much, this one or others are closed.
+    pub(crate) fn enforce_memory(&self) {
+        self.measure();
+        if let Some(limit) = self.limit.get() {
+            limit.enforce_memory();
+        }
+    }
+
+    /// What `future` allocates counts as this connection's memory. That doesn't extend to the tasks that it spawns.
+    pub(crate) async fn metered<F: Future>(self: Arc<Self>, future: F) -> F::Output {
+        let mut future = pin!(future);
+        poll_fn(|cx| {
+            let polled = with_owner(&self.owner, || future.as_mut().poll(cx));
+            self.enforce_memory();
+            polled
+        })
+        .await
+    }
+
+    /// Returns memory that makes the connection hold so much.
+    #[cfg(test)]
+    pub(crate) fn allocate(&self, bytes: usize) -> Vec<u8> {
+        let block = with_owner(&self.owner, || Vec::with_capacity(FIXED_BYTES + bytes - self.owner.bytes()));
+        self.measure();
+        std::hint::black_box(block)
     }
 
     /// Whether it has had no call, other than auxiliary ones, for so long.
     pub(crate) fn is_idle_for(&self, time: Duration) -> bool {
         let state = self.lock();
         state.calls_count == 0 && state.last_call_ended_at.is_none_or(|at| at.elapsed() >= time)
-    }
-
-    pub(crate) fn charge(self: &Arc<Self>, bytes: usize) -> Charge {
-        let mut charge = Charge { usage: self.clone(), bytes: 0 };
-        charge.raise_to(bytes);
-        charge
     }
 
     pub(crate) fn open_call(self: &Arc<Self>, is_auxiliary: bool) -> OpenCall {
@@ -120,30 +138,6 @@ impl Usage {
 
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-/// Memory that is counted until this is dropped.
-pub struct Charge {
-    usage: Arc<Usage>,
-    bytes: usize,
-}
-
-impl Charge {
-    /// Never lowers it: buffers keep their largest size.
-    pub(crate) fn raise_to(&mut self, bytes: usize) {
-        if bytes > self.bytes {
-            self.usage.lock().replace(self.bytes, bytes);
-            self.bytes = bytes;
-        }
-    }
-}
-
-impl Drop for Charge {
-    fn drop(&mut self) {
-        if self.bytes > 0 {
-            self.usage.lock().replace(self.bytes, 0);
-        }
     }
 }
 

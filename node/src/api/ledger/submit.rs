@@ -15,8 +15,6 @@ use jangbu_proto::{
     jangbu::v1::{self, submit_reply::Outcome},
     reason,
 };
-use jangbu_transport::Charge;
-use prost::Message as _;
 use tokio::sync::mpsc;
 use tonic::{Status, Streaming};
 
@@ -24,9 +22,6 @@ use super::{LedgerApi, StreamCaller, applied_at};
 use crate::{admission::shutting_down, api::status::to_status, service::CallContext};
 
 type Reply = Result<v1::SubmitReply, Status>;
-
-/// What a queued reply takes beside its message: its slot, or the future that waits for one.
-const QUEUED_REPLY_BYTES: usize = 2 * 1024;
 
 pub(super) fn serve(
     api: LedgerApi,
@@ -36,16 +31,16 @@ pub(super) fn serve(
     let window = api.process.config.limits.stream_window_max;
     // One slot per request in flight: a response never waits for space.
     let (replies, outgoing) = mpsc::channel(window);
-    let tasks = api.process.clients.tracker.clone();
-    tasks.spawn(run(api, caller, requests, replies, window));
-    Box::pin(stream::unfold(outgoing, |mut outgoing| async { Some((outgoing.recv().await?.0, outgoing)) }))
+    let (tasks, connection) = (api.process.clients.tracker.clone(), caller.connection.clone());
+    tasks.spawn(connection.metered(run(api, caller, requests, replies, window)));
+    Box::pin(stream::unfold(outgoing, |mut outgoing| async { Some((outgoing.recv().await?, outgoing)) }))
 }
 
 async fn run(
     api: LedgerApi,
     caller: StreamCaller,
     requests: Streaming<v1::SubmitRequest>,
-    replies: mpsc::Sender<(Reply, Option<Charge>)>,
+    replies: mpsc::Sender<Reply>,
     window: usize,
 ) {
     let closing = &api.process.clients.stop;
@@ -55,8 +50,7 @@ async fn run(
         .take_until(closing.cancelled());
     let answering = requests.for_each_concurrent(window, |request| async {
         let reply = answer(&api, &caller, request).await;
-        let charge = caller.connection.charge(QUEUED_REPLY_BYTES + reply.encoded_len());
-        let _ = replies.send((Ok(reply), Some(charge))).await;
+        let _ = replies.send(Ok(reply)).await;
     });
     tokio::select! {
         biased;
@@ -65,7 +59,7 @@ async fn run(
         () = answering => {}
     }
     if let Some(status) = unreadable.or_else(|| closing.is_cancelled().then(|| to_status(shutting_down()))) {
-        let _ = replies.send((Err(status), None)).await;
+        let _ = replies.send(Err(status)).await;
     }
 }
 
