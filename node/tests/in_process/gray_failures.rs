@@ -236,20 +236,26 @@ async fn a_short_deadline_does_not_pass_for_a_silent_leader() {
     cluster.pay(follower, 1, 1).await;
     let ledger = cluster.ledger(follower).await;
     // The entry is answered, but only after its caller has given up.
-    faults[follower as usize - 1]
-        .delayed
-        .send_replace(cluster.nodes.values().map(|node| node.peer_address.clone()).collect());
+    let delayed = &faults[follower as usize - 1].delayed;
+    let peers: Vec<_> = cluster.nodes.values().map(|node| node.peer_address.clone()).collect();
+    delayed.send_replace(peers.clone());
     let mut request = Request::new(CreateTransfersRequest { transfers: vec![payment(2, 1)] });
     request.set_timeout(Duration::from_millis(50));
     ledger.clone().create_transfers(request).await.expect_err("the response is delayed");
-    faults[follower as usize - 1].delayed.send_replace(Vec::new());
+    delayed.send_replace(Vec::new());
     // Longer than a change of the leader takes.
     sleep(Duration::from_secs(4)).await;
-    let payments = (10..30).map(async |id| {
-        sleep(Duration::from_millis(id as u64)).await;
+    // Only a payment that arrives while another is unanswered would be refused.
+    delayed.send_replace(peers);
+    let pay = async |id, after_ms| {
+        sleep(Duration::from_millis(after_ms)).await;
         pay_once(&mut ledger.clone(), id, 1).await.expect("the leader was never silent");
-    });
-    futures_util::future::join_all(payments).await;
+    };
+    let deliver = async {
+        sleep(Duration::from_millis(50)).await;
+        delayed.send_replace(Vec::new());
+    };
+    tokio::join!(pay(3, 0), pay(4, 25), deliver);
 }
 
 #[tokio::test(flavor = "multi_thread")]
