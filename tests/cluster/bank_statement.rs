@@ -22,7 +22,8 @@ const STATEMENT: &str = "Date,Id,Order,Amount,Balance
 ";
 
 /// Imports the transfers of account 41 with account 9, at days and hours of January 1970 in UTC+9.
-async fn create_history(cluster: &Cluster) {
+/// `last`: the amounts of further transfers on the 12th.
+async fn create_history(cluster: &Cluster, last: &[i128]) {
     let config = ClientConfig { transport: cluster.transport(), deadline: DEADLINE, ..ClientConfig::default() };
     let client = Client::connect([cluster.node(1).addresses.client.clone()], config).unwrap();
     let accounts = [9, 41].map(|id: u64| Account {
@@ -56,6 +57,8 @@ async fn create_history(cluster: &Cluster) {
         Transfer { flags: hold, ..transfer(200, "H", -999, 11, 12) },
         transfer(105, "E", -500, 11, 23),
     ];
+    let last = last.iter().zip(1..).map(|(amount, hour)| transfer((300 + hour).into(), "Z", *amount, 12, hour));
+    let transfers: Vec<_> = transfers.into_iter().chain(last).collect();
     let created = client.create_transfers(&transfers).await.unwrap();
     assert!(created.results.iter().all(|result| result.status == CreateTransferStatus::Created));
 }
@@ -63,7 +66,7 @@ async fn create_history(cluster: &Cluster) {
 #[tokio::test(flavor = "multi_thread")]
 async fn differences_are_written_through_a_link_only_if_the_user_names_it() {
     let cluster = Cluster::start_with(Settings { nodes_count: 1, ..Settings::default() }).await;
-    create_history(&cluster).await;
+    create_history(&cluster, &[]).await;
     let directory = TempDir::new().unwrap();
     let [statement, link, key] =
         ["statement.csv", "differences.csv", "backup.key"].map(|name| directory.path().join(name));
@@ -84,9 +87,25 @@ async fn differences_are_written_through_a_link_only_if_the_user_names_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn amounts_that_a_balance_cannot_hold_are_not_compared() {
+    let cluster = Cluster::start_with(Settings { nodes_count: 1, ..Settings::default() }).await;
+    // They differ by one, and both lie before the period and its grace.
+    create_history(&cluster, &[i128::MAX, i128::MIN]).await;
+    let directory = TempDir::new().unwrap();
+    let statement = directory.path().join("statement.csv");
+    fs::write(&statement, "Date,Amount,Balance\n1970-01-16,0.01,116.01\n1970-01-16,-0.01,116.00\n").unwrap();
+    let options = "--account 41 --day 1970-01-16 --grace 2d --scale 2 --utc-offset +09:00 --map timestamp=Date \
+                   --map signed_amount=Amount --map credit_balance_after=Balance";
+    let arguments: Vec<&str> =
+        ["reconcile", statement.to_str().unwrap()].into_iter().chain(options.split(' ')).collect();
+    let refusal = exits(UNHEALTHY, &cluster, &arguments).stderr;
+    assert!(String::from_utf8_lossy(&refusal).contains("too large to be compared"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_statement_is_reconciled_with_its_account() {
     let cluster = Cluster::start_with(Settings { nodes_count: 1, ..Settings::default() }).await;
-    create_history(&cluster).await;
+    create_history(&cluster, &[]).await;
     let directory = TempDir::new().unwrap();
     let path = directory.path().join("statement.csv");
     let run = |code: i32, statement: &str, options: &str| {

@@ -2,6 +2,7 @@
 //!
 //! A repository whose newest objects were deleted looks complete. Only the cluster's audit trail shows that it was longer.
 //! So does a repository of a history that `jangbu recover` has abandoned: the cluster keeps its id, and uses the indexes again.
+//! Under the name of a later location, it is recognised by the time of its newest full backup.
 
 use std::fmt;
 
@@ -14,6 +15,7 @@ use jangbu_raft_store::control::backup_of;
 use prost::Message as _;
 use serde::Serialize;
 
+use super::catalog::Catalog;
 use crate::{
     connection::Global,
     error::{Failure, Kind},
@@ -68,11 +70,44 @@ async fn recorded_index(global: &Global, repository: &Repository) -> Result<u64,
     let (operator, status) = nodes::any(global).await?;
     repository.check_cluster(&text::hex(&status.cluster_id))?;
     let place = repository.canonical_place()?;
+    if let Some(full) = Catalog::read(repository).await?.newest()
+        && is_recovered_after(&operator, full.taken_at).await?
+    {
+        let why = format!(
+            "the cluster was recovered after the newest full backup in {place}: it needs a new backup location"
+        );
+        return Err(Failure::new(Kind::Unhealthy, why));
+    }
     match Newest::find(&operator, &place).await? {
         Some(Newest::Backup { index }) => Ok(index),
         Some(Newest::Recovery(_)) => Err(Failure::new(Kind::Unhealthy, recovered_since(&place))),
         None => Err(Failure::new(Kind::Unhealthy, format!("its audit trail has no record of a backup in {place}"))),
     }
+}
+
+async fn is_recovered_after(operator: &Operator, time: u64) -> Result<bool, Failure> {
+    let decide = |record: AuditRecord| match record.timestamp < time {
+        true => Some(false),
+        false => matches!(Newest::of(record, ""), Some(Newest::Recovery(_))).then_some(true),
+    };
+    Ok(search_audit_trail(operator, decide).await?.unwrap_or(false))
+}
+
+/// Returns the first result of `find`, from the newest record back.
+async fn search_audit_trail<T>(
+    operator: &Operator,
+    find: impl Fn(AuditRecord) -> Option<T>,
+) -> Result<Option<T>, Failure> {
+    let mut last = operator.audit(1, 1).await?.records_count;
+    while last > 0 {
+        let count = last.min(RECORDS_MAX as u64);
+        last -= count;
+        let page = operator.audit(last + 1, count as u32).await?.records;
+        if let Some(found) = page.into_iter().rev().find_map(&find) {
+            return Ok(Some(found));
+        }
+    }
+    Ok(None)
 }
 
 pub fn recovered_since(place: &str) -> String {
@@ -88,16 +123,7 @@ pub enum Newest {
 
 impl Newest {
     pub async fn find(operator: &Operator, place: &str) -> Result<Option<Newest>, Failure> {
-        let mut last = operator.audit(1, 1).await?.records_count;
-        while last > 0 {
-            let count = last.min(RECORDS_MAX as u64);
-            last -= count;
-            let page = operator.audit(last + 1, count as u32).await?.records;
-            if let Some(newest) = page.into_iter().rev().find_map(|record| Newest::of(record, place)) {
-                return Ok(Some(newest));
-            }
-        }
-        Ok(None)
+        search_audit_trail(operator, |record| Newest::of(record, place)).await
     }
 
     fn of(record: AuditRecord, place: &str) -> Option<Newest> {

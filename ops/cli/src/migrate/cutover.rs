@@ -210,9 +210,9 @@ async fn compare_accounts(
         return Err(Failure::usage("accounts: the query has no column `balance` to compare")
             .advise("add one, if need be as the sum of the account's rows"));
     }
-    let (mut found, mut differences) = (HashMap::new(), Vec::new());
+    let (listed, mut found, mut differences) = (source::rows_by_id(extract), HashMap::new(), Vec::new());
     source::each_account(target, &import::ledgers(extract), 1..=at.log_time, |account| {
-        match extract.account_keys.contains_key(&account.id) {
+        match listed.contains_key(&account.id) {
             true => drop(found.insert(account.id, account)),
             false => differences.push(source::of_account("extra", extract, account.id)),
         }

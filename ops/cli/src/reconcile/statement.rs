@@ -21,7 +21,14 @@ use jangbu_ledger::{AccountFilter, AccountFilterFlags, AccountId, TIMESTAMP_MAX,
 use serde::Serialize;
 
 use super::difference::{Difference, IN_TRANSIT};
-use crate::{error::Failure, import::PATIENCE, output, query::Window, retry::retry, text};
+use crate::{
+    error::{Failure, Kind},
+    import::PATIENCE,
+    output,
+    query::Window,
+    retry::retry,
+    text,
+};
 
 const DAY_NS: u64 = 86_400 * 1_000_000_000;
 /// A wrong option makes every row invalid; a screenful shows that.
@@ -231,7 +238,8 @@ async fn read(path: &Path, reading: csv::Reading) -> Result<Extract, Failure> {
     Err(Failure::usage(format!("{path} has invalid rows ({count}); nothing was compared:\n{}", shown.join("\n"))))
 }
 
-/// Returns the account's credits less debits two graces before the period, and its transfers until two graces after it.
+/// Returns the account's credits less debits two graces before the period, and its transfers until two graces after it. Fails
+/// unless every sum of these fits an `i128`.
 async fn read_ledger(client: &Client, account: AccountId, period: &Period) -> Result<(i128, Vec<Transfer>), Failure> {
     let ids = [account];
     if retry(PATIENCE, || client.lookup_accounts(&ids)).await?.value.is_empty() {
@@ -241,7 +249,7 @@ async fn read_ledger(client: &Client, account: AccountId, period: &Period) -> Re
     let reach = period.with_graces(2);
     let (since, until) = (reach.start.max(2), reach.end.min(TIMESTAMP_MAX) - 1);
     let opening = retry(PATIENCE, || client.get_balance_at(account, since - 1)).await?.value;
-    let opening = opening.map_or(0, |sums| sums.credits_posted.0.wrapping_sub(sums.debits_posted.0) as i128);
+    let (credits, debits) = opening.map_or((0, 0), |sums| (sums.credits_posted.0, sums.debits_posted.0));
     let flags = AccountFilterFlags::DEBITS.with(AccountFilterFlags::CREDITS);
     let page = async |timestamp_min: u64, timestamp_max: u64, limit: u32| {
         let filter =
@@ -249,7 +257,13 @@ async fn read_ledger(client: &Client, account: AccountId, period: &Period) -> Re
         Ok(retry(PATIENCE, || client.get_account_transfers(&filter)).await?.value)
     };
     let window = Window { since, until, limit: u64::MAX, reversed: false };
-    Ok((opening, window.collect(page).await?.items))
+    let transfers = window.collect(page).await?.items;
+    if transfers.iter().map(posted).fold(credits.abs_diff(debits), u128::saturating_add) >= i128::MAX as u128 {
+        let why =
+            format!("the amounts of account {account} are too large to be compared: they add up to 2^127 or more");
+        return Err(Failure::new(Kind::Unhealthy, why).advise("look for them in the account's history"));
+    }
+    Ok((credits.wrapping_sub(debits) as i128, transfers))
 }
 
 /// Whole days in the statement's time zone. All fields are nanoseconds; `end` is exclusive.

@@ -27,6 +27,7 @@ pub struct Replicas {
 #[derive(Debug, Serialize)]
 pub struct Replica {
     pub node_id: u64,
+    pub is_voter: bool,
     pub endpoint: String,
     pub log_index: u64,
     /// Maintained while entries are applied.
@@ -78,7 +79,9 @@ pub async fn ask(global: &Global) -> Result<Replicas, Failure> {
         let mut is_past = false;
         for (endpoint, node_id, answer) in asking.join_all().await {
             match answer {
-                Ok(reply) => replicas.replicas.push(Replica::new(node_id, endpoint, reply)),
+                Ok(reply) => {
+                    replicas.replicas.push(Replica::new(node_id, newest.voters.contains(&node_id), endpoint, reply))
+                }
                 Err(failure) => {
                     is_past |= failure.kind == Kind::Conflict;
                     replicas.absent.push(failure.message);
@@ -102,9 +105,10 @@ pub async fn ask(global: &Global) -> Result<Replicas, Failure> {
 const LEAD_MAX: u64 = 10_000;
 
 impl Replica {
-    fn new(node_id: u64, endpoint: String, reply: VerifyReply) -> Replica {
+    fn new(node_id: u64, is_voter: bool, endpoint: String, reply: VerifyReply) -> Replica {
         Replica {
             node_id,
+            is_voter,
             endpoint,
             log_index: reply.log_index,
             digest: text::hex(&reply.digest),
@@ -164,8 +168,11 @@ impl Replicas {
                     .push(format!("node {}: debits differ from credits in ledger {}", replica.node_id, ledger.ledger));
             }
         }
-        if self.replicas.len() <= self.voters / 2 {
-            problems.push(format!("only {} of {} replicas answered", self.replicas.len(), self.voters));
+        let answered = self.replicas.iter().filter(|replica| replica.is_voter).count();
+        if self.voters == 0 {
+            problems.push("the nodes belong to no cluster".into());
+        } else if answered <= self.voters / 2 {
+            problems.push(format!("only {answered} of {} voters answered", self.voters));
         } else if !allow_absent {
             problems.extend(self.absent.iter().map(|absent| format!("not compared: {absent}")));
         }
@@ -219,6 +226,7 @@ mod tests {
     fn replica(node_id: u64, digest: &str) -> Replica {
         Replica {
             node_id,
+            is_voter: true,
             endpoint: String::new(),
             log_index: 9,
             digest: digest.into(),
@@ -253,6 +261,11 @@ mod tests {
     #[test]
     fn each_kind_of_discrepancy_is_reported() {
         let problem = |change: fn(&mut Replicas)| three(change).problems(false).join("; ");
+        assert_eq!(problem(|r| r.voters = 0), "the nodes belong to no cluster");
+        assert_eq!(
+            problem(|r| r.replicas[1..].iter_mut().for_each(|it| it.is_voter = false)),
+            "only 1 of 3 voters answered"
+        );
         assert_eq!(problem(|r| r.replicas[1] = replica(2, "bb")), "the replicas differ at log index 9");
         assert_eq!(
             problem(|r| r.replicas[1].digest_recount = "bb".into()),
@@ -274,6 +287,6 @@ mod tests {
         assert_eq!(one_away.problems(false), ["not compared: 127.0.0.1:3: refused"]);
         assert!(one_away.problems(true).is_empty());
         let two_away = three(|r| r.replicas.truncate(1));
-        assert_eq!(two_away.problems(true), ["only 1 of 3 replicas answered"]);
+        assert_eq!(two_away.problems(true), ["only 1 of 3 voters answered"]);
     }
 }
