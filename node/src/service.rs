@@ -52,7 +52,7 @@ use crate::{
     },
     identity_limit::IdentityLimit,
     process::Process,
-    tenant_reads::TenantReads,
+    tenant_reads::{ALL_LEDGERS, TenantReads},
     traces::TraceContext,
 };
 
@@ -61,9 +61,6 @@ pub const QUERY_ITEMS: usize = 16;
 
 /// Of one call, as many as threads read the disk, so that other calls get their turn in between.
 const QUERIES_AT_ONCE: usize = 4;
-
-/// Where callers of all ledgers queue their calls of many queries: no ledger has this number.
-const ALL_LEDGERS_QUEUE: u32 = 0;
 
 /// Bloom filters fail to rule out some new ids: one in 1,000 for each run, and ten billion transfers have under 50. A tenant isn't charged for those.
 const EVENTS_PER_FREE_LOOKUP: usize = 16;
@@ -198,7 +195,7 @@ impl LedgerService {
             // Boxed, so that the usual write doesn't carry its state.
             let stored = Box::pin(timeout_at(
                 call.deadline,
-                self.queued(&call.caller, self.state.count_likely_stored(undecided)),
+                self.tenant_reads.run(Some(tenant), self.state.count_likely_stored(undecided)),
             ));
             count += stored.await.map_err(|_| slow())??;
         }
@@ -260,12 +257,8 @@ impl LedgerService {
         filters: &[AccountFilter],
     ) -> Result<Vec<(ReadAt, Page<Transfer>)>, CallError> {
         let (_started, permit, _of_tenant) = self.start_read(call, consistency, QUERY_ITEMS * filters.len()).await?;
-        // A call takes one turn for all its queries, or each waiting call would hold the pages read so far. The read threads
-        // allocate them, so they don't count as its connection's memory.
-        let (queue, at_once) = match call.caller.tenant() {
-            Some(tenant) => (Some(tenant), 1),
-            None => ((filters.len() > QUERIES_AT_ONCE).then_some(ALL_LEDGERS_QUEUE), QUERIES_AT_ONCE),
-        };
+        // A call takes one turn for all its queries, or each waiting call would hold the pages read so far.
+        let at_once = if call.caller.tenant().is_some() { 1 } else { QUERIES_AT_ONCE };
         let reading = async {
             let mut reads = Vec::with_capacity(filters.len());
             for filters in filters.chunks(at_once) {
@@ -277,7 +270,9 @@ impl LedgerService {
             }
             Ok::<_, StoreError>(reads)
         };
-        let reads = timeout_at(call.deadline, self.tenant_reads.run(queue, reading)).await.map_err(|_| slow())??;
+        let reads = timeout_at(call.deadline, self.tenant_reads.run(Some(queue_of(call)), reading))
+            .await
+            .map_err(|_| slow())??;
         call.caller.check_credential()?;
         reads.into_iter().map(|Read { at, value }| Ok((self.reader.read_at(&permit, &at)?, value))).collect()
     }
@@ -376,8 +371,8 @@ impl LedgerService {
     ) -> Result<(ReadAt, Vec<Account>), CallError> {
         call.caller.check_query(filter.ledger)?;
         // The index by reference is on the disk.
-        let tenant = call.caller.tenant().filter(|_| !filter.reference.is_empty());
-        let query = self.tenant_reads.run(tenant, self.state.query_accounts(filter));
+        let queue = (!filter.reference.is_empty()).then(|| queue_of(call));
+        let query = self.tenant_reads.run(queue, self.state.query_accounts(filter));
         self.read_unqueued(call, consistency, QUERY_ITEMS, query).await
     }
 
@@ -449,12 +444,9 @@ impl LedgerService {
         items_count: usize,
         query: impl Future<Output = Result<Read<T>, StoreError>>,
     ) -> impl Future<Output = Result<(ReadAt, T), CallError>> {
-        self.read_unqueued(call, consistency, items_count, self.queued(&call.caller, query))
-    }
-
-    /// Runs a query in the queue of the caller's tenant.
-    fn queued<T>(&self, caller: &Authorization, query: impl Future<Output = T>) -> impl Future<Output = T> {
-        self.tenant_reads.run(caller.tenant(), query)
+        // A few ids take one visit to the disk, and needn't wait for the scans of other callers of all ledgers.
+        let queue = Some(queue_of(call)).filter(|queue| *queue != ALL_LEDGERS || items_count >= QUERY_ITEMS);
+        self.read_unqueued(call, consistency, items_count, self.tenant_reads.run(queue, query))
     }
 
     /// Admits a read and runs its query outside the tenant's queue, which suits accounts: they are all in memory.
@@ -470,6 +462,10 @@ impl LedgerService {
         call.caller.check_credential()?;
         Ok((self.reader.read_at(&permit, &at)?, value))
     }
+}
+
+fn queue_of(call: &CallContext) -> u32 {
+    call.caller.tenant().unwrap_or(ALL_LEDGERS)
 }
 
 /// Such a request is exempt from its tenant's limits of bytes and lookups, or a writer could keep out the freeze that stops it.

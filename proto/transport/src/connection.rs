@@ -93,6 +93,11 @@ impl Connection {
     /// Fails if the server has closed the connection, or closes it now for the memory that it holds.
     fn check_open(&self) -> io::Result<()> {
         self.info.usage().enforce_memory();
+        self.check_not_closed()
+    }
+
+    /// Writes check it too: a call whose body was cut off by the server would answer that its client is at fault.
+    fn check_not_closed(&self) -> io::Result<()> {
         match self.permit.close.is_cancelled() {
             true => Err(io::ErrorKind::ConnectionAborted.into()),
             false => Ok(()),
@@ -156,6 +161,7 @@ impl AsyncRead for Connection {
 
 impl AsyncWrite for Connection {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+        self.check_not_closed()?;
         self.check_preface(cx)?;
         let written = Pin::new(&mut self.io).poll_write(cx, buf);
         self.check_unread_if_blocked(cx, written)
@@ -181,6 +187,7 @@ impl AsyncWrite for Connection {
         cx: &mut Context<'_>,
         bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        self.check_not_closed()?;
         self.check_preface(cx)?;
         let written = Pin::new(&mut self.io).poll_write_vectored(cx, bufs);
         self.check_unread_if_blocked(cx, written)
@@ -228,6 +235,14 @@ mod tests {
         connection.read_exact(&mut [0; PREFACE_BYTES]).await.unwrap();
         let written = timeout(2 * connection.stall_timeout, connection.write_all(&[0; 100])).await;
         assert_eq!(written.unwrap().unwrap_err().kind(), io::ErrorKind::TimedOut);
+    }
+
+    #[tokio::test]
+    async fn a_connection_that_the_server_has_closed_sends_nothing_more() {
+        let (socket, _client) = duplex(1 << 16);
+        let mut connection = accepted(Box::new(socket));
+        connection.permit.close.cancel();
+        connection.write_all(b"HTTP/1.1 400").await.expect_err("it is closed");
     }
 
     #[tokio::test]

@@ -157,7 +157,7 @@ impl ConnectionLimit {
         let open = self.lock();
         for (number, Entry { info, close }) in &open.all {
             let is_anonymous = open.anonymous.contains_key(number) && info.identity().is_none();
-            if is_anonymous || (info.usage().is_idle_for(time) && info.unread_responses().bytes() == 0) {
+            if is_anonymous || is_idle_for(info, time) {
                 close.cancel();
             }
         }
@@ -210,13 +210,18 @@ impl Open {
     }
 
     fn largest_idle(&self) -> Option<u64> {
-        let idle = self.largest(|info| info.usage().is_idle_for(IDLE) && info.identity().is_some());
+        let idle = self.largest(|info| is_idle_for(info, IDLE) && info.identity().is_some());
         idle.filter(|(bytes, _)| *bytes >= IDLE_BYTES_MIN).map(|(_, number)| number)
     }
 
-    /// The largest connection of the identity that holds the most memory. All anonymous ones are one identity.
+    /// The largest connection of the identity that holds the most memory. All anonymous ones are one identity, and the oldest of
+    /// them goes first: the largest may be a client whose first call is being read.
     fn heaviest(&self) -> Option<u64> {
         let identity = heaviest_identity(self.all.values().map(|Entry { info, .. }| (info, info.usage().bytes())))?;
+        if identity.is_none() {
+            let holds_memory = |info: &ConnectionInfo| info.identity().is_none() && info.usage().bytes() > 0;
+            return self.all.iter().find(|(_, entry)| holds_memory(&entry.info)).map(|(number, _)| *number);
+        }
         self.largest(|info| info.identity() == identity).map(|(_, number)| number)
     }
 
@@ -233,6 +238,10 @@ impl Open {
         close.cancel();
         Some(info)
     }
+}
+
+fn is_idle_for(info: &ConnectionInfo, time: Duration) -> bool {
+    info.usage().is_idle_for(time) && info.unread_responses().bytes() == 0
 }
 
 /// The identity with the highest sum of weights, within the tenant that has the highest. One of no tenant stands alone.
@@ -340,6 +349,18 @@ mod tests {
         let limit = ConnectionLimit::new(&Http2Settings { anonymous_connections_max: Some(3), ..Default::default() });
         let permits = [of("shop"), from(2), from(1), from(1), from(3)].map(|info| limit.acquire(&info).unwrap());
         assert_eq!(closed(&permits), [false, false, true, false, false]);
+    }
+
+    #[tokio::test]
+    async fn a_large_first_call_outlasts_the_smaller_connections_of_a_stranger() {
+        let limit = ConnectionLimit::new(&Http2Settings { connections_bytes_max: 100, ..Default::default() });
+        let clients = [(1, 0), (1, 30), (1, 30), (1, 30), (2, 40)].map(|(host, bytes)| {
+            let info = from(host);
+            (info.usage().allocate(bytes), info)
+        });
+        let permits = clients.each_ref().map(|(_, info)| limit.acquire(info).unwrap());
+        limit.enforce_memory();
+        assert_eq!(closed(&permits), [false, true, false, false, false]);
     }
 
     #[tokio::test]

@@ -67,6 +67,8 @@ pub async fn answer(service: &LedgerService, call: Call) -> Answer {
                 Operation::CreateAccounts => json::read_accounts(&body)?,
                 _ => json::read_transfers(&body)?,
             };
+            // Before the call waits: it is larger than what admission counts.
+            drop(body);
             create_many(service, &context, request).await
         }
         Operation::GetAccount => get_account(service, &context, parameters, id).await,
@@ -76,6 +78,7 @@ pub async fn answer(service: &LedgerService, call: Call) -> Answer {
             let refused = operation == Operation::LookupTransfers && parameters.flag("refused")?;
             parameters.end()?;
             let ids = json::read_ids(&body)?;
+            drop(body);
             if operation == Operation::LookupAccounts {
                 let ids = ids.into_iter().map(AccountId).collect();
                 let (at, accounts) = service.lookup_accounts(&context, consistency, ids).await?;
