@@ -275,7 +275,7 @@ impl Judge<'_> {
     /// the field that differs instead of `linked_event_failed`. `timestamp`: that of the request's last event.
     fn resolve_chains(&mut self, op: &Op, timestamp: u64, expected: &mut [Outcome]) {
         let repeats_own_chain = |index: &usize| {
-            status_name(op, expected[*index].status) == "EXISTS"
+            status_name(op, expected[*index].status).starts_with("EXISTS")
                 && (op.chain_of(*index).start..*index).any(|earlier| op.event_id(earlier) == op.event_id(*index))
         };
         let undone: Vec<usize> = (0..expected.len()).filter(repeats_own_chain).collect();

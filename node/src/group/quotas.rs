@@ -143,8 +143,9 @@ impl QuotaCheck {
         Ok(selection::select(events, &used, room))
     }
 
-    /// The pending transfers that these events name, if one of their accounts is closed: each post of them would burn an id.
-    async fn closed_pendings(&self, events: &[Event]) -> Result<BTreeSet<u128>, StoreError> {
+    /// The pending transfers that these events name, with their ledgers, if one of their accounts is closed: each post of them
+    /// would burn an id.
+    async fn closed_pendings(&self, events: &[Event]) -> Result<BTreeMap<u128, u32>, StoreError> {
         let ids: BTreeSet<TransferId> = events.iter().filter_map(|event| event.pending_id.map(TransferId)).collect();
         let pendings = self.state.lookup_transfers(ids.into_iter().collect()).await?.value;
         let accounts_of = |pending: &Transfer| [pending.debit_account_id, pending.credit_account_id];
@@ -152,7 +153,7 @@ impl QuotaCheck {
         let closed = accounts.iter().filter(|account| account.flags.contains(AccountFlags::CLOSED));
         let closed: BTreeSet<AccountId> = closed.map(|account| account.id).collect();
         let blocked = pendings.iter().filter(|pending| accounts_of(pending).iter().any(|id| closed.contains(id)));
-        Ok(blocked.map(|pending| pending.id.0).collect())
+        Ok(blocked.map(|pending| (pending.id.0, pending.ledger)).collect())
     }
 
     async fn used_ids(&self, operation: Operation, events: &[Event]) -> Result<UsedIds, StoreError> {

@@ -104,7 +104,7 @@ impl LedgerService {
 struct Doubtful {
     /// They failed because an earlier event of their chain has an id that exists.
     unresolved: Vec<usize>,
-    /// They got `exists` from an earlier event of their own chain, which was undone with it.
+    /// They got `exists`, or a field that differs, from an earlier event of their own chain, which was undone with it.
     undone: Vec<usize>,
 }
 
@@ -123,7 +123,7 @@ fn doubtful(operation: Operation, packed: &Packed, results: &[EventResult]) -> D
         let status = status_name(operation, result.status);
         if is_repeated && result.status == LINKED_EVENT_FAILED {
             doubtful.unresolved.push(index);
-        } else if status == "exists" && ids[chain_start..index].contains(&ids[index]) {
+        } else if status.starts_with("exists") && ids[chain_start..index].contains(&ids[index]) {
             doubtful.undone.push(index);
         }
         is_repeated = linked[index] && (is_repeated || status.starts_with("exists"));
@@ -166,8 +166,8 @@ mod tests {
             &[(linked, ExistsWithDifferentAmount), (linked, LinkedEventFailed), (linked, LinkedEventChainOpen)],
         ];
         let (mut transfers, mut results) = (Vec::new(), Vec::new());
-        for (flags, status) in chains.concat() {
-            transfers.push(Transfer { flags, ..Transfer::default() });
+        for (id, (flags, status)) in (1..).zip(chains.concat()) {
+            transfers.push(Transfer { id: TransferId(id), flags, ..Transfer::default() });
             results.push(EventResult { status: status.code(), timestamp: 1 });
         }
         assert_eq!(

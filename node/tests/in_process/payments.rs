@@ -153,11 +153,14 @@ async fn a_repeated_chain_gets_the_same_results_from_a_call_and_a_stream() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_chain_with_one_id_twice_fails_and_none_of_it_exists() {
     let cluster = Cluster::with_accounts(1).await;
-    let mut transfers = vec![payment(1, 10), payment(1, 10), payment(2, 20)];
-    transfers[..2].iter_mut().for_each(|transfer| transfer.flags = TransferFlags::LINKED.0.into());
-    let reply = cluster.ledger(1).await.create_transfers(CreateTransfersRequest { transfers }).await.unwrap();
-    let statuses: Vec<u32> = reply.into_inner().results.iter().map(|result| result.status).collect();
-    assert_eq!(statuses, [CreateTransferStatus::LinkedEventFailed.code(); 3]);
+    // The last event of a chain differs by its flags.
+    for mut transfers in [vec![payment(1, 10), payment(1, 10), payment(2, 20)], vec![payment(1, 10), payment(1, 10)]] {
+        let count = transfers.len();
+        transfers[..count - 1].iter_mut().for_each(|transfer| transfer.flags = TransferFlags::LINKED.0.into());
+        let reply = cluster.ledger(1).await.create_transfers(CreateTransfersRequest { transfers }).await.unwrap();
+        let statuses: Vec<u32> = reply.into_inner().results.iter().map(|result| result.status).collect();
+        assert_eq!(statuses, vec![CreateTransferStatus::LinkedEventFailed.code(); count]);
+    }
     assert_eq!(cluster.paid(1, None).await.unwrap(), 0);
 }
 

@@ -201,6 +201,8 @@ async fn low_disk_space_refuses_new_transfers_only_while_no_quorum_has_any() {
         amount: uint(0),
         ..Transfer::default()
     };
+    let of_another_ledger = Transfer { ledger: 2, ..resolve(7, TransferFlags::POST_PENDING_TRANSFER) };
+    assert_eq!(cluster.transfers(3, &[of_another_ledger]).await.unwrap(), ["pending_transfer_has_different_ledger"]);
     let both = [resolve(7, TransferFlags::POST_PENDING_TRANSFER), resolve(8, TransferFlags::VOID_PENDING_TRANSFER)];
     assert_eq!(cluster.transfers(3, &both).await.unwrap(), ["low_disk_space", "created"], "the post would burn its id");
     assert_eq!(cluster.paid(3, None).await.unwrap(), 2);

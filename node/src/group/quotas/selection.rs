@@ -122,8 +122,8 @@ impl fmt::Display for Limit {
 pub(super) struct Room {
     resource: Resource,
     pub(super) is_disk_low: bool,
-    /// While disk space is low: the pending transfers of the request that have a closed account.
-    pub(super) closed_pendings: BTreeSet<u128>,
+    /// While disk space is low: the pending transfers of the request that have a closed account, and their ledgers.
+    pub(super) closed_pendings: BTreeMap<u128, u32>,
     total_left: u64,
     ledgers_left: u64,
     left_by_ledger: BTreeMap<u32, u64>,
@@ -142,7 +142,7 @@ impl Room {
         Room {
             resource,
             is_disk_low,
-            closed_pendings: BTreeSet::new(),
+            closed_pendings: BTreeMap::new(),
             total_left: left(quotas, usage, resource, None),
             ledgers_left: left(quotas, usage, Resource::Ledgers, None),
             left_by_ledger: request.ledgers.iter().map(left_in).collect(),
@@ -154,9 +154,10 @@ impl Room {
 
     /// Takes the room for an event with a new id, or returns the limit that refuses it.
     fn take(&mut self, event: &Event, used: &UsedIds) -> Result<(), Limit> {
-        let resolves = event.pending_id.is_some_and(|pending_id| {
-            used.get(&pending_id) == Some(&true) && !(event.is_post && self.closed_pendings.contains(&pending_id))
-        });
+        // A post in another ledger burns nothing, and must not learn that an account is closed.
+        let is_closed = |id| self.closed_pendings.get(&id).is_some_and(|ledger| [0, *ledger].contains(&event.ledger));
+        let resolves =
+            event.pending_id.is_some_and(|id| used.get(&id) == Some(&true) && !(event.is_post && is_closed(id)));
         if self.is_disk_low && !resolves {
             return Err(Limit::DiskSpace);
         }
@@ -296,7 +297,7 @@ mod tests {
         let room = Room {
             resource: Resource::Pendings,
             is_disk_low,
-            closed_pendings: BTreeSet::new(),
+            closed_pendings: BTreeMap::new(),
             total_left: 10,
             ledgers_left: 0,
             left_by_ledger: BTreeMap::from([(1, left), (2, 10)]),
