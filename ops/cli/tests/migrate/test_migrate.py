@@ -652,10 +652,11 @@ class Cutover(Case):
             self.assertIn(difference, output)
         self.assertFalse(bank.has_fence())
 
-    def test_an_account_that_is_paid_and_deleted_after_the_reconciliation_prevents_the_fence(self):
+    def test_an_account_that_is_paid_and_deleted_just_before_the_locks_prevents_the_fence(self):
         bank = self.copied_bank()
-        cutover = cut_over_after(bank, lambda: bank.sql("SELECT apply_payment(101, 2, 5, 1); DELETE FROM wallets WHERE id = 5"))
-        self.assertIn("extra account 5", cutover.finish(3))
+        # So late that the payment is among the last rows, which then name the account.
+        intercept(bank, "request", LOCKS, lambda: bank.sql("SELECT apply_payment(101, 2, 5, 1); DELETE FROM wallets WHERE id = 5"))
+        self.assertIn("extra account 5", bank.migrate("cutover", "--pause-max", "1m", code=3).stderr)
         self.assertFalse(bank.has_fence())
 
     def test_a_last_hold_whose_id_is_taken_in_another_ledger_prevents_the_fence(self):
