@@ -9,7 +9,7 @@ use std::{
 
 use jangbu_proto::{convert, jangbu::v1};
 use jangbu_raft_store::panics::poisoned;
-use jangbu_transport::{EarlyCall, EarlyRefusal, RefusalFrame, Verdict};
+use jangbu_transport::{ConnectionInfo, EarlyCall, EarlyRefusal, RefusalFrame, Verdict};
 use prost::Message as _;
 
 use super::status::to_status;
@@ -62,7 +62,7 @@ impl EarlyRefusal for LedgerRefusal {
         self.limit.pause()
     }
 
-    fn admits_connection(&self) -> bool {
+    fn admits_connection(&self, _: &ConnectionInfo) -> bool {
         !self.has_tls || self.limit.admit_connection()
     }
 
@@ -108,7 +108,6 @@ fn demand_of(call: &EarlyCall<'_>) -> Option<Demand> {
 #[cfg(test)]
 mod tests {
     use jangbu_ledger::Transfer;
-    use jangbu_transport::ConnectionInfo;
 
     use super::*;
 

@@ -105,7 +105,7 @@ pub trait EarlyRefusal: Send + Sync + 'static {
     fn pause(&self) -> Duration;
 
     /// Whether a new connection gets its handshake. If not, it is closed.
-    fn admits_connection(&self) -> bool;
+    fn admits_connection(&self, client: &ConnectionInfo) -> bool;
 
     /// Not every call is asked about: the service must be able to refuse by itself.
     fn decide(&self, call: &EarlyCall<'_>) -> Verdict;
@@ -163,7 +163,7 @@ impl Listener {
     pub fn with_early_refusal(self, refusal: Arc<dyn EarlyRefusal>, streams_max: u32) -> Self {
         let calls = Arc::new(hpack::Calls::new(refusal.paths()));
         let incoming = self.incoming.filter_map(move |Incoming { io, info }| {
-            std::future::ready(refusal.admits_connection().then(|| {
+            std::future::ready(refusal.admits_connection(&info).then(|| {
                 let io = RefusingIo::new(io, info.clone(), refusal.clone(), calls.clone(), streams_max);
                 Incoming { io: Box::new(io), info }
             }))

@@ -19,7 +19,7 @@ use tower::Service as _;
 
 use crate::{
     CONNECTION_WINDOW_BYTES, ConnectionInfo, FRAME_BYTES_MAX, Http2Settings, Listener, STREAM_WINDOW_BYTES,
-    request_memory::{Messages, MeteredBody},
+    request_memory::{LimitedBody, Messages},
     server::{Builder, Protocol, serve_port},
 };
 
@@ -140,7 +140,7 @@ impl Protocol for Grpc {
         let mut body = Body::new(body);
         if !authorizer.trusts_clients() {
             let kind = authorizer.call_kind(head.uri.path());
-            body = Body::new(MeteredBody::new(body, client, kind, self.message_timeout));
+            body = Body::new(LimitedBody::new(body, client, kind, self.message_timeout));
         }
         // Routes are always ready.
         routes.clone().call(Request::from_parts(head, body)).map(|Ok(response)| response).boxed()

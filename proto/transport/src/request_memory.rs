@@ -71,7 +71,7 @@ pub enum Messages {
 }
 
 /// A request body whose messages are limited in time, and reserve their connection's memory.
-pub(crate) struct MeteredBody<B> {
+pub(crate) struct LimitedBody<B> {
     body: B,
     meter: Meter,
     /// Is measured in the place of [`CallKind::unmetered_bytes`], and never written.
@@ -104,7 +104,7 @@ struct Prefix {
 
 type NextFrame = Option<Result<Frame<Bytes>, Status>>;
 
-impl<B> MeteredBody<B> {
+impl<B> LimitedBody<B> {
     pub(crate) fn new(body: B, client: &ConnectionInfo, kind: CallKind, timeout: Duration) -> Self {
         let meter = Meter {
             messages: kind.messages,
@@ -227,7 +227,7 @@ impl Meter {
     }
 }
 
-impl<B> Body for MeteredBody<B>
+impl<B> Body for LimitedBody<B>
 where
     B: Body<Data = Bytes, Error = Status> + Unpin,
 {
@@ -282,16 +282,16 @@ mod tests {
         [prefix(length), vec![7; length]].concat()
     }
 
-    fn metered(
+    fn limited(
         client: &ConnectionInfo,
         messages: Messages,
         frames: impl IntoIterator<Item = Vec<u8>>,
-    ) -> (mpsc::UnboundedSender<Vec<u8>>, MeteredBody<Frames>) {
+    ) -> (mpsc::UnboundedSender<Vec<u8>>, LimitedBody<Frames>) {
         let (sender, receiver) = mpsc::unbounded_channel();
         frames.into_iter().for_each(|frame| sender.send(frame).unwrap());
         (
             sender,
-            MeteredBody::new(
+            LimitedBody::new(
                 Frames(receiver),
                 client,
                 CallKind { messages, is_auxiliary: false, unmetered_bytes: 0 },
@@ -300,13 +300,13 @@ mod tests {
         )
     }
 
-    async fn next(body: &mut MeteredBody<Frames>) -> Option<Result<Bytes, Status>> {
+    async fn next(body: &mut LimitedBody<Frames>) -> Option<Result<Bytes, Status>> {
         let frame = std::future::poll_fn(|cx| Pin::new(&mut *body).poll_frame(cx)).await?;
         Some(frame.map(|frame| frame.into_data().expect("data")))
     }
 
     /// Reads until the body fails; `None`: it doesn't.
-    async fn failure(body: &mut MeteredBody<Frames>) -> Option<Status> {
+    async fn failure(body: &mut LimitedBody<Frames>) -> Option<Status> {
         loop {
             if let Err(status) = timeout(2 * TIMEOUT, next(body)).await.ok()?? {
                 return Some(status);
@@ -325,7 +325,7 @@ mod tests {
             tokio::task::yield_now().await;
             let client = ConnectionInfo::default();
             let (first, rest) = stream.split_at(cut);
-            let (_open, mut body) = metered(&client, Messages::Stream, [first.to_vec(), rest.to_vec()]);
+            let (_open, mut body) = limited(&client, Messages::Stream, [first.to_vec(), rest.to_vec()]);
             let mut through = Vec::new();
             for _ in 0..2 {
                 through.extend(next(&mut body).now_or_never().unwrap().unwrap().unwrap());
@@ -339,8 +339,8 @@ mod tests {
     async fn a_message_reserves_its_full_length_or_waits() {
         let client = ConnectionInfo::default();
         let large = BYTES_MAX / 2 + 1;
-        let (_one, mut one) = metered(&client, Messages::Stream, [prefix(large), vec![0; large]]);
-        let (_other, mut other) = metered(&client, Messages::Stream, [prefix(large)]);
+        let (_one, mut one) = limited(&client, Messages::Stream, [prefix(large), vec![0; large]]);
+        let (_other, mut other) = limited(&client, Messages::Stream, [prefix(large)]);
         assert!(next(&mut one).now_or_never().is_some());
         assert!(next(&mut other).now_or_never().is_none(), "there is no memory for both");
         assert!(next(&mut one).now_or_never().is_some(), "what has reserved its length continues");
@@ -357,7 +357,7 @@ mod tests {
         let whole = message(3);
         for messages in [Messages::Unary, Messages::Stream, Messages::UntimedStream] {
             for sent in 0..=whole.len() {
-                let (_open, mut body) = metered(&ConnectionInfo::default(), messages, [whole[..sent].to_vec()]);
+                let (_open, mut body) = limited(&ConnectionInfo::default(), messages, [whole[..sent].to_vec()]);
                 let may_wait = messages == Messages::UntimedStream && [0, whole.len()].contains(&sent);
                 let reason = failure(&mut body).await.map(|status| reason::details(&status).reason);
                 assert_eq!(
@@ -371,7 +371,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_a_new_message_gives_a_stream_more_time() {
-        let (sender, mut body) = metered(&ConnectionInfo::default(), Messages::Stream, []);
+        let (sender, mut body) = limited(&ConnectionInfo::default(), Messages::Stream, []);
         for frame in [message(1), message(1), prefix(100), vec![7]] {
             assert!(next(&mut body).now_or_never().is_none());
             advance(TIMEOUT * 2 / 3).await;
@@ -387,7 +387,7 @@ mod tests {
     #[tokio::test]
     async fn a_unary_message_is_held_and_stays_reserved_until_its_request_ends() {
         let client = ConnectionInfo::default();
-        let (sender, mut body) = metered(&client, Messages::Unary, [prefix(100), vec![7; 100]]);
+        let (sender, mut body) = limited(&client, Messages::Unary, [prefix(100), vec![7; 100]]);
         assert_eq!(next(&mut body).await.unwrap().unwrap(), prefix(100));
         assert!(next(&mut body).now_or_never().is_none());
         assert_eq!(available(&client), BYTES_MAX - 100);
@@ -401,7 +401,7 @@ mod tests {
     async fn a_unary_request_with_a_second_message_is_refused() {
         for frames in [vec![message(1), message(0)], vec![[message(1), message(1)].concat()], vec![message(0), vec![0]]]
         {
-            let (_open, mut body) = metered(&ConnectionInfo::default(), Messages::Unary, frames);
+            let (_open, mut body) = limited(&ConnectionInfo::default(), Messages::Unary, frames);
             assert_eq!(next(&mut body).await.unwrap().unwrap_err().code(), Code::InvalidArgument);
         }
     }

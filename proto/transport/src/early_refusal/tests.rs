@@ -93,7 +93,7 @@ impl EarlyRefusal for Gate {
         Duration::from_millis(self.pause_ms.load(Relaxed) as u64)
     }
 
-    fn admits_connection(&self) -> bool {
+    fn admits_connection(&self, _: &ConnectionInfo) -> bool {
         true
     }
 
