@@ -20,11 +20,13 @@
 //! Not here: what a call's frames show (`api/early_refusal.rs`), limits on memory and on time in the queue (`admission.rs`).
 //! Why it is done so: docs/internals/decisions/0021-overload.md.
 
+mod handshakes;
 mod shares;
 
 use std::{
     collections::VecDeque,
     iter::Sum,
+    net::IpAddr,
     sync::{
         Arc, Mutex, MutexGuard,
         atomic::{AtomicBool, Ordering},
@@ -41,7 +43,7 @@ use tokio::{
 };
 
 pub use self::shares::Demand;
-use self::shares::Shares;
+use self::{handshakes::Handshakes, shares::Shares};
 use crate::{
     environment::Entropy,
     error::CallError,
@@ -98,13 +100,6 @@ const PAUSE_LONG: Duration = Duration::from_millis(700);
 /// A node closes a connection whose response to its ping it hasn't read within ten seconds.
 const PAUSE_MAX: Duration = Duration::from_secs(8);
 
-/// Under overload, one new connection is admitted for so many that are answered: a handshake costs as much as some five.
-const CALLS_PER_HANDSHAKE: f64 = 30.0;
-/// At least so many a second.
-const HANDSHAKES_RATE_MIN: f64 = 5.0;
-/// So many may come at once, as those of an operator's commands do.
-const HANDSHAKES_BURST: f64 = 16.0;
-
 /// Under overload, entries and read rounds end a few times in this time.
 const QUORUM_AGE_MAX: Duration = Duration::from_millis(400);
 
@@ -154,8 +149,7 @@ struct State {
     paused_until: Instant,
     /// See [`ConcurrencyLimit::note_quorum`].
     quorum_at: Instant,
-    /// New connections that may be admitted under overload.
-    handshakes_left: f64,
+    handshakes: Handshakes,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -297,15 +291,14 @@ impl ConcurrencyLimit {
 
     /// Whether a new connection gets its handshake. Thousands of clients that turn from one overloaded node to the next would
     /// otherwise take all their time. Calls that are refused for want of a leader don't show that time is short.
-    pub fn admit_connection(&self) -> bool {
+    pub fn admit_connection(&self, from: Option<IpAddr>) -> bool {
         let Some(mut state) = self.lock() else { return true };
         if !state.is_far_behind() || state.changed_at - state.quorum_at > QUORUM_LOST {
             return true;
         }
-        let is_admitted = state.handshakes_left >= 1.0;
-        match is_admitted {
-            true => state.handshakes_left -= 1.0,
-            false => self.metrics.shed(metrics::CONNECTIONS),
+        let is_admitted = state.handshakes.admit(from);
+        if !is_admitted {
+            self.metrics.shed(metrics::CONNECTIONS);
         }
         is_admitted
     }
@@ -346,7 +339,7 @@ impl State {
             pace: Duration::ZERO,
             paused_until: now,
             quorum_at: now,
-            handshakes_left: HANDSHAKES_BURST,
+            handshakes: Handshakes::new(),
         }
     }
 
@@ -359,8 +352,7 @@ impl State {
         }
         self.tick.seconds = (now - self.tick_began).as_secs_f64();
         self.tick_began = now;
-        let earned = (self.tick.calls_done as f64 / CALLS_PER_HANDSHAKE).max(self.tick.seconds * HANDSHAKES_RATE_MIN);
-        self.handshakes_left = (self.handshakes_left + earned).min(HANDSHAKES_BURST + earned);
+        self.handshakes.refill(self.tick.calls_done, self.tick.seconds);
         let is_stalled = self.tick.writes_done == 0 && self.started.has_writes();
         self.recent.push_back(std::mem::take(&mut self.tick));
         if self.recent.len() > TICKS {

@@ -62,8 +62,8 @@ impl EarlyRefusal for LedgerRefusal {
         self.limit.pause()
     }
 
-    fn admits_connection(&self, _: &ConnectionInfo) -> bool {
-        !self.has_tls || self.limit.admit_connection()
+    fn admits_connection(&self, client: &ConnectionInfo) -> bool {
+        !self.has_tls || self.limit.admit_connection(client.address())
     }
 
     fn decide(&self, call: &EarlyCall<'_>) -> Verdict {

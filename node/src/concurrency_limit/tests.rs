@@ -277,7 +277,7 @@ async fn new_connections_are_limited_only_under_overload_and_with_a_quorum() {
         if has_quorum {
             cpu.limit.note_quorum();
         }
-        let admitted = (0..1_000).filter(|_| cpu.limit.admit_connection()).count();
+        let admitted = (0..1_000).filter(|_| cpu.limit.admit_connection(None)).count();
         assert!(expected.contains(&admitted), "{admitted} at {load} x");
     }
 }
