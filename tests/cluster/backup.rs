@@ -927,6 +927,28 @@ async fn a_node_without_a_quorum_ends_the_log_stream_instead_of_looking_idle() {
     assert_eq!(reason::details(&ended).reason, reason::STALE, "{ended:?}");
 }
 
+/// It still calls itself ready, and can't know what the others have acknowledged since.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_was_just_cut_off_does_not_pass_for_current() {
+    let mut bank = Bank::open(3).await;
+    let (place, books) = (bank.place(), format!("{}-books", bank.place()));
+    [2, 3].into_iter().for_each(|id| bank.cluster.node_mut(id).kill());
+    let commands: [(&[&str], _, _); 3] = [
+        (&["export", &books], UNAVAILABLE, "no node is ready"),
+        (&["backup", "run", &place], UNAVAILABLE, "no node is ready"),
+        (&["audit", "list"], WELL, "may be stale"),
+    ];
+    std::thread::scope(|threads| {
+        for (command, code, expected) in commands {
+            let environment = bank.cluster.environment(&[1], command);
+            threads.spawn(move || {
+                let (_, complained) = ask(&environment, code, &[], command);
+                assert!(complained.contains(expected), "{command:?}: {complained}");
+            });
+        }
+    });
+}
+
 #[derive(Debug, Clone, Copy)]
 enum Harm {
     Missing,

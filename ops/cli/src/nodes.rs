@@ -3,11 +3,12 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Once,
+    time::{Duration, Instant},
 };
 
 use jangbu_proto::cluster::v1::StatusReply;
 use serde::Serialize;
-use tokio::task::JoinSet;
+use tokio::{task::JoinSet, time::sleep};
 
 use crate::{
     connection::Global,
@@ -55,7 +56,7 @@ async fn choose(global: &Global) -> Result<(Operator, Result<StatusReply, Failur
     let (mut last, mut stale, mut denying) = (no_answer(endpoints.iter().map(String::as_str)), None, None);
     for endpoint in endpoints {
         let operator = global.operator(&endpoint)?;
-        match operator.status().await {
+        match confirmed_status(&operator).await {
             Ok(status) if has_quorum(&status) => return Ok((operator, Ok(status))),
             Ok(status) => stale = stale.or(Some((operator, status))),
             Err(failure) if failure.kind == Kind::Denied => denying = Some((operator, Err(failure))),
@@ -68,6 +69,23 @@ async fn choose(global: &Global) -> Result<(Operator, Result<StatusReply, Failur
     });
     Ok((operator, Ok(status)))
 }
+
+/// Waits until the node has applied all that was acknowledged before this call, or fails [`has_quorum`]: for two seconds at most.
+/// A single status doesn't show that, as a node that was just cut off still counts as having a quorum.
+pub async fn confirmed_status(operator: &Operator) -> Result<StatusReply, Failure> {
+    let began = Instant::now();
+    loop {
+        let waited = began.elapsed();
+        let status = operator.status().await?;
+        if Duration::from_nanos(status.staleness_ns) <= waited || !has_quorum(&status) {
+            return Ok(status);
+        }
+        sleep(CONFIRMATION_POLL).await;
+    }
+}
+
+/// An idle node has its state confirmed every 100 to 500 ms, depending on its `network`.
+const CONFIRMATION_POLL: Duration = Duration::from_millis(100);
 
 /// As [`NodeStatus::has_quorum`].
 pub fn has_quorum(status: &StatusReply) -> bool {

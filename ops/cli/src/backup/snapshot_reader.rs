@@ -35,22 +35,25 @@ pub struct SnapshotSource {
 }
 
 impl SnapshotSource {
-    /// A node that serves: preferably a follower, then the one that was read before (`before`), as its files are stored already, then
-    /// the one that has applied the most entries.
+    /// A node that has all that was acknowledged before this call: preferably a follower, then the one that was read before
+    /// (`before`), as its files are stored already, then the one that has applied the most entries.
     pub async fn choose(global: &Global, before: Option<u64>) -> Result<SnapshotSource, Failure> {
         let nodes = nodes::ask_all(global).await?;
         let unreachable = nodes.iter().find_map(|node| node.error.clone());
         let serving = nodes.into_iter().filter_map(|node| Some((node.endpoint, node.status?)));
-        let serving = serving.filter(|(_, status)| status.ready);
-        let best = serving.max_by_key(|(_, status)| {
+        let mut serving: Vec<_> = serving.filter(|(_, status)| status.ready).collect();
+        serving.sort_by_key(|(_, status)| {
             (status.leader_id != status.node_id, before == Some(status.node_id), status.applied_index)
         });
-        let (endpoint, status) = best.ok_or_else(|| {
-            let why = unreachable.map(|why| format!(" ({why})")).unwrap_or_default();
-            let message = format!("no node is ready to be read{why}");
-            credentials::unavailable(message, "see which nodes are reachable: jangbu cluster health")
-        })?;
-        Ok(SnapshotSource { operator: global.operator(&endpoint)?, status })
+        for (endpoint, status) in serving.into_iter().rev() {
+            let operator = global.operator(&endpoint)?;
+            if nodes::confirmed_status(&operator).await.is_ok_and(|status| nodes::has_quorum(&status)) {
+                return Ok(SnapshotSource { operator, status });
+            }
+        }
+        let why = unreachable.map(|why| format!(" ({why})")).unwrap_or_default();
+        let message = format!("no node is ready to be read{why}");
+        Err(credentials::unavailable(message, "see which nodes are reachable: jangbu cluster health"))
     }
 
     /// Makes the node take a snapshot of everything applied so far, and waits for it.
