@@ -87,7 +87,7 @@ async fn fake_nodes(silent_at: &str, asked: mpsc::UnboundedSender<String>) -> St
     addresses.join(",")
 }
 
-fn status(id: u64, addresses: &[String]) -> StatusReply {
+pub(crate) fn status(id: u64, addresses: &[String]) -> StatusReply {
     let node = |(address, node_id): (&String, u64)| NodeInfo {
         node_id,
         client_address: address.clone(),
@@ -142,7 +142,7 @@ impl FakeNode {
     }
 }
 
-fn answered(respond: &mut h2::server::SendResponse<Bytes>, answer: Bytes) -> Result<(), h2::Error> {
+pub(crate) fn answered(respond: &mut h2::server::SendResponse<Bytes>, answer: Bytes) -> Result<(), h2::Error> {
     let head = Response::builder().header("content-type", "application/grpc").body(()).expect("a head");
     let mut body = respond.send_response(head, false)?;
     body.send_data(answer, false)?;

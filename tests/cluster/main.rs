@@ -20,6 +20,7 @@
 //!     streams                the packed stream gives the same guarantees
 //!     time                   log time decides what expires, and never runs backwards
 //!     cli                    the operator's command reports the truth, in its output and its exit code
+//!     verify                 replicas are compared while the log moves, without a false alarm
 //!     conventions            all programs have the same exit codes, errors and signals
 //!     quick_start            the commands of the README, as they are typed
 //!     interrupted_commands   an interrupted command ends at once, leaves nothing half-made, and can be repeated
@@ -78,4 +79,5 @@ mod tenants;
 mod time;
 mod tlog;
 mod traces;
+mod verify;
 mod wallet;

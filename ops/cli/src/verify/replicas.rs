@@ -1,6 +1,7 @@
 //! Compares the replicas: every node recomputes its digest and sums at one log index.
 //!
-//! During normal operation the index moves on: a node that has passed it refuses, and a later index is tried.
+//! During normal operation the index moves on: a node that has passed it refuses, and a later index is tried. If the traffic
+//! pauses before that one, the current index is tried again.
 
 use std::collections::BTreeSet;
 
@@ -89,10 +90,15 @@ pub async fn ask(global: &Global) -> Result<Replicas, Failure> {
             }
         }
         replicas.replicas.sort_by_key(|replica| replica.node_id);
-        if !is_past {
+        let is_unreached = lead > 0 && replicas.replicas.is_empty();
+        if !is_past && !is_unreached {
             return Ok(replicas);
         }
         last = Some(replicas);
+        if !is_past {
+            lead = 0;
+            continue;
+        }
         // Twice as far ahead as the log has grown since: the nodes wait until they reach it.
         let now = nodes::ask_all(global).await?;
         let applied_now = now.iter().filter_map(|node| Some(node.status.as_ref()?.applied_index)).max().unwrap_or(0);
