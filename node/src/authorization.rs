@@ -152,8 +152,9 @@ impl Authorization {
     }
 
     /// The ledger that the caller's reads count against under overload: the first that it was granted; 0 if it may see all.
+    /// A caller without any counts against the last ledger, and not against the callers of all.
     pub fn own_ledger(&self) -> u32 {
-        self.ledgers().and_then(<[u32]>::first).copied().unwrap_or(0)
+        self.ledgers().map_or(0, |ledgers| ledgers.first().copied().unwrap_or(u32::MAX))
     }
 
     /// The ledger whose tenant limits apply to the caller; `None` if it was granted all ledgers.
@@ -416,6 +417,11 @@ mod tests {
         let refused = check("700").unwrap_err().to_string();
         assert!(refused.contains("event 2 is of ledger 710"), "{refused}");
         assert!(check("").is_err());
+    }
+
+    #[test]
+    fn a_caller_without_ledgers_has_the_limits_of_a_tenant() {
+        assert_eq!(["all", "700", ""].map(|ledgers| granted(ledgers).tenant()), [None, Some(700), Some(u32::MAX)]);
     }
 
     #[test]

@@ -378,7 +378,7 @@ impl Default for Limits {
             connections_max: 10_000,
             // A fifth of them: several services often share an address, but no address needs all connections.
             connections_per_address_max: 2_000,
-            // A hundred full batches on their way in, and as many of the largest responses on their way out.
+            // Half for the writes that are queued, half for messages on their way in and out.
             connections_bytes_max: 512 << 20,
             // As long as the slowest honest link takes for the largest response: 16 MiB at 5 Mbit/s.
             unread_ms_max: 30_000,

@@ -148,8 +148,10 @@ async fn client_server(
 ) -> Result<Server, NodeError> {
     let (reporter, health_service) = health_reporter();
     // Before the port is open: the reporter begins with "serving".
-    report(&reporter, &health).await;
-    process.background.spawn(report_health(reporter, health));
+    let reported = report(&reporter, &health, None).await;
+    // Operators are answered also without a quorum.
+    reporter.set_service_status("cluster.v1.Operator", ServingStatus::Serving).await;
+    process.background.spawn(report_health(reporter, health, reported));
     let reflection = tonic_reflection::server::Builder::configure()
         .register_encoded_file_descriptor_set(CLIENT_API_DESCRIPTORS)
         .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
@@ -175,23 +177,25 @@ fn peer_server(process: &Arc<Process>, group: &Arc<Group>, operator: OperatorSer
 }
 
 /// Keeps gRPC's health service up to date, which load balancers ask.
-async fn report_health(reporter: HealthReporter, health: Arc<Health>) {
+async fn report_health(reporter: HealthReporter, health: Arc<Health>, mut reported: ServingStatus) {
     let mut ticks = interval(HEALTH_EVERY);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        report(&reporter, &health).await;
+        reported = report(&reporter, &health, Some(reported)).await;
     }
 }
 
-async fn report(reporter: &HealthReporter, health: &Health) {
+/// Reports only a change: each report is sent to every client that watches.
+async fn report(reporter: &HealthReporter, health: &Health, before: Option<ServingStatus>) -> ServingStatus {
     let status = match health.not_ready_because() {
         None => ServingStatus::Serving,
         Some(_) => ServingStatus::NotServing,
     };
-    for service in ["", "jangbu.v1.Ledger"] {
-        reporter.set_service_status(service, status).await;
+    if before != Some(status) {
+        for service in ["", "jangbu.v1.Ledger"] {
+            reporter.set_service_status(service, status).await;
+        }
     }
-    // Operators are answered also without a quorum.
-    reporter.set_service_status("cluster.v1.Operator", ServingStatus::Serving).await;
+    status
 }

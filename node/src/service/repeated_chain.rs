@@ -6,7 +6,8 @@
 //!
 //! Invariants
 //! * An event has the status `exists` only if it was in the ledger before, with the same body: not if it repeats an earlier event
-//!   of its own chain, which the ledger undoes.
+//!   of its own chain, which the ledger undoes. The exception is an imported record that was created just after the event, and
+//!   looks older by its timestamp.
 //! * Records of a ledger that the caller wasn't granted aren't compared.
 //! * Nothing is read for a request without such a chain.
 

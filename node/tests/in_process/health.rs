@@ -102,3 +102,13 @@ async fn grpc_health_reports_to_balancers_which_services_are_available() {
     assert!(!is_serving("jangbu.v1.Ledger").await, "a node in no cluster has no ledger");
     assert!(!is_serving("").await);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_watch_of_the_health_gets_only_changes() {
+    let cluster = Cluster::fresh(1, |_| {}).await;
+    let mut health = HealthClient::new(channel(&cluster.nodes[&1].client_address));
+    let mut watch = health.watch(HealthCheckRequest::default()).await.expect("it is known").into_inner();
+    assert_eq!(watch.message().await.unwrap().unwrap().status(), ServingStatus::NotServing);
+    let repeated = timeout(std::time::Duration::from_millis(500), watch.message()).await;
+    assert!(repeated.is_err(), "{repeated:?}");
+}

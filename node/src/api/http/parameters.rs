@@ -10,6 +10,7 @@ use jangbu_proto::{
     convert::{Consistency, STALENESS_MAX},
     json::{format_time, parse_id, parse_number, parse_time},
 };
+use percent_encoding::percent_decode_str;
 
 /// As many results as a page has if the caller doesn't say.
 const LIMIT_DEFAULT: u32 = 100;
@@ -39,8 +40,14 @@ pub struct Window {
 
 impl Parameters {
     pub fn of(uri: &Uri) -> Result<Self, Malformed> {
-        if uri.query().is_some_and(|query| query.split('&').count() > PARAMETERS_MAX) {
+        let mut encoded = uri.query().unwrap_or_default().split('&');
+        if encoded.clone().count() > PARAMETERS_MAX {
             return Err(Malformed::new("query", format!("has more than {PARAMETERS_MAX} parameters")));
+        }
+        // `Query` would replace such bytes, and a search for the result would find nothing.
+        if let Some(invalid) = encoded.find(|parameter| percent_decode_str(parameter).decode_utf8().is_err()) {
+            let name = if invalid.starts_with("reference=") { "reference" } else { "query" };
+            return Err(Malformed::new(name, "isn't percent-encoded UTF-8"));
         }
         let Query(unread) = Query::try_from_uri(uri).map_err(|error| Malformed::new("query", error.to_string()))?;
         Ok(Self { path: uri.path().to_owned(), unread, read: Vec::new(), absent: Vec::new() })
@@ -260,6 +267,13 @@ mod tests {
         let of = |count| Parameters::of(&format!("/v1/transfers?{}", vec!["a"; count].join("&")).parse().unwrap());
         assert!(of(PARAMETERS_MAX).is_ok());
         assert_eq!(of(PARAMETERS_MAX + 1).err().map(|refusal| refusal.field).as_deref(), Some("query"));
+    }
+
+    #[test]
+    fn text_in_another_encoding_is_refused() {
+        let of = |text| Parameters::of(&format!("/v1/transfers?ledger=1&reference={text}").parse().unwrap());
+        assert!(of("%ED%95%9C%EF%BF%BD").is_ok());
+        assert_eq!(of("%C7%D1").err().map(|refusal| refusal.field).as_deref(), Some("reference"));
     }
 
     fn parameters(uri: &str) -> Parameters {
