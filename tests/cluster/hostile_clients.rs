@@ -429,6 +429,7 @@ async fn one_identity_on_many_connections_takes_bounded_memory() {
     const GROWN_MAX_KIB: u64 = 4 * LIMIT_KIB;
     let limits = format!("connections_bytes_max = {}\nunread_ms_max = 600000", LIMIT_KIB << 10);
     let half_sent = framed_bytes(&vec![0; MESSAGE_BYTES_MAX]).slice(..MESSAGE_BYTES_MAX);
+    let announced = half_sent.slice(..6);
     let answered = framed(&SubmitRequest { records: vec![0; MESSAGE_BYTES_MAX - 100].into(), ..Default::default() });
     let account_id = Some(Uint128 { high: 1, low: 1 });
     let filter = Some(AccountFilter { account_id, limit: 1, flags: 3, ..Default::default() });
@@ -436,9 +437,12 @@ async fn one_identity_on_many_connections_takes_bounded_memory() {
     let query = framed(&HistoriesRequest { query, deadline_ms: 0 });
     // Its replies are never read, so its requests stay in HTTP/2's buffers.
     let queued = Bytes::from(query.repeat(MESSAGE_BYTES_MAX / query.len()));
-    for (method, bytes, window) in
-        [("CreateTransfers", half_sent, 65_535), ("Submit", answered, 65_535), ("Histories", queued, 0)]
-    {
+    for (method, bytes, window) in [
+        ("CreateAccounts", announced, 65_535),
+        ("CreateTransfers", half_sent, 65_535),
+        ("Submit", answered, 65_535),
+        ("Histories", queued, 0),
+    ] {
         // A node for each attack: the peak would include what the allocator has kept of the earlier ones.
         assert_harmless(cluster(&limits, false).await, async |cluster| {
             let before = peak_memory_kib(cluster);

@@ -146,7 +146,11 @@ async fn an_identity_over_its_limit_gets_429_and_others_are_served() {
     let ask = async |caller: &Arc<dyn Transport>| {
         call(caller, &cluster.node(1).addresses.api, "get", "/v1/accounts?read=local", "").await.expect("a response")
     };
-    let answers = futures_util::future::join_all((0..100).map(|_| ask(&greedy))).await;
+    // No more at once than may begin their handshakes: a busy node closes connections that wait.
+    let mut answers = Vec::new();
+    for _ in 0..12 {
+        answers.extend(futures_util::future::join_all((0..8).map(|_| ask(&greedy))).await);
+    }
     let (_, refusal) = answers.iter().find(|(status, _)| *status == 429).expect("some are refused");
     assert!(refusal["done"] == "no" && refusal["retry_after_ms"].is_u64(), "{refusal}");
     assert_eq!(ask(&modest).await.0, 200);
