@@ -211,7 +211,7 @@ async fn run(Cli { command }: Cli) -> Result<(), Failure> {
             source.log.create_directory().await?;
             repeat.run(async || rounds::write(&source, &signer).await).await
         }
-        Command::Audit { policy, signing_key, out, init, checkpoint, mut full, repeat, source } => {
+        Command::Audit { policy, signing_key, out, init, checkpoint, full, repeat, source } => {
             let (signer, policy) = (Signer::read(&signing_key, Role::Cosigner)?, Policy::read(&policy)?);
             let auditor = Auditor {
                 policy: policy.with_cosigners(|key| checkpoint.is_some() && *key != signer.verifier),
@@ -224,7 +224,7 @@ async fn run(Cli { command }: Cli) -> Result<(), Failure> {
             if init {
                 auditor.cosigned.create_directory().await?;
             }
-            let audited = repeat.run(async || auditor.audit(&source, full).await.inspect(|_| full = false)).await;
+            let audited = repeat.run(async || auditor.audit(&source, full).await).await;
             // Outside the rounds, which a signal ends with success.
             match audited {
                 Err(alarm) if alarm.kind == Kind::Unhealthy => Err(auditor.add_proof(&source, alarm, full).await),

@@ -313,6 +313,18 @@ class Tampering(WithCluster):
             auditor.child.terminate()
             self.assertIn("no event is proven unchanged: terminated", auditor.finish(TAMPERED))
 
+    def test_a_repeated_full_audit_is_full_in_every_round(self):
+        self.cluster.pay(600)
+        self.log.publish()
+        self.cluster.pay()
+        written = self.log.run("write").stdout.splitlines()[-1]
+        auditor = Process(self.world.path, ["jangbu-tlog", *self.log.commands["audit"], "--full", "--every", "100ms"], self.log.env)
+        self.addCleanup(auditor.stop)
+        wait_for("the first round", lambda: written in auditor.output())
+        bundle = self.world.path / "log/tile/entries/000"
+        bundle.write_bytes(flipped(bundle.read_bytes(), 77))
+        self.assertIn("tile/entries/000", auditor.finish(TAMPERED))
+
     def test_of_two_histories_the_auditor_cosigns_one(self):
         self.cluster.pay(5)
         self.log.publish()
