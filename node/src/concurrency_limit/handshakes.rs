@@ -17,18 +17,18 @@ const TOKENS_MAX: f64 = BURST as f64 + RESERVE;
 /// With this many, it takes more than 64 addresses to keep the reserve empty.
 const RECENT_MAX: usize = 64 * BURST;
 
-pub struct Handshakes {
+pub(super) struct Handshakes {
     tokens: f64,
     /// Those admitted since the bucket was last full, the newest at the back.
     recent: VecDeque<Option<IpAddr>>,
 }
 
 impl Handshakes {
-    pub fn new() -> Self {
+    pub(super) fn new() -> Self {
         Self { tokens: TOKENS_MAX, recent: VecDeque::new() }
     }
 
-    pub fn refill(&mut self, calls_done: u64, seconds: f64) {
+    pub(super) fn refill(&mut self, calls_done: u64, seconds: f64) {
         if self.tokens >= TOKENS_MAX {
             self.recent.clear();
         }
@@ -36,7 +36,7 @@ impl Handshakes {
         self.tokens = self.tokens.min(TOKENS_MAX) + earned;
     }
 
-    pub fn admit(&mut self, from: Option<IpAddr>) -> bool {
+    pub(super) fn admit(&mut self, from: Option<IpAddr>) -> bool {
         let is_frequent = || self.recent.iter().filter(|address| **address == from).nth(BURST - 1).is_some();
         if self.tokens < 1.0 || (self.tokens < RESERVE + 1.0 && is_frequent()) {
             return false;
