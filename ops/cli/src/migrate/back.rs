@@ -112,16 +112,15 @@ impl Arguments {
             output::note("there is no fence: the source takes writes");
             if self.finish {
                 warn_of_sequences(&fence::setval_statements(&postgres.connect().await?, &migration.fence).await?);
-                // A `--finish` may have been killed before its last check. The source's later rows are no error.
-                let (_, mut differences) = source::compare(&migration, target, Duration::ZERO).await?;
-                differences.retain(|difference| matches!(difference.kind, "extra" | "different"));
-                return accepted.require_all(differences).map_err(|failure| failure.advise(BOOK_BY_HAND));
+            } else if !has_seen_fence {
+                return Err(Failure::new(Kind::Conflict, "the way back begins at the cut-over")
+                    .advise("run `jangbu migrate cutover` first"));
             }
-            return match has_seen_fence {
-                true => Ok(()),
-                false => Err(Failure::new(Kind::Conflict, "the way back begins at the cut-over")
-                    .advise("run `jangbu migrate cutover` first")),
-            };
+            // A failover may have lost the fence, or a `--finish` was killed before its last check. The source's later rows are
+            // no error.
+            let (_, mut differences) = source::compare(&migration, target, Duration::ZERO).await?;
+            differences.retain(|difference| matches!(difference.kind, "extra" | "different"));
+            return accepted.require_all(differences).map_err(|failure| failure.advise(BOOK_BY_HAND));
         };
         let (_, mut differences) = source::compare(&migration, target, Duration::ZERO).await?;
         let with_holds = back.compare_holds(&mut differences).await?;

@@ -1127,6 +1127,15 @@ class Back(Case):
             intercept(bank, "request", query, lambda: bank.sql("DROP SCHEMA jangbu_migration CASCADE"))
             self.assertIn("there is no fence", bank.migrate("back", "--finish").stderr)
 
+    def test_back_fails_if_the_fence_is_lost_before_a_payment_has_come_back(self):
+        bank = self.fenced_bank()
+        back = bank.start("back")
+        bank.transfer(101, 2, 3, 100)
+        wait_for_count(bank, back, 101)
+        bank.sql("DROP SCHEMA jangbu_migration CASCADE")
+        bank.transfer(102, 2, 3, 100)
+        self.assertIn("extra transfer 102", back.finish(3))
+
     def test_finish_drops_no_object_of_the_user(self):
         bank = self.fenced_bank()
         bank.sql("CREATE VIEW monitor AS TABLE jangbu_migration.state")
