@@ -144,9 +144,12 @@ pub struct ReadingOptions {
     /// The file begins with its newest row.
     #[arg(long)]
     newest_first: bool,
-    /// The file has no header; its columns are called 1, 2, 3 and so on.
+    /// The file has no header; its columns are called 1, 2, 3 and so on. Needs --separator.
     #[arg(long)]
     no_header: bool,
+    /// Between cells; by default the one in the header.
+    #[arg(long, value_name = "CHARACTER", value_parser = [",", ";", "|", "tab"])]
+    separator: Option<String>,
     /// Lines above the header.
     #[arg(long, value_name = "COUNT", default_value_t = 0)]
     skip_lines: u64,
@@ -176,6 +179,7 @@ impl ReadingOptions {
             utc_offset: options.utc_offset,
             newest_first: options.newest_first,
             no_header: options.no_header,
+            separator: options.separator.as_ref().map(|name| if name == "tab" { b'\t' } else { name.as_bytes()[0] }),
             skip_lines: options.skip_lines,
             multiline: options.multiline,
         })

@@ -7,7 +7,8 @@
 //!
 //! Ids are numbers from 1 to 2^128 - 2, in decimal or after `0x`, or UUIDs. Amounts are described in `amount.rs`, timestamps in
 //! `date.rs`. Flags are names joined by `|`, or a number. A balance is credits less debits. Cells are separated by commas,
-//! semicolons, tabs or `|`: by the one that separates the header into the columns that are needed.
+//! semicolons, tabs or `|`: by the one that separates the header into the columns that are needed. It is never guessed from a
+//! row, whose text a payer may have chosen.
 //!
 //! [`Reading`] finds transfers in files with other columns, too. A bank's statement of one account has amounts in both
 //! directions. What moves from the credit to the debit account is in a second column, `reverse_amount`; or all amounts are in
@@ -66,6 +67,8 @@ pub struct Reading {
     pub currency: Option<String>,
     /// Whether the first line is a row. The columns are then called 1, 2, 3 and so on.
     pub no_header: bool,
+    /// Between cells; required without a header.
+    pub separator: Option<u8>,
     /// Lines above the header.
     pub skip_lines: u64,
     /// Whether the rows are in reverse order.
@@ -80,6 +83,9 @@ impl Reading {
         if columns.len() > 1 || self.reverse_if.is_empty() != self.forward_if.is_empty() {
             return Err(Failure::usage("--reverse-if and --forward-if are needed together, for one column")
                 .advise("name each value of the direction column with one of them"));
+        }
+        if self.no_header && self.separator.is_none() {
+            return Err(Failure::usage("--no-header needs --separator").advise("name it, such as --separator ','"));
         }
         let Reading { notation, scale, multiline, text_ids, currency, .. } = self.clone();
         // Ids must not depend on the order or the case in which columns are named, nor on how often.
@@ -251,15 +257,16 @@ impl Table<'_> {
         Ok(Summary { problems, fields: columns.present, unused_columns: columns.unused })
     }
 
-    /// Finds the separator by which the first record has the columns that are needed. The comma is tried last: without a header,
-    /// that record has amounts and text, and they have commas.
+    /// Finds the separator by which the first record has the columns that are needed.
     fn header(self, head: &[u8]) -> io::Result<Result<(u8, Columns), Problem>> {
         let (mut most, mut line, mut refused) = (0, 1, "the file is empty".to_string());
         let mut cells = Cells::default();
-        for separator in self.origin.choose("\t;|,", ",").bytes() {
+        let named = self.reading.separator.or(self.origin.choose(None, Some(b',')));
+        let separators = if named.is_some() { named.as_slice() } else { b"\t;|," };
+        for &separator in separators {
             let is_there = self.records(head, separator).read(&mut cells)?;
             let count = cells.count();
-            if !is_there || (count == 1 && separator != b',') {
+            if !is_there || (count == 1 && separators.last() != Some(&separator)) {
                 continue;
             }
             let name =

@@ -127,7 +127,10 @@ fn text_of(report: &Report) -> String {
         Some(digest) => {
             pairs.push(("accounts created", counted(report.accounts_created, report.accounts_already_there)));
             pairs.push(("transfers created", counted(report.transfers_created, report.transfers_already_there)));
-            pairs.push(("digest of balances", format!("{digest}, as in the export; every account was compared")));
+            pairs.push((
+                "digest of balances",
+                format!("{digest}, as in the export; every exported account was compared"),
+            ));
         }
     }
     pairs.push(("expired, now voided", text::grouped(report.expiries_voided)));

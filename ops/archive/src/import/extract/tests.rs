@@ -374,6 +374,7 @@ fn a_direction_column_has_only_the_named_values() {
 fn a_statement_with_a_title_and_currency_signs_and_no_header_is_read() {
     let reading = Reading {
         no_header: true,
+        separator: Some(b';'),
         skip_lines: 2,
         currency: Some("£".into()),
         notation: Some("1234,56".parse().unwrap()),
@@ -386,6 +387,14 @@ fn a_statement_with_a_title_and_currency_signs_and_no_header_is_read() {
     assert_eq!(debits(&extract), [(41, 150), (41, 200), (9000, 300)]);
     assert_eq!((extract.row(0).unwrap().line, extract.date(0)), (3, 86_400_000_000_000));
     assert_eq!(extract.problems.iter().map(|problem| problem.line).collect::<Vec<_>>(), [6]);
+}
+
+#[test]
+fn a_memo_does_not_choose_the_separator() {
+    let mut reading = Reading { no_header: true, ..reading_of(&[("amount", "2")]) };
+    assert!(reading.of_tables().is_err());
+    reading.separator = Some(b',');
+    assert_eq!(debits(&from_files("TX1,5,\"x;1000000;y\"\n", None, &reading)), [(9000, 5)]);
 }
 
 #[test]
