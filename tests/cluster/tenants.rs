@@ -166,6 +166,23 @@ async fn an_admin_of_some_ledgers_gets_no_more_tokens_through_further_admins() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_revocation_succeeds_even_if_no_call_can_follow_it() {
+    let bank = Bank::open().await;
+    let (file, authority) = (bank.certs.dir.join("own.token"), bank.certs.dir.join("client-authority.crt"));
+    let (file, authority) = (file.to_str().unwrap(), authority.to_str().unwrap());
+    let reader = bank.client("reader", "reader", &[OWN]).await;
+    let address = &bank.cluster.node(1).addresses.client;
+    for names in [&["first"][..], &["reader", "second"]] {
+        let own = names.last().unwrap();
+        bank.token(own, "admin", &[OWN]).await;
+        std::fs::write(file, bearer(own).to_secret().reveal()).unwrap();
+        let command = ["token", "revoke", "--endpoints", address, "--ca", authority, "--token-file", file];
+        assert_eq!(crate::backup::json(&[&command, names].concat()), json!({ "revoked": names }));
+    }
+    assert_refused(reader.accounts(&[OWN_ACCOUNT], Consistency::Linearizable).await, reason::IDENTITY_REVOKED);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn waiting_verifications_are_limited_and_end_with_their_token() {
     let bank = Bank::open().await;
     let auditor = bank.client("own", "auditor", &[OWN]).await;

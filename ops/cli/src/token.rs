@@ -38,11 +38,12 @@ Roles: reader, writer, freezer, controller, operator, auditor, admin; see `jangb
     Create(Create),
     /// List all tokens, expired and revoked ones included.
     List,
-    /// Revoke a token permanently. Its name can't be reused.
+    /// Revoke tokens permanently. Their names can't be reused.
     #[command(after_help = "Example:\n  jangbu token revoke shop")]
     Revoke {
-        /// The token's name.
-        name: String,
+        /// The tokens, in order; the first failure ends the command.
+        #[arg(required = true, value_name = "NAME")]
+        names: Vec<String>,
     },
 }
 
@@ -197,16 +198,21 @@ impl Command {
         match self {
             Command::Create(options) => create(global, options).await,
             Command::List => list(global).await,
-            Command::Revoke { name } => {
-                let operator = nodes::reachable(global).await?;
-                operator.revoke_token(name.clone()).await?;
-                output::note(format!(
-                    "token {name} is revoked: each node refuses it as soon as it has applied the change"
-                ));
-                list(global).await
-            }
+            Command::Revoke { names } => revoke(global, &names).await,
         }
     }
+}
+
+/// Uses one connection, and makes no call afterwards: the node may be under attack, or the last token the caller's own.
+async fn revoke(global: &Global, names: &[String]) -> Result<(), Failure> {
+    let operator = nodes::reachable(global).await?;
+    for name in names {
+        operator.revoke_token(name.clone()).await?;
+        output::note(format!("token {name} is revoked"));
+    }
+    output::show(global.output, &serde_json::json!({ "revoked": names }), |_| {
+        "each node refuses a revoked token as soon as it has applied the change".to_owned()
+    })
 }
 
 async fn create(global: &Global, options: Create) -> Result<(), Failure> {

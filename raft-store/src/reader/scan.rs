@@ -5,6 +5,7 @@ use jangbu_ledger::{
 };
 use jangbu_proto::convert::{ChangeEvent, ChangeEvents};
 use jangbu_raft_log::error::StoreError;
+use tokio::task::yield_now;
 
 use super::{Page, Read, StateReader, event_in_memory};
 use crate::{
@@ -151,12 +152,17 @@ impl StateReader {
                 let state = self.loaded_state();
                 if scan.next() >= state.books.recent_first() {
                     scan.step_in_memory(&state, &matches);
-                    continue;
+                    None
+                } else {
+                    Some(state.flushed.clone())
                 }
-                state.flushed.clone()
             };
-            let matches = matches.clone();
-            scan = self.on_disk(move || scan.step_on_disk(&flushed, matches)).await?;
+            if let Some(flushed) = flushed {
+                let matches = matches.clone();
+                scan = self.on_disk(move || scan.step_on_disk(&flushed, matches)).await?;
+            } else if !scan.is_done() {
+                yield_now().await;
+            }
         }
         Ok(scan)
     }

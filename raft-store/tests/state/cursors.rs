@@ -200,6 +200,21 @@ fn a_query_of_a_busy_account_yields_and_finds_what_was_flushed_meanwhile() {
 }
 
 #[test]
+fn a_scan_of_recent_transfers_yields_and_finds_what_was_flushed_meanwhile() {
+    for (flags, expected) in [(QueryFilterFlags::NONE, [1, 9_999]), (QueryFilterFlags::REVERSED, [9_999, 1])] {
+        let replica = &mut replica(&[account(1), account(2)]);
+        create(replica, 2 * SECOND, 1..10_000, |id| match id {
+            1 | 9_999 => wanted(id),
+            _ => transfer(id, 1, 2, 1),
+        });
+        let reader = replica.store().reader.clone();
+        let filter = QueryFilter { code: WANTED, limit: 10, flags, ..Default::default() };
+        let page = interrupted(reader.query_transfers(filter), || create_and_flush(replica)).unwrap().value;
+        assert_eq!(page.items.iter().map(|transfer| transfer.id.0).collect::<Vec<_>>(), expected);
+    }
+}
+
+#[test]
 fn the_search_for_a_post_yields_and_finds_it_if_it_was_flushed_meanwhile() {
     let replica = &mut replica(&[account(1), account(2)]);
     let (pending_id, flags) = (TransferId(1), TransferFlags::POST_PENDING_TRANSFER);

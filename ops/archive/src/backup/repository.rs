@@ -276,7 +276,7 @@ const STORAGE_ADVICE: &str =
 
 const DENIED_ADVICE: &str = "check the permissions (for a bucket AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY), then repeat the command: it continues where it stopped";
 
-const DAMAGE_ADVICE: &str = "restore an older full backup (jangbu backup list) or one from another place, and find out why the storage damages objects";
+const DAMAGE_ADVICE: &str = "restore from another place, or from an older full backup and its log: see \"A damaged backup\" in docs/operating/recovery.md";
 
 #[cfg(test)]
 pub mod testing {

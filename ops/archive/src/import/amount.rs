@@ -118,11 +118,12 @@ pub fn read(text: &str, notation: Option<Notation>, scale: u32) -> Result<i128, 
 const PLAIN: &str =
     "write digits, with a minus in front if it is negative, and no brackets; --currency names a currency sign";
 
-/// Removes one currency sign or code: `-$5`, `$-5` and `-5 $` are `-5`. It stays before a point or comma, so that the amount is
+/// Removes one currency sign or code: `-$5`, `$-5` and `-5 $` are `-5`. A code stays before a point or comma, so that the amount is
 /// refused: `Rs.50` may be 50 or 0.50.
 pub(super) fn without_currency(text: &str, currency: &str) -> String {
     let (sign, rest) = text.split_at(text.len() - text.trim_start_matches(['-', '+', '\u{2212}']).len());
-    let number = rest.strip_prefix(currency).filter(|number| !number.trim_start().starts_with(['.', ',']));
+    let is_ambiguous = |number: &str| currency.ends_with(char::is_alphabetic) && number.starts_with(['.', ',']);
+    let number = rest.strip_prefix(currency).filter(|number| !is_ambiguous(number));
     let number = number.or_else(|| rest.strip_suffix(currency));
     format!("{sign}{}", number.map_or(rest, str::trim))
 }
@@ -237,6 +238,7 @@ mod tests {
     fn the_point_of_an_abbreviation_is_no_decimal_point() {
         assert!(read_as("1,234.56", &without_currency("Rs.50", "Rs")).is_err());
         assert_eq!(read_as("1,234.56", &without_currency("Rs.50", "Rs.")), Ok(5_000));
+        assert_eq!(read_as("1,234.56", &without_currency("$.50", "$")), Ok(50));
     }
 
     #[test]

@@ -554,7 +554,7 @@ fn mark_of(restoring: &Restoring) -> StateMark {
 fn failed(work: &Path, error: RestoreError) -> Failure {
     match &error {
         RestoreError::Malformed(_) | RestoreError::Snapshot(_) => Failure::new(Kind::Unhealthy, error.to_string())
-            .advise("nothing was restored. Use an older full backup (--index) or another place"),
+            .advise("nothing was restored. See \"A damaged backup\" in docs/operating/recovery.md"),
         RestoreError::Store(StoreError::Refused { .. }) => Failure::new(Kind::Conflict, error.to_string())
             .advise(format!("is another restore running in {}? Otherwise remove it to start again", work.display())),
         _ => Failure::general(error.to_string())

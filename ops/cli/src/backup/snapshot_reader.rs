@@ -39,7 +39,7 @@ impl SnapshotSource {
     /// (`before`), as its files are stored already, then the one that has applied the most entries.
     pub async fn choose(global: &Global, before: Option<u64>) -> Result<SnapshotSource, Failure> {
         let nodes = nodes::ask_all(global).await?;
-        let unreachable = nodes.iter().find_map(|node| node.error.clone());
+        let mut unreachable = nodes.iter().find_map(|node| node.error.clone());
         let serving = nodes.into_iter().filter_map(|node| Some((node.endpoint, node.status?)));
         let mut serving: Vec<_> = serving.filter(|(_, status)| status.ready).collect();
         serving.sort_by_key(|(_, status)| {
@@ -47,8 +47,10 @@ impl SnapshotSource {
         });
         for (endpoint, status) in serving.into_iter().rev() {
             let operator = global.operator(&endpoint)?;
-            if nodes::confirmed_status(&operator).await.is_ok_and(|status| nodes::has_quorum(&status)) {
-                return Ok(SnapshotSource { operator, status });
+            match nodes::confirmed_status(&operator).await {
+                Ok(confirmed) if nodes::has_quorum(&confirmed) => return Ok(SnapshotSource { operator, status }),
+                Ok(_) => {}
+                Err(failure) => unreachable = Some(failure.message),
             }
         }
         let why = unreachable.map(|why| format!(" ({why})")).unwrap_or_default();

@@ -31,7 +31,7 @@ struct Report {
     fulls_count: usize,
     segments_count: usize,
     bytes_read: String,
-    /// The last entry that can be restored from the newest full backup.
+    /// The last entry that can be restored from the newest full backup, if there are no faults.
     restorable_to: u64,
     recorded_to: RecordedEnd,
     /// Missing entries between segments, as first and last index.
@@ -69,7 +69,7 @@ pub async fn run(arguments: &PlaceArguments, global: &Global) -> Result<(), Fail
         }
         0 => recorded?.check(report.restorable_to),
         count => Err(Failure::new(Kind::Unhealthy, format!("{count} object(s) are missing or damaged"))
-            .advise("make another full backup now, in another place, and find out why this one damages objects")),
+            .advise("make another full backup now, in another place; if the cluster is lost, see \"A damaged backup\" in docs/operating/recovery.md")),
     }
 }
 
@@ -133,13 +133,14 @@ fn text_of(report: &Report) -> String {
     let gaps: Vec<String> = report.gaps.iter().map(|(first, last)| format!("{first} to {last}")).collect();
     // Only the cluster knows of entries after the last segment.
     let without_gaps = if report.recorded_to.is_known() { "none" } else { "unknown" };
+    let unless = if report.faults.is_empty() { "" } else { ", unless that needs an object below" };
     let mut text = output::pairs([
         ("place", report.place.clone()),
         ("backup of cluster", report.cluster_id.clone()),
         ("full backups", report.fulls_count.to_string()),
         ("segments of the log", report.segments_count.to_string()),
         ("read", megabytes(report.bytes_read.parse().unwrap_or(0))),
-        ("restorable to entry", text::grouped(report.restorable_to)),
+        ("restorable to entry", format!("{}{unless}", text::grouped(report.restorable_to))),
         ("recorded in the cluster", report.recorded_to.to_string()),
         ("entries not archived", if gaps.is_empty() { without_gaps.into() } else { gaps.join(", ") }),
         ("missing or damaged", report.faults.len().to_string()),

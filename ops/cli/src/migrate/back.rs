@@ -110,12 +110,11 @@ impl Arguments {
         });
         let Some(back) = caught_up.await? else {
             output::note("there is no fence: the source takes writes");
-            if self.finish {
-                warn_of_sequences(&fence::setval_statements(&postgres.connect().await?, &migration.fence).await?);
-            } else if !has_seen_fence {
+            if !self.finish && !has_seen_fence {
                 return Err(Failure::new(Kind::Conflict, "the way back begins at the cut-over")
                     .advise("run `jangbu migrate cutover` first"));
             }
+            warn_of_sequences(&fence::setval_statements(&postgres.connect().await?, &migration.fence).await?);
             // A failover may have lost the fence, or a `--finish` was killed before its last check. The source's later rows are
             // no error.
             let (_, mut differences) = source::compare(&migration, target, Duration::ZERO).await?;
