@@ -324,12 +324,8 @@ async fn missing_damaged_or_truncated_objects_are_reported_and_not_restored() {
             let restore = restore(&place, &into, &[&keyed[..2], moment].concat());
             let verify = [&["backup", "verify", &place], &keyed[..]].concat();
             if let (Harm::Missing, "log") = (harm, directory) {
-                // Before a full backup, a missing log file looks like a log that the node had purged.
-                let verified = run(&verify);
-                let report: Value = serde_json::from_slice(&verified.stdout).expect("JSON");
-                let gap = report["gaps"].as_array().and_then(|gaps| gaps.first()).expect("the gap is reported");
-                let expected = if gap[1] == full["log_index"] { WELL } else { UNHEALTHY };
-                assert_eq!(verified.status.code(), Some(expected), "{report}");
+                let (said, _) = code(UNHEALTHY, &verify);
+                assert!(said.contains("log: entries"), "{said}");
                 code(CONFLICT, &restore);
             } else {
                 let (said, _) = code(UNHEALTHY, &verify);
@@ -341,6 +337,12 @@ async fn missing_damaged_or_truncated_objects_are_reported_and_not_restored() {
             let _ = fs::remove_dir_all(format!("{into}.restoring"));
         }
     }
+
+    // This gap ends with a full backup, like one that a purge leaves.
+    copy_all(&bank.place, &copy);
+    fs::remove_dir_all(copy.join("log")).expect("it is there");
+    let (said, _) = code(UNHEALTHY, &["backup", "verify", &copy.display().to_string(), "--key-file", &key]);
+    assert!(said.contains("log: entries"), "{said}");
 
     // Half-way, and again.
     let log = bank.place.with_file_name("restore.log");
@@ -628,7 +630,7 @@ async fn a_gap_or_a_deleted_end_fails_restore_and_test_restore_and_a_damaged_rec
     let (_, refused) = code(UNHEALTHY, &restore(&place, &into, &[]));
     assert!(refused.contains(&format!("--index {end}")), "{refused}");
     code(UNHEALTHY, &["backup", "test-restore", &place]);
-    assert!(bank.list()["faults"].to_string().contains("are missing between two segments"));
+    assert!(bank.list()["faults"].to_string().contains("log: entries"));
     json(&restore(&place, &into, &["--index", &end]));
     for private in [&bank.place, &fulls[0], Path::new(&into), &bank.cluster.node(1).data.join("identity")] {
         let mode = fs::metadata(private).expect("it is there").permissions().mode();

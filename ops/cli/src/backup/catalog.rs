@@ -40,6 +40,9 @@ pub struct FullBackup {
     pub node_id: u64,
     /// Total size of its files.
     pub bytes: u64,
+    /// First and last index of the log that was archived since the previous full backup. Only this tells a deleted segment from
+    /// entries that the node had purged.
+    pub log_before: Option<(u64, u64)>,
     /// The snapshot's manifest, as replicas exchange it.
     manifest: String,
 }
@@ -61,6 +64,7 @@ impl FullBackup {
             taken_at,
             node_id,
             bytes: parsed.files.iter().map(|file| file.bytes).sum(),
+            log_before: None,
             manifest: String::from_utf8_lossy(manifest).into_owned(),
         })
     }
@@ -232,12 +236,14 @@ impl Catalog {
     }
 
     /// Damaged records, and gaps that aren't the node's doing. Where it had purged the log, `run` continues after a full backup, so
-    /// such a gap ends with one.
+    /// such a gap ends with one, and has no entry that was archived.
     pub fn faults(&self) -> Vec<String> {
         let ends_with_full = |last: u64| self.fulls.iter().any(|full| full.last.index == last);
-        let removed = self.gaps().into_iter().filter(|(_, last)| !ends_with_full(*last));
+        let archived = || self.fulls.iter().filter_map(|full| full.log_before);
+        let was_archived = |first: u64, last: u64| archived().any(|(from, to)| from <= last && first <= to);
         let removed =
-            removed.map(|(first, last)| format!("log: entries {first} to {last} are missing between two segments"));
+            self.gaps().into_iter().filter(|&(first, last)| !ends_with_full(last) || was_archived(first, last));
+        let removed = removed.map(|(first, last)| format!("log: entries {first} to {last} are missing"));
         self.damaged.iter().map(|record| record.message.clone()).chain(removed).collect()
     }
 }
@@ -255,6 +261,7 @@ impl FullBackup {
             taken_at: timestamp,
             node_id: 1,
             bytes: 0,
+            log_before: None,
             manifest: String::new(),
         }
     }
@@ -272,11 +279,14 @@ mod tests {
 
     #[test]
     fn a_segment_that_was_removed_is_a_fault_and_a_log_that_the_node_had_purged_is_not() {
-        let with_fulls = |spans| Catalog { fulls: vec![FullBackup::at(10), FullBackup::at(50)], ..catalog(spans) };
+        let second = FullBackup { log_before: Some((11, 20)), ..FullBackup::at(50) };
+        let with_fulls = |spans| Catalog { fulls: vec![FullBackup::at(10), second.clone()], ..catalog(spans) };
         let purged = with_fulls(&[(11, 20), (51, 60)]);
         assert_eq!((purged.gaps(), purged.faults().len()), (vec![(21, 50)], 0));
         let one_less = with_fulls(&[(11, 20), (31, 60)]);
         assert_eq!((one_less.gaps(), one_less.faults().len()), (vec![(21, 30)], 1));
+        let before_a_purge = with_fulls(&[(11, 19), (51, 60)]);
+        assert_eq!((before_a_purge.gaps(), before_a_purge.faults().len()), (vec![(20, 50)], 1));
     }
 
     #[test]

@@ -175,7 +175,8 @@ impl Arguments {
         let there = repository.list("files").await?;
         let mut reading = SnapshotReader::open(&source.operator).await?;
         let first = reading.describe().await?;
-        let full = FullBackup::new(&first.manifest, first.timestamp, source.status.node_id, now_ns())?;
+        let mut full = FullBackup::new(&first.manifest, first.timestamp, source.status.node_id, now_ns())?;
+        full.log_before = (archiver.full < archiver.after).then_some((archiver.full.index + 1, archiver.after.index));
         repository.check_cluster(&full.manifest()?.cluster_id)?;
         let bytes_new = copy_files(repository, &there, &mut reading, &full, &mut archiver.pace, &archiver.line).await?;
         full.put(repository).await?;
@@ -376,7 +377,7 @@ impl LogArchiver<'_> {
             self.began_after = shutdown.or(Newest::find(&source.operator, &self.place)).await?;
             return Ok(());
         };
-        self.after = newest.last;
+        (self.full, self.after) = (newest.last, newest.last);
         if let Some(span) = catalog.segments_after(newest.last.index).last() {
             match super::verify::segment(self.repository, *span).await {
                 Ok(segment) => self.after = segment.last,
