@@ -117,27 +117,32 @@ impl Arguments {
             warn_of_sequences(&fence::setval_statements(&postgres.connect().await?, &migration.fence).await?);
             // A failover may have lost the fence, or a `--finish` was killed before its last check. The source's later rows are
             // no error.
-            let (_, mut differences) = source::compare(&migration, target, Duration::ZERO).await?;
+            let (compared, mut differences) = source::compare(&migration, target, Duration::ZERO).await?;
+            warn_of_holds(compared.accounts_with_holds);
             differences.retain(|difference| matches!(difference.kind, "extra" | "different"));
             return accepted.require_all(differences).map_err(|failure| failure.advise(BOOK_BY_HAND));
         };
-        let (_, mut differences) = source::compare(&migration, target, Duration::ZERO).await?;
-        let with_holds = back.compare_holds(&mut differences).await?;
+        let (compared, mut differences) = source::compare(&migration, target, Duration::ZERO).await?;
+        back.compare_holds(&mut differences).await?;
         accepted.require_all(differences).map_err(|failure| failure.advise(REPAIR))?;
         let sequences = fence::setval_statements(&back.writer, &migration.fence).await?;
         back.drop_fence().await?;
         warn_of_sequences(&sequences);
-        if with_holds > 0 {
-            output::note(format!(
-                "warning: {with_holds} account(s) have pending transfers, which the application must post, void or expire in the source"
-            ));
-        }
-        let finished = serde_json::json!({ "fenced": false, "ledgers": back.ledgers, "cursor": back.position.cursor.to_string(), "accounts_with_holds": with_holds });
+        warn_of_holds(compared.accounts_with_holds);
+        let finished = serde_json::json!({ "fenced": false, "ledgers": back.ledgers, "cursor": back.position.cursor.to_string(), "accounts_with_holds": compared.accounts_with_holds });
         output::show(global.output, &finished, |_| {
             let ledgers: Vec<String> = back.ledgers.iter().map(u32::to_string).collect();
             let ledgers = ledgers.join(", ");
             format!("both sides agree, and the fence is dropped: the source takes writes\nledgers compared: {ledgers}")
         })
+    }
+}
+
+fn warn_of_holds(accounts_count: u64) {
+    if accounts_count > 0 {
+        output::note(format!(
+            "warning: {accounts_count} account(s) have pending transfers, which the application must post, void or expire in the source"
+        ));
     }
 }
 
@@ -296,16 +301,14 @@ impl<'a> Back<'a> {
         }
     }
 
-    /// Adds the differences in `debits_pending`, and returns how many accounts have holds. Blocks on the source and on a quorum.
-    async fn compare_holds(&self, differences: &mut Vec<Difference>) -> Result<u64, Failure> {
+    /// Adds the differences in `debits_pending`. Blocks on the source and on a quorum.
+    async fn compare_holds(&self, differences: &mut Vec<Difference>) -> Result<(), Failure> {
         let extract = self.writer.read(Scope { after: self.highest.as_deref(), ..Scope::ALL }).await?.extract;
-        let (rows, mut with_holds) = (source::rows_by_id(&extract), 0);
+        let rows = source::rows_by_id(&extract);
         source::each_account(self.target, &self.ledgers, 1..=self.position.log_time, |account| {
-            with_holds += u64::from(source::has_holds(&account));
             differences.extend(rows.get(&account.id).and_then(|row| source::of_held(&extract, row, &account)));
         })
-        .await?;
-        Ok(with_holds)
+        .await
     }
 
     /// Drops the fence, unless the ledger has changed by the time that the locks are taken.

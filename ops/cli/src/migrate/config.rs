@@ -38,6 +38,8 @@ struct File {
     #[serde(default)]
     fence: Vec<String>,
     #[serde(default)]
+    unfenced: Vec<String>,
+    #[serde(default)]
     back: BTreeMap<Change, String>,
 }
 
@@ -73,6 +75,8 @@ pub struct Migration {
     pub source: Source,
     /// The tables that the cut-over fences.
     pub fence: Vec<String>,
+    /// The other tables that the queries may read.
+    pub unfenced: Vec<String>,
     pub back: BTreeMap<Change, String>,
 }
 
@@ -125,7 +129,7 @@ impl Migration {
                 ));
             }
         };
-        Ok(Migration { path: path.into(), source, fence: file.fence, back: file.back })
+        Ok(Migration { path: path.into(), source, fence: file.fence, unfenced: file.unfenced, back: file.back })
     }
 
     /// For the commands that need a database.

@@ -94,7 +94,7 @@ impl Arguments {
     pub async fn run(self, global: &Global) -> Result<(), Failure> {
         let migration = Migration::read(&self.config)?;
         let mut follower = Follower::connect(&migration).await?;
-        let creation = Creation::of(&follower.source, &migration.fence, self.pause_max).await?;
+        let creation = Creation::of(&follower.source, &migration, self.pause_max).await?;
         for change in [Change::Account, Change::Transfer] {
             if !migration.back.is_empty() && !migration.back.contains_key(&change) {
                 let name = change.name();

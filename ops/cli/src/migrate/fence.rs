@@ -11,7 +11,10 @@ use std::{fmt::Write as _, time::Duration};
 
 use jangbu_ledger::{ChangeEventsFilter, Cursor};
 
-use super::postgres::{Connection, literal, within};
+use super::{
+    config::Migration,
+    postgres::{Connection, literal, within},
+};
 use crate::{
     error::{Failure, Kind},
     import::plan::Target,
@@ -108,7 +111,7 @@ async fn check_matches(source: &Connection<'_>, fence: &[String]) -> Result<(), 
     if let Some(table) = tables.iter().find(|table| !table.is_fenced) {
         let message = format!("the database has a fence, but table {} takes writes", table.name);
         return Err(Failure::new(Kind::Conflict, message).advise(
-            "a database has one migration at a time; if this is its file, a trigger was dropped or disabled: run `jangbu reconcile`",
+            "a database has one migration at a time; if this is its file, a trigger was dropped, or is no longer ENABLE ALWAYS: run `jangbu reconcile`",
         ));
     }
     let mapping = source.source.mapping();
@@ -157,7 +160,7 @@ async fn tables(source: &Connection<'_>, fence: &[String]) -> Result<Vec<Table>,
     let query = "WITH RECURSIVE tree (oid, is_child) AS (
             SELECT $1::text::regclass::oid, false UNION SELECT inhrelid, true FROM pg_inherits, tree WHERE inhparent = tree.oid)
         SELECT oid::regclass::text, is_child AND relispartition,
-            EXISTS (SELECT FROM pg_trigger WHERE tgrelid = tree.oid AND tgname = 'jangbu_fence' AND tgenabled IN ('A', 'O'))
+            EXISTS (SELECT FROM pg_trigger WHERE tgrelid = tree.oid AND tgname = 'jangbu_fence' AND tgenabled = 'A')
         FROM tree JOIN pg_class USING (oid) ORDER BY is_child";
     let mut tables = Vec::new();
     for name in fence {
@@ -180,9 +183,9 @@ pub struct Creation {
 }
 
 impl Creation {
-    pub async fn of(source: &Connection<'_>, fence: &[String], pause_max: Duration) -> Result<Creation, Failure> {
-        let tables = tables(source, fence).await?;
-        check_covers(source, &tables).await?;
+    pub async fn of(source: &Connection<'_>, migration: &Migration, pause_max: Duration) -> Result<Creation, Failure> {
+        let tables = tables(source, &migration.fence).await?;
+        check_covers(source, &tables, &migration.unfenced).await?;
         for name in source.column::<String>("SELECT pubname::text FROM pg_publication WHERE puballtables").await? {
             output::note(format!(
                 "warning: publication {name} is for all tables, so each PostgreSQL that subscribes to it stops at the fence unless it has \
@@ -236,8 +239,9 @@ END $fence$;"
     }
 }
 
-/// Refuses a fence around other tables than those of the transfers, and warns of each table of the queries that it leaves out.
-async fn check_covers(source: &Connection<'_>, fenced: &[Table]) -> Result<(), Failure> {
+/// Refuses a fence around other tables than those of the transfers, or one that leaves out a table of the queries that isn't listed
+/// as `unfenced`.
+async fn check_covers(source: &Connection<'_>, fenced: &[Table], unfenced: &[String]) -> Result<(), Failure> {
     for (setting, query) in [("transfers", &source.source.transfers), ("accounts", &source.source.accounts)] {
         // The locks of a query show which tables it reads. A function takes its locks only when it runs, so the query
         // runs to its end, and in this session alone.
@@ -251,14 +255,17 @@ async fn check_covers(source: &Connection<'_>, fenced: &[Table]) -> Result<(), F
         let mut open: Vec<String> = source.column(locked).await?;
         source.execute("COMMIT").await?;
         let covered_count = open.extract_if(.., |name| fenced.iter().any(|table| table.name == *name)).count();
-        if open.is_empty() {
-            continue;
+        let advice = if setting == "transfers" && covered_count == 0 {
+            "add the tables that hold transfers to `fence`"
+        } else {
+            open.retain(|name| !unfenced.contains(name));
+            "add each to `fence`, or under this name to `unfenced` if a write to it changes no account or transfer"
+        };
+        if !open.is_empty() {
+            let message =
+                format!("fence: the query of {setting} reads {}, which would still take writes", open.join(", "));
+            return Err(Failure::usage(message).advise(advice));
         }
-        let message = format!("fence: the query of {setting} reads {}, which would still take writes", open.join(", "));
-        if setting == "transfers" && covered_count == 0 {
-            return Err(Failure::usage(message).advise("add the tables that hold transfers to `fence`"));
-        }
-        output::note(format!("warning: {message}"));
     }
     Ok(())
 }

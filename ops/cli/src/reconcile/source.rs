@@ -58,6 +58,9 @@ pub struct Manifest {
     control_totals: ControlTotals,
     /// XXH3-128 of a line `ID BALANCE` for each account in the order of ids: the ledger's balances, in the source's unit.
     balances_digest: String,
+    /// In the ledger.
+    #[serde(skip)]
+    pub accounts_with_holds: u64,
 }
 
 impl Manifest {
@@ -119,11 +122,16 @@ pub async fn compare(
         }
     }
     bar.finish_and_clear();
-    let (listed, mut closed) = (rows_by_id(&extract), Vec::new());
-    each_account(target, &ledgers, 1..=position.log_time, |account| match listed.get(&account.id) {
-        None => comparison.differences.push(of_account("extra", &extract, account.id)),
-        Some(row) if account.flags.without(row.account.flags).contains(AccountFlags::CLOSED) => closed.push(account.id),
-        Some(_) => {}
+    let (listed, mut closed, mut accounts_with_holds) = (rows_by_id(&extract), Vec::new(), 0);
+    each_account(target, &ledgers, 1..=position.log_time, |account| {
+        accounts_with_holds += u64::from(has_holds(&account));
+        match listed.get(&account.id) {
+            None => comparison.differences.push(of_account("extra", &extract, account.id)),
+            Some(row) if account.flags.without(row.account.flags).contains(AccountFlags::CLOSED) => {
+                closed.push(account.id)
+            }
+            Some(_) => {}
+        }
     })
     .await?;
     // An account that no transfer has closed was created closed, and its row must still say so.
@@ -140,7 +148,7 @@ pub async fn compare(
     }
     let (differences, balances_digest) = comparison.finish()?;
     let (cursor, control_totals) = (position.cursor.to_string(), extract.control_totals());
-    Ok((Manifest { snapshot, cursor, log_index, control_totals, balances_digest }, differences))
+    Ok((Manifest { snapshot, cursor, log_index, control_totals, balances_digest, accounts_with_holds }, differences))
 }
 
 /// Compares the transfers of `extract`, and those of the ledger after `cursor`. It must have all rows that were copied since.

@@ -736,17 +736,27 @@ class Cutover(Case):
         bank.migrate("cutover")
         self.assertTrue(bank.has_fence())
 
-    def test_a_table_of_accounts_outside_the_fence_is_warned_of(self):
+    def test_a_table_of_accounts_outside_the_fence_is_refused_unless_it_is_listed(self):
         bank = self.bank()
         bank.configure("owner", fence=["payments"])
-        self.assertRegex(bank.migrate("cutover", "--dry-run").stderr, "warning.*wallets")
+        self.assertIn("reads wallets", bank.migrate("cutover", "--dry-run", code=2).stderr)
+        bank.configure("owner", fence=["payments"], unfenced=["wallets"])
+        bank.migrate("cutover", "--dry-run")
+        bank.configure("owner", fence=["wallets"], unfenced=["payments"])
+        self.assertIn("reads payments", bank.migrate("cutover", "--dry-run", code=2).stderr)
 
-    def test_a_table_that_a_function_reads_after_the_first_row_is_warned_of(self):
+    def test_a_trigger_that_replication_would_bypass_is_no_fence(self):
+        bank = self.copied_bank()
+        bank.migrate("cutover")
+        bank.sql("ALTER TABLE payments ENABLE TRIGGER jangbu_fence")
+        self.assertIn("payments takes writes", bank.migrate("cutover", code=7).stderr)
+
+    def test_a_table_that_a_function_reads_after_the_first_row_is_refused(self):
         bank = self.bank()
         bank.sql("CREATE TABLE fees (LIKE payments)")
         bank.sql("CREATE FUNCTION all_fees() RETURNS SETOF fees LANGUAGE plpgsql AS 'BEGIN RETURN QUERY TABLE fees; END'")
         bank.configure("owner", transfers=f"{TRANSFERS} UNION ALL {TRANSFERS.replace('payments', 'all_fees()')}")
-        self.assertRegex(bank.migrate("cutover", "--dry-run").stderr, "warning.*reads fees")
+        self.assertIn("reads fees", bank.migrate("cutover", "--dry-run", code=2).stderr)
 
     def test_the_statements_of_the_way_back_are_checked_before_the_fence(self):
         bank = self.copied_bank()
@@ -1102,6 +1112,7 @@ class Back(Case):
         finished = bank.migrate("back", "--finish")
         self.assertIn("2 account(s) have pending transfers", finished.stderr)
         self.assertEqual(json.loads(finished.stdout)["accounts_with_holds"], 2)
+        self.assertIn("2 account(s) have pending transfers", bank.migrate("back", "--finish").stderr)
 
     def test_pending_debits_that_differ_keep_the_fence_until_they_are_repaired(self):
         bank = self.bank_with_holds(back=dict(pending="INSERT INTO payments VALUES ($1::key, $2::key, $3::key, $4::numeric, DEFAULT, DEFAULT, 'pending')"))
