@@ -147,8 +147,8 @@ pub struct ReadingOptions {
     /// The file has no header; its columns are called 1, 2, 3 and so on. Needs --separator.
     #[arg(long)]
     no_header: bool,
-    /// Between cells; by default the one in the header.
-    #[arg(long, value_name = "CHARACTER", value_parser = [",", ";", "|", "tab"])]
+    /// Between cells: ',', ';', '|' or tab. By default the one in the header.
+    #[arg(long, value_name = "CHARACTER", value_parser = [",", ";", "|", "tab"], hide_possible_values = true)]
     separator: Option<String>,
     /// Lines above the header.
     #[arg(long, value_name = "COUNT", default_value_t = 0)]
