@@ -29,6 +29,14 @@ async fn commands_detect_and_replace_a_dead_node_and_verify_the_ledger() {
     workload.until_progress(100, "before anything happens").await;
     until_healthy(&cluster).await;
 
+    // A voter is no replacement, under any of its names.
+    let voter = cluster.node(leader).addresses.peer.clone();
+    let alias = voter.replace("127.0.0.1", "localhost");
+    for with in [&[&voter, "--dry-run"][..], &[&voter], &[&alias]] {
+        let refused = exits(CONFLICT, &cluster, &[&["node", "replace", &dead.to_string()], with].concat());
+        assert!(String::from_utf8_lossy(&refused.stderr).contains("is a voter already"), "{with:?}: {refused:?}");
+    }
+
     cluster.node_mut(dead).kill();
     until("the dead node is noticed", async || {
         (ask(&cluster, &["cluster", "health"]).status.code() == Some(UNHEALTHY)).then_some(())

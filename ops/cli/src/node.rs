@@ -12,7 +12,6 @@
 use std::time::{Duration, Instant};
 
 use clap::Subcommand;
-use jangbu_proto::cluster::v1::MemberStatus;
 use serde::Serialize;
 
 use crate::{
@@ -104,7 +103,7 @@ impl Command {
             }
             Command::Replace { node, with, wait, dry_run } => {
                 if !dry_run && was_removed(global, node).await? {
-                    return add_voter(global, &with, node, wait).await;
+                    return add_voter(global, &with, node, wait).await.map(drop);
                 }
                 let steps = vec![Step::Add, Step::CatchUp, Step::Promote, Step::Drain, Step::Remove];
                 let plan = Plan::new(&nodes, node, steps, Some(with.clone()))?;
@@ -113,7 +112,9 @@ impl Command {
                 if dry_run {
                     return Ok(());
                 }
-                add_voter(global, &with, node, wait).await?;
+                // The plan knows a voter only by the address that it advertises.
+                let voters = add_voter(global, &with, node, wait).await?;
+                plan.check_replaced(voters.iter().filter(|id| **id != node).count())?;
                 plan.remove_after_drain(global, false).await
             }
         }
@@ -173,7 +174,9 @@ impl Plan {
         let serving = voters.iter().filter(|id| serves(id)).count();
         let now = Quorum::of(voters.len(), serving);
         let leaves = steps.contains(&Step::Remove) && voters.contains(&id);
-        let comes = steps.contains(&Step::Promote);
+        let votes_already = answers()
+            .any(|(_, status)| with.as_ref() == Some(&status.peer_address) && voters.contains(&status.node_id));
+        let comes = steps.contains(&Step::Promote) && !votes_already;
         let left = serving - usize::from(leaves && serves(&id)) + usize::from(comes);
         let afterwards = Quorum::of(voters.len() - usize::from(leaves) + usize::from(comes), left);
         let endpoint = found.map(|(node, _)| node.endpoint.clone());
@@ -222,6 +225,7 @@ impl Plan {
 
     /// Refuses a loss of quorum, and without `force` also a quorum without spare voters.
     fn check(&self, force: bool) -> Result<(), Failure> {
+        self.check_replaced(self.afterwards.voters)?;
         let refuse = |message: &str, advice: &str| Err(Failure::new(Kind::Conflict, message).advise(advice));
         match self.afterwards.may_be_lost {
             _ if self.now.may_be_lost < 0 => {
@@ -237,6 +241,17 @@ impl Plan {
             ),
             _ => Ok(()),
         }
+    }
+
+    /// Refuses a replacement that leaves `voters`, if they survive fewer failures. One that is resumed goes from 4 to 3, and passes.
+    fn check_replaced(&self, voters: usize) -> Result<(), Failure> {
+        let tolerance = |voters| Quorum::of(voters, voters).may_be_lost;
+        let Some(with) = self.with.as_ref().filter(|_| tolerance(voters) < tolerance(self.now.voters)) else {
+            return Ok(());
+        };
+        let message = format!("the node at {with} is a voter already: nothing would replace node {}", self.node);
+        Err(Failure::new(Kind::Conflict, message)
+            .advise("name the peer address of the new node; to remove a node without one: jangbu node decommission"))
     }
 
     async fn drain(&self, global: &Global, drain: bool) -> Result<(), Failure> {
@@ -292,8 +307,8 @@ struct Drained {
     leader_id: u64,
 }
 
-/// Adds the node at this address, and promotes it when it has caught up. Fails if it is `replaced` itself.
-async fn add_voter(global: &Global, peer: &str, replaced: u64, wait: Duration) -> Result<(), Failure> {
+/// Adds the node at this address, promotes it when it has caught up, and returns all voters. Fails if it is `replaced` itself.
+async fn add_voter(global: &Global, peer: &str, replaced: u64, wait: Duration) -> Result<Vec<u64>, Failure> {
     let (leader, _) = nodes::leader(global).await?;
     // Repeated, this succeeds and changes nothing.
     let reply = leader.add_members(vec![peer.to_owned()]).await?;
@@ -302,8 +317,9 @@ async fn add_voter(global: &Global, peer: &str, replaced: u64, wait: Duration) -
         return Err(Failure::usage(format!("the node at {peer} is node {id} itself"))
             .advise("name the peer address of the new node, which has a new id and an empty data_dir"));
     }
-    let is_voter = |member: &MemberStatus| member.voter && member.node.as_ref().is_some_and(|node| node.node_id == id);
-    if !reply.members.iter().any(is_voter) {
+    let voters = reply.members.iter().filter(|member| member.voter);
+    let mut voters: Vec<u64> = voters.filter_map(|member| Some(member.node.as_ref()?.node_id)).collect();
+    if !voters.contains(&id) {
         output::note(format!("node {id} at {peer} is a learner until it has caught up"));
         let waiting = progress::spinner(format!("node {id} catches up"));
         member::wait_caught_up(global, &[id], Instant::now() + wait, |lag| {
@@ -313,9 +329,10 @@ async fn add_voter(global: &Global, peer: &str, replaced: u64, wait: Duration) -
         waiting.finish_and_clear();
         let (leader, _) = nodes::leader(global).await?;
         leader.promote_members(vec![id]).await?;
+        voters.push(id);
     }
     output::note(format!("node {id} at {peer} is a voter"));
-    Ok(())
+    Ok(voters)
 }
 
 #[cfg(test)]
