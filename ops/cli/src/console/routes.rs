@@ -77,7 +77,7 @@ impl Drop for Summing<'_> {
 
 /// Why there is no response, for a person.
 #[derive(Debug, Serialize)]
-struct Problem {
+pub(super) struct Problem {
     #[serde(skip)]
     status: StatusCode,
     /// `sign_in`, `denied`, `absent`, `unavailable`, `busy`, `too_long` or `error`.
@@ -217,7 +217,7 @@ impl Console {
 
     async fn call(&self, head: &http::request::Parts, call: &str) -> Answer {
         let token = bearer_token(&head.headers);
-        let viewer = self.viewers.find(token)?.ok_or_else(|| {
+        let viewer = self.viewers.find(token).await?.ok_or_else(|| {
             Problem::new(StatusCode::UNAUTHORIZED, "sign_in", "a token is needed, as `jangbu token create` shows it")
         })?;
         // The other calls have every read checked by a node; these two also show what the console itself knows.
@@ -462,7 +462,7 @@ mod tests {
     #[tokio::test]
     async fn a_trial_balance_excludes_only_those_of_its_ledger() {
         let console = console();
-        let viewer = console.viewers.find(None).expect("it needs no token").expect("it is the command's own");
+        let viewer = console.viewers.find(None).await.expect("it needs no token").expect("it is the command's own");
         let client = viewer.global.client().expect("it connects later");
         // `None`: it runs, and waits for the node.
         let refusal = |ledger: u32| {

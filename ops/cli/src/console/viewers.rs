@@ -3,6 +3,7 @@
 //! Invariants
 //! * Samples and connections belong to one credential, so that no browser sees what another one was allowed to read.
 //! * A token that no node has accepted gets no data, not even the nodes' addresses in an error.
+//! * Such a token keeps no connection, and only a few are checked at once: anyone can invent tokens.
 //! * A cluster that authenticates no one isn't served to others.
 
 use std::{
@@ -17,16 +18,19 @@ use std::{
 use jangbu_client::{Client, ClientError, Consistency, reason};
 use jangbu_ledger::AccountId;
 use jangbu_proto::token::BearerToken;
-use tokio::task::JoinSet;
+use tokio::{sync::Semaphore, task::JoinSet};
 
-use super::cluster::Watch;
+use super::{cluster::Watch, routes::Problem};
 use crate::{
     connection::{self, Global},
     error::Failure,
 };
 
-/// Browsers with tokens of their own, at once. A token that wasn't accepted makes room first, then the least recently used.
+/// Browsers with tokens of their own, at once. A token that is no longer accepted makes room first, then the least recently used.
 const VIEWERS_MAX: usize = 200;
+
+/// Unknown tokens that are checked at once, each on connections of its own. The others wait in line.
+const CHECKS_MAX: usize = 16;
 
 /// The time limit of a call, shorter than people wait.
 const TIMEOUT_MAX: Duration = Duration::from_secs(5);
@@ -36,7 +40,7 @@ const CUT_OFF_FOR: Duration = Duration::from_secs(5);
 
 pub enum Viewers {
     Own(Arc<Viewer>),
-    Tokens { global: Box<Global>, known: Mutex<HashMap<String, Arc<Viewer>>> },
+    Tokens { global: Box<Global>, known: Mutex<HashMap<String, Arc<Viewer>>>, checks: Semaphore },
 }
 
 /// What one credential reads with, and the samples that it has taken.
@@ -63,31 +67,36 @@ impl Viewers {
 
     pub fn with_tokens(global: &Global) -> Result<Viewers, Failure> {
         global.credentials()?.ca.ok_or_else(no_authority)?;
-        Ok(Viewers::Tokens { global: Box::new(global.clone()), known: Mutex::default() })
+        Ok(Viewers::Tokens {
+            global: Box::new(global.clone()),
+            known: Mutex::default(),
+            checks: Semaphore::new(CHECKS_MAX),
+        })
     }
 
     /// `None`: the browser has to send a token.
-    pub fn find(&self, token: Option<&str>) -> Result<Option<Arc<Viewer>>, Failure> {
-        let (global, known) = match self {
+    pub(super) async fn find(&self, token: Option<&str>) -> Result<Option<Arc<Viewer>>, Problem> {
+        let (global, known, checks) = match self {
             Viewers::Own(viewer) => return Ok(Some(viewer.clone())),
-            Viewers::Tokens { global, known } => (global, known),
+            Viewers::Tokens { global, known, checks } => (global, known, checks),
         };
         let Some(token) = token.and_then(|token| BearerToken::parse(token.trim()).ok()) else { return Ok(None) };
         let token = token.to_secret();
-        let mut known = lock(known);
-        if let Some(viewer) = known.get(token.reveal()) {
+        if let Some(viewer) = lock(known).get(token.reveal()) {
             *lock(&viewer.used_at) = Instant::now();
             return Ok(Some(viewer.clone()));
         }
+        let _checking = checks.acquire().await;
+        let viewer = Arc::new(Viewer::new(&global.with_token(token.clone())?)?);
+        viewer.authenticate().await?;
+        let mut known = lock(known);
         if known.len() >= VIEWERS_MAX {
             let idle = known.iter().min_by_key(|(_, viewer)| (viewer.is_accepted(), *lock(&viewer.used_at)));
             if let Some(token) = idle.map(|(token, _)| token.clone()) {
                 known.remove(&token);
             }
         }
-        let viewer = Arc::new(Viewer::new(&global.with_token(token.clone())?)?);
-        known.insert(token.reveal().to_owned(), viewer.clone());
-        Ok(Some(viewer))
+        Ok(Some(known.entry(token.reveal().to_owned()).or_insert(viewer).clone()))
     }
 }
 

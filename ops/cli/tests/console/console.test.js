@@ -574,6 +574,18 @@ test("idle connections do not use up the file descriptors", async () => {
   assert.ok(count < sockets.length, `${count} are open`);
 });
 
+test("invented tokens do not use up the file descriptors", async () => {
+  const address = await serve("--listen", "127.0.0.1:0");
+  const opened = () => readdirSync(`/proc/${running.at(-1).pid}/fd`).length;
+  const before = opened();
+  for (let number = 0; number < 100; number++) {
+    const authorization = `Bearer jangbu.nobody.${String(number).padStart(64, "0")}`;
+    const response = await fetch(`${address}api/session`, { headers: { authorization } });
+    assert.equal(response.status, 401, await response.text());
+  }
+  assert.ok(opened() < before + 50, `${opened()} are open`);
+});
+
 test("a token decides what a team's browser sees", async () => {
   const address = await serve("--listen", "127.0.0.1:0");
   const token = (name, role, ledgers) => {
