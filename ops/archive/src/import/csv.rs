@@ -90,8 +90,8 @@ impl Reading {
         let Reading { notation, scale, multiline, text_ids, currency, .. } = self.clone();
         // Ids must not depend on the order or the case in which columns are named, nor on how often.
         let mut transfers = self.clone();
-        transfers.id_from.sort_by_key(|name| name.to_lowercase());
-        transfers.id_from.dedup_by_key(|name| name.to_lowercase());
+        transfers.id_from.sort_by_key(|name| name.trim().to_lowercase());
+        transfers.id_from.dedup_by_key(|name| name.trim().to_lowercase());
         Ok((Reading { notation, scale, multiline, text_ids, currency, ..Reading::default() }, transfers))
     }
 }

@@ -22,7 +22,10 @@ use super::csv::{
     row::{Parsed, Row, repeated_id},
 };
 pub use super::{
-    csv::{Origin, row::text_id},
+    csv::{
+        Origin,
+        row::{other_id, text_id},
+    },
     problem::{Problem, ProblemKind, Record},
 };
 use crate::{

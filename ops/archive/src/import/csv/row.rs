@@ -251,6 +251,11 @@ pub fn text_id(key: &str) -> u128 {
     canonical_id(key).unwrap_or_else(|| hash([key]))
 }
 
+/// The id that a key has with `text_ids` if `id` is the one without, and the reverse. `None` if the option doesn't change it.
+pub fn other_id(key: &str, id: TransferId) -> Option<TransferId> {
+    [text::id(key).ok()?, text_id(key)].into_iter().map(TransferId).find(|other| *other != id)
+}
+
 /// A valid id that is written as a database writes a number or a UUID.
 fn canonical_id(text: &str) -> Option<u128> {
     let id: Option<u128> = match text.contains('-') {
