@@ -731,6 +731,24 @@ async fn a_location_from_before_a_recovery_is_neither_continued_nor_verified() {
     std::fs::remove_dir_all(&new).and_then(|()| std::fs::rename(&old, &new)).expect("it is replaced");
     exits(UNHEALTHY, &bank.cluster, &["backup", "verify", &new]);
     exits(UNHEALTHY, &bank.cluster, &["backup", "test-restore", &new]);
+    // The node would notice it only while it has the entry that the archived log ends with.
+    let refused = exits(CONFLICT, &bank.cluster, &["backup", "run", &new]);
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("recovered after the newest full"), "{refused:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn prune_keeps_the_pieces_of_a_damaged_record_that_it_keeps() {
+    let bank = Bank::backed_up().await;
+    let place = bank.place();
+    exits(WELL, &bank.cluster, &["account", "create", "--id", "987654321", "--ledger", "1", "--code", "1"]);
+    exits(WELL, &bank.cluster, &["backup", "run", &place]);
+    let records = fs::read_dir(bank.place.join("full")).expect("it has records");
+    let newest = records.map(|entry| entry.expect("it can be listed").path()).max().expect("there are two");
+    let copy = fs::read(&newest).expect("it can be read");
+    fs::write(&newest, "damaged").expect("it can be written");
+    code(WELL, &["backup", "prune", &place, "--keep", "1"]);
+    fs::write(&newest, copy).expect("it can be written");
+    exits(WELL, &bank.cluster, &["backup", "verify", &place]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -949,6 +967,18 @@ async fn a_node_that_was_just_cut_off_does_not_pass_for_current() {
             });
         }
     });
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_without_a_quorum_does_not_confirm_the_end_of_a_backup() {
+    let mut bank = Bank::open(3).await;
+    let place = bank.place();
+    let (run, verify) = (["backup", "run", &place], ["backup", "verify", &place]);
+    ask(&bank.cluster.environment(&[1, 2, 3], &run), WELL, &[], &run);
+    ask(&bank.cluster.environment(&[1], &verify), WELL, &[], &verify);
+    [2, 3].into_iter().for_each(|id| bank.cluster.node_mut(id).kill());
+    let (_, complained) = ask(&bank.cluster.environment(&[1], &verify), UNAVAILABLE, &[], &verify);
+    assert!(complained.contains("wasn't compared with the cluster"), "{complained}");
 }
 
 #[derive(Debug, Clone, Copy)]

@@ -88,12 +88,15 @@ impl Arguments {
         let is_old = |name: &String| Span::parse(name).is_some_and(|span| span.last <= oldest);
         let damaged = catalog.damaged.iter().filter(|record| record.index().is_some_and(|index| index < oldest));
         let damaged = damaged.map(|record| record.name.clone()).filter(|name| is_record_or_piece(name));
+        // A damaged record that stays can be mended from a copy, and nothing tells which pieces it needs.
+        let are_all_known = catalog.damaged.iter().all(|record| record.index().is_none_or(|index| index < oldest));
+        let is_unneeded = |name: &String| are_all_known && is_record_or_piece(name) && !needed.contains(name);
         Ok(Plan {
             oldest: kept[0].clone(),
             fulls_kept: kept.len(),
             fulls: old.iter().map(FullBackup::name).chain(damaged).collect(),
             segments: segments.into_iter().filter(|(name, _)| is_old(name)).collect(),
-            pieces: pieces.into_iter().filter(|(name, _)| is_record_or_piece(name) && !needed.contains(name)).collect(),
+            pieces: pieces.into_iter().filter(|(name, _)| is_unneeded(name)).collect(),
         })
     }
 }

@@ -29,7 +29,7 @@ use crate::{
 pub struct RecordedEnd(Option<u64>);
 
 impl RecordedEnd {
-    /// Asks the cluster, if there is one. Fails if it doesn't answer, or has no record of these backups.
+    /// Asks the cluster, if there is one. Fails if it has no quorum, or has no record of these backups.
     pub async fn ask(global: &Global, repository: &Repository) -> Result<RecordedEnd, Failure> {
         if !global.has_cluster()? {
             return Ok(RecordedEnd(None));
@@ -68,15 +68,16 @@ impl fmt::Display for RecordedEnd {
 
 async fn recorded_index(global: &Global, repository: &Repository) -> Result<u64, Failure> {
     let (operator, status) = nodes::any(global).await?;
+    // Its audit trail may lack the newest records.
+    if !nodes::has_quorum(&status) {
+        return Err(nodes::no_leader(&operator.address));
+    }
     repository.check_cluster(&text::hex(&status.cluster_id))?;
     let place = repository.canonical_place()?;
     if let Some(full) = Catalog::read(repository).await?.newest()
         && is_recovered_after(&operator, full.taken_at).await?
     {
-        let why = format!(
-            "the cluster was recovered after the newest full backup in {place}: it needs a new backup location"
-        );
-        return Err(Failure::new(Kind::Unhealthy, why));
+        return Err(Failure::new(Kind::Unhealthy, recovered_after_full(&place)));
     }
     match Newest::find(&operator, &place).await? {
         Some(Newest::Backup { index }) => Ok(index),
@@ -85,7 +86,7 @@ async fn recorded_index(global: &Global, repository: &Repository) -> Result<u64,
     }
 }
 
-async fn is_recovered_after(operator: &Operator, time: u64) -> Result<bool, Failure> {
+pub async fn is_recovered_after(operator: &Operator, time: u64) -> Result<bool, Failure> {
     let decide = |record: AuditRecord| match record.timestamp < time {
         true => Some(false),
         false => matches!(Newest::of(record, ""), Some(Newest::Recovery(_))).then_some(true),
@@ -108,6 +109,10 @@ async fn search_audit_trail<T>(
         }
     }
     Ok(None)
+}
+
+pub fn recovered_after_full(place: &str) -> String {
+    format!("the cluster was recovered after the newest full backup in {place}: it needs a new backup location")
 }
 
 pub fn recovered_since(place: &str) -> String {

@@ -39,7 +39,7 @@ use super::{
     PlaceArguments,
     catalog::{Catalog, FullBackup, PIECE_BYTES, piece_name, pieces},
     megabytes,
-    recorded_end::{Newest, recovered_since},
+    recorded_end::{Newest, is_recovered_after, recovered_after_full, recovered_since},
     snapshot_reader::{RateLimit, SnapshotReader, SnapshotSource},
 };
 use crate::{
@@ -348,6 +348,8 @@ fn name(file: &FileInfo, piece: u64) -> String {
     piece_name(&file.xxh3_128, file.bytes, piece)
 }
 
+const KEEP_ABANDONED: &str = "keep this one: it may have transfers that the recovery has lost";
+
 /// Copies log entries into the repository, in segments.
 struct LogArchiver<'a> {
     repository: &'a Repository,
@@ -377,6 +379,10 @@ impl LogArchiver<'_> {
             self.began_after = shutdown.or(Newest::find(&source.operator, &self.place)).await?;
             return Ok(());
         };
+        // The audit trail knows a location by its name, which another disk may have had meanwhile.
+        if shutdown.or(is_recovered_after(&source.operator, newest.taken_at)).await? {
+            return Err(Failure::new(Kind::Conflict, recovered_after_full(&self.place)).advise(KEEP_ABANDONED));
+        }
         (self.full, self.after) = (newest.last, newest.last);
         if let Some(span) = catalog.segments_after(newest.last.index).last() {
             match super::verify::segment(self.repository, *span).await {
@@ -485,8 +491,7 @@ impl LogArchiver<'_> {
         self.repository.check_cluster(&text::hex(&source.operator.status().await?.cluster_id))?;
         let newest = Newest::find(&source.operator, &self.place).await?;
         if matches!(newest, Some(Newest::Recovery(_))) && newest != self.began_after {
-            return Err(Failure::new(Kind::Conflict, recovered_since(&self.place))
-                .advise("keep this one: it may have transfers that the recovery has lost"));
+            return Err(Failure::new(Kind::Conflict, recovered_since(&self.place)).advise(KEEP_ABANDONED));
         }
         Ok(())
     }
