@@ -1,6 +1,8 @@
 //! Text, overdraft limits, freezes and refunds through the operator's command, with tokens of one role and one ledger.
 
-use jangbu_tests::{Cluster, Settings, Sizes};
+use std::{fs::File, process::Command};
+
+use jangbu_tests::{Cluster, Settings, Sizes, jangbu};
 use serde_json::Value;
 
 use crate::{
@@ -54,6 +56,18 @@ async fn start() -> Cluster {
         exits(WELL, &cluster, &line.split(' ').collect::<Vec<_>>());
     }
     cluster
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_payment_whose_result_cannot_be_written_names_its_id() {
+    let cluster = start().await;
+    let line = payment(11, 5);
+    let arguments: Vec<&str> = line.split(' ').collect();
+    let mut command = Command::new(jangbu());
+    command.args(&arguments).envs(cluster.environment(&[1], &arguments));
+    let output = command.stdout(File::create("/dev/full").expect("Linux has it")).output().expect("it starts");
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.code() == Some(6) && said.contains("transfer 11, created"), "{output:?}");
 }
 
 fn payment(id: u32, amount: u32) -> String {
@@ -129,6 +143,8 @@ async fn a_payment_is_found_by_its_reference_and_refunded_up_to_its_amount() {
     assert_eq!(reader.run(WELL, "transfer show 11 12").matches("80 of 80 refunded").count(), 1);
     assert_eq!(reader.json("transfer show 11")[0]["pending"]["by"], "12");
     reader.shows(WELL, "account history 2", &["A-17", "apples"]);
+    reader.shows(GENERAL, "account history 999", &["there is no account 999"]);
+    reader.shows(GENERAL, "account history 999 --balances", &["there is no account 999"]);
     reader.shows(WELL, "account history 2 --balances", &["BALANCE", "apples"]);
     assert_eq!(reader.json("account history 2 --balances")[2]["balance_after"], "20");
     reader.shows(WELL, "events", &["80  A-17  apples", "30  refund  bruised"]);

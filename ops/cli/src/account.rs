@@ -412,7 +412,8 @@ async fn transfers(args: HistoryArgs, global: &Global) -> Result<(), Failure> {
         Ok(client.get_account_transfers(&filter).await.map_err(connection::failure)?.value)
     };
     let transfers = args.window.collect(page).await?;
-    transfers.show(global.output, transfers_text)
+    transfers.show(global.output, transfers_text)?;
+    if transfers.items.is_empty() { check_exists(&client, args.id).await } else { Ok(()) }
 }
 
 async fn balances(args: HistoryArgs, global: &Global) -> Result<(), Failure> {
@@ -424,5 +425,11 @@ async fn balances(args: HistoryArgs, global: &Global) -> Result<(), Failure> {
     let statement = args.window.collect(page).await?;
     statement.show(global.output, |lines: &[StatementLine]| {
         statement_text(lines.iter().map(|line| (&line.transfer, line.balance_after.clone())))
-    })
+    })?;
+    if statement.items.is_empty() { check_exists(&client, args.id).await } else { Ok(()) }
+}
+
+/// A mistyped id has an empty history, too.
+async fn check_exists(client: &Client, id: AccountId) -> Result<(), Failure> {
+    absent(&[id], &client.lookup_accounts(&[id]).await.map_err(connection::failure)?.value)
 }

@@ -148,7 +148,7 @@ impl Arguments {
         let mut holders = Vec::new();
         for (id, node) in membership.nodes() {
             match codes.get(id) {
-                _ if self.without.contains(id) => continue,
+                _ if self.without.contains(id) => {}
                 None => {
                     return refuse(
                         format!("--codes: the code of node {id} is missing"),

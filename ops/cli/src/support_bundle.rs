@@ -284,21 +284,23 @@ fn redact_settings(table: &mut toml::Table) {
     }
 }
 
-/// Redacts what looks like a secret in a text: private keys, bearer tokens, and values whose names suggest one, as `name=value`,
+/// Redacts what looks like a secret in a text: private keys, tokens, credentials in URLs, and values whose names suggest one, as `name=value`,
 /// `name: value` or `"name":"value"`.
 fn redact(text: &str) -> String {
-    static PATTERNS: LazyLock<[Regex; 3]> = LazyLock::new(|| {
+    static PATTERNS: LazyLock<[Regex; 4]> = LazyLock::new(|| {
         [
             r"(?s)-----BEGIN [A-Z ]*PRIVATE KEY-----.*?(?:-----END [A-Z ]*PRIVATE KEY-----|\z)",
             r"(?i)\b(bearer\s+)[^\s\x22,}]+",
+            r"\b(jangbu\.\S+?\.)[0-9a-f]{64}|(://)[^\s/]+(@)",
             // The value is quoted, perhaps escaped or truncated, or extends to the next space. A bracket opens no value.
             r#"(?i)([\w.-]*(?:secret|password|passphrase|token|credential|key)[\w.-]*)(\\?"?\s*[=:]\s*)(\\?"[^"\n]*"?|'[^'\n]*'?|[^\s,}&{\["'][^\s,}&]*)"#,
         ]
         .map(|pattern| Regex::new(pattern).expect("it is a constant"))
     });
-    let [private_key, bearer, named] = &*PATTERNS;
+    let [private_key, bearer, bare, named] = &*PATTERNS;
     let text = private_key.replace_all(text, REDACTED);
     let text = bearer.replace_all(&text, |found: &Captures<'_>| format!("{}{REDACTED}", &found[1]));
+    let text = bare.replace_all(&text, format!("${{1}}${{2}}{REDACTED}${{3}}"));
     let struck = named.replace_all(&text, |found: &Captures<'_>| match is_secret(&found[1]) {
         true => format!("{}{}{REDACTED}", &found[1], &found[2]),
         false => found[0].to_string(),
@@ -327,11 +329,17 @@ mod tests {
             "{\"message\":\"was told {\\\"token\\\":\\\"HUSH\\\"}\"}",
             "cut off: \"token\":\"HUSH",
             "password='HUSH HUSH'",
+            "endpoint = \"https://kim:HUSH@example.org/traces\"",
         ] {
             let kept = redact(line);
             assert!(!kept.contains("HUSH"), "{line} became {kept}");
             assert!(kept.contains(REDACTED), "{line} became {kept}");
         }
+    }
+
+    #[test]
+    fn a_token_is_redacted_wherever_it_stands() {
+        assert_eq!(redact(&format!("got jangbu.shop.{}.", "a0".repeat(32))), format!("got jangbu.shop.{REDACTED}."));
     }
 
     #[test]

@@ -319,7 +319,7 @@ pub(crate) async fn create(client: &Client, transfer: Transfer, global: &Global)
     };
     let created = interruption::track(format!("transfer {}", transfer.id), call).await;
     let created = created.map_err(|failure| match failure.kind {
-        Kind::OutcomeUnknown => failure.advise(again),
+        Kind::OutcomeUnknown => failure.advise(&again),
         _ => failure,
     })?;
     let result = created.results.first().ok_or_else(|| Failure::general("the reply holds no result"))?;
@@ -341,7 +341,12 @@ pub(crate) async fn create(client: &Client, transfer: Transfer, global: &Global)
         superseded,
         refundable: refundable.map(|amount| amount.to_string()),
     };
-    output::show(global.output, &view, |view| format!("{}  {}{}", view.id, view.status, effect(&recorded)))?;
+    output::show(global.output, &view, |view| format!("{}  {}{}", view.id, view.status, effect(&recorded))).map_err(
+        |failure| {
+            let message = format!("the result of transfer {}, {}, can't be written: {failure}", view.id, view.status);
+            Failure::new(Kind::OutcomeUnknown, message).advise(again)
+        },
+    )?;
     if is_recorded {
         return Ok(());
     }

@@ -33,7 +33,7 @@ use crate::{
   jangbu verify
   # the file of `jangbu load --ack-log acks`
   jangbu verify --acknowledged acks
-  # checks every balance against all events
+  # checks that the balances in each change event follow from the events before it
   jangbu verify --audit
   # checks everything on every node's disk against its checksums
   jangbu verify --deep --timeout 60s
@@ -43,7 +43,7 @@ pub struct Arguments {
     /// A log of acknowledged transfers (jangbu load --ack-log): each must exist once, as acknowledged.
     #[arg(long, value_name = "FILE")]
     pub acknowledged: Option<PathBuf>,
-    /// Read all events and recompute every balance. Implied by --acknowledged. Needs up to 0.5 GiB of memory, besides accounts and
+    /// Read all change events, and recompute the balances in them. Implied by --acknowledged. Needs up to 0.5 GiB of memory, besides accounts and
     /// that log; reads all events again for every 12 million of them.
     #[arg(long)]
     pub audit: bool,
