@@ -58,14 +58,10 @@ async fn a_pending_transfer_of_the_ledger_is_posted_by_a_row_and_only_once() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_row_is_not_created_again_by_other_options_for_its_id() {
     let cluster = one_node().await;
-    let numbers = format!("{HEADER}\n0011,1,2,100,1,1\n6F9619FF-8B86-D011-B42D-00C04FC964FF,1,2,20,1,1\n");
-    let hashes = format!("{HEADER}\n0012,1,2,3,1,1\n0x1f,1,2,4,1,1\n");
-    for (rows, first, second) in [(&numbers, "", "--text-ids"), (&hashes, "--text-ids", "")] {
-        import(WELL, &cluster, ACCOUNTS, rows, first);
-        import(WELL, &cluster, ACCOUNTS, rows, first);
-        let refused = import(CONFLICT, &cluster, ACCOUNTS, rows, second);
-        assert_eq!(problems(&refused).iter().filter(|(_, why)| why.contains("--text-ids")).count(), 2, "{refused}");
-    }
+    let rows = format!("{HEADER}\n11,1,2,100,1,1\n0011,1,2,27,1,1\n");
+    import(USAGE, &cluster, ACCOUNTS, &rows, "");
+    import(WELL, &cluster, ACCOUNTS, &format!("{HEADER}\n11,1,2,100,1,1\n"), "");
+    import(WELL, &cluster, ACCOUNTS, &rows, "--text-ids");
     let derived =
         command(&cluster, ACCOUNTS, "debit_account_id,credit_account_id,amount,ledger,code,memo\n1,2,5,1,1,a\n");
     for memo in ["memo", " memo"] {

@@ -116,8 +116,7 @@ pub struct ReadingOptions {
     /// Another text makes another id, so import files as the bank wrote them.
     #[arg(long, value_name = "COLUMN")]
     id_from: Vec<String>,
-    /// Accepts any text as an id, by hashing it. Lower-case UUIDs and decimal numbers without leading zeros stay what they
-    /// are. Use the same setting for all files of a source.
+    /// Accepts any text as an id, by hashing it. Lower-case UUIDs and decimal numbers without leading zeros stay what they are.
     #[arg(long)]
     text_ids: bool,
     /// How the file writes 1234.56, such as 1,234.56 or 1.234,56. Without it, only 1234.56 and 1234 are read, and what could

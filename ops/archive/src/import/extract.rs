@@ -22,10 +22,7 @@ use super::csv::{
     row::{Parsed, Row, repeated_id},
 };
 pub use super::{
-    csv::{
-        Origin,
-        row::{other_id, text_id},
-    },
+    csv::{Origin, row::text_id},
     problem::{Problem, ProblemKind, Record},
 };
 use crate::{
@@ -54,8 +51,6 @@ pub struct Extract {
     pub transfer_fields: BTreeSet<&'static str>,
     /// Columns of the transfers that aren't loaded.
     pub unused_columns: Vec<String>,
-    /// An id with leading zeros, if there is one: they aren't part of the number.
-    pub padded_id: Option<String>,
     /// Decimal places between the source's unit and the ledger's.
     pub scale: u32,
     /// The transfers, as `encode` writes them.
@@ -164,7 +159,6 @@ impl Extract {
             account_fields: BTreeSet::new(),
             transfer_fields: BTreeSet::new(),
             unused_columns: Vec::new(),
-            padded_id: None,
             scale: reading.scale,
             file: tempfile::tempfile().during(temporary_file)?,
             entries: Vec::new(),
@@ -234,7 +228,7 @@ impl Extract {
         let mut lines: HashMap<AccountId, u64> = HashMap::new();
         let summary = table.each_row(source, |row| {
             let (account, [balance, debits_pending]) = row.account()?;
-            self.name_account(account.id, row.key(), table.reading)?;
+            self.name_account(account.id, row.key())?;
             if let Some(first) = lines.get(&account.id) {
                 return Err(duplicate(row.key(), *first));
             }
@@ -258,9 +252,8 @@ impl Extract {
         let (mut encoded, mut offset, mut written) = (Vec::new(), 0, io::Result::Ok(()));
         let summary = table.each_row(source, |row| {
             let parsed = row.transfer()?;
-            self.name_account(parsed.transfer.debit_account_id, parsed.account_keys[0], table.reading)?;
-            self.name_account(parsed.transfer.credit_account_id, parsed.account_keys[1], table.reading)?;
-            self.note_padding(row.key(), table.reading);
+            self.name_account(parsed.transfer.debit_account_id, parsed.account_keys[0])?;
+            self.name_account(parsed.transfer.credit_account_id, parsed.account_keys[1])?;
             encode(row, &parsed, &mut encoded);
             if written.is_ok() {
                 written = out.write_all(&encoded);
@@ -275,20 +268,13 @@ impl Extract {
         written.and_then(|()| out.flush()).during(temporary_file)
     }
 
-    /// Refuses an account's id that is `12345` here and `0012345` there: the source may mean two accounts.
-    fn name_account(&mut self, id: AccountId, key: &str, reading: &Reading) -> Result<(), String> {
+    /// Refuses an account's id that is a number here and a UUID there: the source may mean two accounts.
+    fn name_account(&mut self, id: AccountId, key: &str) -> Result<(), String> {
         let first = self.account_keys.entry(id).or_insert_with(|| key.to_string()).as_str();
-        if first != key && (reading.text_ids || is_padded(first) || is_padded(key)) {
+        if first != key {
             return Err(format!("`{key}` and `{first}` are the same number, so one account: write it in one way"));
         }
-        self.note_padding(key, reading);
         Ok(())
-    }
-
-    fn note_padding(&mut self, key: &str, reading: &Reading) {
-        if self.padded_id.is_none() && !reading.text_ids && is_padded(key) {
-            self.padded_id = Some(key.to_string());
-        }
     }
 
     /// Orders `by_id`. A row with the id of an earlier one gets another id if ids are derived, and is invalid otherwise.
@@ -420,10 +406,6 @@ fn duplicate(key: &str, first_line: u64) -> String {
     } else {
         format!("id {key} is already on line {first_line}")
     }
-}
-
-fn is_padded(id: &str) -> bool {
-    id.starts_with('0') && id.bytes().all(|byte| byte.is_ascii_digit())
 }
 
 fn temporary_file() -> String {

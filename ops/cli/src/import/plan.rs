@@ -19,7 +19,7 @@ use std::{
     time::Duration,
 };
 
-use jangbu_archive::import::extract::{Extract, Problem, ProblemKind, TransferRow, other_id, posted};
+use jangbu_archive::import::extract::{Extract, Problem, ProblemKind, TransferRow, posted};
 use jangbu_client::Client;
 use jangbu_ledger::{
     Account, AccountFlags, AccountId, CreateTransferStatus as Status, EVENTS_MAX, QueryFilter, QueryFilterFlags,
@@ -116,8 +116,6 @@ pub const OTHER_LEDGERS: &str = "the credential isn't granted all ledgers, so it
     or have later records; then a row is refused, and the rows that need its money burn their ids";
 
 const TAKEN: &str = "exists_with_different_ledger: a record of another ledger has this id";
-
-const TWIN: &str = "it was imported with the other setting of --text-ids, and so under another id: leave the row out";
 
 /// What to create. Rows are named by their indexes in the extract.
 #[derive(Default)]
@@ -240,7 +238,6 @@ impl Plan {
         for start in (0..extract.len()).step_by(EVENTS_MAX) {
             let rows = read(extract, start..extract.len().min(start + EVENTS_MAX))?;
             let used = used_ids(&rows, target).await?;
-            let twins = twins(extract, &rows, target).await?;
             for row in rows {
                 chain.end += 1;
                 let is_last = !row.transfer.flags.contains(TransferFlags::LINKED) || chain.end == extract.len();
@@ -248,10 +245,6 @@ impl Plan {
                     Some(Some(found)) => self.compare(extract, &row, found),
                     Some(None) => {
                         self.problems.push(row.problem(ProblemKind::Refused, BURNT));
-                        self.note_refused(&row.transfer);
-                    }
-                    None if twins.contains(&row.transfer.id) => {
-                        self.problems.push(row.problem(ProblemKind::Refused, TWIN));
                         self.note_refused(&row.transfer);
                     }
                     None => {
@@ -491,22 +484,6 @@ async fn used_ids(
         used.extend(burnt.map(|refusal| (refusal.transfer.id, None)));
     }
     Ok(used)
-}
-
-/// The ids of those rows that an import with the other setting of `text_ids` has created: `007` is 7 without it, and a hash with it.
-async fn twins(
-    extract: &Extract,
-    rows: &[TransferRow],
-    target: Option<Target<'_>>,
-) -> Result<HashSet<TransferId>, Failure> {
-    let others = rows.iter().filter_map(|row| Some((other_id(&row.key, row.transfer.id)?, &row.transfer)));
-    // `007` and `7` can be two rows of one source.
-    let others: Vec<(TransferId, &Transfer)> = others.filter(|(other, _)| extract.find(*other).is_none()).collect();
-    let Some(Target { client, patience }) = target.filter(|_| !others.is_empty()) else { return Ok(HashSet::new()) };
-    let ids: Vec<TransferId> = others.iter().map(|(other, _)| *other).collect();
-    let found = retry(patience, || client.lookup_transfers(&ids)).await?.value;
-    let amounts: HashMap<_, _> = found.iter().map(|transfer| (transfer.id, transfer.amount)).collect();
-    Ok(others.iter().filter(|(other, row)| amounts.get(other) == Some(&row.amount)).map(|(_, row)| row.id).collect())
 }
 
 fn read(extract: &Extract, indexes: Range<usize>) -> io::Result<Vec<TransferRow>> {

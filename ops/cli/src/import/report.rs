@@ -27,8 +27,6 @@ pub struct Report {
     pub problems: Vec<Problem>,
     /// Columns of the transfers that aren't loaded.
     pub unused_columns: Vec<String>,
-    /// An id with leading zeros, if there is one: the ledger's ids are numbers.
-    pub padded_id: Option<String>,
     pub warnings: Vec<String>,
     /// Rows that wait for a later row.
     pub held_back: u64,
@@ -63,7 +61,6 @@ impl Report {
             control_totals: extract.control_totals(),
             problems: extract.problems.iter().chain(&extract.unbalanced).cloned().collect(),
             unused_columns: extract.unused_columns.clone(),
-            padded_id: extract.padded_id.clone(),
             warnings: Vec::new(),
             held_back: 0,
             dates: None,
@@ -125,9 +122,6 @@ impl Report {
         pairs.extend(sums.map(|sum| ("sum in ledger units", sum)));
         if !self.unused_columns.is_empty() {
             pairs.push(("columns not loaded", self.unused_columns.join(", ")));
-        }
-        if let Some(id) = &self.padded_id {
-            pairs.push(("leading zeros", format!("ids are numbers: `{id}` is {}", id.trim_start_matches('0'))));
         }
         if self.held_back > 0 {
             pairs.push(("rows held back", format!("{}, until a later row covers them", text::grouped(self.held_back))));

@@ -148,19 +148,23 @@ impl Row<'_> {
         if number == N::default() { Err(format!("{}: must not be zero", field.name())) } else { Ok(number) }
     }
 
+    /// A key has one id whatever the options: `text_ids` only accepts more keys. If `007` were 7 without it, a file that is
+    /// imported again with it would be booked twice.
     fn id_or_zero(&self, field: Field) -> Result<u128, String> {
-        let parse = |text: &str| match canonical_id(text) {
+        let parse = |text: &str| {
+            match canonical_id(text) {
             Some(id) => Ok(id),
             // It may be part of the key, or padding that the application doesn't have.
             None if text != text.trim() => Err(format!(
                 "`{text}` has white space at an end: `::text` drops the padding of char(n); else map it to another key"
             )),
             None if self.table.reading.text_ids => Ok(text_id(text)),
-            // `1_23` and `12_3` would be one id.
-            None => text::id(text).ok().filter(|_| !text.contains(['_', '+'])).ok_or_else(|| {
+            // No record has these.
+            None => text::id(text).ok().filter(|id| [0, u128::MAX].contains(id)).ok_or_else(|| {
                 let option = self.table.origin.choose("--text-ids", "`text_ids = true`");
-                format!("`{text}` is no id: write a number or a UUID with hyphens; ids that are text need {option}")
+                format!("`{text}` is no id: write a decimal number without leading zeros or a lower-case UUID; ids that are text need {option}")
             }),
+        }
         };
         Ok(self.parsed(field, parse)?.unwrap_or_default())
     }
@@ -249,11 +253,6 @@ impl Row<'_> {
 /// The id that a key has where ids are text.
 pub fn text_id(key: &str) -> u128 {
     canonical_id(key).unwrap_or_else(|| hash([key]))
-}
-
-/// The id that a key has with `text_ids` if `id` is the one without, and the reverse. `None` if the option doesn't change it.
-pub fn other_id(key: &str, id: TransferId) -> Option<TransferId> {
-    [text::id(key).ok()?, text_id(key)].into_iter().map(TransferId).find(|other| *other != id)
 }
 
 /// A valid id that is written as a database writes a number or a UUID.

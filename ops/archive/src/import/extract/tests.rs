@@ -185,25 +185,30 @@ fn ambiguous_columns_are_refused() {
 }
 
 #[test]
-fn an_account_under_two_notations_is_refused_and_leading_zeros_are_named() {
+fn an_account_has_one_row_and_one_key() {
     let accounts = |ids: [&str; 2]| format!("id,ledger,code\n{},1,1\n{},1,1\n", ids[0], ids[1]);
-    for ids in [
-        ["12345", "0012345"],
-        ["0012345", "12345"],
-        ["012", "0012"],
-        ["31", "0x1f"],
-        ["7", "7"],
-        ["0x0f", "00000000-0000-0000-0000-00000000000f"],
-    ] {
+    let uuid = "00000000-0000-0000-0000-00000000000f";
+    for ids in [["7", "7"], ["15", uuid]] {
         let refused = from_files(HEADER, Some(&accounts(ids)), &Reading::default());
         assert_eq!((refused.problems.len(), refused.problems[0].line), (1, 3), "{ids:?}");
     }
-    let across =
-        from_files(&format!("{HEADER}1,0012345,2,5,1,1\n"), Some(&accounts(["12345", "2"])), &Reading::default());
-    assert!(reasons(&across)[0].1.contains("`0012345` and `12345` are the same number"));
-    let padded =
-        from_files(&format!("{HEADER}1,0012345,2,5,1,1\n"), Some(&accounts(["0012345", "2"])), &Reading::default());
-    assert_eq!((reasons(&padded), padded.padded_id.as_deref()), (vec![], Some("0012345")));
+    let across = from_files(&format!("{HEADER}1,{uuid},2,5,1,1\n"), Some(&accounts(["15", "2"])), &Reading::default());
+    assert!(reasons(&across)[0].1.contains("and `15` are the same number"));
+}
+
+#[test]
+fn a_key_that_is_accepted_without_text_ids_has_the_same_id_with_it() {
+    let uuid = "6f9619ff-8b86-d011-b42d-00c04fc964ff";
+    let mut accepted = Vec::new();
+    for key in ["7", uuid, "007", "+7", "1_23", "0x1f", "0", &uuid.to_uppercase(), &uuid.replace('-', "")] {
+        let [without, with] = [false, true].map(|text_ids| {
+            let reading = Reading { text_ids, ..Reading::default() };
+            transfers(&from_files(&format!("{HEADER}{key},{key},2,5,1,1\n"), None, &reading))
+        });
+        assert!(with.len() == 1 && (without.is_empty() || without == with), "{key}");
+        accepted.push(without.len());
+    }
+    assert_eq!(accepted, [1, 1, 0, 0, 0, 0, 0, 0, 0]);
 }
 
 #[test]
@@ -234,7 +239,7 @@ fn the_separator_is_the_one_that_gives_the_columns() {
 fn transfers_and_accounts_are_read_by_the_names_of_their_columns() {
     let extract = from_files(
         "code,ledger,amount,credit_account_id,debit_account_id,id,flags,pending_id,user_data_128,user_data_64,user_data_32,\
-         timeout,timestamp,position\n9,1,2.50,20,10,0x1f,pending,3,4,5,6,7,1970-01-01 00:00:08Z,x\n",
+         timeout,timestamp,position\n9,1,2.50,20,10,31,pending,3,4,5,6,7,1970-01-01 00:00:08Z,x\n",
         Some("id,ledger,code,flags,balance\n10,1,3,history,-2.50\n20,1,3,,\n"),
         &Reading { scale: 2, ..Reading::default() },
     );
@@ -258,7 +263,7 @@ fn transfers_and_accounts_are_read_by_the_names_of_their_columns() {
         ..Transfer::default()
     };
     let row = extract.row(0).unwrap();
-    assert_eq!((row.line, row.key.as_str(), row.date, &row.transfer), (2, "0x1f", 8_000_000_000, &expected));
+    assert_eq!((row.line, row.key.as_str(), row.date, &row.transfer), (2, "31", 8_000_000_000, &expected));
     assert_eq!((posted(&expected), &extract.originals), (0, &HashSet::from([TransferId(3)])));
 }
 
@@ -442,7 +447,7 @@ fn ids_that_differ_as_text_are_refused_or_stay_different() {
 
     let reading = Reading { text_ids: true, ..Reading::default() };
     let extract = from_files(&format!("{HEADER}pay-1,1_23,12_3,5,1,1\n"), Some(&accounts), &reading);
-    assert_eq!((reasons(&extract), &extract.padded_id), (vec![], &None));
+    assert_eq!(reasons(&extract), []);
     let ids: Vec<u128> = extract.accounts.iter().map(|row| row.account.id.0).collect();
     assert_eq!((ids[0], ids[5], ids[6]), (0xce7d5b13aaa0c65fe5835ea0857316d0, 123, 15));
     assert_eq!(extract.account_keys[&transfers(&extract)[0].credit_account_id], "12_3");
