@@ -428,6 +428,7 @@ async fn drain_replace_and_decommission_survive_repeated_interruption() {
     typed_until_done(&cluster, &[3, 4], &decommission).await;
     cluster.detach(2).ended("it was removed").await.assert_gave_up_saying(&["was removed from the cluster"]);
     workload.until_progress(100, "with two").await;
+    exits_at(CONFLICT, &cluster, &[3, 4], &["node", "replace", "2", &peer]);
 
     let history = workload.stop().await;
     check_history(&mut cluster, &history).await;

@@ -103,7 +103,7 @@ impl Command {
             }
             Command::Replace { node, with, wait, dry_run } => {
                 if !dry_run && was_removed(global, node).await? {
-                    return add_voter(global, &with, node, wait).await.map(drop);
+                    return replace_removed(global, &with, node, wait).await;
                 }
                 let steps = vec![Step::Add, Step::CatchUp, Step::Promote, Step::Drain, Step::Remove];
                 let plan = Plan::new(&nodes, node, steps, Some(with.clone()))?;
@@ -246,12 +246,10 @@ impl Plan {
     /// Refuses a replacement that leaves `voters`, if they survive fewer failures. One that is resumed goes from 4 to 3, and passes.
     fn check_replaced(&self, voters: usize) -> Result<(), Failure> {
         let tolerance = |voters| Quorum::of(voters, voters).may_be_lost;
-        let Some(with) = self.with.as_ref().filter(|_| tolerance(voters) < tolerance(self.now.voters)) else {
-            return Ok(());
-        };
-        let message = format!("the node at {with} is a voter already: nothing would replace node {}", self.node);
-        Err(Failure::new(Kind::Conflict, message)
-            .advise("name the peer address of the new node; to remove a node without one: jangbu node decommission"))
+        match &self.with {
+            Some(with) if tolerance(voters) < tolerance(self.now.voters) => Err(not_replaced(with, self.node)),
+            _ => Ok(()),
+        }
     }
 
     async fn drain(&self, global: &Global, drain: bool) -> Result<(), Failure> {
@@ -274,6 +272,23 @@ impl Plan {
         }
         remove(global, self.node, force).await
     }
+}
+
+/// Adds the replacement of a node that was removed before. A repeated command finds it there.
+async fn replace_removed(global: &Global, peer: &str, removed: u64, wait: Duration) -> Result<(), Failure> {
+    let before = NodeStatus::from(nodes::leader(global).await?.1).voters;
+    let voters = add_voter(global, peer, removed, wait).await?.len();
+    if voters == before.len() && Quorum::of(voters, voters).may_be_lost == 0 {
+        return Err(not_replaced(peer, removed));
+    }
+    output::note(format!("node {removed} was removed before; there are {voters} voters, and were {}", before.len()));
+    Ok(())
+}
+
+fn not_replaced(with: &str, node: u64) -> Failure {
+    Failure::new(Kind::Conflict, format!("the node at {with} is a voter already: nothing would replace node {node}")).advise(
+        "name the peer address of the new node; if that votes already, only the removal is left: jangbu node decommission",
+    )
 }
 
 /// Whether the node was removed before. Fails if it never was a member.
