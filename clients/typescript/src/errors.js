@@ -62,7 +62,7 @@ function advice(status) {
     return "see the rules for imports: docs/reference/ledger.md#importing-history";
   }
   if (status === "exceeds_credits" || status === "exceeds_debits") {
-    return "the account would exceed its limit, or a new limit is below what is drawn; "
+    return "the available balance doesn't cover it, or a new limit is below what is drawn; "
       + "what was refused had no effect: to try again on purpose, use a new id";
   }
   if (BURNING.includes(status)) return "what was refused had no effect: to try again on purpose, use a new id";

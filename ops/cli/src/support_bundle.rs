@@ -290,8 +290,8 @@ fn redact(text: &str) -> String {
     static PATTERNS: LazyLock<[Regex; 4]> = LazyLock::new(|| {
         [
             r"(?s)-----BEGIN [A-Z ]*PRIVATE KEY-----.*?(?:-----END [A-Z ]*PRIVATE KEY-----|\z)",
-            r"(?i)\b(bearer\s+)[^\s\x22,}]+",
-            r"\b(jangbu\.\S+?\.)[0-9a-f]{64}|(://)[^\s/]+(@)",
+            r"(?i)\b(bearer\s+|authorization\W+basic\s+)[^\s\x22,}]+",
+            r"\b(jangbu\.\S+?\.)[0-9a-f]{64}|(://)[^\s\x22]+(@)",
             // The value is quoted, perhaps escaped or truncated, or extends to the next space. A bracket opens no value.
             r#"(?i)([\w.-]*(?:secret|password|passphrase|token|credential|key)[\w.-]*)(\\?"?\s*[=:]\s*)(\\?"[^"\n]*"?|'[^'\n]*'?|[^\s,}&{\["'][^\s,}&]*)"#,
         ]
@@ -329,7 +329,8 @@ mod tests {
             "{\"message\":\"was told {\\\"token\\\":\\\"HUSH\\\"}\"}",
             "cut off: \"token\":\"HUSH",
             "password='HUSH HUSH'",
-            "endpoint = \"https://kim:HUSH@example.org/traces\"",
+            "Authorization: Basic HUSH",
+            "endpoint = \"https://kim:a/HUSH@example.org/traces\"",
         ] {
             let kept = redact(line);
             assert!(!kept.contains("HUSH"), "{line} became {kept}");

@@ -89,7 +89,7 @@ def _advice(status: str) -> str:
         return "see the rules for imports: docs/reference/ledger.md#importing-history"
     if status in ("exceeds_credits", "exceeds_debits"):
         return (
-            "the account would exceed its limit, or a new limit is below what is drawn; "
+            "the available balance doesn't cover it, or a new limit is below what is drawn; "
             "what was refused had no effect: to try again on purpose, use a new id"
         )
     if status in _BURNING:

@@ -120,7 +120,7 @@ public abstract sealed class JangbuException extends RuntimeException implements
                 return "see the rules for imports: docs/reference/ledger.md#importing-history";
             }
             if (status.equals("exceeds_credits") || status.equals("exceeds_debits")) {
-                return "the account would exceed its limit, or a new limit is below what is drawn; "
+                return "the available balance doesn't cover it, or a new limit is below what is drawn; "
                         + "what was refused had no effect: to try again on purpose, use a new id";
             }
             if (BURNING.contains(status)) {
