@@ -86,6 +86,11 @@ impl Command {
             Command::Drain { node, dry_run } => {
                 let plan = Plan::new(&nodes, node, vec![Step::Drain], None)?;
                 plan.announce(global, dry_run)?;
+                if Plan::new(&nodes, node, vec![Step::Remove], None)?.is_needed_for_the_quorum() {
+                    output::note(format!(
+                        "warning: don't stop node {node} now: too few voters would be ready, and writes would stop"
+                    ));
+                }
                 if !dry_run {
                     plan.drain(global, true).await?;
                 }
@@ -103,7 +108,7 @@ impl Command {
             }
             Command::Replace { node, with, wait, dry_run } => {
                 if !dry_run && was_removed(global, node).await? {
-                    return replace_removed(global, &with, node, wait).await;
+                    return add_voter(global, &with, node, wait).await;
                 }
                 let steps = vec![Step::Add, Step::CatchUp, Step::Promote, Step::Drain, Step::Remove];
                 let plan = Plan::new(&nodes, node, steps, Some(with.clone()))?;
@@ -112,9 +117,7 @@ impl Command {
                 if dry_run {
                     return Ok(());
                 }
-                // The plan knows a voter only by the address that it advertises.
-                let voters = add_voter(global, &with, node, wait).await?;
-                plan.check_replaced(voters.iter().filter(|id| **id != node).count())?;
+                add_voter(global, &with, node, wait).await?;
                 plan.remove_after_drain(global, false).await
             }
         }
@@ -174,9 +177,10 @@ impl Plan {
         let serving = voters.iter().filter(|id| serves(id)).count();
         let now = Quorum::of(voters.len(), serving);
         let leaves = steps.contains(&Step::Remove) && voters.contains(&id);
-        let votes_already = answers()
-            .any(|(_, status)| with.as_ref() == Some(&status.peer_address) && voters.contains(&status.node_id));
-        let comes = steps.contains(&Step::Promote) && !votes_already;
+        let mut named = answers().filter(|(_, status)| with.as_ref() == Some(&status.peer_address));
+        let voter = named.next().map(|(_, status)| status.node_id).filter(|id| voters.contains(id));
+        voter.map_or(Ok(()), |voter| check_resumed(voters, voter, id))?;
+        let comes = steps.contains(&Step::Promote) && voter.is_none();
         let left = serving - usize::from(leaves && serves(&id)) + usize::from(comes);
         let afterwards = Quorum::of(voters.len() - usize::from(leaves) + usize::from(comes), left);
         let endpoint = found.map(|(node, _)| node.endpoint.clone());
@@ -223,9 +227,13 @@ impl Plan {
         }
     }
 
+    /// Whether the node of a removal is a ready voter, and none may fail.
+    fn is_needed_for_the_quorum(&self) -> bool {
+        self.afterwards.serving < self.now.serving && self.now.may_be_lost == 0
+    }
+
     /// Refuses a loss of quorum, and without `force` also a quorum without spare voters.
     fn check(&self, force: bool) -> Result<(), Failure> {
-        self.check_replaced(self.afterwards.voters)?;
         let refuse = |message: &str, advice: &str| Err(Failure::new(Kind::Conflict, message).advise(advice));
         match self.afterwards.may_be_lost {
             _ if self.now.may_be_lost < 0 => {
@@ -239,15 +247,6 @@ impl Plan {
                 "afterwards no further voter may fail, or writes stop",
                 "replace it instead (jangbu node replace), or confirm with --force",
             ),
-            _ => Ok(()),
-        }
-    }
-
-    /// Refuses a replacement that leaves `voters`, if they survive fewer failures. One that is resumed goes from 4 to 3, and passes.
-    fn check_replaced(&self, voters: usize) -> Result<(), Failure> {
-        let tolerance = |voters| Quorum::of(voters, voters).may_be_lost;
-        match &self.with {
-            Some(with) if tolerance(voters) < tolerance(self.now.voters) => Err(not_replaced(with, self.node)),
             _ => Ok(()),
         }
     }
@@ -274,21 +273,16 @@ impl Plan {
     }
 }
 
-/// Adds the replacement of a node that was removed before. A repeated command finds it there.
-async fn replace_removed(global: &Global, peer: &str, removed: u64, wait: Duration) -> Result<(), Failure> {
-    let before = NodeStatus::from(nodes::leader(global).await?.1).voters;
-    let voters = add_voter(global, peer, removed, wait).await?.len();
-    if voters == before.len() && Quorum::of(voters, voters).may_be_lost == 0 {
-        return Err(not_replaced(peer, removed));
+/// Accepts a replacement that votes already only as what an earlier attempt leaves: the newest voter, and with it an odd number of
+/// three or more besides the replaced one. Any other would be a mere removal.
+fn check_resumed(voters: &[u64], id: u64, replaced: u64) -> Result<(), Failure> {
+    let left = voters.iter().filter(|voter| **voter != replaced).count();
+    if voters.iter().max() == Some(&id) && id != replaced && left >= 3 && left % 2 == 1 {
+        return Ok(());
     }
-    output::note(format!("node {removed} was removed before; there are {voters} voters, and were {}", before.len()));
-    Ok(())
-}
-
-fn not_replaced(with: &str, node: u64) -> Failure {
-    Failure::new(Kind::Conflict, format!("the node at {with} is a voter already: nothing would replace node {node}")).advise(
+    Err(Failure::new(Kind::Conflict, format!("node {id} is a voter already: nothing would replace node {replaced}")).advise(
         "name the peer address of the new node; if that votes already, only the removal is left: jangbu node decommission",
-    )
+    ))
 }
 
 /// Whether the node was removed before. Fails if it never was a member.
@@ -322,8 +316,8 @@ struct Drained {
     leader_id: u64,
 }
 
-/// Adds the node at this address, promotes it when it has caught up, and returns all voters. Fails if it is `replaced` itself.
-async fn add_voter(global: &Global, peer: &str, replaced: u64, wait: Duration) -> Result<Vec<u64>, Failure> {
+/// Adds the node at this address, and promotes it when it has caught up. Fails if it doesn't replace `replaced`.
+async fn add_voter(global: &Global, peer: &str, replaced: u64, wait: Duration) -> Result<(), Failure> {
     let (leader, _) = nodes::leader(global).await?;
     // Repeated, this succeeds and changes nothing.
     let reply = leader.add_members(vec![peer.to_owned()]).await?;
@@ -333,8 +327,11 @@ async fn add_voter(global: &Global, peer: &str, replaced: u64, wait: Duration) -
             .advise("name the peer address of the new node, which has a new id and an empty data_dir"));
     }
     let voters = reply.members.iter().filter(|member| member.voter);
-    let mut voters: Vec<u64> = voters.filter_map(|member| Some(member.node.as_ref()?.node_id)).collect();
-    if !voters.contains(&id) {
+    let voters: Vec<u64> = voters.filter_map(|member| Some(member.node.as_ref()?.node_id)).collect();
+    if voters.contains(&id) {
+        // The plan knows a voter only by the address that it advertises.
+        check_resumed(&voters, id, replaced)?;
+    } else {
         output::note(format!("node {id} at {peer} is a learner until it has caught up"));
         let waiting = progress::spinner(format!("node {id} catches up"));
         member::wait_caught_up(global, &[id], Instant::now() + wait, |lag| {
@@ -344,10 +341,9 @@ async fn add_voter(global: &Global, peer: &str, replaced: u64, wait: Duration) -
         waiting.finish_and_clear();
         let (leader, _) = nodes::leader(global).await?;
         leader.promote_members(vec![id]).await?;
-        voters.push(id);
     }
     output::note(format!("node {id} at {peer} is a voter"));
-    Ok(voters)
+    Ok(())
 }
 
 #[cfg(test)]
@@ -410,6 +406,20 @@ mod tests {
         assert_eq!(plan.now, plan.afterwards);
         plan.check(false).unwrap();
         assert!(plan.text().contains("transfers leadership"), "{}", plan.text());
+    }
+
+    #[test]
+    fn a_voter_passes_for_a_replacement_only_after_an_earlier_attempt() {
+        let passes = |voters: &[u64], id| check_resumed(voters, id, 2).is_ok();
+        assert!(passes(&[1, 2, 3, 4], 4) && passes(&[1, 3, 4], 4) && passes(&[1, 2, 3, 4, 5, 6], 6));
+        assert!(!passes(&[1, 2, 3], 3) && !passes(&[1, 2, 3, 4, 5], 5));
+        assert!(!passes(&[1, 2, 3, 4], 1) && !passes(&[1, 3], 3) && !passes(&[1, 3, 4, 5], 5));
+    }
+
+    #[test]
+    fn a_ready_voter_is_needed_while_another_is_down() {
+        let is_needed = |down: &[u64], id| removal(3, down, id).is_needed_for_the_quorum();
+        assert!(is_needed(&[3], 2) && !is_needed(&[3], 3) && !is_needed(&[], 2));
     }
 
     #[test]
