@@ -83,6 +83,9 @@ async fn dates_are_kept_and_given_up_only_on_request() {
     assert_eq!(import(WELL, &cluster, ACCOUNTS, &january, "--utc-offset +09:00")["dates"], "kept");
     assert_eq!(history("--since 2020-01-01T15:00:00Z --until 2020-01-02T14:59:59Z"), json!(["12"]));
     import(WELL, &cluster, ACCOUNTS, &dated("14,1,2,5,1,1,2020-02-01T00:00:00Z\n"), "");
+    import(WELL, &cluster, ACCOUNTS, &january, "--utc-offset +09:00");
+    let reused = import(CONFLICT, &cluster, ACCOUNTS, &dated("14,1,2,5,1,1,2020-02-02T00:00:00Z\n"), "");
+    assert!(problems(&reused)[0].1.starts_with("exists_with_different_timestamp"), "{reused}");
 
     run(WELL, &cluster, "transfer create --id 15 --from 1 --to 2 --amount 5 --ledger 1 --code 1");
     let march = dated("16,1,2,5,1,1,2020-03-01T00:00:00Z\n");

@@ -151,7 +151,7 @@ impl Window {
 }
 
 /// An id, or `text:KEY` for the id that an import with text ids gave to a key.
-fn id(text: &str) -> Result<u128, String> {
+pub fn id(text: &str) -> Result<u128, String> {
     match text.strip_prefix("text:") {
         Some(key) => Ok(jangbu_archive::import::extract::text_id(key)),
         None => text::id(text).map_err(|why| format!("{why}, or text:KEY for an imported text id")),

@@ -289,6 +289,11 @@ impl Plan {
                 self.problems.push(row.problem(ProblemKind::Taken, TAKEN));
             }
             Some(reason) => self.problems.push(row.problem(ProblemKind::Different, reason)),
+            None if is_of_a_later_date(row, found) => {
+                let reason =
+                    "exists_with_different_timestamp: an earlier payment has this id; derive ids with --id-from";
+                self.problems.push(row.problem(ProblemKind::Different, reason));
+            }
             None => self.transfers_there += 1,
         }
     }
@@ -484,6 +489,12 @@ async fn used_ids(
         used.extend(burnt.map(|refusal| (refusal.transfer.id, None)));
     }
     Ok(used)
+}
+
+/// Whether a file's row can't be the one that `found` was imported from, as a kept date only moves forward. A bank's numbers may
+/// start again on each statement. A database's row has no line, and keeps its id when its date is updated.
+fn is_of_a_later_date(row: &TransferRow, found: &Transfer) -> bool {
+    row.line != 0 && found.flags.contains(TransferFlags::IMPORTED) && row.date > found.timestamp + DATES_SLACK
 }
 
 fn read(extract: &Extract, indexes: Range<usize>) -> io::Result<Vec<TransferRow>> {

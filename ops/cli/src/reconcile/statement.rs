@@ -14,7 +14,7 @@ use std::{fs::File, ops::Range, path::Path, time::Duration};
 use clap::Args;
 use jangbu_archive::import::{
     csv,
-    extract::{Extract, NO_ROWS, Origin, posted},
+    extract::{Extract, NO_ROWS, Origin, posted, text_id},
 };
 use jangbu_client::Client;
 use jangbu_ledger::{AccountFilter, AccountFilterFlags, AccountId, TIMESTAMP_MAX, Transfer, TransferFlags};
@@ -39,7 +39,7 @@ const INVALID_ROWS_SHOWN_MAX: usize = 20;
 pub struct Options {
     /// Compares this account with a bank's statement. Rows match transfers by --map id=COLUMN or --id-from, else by
     /// --map reference=COLUMN, else by amount and day.
-    #[arg(long, value_name = "ID", value_parser = text::id)]
+    #[arg(long, value_name = "ID", value_parser = crate::query::id)]
     pub account: Option<u128>,
     /// The day to compare, such as 2026-12-24, in the time zone of --utc-offset.
     #[arg(long, value_name = "DAY", value_parser = midnight, requires = "account", conflicts_with_all = ["since", "until"])]
@@ -141,6 +141,9 @@ pub async fn compare(
         if ![row.transfer.debit_account_id, row.transfer.credit_account_id].contains(&account) {
             return Err(Failure::usage(format!("line {}: neither side is account {account}", row.line)));
         }
+        if row.transfer.debit_account_id == row.transfer.credit_account_id {
+            return Err(Failure::usage(format!("line {}: both sides are account {account}", row.line)));
+        }
         if row.transfer.flags != TransferFlags::default() {
             return Err(Failure::usage(format!("line {}: a statement's row can't have flags", row.line))
                 .advise("ignore the column: --set flags="));
@@ -206,7 +209,7 @@ pub async fn compare(
 /// Sets the fields that the importer requires and a statement lacks. A positive amount credits the account, unless the options
 /// make it the debit account.
 fn add_defaults(reading: &mut csv::Reading, account: AccountId, has_ids: bool) {
-    let is_account = |field: &str| reading.set.get(field).map(|id| text::id(id) == Ok(account.0));
+    let is_account = |field: &str| reading.set.get(field).map(|id| text_id(id.trim()) == account.0);
     let (own, other) = match (is_account("debit_account_id"), is_account("credit_account_id")) {
         (Some(true), _) | (None, Some(false)) => ("debit_account_id", "credit_account_id"),
         _ => ("credit_account_id", "debit_account_id"),

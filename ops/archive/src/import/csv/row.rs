@@ -154,6 +154,7 @@ impl Row<'_> {
         let parse = |text: &str| {
             match canonical_id(text) {
             Some(id) => Ok(id),
+            None if text == "0" && field == Field::PendingId => Ok(0),
             // It may be part of the key, or padding that the application doesn't have.
             None if text != text.trim() => Err(format!(
                 "`{text}` has white space at an end: `::text` drops the padding of char(n); else map it to another key"

@@ -209,6 +209,9 @@ fn a_key_that_is_accepted_without_text_ids_has_the_same_id_with_it() {
         accepted.push(without.len());
     }
     assert_eq!(accepted, [1, 1, 0, 0, 0, 0, 0, 0, 0]);
+    let without_original = HEADER.replace("code", "code,pending_id") + "1,2,3,4,1,1,0\n";
+    let extract = from_files(&without_original, None, &Reading { text_ids: true, ..Reading::default() });
+    assert_eq!(transfers(&extract)[0].pending_id, TransferId::ZERO);
 }
 
 #[test]
