@@ -229,7 +229,7 @@ impl Plan {
 
     /// Whether the node of a removal is a ready voter, and none may fail.
     fn is_needed_for_the_quorum(&self) -> bool {
-        self.afterwards.serving < self.now.serving && self.now.may_be_lost == 0
+        self.afterwards.serving < self.now.serving && self.now.may_be_lost <= 0
     }
 
     /// Refuses a loss of quorum, and without `force` also a quorum without spare voters.
@@ -419,7 +419,7 @@ mod tests {
     #[test]
     fn a_ready_voter_is_needed_while_another_is_down() {
         let is_needed = |down: &[u64], id| removal(3, down, id).is_needed_for_the_quorum();
-        assert!(is_needed(&[3], 2) && !is_needed(&[3], 3) && !is_needed(&[], 2));
+        assert!(is_needed(&[3], 2) && is_needed(&[2, 3], 1) && !is_needed(&[3], 3) && !is_needed(&[], 2));
     }
 
     #[test]

@@ -290,8 +290,8 @@ impl Plan {
             }
             Some(reason) => self.problems.push(row.problem(ProblemKind::Different, reason)),
             None if is_of_a_later_date(row, found) => {
-                let reason =
-                    "exists_with_different_timestamp: an earlier payment has this id; derive ids with --id-from";
+                let reason = "exists_with_different_timestamp: if it is the same payment, leave the row out; \
+                              if it is another, give this row an id of its own";
                 self.problems.push(row.problem(ProblemKind::Different, reason));
             }
             None => self.transfers_there += 1,
