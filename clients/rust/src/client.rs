@@ -45,8 +45,8 @@ pub struct ClientConfig {
     /// The time limit of a call, all attempts together. Under overload, a call that can't be sent within a quarter to half of it is refused.
     pub deadline: Duration,
     /// The most attempts of one call, without those that didn't reach a node; those that wait for the same leader count
-    /// once. Below 3, only one node is asked at a
-    /// time, and one that doesn't reply uses up the deadline.
+    /// once. After an unknown outcome, the last one can still be hedged. Below 3, only one node is asked at a time, and one that
+    /// doesn't reply uses up the deadline.
     pub attempts_max: u32,
     /// Of reads.
     pub consistency: Consistency,

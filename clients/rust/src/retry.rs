@@ -304,9 +304,15 @@ impl Retrier {
     /// Whether a call may ask another node as well while those it has asked are silent.
     fn may_hedge<F>(&self, call: &Call<F>) -> bool {
         let next = self.next_node(&call.attempts);
-        // One attempt is left for a retry: when another leader was elected, nodes report unknown outcomes.
+        // One attempt is left for a retry: when another leader was elected, nodes report unknown outcomes. That retry may go to
+        // the old leader, so it can be hedged even if it was the last.
+        let attempts_max = match (call.attempts.in_doubt, call.policy.attempts_max) {
+            (false, max) => max.saturating_sub(1),
+            (true, max @ ..3) => max,
+            (true, max) => max.saturating_add(1),
+        };
         (!self.endpoints.has_never_replied(next) || self.is_worth_a_handshake(call))
-            && call.attempts.received_count + u32::from(!call.attempts.in_doubt) < call.policy.attempts_max
+            && call.attempts.received_count < attempts_max
             && self.has_alternative(&call.attempts)
             && self.may_leave(call.attempts.in_flight[0].node, next)
     }

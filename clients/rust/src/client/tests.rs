@@ -203,6 +203,17 @@ async fn after_an_election_retries_continue_past_the_faulty_node() {
     assert!(took < Duration::from_millis(1_500), "{took:?}");
 }
 
+/// The others have refused their hedges before the election, so the retry is the last attempt, and goes to the faulty node.
+#[tokio::test(start_paused = true)]
+async fn after_an_election_the_last_attempt_is_hedged() {
+    let cluster = Cluster::start(3).await;
+    let client = experienced(&cluster).await;
+    cluster.nodes[0].script([Act::FailLate(Duration::from_secs(2), unknown()), Act::Hang]);
+    cluster.nodes[1..].iter().for_each(|node| node.script([Act::FailLate(Duration::from_millis(400), no_leader())]));
+    let took = pay(&client, 21..=21).await;
+    assert!(took < Duration::from_millis(2_500), "{took:?}");
+}
+
 #[tokio::test(start_paused = true)]
 async fn after_an_election_the_next_calls_avoid_the_old_leader() {
     let cluster = Cluster::start(3).await;
