@@ -177,8 +177,8 @@ impl Plan {
         let serving = voters.iter().filter(|id| serves(id)).count();
         let now = Quorum::of(voters.len(), serving);
         let leaves = steps.contains(&Step::Remove) && voters.contains(&id);
-        let mut named = answers().filter(|(_, status)| with.as_ref() == Some(&status.peer_address));
-        let voter = named.next().map(|(_, status)| status.node_id).filter(|id| voters.contains(id));
+        let named = answers().find(|(_, status)| with.as_ref() == Some(&status.peer_address));
+        let voter = named.map(|(_, status)| status.node_id).filter(|id| voters.contains(id));
         voter.map_or(Ok(()), |voter| check_resumed(voters, voter, id))?;
         let comes = steps.contains(&Step::Promote) && voter.is_none();
         let left = serving - usize::from(leaves && serves(&id)) + usize::from(comes);

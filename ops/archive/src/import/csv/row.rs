@@ -151,8 +151,7 @@ impl Row<'_> {
     /// A key has one id whatever the options: `text_ids` only accepts more keys. If `007` were 7 without it, a file that is
     /// imported again with it would be booked twice.
     fn id_or_zero(&self, field: Field) -> Result<u128, String> {
-        let parse = |text: &str| {
-            match canonical_id(text) {
+        let parse = |text: &str| match canonical_id(text) {
             Some(id) => Ok(id),
             None if text == "0" && field == Field::PendingId => Ok(0),
             // It may be part of the key, or padding that the application doesn't have.
@@ -160,12 +159,12 @@ impl Row<'_> {
                 "`{text}` has white space at an end: `::text` drops the padding of char(n); else map it to another key"
             )),
             None if self.table.reading.text_ids => Ok(text_id(text)),
-            // No record has these.
+            // No record has these: `id` refuses them with the bounds.
             None => text::id(text).ok().filter(|id| [0, u128::MAX].contains(id)).ok_or_else(|| {
                 let option = self.table.origin.choose("--text-ids", "`text_ids = true`");
-                format!("`{text}` is no id: write a decimal number without leading zeros or a lower-case UUID; ids that are text need {option}")
+                let ids = "a decimal number without leading zeros or a lower-case UUID";
+                format!("`{text}` is no id: write {ids}; ids that are text need {option}")
             }),
-        }
         };
         Ok(self.parsed(field, parse)?.unwrap_or_default())
     }
