@@ -115,7 +115,7 @@ impl Certs {
         params.distinguished_name = DistinguishedName::new();
         params.subject_alt_names = vec![SanType::URI(uri.to_owned().try_into().expect("plain letters"))];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-        let key = KeyPair::generate().expect("randomness is available");
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("randomness is available");
         let certificate = params.signed_by(&key, &issuer).expect("a certificate can be signed");
         let files = self.files(name);
         fs::write(&files.certificate, certificate.pem()).expect("the directory takes files");

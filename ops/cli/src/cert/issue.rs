@@ -10,11 +10,11 @@ use std::{
 use jangbu_proto::identity::{Grant, Identity};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
-    KeyUsagePurpose, SanType,
+    KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, SanType, SignatureAlgorithm,
 };
 use time::{Duration, OffsetDateTime};
 use x509_parser::{
-    pem::parse_x509_pem,
+    pem::{Pem, parse_x509_pem},
     prelude::{GeneralName, ParsedExtension, X509Certificate},
 };
 
@@ -26,6 +26,9 @@ use crate::{
 
 /// Clocks differ: a new certificate must be valid on a machine whose clock is late.
 const BACKDATED: Duration = Duration::minutes(10);
+
+/// Not rcgen's default, P-384: its handshakes take several times the CPU, and all clients of a failed node need one at once.
+static KEY_ALGORITHM: &SignatureAlgorithm = &PKCS_ECDSA_P256_SHA256;
 
 /// A certificate and its key.
 #[derive(Debug, Clone)]
@@ -139,7 +142,7 @@ pub fn authorities(dir: &Path, cluster: &str, days: u32) -> Result<(), Failure> 
         let mut params = params(&format!("{cluster} authority for {signs}"), cluster, days);
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        let key = KeyPair::generate().map_err(not_issued)?;
+        let key = KeyPair::generate_for(KEY_ALGORITHM).map_err(not_issued)?;
         let certificate = params.self_signed(&key).map_err(not_issued)?;
         Ok::<_, Failure>(PemPair { certificate: certificate.pem(), key: key.serialize_pem() })
     };
@@ -196,13 +199,20 @@ impl Authority {
         };
         let (certificate, key) = (read(&files.certificate)?, read(&files.key)?);
         let strange = |why: String| Failure::usage(format!("{}: {why}", files.certificate.display()));
-        let (_, pem) = parse_x509_pem(certificate.as_bytes()).map_err(|error| strange(error.to_string()))?;
+        let key =
+            KeyPair::from_pem(&key).map_err(|error| Failure::usage(format!("{}: {error}", files.key.display())))?;
+        // The file has two certificates while an authority is replaced.
+        let has_key = |pem: &Pem| {
+            pem.parse_x509().is_ok_and(|parsed| parsed.public_key().subject_public_key.data == key.public_key_raw())
+        };
+        let pem = Pem::iter_from_buffer(certificate.as_bytes()).map_while(Result::ok).find(has_key);
+        let pem = pem.ok_or_else(|| strange(format!("it has no certificate of the key {}", files.key.display())))?;
         let parsed = pem.parse_x509().map_err(|error| strange(error.to_string()))?;
         let cluster = parsed.subject().iter_organization().next().and_then(|name| name.as_str().ok());
         let cluster = cluster
             .ok_or_else(|| strange("it has no cluster name: use an authority of `jangbu cert authority`".into()))?;
-        let key = KeyPair::from_pem(&key).map_err(|error| strange(error.to_string()))?;
-        let issuer = Issuer::from_ca_cert_pem(&certificate, key).map_err(|error| strange(error.to_string()))?;
+        let issuer = Issuer::from_ca_cert_der(&pem.contents.as_slice().into(), key)
+            .map_err(|error| strange(error.to_string()))?;
         Ok(Authority { cluster: cluster.to_owned(), issuer, expires_at_s: parsed.validity().not_after.timestamp() })
     }
 
@@ -223,7 +233,7 @@ impl Authority {
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = usages.to_vec();
         params.use_authority_key_identifier_extension = true;
-        let key = KeyPair::generate().map_err(not_issued)?;
+        let key = KeyPair::generate_for(KEY_ALGORITHM).map_err(not_issued)?;
         let certificate = params.signed_by(&key, &self.issuer).map_err(not_issued)?;
         Ok(PemPair { certificate: certificate.pem(), key: key.serialize_pem() })
     }
@@ -319,6 +329,20 @@ mod tests {
     const YEAR: Validity = Validity { days: 365, renew: false };
 
     #[test]
+    fn an_authority_signs_only_as_the_certificate_of_its_key() {
+        let dir = tempfile::tempdir().unwrap();
+        let dir = dir.path();
+        authorities(dir, "demo", 3_650).unwrap();
+        let (own, other) = (Files::client_authority(dir).certificate, Files::peer_authority(dir).certificate);
+        let both = [fs::read(&other).unwrap(), fs::read(&own).unwrap()];
+        fs::write(&own, &both[0]).unwrap();
+        assert!(client(dir, shop(), YEAR).unwrap_err().message.contains("no certificate of the key"));
+        fs::write(&own, both.concat()).unwrap();
+        let issued = fs::read(client(dir, shop(), YEAR).unwrap().certificate).unwrap();
+        assert_eq!(read(&issued).unwrap().authority, "demo authority for clients");
+    }
+
+    #[test]
     fn certificates_have_their_identity_and_only_the_owner_reads_keys() {
         let dir = directory("made");
         authorities(&dir, "demo", 3_650).unwrap();
@@ -331,6 +355,8 @@ mod tests {
         assert_eq!(seen(&shop).identity, "jangbu://demo/client/shop?roles=writer&ledgers=700");
         assert_eq!(seen(&shop).authority, "demo authority for clients");
         for files in [&to_peers, &to_clients, &shop, &Files::client_authority(&dir), &Files::peer_authority(&dir)] {
+            let key = KeyPair::from_pem(&fs::read_to_string(&files.key).unwrap()).unwrap();
+            assert_eq!(key.algorithm(), &PKCS_ECDSA_P256_SHA256);
             let mode = fs::metadata(&files.key).unwrap().permissions().mode();
             assert_eq!(mode & 0o777, 0o600, "{}", files.key.display());
         }
