@@ -241,8 +241,8 @@ impl ConcurrencyLimit {
     }
 
     /// Refuses a call for the state of its connection, whatever the limit is. That doesn't prolong an overload.
-    pub fn refuse(&self, demand: Demand) -> Refused {
-        self.metrics.shed(demand.class_name());
+    pub fn refuse(&self, class_name: &'static str) -> Refused {
+        self.metrics.shed(class_name);
         self.lock().map_or(Refused { retry_after: RETRY_AFTER_MIN }, |mut state| state.refuse())
     }
 

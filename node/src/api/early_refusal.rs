@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use jangbu_proto::{convert, jangbu::v1};
+use jangbu_proto::{convert, jangbu::v1, request::Priority};
 use jangbu_raft_store::panics::poisoned;
 use jangbu_transport::{ConnectionInfo, EarlyCall, EarlyRefusal, RefusalFrame, Verdict};
 use prost::Message as _;
@@ -15,6 +15,7 @@ use prost::Message as _;
 use super::status::to_status;
 use crate::{
     concurrency_limit::{ConcurrencyLimit, Demand, Refused},
+    metrics,
     service::QUERY_ITEMS,
 };
 
@@ -67,9 +68,18 @@ impl EarlyRefusal for LedgerRefusal {
     }
 
     fn decide(&self, call: &EarlyCall<'_>) -> Verdict {
-        let Some(demand) = demand_of(call) else { return Verdict::Pass };
-        let is_in_vain = (call.is_late || call.is_connection_full) && !demand.finishes();
-        match if is_in_vain { Err(self.limit.refuse(demand)) } else { self.limit.reserve(demand) } {
+        let is_in_vain = call.is_late || call.is_connection_full;
+        let reserved = match demand_of(call) {
+            Some(demand) if is_in_vain && !demand.finishes() => Err(self.limit.refuse(demand.class_name())),
+            Some(demand) => self.limit.reserve(demand),
+            // HTTP/2 would soon refuse it, at a much higher cost, and close the connection if many such calls were cancelled.
+            None if call.is_connection_full && call.is_message_missing && call.client.identity().is_some() => {
+                let is_write = PATHS[call.path] == CREATE_TRANSFERS;
+                Err(self.limit.refuse(if is_write { Priority::Start.name() } else { metrics::READS }))
+            }
+            None => return Verdict::Pass,
+        };
+        match reserved {
             Ok(reservation) => Verdict::Admit(Box::new(reservation)),
             Err(refused) => Verdict::Refuse(self.frame(refused)),
         }
@@ -120,7 +130,14 @@ mod tests {
 
     fn demand(client: &ConnectionInfo, path: &str, message: &[u8]) -> Option<Demand> {
         let path = PATHS.iter().position(|known| *known == path).expect("it may be refused early");
-        demand_of(&EarlyCall { client, path, message: Some(message), is_late: false, is_connection_full: false })
+        demand_of(&EarlyCall {
+            client,
+            path,
+            message: Some(message),
+            is_message_missing: false,
+            is_late: false,
+            is_connection_full: false,
+        })
     }
 
     #[test]
@@ -130,6 +147,17 @@ mod tests {
         assert!(demand(&connection(700), ACCOUNT_TRANSFERS, &most).is_some());
         assert_eq!(demand(&connection(700), ACCOUNT_TRANSFERS, &too_many), None);
         assert_eq!(demand(&ConnectionInfo::default(), ACCOUNT_TRANSFERS, &most), None);
+    }
+
+    #[test]
+    fn a_call_without_its_message_is_refused_only_on_a_full_connection() {
+        let limit = ConcurrencyLimit::new(None, crate::Environment::production().entropy, metrics::Metrics::new(1));
+        let (refusal, client) = (LedgerRefusal::new(limit, true), &connection(700));
+        for (is_connection_full, is_message_missing) in [(false, true), (true, false), (true, true)] {
+            let call =
+                EarlyCall { client, path: 0, message: None, is_message_missing, is_late: false, is_connection_full };
+            assert_eq!(matches!(refusal.decide(&call), Verdict::Refuse(_)), is_connection_full && is_message_missing);
+        }
     }
 
     #[test]

@@ -91,7 +91,7 @@ impl Demand {
         matches!(self.class, Class::Finish | Class::Start | Class::Import)
     }
 
-    pub(super) fn class_name(&self) -> &'static str {
+    pub fn class_name(&self) -> &'static str {
         match self.class {
             Class::Finish => Priority::Finish.name(),
             Class::Start => Priority::Start.name(),

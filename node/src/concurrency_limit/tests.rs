@@ -233,7 +233,7 @@ async fn pauses_and_retry_delays_grow_with_the_refusal_rate() {
     let mut cpu = Cpu::new(payment(2));
     for (load, seconds) in [(1.5, 1), (4.4, 4), (20.0, 10)] {
         cpu.settled([load, 0.0]).await;
-        assert_eq!(cpu.limit.refuse(payment(1)).retry_after.as_secs(), seconds, "{load} x");
+        assert_eq!(cpu.limit.refuse(payment(1).class_name()).retry_after.as_secs(), seconds, "{load} x");
     }
     cpu.limit.note_quorum();
     let pauses: Vec<_> = (0..30_000).map(|_| cpu.limit.pause()).collect();

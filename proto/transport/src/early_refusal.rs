@@ -22,6 +22,8 @@
 //! * hyper sees each frame from its first byte to its last, or not at all, and all frames that aren't of refused calls.
 //! * hyper sees each block of headers that changes the table.
 //! * The client gets back the flow-control window that dropped data has used.
+//! * Calls that arrive together wait for their messages together, for one read. A client cancels queued calls without sending
+//!   their messages; if each waited in turn, the inbox would never shrink.
 //! * What is stored for a client has a limit. Beyond it, hyper gets the calls.
 //!
 //! Not here: which calls are refused (`node/src/api/early_refusal.rs`), malformed frames (hyper answers them).
@@ -45,7 +47,7 @@ use futures_util::StreamExt;
 use jangbu_proto::reason;
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
-    task::yield_now,
+    task::{coop::has_budget_remaining, yield_now},
     time::{Instant, Sleep, sleep},
 };
 use tokio_util::io::poll_read_buf;
@@ -68,11 +70,15 @@ const FIRST_READ_BYTES: usize = 1_000;
 /// Bytes read before any of them are decided: a client may send the headers of hundreds of calls before the first message.
 const BACKLOG_BYTES: usize = 6 * INBOX_BYTES;
 
+/// The headers or the message of a single payment are shorter.
+const SMALL_FRAME_BYTES: usize = 400;
+
 /// After a longer pause, the calls that have arrived meanwhile are late.
 const LATE: Duration = Duration::from_millis(200);
 
-/// As long as a client leaves more than this unread, its calls are left to hyper, which limits unread responses.
-const OUTBOX_BYTES_MAX: usize = 256 * 1024;
+/// As long as a client leaves more than this unread, its calls are left to hyper, which limits unread responses. The refusals of
+/// one read must fit, and are several times as long as their calls' headers.
+const OUTBOX_BYTES_MAX: usize = 8 * BACKLOG_BYTES;
 
 /// Calls that a client may have open while calls are refused. Refused ones take a few bytes each.
 const STREAMS_UNDER_OVERLOAD: u32 = 4_096;
@@ -116,11 +122,14 @@ pub struct EarlyCall<'a> {
     pub client: &'a ConnectionInfo,
     /// Its index in [`EarlyRefusal::paths`].
     pub path: usize,
-    /// Unless it is long or compressed.
+    /// Unless it is long, compressed or missing.
     pub message: Option<&'a [u8]>,
+    /// The message hasn't followed its headers, or is part of a backlog.
+    pub is_message_missing: bool,
     /// It may have waited through a long pause. If it is refused, no further pause follows, so the next calls are fresh.
     pub is_late: bool,
-    /// The connection has nearly as many calls in progress as the server allows. Beyond that, HTTP/2 resets them.
+    /// The connection has nearly as many calls in progress as the server allows, beyond which HTTP/2 resets them; or a
+    /// backlog of newer ones.
     pub is_connection_full: bool,
 }
 
@@ -269,8 +278,13 @@ struct Filter {
     is_on: bool,
     /// Read, and not yet seen by hyper.
     inbox: BytesMut,
-    /// While the first call in the inbox waits for its message: the length of the inbox since then.
-    undecided_bytes: Option<usize>,
+    inbox_end: Position,
+    /// The latest call that has arrived, …
+    arrived: u32,
+    /// … and the latest before the last read: up to it, calls have waited for their messages.
+    waited: u32,
+    /// Reads in a row that have filled the inbox with small frames.
+    full_reads_count: u32,
     /// Before the next read.
     pause: Option<Pin<Box<Sleep>>>,
     /// When the client was asked to return, by path.
@@ -279,7 +293,7 @@ struct Filter {
     is_pause_due: bool,
     /// From the start of a long pause until its calls are decided.
     is_late: bool,
-    /// Late calls in the inbox that their client has cancelled since, by stream.
+    /// The streams whose cancellation is in the inbox.
     cancelled: BTreeSet<u32>,
     /// Whether the current frame is dropped.
     is_dropping: bool,
@@ -322,9 +336,35 @@ impl Filter {
         }
     }
 
+    /// Notes the calls and cancellations among the bytes that were just read into the inbox.
+    fn note_arrivals(&mut self, read_bytes: usize) {
+        self.waited = self.arrived;
+        let mut frames_count = 0;
+        self.inbox_end.advance(&self.inbox[self.inbox.len() - read_bytes..], |head| {
+            frames_count += 1;
+            match head.kind {
+                HEADERS => self.arrived = self.arrived.max(head.stream),
+                RST_STREAM => _ = self.cancelled.insert(head.stream),
+                _ => {}
+            }
+        });
+        if self.inbox.len() >= BACKLOG_BYTES && read_bytes <= frames_count * SMALL_FRAME_BYTES {
+            self.full_reads_count = self.full_reads_count.saturating_add(1);
+        } else if has_budget_remaining() {
+            // Otherwise the runtime has cut the read short, and more may be waiting.
+            self.full_reads_count = 0;
+        }
+    }
+
+    /// Whether calls arrive faster than they are read. The oldest then make way, unseen: in order of arrival, each would be served
+    /// after its caller has given up, also long after the overload.
+    fn has_backlog(&self) -> bool {
+        self.full_reads_count > 1
+    }
+
     /// Notes the headers of a call that hyper won't see.
     fn drop_call(&mut self, head: Head) {
-        (self.latest, self.undecided_bytes) = (head.stream, None);
+        self.latest = head.stream;
         if !head.has(END_STREAM) {
             self.unfinished.push_back(Unfinished { stream: head.stream, dropped_bytes: 0 });
         }
@@ -460,8 +500,7 @@ impl RefusingIo {
                 Poll::Ready(bytes) => read_bytes += bytes,
             }
         }
-        let late = filter.inbox.get(self.inbound.left..).filter(|_| filter.is_late).unwrap_or_default();
-        filter.cancelled = frame::heads(late).filter(|head| head.kind == RST_STREAM).map(|head| head.stream).collect();
+        filter.note_arrivals(read_bytes);
         Poll::Ready(Ok(read_bytes))
     }
 
@@ -493,6 +532,9 @@ impl RefusingIo {
     /// Whether the frame at the start of the inbox is dropped. If it is a call, that is answered. `None`: that depends on
     /// frames that have yet to arrive.
     fn drops(&mut self, head: Head) -> Option<bool> {
+        if head.kind == RST_STREAM {
+            self.filter.cancelled.remove(&head.stream);
+        }
         let drops = match head.kind {
             HEADERS => self.refuses(head)?,
             CONTINUATION => false,
@@ -531,26 +573,31 @@ impl RefusingIo {
         let path = self.calls.find(block, &mut filter.is_table_off);
         let is_new = head.stream > session.latest.max(filter.latest);
         let has_space = filter.unfinished.len() < UNFINISHED_MAX;
-        let Some(path) = path.filter(|_| is_new && may_answer && has_space) else { return Some(false) };
+        let Some(path) = path.filter(|_| is_new && has_space) else { return Some(false) };
         if filter.cancelled.contains(&head.stream) {
             filter.drop_call(head);
             return Some(true);
         }
-        let message = match Message::find(head, &filter.inbox) {
-            Message::Complete(message) => Some(message),
-            Message::Incomplete => return None,
-            // It comes with the next bytes, or it is late.
-            Message::Absent
-                if !head.has(END_STREAM) && filter.inbox.len() <= filter.undecided_bytes.unwrap_or(usize::MAX) =>
-            {
-                filter.undecided_bytes = Some(filter.inbox.len());
-                return None;
-            }
-            Message::Absent | Message::Unknown => None,
+        if !may_answer {
+            return Some(false);
+        }
+        let may_wait = !head.has(END_STREAM) && head.stream > filter.waited;
+        let (message, is_message_missing) = match (!filter.has_backlog()).then(|| Message::find(head, &filter.inbox)) {
+            Some(Message::Complete(message)) => (Some(message), false),
+            Some(Message::Unknown) => (None, false),
+            Some(Message::Incomplete) => return None,
+            Some(Message::Absent) if may_wait => return None,
+            Some(Message::Absent) | None => (None, true),
         };
-        filter.undecided_bytes = None;
-        let is_connection_full = filter.passed.len() > session.streams_max as usize * 3 / 4;
-        let call = EarlyCall { client: &self.client, path, message, is_late: filter.is_late, is_connection_full };
+        let is_connection_full = filter.has_backlog() || filter.passed.len() > session.streams_max as usize * 3 / 4;
+        let call = EarlyCall {
+            client: &self.client,
+            path,
+            message,
+            is_message_missing,
+            is_late: filter.is_late,
+            is_connection_full,
+        };
         let response = match self.refusal.decide(&call) {
             Verdict::Pass => return Some(false),
             Verdict::Admit(reservation) => {
@@ -561,7 +608,7 @@ impl RefusingIo {
         };
         let now = Instant::now();
         let is_early = filter.retry_at.insert(path, now + response.retry_after).is_some_and(|at| now < at);
-        filter.is_pause_due |= is_early && !filter.is_late;
+        filter.is_pause_due |= is_early && !filter.is_late && !filter.has_backlog();
         if let Some(message) = message.filter(|_| self.refusal.has_unique_messages(path)) {
             filter.tarpit.observe(message);
         }
@@ -608,6 +655,7 @@ impl AsyncRead for RefusingIo {
         // If hyper has seen a part of a frame's head, it must see the frame.
         if !self.filter.is_on && !self.inbound.is_in_head() {
             self.filter.is_on = self.refusal.is_active();
+            self.filter.inbox_end.left = self.inbound.left;
         }
         match self.filter.is_on {
             true => self.poll_read_filtered(cx, buf),

@@ -53,7 +53,7 @@ pub(super) fn write(out: &mut BytesMut, kind: u8, flags: u8, stream: u32, payloa
 }
 
 /// How far into its current frame a stream of bytes is.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Position {
     /// The bytes until the next head, unless that has begun.
     pub(super) left: usize,
@@ -99,13 +99,4 @@ impl Position {
 /// The payload of a SETTINGS frame with SETTINGS_HEADER_TABLE_SIZE and SETTINGS_MAX_CONCURRENT_STREAMS.
 pub(super) fn settings(table_bytes: u32, streams_max: u32) -> Vec<u8> {
     [&[0, 1][..], &table_bytes.to_be_bytes(), &[0, 3], &streams_max.to_be_bytes()].concat()
-}
-
-/// The heads of the frames in `bytes`, which begin with one.
-pub(super) fn heads(mut bytes: &[u8]) -> impl Iterator<Item = Head> {
-    std::iter::from_fn(move || {
-        let head = Head::parse(bytes)?;
-        bytes = bytes.get(HEAD_BYTES + head.length..).unwrap_or_default();
-        Some(head)
-    })
 }

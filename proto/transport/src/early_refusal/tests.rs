@@ -51,6 +51,8 @@ struct Gate {
     message: Mutex<Option<Vec<u8>>>,
     pause_ms: AtomicUsize,
     late: AtomicUsize,
+    /// Calls of a full connection without their messages.
+    unseen: AtomicUsize,
     has_unique_messages: AtomicBool,
     /// Each reservation is a clone.
     reservations: Arc<()>,
@@ -70,6 +72,7 @@ impl Gate {
             message: Mutex::default(),
             pause_ms: 0.into(),
             late: 0.into(),
+            unseen: 0.into(),
             has_unique_messages: false.into(),
             reservations: Arc::default(),
         })
@@ -100,6 +103,7 @@ impl EarlyRefusal for Gate {
     fn decide(&self, call: &EarlyCall<'_>) -> Verdict {
         assert_eq!(self.paths()[call.path], PATH);
         *self.message.lock().expect("nothing panics") = call.message.map(<[u8]>::to_vec);
+        self.unseen.fetch_add((call.is_connection_full && call.is_message_missing).into(), Relaxed);
         self.late.fetch_add(call.is_late.into(), Relaxed);
         let is_its_turn = || self.asked.fetch_add(1, Relaxed) % self.admits_one_in == self.admits_one_in - 1;
         if !self.is_active() || (is_its_turn() && !call.is_connection_full) {
@@ -449,10 +453,14 @@ fn frames_may_be_cut_anywhere() {
     let expected: Vec<u8> =
         frames.iter().filter(|(is_seen, _)| *is_seen).flat_map(|(_, frame)| frame).copied().collect();
     let gate = Gate::new(true, usize::MAX);
-    let mut responses = BytesMut::new();
-    gate.response.write(&mut responses, 3);
-    gate.response.write(&mut responses, 9);
+    let start_of = |index: usize| frames[..index].iter().map(|(_, frame)| frame.len()).sum::<usize>();
     for cut in 0..=sent.len() {
+        let mut responses = BytesMut::new();
+        gate.response.write(&mut responses, 3);
+        // A call that is read together with its cancellation needs no response.
+        if (start_of(8)..start_of(9) + HEAD_BYTES).contains(&cut) {
+            gate.response.write(&mut responses, 9);
+        }
         let mut ends = Ends::established(&gate);
         let (first, second) = (ends.send(&sent[..cut]), ends.send(&sent[cut..]));
         assert_eq!([first.0, second.0].concat(), expected, "cut at {cut}");
@@ -496,6 +504,34 @@ async fn calls_that_are_read_together_are_decided_by_their_messages_and_keep_the
     assert_eq!(Arc::strong_count(&gate.reservations), 1 + 190);
     sleep(Duration::from_millis(1)).await;
     assert_eq!(Arc::strong_count(&gate.reservations), 1);
+}
+
+#[test]
+fn a_backlog_of_calls_without_messages_does_not_hold_up_later_calls() {
+    for (are_cancelled, decided_count) in [(true, 1), (false, 501)] {
+        let gate = Gate::new(true, usize::MAX);
+        let mut ends = Ends::established(&gate);
+        let headers = |stream| frame(HEADERS, END_HEADERS, stream, &block(PATH));
+        let streams = (3..).step_by(2).take(500);
+        let resets =
+            streams.clone().filter(|_| are_cancelled).map(|stream| frame(RST_STREAM, 0, stream, &[0, 0, 0, 8]));
+        ends.send(&streams.map(headers).chain(resets).flatten().collect::<Vec<u8>>());
+        ends.send(&[headers(2_001), frame(DATA, END_STREAM, 2_001, &[0; 5])].concat());
+        assert_eq!((ends.hyper.filter.latest, gate.refused.load(Relaxed)), (2_001, decided_count));
+    }
+}
+
+#[test]
+fn the_middle_of_a_backlog_is_refused_unseen_and_its_newest_calls_are_decided() {
+    let gate = Gate::new(true, usize::MAX);
+    let mut ends = Ends::established(&gate);
+    let [_, block] = blocks();
+    let call =
+        |stream| [frame(HEADERS, END_HEADERS, stream, &block), frame(DATA, END_STREAM, stream, &[0; 5])].concat();
+    let per_read = BACKLOG_BYTES / call(3).len();
+    ends.send(&(3..).step_by(2).take(per_read * 9 / 2).flat_map(call).collect::<Vec<u8>>());
+    assert!(gate.unseen.load(Relaxed) > 2 * per_read);
+    assert_eq!(*gate.message.lock().expect("nothing panics"), Some(Vec::new()));
 }
 
 #[test]
