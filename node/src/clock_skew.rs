@@ -11,6 +11,8 @@
 //!
 //! Invariants
 //! * A cluster never stops for its clocks: where no majority agrees, no clock can be called wrong, and all nodes go on.
+//! * But a clock that was found wrong and never confirmed, which log time would follow, stays wrong while peers are silent:
+//!   they count with the time that the majority had.
 //! * Only timestamping depends on a clock: a node whose clock is wrong still votes, follows and answers.
 //!
 //! Not here: how log time advances (`log_time.rs`), the order of entries, which no clock can break (`proto::batch`).
@@ -35,12 +37,15 @@ pub struct ClockSkew {
     metrics: Arc<Metrics>,
     max: Duration,
     log_time: Mutex<LogTime>,
+    /// While this node's clock is wrong: the time of the majority.
+    majority_time: Mutex<Option<Moment>>,
     is_wrong: watch::Sender<bool>,
 }
 
 impl ClockSkew {
     pub fn new(clock: Arc<dyn Clock>, metrics: Arc<Metrics>, max: Duration) -> Self {
-        Self { clock, metrics, max, log_time: Mutex::default(), is_wrong: watch::Sender::new(false) }
+        let (log_time, majority_time) = Default::default();
+        Self { clock, metrics, max, log_time, majority_time, is_wrong: watch::Sender::new(false) }
     }
 
     /// This node's clock now.
@@ -58,12 +63,18 @@ impl ClockSkew {
 
     /// Evaluates one round of measurements; `members` includes this node and those that didn't answer.
     pub fn judge(&self, clock: Moment, offsets: &BTreeMap<u64, i128>, members: usize) {
-        let (sizes, max) = (offsets.values().copied().collect::<Vec<_>>(), self.max.as_nanos() as i128);
+        let (mut sizes, max) = (offsets.values().copied().collect::<Vec<_>>(), self.max.as_nanos() as i128);
         if is_confirmed_by(&sizes, members, max) {
             self.log_time().confirm(clock);
         }
         self.metrics.clock_offsets(offsets);
+        let (mut majority_time, own_ns) =
+            (self.majority_time.lock().unwrap_or_else(poisoned), i128::from(clock.time_ns));
+        if let Some(time) = majority_time.filter(|_| !self.is_confirmed()) {
+            sizes.resize(members.saturating_sub(1), i128::from(time.time_at(clock.uptime_ns)) - own_ns);
+        }
         let majority = contradicted_by(&sizes, members, max);
+        *majority_time = majority.map(|offset| Moment { time_ns: (own_ns + offset) as u64, ..clock });
         let changed = self.is_wrong.send_if_modified(|wrong| std::mem::replace(wrong, majority.is_some()) != *wrong);
         self.metrics.clock_wrong.set(majority.is_some().into());
         match majority {
@@ -154,6 +165,21 @@ mod tests {
         compare(0);
         compare(3_600_000_000_000);
         assert!(clock_skew.timestamp().is_some(), "log time goes on from the confirmed time");
+    }
+
+    #[test]
+    fn a_wrong_clock_that_was_never_confirmed_stays_wrong_while_peers_are_silent() {
+        const HOUR: i128 = 3_600_000_000_000;
+        let clock_skew = ClockSkew::new(Arc::new(Still), Metrics::new(1), Duration::from_secs(1));
+        let is_wrong = |own: i128, peers: &[i128]| {
+            let clock = Moment { time_ns: Still.wall_ns() + own as u64, uptime_ns: 0 };
+            clock_skew.judge(clock, &(2..).zip(peers.iter().map(|peer| peer - own)).collect(), 3);
+            *clock_skew.watch().borrow()
+        };
+        assert!(!is_wrong(HOUR, &[0]), "no majority has contradicted it");
+        assert!(is_wrong(HOUR, &[0, 0]) && is_wrong(HOUR, &[0]) && is_wrong(HOUR, &[]));
+        assert!(!is_wrong(0, &[HOUR]), "the other node may have found its own clock wrong, and one must lead");
+        assert!(!is_wrong(0, &[0]) && is_wrong(HOUR, &[0, 0]) && !is_wrong(HOUR, &[0]), "log time is confirmed");
     }
 
     #[test]

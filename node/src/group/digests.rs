@@ -1,11 +1,11 @@
 //! Compares this replica's state digests with the others', and fences it if a majority disagrees.
 //!
-//! Each replica records a digest of its state at fixed log indexes. Every few seconds this node asks the others for theirs and
+//! Each replica records a digest of its state at fixed log indexes. Every few seconds this node asks the voters for theirs and
 //! compares the newest index that they have in common. It reads their clocks, and whether they have disk space, on the way.
 //!
 //! Invariants
-//! * A replica fences itself if a majority of all members agrees on another digest. Two that differ without a majority on either
-//!   side both go on and log errors: it isn't known which one is wrong.
+//! * A replica fences itself if a majority of the voters agrees on another digest. Two that differ without a majority on either
+//!   side both go on and log errors: it isn't known which one is wrong. A learner counts itself as one more voter.
 //!
 //! Not here: the digest (`ledger`), what fencing does (`raft-store`: the process ends and doesn't start again before its state is
 //! rebuilt), what follows from the clocks (`clock_skew.rs`) and from the disk space (`disk_space.rs`).
@@ -89,10 +89,15 @@ impl Digests {
         }
     }
 
+    /// The voters, and this node. Other learners don't count: a dead one would prevent a majority, and new ones would multiply
+    /// the vote of the replica whose snapshot they have.
     fn members(&self) -> BTreeMap<u64, NodeInfo> {
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
-        metrics.membership_config.membership().nodes().map(|(id, node)| (*id, node.clone())).collect()
+        let membership = metrics.membership_config.membership();
+        let counts =
+            |id: u64| id == self.peers.common.identity.node_id || membership.voter_ids().any(|voter| voter == id);
+        membership.nodes().filter(|(id, _)| counts(**id)).map(|(id, node)| (*id, node.clone())).collect()
     }
 
     async fn ask(&self, id: u64, node: &NodeInfo) -> Option<DigestsReply> {

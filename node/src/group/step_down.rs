@@ -33,6 +33,7 @@ impl StepDown {
         let (mut wrong, mut hangs) = (self.clock_is_wrong.clone(), self.disk_hangs.clone());
         let mut draining = self.draining.clone();
         let mut leadership = self.leadership.clone();
+        let mut attempted_at = None;
         loop {
             tokio::select! {
                 biased;
@@ -40,20 +41,24 @@ impl StepDown {
                 changed = hangs.changed() => if changed.is_err() { return },
                 changed = draining.changed() => if changed.is_err() { return },
                 changed = leadership.changed() => if changed.is_err() { return },
-                () = self.transfer_leadership() => {}
+                () = self.transfer_leadership(&mut attempted_at) => {}
             }
         }
     }
 
     /// Returns after an attempt; never, if this node needn't step down.
-    async fn transfer_leadership(&self) {
+    async fn transfer_leadership(&self, attempted_at: &mut Option<Instant>) {
         let unfit = [&self.clock_is_wrong, &self.disk_hangs, &self.draining].iter().any(|reason| *reason.borrow());
         if !(unfit && self.leadership.borrow().is_here()) {
             return std::future::pending().await;
         }
+        // Also after one that succeeded: two unfit nodes would pass the leadership back and forth, with no time for writes.
+        if attempted_at.is_some_and(|at| at.elapsed() < 2 * ATTEMPT_LIMIT) {
+            sleep(RETRY_PAUSE).await;
+        }
+        *attempted_at = Some(Instant::now());
         if let Err(error) = self.membership.move_leader(0, Instant::now() + ATTEMPT_LIMIT).await {
             tracing::debug!(%error, "the leadership can't be transferred yet");
         }
-        sleep(RETRY_PAUSE).await;
     }
 }

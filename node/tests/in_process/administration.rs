@@ -216,6 +216,18 @@ async fn a_leader_drains_without_errors_and_can_lead_after_an_undrain() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn drained_nodes_pause_before_they_pass_the_leadership_on_again() {
+    let cluster = Cluster::of(3).await;
+    for id in 1..=3 {
+        cluster.operator(id).await.drain(DrainRequest { undrain: false }).await.ok();
+    }
+    let began = tokio::time::Instant::now();
+    let term = cluster.status(1).await.unwrap().term;
+    cluster.until(1, "it was passed on ten times", |status| status.term >= term + 10).await;
+    assert!(began.elapsed().as_millis() >= 1_000, "at least five pauses: {:?}", began.elapsed());
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn actions_on_one_node_are_audited_with_the_callers_address() {
     let cluster = Cluster::of(3).await;
     let (follower, leader) = (cluster.a_follower().await, cluster.leader(1).await);

@@ -10,7 +10,7 @@ use std::{
 
 use jangbu_node::{Environment, environment::Clock};
 use jangbu_proto::{
-    cluster::v1::MoveLeaderRequest,
+    cluster::v1::{AddMemberRequest, MoveLeaderRequest},
     jangbu::v1::{CreateTransfersRequest, Transfer},
 };
 use tokio::time::{Instant, sleep};
@@ -48,7 +48,8 @@ fn now_ns() -> u64 {
 async fn cluster() -> (Cluster, [WrongBy; 3]) {
     let clocks: [WrongBy; 3] = Default::default();
     let kept = clocks.clone();
-    let world = move |id| Environment { clock: Arc::new(kept[id as usize - 1].clone()), ..Environment::production() };
+    let world =
+        move |id| Environment { clock: Arc::new(kept[(id as usize - 1) % 3].clone()), ..Environment::production() };
     let cluster = Cluster::in_world(3, |config| config.storage.digest_interval_ms = 100, world).await;
     cluster.open_accounts().await;
     (cluster, clocks)
@@ -147,6 +148,18 @@ async fn the_clock_offset_of_an_unreachable_peer_is_not_exported() {
     cluster.until_metrics(1, "it knows the peer's clock", |metrics| metrics.contains(offset)).await;
     cluster.kill(3).await;
     cluster.until_metrics(1, "it has forgotten it", |metrics| !metrics.contains(offset)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dead_learner_does_not_hide_a_wrong_clock() {
+    let (mut cluster, clocks) = cluster().await;
+    cluster.start(4).await;
+    let peer_addresses = vec![cluster.nodes[&4].peer_address.clone()];
+    cluster.operator(1).await.add_member(AddMemberRequest { peer_addresses }).await.expect("it is added");
+    cluster.until(2, "it knows the learner", |status| status.members.len() == 4).await;
+    cluster.kill(4).await;
+    clocks[1].set(HOUR);
+    cluster.until_clock_is(2, 1).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
