@@ -553,6 +553,8 @@ async fn backup_errors_give_the_cause_and_advice() {
     let place = bank.place();
     let (_, said) = code(USAGE, &["backup", "list", "/no/such/directory"]);
     assert!(said.contains("there is no such directory") && said.contains("->"), "{said}");
+    let (_, said) = code(USAGE, &["backup", "restore", &place, "--peer-address", "node4"]);
+    assert!(said.contains("is not host:port"), "{said}");
     let (_, said) = code(USAGE, &["backup", "run", "ftp://somewhere", "--endpoints", "127.0.0.1:1"]);
     assert!(said.contains("s3://BUCKET/PREFIX"), "{said}");
     let (_, said) = code(UNAVAILABLE, &["backup", "run", &place, "--endpoints", "127.0.0.1:1", "--timeout", "500ms"]);
@@ -733,22 +735,26 @@ async fn a_location_from_before_a_recovery_is_neither_continued_nor_verified() {
     exits(UNHEALTHY, &bank.cluster, &["backup", "test-restore", &new]);
     // The node would notice it only while it has the entry that the archived log ends with.
     let refused = exits(CONFLICT, &bank.cluster, &["backup", "run", &new]);
-    assert!(String::from_utf8_lossy(&refused.stderr).contains("recovered after the newest full"), "{refused:?}");
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("full backup"), "{refused:?}");
+    damage::files_under(&Path::new(&new).join("full")).iter().for_each(|record| damage::flip(record, 60));
+    exits(CONFLICT, &bank.cluster, &["backup", "run", &new]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn prune_keeps_the_pieces_of_a_damaged_record_that_it_keeps() {
+async fn prune_keeps_a_backup_with_a_damaged_record_that_may_be_within_the_retention() {
     let bank = Bank::backed_up().await;
     let place = bank.place();
     exits(WELL, &bank.cluster, &["account", "create", "--id", "987654321", "--ledger", "1", "--code", "1"]);
     exits(WELL, &bank.cluster, &["backup", "run", &place]);
-    let records = fs::read_dir(bank.place.join("full")).expect("it has records");
-    let newest = records.map(|entry| entry.expect("it can be listed").path()).max().expect("there are two");
-    let copy = fs::read(&newest).expect("it can be read");
-    fs::write(&newest, "damaged").expect("it can be written");
-    code(WELL, &["backup", "prune", &place, "--keep", "1"]);
-    fs::write(&newest, copy).expect("it can be written");
-    exits(WELL, &bank.cluster, &["backup", "verify", &place]);
+    let mut records = damage::files_under(&bank.place.join("full"));
+    records.sort();
+    for (record, option, count) in [(1, "--keep", "1"), (0, "--keep", "2"), (0, "--keep-days", "1")] {
+        let copy = fs::read(&records[record]).expect("it can be read");
+        fs::write(&records[record], "damaged").expect("it can be written");
+        assert_eq!(json(&["backup", "prune", &place, option, count])["fulls_removed"], 0, "{option} {count}");
+        fs::write(&records[record], copy).expect("it can be written");
+        exits(WELL, &bank.cluster, &["backup", "verify", &place]);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -42,6 +42,8 @@ async fn of_three_nodes_two_are_destroyed_and_the_third_serves_alone_and_grows_a
     assert!(refused.contains("run it without --i-understand first"), "{refused}");
     let told = json(&["recover", &better, "--i-understand", &last.to_string()]);
     assert_eq!(told["recovered"], true, "{told}");
+    let (_, refused) = code(CONFLICT, &["recover", &lost.data.display().to_string(), "--compare", &better]);
+    assert!(refused.contains("the only voter of the cluster already"), "{refused}");
     code(USAGE, &["recover", "/no/such/directory"]);
 
     cluster.node_mut(leader).start();

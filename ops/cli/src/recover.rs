@@ -139,6 +139,12 @@ impl Arguments {
                     "compare directories of one cluster",
                 );
             }
+            if other.voters == [other.node_id] {
+                return refuse(
+                    format!("{} is the only voter of the cluster already", dir.display()),
+                    "if it was recovered, start that one: two sole voters would be two ledgers",
+                );
+            }
             if (other.last.leader_id, other.last.index) > (survivor.last.leader_id, survivor.last.index) {
                 return refuse(
                     format!(

@@ -81,20 +81,24 @@ impl Arguments {
         let (pieces, segments) = (repository.list("files").await?, repository.list("log").await?);
         let (old, kept) = catalog.fulls.split_at(first);
         let needed = check_pieces(repository, kept, &pieces)?;
-        if !self.dry_run && !old.is_empty() {
-            read_files(repository, kept).await?;
-        }
-        let oldest = kept[0].last.index;
+        // Unless the intact backups meet the retention, a damaged record before them may be of one that must be kept.
+        let is_retention_met = self.keep.is_none_or(|keep| kept.len() >= keep as usize)
+            && since.is_none_or(|since| kept[0].timestamp <= since);
+        let oldest = if is_retention_met { kept[0].last.index } else { 0 };
         let is_old = |name: &String| Span::parse(name).is_some_and(|span| span.last <= oldest);
         let damaged = catalog.damaged.iter().filter(|record| record.index().is_some_and(|index| index < oldest));
         let damaged = damaged.map(|record| record.name.clone()).filter(|name| is_record_or_piece(name));
         // A damaged record that stays can be mended from a copy, and nothing tells which pieces it needs.
         let are_all_known = catalog.damaged.iter().all(|record| record.index().is_none_or(|index| index < oldest));
         let is_unneeded = |name: &String| are_all_known && is_record_or_piece(name) && !needed.contains(name);
+        let fulls: Vec<String> = old.iter().map(FullBackup::name).chain(damaged).collect();
+        if !self.dry_run && !fulls.is_empty() {
+            read_files(repository, kept).await?;
+        }
         Ok(Plan {
             oldest: kept[0].clone(),
             fulls_kept: kept.len(),
-            fulls: old.iter().map(FullBackup::name).chain(damaged).collect(),
+            fulls,
             segments: segments.into_iter().filter(|(name, _)| is_old(name)).collect(),
             pieces: pieces.into_iter().filter(|(name, _)| is_unneeded(name)).collect(),
         })

@@ -74,9 +74,7 @@ async fn recorded_index(global: &Global, repository: &Repository) -> Result<u64,
     }
     repository.check_cluster(&text::hex(&status.cluster_id))?;
     let place = repository.canonical_place()?;
-    if let Some(full) = Catalog::read(repository).await?.newest()
-        && is_recovered_after(&operator, full.taken_at).await?
-    {
+    if is_abandoned(&operator, &Catalog::read(repository).await?).await? {
         return Err(Failure::new(Kind::Unhealthy, recovered_after_full(&place)));
     }
     match Newest::find(&operator, &place).await? {
@@ -86,7 +84,13 @@ async fn recorded_index(global: &Global, repository: &Repository) -> Result<u64,
     }
 }
 
-pub async fn is_recovered_after(operator: &Operator, time: u64) -> Result<bool, Failure> {
+/// Whether the cluster was recovered after the newest full backup of a location that isn't empty. Without an intact record, that
+/// backup may be of any time.
+pub async fn is_abandoned(operator: &Operator, catalog: &Catalog) -> Result<bool, Failure> {
+    if catalog.last_archived() == 0 {
+        return Ok(false);
+    }
+    let time = catalog.newest().map_or(0, |full| full.taken_at);
     let decide = |record: AuditRecord| match record.timestamp < time {
         true => Some(false),
         false => matches!(Newest::of(record, ""), Some(Newest::Recovery(_))).then_some(true),
@@ -112,7 +116,7 @@ async fn search_audit_trail<T>(
 }
 
 pub fn recovered_after_full(place: &str) -> String {
-    format!("the cluster was recovered after the newest full backup in {place}: it needs a new backup location")
+    format!("the cluster was recovered, and {place} has no intact full backup since: it needs a new backup location")
 }
 
 pub fn recovered_since(place: &str) -> String {

@@ -65,10 +65,10 @@ pub struct Arguments {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub node_id: u64,
     /// Its peer address, host:port, as other nodes will reach it.
-    #[arg(long, value_name = "ADDRESS")]
+    #[arg(long, value_name = "ADDRESS", value_parser = address)]
     pub peer_address: String,
     /// Its client address, host:port, as clients will reach it.
-    #[arg(long, value_name = "ADDRESS")]
+    #[arg(long, value_name = "ADDRESS", value_parser = address)]
     pub client_address: String,
     /// The name of its data centre.
     #[arg(long, value_name = "NAME", default_value = "")]
@@ -132,6 +132,11 @@ impl Restored {
         }
         proof
     }
+}
+
+fn address(text: &str) -> Result<String, &'static str> {
+    let is_valid = |(host, port): (&str, &str)| !host.is_empty() && port.parse().is_ok_and(|port: u16| port > 0);
+    text.rsplit_once(':').is_some_and(is_valid).then(|| text.to_owned()).ok_or("it is not host:port")
 }
 
 impl Arguments {

@@ -39,7 +39,7 @@ use super::{
     PlaceArguments,
     catalog::{Catalog, FullBackup, PIECE_BYTES, piece_name, pieces},
     megabytes,
-    recorded_end::{Newest, is_recovered_after, recovered_after_full, recovered_since},
+    recorded_end::{Newest, is_abandoned, recovered_after_full, recovered_since},
     snapshot_reader::{RateLimit, SnapshotReader, SnapshotSource},
 };
 use crate::{
@@ -375,14 +375,14 @@ impl LogArchiver<'_> {
     async fn resume(&mut self, source: &SnapshotSource, shutdown: &mut Shutdown) -> Result<(), Failure> {
         let catalog = shutdown.or(Catalog::read(self.repository)).await?;
         self.line.suspend(|| catalog.warn_of_damage());
+        // The audit trail knows a location by its name, which another disk may have had meanwhile.
+        if shutdown.or(is_abandoned(&source.operator, &catalog)).await? {
+            return Err(Failure::new(Kind::Conflict, recovered_after_full(&self.place)).advise(KEEP_ABANDONED));
+        }
         let Some(newest) = catalog.newest() else {
             self.began_after = shutdown.or(Newest::find(&source.operator, &self.place)).await?;
             return Ok(());
         };
-        // The audit trail knows a location by its name, which another disk may have had meanwhile.
-        if shutdown.or(is_recovered_after(&source.operator, newest.taken_at)).await? {
-            return Err(Failure::new(Kind::Conflict, recovered_after_full(&self.place)).advise(KEEP_ABANDONED));
-        }
         (self.full, self.after) = (newest.last, newest.last);
         if let Some(span) = catalog.segments_after(newest.last.index).last() {
             match super::verify::segment(self.repository, *span).await {
