@@ -134,13 +134,16 @@ impl Health {
     pub fn of(nodes: &[Node]) -> Health {
         let answers: Vec<(&str, &NodeStatus)> =
             nodes.iter().filter_map(|node| Some((node.endpoint.as_str(), node.status.as_ref()?))).collect();
+        let newest = answers.iter().map(|(_, status)| *status).max_by_key(|status| status.recency());
+        let is_member = |status: &NodeStatus| newest.is_some_and(|newest| newest.is_member(status.node_id));
         let mut problems: Vec<String> = Vec::new();
         for node in nodes.iter().filter(|node| node.status.is_none()) {
             let what = if node.refusal.is_some() { "refuses this call" } else { "doesn't answer" };
             problems.push(format!("{} {what}: {}", node.endpoint, node.error.as_deref().unwrap_or("")));
         }
         for (_, status) in answers.iter().filter(|(_, status)| !status.ready) {
-            problems.push(format!("node {} isn't ready: {}", status.node_id, status.not_ready_because));
+            let why = if status.draining && !is_member(status) { "it is no member" } else { &status.not_ready_because };
+            problems.push(format!("node {} isn't ready: {why}", status.node_id));
         }
         for (_, status) in answers.iter().filter(|(_, status)| status.ready && !status.pays()) {
             problems.push(format!("payments fail at node {}: {}", status.node_id, status.payments_fail_because));
@@ -158,10 +161,8 @@ impl Health {
         if leader_id.is_none() && !answers.is_empty() {
             problems.push("there is no leader".into());
         }
-        let newest = answers.iter().map(|(_, status)| *status).max_by_key(|status| status.recency());
         let voters: BTreeSet<u64> = newest.map(|status| status.voters.iter().copied().collect()).unwrap_or_default();
         let members_count = newest.map_or(0, |status| status.voters.len() + status.learners.len());
-        let is_member = |status: &NodeStatus| newest.is_some_and(|newest| newest.is_member(status.node_id));
         let serving = answers.iter().filter(|(_, status)| status.serves() && voters.contains(&status.node_id)).count();
         let margin = serving as i64 - (voters.len() as i64 / 2 + 1);
         // Again, others may be out of reach from here only.

@@ -185,9 +185,9 @@ impl NodeStatus {
         (self.term, self.leader_id, self.applied_index)
     }
 
-    /// Whether it counts for a quorum: a drained node votes and replicates.
+    /// Whether it counts for a quorum: a drained node votes and replicates, unless it is cut off.
     pub fn serves(&self) -> bool {
-        self.ready || self.draining
+        self.ready || (self.draining && self.has_quorum())
     }
 
     pub fn pays(&self) -> bool {
