@@ -155,7 +155,9 @@ async fn a_statement_is_reconciled_with_its_account() {
     assert_eq!(differences(UNHEALTHY, reversed, &sides), "extra 1970-01-11 -4.00, missing 1970-01-11 -4.00");
     run(USAGE, &reversed.replace(",9\n", ",41\n"), &sides);
     assert_eq!(differences(WELL, STATEMENT, &by_id.replace("41", "text:41")), "");
-    run(USAGE, STATEMENT, &format!("{by_id} --text-ids --set debit_account_id=041"));
+    for spelling in ["041", "text:41"] {
+        run(USAGE, STATEMENT, &format!("{by_id} --text-ids --set debit_account_id={spelling}"));
+    }
 
     assert_eq!(differences(WELL, "Date,Id,Amount,Balance\n", &by_id), "in_transit 104 -4.00, in_transit 105 5.00");
 

@@ -64,6 +64,7 @@ async fn a_row_is_not_created_again_by_other_options_for_its_id() {
     import(WELL, &cluster, ACCOUNTS, &rows, "--text-ids");
     let derived =
         command(&cluster, ACCOUNTS, "debit_account_id,credit_account_id,amount,ledger,code,memo\n1,2,5,1,1,a\n");
+    run(USAGE, &cluster, &format!("{derived} --map id=amount --id-from memo"));
     for memo in ["memo", " memo"] {
         let arguments = derived.split_whitespace().chain(["--id-from", "amount", "--id-from", memo]);
         exits(WELL, &cluster, &arguments.collect::<Vec<_>>());
@@ -83,7 +84,9 @@ async fn dates_are_kept_and_given_up_only_on_request() {
     assert_eq!(import(WELL, &cluster, ACCOUNTS, &january, "--utc-offset +09:00")["dates"], "kept");
     assert_eq!(history("--since 2020-01-01T15:00:00Z --until 2020-01-02T14:59:59Z"), json!(["12"]));
     import(WELL, &cluster, ACCOUNTS, &dated("14,1,2,5,1,1,2020-02-01T00:00:00Z\n"), "");
-    import(WELL, &cluster, ACCOUNTS, &january, "--utc-offset +09:00");
+    assert_eq!(import(WELL, &cluster, ACCOUNTS, &january, "--utc-offset +09:00")["warnings"], json!([]));
+    let earlier = import(WELL, &cluster, ACCOUNTS, &dated("14,1,2,5,1,1,2020-01-20T00:00:00Z\n"), "");
+    assert!(earlier["warnings"].to_string().contains("1 row(s), such as line 2"), "{earlier}");
     let reused = import(CONFLICT, &cluster, ACCOUNTS, &dated("14,1,2,5,1,1,2020-02-02T00:00:00Z\n"), "");
     assert!(problems(&reused)[0].1.starts_with("exists_with_different_timestamp"), "{reused}");
 

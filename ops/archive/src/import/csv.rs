@@ -87,6 +87,11 @@ impl Reading {
         if self.no_header && self.separator.is_none() {
             return Err(Failure::usage("--no-header needs --separator").advise("name it, such as --separator ','"));
         }
+        if self.map.contains_key("id") && !self.id_from.is_empty() {
+            return Err(Failure::usage("--map id and --id-from exclude each other").advise(
+                "keep the one that earlier imports of this source have used: with the other, their rows would be booked again",
+            ));
+        }
         let Reading { notation, scale, multiline, text_ids, currency, .. } = self.clone();
         // Ids must not depend on the order or the case in which columns are named, nor on how often.
         let mut transfers = self.clone();

@@ -34,6 +34,7 @@ use crate::{
 pub const NO_ROWS: &str = "no row follows the header";
 
 pub struct Extract {
+    pub origin: Origin,
     /// The valid ones, in the source's order.
     pub accounts: Vec<AccountRow>,
     /// Every account that a row of either table names, as the source writes it.
@@ -150,6 +151,7 @@ impl Extract {
     ) -> Result<Extract, Failure> {
         let (of_accounts, of_transfers) = reading.of_tables()?;
         let mut extract = Extract {
+            origin,
             accounts: Vec::new(),
             account_keys: HashMap::new(),
             originals: HashSet::new(),

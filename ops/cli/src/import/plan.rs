@@ -19,7 +19,7 @@ use std::{
     time::Duration,
 };
 
-use jangbu_archive::import::extract::{Extract, Problem, ProblemKind, TransferRow, posted};
+use jangbu_archive::import::extract::{Extract, Origin, Problem, ProblemKind, TransferRow, posted};
 use jangbu_client::Client;
 use jangbu_ledger::{
     Account, AccountFlags, AccountId, CreateTransferStatus as Status, EVENTS_MAX, QueryFilter, QueryFilterFlags,
@@ -125,6 +125,8 @@ pub struct Plan {
     pub transfers: Vec<usize>,
     pub accounts_there: u64,
     pub transfers_there: u64,
+    /// The lines of those among them whose date the ledger doesn't confirm, as it wasn't kept or was moved.
+    pub unconfirmed_lines: Vec<u64>,
     /// The latest timestamp of the transfers that exist already.
     pub newest_there: u64,
     /// Rows that are created later than the source has them.
@@ -289,12 +291,17 @@ impl Plan {
                 self.problems.push(row.problem(ProblemKind::Taken, TAKEN));
             }
             Some(reason) => self.problems.push(row.problem(ProblemKind::Different, reason)),
+            // A database's row keeps its id when its date is updated.
+            None if extract.origin == Origin::Query || row.date == 0 => self.transfers_there += 1,
             None if is_of_a_later_date(row, found) => {
                 let reason = "exists_with_different_timestamp: if it is the same payment, leave the row out; \
                               if it is another, give this row an id of its own";
                 self.problems.push(row.problem(ProblemKind::Different, reason));
             }
-            None => self.transfers_there += 1,
+            None => {
+                self.transfers_there += 1;
+                self.unconfirmed_lines.extend((row.date.abs_diff(found.timestamp) > DATES_SLACK).then_some(row.line));
+            }
         }
     }
 
@@ -491,10 +498,11 @@ async fn used_ids(
     Ok(used)
 }
 
-/// Whether a file's row can't be the one that `found` was imported from, as a kept date only moves forward. A bank's numbers may
-/// start again on each statement. A database's row has no line, and keeps its id when its date is updated.
+/// Whether the row can't be the one that `found` was made from: a bank's numbers may start again on each statement. A transfer's
+/// timestamp is never before its row's date, unless that was in the future and wasn't kept.
 fn is_of_a_later_date(row: &TransferRow, found: &Transfer) -> bool {
-    row.line != 0 && found.flags.contains(TransferFlags::IMPORTED) && row.date > found.timestamp + DATES_SLACK
+    row.date > found.timestamp + DATES_SLACK
+        && (found.flags.contains(TransferFlags::IMPORTED) || row.date <= clock::now_ns())
 }
 
 fn read(extract: &Extract, indexes: Range<usize>) -> io::Result<Vec<TransferRow>> {
@@ -508,7 +516,7 @@ fn different(fields: Vec<Field>) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use jangbu_archive::import::{csv::Reading, extract::Origin};
+    use jangbu_archive::import::csv::Reading;
 
     use super::*;
 
@@ -538,6 +546,14 @@ mod tests {
     async fn a_row_is_held_back_until_its_credit_or_its_pending_transfer_has_come() {
         let (_, plan) = plan(&["1,3,1,5,,", "2,2,3,5,post_pending_transfer,3", "3,2,3,5,pending,", "4,1,2,5,,"]).await;
         assert_eq!((refused(&plan), &plan.transfers[..], plan.held_back), (vec![], &[3, 2, 1, 0][..], 3));
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_row_that_is_dated_after_the_creation_of_its_transfer_is_refused() {
+        let (extract, mut plan) = plan(&["1,1,2,5,,"]).await;
+        let row = extract.row(0).unwrap();
+        plan.compare(&extract, &row, &Transfer { timestamp: row.date - 3_600 * SECOND, ..row.transfer.clone() });
+        assert_eq!((plan.transfers_there, plan.problems.len()), (0, 1));
     }
 
     #[tokio::test(flavor = "multi_thread")]

@@ -74,6 +74,13 @@ impl Report {
     /// Adds what the plan has found, and compares the balances that it predicts.
     pub fn add_plan(&mut self, extract: &Extract, plan: &Plan) {
         self.problems.extend(plan.problems.iter().cloned());
+        self.warnings.extend(plan.unconfirmed_lines.first().map(|line| {
+            format!(
+                "{} row(s), such as line {line}, count as already there by their ids and fields, but the ledger doesn't have \
+                 their dates. If the source uses an id for several payments, give each new payment an id of its own",
+                text::grouped(plan.unconfirmed_lines.len() as u64)
+            )
+        }));
         (self.held_back, self.dates_moved) = (plan.held_back, plan.dates_moved(extract));
         self.dates = plan.transfers.first().map(|_| if plan.dated_after.is_some() { "kept" } else { "not_kept" });
         let differing = recorded(extract).filter_map(|(id, recorded)| differs(extract, id, recorded, plan.balance(id)));
@@ -166,7 +173,10 @@ impl Report {
 
 pub fn dates_text(are_kept: bool, moved: u64) -> String {
     match (are_kept, moved) {
-        (false, _) => "not kept: each row gets the time of its creation".into(),
+        (false, _) => {
+            "not kept (that needs a column `timestamp`, and no later records): rows get the time of their creation"
+                .into()
+        }
         (true, 0) => "kept".into(),
         (true, _) => format!("kept, but {} row(s) are dated later, to stay in order", text::grouped(moved)),
     }

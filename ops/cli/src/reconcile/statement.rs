@@ -25,7 +25,7 @@ use crate::{
     error::{Failure, Kind},
     import::PATIENCE,
     output,
-    query::Window,
+    query::{self, Window},
     retry::retry,
     text,
 };
@@ -209,8 +209,8 @@ pub async fn compare(
 /// Sets the fields that the importer requires and a statement lacks. A positive amount credits the account, unless the options
 /// make it the debit account.
 fn add_defaults(reading: &mut csv::Reading, account: AccountId, has_ids: bool) {
-    // `--account 012` is 12, but a row's `012` isn't: such a row is refused, and must not pass for the other side.
-    let names_account = |id: &String| text_id(id.trim()) == account.0 || text::id(id.trim()) == Ok(account.0);
+    // `--account 012` or `text:12` is 12, but a row's isn't: such a row is refused, and must not pass for the other side.
+    let names_account = |id: &String| text_id(id.trim()) == account.0 || query::id(id.trim()) == Ok(account.0);
     let is_account = |field: &str| reading.set.get(field).map(names_account);
     let (own, other) = match (is_account("debit_account_id"), is_account("credit_account_id")) {
         (Some(true), _) | (None, Some(false)) => ("debit_account_id", "credit_account_id"),
