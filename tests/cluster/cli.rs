@@ -46,6 +46,9 @@ async fn commands_detect_and_replace_a_dead_node_and_verify_the_ledger() {
     .await;
     let unverified = String::from_utf8(exits(UNHEALTHY, &cluster, &["audit", "verify"]).stderr).unwrap();
     assert!(unverified.contains(&format!("not verified: {}", cluster.node(dead).addresses.client)), "{unverified}");
+    let verified = String::from_utf8(ask(&cluster, &["verify", "--allow-absent"]).stdout).unwrap();
+    let absent = |line: &str| line.contains("not compared") && line.contains(&cluster.node(dead).addresses.client);
+    assert!(verified.lines().any(absent), "{verified}");
     cluster.new_node(4).start();
     let fresh = cluster.node(4).addresses.peer.clone();
     until("the fresh node answers", async || cluster.client(4).status().await.ok()).await;
@@ -176,11 +179,33 @@ async fn arguments_that_would_reach_more_than_they_name_are_refused_or_warned_of
     let start = || Cluster::start_with(Settings { nodes_count: 1, tls: false, ..Settings::default() });
     let (one, other) = (start().await, start().await);
     let both = [&one, &other].map(|cluster| cluster.node(1).addresses.client.clone()).join(",");
-    assert!(code(CONFLICT, &["verify", "--endpoints", &both]).1.contains("different clusters"));
+    for command in [&["verify"][..], &["member", "remove", "9"], &["token", "revoke", "shop"]] {
+        assert!(code(CONFLICT, &[command, &["--endpoints", &both]].concat()).1.contains("different clusters"));
+    }
     assert!(code(USAGE, &["verify", "--endpoints", ""]).1.contains("is empty"));
     exits(USAGE, &one, &["account", "list", "--until", "1970-01-01T00:00:00Z"]);
     let drain = exits(WELL, &one, &["node", "drain", "1", "--dry-run"]);
     assert!(String::from_utf8_lossy(&drain.stderr).contains("no other node reports ready"), "{drain:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn another_cluster_at_the_address_of_the_last_leader_is_not_changed() {
+    let settings = |nodes_count| Settings { nodes_count, tls: false, ..Settings::default() };
+    let (mut cluster, mut other) = (Cluster::start_with(settings(3)).await, Cluster::not_started(settings(1)));
+    let leader = cluster.leader().await;
+    let survivor = cluster.other_than(&[leader]);
+    for id in [cluster.other_than(&[leader, survivor]), leader] {
+        cluster.node_mut(id).kill();
+    }
+    let foreign = other.node_mut(1);
+    foreign.addresses.client = cluster.node(leader).addresses.client.clone();
+    foreign.client = cluster.client_at(&foreign.addresses.client);
+    foreign.configure(Sizes::Small);
+    foreign.start();
+    other.initialize().await;
+    other.until_serving().await;
+
+    code(UNAVAILABLE, &["member", "remove", "9", "--endpoints", &cluster.node(survivor).addresses.client]);
 }
 
 #[tokio::test]

@@ -113,10 +113,11 @@ pub async fn add(global: &Global, peers: Vec<String>, promote: bool) -> Result<M
 
 /// Records new addresses of members.
 async fn update(global: &Global, peers: &[String]) -> Result<MembershipReply, Failure> {
-    let (_, seen) = nodes::any(global).await?;
+    // Fails if no named node answers, or if they are of two clusters.
+    nodes::any(global).await?;
     let leader = match nodes::leader(global).await {
-        // Another node, or another cluster's leader, may have the old address now.
-        Ok((leader, status)) if status.role == "Leader" && status.cluster_id == seen.cluster_id => leader,
+        // Another node may have the old address now.
+        Ok((leader, status)) if status.role == "Leader" => leader,
         _ => elect_at_new_addresses(global, peers).await?,
     };
     let mut reply = MembershipReply::default();

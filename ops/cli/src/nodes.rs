@@ -6,9 +6,13 @@ use std::{
     time::{Duration, Instant},
 };
 
+use futures_util::future::join_all;
 use jangbu_proto::cluster::v1::StatusReply;
 use serde::Serialize;
-use tokio::{task::JoinSet, time::sleep};
+use tokio::{
+    task::JoinSet,
+    time::{sleep, timeout},
+};
 
 use crate::{
     connection::Global,
@@ -57,18 +61,36 @@ async fn choose(global: &Global) -> Result<(Operator, Result<StatusReply, Failur
     for endpoint in endpoints {
         let operator = global.operator(&endpoint)?;
         match confirmed_status(&operator).await {
-            Ok(status) if has_quorum(&status) => return Ok((operator, Ok(status))),
+            Ok(status) if has_quorum(&status) => {
+                check_same_cluster(global, &endpoint, &status).await?;
+                return Ok((operator, Ok(status)));
+            }
             Ok(status) => stale = stale.or(Some((operator, status))),
             Err(failure) if failure.kind == Kind::Denied => denying = Some((operator, Err(failure))),
             Err(failure) => last = failure,
         }
     }
     let Some((operator, status)) = stale else { return denying.ok_or(last) };
+    check_same_cluster(global, &operator.address, &status).await?;
     NOTED.call_once(|| {
         output::note(format!("no named node has a quorum: asking {}, whose state may be stale", operator.address))
     });
     Ok((operator, Ok(status)))
 }
+
+/// Fails if another named node is of another cluster than the chosen one: their order would decide which cluster is changed.
+async fn check_same_cluster(global: &Global, chosen: &str, status: &StatusReply) -> Result<(), Failure> {
+    let others = global.endpoints()?.into_iter().filter(|endpoint| endpoint != chosen).map(|endpoint| async move {
+        let answer = timeout(CLUSTER_CHECK_TIMEOUT, global.operator(&endpoint).ok()?.status()).await.ok()?;
+        Some((endpoint, answer))
+    });
+    let mut answers = BTreeMap::from([(chosen.to_owned(), Ok(status.clone()))]);
+    answers.extend(join_all(others).await.into_iter().flatten());
+    common_cluster_id(&answers).map(drop)
+}
+
+/// Short, as a node that hangs mustn't hold up the commands that deal with it.
+const CLUSTER_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Waits until the node has applied all that was acknowledged before this call, or fails [`has_quorum`]: for two seconds at most.
 /// A single status doesn't show that, as a node that was just cut off still counts as having a quorum.
@@ -105,7 +127,7 @@ pub async fn leader(global: &Global) -> Result<(Operator, StatusReply), Failure>
         .find_map(|node| (node.node_id == status.leader_id).then(|| node.client_address.clone()));
     let Some(address) = address else { return Err(no_leader(&operator.address)) };
     let leader = global.operator(&address)?;
-    let status = leader.status().await?;
+    let status = of_cluster(Some(&text::hex(&status.cluster_id)), &address, leader.status().await?)?;
     Ok((leader, status))
 }
 
@@ -254,7 +276,8 @@ pub async fn ask_all(global: &Global) -> Result<Vec<Node>, Failure> {
             asking.spawn(async move { (endpoint, operator.status().await) });
         }
         for (endpoint, answer) in asking.join_all().await {
-            answers.insert(endpoint, answer.and_then(|status| of_cluster(cluster_id.as_deref(), status)));
+            let answer = answer.and_then(|status| of_cluster(cluster_id.as_deref(), &endpoint, status));
+            answers.insert(endpoint, answer);
         }
         cluster_id = common_cluster_id(&answers)?;
         let members = answers.values().flatten().flat_map(|status| &status.members);
@@ -311,12 +334,12 @@ fn common_cluster_id(answers: &BTreeMap<String, Result<StatusReply, Failure>>) -
 }
 
 /// A member is absent if a node of another cluster answers at its address.
-fn of_cluster(cluster_id: Option<&str>, status: StatusReply) -> Result<StatusReply, Failure> {
+fn of_cluster(cluster_id: Option<&str>, address: &str, status: StatusReply) -> Result<StatusReply, Failure> {
     let its_id = text::hex(&status.cluster_id);
     if its_id.is_empty() || cluster_id.is_none_or(|id| id == its_id) {
         return Ok(status);
     }
-    Err(Failure::new(Kind::Unavailable, format!("a node of another cluster, {its_id}, has this address")))
+    Err(Failure::new(Kind::Unavailable, format!("a node of another cluster, {its_id}, answers at {address}")))
 }
 
 /// The members that haven't answered because another node has at their address. Otherwise nothing would show their absence.
@@ -376,7 +399,8 @@ pub mod tests {
     #[test]
     fn a_node_of_another_cluster_does_not_answer_for_a_member() {
         let is_taken = |id: &[u8]| {
-            of_cluster(Some("01"), StatusReply { cluster_id: id.to_vec().into(), ..StatusReply::default() }).is_ok()
+            of_cluster(Some("01"), "a", StatusReply { cluster_id: id.to_vec().into(), ..StatusReply::default() })
+                .is_ok()
         };
         assert_eq!([is_taken(&[1]), is_taken(&[]), is_taken(&[2])], [true, true, false]);
     }

@@ -192,7 +192,10 @@ impl Report {
             lines.push(stored_data::text(&self.deep));
         }
         match self.problems.is_empty() {
-            true => lines.push("no problems found".into()),
+            true => {
+                lines.extend(self.replicas.absent.iter().map(|absent| format!("not compared: {absent}")));
+                lines.push("no problems found".into());
+            }
             false => lines.extend(self.problems.iter().map(|problem| format!("PROBLEM: {problem}"))),
         }
         lines.join("\n\n")

@@ -69,7 +69,7 @@ pub async fn ask(global: &Global) -> Result<Replicas, Failure> {
             log_index: index,
             voters: newest.voters.len(),
             replicas: Vec::new(),
-            absent: nodes.iter().filter(|node| node.status.is_none()).map(|node| node.endpoint.clone()).collect(),
+            absent: nodes.iter().filter_map(|node| node.error.clone()).collect(),
         };
         let mut asking = JoinSet::new();
         for (endpoint, status) in &answering {
