@@ -208,6 +208,25 @@ async fn another_cluster_at_the_address_of_the_last_leader_is_not_changed() {
     code(UNAVAILABLE, &["member", "remove", "9", "--endpoints", &cluster.node(survivor).addresses.client]);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_fresh_node_does_not_stand_in_for_a_member() {
+    let settings = |nodes_count| Settings { nodes_count, tls: false, ..Settings::default() };
+    let (mut cluster, mut fresh) = (Cluster::start_with(settings(3)).await, Cluster::not_started(settings(1)));
+    fresh.start_all();
+    until("the fresh node answers", async || fresh.client(1).status().await.ok()).await;
+    // With the leading zero its address sorts first, whatever its port.
+    let first = fresh.node(1).addresses.client.replace(':', ":0");
+    let both = format!("{first},{}", cluster.node(1).addresses.client);
+
+    code(WELL, &["node", "drain", "1", "--endpoints", &both]);
+    assert!(cluster.status(1).await.draining);
+
+    cluster.node_mut(2).kill();
+    cluster.node_mut(3).kill();
+    let (listed, _) = code(WELL, &["member", "list", "--endpoints", &both]);
+    assert!(listed.contains(&cluster.node(2).addresses.peer), "{listed}");
+}
+
 #[tokio::test]
 async fn a_misspelt_setting_is_refused_by_name_before_a_node_starts() {
     let cluster = Cluster::not_started(Settings::default());

@@ -41,7 +41,7 @@ pub fn no_answer<'a>(endpoints: impl Iterator<Item = &'a str>) -> Failure {
         .advise("check the addresses, and that the nodes run")
 }
 
-/// The first node that has a quorum, or else the first that answers: for questions that any node can answer.
+/// The first node that has a quorum, or else a member that answers, or else a fresh node: for questions that any node can answer.
 pub async fn any(global: &Global) -> Result<(Operator, StatusReply), Failure> {
     let (operator, status) = choose(global).await?;
     Ok((operator, status?))
@@ -57,7 +57,7 @@ async fn choose(global: &Global) -> Result<(Operator, Result<StatusReply, Failur
     // Some commands poll.
     static NOTED: Once = Once::new();
     let endpoints = global.endpoints()?;
-    let (mut last, mut stale, mut denying) = (no_answer(endpoints.iter().map(String::as_str)), None, None);
+    let (mut last, mut stale, mut denying) = (no_answer(endpoints.iter().map(String::as_str)), Vec::new(), None);
     for endpoint in endpoints {
         let operator = global.operator(&endpoint)?;
         match confirmed_status(&operator).await {
@@ -65,17 +65,22 @@ async fn choose(global: &Global) -> Result<(Operator, Result<StatusReply, Failur
                 check_same_cluster(global, &endpoint, &status).await?;
                 return Ok((operator, Ok(status)));
             }
-            Ok(status) => stale = stale.or(Some((operator, status))),
+            Ok(status) => stale.push((operator, status)),
             Err(failure) if failure.kind == Kind::Denied => denying = Some((operator, Err(failure))),
             Err(failure) => last = failure,
         }
     }
+    let stale = stale.into_iter().min_by_key(|(_, status)| is_in_no_cluster(status));
     let Some((operator, status)) = stale else { return denying.ok_or(last) };
     check_same_cluster(global, &operator.address, &status).await?;
     NOTED.call_once(|| {
         output::note(format!("no named node has a quorum: asking {}, whose state may be stale", operator.address))
     });
     Ok((operator, Ok(status)))
+}
+
+fn is_in_no_cluster(status: &StatusReply) -> bool {
+    status.cluster_id.is_empty()
 }
 
 /// Fails if another named node is of another cluster than the chosen one: their order would decide which cluster is changed.
@@ -292,7 +297,9 @@ pub async fn ask_all(global: &Global) -> Result<Vec<Node>, Failure> {
         .map(|node| (node.client_address.clone(), (node.node_id, node.data_center.clone())))
         .collect();
     let displaced = displaced_members(&answers);
-    // A node that is reachable at two addresses is listed once.
+    // A node that is reachable at two addresses is listed once. Members come first: a fresh node can have the id of one.
+    let mut answers = Vec::from_iter(answers);
+    answers.sort_by_key(|(_, answer)| answer.as_ref().is_ok_and(is_in_no_cluster));
     let mut seen = BTreeSet::new();
     let mut nodes: Vec<Node> = answers
         .into_iter()
