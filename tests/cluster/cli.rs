@@ -225,6 +225,29 @@ async fn a_fresh_node_does_not_stand_in_for_a_member() {
     cluster.node_mut(3).kill();
     let (listed, _) = code(WELL, &["member", "list", "--endpoints", &both]);
     assert!(listed.contains(&cluster.node(2).addresses.peer), "{listed}");
+
+    cluster.node_mut(1).kill();
+    cluster.node_mut(2).start();
+    until("a member answers", async || cluster.client(2).status().await.ok()).await;
+    let both = format!("{first},{}", cluster.node(2).addresses.client);
+    for command in ["undrain", "drain"] {
+        code(UNAVAILABLE, &["node", command, "1", "--endpoints", &both]);
+    }
+    assert!(!fresh.status(1).await.draining);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_empty_state_of_a_fresh_node_is_neither_listed_nor_verified() {
+    let mut fresh = Cluster::not_started(Settings { nodes_count: 1, tls: false, ..Settings::default() });
+    fresh.start_all();
+    until("the fresh node answers", async || fresh.client(1).status().await.ok()).await;
+    let lists = ["member", "token", "audit"].map(|noun| (UNAVAILABLE, noun, "list"));
+    for (expected, noun, verb) in
+        lists.into_iter().chain([(UNAVAILABLE, "quota", "show"), (UNHEALTHY, "audit", "verify")])
+    {
+        let (_, error) = code(expected, &[noun, verb, "--endpoints", &fresh.node(1).addresses.client]);
+        assert!(error.contains("is in no cluster"), "{noun} {verb}: {error}");
+    }
 }
 
 #[tokio::test]

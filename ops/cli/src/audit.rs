@@ -181,9 +181,10 @@ async fn verify(global: &Global) -> Result<(), Failure> {
     nodes::check_any_answer(&answers)?;
     let (mut nodes, mut absent) = (Vec::new(), Vec::new());
     for node in answers {
-        match node.error {
-            None => nodes.push(verify_node(&global.operator(&node.endpoint)?).await?),
-            Some(error) => absent.push(error),
+        match node.status {
+            Some(status) if status.cluster_id.is_empty() => absent.push(nodes::in_no_cluster(&node.endpoint).message),
+            Some(_) => nodes.push(verify_node(&global.operator(&node.endpoint)?).await?),
+            None => absent.extend(node.error),
         }
     }
     compare(&mut nodes);

@@ -41,7 +41,7 @@ pub fn no_answer<'a>(endpoints: impl Iterator<Item = &'a str>) -> Failure {
         .advise("check the addresses, and that the nodes run")
 }
 
-/// The first node that has a quorum, or else a member that answers, or else a fresh node: for questions that any node can answer.
+/// The first node that has a quorum, or else a member that answers: for questions that any member can answer.
 pub async fn any(global: &Global) -> Result<(Operator, StatusReply), Failure> {
     let (operator, status) = choose(global).await?;
     Ok((operator, status?))
@@ -57,7 +57,7 @@ async fn choose(global: &Global) -> Result<(Operator, Result<StatusReply, Failur
     // Some commands poll.
     static NOTED: Once = Once::new();
     let endpoints = global.endpoints()?;
-    let (mut last, mut stale, mut denying) = (no_answer(endpoints.iter().map(String::as_str)), Vec::new(), None);
+    let (mut last, mut stale, mut denying) = (no_answer(endpoints.iter().map(String::as_str)), None, None);
     for endpoint in endpoints {
         let operator = global.operator(&endpoint)?;
         match confirmed_status(&operator).await {
@@ -65,12 +65,12 @@ async fn choose(global: &Global) -> Result<(Operator, Result<StatusReply, Failur
                 check_same_cluster(global, &endpoint, &status).await?;
                 return Ok((operator, Ok(status)));
             }
-            Ok(status) => stale.push((operator, status)),
+            Ok(status) if status.cluster_id.is_empty() => last = in_no_cluster(&endpoint),
+            Ok(status) => stale = stale.or(Some((operator, status))),
             Err(failure) if failure.kind == Kind::Denied => denying = Some((operator, Err(failure))),
             Err(failure) => last = failure,
         }
     }
-    let stale = stale.into_iter().min_by_key(|(_, status)| is_in_no_cluster(status));
     let Some((operator, status)) = stale else { return denying.ok_or(last) };
     check_same_cluster(global, &operator.address, &status).await?;
     NOTED.call_once(|| {
@@ -79,8 +79,10 @@ async fn choose(global: &Global) -> Result<(Operator, Result<StatusReply, Failur
     Ok((operator, Ok(status)))
 }
 
-fn is_in_no_cluster(status: &StatusReply) -> bool {
-    status.cluster_id.is_empty()
+/// Its empty state says nothing about a cluster.
+pub fn in_no_cluster(address: &str) -> Failure {
+    Failure::new(Kind::Unavailable, format!("the node at {address} is in no cluster"))
+        .advise("name a running member in --endpoints; if there is no cluster yet, create one: jangbu cluster init")
 }
 
 /// Fails if another named node is of another cluster than the chosen one: their order would decide which cluster is changed.
@@ -296,10 +298,9 @@ pub async fn ask_all(global: &Global) -> Result<Vec<Node>, Failure> {
         .filter_map(|member| member.node.as_ref())
         .map(|node| (node.client_address.clone(), (node.node_id, node.data_center.clone())))
         .collect();
+    reject_reused_ids(&mut answers);
     let displaced = displaced_members(&answers);
-    // A node that is reachable at two addresses is listed once. Members come first: a fresh node can have the id of one.
-    let mut answers = Vec::from_iter(answers);
-    answers.sort_by_key(|(_, answer)| answer.as_ref().is_ok_and(is_in_no_cluster));
+    // A node that is reachable at two addresses is listed once.
     let mut seen = BTreeSet::new();
     let mut nodes: Vec<Node> = answers
         .into_iter()
@@ -347,6 +348,21 @@ fn of_cluster(cluster_id: Option<&str>, address: &str, status: StatusReply) -> R
         return Ok(status);
     }
     Err(Failure::new(Kind::Unavailable, format!("a node of another cluster, {its_id}, answers at {address}")))
+}
+
+/// A fresh or wiped node can have the id of a member. Without its status, a node id names one node.
+fn reject_reused_ids(answers: &mut BTreeMap<String, Result<StatusReply, Failure>>) {
+    let members = answers.values().flatten().flat_map(|status| &status.members);
+    let ids: BTreeSet<u64> = members.filter_map(|member| Some(member.node.as_ref()?.node_id)).collect();
+    for (address, answer) in answers {
+        if let Ok(StatusReply { cluster_id, node: Some(node), .. }) = answer
+            && cluster_id.is_empty()
+            && ids.contains(&node.node_id)
+        {
+            let message = format!("{}, but has the id of member {}", in_no_cluster(address).message, node.node_id);
+            *answer = Err(Failure::new(Kind::Unavailable, message));
+        }
+    }
 }
 
 /// The members that haven't answered because another node has at their address. Otherwise nothing would show their absence.
