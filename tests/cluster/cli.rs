@@ -250,6 +250,20 @@ async fn the_empty_state_of_a_fresh_node_is_neither_listed_nor_verified() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_transfer_of_leadership_to_a_dead_voter_fails() {
+    let mut cluster = Cluster::start_with(Settings { tls: false, ..Settings::default() }).await;
+    let leader = cluster.leader().await;
+    let dead = cluster.other_than(&[leader]);
+    let is_replicated = async || {
+        let members = cluster.status(leader).await.members;
+        members.into_iter().find(|member| member.node.as_ref().is_some_and(|node| node.node_id == dead))?.lag_entries
+    };
+    until("the voter has answered the leader", is_replicated).await;
+    cluster.node_mut(dead).kill();
+    code(UNAVAILABLE, &["leader", "move", &dead.to_string(), "--endpoints", &cluster.node(leader).addresses.client]);
+}
+
 #[tokio::test]
 async fn a_misspelt_setting_is_refused_by_name_before_a_node_starts() {
     let cluster = Cluster::not_started(Settings::default());

@@ -87,14 +87,17 @@ impl Operator {
 
     pub async fn move_leader(&self, node_id: u64) -> Result<MoveLeaderReply, Failure> {
         let request = self.request(MoveLeaderRequest { node_id });
-        self.change(
-            match node_id {
-                0 => "the transfer of leadership".to_owned(),
-                id => format!("the transfer of leadership to node {id}"),
-            },
-            self.client.clone().move_leader(request),
-        )
-        .await
+        let what = match node_id {
+            0 => "the transfer of leadership".to_owned(),
+            id => format!("the transfer of leadership to node {id}"),
+        };
+        let reply = self.change(what, self.client.clone().move_leader(request)).await?;
+        if node_id != 0 && reply.leader_id != node_id {
+            let message = format!("node {node_id} should lead, but node {} was elected", reply.leader_id);
+            return Err(Failure::new(Kind::Unavailable, message)
+                .advise(format!("repeat the command once node {node_id} is ready: jangbu cluster status")));
+        }
+        Ok(reply)
     }
 
     pub async fn verify(&self, log_index: u64) -> Result<VerifyReply, Failure> {

@@ -40,10 +40,6 @@ pub(super) async fn run(global: &Global, prefer: &[String], dry_run: bool) -> Re
         let moving = progress::spinner(format!("transferring leadership to node {}", plan.target_id));
         let reply = leader.move_leader(plan.target_id).await?;
         moving.finish_and_clear();
-        if reply.leader_id != plan.target_id {
-            let message = format!("node {} should lead, but node {} was elected", plan.target_id, reply.leader_id);
-            return Err(Failure::new(Kind::Unavailable, message).advise("repeat the command"));
-        }
         done = Done { leader_id: reply.leader_id, term: reply.term, moved: true };
     }
     output::show(global.output, &done, |done| match done.moved {
