@@ -55,9 +55,6 @@ const APPEND_ENTRIES_MAX: u64 = 256;
 /// Entries written to the log at once.
 const WRITE_ENTRIES_MAX: u64 = 64;
 
-/// A follower further behind than this gets a snapshot although the log is still there.
-const LAG_FOR_SNAPSHOT: u64 = 1_000_000;
-
 pub struct Group {
     pub raft: Raft,
     pub log: LogStore,
@@ -87,10 +84,10 @@ impl Group {
     ) -> Result<Self, NodeError> {
         let Store { log, state: state_machine, reader: state, log_stats, incoming, fatal, .. } = store;
         let Process { config, environment, identity, peers, metrics, background, .. } = &**process;
-        let network = Network { peers: peers.clone(), log: log_stats.clone() };
+        let network = Network { peers: peers.clone() };
         let raft_config = Arc::new(raft_config(&peers.common.timings)?);
         let raft = Raft::build(config.node_id, raft_config, network, log.clone(), state_machine).await;
-        let raft = raft.map_err(|fatal| NodeError::RaftStopped(fatal.to_string()))?;
+        let raft = raft.map_err(|error| NodeError::RaftStopped(error.to_string()))?;
 
         loading::defer_elections(&raft, &state, background);
         let leadership = leadership::watch(&raft, metrics.clone(), environment.term.clone(), background);
@@ -217,7 +214,6 @@ fn raft_config(timings: &Timings) -> Result<Config, NodeError> {
         install_snapshot_timeout: 24 * 3_600 * 1_000,
         max_payload_entries: APPEND_ENTRIES_MAX,
         max_append_entries: Some(WRITE_ENTRIES_MAX),
-        replication_lag_threshold: LAG_FOR_SNAPSHOT,
         // Snapshots are taken by bytes, and the log behind them is purged by bytes (`snapshot_schedule.rs`).
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: u64::MAX,

@@ -160,12 +160,12 @@ impl Node {
 
     /// Returns when this node can't go on.
     async fn failed(&mut self) -> NodeError {
-        let Group { raft, fatal, .. } = &*self.group;
+        let Group { raft, fatal, leadership, .. } = &*self.group;
         let metrics = raft.metrics();
-        // These change with the leader and end with Raft's task; `metrics` change several times with every entry.
-        let mut rare_metrics = raft.server_metrics();
+        // This channel closes with Raft's task, as those of its metrics do, but doesn't change with every entry.
+        let mut leadership = leadership.clone();
         let raft_stopped = async {
-            while rare_metrics.changed().await.is_ok() {}
+            while leadership.changed().await.is_ok() {}
             match &metrics.borrow_watched().running_state {
                 Err(fatal) => fatal.to_string(),
                 Ok(()) => "its task has ended".to_owned(),

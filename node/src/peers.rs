@@ -3,7 +3,7 @@
 //! ```text
 //! network    openraft's network                     append, heartbeat            entries and heartbeats
 //! envelope   checks both ends of each call          snapshot_sender, _receiver   for a replica too far behind for entries
-//! convert    openraft's types to messages and back  acknowledgements             which peers follow this leader
+//! convert    openraft's types to messages and back
 //! newcomers  whether an unknown caller may be a member
 //! ```
 //!
@@ -17,7 +17,6 @@
 //!
 //! Not here: the services that peers call (`api/peer.rs`), HTTP/2, keepalives and reconnecting (`transport`).
 
-pub mod acknowledgements;
 pub mod append;
 pub mod convert;
 pub mod envelope;
@@ -58,7 +57,7 @@ use tokio::{
 };
 use tonic::{Code, Status};
 
-use self::{acknowledgements::Acknowledgements, snapshot_sender::OutgoingSnapshots};
+use self::snapshot_sender::OutgoingSnapshots;
 use crate::{config::Timings, environment::Environment, identity::Identity};
 
 /// The only Raft group at present. Every path, record and call names it already.
@@ -102,7 +101,6 @@ struct Located {
 pub struct Common {
     pub identity: Arc<Identity>,
     pub timings: Timings,
-    pub acknowledgements: Acknowledgements,
     pub outgoing_snapshots: Arc<OutgoingSnapshots>,
     /// Set while this leader lets another node lead: it sends no entries, heartbeats or snapshots (`group/watchdog.rs`).
     pub is_silent: AtomicBool,
@@ -151,7 +149,6 @@ impl Peers {
         let common = Common {
             identity,
             timings,
-            acknowledgements: Acknowledgements::default(),
             outgoing_snapshots: Arc::default(),
             is_silent: AtomicBool::default(),
             commits_stalled_ms: AtomicU64::default(),
@@ -216,8 +213,11 @@ impl Peers {
                     link.follow(&self.present(*id, node));
                 }
             }
-            if metrics.changed().await.is_err() {
-                return;
+            // On a follower these metrics change with each message of the leader.
+            while metrics.borrow_watched().membership_config.log_id() == membership.log_id() {
+                if metrics.changed().await.is_err() {
+                    return;
+                }
             }
         }
     }

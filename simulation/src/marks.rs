@@ -91,7 +91,6 @@ marks! {
     CALL_NOT_SENT = "a shared client refused a call for overload" within 30;
     CALL_MALFORMED = "a caller of a shared client made a malformed call" within 30;
     EXPIRY_LATE = "a post came after its expiry" within 60;
-    UNDECIDED = "a run ended undecided, at a mistaken assertion of openraft" within NEVER;
     OVERLOADED = "a call was refused for overload, by a node or the library" within NEVER;
     LIMITED = "a node shed load at its concurrency limit" within NEVER;
     ACKNOWLEDGED_LATE = "a write was acknowledged after more than half a second" within 30;

@@ -18,7 +18,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::{marks, plan::Plan, recorder::Violation, run::Outcome};
+use crate::{plan::Plan, recorder::Violation, run::Outcome};
 
 /// Starts the line on which a child reports its outcome.
 pub const OUTCOME_MARK: &str = "OUTCOME ";
@@ -114,9 +114,6 @@ fn wait(mut child: Child, seed: u64) -> Outcome {
         (Some(outcome), Ok(status)) if status.success() => outcome,
         (_, status) => {
             let status = status.map_or_else(|error| error.to_string(), |status| status.to_string());
-            if errors.contains(MISTAKEN_ASSERTION) {
-                return Outcome { cpu_us, ..undecided(seed) };
-            }
             let panic = errors.lines().filter(|line| !line.trim().is_empty()).take(3).collect::<Vec<_>>().join(" | ");
             failed(seed, "the_process_lives", format!("the run ended with {status}: {panic}"))
         }
@@ -136,15 +133,6 @@ fn wait_for_end(child: Child) -> (std::io::Result<ExitStatus>, u64) {
     }
     let us = |time: libc::timeval| time.tv_sec as u64 * 1_000_000 + time.tv_usec as u64;
     (Ok(ExitStatus::from_raw(status)), us(usage.ru_utime) + us(usage.ru_stime))
-}
-
-/// A mistaken assertion of openraft (0.10.0-alpha.37, `replication/stream_state.rs`): the stream of a leader that was deposed
-/// a moment ago compares what it has sent with the node's log, which follows the new leader by now. As shipped, without
-/// assertions, it notices the change and sends nothing. Such a run is undecided, and counted.
-const MISTAKEN_ASSERTION: &str = "read_log_entries received reversed range";
-
-fn undecided(seed: u64) -> Outcome {
-    Outcome { seed, marks: [(marks::UNDECIDED.name.to_owned(), 1)].into(), ..Outcome::default() }
 }
 
 fn failed(seed: u64, invariant: &str, text: String) -> Outcome {

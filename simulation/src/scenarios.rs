@@ -215,7 +215,7 @@ const STORIES: &[Story] = &[
     Story {
         name: "purged-under-a-paused-follower",
         story: "A follower is paused for two seconds while the log that it needs is purged, and its connections \
-                survive. openraft repeats an earlier replication command; that must neither reach the follower with \
+                survive. A replication command from before the purge must neither reach the follower with \
                 a gap nor keep the leader busy for ever.",
         plan: |seed| {
             let mut plan = Plan::quiet(seed, 3, 12_000);

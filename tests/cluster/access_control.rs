@@ -785,7 +785,7 @@ async fn a_node_is_identified_by_its_certificate_alone() {
         // Of a term long gone: it changes nothing.
         vote: Some(Vote { term: 0, node_id: from, committed: false }),
         last_log_id: None,
-        leadership_transfer: false,
+        leadership_transfer_from: None,
     };
     let address = cluster.node(1).addresses.peer.clone();
     let peer = |transport: Arc<dyn Transport>| {

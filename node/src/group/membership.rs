@@ -7,7 +7,7 @@
 //! Invariants
 //! * A node id is never used twice: Raft couldn't distinguish the new node from the old one, and would count votes and entries
 //!   that were lost with it.
-//! * A change of the voters takes two entries. Once the first is committed, the second follows, whatever becomes of its caller or
+//! * A change of several voters takes two entries. Once the first is committed, the second follows, whatever becomes of its caller or
 //!   its leader: in between, a write needs a majority of the old voters and one of the new.
 //! * A leader changes nothing before it has committed an entry of its own, which rules out the changes of earlier leaders.
 //! * No node is removed if the remaining ones could not form a quorum.
@@ -455,7 +455,7 @@ impl Membership {
             .await
             .map_err(|_| CallError::unavailable(reason::NO_QUORUM, "the leader has yet to reach a quorum"))?;
         let done = timeout_at(deadline, self.raft.change_membership(change, false)).await;
-        changed(done.map(|done| done.map(drop)))
+        changed(done)
     }
 
     fn member(&self, id: u64) -> Option<NodeInfo> {
@@ -490,14 +490,22 @@ pub fn lag_entries(metrics: &RaftMetrics<TypeConfig>, id: u64) -> Option<u64> {
     Some(last.saturating_sub(matched))
 }
 
+/// The other members that have answered a request which this leader sent at `since` or later. Empty on a node that doesn't lead.
+pub fn answered_since(metrics: &RaftMetrics<TypeConfig>, since: Instant) -> BTreeSet<u64> {
+    let mut answering = BTreeSet::new();
+    for (id, sent_at) in metrics.heartbeat.iter().flatten() {
+        if *id != metrics.id && sent_at.is_some_and(|sent_at| sent_at.elapsed() <= since.elapsed()) {
+            answering.insert(*id);
+        }
+    }
+    answering
+}
+
 /// The most up-to-date other voter that has answered a request sent after `since`, as (is loading its accounts, lag, id); one
 /// that is loading only if all are. `None` also if those that have answered are no quorum, and so couldn't elect it.
 fn furthest_voter(metrics: &RaftMetrics<TypeConfig>, peers: &Peers, since: Instant) -> Option<(bool, u64, u64)> {
-    let heartbeats = metrics.heartbeat.as_ref()?;
-    let answers = |id: &u64| {
-        let heard = heartbeats.get(id).copied().flatten();
-        *id == metrics.id || heard.is_some_and(|heard| heard.elapsed() <= since.elapsed())
-    };
+    let answering = answered_since(metrics, since);
+    let answers = |id: &u64| *id == metrics.id || answering.contains(id);
     let is_quorum = |voters: &BTreeSet<u64>| voters.iter().filter(|id| answers(id)).count() > voters.len() / 2;
     if !metrics.membership_config.membership().get_joint_config().iter().all(is_quorum) {
         return None;
@@ -506,11 +514,11 @@ fn furthest_voter(metrics: &RaftMetrics<TypeConfig>, peers: &Peers, since: Insta
     others.filter_map(|id| Some((peers.common.is_loading(id), lag_entries(metrics, id)?, id))).min()
 }
 
-type Changed = Result<Result<(), RaftError<TypeConfig, ClientWriteError<TypeConfig>>>, tokio::time::error::Elapsed>;
+type Changed<T> = Result<Result<T, RaftError<TypeConfig, ClientWriteError<TypeConfig>>>, tokio::time::error::Elapsed>;
 
-fn changed(result: Changed) -> Result<(), CallError> {
+fn changed<T>(result: Changed<T>) -> Result<(), CallError> {
     match result {
-        Ok(Ok(())) => Ok(()),
+        Ok(Ok(_)) => Ok(()),
         Ok(Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(error)))) => {
             Err(CallError::precondition(reason::MEMBERSHIP_BUSY, error.to_string()))
         }

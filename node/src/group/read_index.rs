@@ -18,8 +18,8 @@
 //!
 //! Invariants
 //! * A read never uses a round that started before the read arrived.
-//! * A quorum has followed the leader after the round started, by `peers/acknowledgements.rs` or by the asking follower's vote.
-//!   No clock or lease stands in for that.
+//! * A quorum has followed the leader after the round started. The proof is openraft's round of heartbeats, the read confirmer's
+//!   response or the asking follower's vote. No clock or lease stands in for that.
 //! * The reported staleness is an upper bound, measured with this node's monotonic clock alone.
 //!
 //! Not here: the state itself (`raft_store::StateReader`).
@@ -48,6 +48,7 @@ use crate::{
     group::{
         applied_index::AppliedIndex,
         leadership::{self, Leadership, Route},
+        membership::answered_since,
     },
     metrics::{self, Metrics},
     peers::{Peers, Purpose, convert},
@@ -386,42 +387,40 @@ impl ReadIndexClient {
     }
 
     async fn ask_here(&self) -> Option<LogId> {
-        let acknowledgements = &self.peers.common.acknowledgements;
-        let asked = acknowledgements.now();
-        if let Some(mut read_confirmer) = self.read_confirmer.try_lock().ok().filter(|read_confirmer| read_confirmer.is_present())
-            // The lease proves nothing here: it only spares openraft its heartbeats.
-            && let Some(id) = self.read_log_id(ReadPolicy::LeaseRead).await
-        {
-            read_confirmer.ask(id.leader_id).await;
-            if self.is_quorum(id.leader_id, &acknowledgements.followers(id.leader_id, asked)) {
-                return Some(id);
-            }
+        if let Some(id) = self.ask_read_confirmer().await {
+            return Some(id);
         }
         let began = Instant::now();
-        // Twice, as openraft may return before the responses to its heartbeats have arrived.
-        for _ in 0..2 {
-            let id = self.read_log_id(ReadPolicy::ReadIndex).await?;
-            let followers = acknowledgements.followers(id.leader_id, asked);
-            if self.is_quorum(id.leader_id, &followers) {
-                self.choose_read_confirmer(id.leader_id, followers, began.elapsed());
-                return Some(id);
-            }
-        }
-        None
+        let id = self.read_log_id(ReadPolicy::ReadIndex).await?;
+        self.choose_read_confirmer(id.leader_id, began);
+        Some(id)
     }
 
-    /// Chooses, if that is due, one of the followers that were the first to answer, if it suffices.
-    fn choose_read_confirmer(&self, leader: LeaderId, followers: BTreeSet<u64>, took: Duration) {
-        let Some(mut read_confirmer) =
-            self.read_confirmer.try_lock().ok().filter(|read_confirmer| read_confirmer.is_due())
-        else {
+    /// Confirms this leader by a heartbeat to one follower. `None`: there is no read confirmer, another round is asking it, or it
+    /// hasn't confirmed in time.
+    async fn ask_read_confirmer(&self) -> Option<LogId> {
+        let mut read_confirmer = self.read_confirmer.try_lock().ok()?;
+        if !read_confirmer.is_present() {
+            return None;
+        }
+        // The lease proves nothing here: it only spares openraft its heartbeats.
+        let id = self.read_log_id(ReadPolicy::LeaseRead).await?;
+        let follower = read_confirmer.ask(id.leader_id).await?;
+        self.is_quorum(id.leader_id, &BTreeSet::from([follower])).then_some(id)
+    }
+
+    /// Chooses a read confirmer, if that is due, among the followers that were the first to answer the round that `began` then.
+    fn choose_read_confirmer(&self, leader: LeaderId, began: Instant) {
+        let Ok(mut read_confirmer) = self.read_confirmer.try_lock() else { return };
+        if !read_confirmer.is_due() {
             return;
-        };
+        }
+        let followers = answered_since(&self.raft.metrics().borrow_watched(), began);
         let members = self.raft.server_metrics().borrow_watched().membership_config.clone();
         if let Some(id) = followers.into_iter().find(|id| self.is_quorum(leader, &BTreeSet::from([*id])))
             && let Some(node) = members.membership().get_node(&id)
         {
-            read_confirmer.choose(self.peers.link(id, node, Purpose::Control), took);
+            read_confirmer.choose(self.peers.link(id, node, Purpose::Control), began.elapsed());
         }
     }
 

@@ -7,7 +7,7 @@
 //! commits, the leader becomes silent: it sends neither entries nor heartbeats ([`Common::is_silent`]), as if it had died. If no other
 //! node is elected in time it resumes, and waits twice as long before it tries again, until something commits.
 //!
-//! (openraft's transfer of the leadership can't be taken back: the leader refuses writes for the rest of its term.)
+//! (openraft's transfer of the leadership can't be taken back: if it fails, the leader refuses writes until another election.)
 //!
 //! A leader whose own disk hangs while the others commit transfers the leadership (`step_down.rs`): one more failure, and nothing
 //! would commit.

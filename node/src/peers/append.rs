@@ -1,23 +1,15 @@
 //! Replicates log entries to one peer over a stream, with a timeout on progress.
 //!
-//! The first request is polled before anything is connected: openraft's own backoff sleeps inside the request stream, so
-//! connecting first would spin on a peer that refuses. A stream may idle for hours, so there is no deadline on the call; but a
-//! request that was sent must be answered in time, or the stream and its connection are dropped. (A dead connection can look alive
-//! for a quarter of an hour.)
-//!
-//! After a stream has broken, openraft repeats the last thing it was told to send, although the log may have been purged behind it
-//! meanwhile. What it then reads has a gap, or stays empty for ever. So a request from before the purge ends the stream: the peer
-//! needs the snapshot, which is on its way, and openraft looks for something newer to send.
+//! A stream may idle for hours, so there is no deadline on the call; but a request that was sent must be answered in time, or the
+//! stream and its connection are dropped. (A dead connection can look alive for a quarter of an hour.)
 //!
 //! Invariants
 //! * Responses arrive in the order of the requests; the peer ends its stream when the requests end.
-//! * The entries of a request follow its predecessor and one another without a gap; checked by the sender and by the receiver.
-//! * When the responses are no longer read, the requests stop: nothing is read from the log for a stream that has ended.
+//! * The entries of a request follow its predecessor and one another without a gap; checked by the receiver.
 //!
 //! Not here: the encoding of an entry (`proto::entry`).
 
 use std::{
-    collections::VecDeque,
     sync::{Arc, Mutex},
     time::Duration,
 };
@@ -29,49 +21,39 @@ use jangbu_proto::{
     cluster::v1::{AppendReply, AppendRequest, Envelope},
 };
 use jangbu_raft_store::{
-    Entry, LogStats, TypeConfig,
+    Entry, TypeConfig,
     panics::poisoned,
     type_config::{decode_entry, encode_entry},
 };
 use openraft::{
     base::BoxStream,
     errors::RPCError,
-    raft::{AppendEntriesRequest, StreamAppendResult},
+    raft::{AppendEntriesRequest, AppendResult},
 };
 use tokio::{
     sync::Notify,
     time::{Instant, sleep, sleep_until},
 };
-use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::Streaming;
 
 use super::{
-    Link,
-    acknowledgements::Sent,
-    convert,
+    Link, convert,
     errors::{network_error, rpc_error, silent},
 };
 
 /// How long the notice of a commit waits for the next entries. Callers that were just answered are back by then.
 const NOTICE_DELAY: Duration = Duration::from_millis(2);
 
-pub type Answer = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
+pub type Answer = Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>;
 
-/// Sends the requests of `input`, until one is from before the purge of `log`, and returns the responses.
-pub async fn stream<'s, S>(
-    link: Arc<Link>,
-    log: LogStats,
-    input: S,
-) -> Result<BoxStream<'s, Answer>, RPCError<TypeConfig>>
+/// Sends the requests of `input`, and returns the responses.
+pub async fn stream<'s, S>(link: Arc<Link>, input: S) -> Result<BoxStream<'s, Answer>, RPCError<TypeConfig>>
 where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
 {
-    let over = CancellationToken::new();
-    let is_gone = move |prev: Option<u64>| prev < log.purged_index();
     let common = link.common.clone();
-    let input = current(is_gone, input).take_while(move |_| ready(!common.is_silent()));
-    let mut input = Box::pin(input.take_until(over.clone().cancelled_owned()));
-    let listening = over.drop_guard();
+    let mut input = input.take_while(move |_| ready(!common.is_silent()));
+    // The peer accepts a stream by the envelope in its first request, so nothing is opened before there is one.
     let Some(first) = input.next().await else {
         return if link.common.is_silent() { Err(silent()) } else { Ok(Box::pin(stream::empty())) };
     };
@@ -85,21 +67,7 @@ where
         answers = client.append(requests) => answers.map_err(failed)?.into_inner(),
         () = progress.stalled(limit) => return Err(stalled(&link, limit)),
     };
-    Ok(answers_of(link, answers, progress, listening))
-}
-
-/// Ends at the first request whose entries may have been purged; `is_gone` tells so for a predecessor's index.
-fn current<S>(
-    is_gone: impl Fn(Option<u64>) -> bool + Send + 'static,
-    input: S,
-) -> impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Send
-where
-    S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + 'static,
-{
-    input.take_while(move |request| {
-        let prev = request.prev_log_id.map(|id| id.index);
-        ready(is_whole(request) && !is_gone(prev))
-    })
+    Ok(answers_of(link, answers, progress))
 }
 
 /// Whether the entries follow the predecessor and one another.
@@ -118,9 +86,8 @@ where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
 {
     let mut envelope = Some(link.envelope());
-    let common = link.common.clone();
     stream::iter([first]).chain(piggyback_commits(rest, link.commit_wanted.clone())).map(move |request| {
-        progress.asked(common.acknowledgements.sending(&request.vote));
+        progress.asked();
         to_wire(request, envelope.take())
     })
 }
@@ -148,15 +115,10 @@ where
     })
 }
 
-fn answers_of<'s>(
-    link: Arc<Link>,
-    answers: Streaming<AppendReply>,
-    progress: Arc<Progress>,
-    listening: DropGuard,
-) -> BoxStream<'s, Answer> {
+fn answers_of<'s>(link: Arc<Link>, answers: Streaming<AppendReply>, progress: Arc<Progress>) -> BoxStream<'s, Answer> {
     let limit = link.common.timings.progress_timeout;
-    let unfolded = stream::unfold(Some((answers, progress, link, listening)), move |state| async move {
-        let (mut answers, progress, link, listening) = state?;
+    let unfolded = stream::unfold(Some((answers, progress, link)), move |state| async move {
+        let (mut answers, progress, link) = state?;
         let answer = tokio::select! {
             biased;
             answer = answers.message() => answer.map_err(|status| rpc_error(&link, status)),
@@ -166,10 +128,8 @@ fn answers_of<'s>(
             Ok(Some(reply)) => {
                 link.note_loading(reply.is_loading);
                 let answer = convert::append_result_from_wire(reply).map_err(|error| network_error(error.to_string()));
-                if let (Some(sent), Ok(result)) = (progress.answered(), &answer) {
-                    link.common.acknowledgements.answered(link.id, sent, result);
-                }
-                Some((answer, Some((answers, progress, link, listening))))
+                progress.answered();
+                Some((answer, Some((answers, progress, link))))
             }
             Ok(None) => None,
             Err(error) => Some((Err(error), None)),
@@ -189,25 +149,24 @@ struct Progress(Mutex<Unanswered>);
 
 #[derive(Default)]
 struct Unanswered {
-    requests: VecDeque<Sent>,
+    count: usize,
     /// When the oldest unanswered request was sent, or the last response arrived, whichever was later.
     since: Option<Instant>,
 }
 
 impl Progress {
-    fn asked(&self, sent: Sent) {
+    fn asked(&self) {
         let mut state = self.state();
-        state.requests.push_back(sent);
-        if state.requests.len() == 1 {
+        state.count += 1;
+        if state.count == 1 {
             state.since = Some(Instant::now());
         }
     }
 
-    /// Returns the request that was answered.
-    fn answered(&self) -> Option<Sent> {
+    fn answered(&self) {
         let mut state = self.state();
-        state.since = (state.requests.len() > 1).then(Instant::now);
-        state.requests.pop_front()
+        state.count = state.count.saturating_sub(1);
+        state.since = (state.count > 0).then(Instant::now);
     }
 
     /// Returns once a request has been unanswered for `limit`.
@@ -279,10 +238,6 @@ mod tests {
         }
     }
 
-    fn sent() -> Sent {
-        crate::peers::acknowledgements::Acknowledgements::default().sending(&Vote::new_committed(1, 1))
-    }
-
     #[tokio::test(start_paused = true)]
     async fn a_commit_goes_with_the_next_entries_or_alone_when_it_is_wanted_or_due() {
         for (is_wanted, delay) in [(false, NOTICE_DELAY), (true, Duration::ZERO)] {
@@ -306,21 +261,10 @@ mod tests {
         assert!(!arrives(None, &[1]), "before the first one there is");
     }
 
-    #[tokio::test]
-    async fn a_request_from_before_the_purge_ends_the_stream() {
-        async fn sent(asked: Vec<AppendEntriesRequest<TypeConfig>>) -> usize {
-            current(|prev| prev < Some(20), stream::iter(asked)).count().await
-        }
-        assert_eq!(sent(vec![request(Some(20), &[21]), request(Some(21), &[])]).await, 2);
-        assert_eq!(sent(vec![request(Some(20), &[21]), request(Some(19), &[]), request(Some(21), &[22])]).await, 1);
-        assert_eq!(sent(vec![request(None, &[0])]).await, 0);
-        assert_eq!(sent(vec![request(Some(20), &[31])]).await, 0, "read while it was being purged");
-    }
-
     #[tokio::test(start_paused = true)]
     async fn a_stream_that_idles_is_not_stalled() {
         let progress = Progress::default();
-        progress.asked(sent());
+        progress.asked();
         progress.answered();
         assert!(tokio::time::timeout(LIMIT * 3_600, progress.stalled(LIMIT)).await.is_err());
     }
@@ -328,7 +272,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_request_without_a_response_stalls_the_stream() {
         let progress = Progress::default();
-        progress.asked(sent());
+        progress.asked();
         let before = Instant::now();
         progress.stalled(LIMIT).await;
         assert_eq!(before.elapsed(), LIMIT);
@@ -337,8 +281,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn each_response_resets_the_timeout() {
         let progress = Progress::default();
-        progress.asked(sent());
-        progress.asked(sent());
+        progress.asked();
+        progress.asked();
         tokio::time::advance(LIMIT / 2).await;
         progress.answered();
         let before = Instant::now();

@@ -3,7 +3,7 @@
 use jangbu_proto::{Malformed, cluster::v1 as wire};
 use jangbu_raft_store::{LogId, TypeConfig, Vote, type_config::log_id};
 use openraft::{
-    raft::{StreamAppendError, StreamAppendResult, TransferLeaderRequest, VoteRequest, VoteResponse},
+    raft::{AppendError, AppendResult, TransferLeaderRequest, VoteRequest, VoteResponse},
     vote::RaftLeaderId,
 };
 
@@ -33,14 +33,16 @@ pub fn vote_request_to_wire(request: &VoteRequest<TypeConfig>, envelope: wire::E
         envelope: Some(envelope),
         vote: Some(vote_to_wire(&request.vote)),
         last_log_id: request.last_log_id.as_ref().map(log_id_to_wire),
-        leadership_transfer: request.leadership_transfer,
+        leadership_transfer_from: request.leadership_transfer_from.as_ref().map(vote_to_wire),
     }
 }
 
 pub fn vote_request_from_wire(request: wire::VoteRequest) -> Result<VoteRequest<TypeConfig>, Malformed> {
     let vote = vote_from_wire(request.vote)?;
     let mut asked = VoteRequest::new(vote, request.last_log_id.map(log_id_from_wire));
-    asked.leadership_transfer = request.leadership_transfer;
+    if request.leadership_transfer_from.is_some() {
+        asked.leadership_transfer_from = Some(vote_from_wire(request.leadership_transfer_from)?);
+    }
     Ok(asked)
 }
 
@@ -57,22 +59,23 @@ pub fn vote_reply_from_wire(reply: wire::VoteReply) -> Result<VoteResponse<TypeC
     Ok(VoteResponse::new(vote, reply.last_log_id.map(log_id_from_wire), reply.granted))
 }
 
-pub fn append_result_to_wire(result: StreamAppendResult<TypeConfig>, is_loading: bool) -> wire::AppendReply {
+/// A conflict's hint isn't sent. Without it the leader finds the last common entry by a binary search, in a few round trips.
+pub fn append_result_to_wire(result: AppendResult<TypeConfig>, is_loading: bool) -> wire::AppendReply {
     use wire::append_reply::Outcome;
     let outcome = match result {
         Ok(matched) => Outcome::Matched(wire::Matched { log_id: matched.as_ref().map(log_id_to_wire) }),
-        Err(StreamAppendError::Conflict(id)) => Outcome::Conflict(log_id_to_wire(&id)),
-        Err(StreamAppendError::HigherVote(vote)) => Outcome::HigherVote(vote_to_wire(&vote)),
+        Err(AppendError::Conflict { log_id, hint: _ }) => Outcome::Conflict(log_id_to_wire(&log_id)),
+        Err(AppendError::HigherVote(vote)) => Outcome::HigherVote(vote_to_wire(&vote)),
     };
     wire::AppendReply { outcome: Some(outcome), is_loading }
 }
 
-pub fn append_result_from_wire(reply: wire::AppendReply) -> Result<StreamAppendResult<TypeConfig>, Malformed> {
+pub fn append_result_from_wire(reply: wire::AppendReply) -> Result<AppendResult<TypeConfig>, Malformed> {
     use wire::append_reply::Outcome;
     Ok(match reply.outcome.ok_or_else(|| Malformed::new("outcome", "is missing"))? {
         Outcome::Matched(matched) => Ok(matched.log_id.map(log_id_from_wire)),
-        Outcome::Conflict(id) => Err(StreamAppendError::Conflict(log_id_from_wire(id))),
-        Outcome::HigherVote(vote) => Err(StreamAppendError::HigherVote(vote_from_wire(Some(vote))?)),
+        Outcome::Conflict(id) => Err(AppendError::Conflict { log_id: log_id_from_wire(id), hint: None }),
+        Outcome::HigherVote(vote) => Err(AppendError::HigherVote(vote_from_wire(Some(vote))?)),
     })
 }
 

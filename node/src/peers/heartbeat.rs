@@ -39,7 +39,7 @@ impl Heartbeats {
         self.idle.into_iter().for_each(Stream::end);
     }
 
-    /// Waits for the peer. openraft drops this future after the interval between heartbeats, and with it an unanswered stream.
+    /// Sends a heartbeat, and waits for the peer without a limit. A caller that drops this future also drops an unanswered stream.
     pub async fn send(&mut self, link: &Link, heartbeat: AppendEntriesRequest<TypeConfig>) -> Answer {
         let (limit, failed) = (link.common.timings.takeover_max(), |status| rpc_error(link, status));
         if let Some(earlier) = &mut self.opening {
@@ -49,7 +49,6 @@ impl Heartbeats {
         if link.common.is_silent() {
             return Err(silent());
         }
-        let sent = link.common.acknowledgements.sending(&heartbeat.vote);
         let request = to_wire(heartbeat, None);
         let (reply, stream) = match self.idle.take().and_then(Stream::reusable) {
             Some(mut stream) => (stream.call(request).await, stream),
@@ -66,7 +65,6 @@ impl Heartbeats {
         let reply = reply.map_err(failed)?;
         link.note_loading(reply.is_loading);
         let result = convert::append_result_from_wire(reply).map_err(|error| network_error(error.to_string()))?;
-        link.common.acknowledgements.answered(link.id, sent, &result);
         match result {
             Ok(_) => self.idle = Some(stream),
             Err(_) => stream.end(),

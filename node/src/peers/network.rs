@@ -13,7 +13,7 @@ use jangbu_proto::{
     cluster::v1::{self as wire, TransferLeaderReply, peer_client::PeerClient, transfer_leader_reply},
     entry::NodeInfo,
 };
-use jangbu_raft_store::{LogStats, SnapshotData, TypeConfig, Vote};
+use jangbu_raft_store::{SnapshotData, TypeConfig, Vote};
 use jangbu_transport::Channel;
 use openraft::{
     OptionalSend,
@@ -23,7 +23,7 @@ use openraft::{
         Backoff, NetBackoff, NetSnapshot, NetStreamAppend, NetTransferLeader, NetVote, RPCOption, RaftNetworkFactory,
     },
     raft::{
-        AppendEntriesRequest, SnapshotResponse, StreamAppendResult, TransferLeaderError, TransferLeaderRequest,
+        AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderError, TransferLeaderRequest,
         TransferLeaderResponse, VoteRequest, VoteResponse,
     },
     type_config::alias::SnapshotOf,
@@ -44,7 +44,6 @@ const BACKOFF_MAX: Duration = Duration::from_millis(500);
 
 pub struct Network {
     pub peers: Arc<Peers>,
-    pub log: LogStats,
 }
 
 impl RaftNetworkFactory<TypeConfig> for Network {
@@ -68,7 +67,7 @@ impl Network {
         PeerNetwork {
             bulk: self.peers.link(target, node, bulk),
             control: self.peers.link(target, node, Purpose::Control),
-            log: (bulk == Purpose::Append).then(|| self.log.clone()),
+            purpose: bulk,
             heartbeats: Mutex::default(),
         }
     }
@@ -79,8 +78,8 @@ pub struct PeerNetwork {
     /// For entries, heartbeats or snapshots.
     bulk: Arc<Link>,
     control: Arc<Link>,
-    /// Where the entries come from, if this connection carries any.
-    log: Option<LogStats>,
+    /// What `bulk` carries.
+    purpose: Purpose,
     /// Never locked: openraft only needs this type to be `Sync`.
     heartbeats: Mutex<Heartbeats>,
 }
@@ -96,21 +95,23 @@ impl NetStreamAppend<TypeConfig> for PeerNetwork {
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
-        // openraft gives the heartbeat interval here, also for a stream that lives for hours: what counts is the progress
-        // timeout of `append`.
-        _option: RPCOption,
+        option: RPCOption,
     ) -> BoxFuture<
         's,
-        Result<BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>>, RPCError<TypeConfig>>,
+        Result<BoxStream<'s, Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>>, RPCError<TypeConfig>>,
     >
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
-        if let Some(log) = &self.log {
-            return Box::pin(append::stream(self.bulk.clone(), log.clone(), input));
+        if self.purpose == Purpose::Append {
+            return Box::pin(append::stream(self.bulk.clone(), input));
         }
-        let answers = stream::unfold((self, input), |(this, mut input)| async move {
-            let answer = this.heartbeats.get_mut().send(&this.bulk, input.next().await?).await;
+        // The limit is the heartbeat interval. openraft sends no further heartbeat to this peer until this one has ended.
+        let limit = option.hard_ttl();
+        let answers = stream::unfold((self, input), move |(this, mut input)| async move {
+            let heartbeat = input.next().await?;
+            let sending = this.heartbeats.get_mut().send(&this.bulk, heartbeat);
+            let answer = timeout(limit, sending).await.unwrap_or_else(|_| Err(no_response(limit)));
             Some((answer, (this, input)))
         });
         Box::pin(std::future::ready(Ok(answers.boxed())))
@@ -211,6 +212,10 @@ async fn within<T>(
 ) -> Result<T, RPCError<TypeConfig>> {
     match timeout(limit, call).await {
         Ok(reply) => reply.map_err(|status| rpc_error(link, status)),
-        Err(_) => Err(network_error(format!("no response within {limit:?}"))),
+        Err(_) => Err(no_response(limit)),
     }
+}
+
+fn no_response(limit: Duration) -> RPCError<TypeConfig> {
+    network_error(format!("no response within {limit:?}"))
 }

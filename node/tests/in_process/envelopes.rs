@@ -66,7 +66,7 @@ async fn every_peer_call_requires_a_valid_envelope() {
     let envelope = Some(wrong);
     // A vote high enough to win, if it were looked at.
     let vote = Some(Vote { term: 1_000, node_id: 1, committed: true });
-    let asked = VoteRequest { envelope: envelope.clone(), vote, last_log_id: None, leadership_transfer: true };
+    let asked = VoteRequest { envelope: envelope.clone(), vote, last_log_id: None, leadership_transfer_from: vote };
     let append = AppendRequest { envelope: envelope.clone(), vote, ..AppendRequest::default() };
     let transfer =
         TransferLeaderRequest { envelope: envelope.clone(), from_leader: vote, to_node: 2, last_log_id: None };

@@ -110,7 +110,8 @@ impl RaftLogReader<TypeConfig> for LogStore {
         Ok(entries)
     }
 
-    /// Fails if the first entry was purged. Reads ahead one message's worth at a time, so that replaying a long log does not hold it in memory.
+    /// Fails if the first entry was purged. Reads one message's worth at a time, so that a caller which doesn't collect the stream can
+    /// replay a long log without holding it in memory.
     async fn entries_stream<RB>(&mut self, range: RB) -> impl Stream<Item = Result<Entry, io::Error>> + OptionalSend
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,

@@ -29,7 +29,9 @@ impl openraft::RaftTypeConfig for TypeConfig {
     type Term = u64;
     type LeaderId = openraft::impls::leader_id_adv::LeaderId<u64, u64>;
     type Vote = openraft::impls::Vote<Self::LeaderId>;
-    type Payload = EntryPayload<Command, u64, NodeInfo>;
+    type Membership = openraft::Membership<u64, NodeInfo>;
+    type MembershipEdit = openraft::ChangeMembers<u64, NodeInfo>;
+    type Payload = EntryPayload<Command, Self::Membership>;
     type Entry = openraft::Entry<LeaderId, Self::Payload>;
     type Responder<T>
         = ObservedResponder<T>
@@ -120,7 +122,7 @@ mod tests {
 
     use super::*;
 
-    fn round_trip(payload: EntryPayload<Command, u64, NodeInfo>) {
+    fn round_trip(payload: EntryPayload<Command, openraft::Membership<u64, NodeInfo>>) {
         let before = Entry::new(log_id(3, 7, 42), payload);
         let (header, payload) = encode_entry(&before);
         let after = decode_entry([&header[..], &payload].concat().into()).unwrap();

@@ -113,7 +113,7 @@ impl Replica {
         now(self.store().state.applied_state()).unwrap().0.map_or(0, |id| id.index)
     }
 
-    pub(crate) fn apply(&mut self, payload: EntryPayload<Command, u64, NodeInfo>) -> Bytes {
+    pub(crate) fn apply(&mut self, payload: EntryPayload<Command, openraft::Membership<u64, NodeInfo>>) -> Bytes {
         let index = self.log.last().map_or(1, |entry| entry.log_id.index + 1);
         let entry = Entry { log_id: log_id(1, 1, index), payload };
         self.log.push(entry.clone());
@@ -165,7 +165,7 @@ pub(crate) fn apply(store: &mut Store, entry: Entry) -> std::io::Result<Bytes> {
     now(store.state.apply_alone(entry)).map(|applied| applied.replies)
 }
 
-pub(crate) fn membership(ids: &[u64]) -> EntryPayload<Command, u64, NodeInfo> {
+pub(crate) fn membership(ids: &[u64]) -> EntryPayload<Command, openraft::Membership<u64, NodeInfo>> {
     let nodes: BTreeMap<u64, NodeInfo> = ids.iter().map(|id| (*id, NodeInfo::default())).collect();
     let configs = vec![ids.iter().copied().collect::<BTreeSet<u64>>()];
     EntryPayload::Membership(openraft::Membership::new(configs, nodes).unwrap())

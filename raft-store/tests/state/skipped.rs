@@ -20,7 +20,7 @@ use openraft::{
 
 use crate::{harness::*, snapshots::raise_version};
 
-type Payload = EntryPayload<Command, u64, NodeInfo>;
+type Payload = EntryPayload<Command, openraft::Membership<u64, NodeInfo>>;
 
 /// These transfers would be later than log time can be: an assertion of the rules fails. The last one is a retry of what was done.
 fn poison() -> Payload {

@@ -6,7 +6,7 @@
 //! Invariants
 //! * A read confirmer that has become slow or has failed delays one round, by [`MARGIN`] and twice the time that it took before.
 //!
-//! Not here: whether a response confirms a read. It is recorded like any other (`peers/acknowledgements.rs`).
+//! Not here: whether the leader and this follower are a quorum (`read_index.rs`).
 
 use std::{sync::Arc, time::Duration};
 
@@ -47,14 +47,18 @@ impl ReadConfirmer {
         (self.follower, self.chosen_at) = (Some((follower, 2 * took + MARGIN)), Some(Instant::now()));
     }
 
-    /// Sends a heartbeat of `leader`, and waits for the response unless it is late.
-    pub(super) async fn ask(&mut self, leader_id: LeaderId) {
+    /// Sends a heartbeat of this leader to the read confirmer. Returns the follower's id if it has accepted the heartbeat in time.
+    pub(super) async fn ask(&mut self, leader_id: LeaderId) -> Option<u64> {
         // Taken, so that a call which is dropped dismisses the read confirmer, too.
-        let Some((link, limit)) = self.follower.take() else { return };
+        let (link, limit) = self.follower.take()?;
         let vote = Vote { leader_id, committed: true };
         let heartbeat = AppendEntriesRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None };
-        if let Ok(Ok(Ok(_))) = timeout(limit, self.heartbeats.send(&link, heartbeat)).await {
-            self.follower = Some((link, limit));
+        let response = timeout(limit, self.heartbeats.send(&link, heartbeat)).await;
+        if !matches!(response, Ok(Ok(Ok(_)))) {
+            return None;
         }
+        let follower = link.id;
+        self.follower = Some((link, limit));
+        Some(follower)
     }
 }

@@ -6,7 +6,7 @@
 //!
 //! Invariants
 //! * `NotProposed` is returned only for what is in no log. openraft refuses with `ForwardToLeader` before it appends
-//!   (raft_core.rs, `write_entries`, alpha.37); for an entry that was appended and lost it returns `LogEntryDiscarded`, which is
+//!   (raft_core.rs, `write_entries`, 0.10.2); for an entry that was appended and lost it returns `LogEntryDiscarded`, which is
 //!   unknown, as is everything else.
 //! * A node that has never had the right time, and knows it, proposes nothing (`clock_skew.rs`). No other waits for a
 //!   clock.
@@ -115,7 +115,8 @@ impl Proposer {
     async fn write_observed(&self, command: Command, observer: Arc<dyn WriteObserver>) -> Written {
         let (responder, answer) = ObservedResponder::new(observer);
         self.raft.client_write_ff(command, Some(responder)).await.map_err(RaftError::Fatal)?;
-        answer.await.map_or(Err(RaftError::Fatal(Fatal::Stopped)), |answer| answer.map_err(RaftError::APIError))
+        let answer = answer.await.map_err(|_| RaftError::Fatal(Fatal::Stopped))?;
+        answer.map_err(RaftError::APIError)
     }
 }
 
