@@ -3,7 +3,7 @@
 //! ```text
 //! network    openraft's network                     append, heartbeat            entries and heartbeats
 //! envelope   checks both ends of each call          snapshot_sender, _receiver   for a replica too far behind for entries
-//! convert    openraft's types to messages and back
+//! convert    openraft's types to messages and back  lost_entries                 a follower whose disk went back in time
 //! newcomers  whether an unknown caller may be a member
 //! ```
 //!
@@ -22,6 +22,7 @@ pub mod convert;
 pub mod envelope;
 pub mod errors;
 pub mod heartbeat;
+pub mod lost_entries;
 pub mod network;
 pub mod newcomers;
 pub mod snapshot_receiver;
@@ -57,7 +58,7 @@ use tokio::{
 };
 use tonic::{Code, Status};
 
-use self::snapshot_sender::OutgoingSnapshots;
+use self::{lost_entries::FollowerLogs, snapshot_sender::OutgoingSnapshots};
 use crate::{config::Timings, environment::Environment, identity::Identity};
 
 /// The only Raft group at present. Every path, record and call names it already.
@@ -101,6 +102,7 @@ struct Located {
 pub struct Common {
     pub identity: Arc<Identity>,
     pub timings: Timings,
+    pub follower_logs: FollowerLogs,
     pub outgoing_snapshots: Arc<OutgoingSnapshots>,
     /// Set while this leader lets another node lead: it sends no entries, heartbeats or snapshots (`group/watchdog.rs`).
     pub is_silent: AtomicBool,
@@ -149,6 +151,7 @@ impl Peers {
         let common = Common {
             identity,
             timings,
+            follower_logs: FollowerLogs::default(),
             outgoing_snapshots: Arc::default(),
             is_silent: AtomicBool::default(),
             commits_stalled_ms: AtomicU64::default(),

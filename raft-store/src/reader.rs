@@ -241,7 +241,7 @@ impl StateReader {
         flushed.filter_usage()
     }
 
-    /// Stops this replica because its state differs from the others', and prevents any start with this state. Blocks on the disk, on the
+    /// Stops this replica because its state or its log differs from the others', and prevents any start with this state. Blocks on the disk, on the
     /// caller's thread: the process may end as soon as the error is raised, and the fence must exist by then.
     pub fn fence(&self, reason: impl Into<String>) {
         let reason = reason.into();

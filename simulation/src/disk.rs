@@ -56,6 +56,12 @@ struct Inner {
     sprung: Option<Step>,
 }
 
+/// The durable directories and files of a disk at one moment.
+pub struct SavedDisk {
+    dirs: BTreeSet<PathBuf>,
+    files: BTreeMap<PathBuf, Vec<u8>>,
+}
+
 /// A planned power failure.
 #[derive(Debug, Clone)]
 struct Trap {
@@ -169,6 +175,32 @@ impl SimDisk {
         inner.unsynced_names.clear();
         inner.locks.clear();
         inner.life += 1;
+    }
+
+    /// Returns a snapshot of the whole disk: what a power failure would leave now.
+    pub fn save(&self) -> SavedDisk {
+        let inner = self.lock();
+        let contents = |file: &usize| inner.files[*file].durable.clone();
+        let is_reachable = |path: &Path| path.parent().is_some_and(|dir| inner.durable_dirs.contains(dir));
+        let files = inner.durable_names.iter().filter(|(path, _)| is_reachable(path));
+        SavedDisk {
+            dirs: inner.durable_dirs.clone(),
+            files: files.map(|(path, file)| (path.clone(), contents(file))).collect(),
+        }
+    }
+
+    /// Replaces the disk by an earlier snapshot of it.
+    pub fn restore(&self, saved: SavedDisk) {
+        self.wipe();
+        let mut inner = self.lock();
+        inner.dirs = saved.dirs.clone();
+        inner.durable_dirs = saved.dirs;
+        for (path, bytes) in saved.files {
+            let file = inner.files.len();
+            inner.files.push(File { durable: bytes.clone(), bytes, unsynced: Vec::new() });
+            inner.names.insert(path.clone(), file);
+            inner.durable_names.insert(path, file);
+        }
     }
 
     pub fn set_faults(&self, faults: DiskFaults) {

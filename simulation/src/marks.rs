@@ -41,6 +41,7 @@ marks! {
     DEPOSED_WITH_JOINING = "a deposed leader and two joining nodes were read within its lease" within 200;
     DEPOSED_JOINT = "a leader was cut off in a joint configuration, with the new voters" within 200;
     DEPOSED_PROMOTING = "a deposed leader with a majority of the old voters was read within its lease" within 200;
+    RESTORED_STOPPED = "a follower that had lost acknowledged entries was stopped" within NEVER;
     POWER_CUT = "all machines lost power" within 100;
     DIED_RECOVERING = "a node died while it recovered" within 100;
     FOLLOWED_LOADING = "a node took entries while it loaded its accounts" within 100;

@@ -66,6 +66,20 @@ const STORIES: &[Story] = &[
         },
     },
     Story {
+        name: "restored-follower-must-not-vote",
+        story: "While one follower is down, transfers are acknowledged by the leader and the other follower. That \
+                follower's disk is then restored from an earlier snapshot, the leader dies, and the first follower \
+                returns. The two followers would elect a leader that lacks those transfers, so the leader must have \
+                stopped the restored one for good.",
+        plan: |seed| {
+            Plan::quiet(seed, 3, 10_000)
+                .with(1_000, 2_000, Kind::DiskRestored { node: Target::Follower(0) })
+                .with(1_500, 2_600, Kind::Kill { node: Target::Follower(1) })
+                .with(4_000, 4_000, Kind::Kill { node: Target::Leader })
+                .reaching(&marks::RESTORED_STOPPED)
+        },
+    },
+    Story {
         name: "serving-while-loading",
         story: "Nodes open their ports before they have loaded their accounts. Leaders die while another node still \
                 loads, and all power fails. No read is answered from books that aren't loaded, and no such node leads.",

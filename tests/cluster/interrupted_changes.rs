@@ -96,7 +96,12 @@ pub(crate) fn status(id: u64, addresses: &[String]) -> StatusReply {
         ..NodeInfo::default()
     };
     let nodes: Vec<NodeInfo> = addresses.iter().zip(1..).map(node).collect();
-    let member = |node: &NodeInfo| MemberStatus { node: Some(node.clone()), voter: true, lag_entries: Some(0) };
+    let member = |node: &NodeInfo| MemberStatus {
+        node: Some(node.clone()),
+        voter: true,
+        lag_entries: Some(0),
+        ..MemberStatus::default()
+    };
     StatusReply {
         node: nodes.iter().find(|node| node.node_id == id).cloned(),
         cluster_id: Bytes::from_static(&[7; 16]),

@@ -70,6 +70,7 @@ mod partitions;
 mod peer_port;
 mod quick_start;
 mod recover;
+mod restored_disk;
 mod scaling;
 mod service_manager;
 mod shutdown;

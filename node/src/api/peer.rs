@@ -3,6 +3,8 @@
 //! Invariants
 //! * Nothing is done before the envelope of a call is checked, or for a message whose sender has been removed since
 //!   (`peers/envelope.rs`).
+//! * This replica stops for good when a leader reports that it has lost entries (`peers/lost_entries.rs`), and when a leader's log
+//!   lacks an entry that this replica knows to be committed.
 //!
 //! Not here: the calling side (`peers`), who may become a member (`group/membership.rs`).
 
@@ -24,7 +26,11 @@ use jangbu_proto::{
     reason,
     request::PackedRequest,
 };
-use openraft::{async_runtime::WatchReceiver, raft::TransferLeaderError};
+use jangbu_raft_store::TypeConfig;
+use openraft::{
+    async_runtime::WatchReceiver,
+    raft::{AppendEntriesRequest, TransferLeaderError},
+};
 use tokio::{
     sync::{mpsc, oneshot},
     time::{Duration, Instant},
@@ -59,19 +65,26 @@ impl Peer for PeerApi {
             return Ok(Response::new(Box::pin(stream::empty())));
         };
         let from = self.group.envelope_check.replica(caller, first.envelope.as_ref()).await.map_err(to_status)?;
-        let (check, (refuse, mut refusal)) = (self.group.envelope_check.clone(), oneshot::channel());
+        if let Some(lost) = first.lost_entry {
+            return Err(self.stop_for_lost_entry(from, lost.index));
+        }
+        let api = self.clone();
+        let (refuse, mut refusal) = oneshot::channel();
         let mut refuse = Some(refuse);
         // A request that can't be decoded ends the stream like a broken connection: the sender starts a new one.
         let readable = stream::iter([Ok(first)])
             .chain(requests)
             .map(move |request: Result<AppendRequest, Status>| {
-                if let Err(error) = check.check_replica(from) {
+                let decoded = append::from_wire(request.ok()?);
+                let request = decoded
+                    .inspect_err(|error| tracing::warn!(from, %error, "an append request can't be decoded"))
+                    .ok()?;
+                if let Err(status) = api.check_append(from, &request) {
                     // Without a receiver the caller has gone.
-                    let _ = refuse.take()?.send(to_status(error));
+                    let _ = refuse.take()?.send(status);
                     return None;
                 }
-                let decoded = append::from_wire(request.ok()?);
-                decoded.inspect_err(|error| tracing::warn!(from, %error, "an append request can't be decoded")).ok()
+                Some(request)
             })
             .take_while(|request| ready(request.is_some()))
             .filter_map(ready);
@@ -201,6 +214,37 @@ impl Peer for PeerApi {
 }
 
 impl PeerApi {
+    /// Refuses a request from a node that is no longer a member. Stops this replica if the request would replace a committed entry.
+    fn check_append(&self, from: u64, request: &AppendEntriesRequest<TypeConfig>) -> Result<(), Status> {
+        self.group.envelope_check.check_replica(from).map_err(to_status)?;
+        let leaders_entries = request.prev_log_id.into_iter().chain(request.entries.iter().map(|entry| entry.log_id));
+        let Some(index) = self.group.log.find_replaced_commit(&request.vote, leaders_entries) else { return Ok(()) };
+        Err(self.fence(format!(
+            "entry {index} is committed here, and the leader, node {from}, has another entry in its place. The other \
+             nodes have lost acknowledged entries: was a disk restored from a snapshot? This data directory may hold \
+             their only copy. Keep it, read them with `jangbu inspect`, and replace this node (jangbu node replace)"
+        )))
+    }
+
+    /// Stops this replica because the leader has proof that it has lost the entry at `index`.
+    fn stop_for_lost_entry(&self, leader: u64, index: u64) -> Status {
+        let this = self.process.config.node_id;
+        self.fence(format!(
+            "node {this} has lost entry {index}, which it had acknowledged to node {leader}: its data directory has gone \
+             back in time, as after a restore from a disk snapshot. It must not vote again under its old id: start it \
+             with a new node_id and an empty data_dir, and run: jangbu node replace {this} PEER (its peer address)"
+        ))
+    }
+
+    /// Stops this replica for good, and returns the status for the leader. Blocks on the disk.
+    fn fence(&self, cause: String) -> Status {
+        // Entries and heartbeats arrive on two streams at once.
+        if self.group.fatal.cause().is_none() {
+            self.group.state.fence(cause.clone());
+        }
+        to_status(CallError::unavailable(reason::FENCED, cause))
+    }
+
     async fn confirm_read(self, caller: PeerIdentity, request: ReadIndexRequest) -> Result<ReadIndexReply, Status> {
         let deadline = Instant::now() + self.process.peers.common.timings.read_index_max();
         let from = self.group.envelope_check.member(caller, request.envelope.as_ref()).map_err(to_status)?;

@@ -12,7 +12,7 @@
 //! * A leader changes nothing before it has committed an entry of its own, which rules out the changes of earlier leaders.
 //! * No node is removed if the remaining ones could not form a quorum.
 //! * An address is changed only to one where the member itself answers: a cluster that reached another node under this id could
-//!   elect two leaders.
+//!   elect two leaders. It isn't changed while another process answers for the member at the old address.
 //!
 //! Not here: refusing calls of nodes that aren't members (`peers/envelope.rs`), how a removed node learns of it
 //! (`removal_notice.rs`).
@@ -58,6 +58,9 @@ const VOTERS_MAX: usize = 9;
 
 /// The time limit of an attempt to finish an interrupted change, and the pause before the next.
 const FINISH_LIMIT: Duration = Duration::from_secs(1);
+
+/// The least time that a node gets to show that it runs.
+const ANSWER_LIMIT_MIN: Duration = Duration::from_secs(1);
 
 /// Between attempts to identify a member that doesn't know this node yet.
 const IDENTIFY_PAUSE: Duration = Duration::from_millis(50);
@@ -304,6 +307,7 @@ impl Membership {
                 node: Some(convert::node_to_wire(*id, node)),
                 voter: voters.contains(id),
                 lag_entries: lag_entries(&metrics, *id),
+                has_lost_entries: self.peers.common.follower_logs.lost_entry(*id).is_some(),
             })
             .collect()
     }
@@ -364,7 +368,40 @@ impl Membership {
         if known.incarnation != node.incarnation {
             return Err(another_directory(id));
         }
+        if known.peer_address != node.peer_address {
+            self.check_old_address_is_vacant(id, &known, &node, deadline).await?;
+        }
         Ok((id, known, node))
+    }
+
+    /// Refuses a member's new address while another process answers for the member at the old one. The two then run on copies of
+    /// one data directory, and the copy at the new address lacks what the other process has acknowledged since.
+    async fn check_old_address_is_vacant(
+        &self,
+        id: u64,
+        known: &NodeInfo,
+        moved: &NodeInfo,
+        deadline: Instant,
+    ) -> Result<(), CallError> {
+        let limit = deadline.min(Instant::now() + self.answer_limit());
+        let Ok(reply) = self.identify_raw(&known.peer_address, limit).await else { return Ok(()) };
+        let (answering_id, answering) = convert::node_from_wire(reply.node.as_ref())?;
+        let is_the_member = answering_id == id && answering.incarnation == known.incarnation;
+        // One process may listen at both addresses. It then advertises the new one at both.
+        if !is_the_member || answering.peer_address == moved.peer_address {
+            return Ok(());
+        }
+        let message = format!(
+            "node {id} still answers at {}, so the process at {} runs on a copy of its data directory. Stop that process \
+             and delete the copy. To move a node, stop it before you copy its directory",
+            known.peer_address, moved.peer_address
+        );
+        Err(CallError::precondition(reason::NODE_IN_USE, message))
+    }
+
+    /// How long a node that runs may take to answer a question, also on a busy machine.
+    fn answer_limit(&self) -> Duration {
+        (2 * self.peers.common.timings.election_max).max(ANSWER_LIMIT_MIN)
     }
 
     async fn identify_raw(&self, peer_address: &str, deadline: Instant) -> Result<IdentifyReply, CallError> {

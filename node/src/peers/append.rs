@@ -18,7 +18,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use futures_util::{Stream, StreamExt, future::ready, stream};
 use jangbu_proto::{
     Malformed,
-    cluster::v1::{AppendReply, AppendRequest, Envelope},
+    cluster::v1::{AppendReply, AppendRequest},
 };
 use jangbu_raft_store::{
     Entry, TypeConfig,
@@ -39,6 +39,7 @@ use tonic::Streaming;
 use super::{
     Link, convert,
     errors::{network_error, rpc_error, silent},
+    lost_entries::Baseline,
 };
 
 /// How long the notice of a commit waits for the next entries. Callers that were just answered are back by then.
@@ -58,6 +59,7 @@ where
         return if link.common.is_silent() { Err(silent()) } else { Ok(Box::pin(stream::empty())) };
     };
     let progress = Arc::new(Progress::default());
+    let baseline = link.common.follower_logs.baseline(link.id, first.vote.leader_id);
     let requests = requests(&link, first, input, progress.clone());
     let failed = |status| rpc_error(&link, status);
     let mut client = link.client().map_err(failed)?;
@@ -67,7 +69,7 @@ where
         answers = client.append(requests) => answers.map_err(failed)?.into_inner(),
         () = progress.stalled(limit) => return Err(stalled(&link, limit)),
     };
-    Ok(answers_of(link, answers, progress))
+    Ok(answers_of(link, baseline, answers, progress))
 }
 
 /// Whether the entries follow the predecessor and one another.
@@ -85,11 +87,9 @@ fn requests<S>(
 where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
 {
-    let mut envelope = Some(link.envelope());
-    stream::iter([first]).chain(piggyback_commits(rest, link.commit_wanted.clone())).map(move |request| {
-        progress.asked();
-        to_wire(request, envelope.take())
-    })
+    let first = first_to_wire(link, first);
+    let rest = piggyback_commits(rest, link.commit_wanted.clone()).map(to_wire);
+    stream::iter([first]).chain(rest).inspect(move |_| progress.asked())
 }
 
 /// Drops a request without entries if another follows soon. openraft sends one after each commit, which doubles the messages of an
@@ -115,7 +115,12 @@ where
     })
 }
 
-fn answers_of<'s>(link: Arc<Link>, answers: Streaming<AppendReply>, progress: Arc<Progress>) -> BoxStream<'s, Answer> {
+fn answers_of<'s>(
+    link: Arc<Link>,
+    baseline: Baseline,
+    answers: Streaming<AppendReply>,
+    progress: Arc<Progress>,
+) -> BoxStream<'s, Answer> {
     let limit = link.common.timings.progress_timeout;
     let unfolded = stream::unfold(Some((answers, progress, link)), move |state| async move {
         let (mut answers, progress, link) = state?;
@@ -126,8 +131,7 @@ fn answers_of<'s>(link: Arc<Link>, answers: Streaming<AppendReply>, progress: Ar
         };
         match answer {
             Ok(Some(reply)) => {
-                link.note_loading(reply.is_loading);
-                let answer = convert::append_result_from_wire(reply).map_err(|error| network_error(error.to_string()));
+                let answer = answer_of(&link, baseline, reply);
                 progress.answered();
                 Some((answer, Some((answers, progress, link))))
             }
@@ -136,6 +140,15 @@ fn answers_of<'s>(link: Arc<Link>, answers: Streaming<AppendReply>, progress: Ar
         }
     });
     Box::pin(unfolded)
+}
+
+/// Decodes a follower's reply to entries or to a heartbeat, and notes what it says about the follower.
+pub fn answer_of(link: &Link, baseline: Baseline, reply: AppendReply) -> Answer {
+    link.note_loading(reply.is_loading);
+    let result = convert::append_result_from_wire(reply).map_err(|error| network_error(error.to_string()))?;
+    // openraft gets an error instead of such a conflict, which it would count as a sign of a healthy follower.
+    link.common.follower_logs.observe(baseline, &result).map_err(|lost| network_error(lost.to_string()))?;
+    Ok(result)
 }
 
 fn stalled(link: &Link, limit: Duration) -> RPCError<TypeConfig> {
@@ -187,9 +200,21 @@ impl Progress {
     }
 }
 
-pub fn to_wire(request: AppendEntriesRequest<TypeConfig>, envelope: Option<Envelope>) -> AppendRequest {
+/// Encodes the first request of a stream. It names both ends, and tells a follower that has lost an entry to stop.
+pub fn first_to_wire(link: &Link, request: AppendEntriesRequest<TypeConfig>) -> AppendRequest {
+    let lost_entry = link.common.follower_logs.lost_entry(link.id);
     AppendRequest {
-        envelope,
+        envelope: Some(link.envelope()),
+        lost_entry: lost_entry.as_ref().map(convert::log_id_to_wire),
+        ..to_wire(request)
+    }
+}
+
+/// Encodes any later request of a stream.
+pub fn to_wire(request: AppendEntriesRequest<TypeConfig>) -> AppendRequest {
+    AppendRequest {
+        envelope: None,
+        lost_entry: None,
         vote: Some(convert::vote_to_wire(&request.vote)),
         prev_log_id: request.prev_log_id.as_ref().map(convert::log_id_to_wire),
         leader_commit: request.leader_commit.as_ref().map(convert::log_id_to_wire),
@@ -254,7 +279,7 @@ mod tests {
 
     #[test]
     fn a_request_with_a_gap_is_refused() {
-        let arrives = |prev, entries: &[u64]| from_wire(to_wire(request(prev, entries), None)).is_ok();
+        let arrives = |prev, entries: &[u64]| from_wire(to_wire(request(prev, entries))).is_ok();
         assert!(arrives(Some(7), &[8, 9]) && arrives(None, &[0, 1]) && arrives(Some(7), &[]));
         assert!(!arrives(Some(7), &[9]), "before them");
         assert!(!arrives(Some(7), &[8, 10]), "between them");

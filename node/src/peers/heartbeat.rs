@@ -19,9 +19,8 @@ use tonic::Status;
 
 use super::{
     Link,
-    append::{Answer, to_wire},
-    convert,
-    errors::{network_error, rpc_error, silent},
+    append::{Answer, answer_of, first_to_wire, to_wire},
+    errors::{rpc_error, silent},
 };
 
 type Stream = OpenStream<AppendRequest, AppendReply>;
@@ -49,11 +48,11 @@ impl Heartbeats {
         if link.common.is_silent() {
             return Err(silent());
         }
-        let request = to_wire(heartbeat, None);
+        let baseline = link.common.follower_logs.baseline(link.id, heartbeat.vote.leader_id);
         let (reply, stream) = match self.idle.take().and_then(Stream::reusable) {
-            Some(mut stream) => (stream.call(request).await, stream),
+            Some(mut stream) => (stream.call(to_wire(heartbeat)).await, stream),
             None => {
-                let first = AppendRequest { envelope: Some(link.envelope()), ..request };
+                let first = first_to_wire(link, heartbeat);
                 let mut peer = link.client().map_err(failed)?;
                 let opening = Stream::open(Some(first), |requests| async move { peer.append(requests).await }, limit);
                 let opened = self.opening.insert(opening).await;
@@ -62,9 +61,7 @@ impl Heartbeats {
                 (stream.reply().await, stream)
             }
         };
-        let reply = reply.map_err(failed)?;
-        link.note_loading(reply.is_loading);
-        let result = convert::append_result_from_wire(reply).map_err(|error| network_error(error.to_string()))?;
+        let result = answer_of(link, baseline, reply.map_err(failed)?)?;
         match result {
             Ok(_) => self.idle = Some(stream),
             Err(_) => stream.end(),

@@ -182,6 +182,8 @@ impl Transfer {
         for file in want.files {
             self.send_file(snapshot, file).await?;
         }
+        let last_index = snapshot.description().last_log_id.as_ref().map_or(0, |id| id.index);
+        self.link.common.follower_logs.note_snapshot(self.link.id, last_index);
         self.push(Sent::End(SnapshotEnd {})).await?;
         match self.reply(self.limit * INSTALL_LIMITS + verifying).await? {
             Replied::Installed(installed) => response(installed),

@@ -136,7 +136,9 @@ impl Health {
             nodes.iter().filter_map(|node| Some((node.endpoint.as_str(), node.status.as_ref()?))).collect();
         let newest = answers.iter().map(|(_, status)| *status).max_by_key(|status| status.recency());
         let is_member = |status: &NodeStatus| newest.is_some_and(|newest| newest.is_member(status.node_id));
-        let mut problems: Vec<String> = Vec::new();
+        let with_lost_entries: BTreeSet<u64> =
+            answers.iter().flat_map(|(_, status)| status.members_with_lost_entries.iter().copied()).collect();
+        let mut problems: Vec<String> = with_lost_entries.into_iter().map(lost_entries_problem).collect();
         for node in nodes.iter().filter(|node| node.status.is_none()) {
             let what = if node.refusal.is_some() { "refuses this call" } else { "doesn't answer" };
             let is_stray = node.member.is_none() && newest.is_some_and(|newest| !newest.voters.is_empty());
@@ -212,6 +214,13 @@ impl Health {
         }
         Ok(())
     }
+}
+
+fn lost_entries_problem(node_id: u64) -> String {
+    format!(
+        "node {node_id} has lost entries that it had acknowledged, as after a restore from a disk snapshot, and must not \
+         vote again: start a node with a new id, and run `jangbu node replace {node_id} PEER`"
+    )
 }
 
 fn health_text(health: &Health) -> String {

@@ -187,6 +187,8 @@ pub struct NodeStatus {
     pub staleness_ns: String,
     pub voters: Vec<u64>,
     pub learners: Vec<u64>,
+    /// The members that this node has seen to lose entries which they had acknowledged.
+    pub members_with_lost_entries: Vec<u64>,
     pub ready: bool,
     pub not_ready_because: String,
     pub cluster_version: u32,
@@ -236,6 +238,9 @@ impl From<StatusReply> for NodeStatus {
             members.filter_map(|member| Some(member.node.as_ref()?.node_id)).collect()
         };
         let (voters, learners) = (ids(true), ids(false));
+        let with_lost_entries = reply.members.iter().filter(|member| member.has_lost_entries);
+        let members_with_lost_entries =
+            with_lost_entries.filter_map(|member| Some(member.node.as_ref()?.node_id)).collect();
         let node = reply.node.unwrap_or_default();
         NodeStatus {
             node_id: node.node_id,
@@ -259,6 +264,7 @@ impl From<StatusReply> for NodeStatus {
             staleness_ns: reply.staleness_ns.to_string(),
             voters,
             learners,
+            members_with_lost_entries,
             ready: reply.ready,
             not_ready_because: reply.not_ready_because,
             cluster_version: reply.cluster_version,
@@ -445,7 +451,7 @@ pub mod tests {
         let members = (1..=voters).map(|node_id| MemberStatus {
             node: Some(NodeInfo { node_id, ..NodeInfo::default() }),
             voter: true,
-            lag_entries: None,
+            ..MemberStatus::default()
         });
         let reply = StatusReply {
             node: Some(NodeInfo { node_id: id, ..NodeInfo::default() }),

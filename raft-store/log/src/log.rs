@@ -290,6 +290,13 @@ impl Log {
 }
 
 impl LogMemory {
+    /// Returns the log id of an entry that the log holds, or of the last one that it purged.
+    pub(crate) fn log_id_at(&self, index: u64) -> Option<LogId> {
+        let purged = self.index.purged().filter(|purged| purged.index == index);
+        let is_held = (self.index.first()..self.index.next_or_first()).contains(&index);
+        purged.or_else(|| is_held.then(|| self.index.log_id(index)))
+    }
+
     /// The next segment's header: with it, older segments can be removed.
     fn head(&self) -> record::SegmentHeader {
         let key = self.segments.last().expect("there is a segment to write to").key;

@@ -67,10 +67,29 @@ impl LogStore {
 
     /// The log id of an entry that the log holds, or of the last one that it purged.
     pub fn log_id_at(&self, index: u64) -> Option<LogId> {
+        self.0.memory().log_id_at(index)
+    }
+
+    /// Returns the index of an entry that this log knows to be committed, and in whose place a leader has another one.
+    ///
+    /// `leaders_entries` are ids from the log of the leader with this `vote`. Raft's Leader Completeness rules such an entry out, so
+    /// it shows that a quorum has lost entries. A leader that was deposed may differ, and purged entries can't be compared.
+    pub fn find_replaced_commit(&self, vote: &Vote, leaders_entries: impl Iterator<Item = LogId>) -> Option<u64> {
         let memory = self.0.memory();
-        let purged = memory.index.purged().filter(|purged| purged.index == index);
-        let is_held = (memory.index.first()..memory.index.next_or_first()).contains(&index);
-        purged.or_else(|| is_held.then(|| memory.index.log_id(index)))
+        if memory.vote.is_some_and(|own| own.leader_id > vote.leader_id) {
+            return None;
+        }
+        let committed = memory.committed?;
+        // While a snapshot is installed, the log may still hold entries that the snapshot supersedes.
+        if memory.log_id_at(committed.index) != Some(committed) {
+            return None;
+        }
+        for theirs in leaders_entries.take_while(|entry| entry.index <= committed.index) {
+            if memory.log_id_at(theirs.index).is_some_and(|own| own != theirs) {
+                return Some(theirs.index);
+            }
+        }
+        None
     }
 
     /// Encoded entries from `start` on, before `end`: as many as fit one message, at least one; none if `start` was purged. Blocks on

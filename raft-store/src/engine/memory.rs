@@ -35,6 +35,9 @@ pub struct MemoryEngines {
     images: Arc<Mutex<BTreeMap<PathBuf, Arc<RwLock<Image>>>>>,
 }
 
+/// The flushed rows of every directory at one moment.
+pub struct SavedRows(BTreeMap<PathBuf, Image>);
+
 impl MemoryEngines {
     pub fn new(vfs: Arc<dyn Vfs>) -> MemoryEngines {
         MemoryEngines { vfs, images: Arc::default() }
@@ -43,6 +46,17 @@ impl MemoryEngines {
     /// The same flushed rows, with the disk that a crash left.
     pub fn on(&self, vfs: Arc<dyn Vfs>) -> MemoryEngines {
         MemoryEngines { vfs, images: self.images.clone() }
+    }
+
+    /// Returns a copy of the flushed rows of every directory, as a snapshot of the disk would hold them.
+    pub fn save(&self) -> SavedRows {
+        let images = self.images();
+        SavedRows(images.iter().map(|(dir, image)| (dir.clone(), image.read().expect(POISONED).clone())).collect())
+    }
+
+    /// Replaces all flushed rows by an earlier copy. No engine may be open.
+    pub fn restore(&self, saved: SavedRows) {
+        *self.images() = saved.0.into_iter().map(|(dir, image)| (dir, Arc::new(RwLock::new(image)))).collect();
     }
 
     fn images(&self) -> MutexGuard<'_, BTreeMap<PathBuf, Arc<RwLock<Image>>>> {

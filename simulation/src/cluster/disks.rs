@@ -1,14 +1,29 @@
-//! Disk faults: slow, hanging, full, failing, corrupted and lost disks.
+//! Disk faults: slow, hanging, full, failing, corrupted, restored and lost disks.
 
-use super::{Cluster, revert::Revert};
+use jangbu_raft_store::engine::memory::SavedRows;
+
+use super::{
+    Cluster,
+    revert::{FollowUp, Revert},
+};
 use crate::{
-    disk::DiskFaults,
+    disk::{DiskFaults, SavedDisk},
     marks,
     plan::{Step, Survival, Target},
 };
 
 /// How long a node is down before it reads from a disk that returns wrong bits.
 const DOWN_BEFORE_FLIPS_MS: u64 = 50;
+
+/// How long a node is down while its disk is restored.
+const DOWN_FOR_RESTORE_MS: u64 = 100;
+
+/// A snapshot of a node's volume.
+pub(super) struct VolumeSnapshot {
+    place: usize,
+    disk: SavedDisk,
+    rows: SavedRows,
+}
 
 impl Cluster<'_> {
     pub(super) fn slow_disk(&mut self, node: Target, ms: u64) -> Revert {
@@ -102,6 +117,31 @@ impl Cluster<'_> {
         node.wiped = true;
         self.recorder.mark(&marks::DISK_LOST);
         up
+    }
+
+    /// Takes a snapshot of a node's volume, which is restored when the fault's time is over. RocksDB's real files are left alone.
+    pub(super) fn save_volume(&mut self, node: Target) -> Revert {
+        let place = self.resolve(node);
+        let node = &self.nodes[place];
+        let Some(engines) = &node.memory_engines else { return Revert::Nothing };
+        let snapshot = VolumeSnapshot { place, disk: node.disk.save(), rows: engines.save() };
+        Revert::Then(Box::new(FollowUp::RestoreVolume(snapshot)))
+    }
+
+    /// Restores a follower's volume and starts it again. Nothing can protect a cluster whose leader, or whose second node, loses entries.
+    pub(super) fn restore_volume(&mut self, VolumeSnapshot { place, disk, rows }: VolumeSnapshot, now_ms: u64) {
+        let follows_a_leader = self.recorder.leader().is_some_and(|leader| leader != place);
+        if !follows_a_leader || self.nodes.iter().any(|node| node.lost) {
+            return;
+        }
+        let up = self.take_down(place, Survival::Nothing);
+        self.revert_at(now_ms + DOWN_FOR_RESTORE_MS, up);
+        self.mark_lost(place);
+        let node = &mut self.nodes[place];
+        node.disk.restore(disk);
+        node.memory_engines.as_ref().expect("its rows were saved").restore(rows);
+        node.wiped = true;
+        self.recorder.line("faults", "restored", format!("the disk of {} has gone back in time", node.name));
     }
 
     /// Marks a node as never to be trusted again; another will replace it.

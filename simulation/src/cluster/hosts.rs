@@ -47,6 +47,8 @@ pub(super) struct Node {
     pub(super) pace: Pace,
     pub(super) cpu: Cpu,
     pub(super) engines: Arc<dyn EngineFactory>,
+    /// The same engines, unless the plan uses RocksDB.
+    pub(super) memory_engines: Option<Arc<MemoryEngines>>,
     pub(super) data_dir: PathBuf,
     pub(super) state: NodeState,
     /// When it is started again, if it is down: milliseconds of the run.
@@ -55,7 +57,7 @@ pub(super) struct Node {
     pub(super) down: u32,
     /// The plan took some of what it had synced.
     pub(super) lost: bool,
-    /// The plan took all of it.
+    /// The plan took all of it, or any amount.
     pub(super) wiped: bool,
     /// Another node has replaced it.
     pub(super) replaced: bool,
@@ -101,9 +103,13 @@ impl Cluster<'_> {
             Some(root) => root.path().join(&name),
             None => PathBuf::from("/data"),
         };
-        let engines: Arc<dyn EngineFactory> = match self.plan.engine {
-            Engine::Memory => Arc::new(MemoryEngines::new(disk.mount_for_ever())),
-            Engine::Rocks => Arc::new(RocksEngines::new(8 << 20).without_compaction()),
+        let memory_engines = match self.plan.engine {
+            Engine::Memory => Some(Arc::new(MemoryEngines::new(disk.mount_for_ever()))),
+            Engine::Rocks => None,
+        };
+        let engines: Arc<dyn EngineFactory> = match &memory_engines {
+            Some(engines) => engines.clone(),
+            None => Arc::new(RocksEngines::new(8 << 20).without_compaction()),
         };
         let node = Node {
             config: Rc::new(RefCell::new(node_config(&self.plan, &name, id, &data_dir))),
@@ -114,6 +120,7 @@ impl Cluster<'_> {
             pace: Pace::new(Rng::new(seed, &format!("pace {name}"))),
             cpu: Cpu::default(),
             engines,
+            memory_engines,
             data_dir,
             state: NodeState::Up,
             up_at_ms: None,

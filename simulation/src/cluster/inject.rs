@@ -80,6 +80,7 @@ impl Cluster<'_> {
             Kind::BitRot { node } => self.rot_at_rest(node),
             Kind::RotAlive { node } => self.rot_alive(node),
             Kind::Wipe { node } => self.wipe(node),
+            Kind::DiskRestored { node } => self.save_volume(node),
 
             Kind::Snapshot { node } => self.take_snapshot(node),
             Kind::SnapshotCut { end, after } => {
@@ -136,6 +137,7 @@ impl Cluster<'_> {
             FollowUp::TakeSnapshot => self.have_others_take_snapshots(),
             FollowUp::Tamper(fault) => self.message_faults().tamper(fault),
             FollowUp::RotSnapshot => self.rot_snapshot(),
+            FollowUp::RestoreVolume(snapshot) => self.restore_volume(snapshot, now_ms),
             FollowUp::Clog { place, for_ms } => self.clog(place, now_ms + for_ms),
             FollowUp::Restart { place } => self.request_stop(place, now_ms),
             FollowUp::Install { place, knows } => self.install(place, knows, now_ms),

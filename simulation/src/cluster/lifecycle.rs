@@ -78,6 +78,7 @@ impl Cluster<'_> {
             ("syncing", &marks::SYNC_STOPPED),
             ("no space left", &marks::FULL_STOPPED),
             ("lost its data directory", &marks::OLD_ID_REFUSED),
+            ("which it had acknowledged", &marks::RESTORED_STOPPED),
         ] {
             if why.contains(part) {
                 self.recorder.mark(mark);

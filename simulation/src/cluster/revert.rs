@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Cluster, hosts::NodeState};
+use super::{Cluster, disks::VolumeSnapshot, hosts::NodeState};
 use crate::{
     actors::deposition::Deposition, coverage::Lasted, disk::DiskFaults, marks, message_faults::SnapshotFault,
     plan::Survival, recorder::Phase,
@@ -51,6 +51,7 @@ pub(super) enum FollowUp {
     TakeSnapshot,
     Tamper(SnapshotFault),
     RotSnapshot,
+    RestoreVolume(VolumeSnapshot),
     Clog { place: usize, for_ms: u64 },
     Restart { place: usize },
     Install { place: usize, knows: u32 },

@@ -293,6 +293,10 @@ pub enum Kind {
     Wipe {
         node: Target,
     },
+    /// A snapshot of a follower's disk is taken, and restored when the fault's time is over.
+    DiskRestored {
+        node: Target,
+    },
     /// All clients repeat their earlier requests at once.
     RetryStorm,
 }
@@ -367,6 +371,8 @@ pub const KINDS: &[Description] = &[
     plain("replace", "a node is removed, another added and promoted", 2),
     plain("grow", "two nodes are added, and promoted in one change", 0),
     plain("wipe", "a node loses its disk and comes back under its old id", 1),
+    // Not drawn: if another fault takes the leader away before it has reached that follower, no protocol can save the entries.
+    plain("disk-restored", "a follower's disk is restored from an earlier snapshot of it", 0),
     plain("retry-storm", "clients repeat their earlier requests", 2),
 ];
 
@@ -424,6 +430,7 @@ impl Kind {
             Kind::Replace { .. } => "replace",
             Kind::Grow => "grow",
             Kind::Wipe { .. } => "wipe",
+            Kind::DiskRestored { .. } => "disk-restored",
             Kind::RetryStorm => "retry-storm",
         }
     }
@@ -444,6 +451,13 @@ impl Kind {
 
     /// Whether a node may lose synced data. Two such nodes may take a quorum's data with them, which no protocol survives.
     pub(super) fn loses_memory(&self) -> bool {
-        matches!(self, Kind::BitRot { .. } | Kind::RotAlive { .. } | Kind::Wipe { .. } | Kind::SyncFails { .. })
+        matches!(
+            self,
+            Kind::BitRot { .. }
+                | Kind::RotAlive { .. }
+                | Kind::Wipe { .. }
+                | Kind::DiskRestored { .. }
+                | Kind::SyncFails { .. }
+        )
     }
 }

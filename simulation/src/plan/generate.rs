@@ -245,6 +245,7 @@ impl Kind {
             "replace" => Kind::Replace { node },
             "grow" => Kind::Grow,
             "wipe" => Kind::Wipe { node },
+            "disk-restored" => Kind::DiskRestored { node: Target::Follower(rng.below(nodes as u64 - 1) as usize) },
             "retry-storm" => Kind::RetryStorm,
             _ => unreachable!("{name} is not in the table of kinds"),
         }

@@ -1,0 +1,172 @@
+//! Detects, on the leader, a follower that has lost entries which it had acknowledged.
+//!
+//! That happens when a node's disk is restored from a snapshot of its volume or virtual machine. Raft counts on an acknowledgement
+//! for ever: with its vote, such a follower could elect a leader that lacks an acknowledged transfer.
+//!
+//! ```text
+//! follower   acknowledges entry 9          (its disk goes back)   "I don't have entry 9"       stops for good
+//! leader                           notes 9                        compares with its note ──► reports it on each stream
+//! ```
+//!
+//! The leader judges, because only it knows which acknowledgement came before which request. Its verdict stays true for ever, so
+//! a delayed or repeated report can't stop a healthy node.
+//!
+//! Invariants
+//! * A conflict is proof only if this leader had received the acknowledgement before it opened the stream of the conflict.
+//! * Acknowledgements to an earlier leader prove nothing: a later leader may have replaced those entries.
+//! * A follower that installs a snapshot may first drop the entries before it. Their absence proves nothing either.
+//!
+//! Not here: how the follower stops (`api/peer.rs`), and what can't be detected (docs/internals/decisions/0007-identity.md).
+
+use std::{
+    collections::BTreeMap,
+    sync::{Mutex, MutexGuard},
+};
+
+use jangbu_raft_store::{LeaderId, LogId, TypeConfig, panics::poisoned};
+use openraft::raft::{AppendError, AppendResult};
+
+/// What this node has learnt about the logs of its followers, whenever it led since its start.
+#[derive(Default)]
+pub struct FollowerLogs {
+    by_node_id: Mutex<BTreeMap<u64, FollowerLog>>,
+}
+
+#[derive(Default)]
+struct FollowerLog {
+    /// The last entry that the follower has acknowledged, and the leader that it has acknowledged it to.
+    acknowledged: Option<(LeaderId, LogId)>,
+    /// The index of the last entry in the newest snapshot that the follower may have begun to install.
+    snapshot_index: u64,
+    /// An entry that the follower has acknowledged and then lost.
+    lost: Option<LogId>,
+}
+
+/// What a follower had acknowledged before a request or a stream was sent to it. Its responses are compared with this.
+#[derive(Debug, Clone, Copy)]
+pub struct Baseline {
+    follower: u64,
+    leader: LeaderId,
+    acknowledged: Option<LogId>,
+}
+
+/// A response shows that the follower has lost an entry that it had acknowledged.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("node {follower} has lost entry {index}, which it had acknowledged")]
+pub struct EntryLost {
+    follower: u64,
+    index: u64,
+}
+
+impl FollowerLogs {
+    /// Returns the baseline for requests of `leader` that are sent to `follower` from now on.
+    pub fn baseline(&self, follower: u64, leader: LeaderId) -> Baseline {
+        let acknowledged = match self.lock().get(&follower).and_then(|log| log.acknowledged) {
+            Some((acknowledged_to, entry)) if acknowledged_to == leader => Some(entry),
+            _ => None,
+        };
+        Baseline { follower, leader, acknowledged }
+    }
+
+    /// Notes a follower's response. Fails if the response proves that the follower has lost an entry.
+    pub fn observe(&self, baseline: Baseline, response: &AppendResult<TypeConfig>) -> Result<(), EntryLost> {
+        let mut logs = self.lock();
+        let log = logs.entry(baseline.follower).or_default();
+        match response {
+            Ok(Some(entry)) => log.acknowledged = log.acknowledged.max(Some((baseline.leader, *entry))),
+            Err(AppendError::Conflict { log_id: missing, .. }) if log.must_hold(baseline, missing) => {
+                let lost = EntryLost { follower: baseline.follower, index: missing.index };
+                if log.lost.replace(*missing).is_none() {
+                    let node = baseline.follower;
+                    tracing::error!(
+                        "{lost}: was its disk restored from a snapshot? Run: jangbu node replace {node} PEER"
+                    );
+                }
+                return Err(lost);
+            }
+            Ok(None) | Err(_) => {}
+        }
+        Ok(())
+    }
+
+    /// Notes that a follower is about to be told to install a snapshot that ends with the entry at `last_index`.
+    pub fn note_snapshot(&self, follower: u64, last_index: u64) {
+        let mut logs = self.lock();
+        let log = logs.entry(follower).or_default();
+        log.snapshot_index = log.snapshot_index.max(last_index);
+    }
+
+    /// Returns an entry that this follower has acknowledged and then lost, if one is known.
+    pub fn lost_entry(&self, follower: u64) -> Option<LogId> {
+        self.lock().get(&follower)?.lost
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, FollowerLog>> {
+        self.by_node_id.lock().unwrap_or_else(poisoned)
+    }
+}
+
+impl FollowerLog {
+    /// Whether a follower with an intact disk certainly has this entry of the leader's log.
+    fn must_hold(&self, baseline: Baseline, entry: &LogId) -> bool {
+        let Some(acknowledged) = baseline.acknowledged else { return false };
+        let may_be_replaced_by_snapshot = acknowledged.index < self.snapshot_index;
+        entry.index <= acknowledged.index && !may_be_replaced_by_snapshot
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use jangbu_raft_store::log_id;
+
+    use super::*;
+
+    const FOLLOWER: u64 = 2;
+    const LEADER: LeaderId = LeaderId { term: 3, node_id: 1 };
+
+    fn acknowledge(logs: &FollowerLogs, index: u64) {
+        let response = Ok(Some(log_id(3, 1, index)));
+        logs.observe(logs.baseline(FOLLOWER, LEADER), &response).expect("an acknowledgement proves no loss");
+    }
+
+    fn conflict(index: u64) -> AppendResult<TypeConfig> {
+        Err(AppendError::Conflict { log_id: log_id(3, 1, index), hint: None })
+    }
+
+    #[test]
+    fn a_conflict_at_an_acknowledged_entry_proves_its_loss() {
+        let logs = FollowerLogs::default();
+        acknowledge(&logs, 9);
+        assert_eq!(logs.observe(logs.baseline(FOLLOWER, LEADER), &conflict(10)), Ok(()), "10 wasn't acknowledged");
+        assert_eq!(logs.lost_entry(FOLLOWER), None);
+        assert!(logs.observe(logs.baseline(FOLLOWER, LEADER), &conflict(9)).is_err());
+        assert_eq!(logs.lost_entry(FOLLOWER), Some(log_id(3, 1, 9)));
+    }
+
+    #[test]
+    fn a_delayed_conflict_from_before_the_acknowledgement_proves_nothing() {
+        let logs = FollowerLogs::default();
+        let earlier = logs.baseline(FOLLOWER, LEADER);
+        acknowledge(&logs, 9);
+        assert_eq!(logs.observe(earlier, &conflict(5)), Ok(()));
+    }
+
+    #[test]
+    fn an_acknowledgement_to_an_earlier_leader_proves_nothing() {
+        let logs = FollowerLogs::default();
+        acknowledge(&logs, 9);
+        let elected_again = LeaderId { term: 5, ..LEADER };
+        assert_eq!(logs.observe(logs.baseline(FOLLOWER, elected_again), &conflict(9)), Ok(()));
+    }
+
+    #[test]
+    fn entries_that_a_snapshot_replaces_may_be_missing() {
+        let logs = FollowerLogs::default();
+        acknowledge(&logs, 9);
+        let before_the_snapshot = logs.baseline(FOLLOWER, LEADER);
+        logs.note_snapshot(FOLLOWER, 15);
+        assert_eq!(logs.observe(before_the_snapshot, &conflict(9)), Ok(()));
+        acknowledge(&logs, 15);
+        assert!(logs.observe(logs.baseline(FOLLOWER, LEADER), &conflict(15)).is_err(), "it was installed");
+    }
+}

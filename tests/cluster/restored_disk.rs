@@ -1,0 +1,118 @@
+//! A node that runs on an earlier copy of its data directory, as after a restore of its virtual machine or volume.
+
+use std::{fs, path::Path, process::Command, time::Duration};
+
+use jangbu_ledger::TransferId;
+use jangbu_proto::convert::Consistency;
+use jangbu_tests::{Cluster, Node, Sizes, open_accounts, payment, until, until_ok};
+
+use crate::cli::{CONFLICT, UNHEALTHY, WELL, exits_at};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_follower_that_lost_an_acknowledged_transfer_stops_for_good() {
+    let Incident { mut cluster, leader, restored, away, transfer } = Incident::prepare().await;
+    cluster.node_mut(restored).start();
+    let ended = cluster.node_ended(restored, "it has lost entries").await;
+    let advice = format!("jangbu node replace {restored} PEER");
+    ended.assert_gave_up_saying(&["which it had acknowledged", "disk snapshot", &advice]);
+
+    cluster.node_mut(away).start();
+    cluster.until_serving().await;
+    let health = String::from_utf8(exits_at(UNHEALTHY, &cluster, &[leader], &["cluster", "health"]).stdout).unwrap();
+    assert!(health.contains(&format!("node {restored} has lost entries")) && health.contains(&advice), "{health}");
+
+    // It needs no leader to remember that.
+    cluster.node_mut(leader).kill();
+    cluster.node_mut(restored).start();
+    cluster.node_ended(restored, "it was fenced").await.assert_gave_up_saying(&["was fenced", &advice]);
+    cluster.node_mut(leader).start();
+    let ids = [transfer];
+    let read = async || cluster.client(away).transfers(&ids, Consistency::Linearizable).await;
+    assert_eq!(until_ok("the transfer is read", read).await.1.len(), 1);
+}
+
+/// No node can prevent this loss: the only one that knew of the acknowledgement was away.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_keeps_committed_entries_that_the_others_have_lost() {
+    let Incident { mut cluster, leader, restored, away, .. } = Incident::prepare().await;
+    cluster.node_mut(leader).kill();
+    cluster.node_mut(restored).start();
+    cluster.node_mut(away).start();
+    cluster.until_serving().await;
+
+    cluster.node_mut(leader).start();
+    let ended = cluster.node_ended(leader, "it is told to drop committed entries").await;
+    ended.assert_gave_up_saying(&["is committed here", "only copy", "jangbu inspect"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_gets_a_new_address_only_when_no_process_answers_at_the_old_one() {
+    let mut cluster = Cluster::start_patient().await;
+    let leader = cluster.leader().await;
+    let moved = cluster.other_than(&[leader]);
+    let directory = tempfile::tempdir().unwrap();
+    let mut copy = Node::new(moved, directory.path(), Sizes::Small, cluster.certs.as_ref());
+    cluster.node_mut(moved).kill();
+    copy_directory(&cluster.node(moved).data, &copy.data);
+    cluster.node_mut(moved).start();
+    cluster.until_serving().await;
+    copy.start();
+    until("the copy answers", async || copy.client.status().await.ok()).await;
+    let address = copy.addresses.peer.clone();
+    let update = ["member", "update", &address];
+    let refusal = String::from_utf8(exits_at(CONFLICT, &cluster, &[leader], &update).stderr).unwrap();
+    assert!(refusal.contains("still answers at"), "{refusal}");
+
+    // A directory that was moved while its node was stopped has lost nothing.
+    copy.kill();
+    copy.wipe();
+    cluster.node_mut(moved).kill();
+    copy_directory(&cluster.node(moved).data, &copy.data);
+    copy.start();
+    until("the moved node answers", async || copy.client.status().await.ok()).await;
+    exits_at(WELL, &cluster, &[leader], &update);
+    until("the moved node is ready", async || copy.client.status().await.ok().filter(|status| status.ready)).await;
+}
+
+/// A cluster in which only the leader runs, and only the leader has an acknowledged transfer.
+struct Incident {
+    cluster: Cluster,
+    leader: u64,
+    /// This follower has acknowledged the transfer. Its directory was then replaced by an earlier copy.
+    restored: u64,
+    /// This follower was down when the transfer was made.
+    away: u64,
+    transfer: TransferId,
+}
+
+impl Incident {
+    async fn prepare() -> Incident {
+        let mut cluster = Cluster::start_patient().await;
+        open_accounts(&cluster).await;
+        let leader = cluster.leader().await;
+        let restored = cluster.other_than(&[leader]);
+        let away = cluster.other_than(&[leader, restored]);
+
+        cluster.node_mut(restored).kill();
+        let data = cluster.node(restored).data.clone();
+        let snapshot = data.with_extension("snapshot");
+        copy_directory(&data, &snapshot);
+        cluster.node_mut(restored).start();
+        cluster.node_mut(away).kill();
+        // The record of the second transfer tells a restarted leader that the first one is committed.
+        let transfers = [payment(1), payment(1)];
+        for transfer in transfers.chunks(1) {
+            let pay = async || cluster.client(leader).create_transfers(transfer, Duration::from_secs(5)).await;
+            until_ok("a transfer is acknowledged", pay).await;
+        }
+
+        cluster.node_mut(restored).kill();
+        cluster.node_mut(restored).wipe();
+        fs::rename(&snapshot, &data).unwrap();
+        Incident { cluster, leader, restored, away, transfer: transfers[0].id }
+    }
+}
+
+fn copy_directory(from: &Path, to: &Path) {
+    assert!(Command::new("cp").arg("-a").args([from, to]).status().unwrap().success());
+}
