@@ -10,12 +10,15 @@
 //! * A change of several voters takes two entries. Once the first is committed, the second follows, whatever becomes of its caller or
 //!   its leader: in between, a write needs a majority of the old voters and one of the new.
 //! * A leader changes nothing before it has committed an entry of its own, which rules out the changes of earlier leaders.
-//! * No node is removed if the remaining ones could not form a quorum.
+//! * Before the voters change, each node that is promoted, a majority of the old voters and a majority of the new voters have answered
+//!   a heartbeat that was sent after the call began. A change that lacks them would stop all writes, and couldn't be undone.
 //! * An address is changed only to one where the member itself answers: a cluster that reached another node under this id could
 //!   elect two leaders. It isn't changed while another process answers for the member at the old address.
 //!
 //! Not here: refusing calls of nodes that aren't members (`peers/envelope.rs`), how a removed node learns of it
 //! (`removal_notice.rs`).
+
+mod answering;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -42,6 +45,7 @@ use tokio::{
 };
 use tonic::Code;
 
+use self::answering::{VoterChange, check_successor};
 use crate::{
     environment::{Entropy, draw_id},
     error::CallError,
@@ -167,12 +171,11 @@ impl Membership {
         Ok(())
     }
 
-    /// Makes learners voters, all or none, if they have caught up. Blocks on a quorum.
+    /// Makes learners voters, all or none, if they have caught up and answer now. Blocks on a quorum.
     pub async fn promote(&self, ids: &[u64], deadline: Instant) -> Result<(), CallError> {
         let _alone = self.alone()?;
         let metrics = self.metrics();
-        // Half-way through a change, those after it.
-        let voters = metrics.membership_config.membership().get_joint_config().last().cloned().unwrap_or_default();
+        let voters = final_voters(&metrics);
         if let Some(id) = ids.iter().find(|id| self.member(**id).is_none()) {
             return Err(unknown_node(*id));
         }
@@ -195,6 +198,8 @@ impl Membership {
             };
             return Err(CallError::precondition(reason::LAGGING, message));
         }
+        let change = VoterChange { after: &voters | &learners, before: voters, allows_single_voter: true };
+        self.check_voters_answer(&change, deadline).await?;
         self.change(ChangeMembers::AddVoterIds(learners), deadline).await
     }
 
@@ -205,12 +210,15 @@ impl Membership {
             // A retry after it was done.
             return if id <= self.state.highest_node_id() { Ok(()) } else { Err(unknown_node(id)) };
         }
-        let metrics = self.metrics();
-        let voters: BTreeSet<u64> = metrics.membership_config.voter_ids().collect();
+        if is_joint(&self.metrics().membership_config) {
+            self.finish_change(deadline).await?;
+        }
+        let voters = final_voters(&self.metrics());
         if !voters.contains(&id) {
             return self.change(ChangeMembers::RemoveNodes(BTreeSet::from([id])), deadline).await;
         }
-        self.check_rest(&metrics, &voters, id, force)?;
+        let after = &voters - &BTreeSet::from([id]);
+        self.check_voters_answer(&VoterChange { before: voters, after, allows_single_voter: force }, deadline).await?;
         self.change(ChangeMembers::RemoveVoters(BTreeSet::from([id])), deadline).await
     }
 
@@ -219,6 +227,7 @@ impl Membership {
         let metrics = self.metrics();
         let this = self.identity.node_id;
         let mut leadership = self.leadership.clone();
+        let is_named = to != 0;
         let has_moved = |now: &Leadership| {
             now.leader_id().is_some_and(|id| id != this && (now.term, id) > (metrics.current_term, this))
         };
@@ -236,6 +245,10 @@ impl Membership {
         };
         if to == this {
             return Ok((this, metrics.current_term));
+        }
+        if is_named {
+            // A transfer to a dead node would stop all writes until the next election.
+            self.check_answers(deadline, |answering| check_successor(&final_voters(&metrics), to, answering)).await?;
         }
         if lag_entries(&self.metrics(), to).is_none_or(|lag| lag > LAG_ENTRIES_MAX) {
             return Err(CallError::precondition(reason::LAGGING, format!("node {to} has yet to catch up")));
@@ -307,6 +320,7 @@ impl Membership {
                 node: Some(convert::node_to_wire(*id, node)),
                 voter: voters.contains(id),
                 lag_entries: lag_entries(&metrics, *id),
+                last_answer_age_ms: last_answer_age(&metrics, *id).map(|age| age.as_millis() as u64),
                 has_lost_entries: self.peers.common.follower_logs.lost_entry(*id).is_some(),
             })
             .collect()
@@ -448,39 +462,35 @@ impl Membership {
         }
     }
 
-    /// The remaining voters must be able to form a quorum, as far as is known here.
-    fn check_rest(
-        &self,
-        metrics: &RaftMetrics<TypeConfig>,
-        voters: &BTreeSet<u64>,
-        removed: u64,
-        force: bool,
-    ) -> Result<(), CallError> {
-        let rest: BTreeSet<u64> = voters.iter().copied().filter(|id| *id != removed).collect();
-        let answering = rest.iter().filter(|id| self.answers(metrics, **id)).count();
-        let majority = rest.len() / 2 + 1;
-        if answering < majority || (answering < 2 && !force) {
-            let message = format!(
-                "without node {removed}, {answering} of {} voters respond; {majority} are needed{}",
-                rest.len(),
-                if answering >= majority {
-                    ", and a single voter has no second copy (use force if you mean it)"
-                } else {
-                    ""
-                },
-            );
-            return Err(CallError::precondition(reason::NO_QUORUM_LEFT, message));
-        }
-        Ok(())
+    /// Refuses a change of the voters unless the nodes that it needs answer now. Blocks on them.
+    async fn check_voters_answer(&self, change: &VoterChange, deadline: Instant) -> Result<(), CallError> {
+        self.check_answers(deadline, |answering| change.check(answering)).await
     }
 
-    fn answers(&self, metrics: &RaftMetrics<TypeConfig>, id: u64) -> bool {
-        if id == self.identity.node_id {
-            return true;
+    /// Sends heartbeats, and waits until the members that have answered since, and this leader, satisfy `check`. Returns the error
+    /// of `check` if they don't in time. Earlier answers prove nothing: a node's last position in the log outlives the node.
+    async fn check_answers(
+        &self,
+        deadline: Instant,
+        check: impl Fn(&BTreeSet<u64>) -> Result<(), CallError> + Sync,
+    ) -> Result<(), CallError> {
+        let since = Instant::now();
+        self.raft.trigger().heartbeat().await.map_err(stopped)?;
+        let check_metrics = |metrics: &RaftMetrics<TypeConfig>| {
+            let mut answering = answered_since(metrics, since);
+            answering.insert(metrics.id);
+            check(&answering)
+        };
+        // The other half of the call's time is for the change, or for recording its refusal.
+        let limit = self.answer_limit().min(deadline.saturating_duration_since(since) / 2);
+        let wait = self.raft.wait(Some(limit));
+        if wait.metrics(|metrics| check_metrics(metrics).is_ok(), "the members answer").await.is_ok() {
+            return Ok(());
         }
-        let limit = self.peers.common.timings.election_max * 2;
-        let heard = metrics.heartbeat.as_ref().and_then(|heartbeat| heartbeat.get(&id)).copied().flatten();
-        heard.is_some_and(|heard| heard.elapsed() < limit)
+        if !self.leadership.borrow().is_here() {
+            return Err(CallError::unavailable(reason::NOT_LEADER, "the leader has changed; try again"));
+        }
+        check_metrics(&self.metrics())
     }
 
     /// Voters that are removed don't stay as learners.
@@ -515,6 +525,11 @@ fn is_joint(membership: &StoredMembership) -> bool {
     membership.membership().get_joint_config().len() > 1
 }
 
+/// The voters; half-way through a change, those after it.
+fn final_voters(metrics: &RaftMetrics<TypeConfig>) -> BTreeSet<u64> {
+    metrics.membership_config.get_joint_config().last().cloned().unwrap_or_default()
+}
+
 /// Whether no change is in progress.
 fn is_settled(metrics: &RaftMetrics<TypeConfig>) -> bool {
     metrics.membership_config == metrics.committed_membership_config && !is_joint(&metrics.membership_config)
@@ -525,6 +540,17 @@ pub fn lag_entries(metrics: &RaftMetrics<TypeConfig>, id: u64) -> Option<u64> {
     let last = metrics.last_log_index.unwrap_or(0);
     let matched = metrics.replication.as_ref()?.get(&id)?.as_ref()?.index;
     Some(last.saturating_sub(matched))
+}
+
+/// How long ago this leader sent the last request that a member has answered. `None` on a node that doesn't lead, and for a member
+/// that hasn't answered this leader yet.
+fn last_answer_age(metrics: &RaftMetrics<TypeConfig>, id: u64) -> Option<Duration> {
+    let heartbeats = metrics.heartbeat.as_ref()?;
+    if id == metrics.id {
+        return Some(Duration::ZERO);
+    }
+    let sent_at = heartbeats.get(&id)?.as_ref()?;
+    Some(sent_at.elapsed())
 }
 
 /// The other members that have answered a request which this leader sent at `since` or later. Empty on a node that doesn't lead.

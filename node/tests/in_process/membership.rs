@@ -4,7 +4,7 @@ use jangbu_proto::cluster::v1::{
     AddMemberRequest, InitializeRequest, MoveLeaderRequest, PromoteMemberRequest, RemoveMemberRequest,
 };
 use tokio::time::{Instant, sleep};
-use tonic::{Code, Request};
+use tonic::Code;
 
 use crate::harness::{Cluster, PATIENCE, long_leases, reason, slow_elections};
 
@@ -78,27 +78,42 @@ async fn a_removal_that_would_lose_the_quorum_is_refused() {
     assert_eq!(reason(&status), "UNKNOWN_NODE");
 
     cluster.kill(others[0]).await;
-    // Silence is how a leader learns of a death: for some heartbeats, the dead node still counts as answering.
-    sleep(2 * cluster.config(leader).network.timings().election_max).await;
     // Of the two that would be left, one is dead.
     let status = operator.remove_member(RemoveMemberRequest { node_id: others[1], force: true }).await.unwrap_err();
     assert_eq!((status.code(), reason(&status).as_str()), (Code::FailedPrecondition, "NO_QUORUM_LEFT"), "{status:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cancelled_removal_is_completed() {
-    let mut cluster = Cluster::adjusted(3, long_leases).await;
-    cluster.open_accounts().await;
-    cluster.until_equal().await;
+async fn a_dead_learner_is_not_promoted_and_payments_go_on() {
+    let mut cluster = Cluster::with_accounts(3).await;
     let leader = cluster.leader(1).await;
-    let (absent, removed) = (leader % 3 + 1, (leader + 1) % 3 + 1);
-    // It still counts as answering, and the two that are to remain can commit nothing without it.
-    cluster.kill(absent).await;
-    let mut request = Request::new(RemoveMemberRequest { node_id: removed, force: false });
-    request.set_timeout(Duration::from_secs(2));
-    cluster.operator(leader).await.remove_member(request).await.unwrap_err();
-    cluster.start(absent).await;
-    cluster.until(leader, "two members are left", |status| status.members.len() == 2).await;
+    let dead = cluster.a_follower().await;
+    cluster.kill(dead).await;
+    cluster.start(4).await;
+    let mut operator = cluster.operator(leader).await;
+    let peer_addresses = vec![cluster.nodes[&4].peer_address.clone()];
+    operator.add_member(AddMemberRequest { peer_addresses }).await.unwrap();
+    cluster.until(leader, "the learner has caught up", |status| status.members[3].lag_entries == Some(0)).await;
+    cluster.kill(4).await;
+
+    let status = operator.promote_member(PromoteMemberRequest { node_ids: vec![4] }).await.unwrap_err();
+    assert!(status.message().contains("node 4 doesn't answer"), "{status:?}");
+    cluster.pay(leader, 1, 10).await;
+    let members = cluster.status(leader).await.unwrap().members;
+    assert!(!members[3].voter);
+    assert!(members[3].last_answer_age_ms > members[leader as usize - 1].last_answer_age_ms, "{members:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_leadership_is_not_given_to_a_dead_node() {
+    let mut cluster = Cluster::adjusted(3, long_leases).await;
+    let leader = cluster.leader(1).await;
+    let dead = cluster.a_follower().await;
+    let term = cluster.status(leader).await.unwrap().term;
+    cluster.kill(dead).await;
+    let status = cluster.operator(leader).await.move_leader(MoveLeaderRequest { node_id: dead }).await.unwrap_err();
+    assert!(status.message().contains("doesn't answer the leader"), "{status:?}");
+    assert_eq!(cluster.status(leader).await.unwrap().term, term, "there was no election");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -17,7 +17,7 @@ use crate::{
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// List all nodes of the cluster.
+    /// List all nodes of the cluster, with their lag and the time since they last answered the leader.
     List,
     /// Add new nodes as learners: they receive the log, and don't vote until they are promoted.
     #[command(
@@ -54,7 +54,7 @@ Example:
         #[arg(value_name = "PEER", required = true)]
         peers: Vec<String>,
     },
-    /// Promote learners that have caught up to voters, in one change.
+    /// Promote learners to voters, in one change. They must have caught up, and answer now.
     Promote {
         /// The nodes' ids.
         #[arg(value_name = "NODE", required = true)]
@@ -63,12 +63,12 @@ Example:
     /// Remove a node permanently; its id is never reused.
     #[command(after_help = "Examples:
   jangbu member remove 3
-  # even if too few reachable voters would be left
+  # even if only one reachable voter would be left
   jangbu member remove 3 --force")]
     Remove {
         /// The node's id.
         node: u64,
-        /// Even if too few reachable voters would be left.
+        /// Even if only one reachable voter would be left.
         #[arg(long)]
         force: bool,
     },
@@ -77,10 +77,7 @@ Example:
 impl Command {
     pub async fn run(self, global: &Global) -> Result<(), Failure> {
         let reply = match self {
-            Command::List => {
-                let (_, status) = nodes::any(global).await?;
-                MembershipReply { members: status.members, cluster_id: status.cluster_id, node_ids: Vec::new() }
-            }
+            Command::List => list(global).await?,
             Command::Add { peers, promote } => add(global, peers, promote).await?,
             Command::Update { peers } => update(global, &peers).await?,
             Command::Promote { nodes } => nodes::leader(global).await?.0.promote_members(nodes).await?,
@@ -96,6 +93,15 @@ impl Command {
         };
         show(global.output, &reply)
     }
+}
+
+/// Returns the members as the leader knows them, or without a leader, as any member does. Only a leader knows who answers.
+async fn list(global: &Global) -> Result<MembershipReply, Failure> {
+    let (operator, mut status) = nodes::any(global).await?;
+    if let Ok((_, of_leader)) = nodes::leader_of(global, operator, status.clone()).await {
+        status = of_leader;
+    }
+    Ok(MembershipReply { members: status.members, cluster_id: status.cluster_id, node_ids: Vec::new() })
 }
 
 /// Adds new nodes. `promote`: waits until they have caught up, and makes voters of all of them in one change.
@@ -205,6 +211,8 @@ struct Member {
     client_address: String,
     voter: bool,
     lag_entries: Option<u64>,
+    /// `None`: no leader was reached, or this member hasn't answered the present one.
+    last_answer_age_ms: Option<u64>,
 }
 
 impl From<&MemberStatus> for Member {
@@ -217,12 +225,15 @@ impl From<&MemberStatus> for Member {
             client_address: node.client_address,
             voter: status.voter,
             lag_entries: status.lag_entries,
+            last_answer_age_ms: status.last_answer_age_ms,
         }
     }
 }
 
 pub fn show(output: Output, reply: &MembershipReply) -> Result<(), Failure> {
     let members = Members { members: reply.members.iter().map(Member::from).collect() };
+    // A leader reports at least itself.
+    let is_from_leader = members.members.iter().any(|member| member.last_answer_age_ms.is_some());
     output::show(output, &members, |members| {
         let rows = members.members.iter().map(|member| {
             [
@@ -232,8 +243,13 @@ pub fn show(output: Output, reply: &MembershipReply) -> Result<(), Failure> {
                 member.peer_address.clone(),
                 if member.voter { "voter".into() } else { "learner".into() },
                 member.lag_entries.map_or_else(|| "-".into(), |lag| lag.to_string()),
+                match member.last_answer_age_ms {
+                    Some(age_ms) => format!("{:.1} s ago", age_ms as f64 / 1_000.0),
+                    None if is_from_leader => "not to this leader".into(),
+                    None => "-".into(),
+                },
             ]
         });
-        output::table(&["node", "data centre", "client", "peer", "role", "lag"], rows)
+        output::table(&["node", "data centre", "client", "peer", "role", "lag", "last answer"], rows)
     })
 }

@@ -124,6 +124,15 @@ pub fn has_quorum(status: &StatusReply) -> bool {
 /// The leader: only it changes membership and leadership.
 pub async fn leader(global: &Global) -> Result<(Operator, StatusReply), Failure> {
     let (operator, status) = any(global).await?;
+    leader_of(global, operator, status).await
+}
+
+/// The leader that a node's status names.
+pub async fn leader_of(
+    global: &Global,
+    operator: Operator,
+    status: StatusReply,
+) -> Result<(Operator, StatusReply), Failure> {
     if status.role == "Leader" {
         return Ok((operator, status));
     }
