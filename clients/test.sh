@@ -63,7 +63,6 @@ start_cluster() {
         cd "$work"
         jangbu dev start --timeout 60s | sed -n 's/^  curl /curl -sS --fail --retry 5 /p' | sh -e >paid
         grep -q '"amount":"50000"' paid || fail "the curl lines of jangbu dev start don't pay: $(cat paid)"
-        jangbu upgrade finalize --timeout 60s >/dev/null # a slow start may leave the first version, without tokens
         jangbu token create shop --role writer --ledgers 700 --out token --timeout 60s >/dev/null
         jangbu token create contract --role writer --ledgers all --out token-of-all --timeout 60s >/dev/null
     )

@@ -130,7 +130,13 @@ impl Health {
     }
 
     fn is_in_a_cluster(&self) -> Result<(), String> {
-        self.process.identity.cluster_id().map(drop).ok_or_else(|| "it is in no cluster yet".into())
+        if self.process.identity.cluster_id().is_none() {
+            return Err("it is in no cluster yet".into());
+        }
+        if !self.group.state.has_state() {
+            return Err("it has yet to receive the state of its cluster".into());
+        }
+        Ok(())
     }
 
     fn has_a_core(&self) -> Result<(), String> {

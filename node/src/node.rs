@@ -256,5 +256,6 @@ fn node_info(config: &NodeConfig, listeners: &Listeners, store: &Store) -> NodeI
         client_address: config.advertise.client.clone().unwrap_or_else(|| listeners.client.address.clone()),
         data_center: config.data_center.clone(),
         incarnation: identity.incarnation,
+        cluster_version_max: config.limits.cluster_version_max,
     }
 }

@@ -45,7 +45,7 @@ use crate::{
     error::CallError,
     group::{
         Group,
-        loading::{LeaderLookup, check_loaded},
+        loading::{LeaderLookup, check_has_state, check_loaded},
         quotas::QuotaCheck,
         read_index::{ReadAt, ReadPermit, Reader},
         write::batcher::Batcher,
@@ -432,6 +432,8 @@ impl LedgerService {
             started.take_turn().await;
         }
         let permit = self.reader.prepare(consistency, call.deadline).await?;
+        // After the round: a read that a quorum confirms waits for the state to arrive.
+        check_has_state(&self.state)?;
         // Only now: a tenant's reads that wait for a round may take all slots, as they free them together and soon.
         Ok((started, permit, self.tenant_reads.admit(call.caller.tenant())?))
     }

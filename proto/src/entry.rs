@@ -4,10 +4,10 @@
 //! entry       header 32 { term u64, node_id u64, index u64, payload u8, zero [u8; 7] }, then the payload
 //! blank       nothing: the first entry of a new leader's term
 //! command     a body (`batch`)
-//! membership  { version u8 = 1, zero [u8; 3], configs_count u32 }
+//! membership  { version u8 = 2, zero [u8; 3], configs_count u32 }
 //!             per config { voters_count u32, zero u32 }, then the voters' ids, u64, ascending
 //!             { nodes_count u32, zero u32 }
-//!             per node { node_id u64, incarnation [u8; 16] }, then three texts { bytes u16, UTF-8 }:
+//!             per node { node_id u64, incarnation [u8; 16], cluster_version_max u32 }, then three texts { bytes u16, UTF-8 }:
 //!             peer address, client address, data centre; ascending by id
 //! ```
 //!
@@ -31,7 +31,7 @@ use crate::{Malformed, reader::Reader};
 /// The bytes before the payload.
 pub const HEADER_BYTES: usize = 32;
 
-const MEMBERSHIP_VERSION: u8 = 1;
+const MEMBERSHIP_VERSION: u8 = 2;
 
 /// The length of a text is a u16.
 const TEXT_BYTES_MAX: usize = u16::MAX as usize;
@@ -64,7 +64,7 @@ pub struct Membership {
     pub nodes: BTreeMap<u64, NodeInfo>,
 }
 
-/// A node's addresses, place and incarnation.
+/// What a cluster records of each member.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NodeInfo {
     /// host:port of its peer port.
@@ -74,6 +74,9 @@ pub struct NodeInfo {
     pub data_center: String,
     /// Random, drawn when its data directory was created: a wiped node is another one.
     pub incarnation: [u8; 16],
+    /// The newest cluster version that its binary supported when this record was made. A new cluster begins at the lowest of its
+    /// founders' values. An upgrade doesn't update the record, so ask the node itself for its present value.
+    pub cluster_version_max: u32,
 }
 
 impl fmt::Display for NodeInfo {
@@ -143,6 +146,7 @@ impl Membership {
         for (id, node) in &self.nodes {
             bytes.put_u64_le(*id);
             bytes.put_slice(&node.incarnation);
+            bytes.put_u32_le(node.cluster_version_max);
             put_text(&mut bytes, &node.peer_address);
             put_text(&mut bytes, &node.client_address);
             put_text(&mut bytes, &node.data_center);
@@ -164,6 +168,7 @@ impl Membership {
             let id = reader.u64("node_id")?;
             let node = NodeInfo {
                 incarnation: reader.take(16, "incarnation")?[..].try_into().expect("16 bytes were taken"),
+                cluster_version_max: reader.u32("cluster_version_max")?,
                 peer_address: read_text(&mut reader, "peer_address")?,
                 client_address: read_text(&mut reader, "client_address")?,
                 data_center: read_text(&mut reader, "data_center")?,
@@ -218,12 +223,13 @@ mod tests {
     use super::*;
 
     fn node() -> impl Strategy<Value = NodeInfo> {
-        (".{0,20}", ".{0,20}", ".{0,8}", any::<[u8; 16]>()).prop_map(
-            |(peer_address, client_address, data_center, incarnation)| NodeInfo {
+        (".{0,20}", ".{0,20}", ".{0,8}", any::<[u8; 16]>(), any::<u32>()).prop_map(
+            |(peer_address, client_address, data_center, incarnation, cluster_version_max)| NodeInfo {
                 peer_address,
                 client_address,
                 data_center,
                 incarnation,
+                cluster_version_max,
             },
         )
     }
@@ -255,7 +261,7 @@ mod tests {
 
         #[test]
         fn no_bytes_make_the_parser_panic(kind in 0u8..4, rest in vec(any::<u8>(), 0..200)) {
-            let bytes = [&[0; 24][..], &[kind, 0, 0, 0, 0, 0, 0, 0], &[1, 0, 0, 0], &rest].concat();
+            let bytes = [&[0; 24][..], &[kind, 0, 0, 0, 0, 0, 0, 0], &[MEMBERSHIP_VERSION, 0, 0, 0], &rest].concat();
             let _ = Entry::parse(bytes.into());
         }
     }
@@ -276,14 +282,16 @@ mod tests {
             client_address: "c:2".into(),
             data_center: "a".into(),
             incarnation: [7; 16],
+            cluster_version_max: 9,
         };
         let membership = Membership { configs: vec![[1].into(), [1, 2].into()], nodes: [(1, node)].into() };
         let expected = [
-            &[1, 0, 0, 0, 2, 0, 0, 0][..],
+            &[2, 0, 0, 0, 2, 0, 0, 0][..],
             &[1, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0],
             &[2, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0],
             &[1, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0],
             &[7; 16],
+            &[9, 0, 0, 0],
             b"\x03\0p:1\x03\0c:2\x01\0a",
         ];
         assert_eq!(membership.encode(), expected.concat());
@@ -293,7 +301,7 @@ mod tests {
     fn voters_and_nodes_out_of_order_are_refused() {
         let voters = |ids: [u8; 2]| {
             let id = |id: u8| [id, 0, 0, 0, 0, 0, 0, 0];
-            [[1, 0, 0, 0, 1, 0, 0, 0], [2, 0, 0, 0, 0, 0, 0, 0], id(ids[0]), id(ids[1]), [0; 8]].concat()
+            [[2, 0, 0, 0, 1, 0, 0, 0], [2, 0, 0, 0, 0, 0, 0, 0], id(ids[0]), id(ids[1]), [0; 8]].concat()
         };
         assert!(Membership::parse(voters([1, 2]).into()).is_ok());
         assert_eq!(Membership::parse(voters([2, 1]).into()).unwrap_err().field, "membership.voter");

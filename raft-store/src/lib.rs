@@ -236,7 +236,9 @@ pub async fn open(config: StoreConfig, env: StoreEnv) -> Result<Store, StoreErro
     if let Some(books) = loading_books {
         state.start_loading(books, loader).await?;
     }
-    let reader = StateReader::new(state.shared.clone(), is_loading, env.blocking, snapshots.clone(), fatal.clone());
+    let node_id = directory.identity().node_id;
+    let reader =
+        StateReader::new(state.shared.clone(), node_id, is_loading, env.blocking, snapshots.clone(), fatal.clone());
     let incoming = SnapshotReceiver::new(snapshots, state.shared.clone(), log.stats(), version_max, fatal.clone());
     Ok(Store { directory, log_stats: log.stats(), log, state, reader, incoming, fatal })
 }

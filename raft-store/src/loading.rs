@@ -139,7 +139,8 @@ impl StateMachine {
         match payload {
             EntryPayload::Blank => {}
             EntryPayload::Membership(members) => {
-                state.adopt_membership(StoredMembership::new(Some(*log_id), members.clone()));
+                state
+                    .adopt_membership(StoredMembership::new(Some(*log_id), members.clone()), self.config.version_max)?;
             }
             EntryPayload::Normal(Command(body)) => {
                 let batch = Batch::parse(body.clone());

@@ -84,6 +84,8 @@ impl<T> Page<T> {
 #[derive(Clone)]
 pub struct StateReader {
     shared: SharedState,
+    /// The node whose replica this is.
+    node_id: u64,
     is_loading: watch::Receiver<bool>,
     blocking: Arc<dyn Blocking>,
     snapshots: Snapshots,
@@ -97,13 +99,21 @@ pub struct StateReader {
 impl StateReader {
     pub(crate) fn new(
         shared: SharedState,
+        node_id: u64,
         is_loading: watch::Receiver<bool>,
         blocking: Arc<dyn Blocking>,
         snapshots: Snapshots,
         fatal: Fatal,
     ) -> StateReader {
         let (recounting, scrubbing) = Default::default();
-        StateReader { shared, is_loading, blocking, snapshots, fatal, recounting, scrubbing }
+        StateReader { shared, node_id, is_loading, blocking, snapshots, fatal, recounting, scrubbing }
+    }
+
+    /// Whether this replica has reached the entry that made its node a member. Until then, it holds nothing, or a part of the
+    /// cluster's history from before the node existed.
+    pub fn has_state(&self) -> bool {
+        // Ids only increase, so no earlier membership has an id as high as this node's.
+        self.highest_node_id() >= self.node_id
     }
 
     /// Whether the accounts are still being loaded in the background. Until they are, no query may be made.

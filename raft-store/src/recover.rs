@@ -81,7 +81,10 @@ pub(crate) async fn as_of_the_log(
     while let Some(entry) = entries.try_next().await? {
         match entry.payload {
             EntryPayload::Blank => {}
-            EntryPayload::Membership(newer) => membership = StoredMembership::new(Some(entry.log_id), newer),
+            EntryPayload::Membership(newer) => {
+                membership = StoredMembership::new(Some(entry.log_id), newer);
+                version = crate::state::founding_version(&membership).unwrap_or(version);
+            }
             EntryPayload::Normal(Command(body)) => version = raised(body)?.unwrap_or(version),
         }
     }

@@ -30,7 +30,7 @@
 use jangbu_ledger::{EventNumber, Slot, TransferId};
 
 /// The version of everything in this table. Values of another version are refused.
-pub const FORMAT: u8 = 4;
+pub const FORMAT: u8 = 5;
 
 /// Accounts in one page: 4 KiB.
 pub const ACCOUNTS_PER_PAGE: usize = 32;

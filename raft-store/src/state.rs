@@ -12,9 +12,12 @@ use std::{
     sync::{Arc, RwLock, RwLockReadGuard, RwLockWriteGuard},
 };
 
-use jangbu_control::{ControlState, VERSION_MAX};
+use jangbu_control::{ControlState, VERSION_MAX, VERSION_MIN};
 use jangbu_ledger::{Books, Digest, EventNumber, Head, Totals};
-use jangbu_raft_log::type_config::{LogId, StoredMembership};
+use jangbu_raft_log::{
+    error::StoreError,
+    type_config::{LogId, StoredMembership},
+};
 use tokio::sync::oneshot;
 
 use crate::{flushed_state::FlushedState, panics::poisoned, refusals::Refusals};
@@ -197,16 +200,34 @@ impl ReplicaState {
         answer
     }
 
-    pub fn adopt_membership(&mut self, membership: StoredMembership) {
+    /// Takes over a committed membership. The first one also sets the cluster version, and is refused if that is above `version_max`.
+    pub fn adopt_membership(&mut self, membership: StoredMembership, version_max: u32) -> Result<(), StoreError> {
+        if let Some(version) = founding_version(&membership) {
+            if version > version_max {
+                return Err(StoreError::TooNew { version, version_max });
+            }
+            self.control.begin_at_version(version);
+        }
         let highest = membership.nodes().map(|(id, _)| *id).max().unwrap_or(0);
         self.highest_node_id = self.highest_node_id.max(highest);
         self.membership = membership;
+        Ok(())
     }
 
     /// Newest last.
     pub fn digests(&self) -> Vec<(u64, [u8; 16])> {
         self.digests.iter().copied().collect()
     }
+}
+
+/// The cluster version at which a cluster begins, if `membership` is the first entry of its log: the newest version that all its
+/// founders support. `None` for any later membership.
+pub(crate) fn founding_version(membership: &StoredMembership) -> Option<u32> {
+    if membership.log_id().as_ref()?.index != 0 {
+        return None;
+    }
+    let supported_by_all = membership.nodes().map(|(_, node)| node.cluster_version_max).min()?;
+    Some(supported_by_all.max(VERSION_MIN))
 }
 
 /// The state under its lock. A panic in a decision may leave the books half changed: no other task may use them then.

@@ -137,8 +137,8 @@ impl StateMachine {
             }
             EntryPayload::Membership(membership) => {
                 let mut state = self.shared.write();
+                state.adopt_membership(StoredMembership::new(Some(id), membership), self.config.version_max)?;
                 state.advance(id);
-                state.adopt_membership(StoredMembership::new(Some(id), membership));
                 Bytes::new()
             }
             EntryPayload::Normal(Command(body)) => {

@@ -58,7 +58,6 @@ redeem() { put "merchant:$1" "$api/redemptions/$((++id))" "{\"merchant\": \"$1\"
 
 say "starting"
 jangbu dev start >/dev/null
-jangbu upgrade finalize >/dev/null # a slow start may leave the first version, without tokens
 jangbu token create vouchers --role writer --ledgers 410 --out vouchers.token >/dev/null 2>&1
 jangbu-vouchers new-secret vouchers.secret
 key=$(jangbu-vouchers paper new-key sign.key)

@@ -197,7 +197,6 @@ async fn submit(client: &NodeClient, operation: wire::Operation, Packed { record
 
 /// Valid tokens of each role, and invalid ones without a role; each with a description. Needs the certificate `admin`.
 pub(crate) async fn all_tokens(cluster: &Cluster, certs: &Certs) -> Vec<(String, BearerToken, Option<&'static str>)> {
-    knows_tokens(cluster).await;
     let admin = client_of(cluster, certs, Some(certs.files("client-admin")));
     let mut bearers: Vec<(String, BearerToken, Option<&str>)> = Vec::new();
     for role in ROLES {
@@ -236,16 +235,6 @@ async fn every_call_with_tokens(cluster: &Cluster, certs: &Certs, calls: &BTreeS
     tried
 }
 
-/// A cluster that was made while the machine was busy may still have its first version, which knows no tokens.
-pub(crate) async fn knows_tokens(cluster: &Cluster) {
-    let finalize = cluster::FinalizeUpgradeRequest { dry_run: false };
-    until("the version is raised", async || {
-        let raised = cluster.client(1).operator().finalize_upgrade(finalize).await.ok()?.into_inner();
-        (raised.version >= 2).then_some(())
-    })
-    .await;
-}
-
 /// A token whose secret is the beginning of its name.
 pub(crate) fn bearer(name: &str) -> BearerToken {
     let mut secret = [0x5e; 32];
@@ -265,7 +254,6 @@ pub(crate) async fn create(admin: &NodeClient, token: &BearerToken, role: &str, 
 async fn a_token_made_by_command_pays_in_its_ledger_at_every_node_until_it_is_revoked() {
     let mut cluster = Cluster::start_with(SECURED).await;
     let certs = cluster.certs.clone().expect("it is secured");
-    knows_tokens(&cluster).await;
     open_accounts(&cluster, 1).await;
     let authority = certs.dir.join("client-authority.crt");
     let admin = certs.client("boss", "admin", "all");
@@ -399,7 +387,6 @@ async fn endless_unauthenticated_connections_fill_no_log() {
 async fn a_node_that_has_just_started_admits_no_change_by_a_token_that_was_revoked_meanwhile() {
     let mut cluster = Cluster::start_with(SECURED).await;
     let certs = cluster.certs.clone().expect("it is secured");
-    knows_tokens(&cluster).await;
     open_accounts(&cluster, 1).await;
     let leader = cluster.leader().await;
     let away = cluster.other_than(&[leader]);

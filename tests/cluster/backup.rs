@@ -25,7 +25,7 @@ use s3s_fs::FileSystem;
 use serde_json::Value;
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::access_control::{knows_tokens, metrics};
+use crate::access_control::metrics;
 use crate::cli::{CONFLICT, DENIED, GENERAL, UNAVAILABLE, UNHEALTHY, USAGE, WELL, exits};
 use crate::export::{assert_wallet_rules_hold, wallet, write_wallet};
 use crate::interrupted_commands::{INTERRUPTED, interrupted};
@@ -372,8 +372,6 @@ async fn missing_damaged_or_truncated_objects_are_reported_and_not_restored() {
 #[tokio::test(flavor = "multi_thread")]
 async fn pruning_keeps_retained_backups_intact_and_every_node_reports_the_newest() {
     let bank = Bank::open(3).await;
-    // From that version on there is an audit trail, which is how nodes hear of a backup.
-    knows_tokens(&bank.cluster).await;
     let place = bank.place();
     let newest_at = |id: u64| {
         let told = metrics(&bank.cluster.node(id).addresses.http);
@@ -597,7 +595,6 @@ async fn backup_errors_give_the_cause_and_advice() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_gap_or_a_deleted_end_fails_restore_and_test_restore_and_a_damaged_record_blocks_nothing() {
     let bank = Bank::open(1).await;
-    knows_tokens(&bank.cluster).await;
     let (place, workload) = (bank.place(), Workload::start(&bank.cluster).await);
     exits(WELL, &bank.cluster, &["backup", "run", &place]);
     workload.until_progress(20, "between two full backups").await;

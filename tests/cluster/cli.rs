@@ -317,7 +317,6 @@ async fn a_low_file_descriptor_limit_is_reported_at_startup() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_quota_is_set_by_command_refuses_an_account_and_is_in_the_audit_trail() {
     let cluster = Cluster::start_with(Settings { nodes_count: 1, ..Settings::default() }).await;
-    crate::access_control::knows_tokens(&cluster).await;
     let printed = |arguments: &[&str]| String::from_utf8(exits(WELL, &cluster, arguments).stdout).unwrap();
     let create = ["account", "create", "--ledger", "77", "--code", "1"];
     printed(&["quota", "set", "accounts", "1", "--ledger", "77"]);

@@ -25,7 +25,6 @@ use jangbu_tests::{
 use tempfile::TempDir;
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::access_control::knows_tokens;
 use crate::cli::{CONFLICT, WELL, ask, ask_at, exits, exits_at};
 
 pub(crate) const INTERRUPTED: i32 = 130;
@@ -291,7 +290,6 @@ pub(crate) async fn interrupted(running: Process, signal: Signal) -> Ended {
 async fn an_interrupted_request_reports_an_unknown_outcome_and_how_to_resolve_it() {
     let mut cluster = Cluster::start().await;
     cluster.move_leader(1).await;
-    knows_tokens(&cluster).await;
     let directory = TempDir::new().expect("a temporary directory");
     let log = directory.path().join("log");
     let followers = |cluster: &Cluster, signal| [2, 3].into_iter().for_each(|id| cluster.node(id).signal(signal));

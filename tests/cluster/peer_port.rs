@@ -17,10 +17,7 @@ use tokio::sync::mpsc;
 use tonic::{Code, Request, Status, metadata::MetadataValue};
 use tonic_prost::ProstCodec;
 
-use crate::{
-    access_control::knows_tokens,
-    cli::{WELL, exits, exits_at},
-};
+use crate::cli::{WELL, exits, exits_at};
 
 /// The calls of `cluster.v1.Operator` that the peer port serves, written down independently of the node's list.
 const SERVED: [&str; 10] = [
@@ -39,7 +36,6 @@ const SERVED: [&str; 10] = [
 #[tokio::test(flavor = "multi_thread")]
 async fn a_removed_node_is_refused_on_every_call_and_on_every_open_stream() {
     let mut cluster = Cluster::start_patient().await;
-    knows_tokens(&cluster).await;
     let leader = cluster.leader().await;
     let gone = cluster.other_than(&[leader]);
     let thief = KeyHolder::of(&cluster, gone, leader).await;
@@ -117,7 +113,6 @@ async fn a_node_that_was_never_a_member_or_names_another_cluster_id_is_refused_o
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_gets_only_the_forwarded_calls_and_the_audit_trail_names_it() {
     let mut cluster = Cluster::start_patient().await;
-    knows_tokens(&cluster).await;
     let leader = cluster.leader().await;
     let follower = cluster.other_than(&[leader]);
     let member = KeyHolder::of(&cluster, follower, leader).await;

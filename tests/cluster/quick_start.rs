@@ -157,7 +157,6 @@ async fn a_dev_cluster_accepts_a_token_alone_and_refuses_a_client_without_creden
     let mut shell = Command::new("sh");
     let ended = shell.args(["-c", in_another_directory]).arg(&binary).current_dir(directory.path()).output();
     assert_eq!(ended.expect("the shell starts").status.code(), Some(WELL));
-    well(&["upgrade", "finalize"]);
     well(&["token", "create", "shop", "--role", "reader", "--ledgers", "7", "--out", "shop.token"]);
     let status = json(&well(&["cluster", "status", "-o", "json"]));
     let endpoint = status[0]["endpoint"].as_str().expect("it has an address");

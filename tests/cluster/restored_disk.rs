@@ -88,7 +88,7 @@ struct Incident {
 impl Incident {
     async fn prepare() -> Incident {
         let mut cluster = Cluster::start_patient().await;
-        open_accounts(&cluster).await;
+        open_accounts(&cluster, 1).await;
         let leader = cluster.leader().await;
         let restored = cluster.other_than(&[leader]);
         let away = cluster.other_than(&[leader, restored]);

@@ -29,7 +29,7 @@ use tokio::{
 use tonic::{Code, Request, Status, codegen::http};
 
 use crate::{
-    access_control::{bearer, create, knows_tokens},
+    access_control::{bearer, create},
     http::call,
 };
 
@@ -60,7 +60,6 @@ impl Bank {
         let certs = cluster.certs.clone().expect("it is secured");
         let root = certs.transport(Some(certs.client("tenants-root", "writer,auditor,admin", "all")));
         let root = NodeClient::new(root, &cluster.node(1).addresses.client);
-        knows_tokens(&cluster).await;
         open_accounts(&cluster, 1).await;
         let own = Account { id: OWN_ACCOUNT, ledger: OWN, code: 1, ..Account::default() };
         root.create_accounts(&[own], DEADLINE).await.expect("it serves");

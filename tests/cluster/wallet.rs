@@ -5,10 +5,7 @@ use std::{fs::File, process::Command};
 use jangbu_tests::{Cluster, Settings, Sizes, jangbu};
 use serde_json::Value;
 
-use crate::{
-    access_control::knows_tokens,
-    cli::{CONFLICT, DENIED, GENERAL, USAGE, WELL, exits},
-};
+use crate::cli::{CONFLICT, DENIED, GENERAL, USAGE, WELL, exits};
 
 /// Runs commands with one token.
 struct Caller<'a> {
@@ -46,7 +43,6 @@ impl<'a> Caller<'a> {
 /// Account 1 is the bank, 2 a wallet that holds 100, and 3 a shop.
 async fn start() -> Cluster {
     let cluster = Cluster::start_with(Settings { nodes_count: 1, sizes: Sizes::Small, tls: true }).await;
-    knows_tokens(&cluster).await;
     for line in [
         "account create --id 1 --ledger 7 --code 1 --reference =1+1",
         "account create --id 2 --ledger 7 --code 2 --debits-must-not-exceed-credits --reference wallet:2 --memo 지갑",

@@ -137,7 +137,6 @@ class World(contextlib.ExitStack):
         self.callback(subprocess.run, ["jangbu", "dev", "stop"], cwd=self.directory, capture_output=True)
         started = json.loads(self.jangbu("dev", "start", "--nodes", self.nodes_count))
         self.endpoints, self.api_addresses = started["endpoints"], [node["api"] for node in started["nodes"]]
-        self.jangbu("upgrade", "finalize")  # a slow start may leave the first version, without tokens
         self.jangbu("token", "create", "all", "--role", "reader", "--ledgers", "all", "--out", "all.token")
         return self
 

@@ -39,7 +39,7 @@ use super::status::to_status;
 use crate::{
     authorization::Authorization,
     error::CallError,
-    group::{Group, loading::check_loaded},
+    group::{Group, loading::check_readable},
     process::Process,
 };
 
@@ -89,7 +89,7 @@ impl BackupApi {
         caller: &Authorization,
         requests: Streaming<ReadSnapshotRequest>,
     ) -> Result<(u64, ReceiverStream<Result<ReadSnapshotReply, Status>>), CallError> {
-        check_loaded(&self.group.state)?;
+        check_readable(&self.group.state)?;
         let permit = self.admit()?;
         let newest = self.group.raft.get_snapshot().await.map_err(|fatal| CallError::internal(fatal.to_string()))?;
         let newest = newest.ok_or_else(|| {

@@ -5,18 +5,18 @@
 //!
 //! Not here: the rules for changing a membership (`group/membership.rs`), the audit trail (`group/administration.rs`).
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use jangbu_proto::{
     Malformed,
     audit_chain::RECORDS_MAX,
-    cluster::v1::{self, Note, operator_server::Operator},
+    cluster::v1::{self, operator_server::Operator},
     convert, reason,
 };
 use jangbu_raft_store::control::EACH_LEDGER;
 use openraft::async_runtime::WatchReceiver;
 use sha2::{Digest as _, Sha256};
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, timeout_at};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -30,17 +30,17 @@ use super::{
 use crate::{
     authorization::Authorization,
     error::CallError,
-    group::{Group, administration::Actor, leadership::Route, loading::check_loaded, verification::Verifier},
+    group::{
+        Group,
+        administration::Actor,
+        leadership::Route,
+        loading::{check_has_state, check_loaded, check_readable},
+        verification::Verifier,
+    },
     health::Health,
     peers::{Link, Purpose, envelope},
     process::Process,
 };
-
-/// How long `Initialize` waits for the cluster version to be raised. The cluster serves meanwhile.
-const FINALIZE_LIMIT: Duration = Duration::from_secs(5);
-
-/// Between attempts to raise it.
-const FINALIZE_PAUSE: Duration = Duration::from_millis(50);
 
 #[derive(Clone)]
 pub struct OperatorApi {
@@ -121,7 +121,6 @@ impl Operator for OperatorApi {
             node: Some(convert::node_to_wire(self.process.identity.node_id, &self.process.identity.info)),
             cluster_id: self.cluster_id(),
             version: env!("CARGO_PKG_VERSION").into(),
-            cluster_version_max: self.process.config.limits.cluster_version_max,
         }))
     }
 
@@ -133,18 +132,9 @@ impl Operator for OperatorApi {
         let access = authorization_for_change(&request, deadline).await?;
         let (caller, addresses) = (actor(&access), request.into_inner().peer_addresses);
         self.group.membership.initialize(&addresses, deadline).await.map_err(to_status)?;
-        // A new cluster has no older version to return to.
-        match self.finalize_first(&access, deadline.min(Instant::now() + FINALIZE_LIMIT)).await {
-            Ok(()) => {
-                let outcome = "done".into();
-                let note = Note { action: "cluster init".into(), detail: addresses.join(", "), outcome };
-                if let Err(error) = self.group.administration.record(&caller, note, deadline).await {
-                    tracing::warn!(caller = caller.name, %error, "the cluster was created, and that isn't in the audit trail");
-                }
-            }
-            Err(error) => {
-                tracing::warn!(%error, "the cluster was created, and stays at version 1 until you run: jangbu upgrade finalize");
-            }
+        // The cluster exists whether or not this succeeds, so a failure is no reason to report that it doesn't.
+        if let Err(error) = self.group.administration.record_founding(&caller, addresses.join(", "), deadline).await {
+            tracing::warn!(caller = caller.name, %error, "the cluster was created, and that isn't in the audit trail");
         }
         Ok(Response::new(self.members()))
     }
@@ -265,6 +255,7 @@ impl Operator for OperatorApi {
         request: Request<v1::ListTokensRequest>,
     ) -> Result<Response<v1::ListTokensReply>, Status> {
         let caller = valid_authorization_of(&request)?;
+        check_has_state(&self.group.state).map_err(to_status)?;
         let mut tokens = self.group.state.tokens(|token| caller.includes_token(token));
         for token in &mut tokens {
             token.secret_hash.clear();
@@ -283,8 +274,9 @@ impl Operator for OperatorApi {
         &self,
         request: Request<v1::ListQuotasRequest>,
     ) -> Result<Response<v1::ListQuotasReply>, Status> {
-        check_loaded(&self.group.state).map_err(to_status)?;
-        let (access, mut quotas) = (valid_authorization_of(&request)?, self.group.quotas.list());
+        let access = valid_authorization_of(&request)?;
+        check_readable(&self.group.state).map_err(to_status)?;
+        let mut quotas = self.group.quotas.list();
         let ledger_of = |usage: &v1::QuotaUsage| usage.quota?.ledger.filter(|ledger| *ledger != EACH_LEDGER);
         quotas.retain(|usage| ledger_of(usage).is_none_or(|ledger| access.includes(ledger)));
         Ok(Response::new(v1::ListQuotasReply { quotas }))
@@ -407,21 +399,6 @@ impl OperatorApi {
         }
     }
 
-    /// Raises the version of a new cluster. Retries, because its first leader may be replaced at once.
-    async fn finalize_first(&self, access: &Authorization, deadline: Instant) -> Result<(), Status> {
-        loop {
-            let mut request = Request::new(v1::FinalizeUpgradeRequest { dry_run: false });
-            request.set_timeout(deadline.saturating_duration_since(Instant::now()));
-            request.extensions_mut().insert(access.clone());
-            match self.finalize_upgrade(request).await {
-                Ok(_) => return Ok(()),
-                Err(status) if Instant::now() + FINALIZE_PAUSE >= deadline => return Err(status),
-                Err(status) => tracing::debug!(%status, "the cluster version isn't raised yet"),
-            }
-            sleep(FINALIZE_PAUSE).await;
-        }
-    }
-
     /// Drains this node, or ends the drain; returns the leader. Waits for another leader, if this node led.
     async fn drained(&self, undrain: bool, deadline: Instant) -> Result<v1::DrainReply, CallError> {
         let mut leadership = self.group.membership.leadership.clone();
@@ -445,7 +422,7 @@ impl OperatorApi {
         if !(1..=RECORDS_MAX).contains(&limit) {
             return Err(Malformed::new("limit", format!("{limit} is not within 1 to {RECORDS_MAX}")).into());
         }
-        check_loaded(&self.group.state)?;
+        check_readable(&self.group.state)?;
         let (records, records_count, last_hash) = self.group.state.audit(asked.from_number.max(1), limit).await?;
         Ok(v1::AuditReply { records, records_count, last_hash: last_hash.to_vec().into() })
     }
@@ -456,6 +433,10 @@ impl OperatorApi {
         asked: v1::VerifyRequest,
         deadline: Instant,
     ) -> Result<v1::VerifyReply, CallError> {
+        // A recount at a given index waits for that entry, and so for the state.
+        if asked.log_index == 0 {
+            check_has_state(&self.group.state)?;
+        }
         let (report, scrubbed) = self.verifier.verify(caller, asked.log_index, asked.deep, deadline).await?;
         Ok(v1::VerifyReply {
             log_index: report.at.log_index,

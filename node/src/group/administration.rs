@@ -86,7 +86,7 @@ impl Administration {
         deadline: Instant,
         work: impl Future<Output = Result<T, CallError>>,
     ) -> Result<T, CallError> {
-        if self.state.version() < VERSION_WITH_ADMIN {
+        if !self.has_admin(deadline).await? {
             return work.await;
         }
         let note = |outcome: &str| Note { action: action.into(), detail: detail.clone(), outcome: outcome.into() };
@@ -137,6 +137,17 @@ impl Administration {
         }
     }
 
+    /// Records that the cluster was created of the nodes at these addresses, once this node has applied its first entries. Blocks on a
+    /// quorum.
+    pub async fn record_founding(&self, caller: &Actor, addresses: String, deadline: Instant) -> Result<(), CallError> {
+        self.reader.check(deadline).await?;
+        if self.state.version() >= VERSION_WITH_ADMIN {
+            let note = Note { action: "cluster init".into(), detail: addresses, outcome: NOTE_DONE.into() };
+            self.record(caller, note, deadline).await?;
+        }
+        Ok(())
+    }
+
     /// Records a finished backup, so that every node knows of it. Blocks on a quorum.
     pub async fn record_backup(
         &self,
@@ -145,7 +156,7 @@ impl Administration {
         place: &str,
         deadline: Instant,
     ) -> Result<AuditRecord, CallError> {
-        self.must_have_admin()?;
+        self.must_have_admin(deadline).await?;
         if place.len() > PLACE_BYTES_MAX {
             let reason = format!("takes {} bytes; {PLACE_BYTES_MAX} are allowed", place.len());
             return Err(Malformed::new("place", reason).into());
@@ -230,7 +241,7 @@ impl Administration {
 
     /// Proposes a change of tokens or quotas, unless the state refuses it; on the leader. Blocks on a quorum.
     async fn change(&self, caller: &Actor, command: Command, deadline: Instant) -> Result<AuditRecord, CallError> {
-        self.must_have_admin()?;
+        self.must_have_admin(deadline).await?;
         let command = self.command(caller, command);
         check_fields(&command)?;
         if self.state.check_admin(&command).is_err() {
@@ -279,8 +290,17 @@ impl Administration {
         Ok(FinalizeUpgradeReply { version_before, version, nodes })
     }
 
-    fn must_have_admin(&self) -> Result<(), CallError> {
-        if self.state.version() >= VERSION_WITH_ADMIN {
+    /// Whether the cluster's version has administrative entries. Blocks on a quorum before it says no.
+    async fn has_admin(&self, deadline: Instant) -> Result<bool, CallError> {
+        if self.state.version() < VERSION_WITH_ADMIN {
+            // This node may have yet to apply the entry that set the version.
+            self.reader.check(deadline).await?;
+        }
+        Ok(self.state.version() >= VERSION_WITH_ADMIN)
+    }
+
+    async fn must_have_admin(&self, deadline: Instant) -> Result<(), CallError> {
+        if self.has_admin(deadline).await? {
             return Ok(());
         }
         let message = format!(

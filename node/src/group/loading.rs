@@ -57,6 +57,21 @@ pub fn check_loaded(state: &StateReader) -> Result<(), CallError> {
     if state.is_loading() { Err(still_loading()) } else { Ok(()) }
 }
 
+/// Refuses a read that no quorum confirms on a node that has yet to receive its cluster's state. It would report an empty ledger.
+pub fn check_has_state(state: &StateReader) -> Result<(), CallError> {
+    if state.has_state() {
+        return Ok(());
+    }
+    let message = "this node has no state yet: it is in no cluster, or is still joining one; use another";
+    Err(CallError::unavailable(reason::NOT_READY, message))
+}
+
+/// Refuses a read of this replica as it is, unless it has a state and has loaded it.
+pub fn check_readable(state: &StateReader) -> Result<(), CallError> {
+    check_has_state(state)?;
+    check_loaded(state)
+}
+
 fn still_loading() -> CallError {
     CallError::unavailable(reason::NOT_READY, "this node has just started and is loading its accounts; use another")
 }

@@ -341,7 +341,7 @@ impl Membership {
         let mut versions = Vec::new();
         for (id, node) in metrics.membership_config.membership().nodes() {
             let reply = self.identify_raw(&node.peer_address, deadline).await?;
-            let (answering, _) = convert::node_from_wire(reply.node.as_ref())?;
+            let (answering, present) = convert::node_from_wire(reply.node.as_ref())?;
             if answering != *id {
                 let message = format!("node {answering} responds at {}, the address of node {id}", node.peer_address);
                 return Err(CallError::precondition(reason::NODE_IN_USE, message));
@@ -349,7 +349,7 @@ impl Membership {
             versions.push(NodeVersion {
                 node_id: *id,
                 binary_version: reply.version,
-                cluster_version_max: reply.cluster_version_max,
+                cluster_version_max: present.cluster_version_max,
             });
         }
         Ok(versions)
@@ -360,10 +360,10 @@ impl Membership {
         let reply = self.identify_raw(peer_address, deadline).await?;
         let (id, node) = convert::node_from_wire(reply.node.as_ref())?;
         let version = self.state.version();
-        if reply.cluster_version_max < version {
+        if node.cluster_version_max < version {
             let message = format!(
                 "{peer_address}: node {id} runs binary {}, which supports cluster versions up to {}; the cluster is at {version}",
-                reply.version, reply.cluster_version_max
+                reply.version, node.cluster_version_max
             );
             return Err(CallError::precondition(reason::WRONG_VERSION, message));
         }

@@ -51,12 +51,11 @@ async fn the_audit_trail_is_replicated_and_survives_restarts_and_snapshots() {
     cluster.operator(follower).await.move_leader(MoveLeaderRequest { node_id: follower }).await.unwrap();
     cluster.until(1, "it knows the new leader", |status| status.leader_id == follower).await;
     cluster.operator(1).await.move_leader(MoveLeaderRequest { node_id: 99 }).await.unwrap_err();
-    let records = trail_of(&cluster, 1, 6).await;
+    let records = trail_of(&cluster, 1, 5).await;
     let acts: Vec<(String, String)> = records.iter().map(told).collect();
-    assert_eq!(acts[0], ("upgrade finalize".into(), VERSION_MAX.to_string()));
-    assert_eq!(acts[1], ("cluster init".into(), "done".into()));
-    assert_eq!(acts[2], ("leader move".into(), String::new()), "asked for, before it is done");
-    assert_eq!(acts[3], ("leader move".into(), "done".into()), "recorded by the next leader, at the word of this one");
+    assert_eq!(acts[0], ("cluster init".into(), "done".into()));
+    assert_eq!(acts[1], ("leader move".into(), String::new()), "asked for, before it is done");
+    assert_eq!(acts[2], ("leader move".into(), "done".into()), "recorded by the next leader, at the word of this one");
     assert!(acts.contains(&("leader move".into(), "node 99 isn't a voter".into())), "{acts:?}");
 
     // Flushed, or only in the log: both come back.

@@ -12,11 +12,14 @@ use std::{
 use futures_util::future::BoxFuture;
 use jangbu_node::{Environment, NodeConfig};
 use jangbu_proto::{
-    cluster::v1::{FinalizeUpgradeRequest, MoveLeaderRequest, TakeSnapshotRequest},
+    cluster::v1::{AddMemberRequest, InitializeRequest, MoveLeaderRequest, PromoteMemberRequest, TakeSnapshotRequest},
     jangbu::v1::CreateTransfersRequest,
     reason,
 };
-use jangbu_raft_store::blocking::{Lane, Work};
+use jangbu_raft_store::{
+    blocking::{Lane, Work},
+    control::VERSION_MAX,
+};
 use jangbu_transport::{Io, Listener, TcpTransport, Transport};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _, duplex, split},
@@ -341,7 +344,6 @@ async fn an_operator_moves_a_leader_that_commits_nothing_and_its_followers_keep_
     let (cluster, faults) = adjusted(slow_elections).await;
     let sick = cluster.leader(1).await;
     let healthy = others(sick)[0];
-    cluster.operator(sick).await.finalize_upgrade(FinalizeUpgradeRequest::default()).await.expect("moves are audited");
     let last_index = cluster.status(sick).await.expect("it runs").last_log_index;
     faults[sick as usize - 1].loses_large_packets.store(true, Ordering::Relaxed);
     let moving = async {
@@ -395,4 +397,63 @@ async fn a_leader_without_a_quorum_reports_no_quorum_instead_of_overload() {
     for first_id in [100, 200] {
         assert_eq!(early_error(&cluster, leader, first_id).await, reason::NO_QUORUM);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_change_of_the_voters_is_completed_after_its_caller_has_given_up() {
+    let faults = Arc::new(Faults::default());
+    let of_new_nodes = faults.clone();
+    let world = move |id| {
+        let faults = if id == 1 { Arc::default() } else { of_new_nodes.clone() };
+        intercepted(Environment::production(), move |lane, work| Some(on_faulty_disk(faults.clone(), lane, work)))
+    };
+    let mut cluster = Cluster::in_world(1, long_leases, world).await;
+    cluster.start(2).await;
+    cluster.start(3).await;
+    let mut operator = cluster.operator(1).await;
+    let peer_addresses = [2, 3].map(|id| cluster.nodes[&id].peer_address.clone()).to_vec();
+    operator.add_member(AddMemberRequest { peer_addresses }).await.unwrap();
+    cluster.until_equal().await;
+    cluster
+        .until(1, "both have answered", |status| status.members.iter().all(|member| member.lag_entries == Some(0)))
+        .await;
+
+    // They still answer heartbeats, but can't acknowledge the first entry of the change.
+    faults.let_disk_hang(true);
+    let mut request = Request::new(PromoteMemberRequest { node_ids: vec![2, 3] });
+    request.set_timeout(Duration::from_secs(2));
+    let outcome = operator.promote_member(request).await;
+    let first_entry_index = cluster.status(1).await.expect("it runs").last_log_index;
+    faults.let_disk_hang(false);
+    let status = outcome.expect_err("no majority of the new voters has the entry");
+    assert_ne!(status.code(), Code::FailedPrecondition, "{status:?}");
+
+    cluster.until(1, "the second entry is applied", |status| status.applied_index > first_entry_index).await;
+    cluster.until(1, "all vote", |status| status.members.iter().all(|member| member.voter)).await;
+    // In the middle of a change, node 1 would be the only one of the old voters, and nothing could be committed without it.
+    cluster.until_equal().await;
+    cluster.kill(1).await;
+    cluster.until(2, "another node leads", |status| status.leader_id > 1 && status.ready).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_has_its_founders_version_although_one_of_them_is_lost_while_it_is_created() {
+    let faults: [Arc<Faults>; 3] = Default::default();
+    let kept = faults.clone();
+    let world = move |id| {
+        let faults = kept[id as usize - 1].clone();
+        intercepted(Environment::production(), move |lane, work| Some(on_faulty_disk(faults.clone(), lane, work)))
+    };
+    let mut cluster = Cluster::fresh_in(3, slow_elections, Box::new(world)).await;
+    // Node 1 identifies the founders, and then waits for its disk with the first entry.
+    faults[0].let_disk_hang(true);
+    let peer_addresses = cluster.nodes.values().map(|node| node.peer_address.clone()).collect();
+    let mut operator = cluster.operator(1).await;
+    let initializing = tokio::spawn(async move { operator.initialize(InitializeRequest { peer_addresses }).await });
+    cluster.until(1, "the founders are identified", |status| !status.cluster_id.is_empty()).await;
+    cluster.kill(3).await;
+    faults[0].let_disk_hang(false);
+    initializing.await.unwrap().expect("two of three founders are a quorum");
+
+    assert_eq!(cluster.status(1).await.expect("it runs").cluster_version, VERSION_MAX);
 }

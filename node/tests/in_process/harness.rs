@@ -151,7 +151,8 @@ impl Cluster {
         Self::fresh_in(count, adjust, Box::new(|_| Environment::production())).await
     }
 
-    async fn fresh_in(
+    /// The same, in a world of its own.
+    pub async fn fresh_in(
         count: u64,
         adjust: fn(&mut NodeConfig),
         world: Box<dyn Fn(u64) -> Environment + Send + Sync>,

@@ -2,6 +2,7 @@ use std::time::Duration;
 
 use futures_util::stream;
 use jangbu_proto::{
+    cluster::v1::{AddMemberRequest, AuditRequest, ListQuotasRequest, ListTokensRequest, VerifyRequest},
     convert,
     jangbu::v1::{
         AccountFilter, BoundedStaleness, GetAccountTransfersRequest, HistoriesRequest, LookupAccountsRequest,
@@ -158,4 +159,34 @@ async fn reads_at_the_leader_survive_the_loss_of_one_follower_but_not_of_both() 
         cluster.kill(follower).await;
     }
     cluster.paid(leader, None).await.expect_err("its lease confirms nothing");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_without_state_refuses_reads_instead_of_reporting_an_empty_ledger() {
+    let mut cluster = Cluster::with_accounts(1).await;
+    cluster.pay(1, 1, 10).await;
+    cluster.start(2).await;
+    let mut operator = cluster.operator(2).await;
+    let refusals = [
+        cluster.paid(2, local()).await.unwrap_err(),
+        operator.list_tokens(ListTokensRequest::default()).await.unwrap_err(),
+        operator.list_quotas(ListQuotasRequest::default()).await.unwrap_err(),
+        operator.audit(AuditRequest { from_number: 1, limit: 10 }).await.unwrap_err(),
+        operator.verify(VerifyRequest::default()).await.unwrap_err(),
+    ];
+    for refusal in refusals {
+        assert_eq!((refusal.code(), reason(&refusal).as_str()), (Code::Unavailable, "NOT_READY"), "{refusal:?}");
+    }
+
+    let peer_addresses = vec![cluster.nodes[&2].peer_address.clone()];
+    cluster.operator(1).await.add_member(AddMemberRequest { peer_addresses }).await.unwrap();
+    // The first read that it answers has all that was paid before it joined.
+    let deadline = Instant::now() + PATIENCE;
+    let paid = loop {
+        match cluster.paid(2, local()).await {
+            Ok(paid) => break paid,
+            Err(refusal) => assert!(Instant::now() < deadline, "{refusal:?}"),
+        }
+    };
+    assert_eq!(paid, 10);
 }

@@ -49,6 +49,7 @@ async fn service_in(directory: &TempDir) -> (Arc<Process>, LedgerService) {
         client_address: config.listen.client.clone(),
         data_center: String::new(),
         incarnation: [1; 16],
+        cluster_version_max: config.limits.cluster_version_max,
     };
     let identity = Identity::new(1, info.clone(), store.directory.clone(), environment.store.blocking.clone());
     let ((notify, notices), (end, _)) = (mpsc::channel(1), mpsc::unbounded_channel());

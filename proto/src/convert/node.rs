@@ -11,6 +11,7 @@ pub fn node_to_wire(node_id: u64, node: &NodeInfo) -> v1::NodeInfo {
         client_address: node.client_address.clone(),
         data_center: node.data_center.clone(),
         incarnation: Bytes::copy_from_slice(&node.incarnation),
+        cluster_version_max: node.cluster_version_max,
     }
 }
 
@@ -25,6 +26,7 @@ pub fn node_from_wire(node: Option<&v1::NodeInfo>) -> Result<(u64, NodeInfo), Ma
         client_address: node.client_address.clone(),
         data_center: node.data_center.clone(),
         incarnation: bytes_16("node.incarnation", &node.incarnation)?,
+        cluster_version_max: node.cluster_version_max,
     };
     Ok((node.node_id, info))
 }

@@ -241,6 +241,7 @@ fn a_node_round_trips() {
         client_address: "a:2".into(),
         data_center: "seoul".into(),
         incarnation: [9; 16],
+        cluster_version_max: 2,
     };
     assert_eq!(node_from_wire(Some(&over_the_wire(node_to_wire(3, &node)))), Ok((3, node)));
 }

@@ -26,7 +26,7 @@ use jangbu_proto::{
 use prost::Message;
 pub use quotas::{EACH_LEDGER, Quotas};
 
-/// The version of a new cluster, and of binaries that don't know versions.
+/// The first cluster version, and that of a replica which has applied no entry yet.
 pub const VERSION_MIN: u32 = 1;
 
 /// The newest version that this binary knows: 2 brought administrative entries.
@@ -120,6 +120,11 @@ impl Default for ControlState {
 impl ControlState {
     pub fn version(&self) -> u32 {
         self.version
+    }
+
+    /// Sets the version at which a new cluster begins. It leaves no audit record: the cluster has had no other version.
+    pub fn begin_at_version(&mut self, version: u32) {
+        self.version = version;
     }
 
     /// Records ever made.

@@ -31,7 +31,7 @@ use crate::{
 
 const MAGIC: u32 = u32::from_le_bytes(*b"JBID");
 /// The format of the whole directory: raised with that of the log or the state, so that an older directory is refused before they are read.
-const FORMAT_VERSION: u32 = 4;
+const FORMAT_VERSION: u32 = 5;
 const BYTES: usize = 60;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -40,6 +40,7 @@ fn membership(term: u64, index: u64) -> Entry {
         client_address: format!("10.0.0.{id}:7001"),
         data_center: format!("dc-{id}"),
         incarnation: [id as u8; 16],
+        cluster_version_max: 2,
     };
     let nodes: BTreeMap<u64, NodeInfo> = (1..=3).map(|id| (id, node(id))).collect();
     let membership = Membership::new(vec![(1..=3).collect()], nodes).unwrap();

@@ -534,7 +534,11 @@ impl Restorer<'_> {
         let identity = self.restoring.identity();
         check_node_id(identity.node_id, self.restoring.highest_node_id())?;
         let record = AuditNote { actor: operator_name(), action: "backup restore".into(), detail, time: now_ns() };
-        let node = NodeInfo { incarnation: identity.incarnation, ..node };
+        let node = NodeInfo {
+            incarnation: identity.incarnation,
+            cluster_version_max: jangbu_raft_store::control::VERSION_MAX,
+            ..node
+        };
         self.restoring.complete(at, node, &record).await.map_err(|error| failed(self.work, error))?;
         // Keep the last one up to the restored entry, and the first one after it.
         let before = self.verified_at.iter().rfind(|index| **index <= at.index).copied();

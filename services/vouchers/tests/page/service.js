@@ -99,7 +99,6 @@ before(async () => {
   endpoints = JSON.parse(dev("start", "-o", "json")).endpoints.join(",");
   const [ca, cert, key] = ["client-authority.crt", "client-dev.crt", "client-dev.key"].map((name) => join(CLUSTER, "certs", name));
   admin = ["--endpoints", endpoints, "--ca", ca, "--cert", cert, "--key", key];
-  jangbu("upgrade", "finalize", ...admin); // a slow start may leave the first version, without tokens
   for (const role of ["writer", "reader"]) jangbu("token", "create", role, "--role", role, "--ledgers", "410", "--out", file(`${role}.token`), ...admin);
   for (const name of ["secret", "other-secret", "gateway", "operator"]) succeed(["new-secret", file(name)]);
   const paperKey = succeed(["paper", "new-key", file("sign.key")]).trim();
