@@ -4,6 +4,7 @@
 
 pub mod authentication;
 pub mod backup;
+pub mod cluster_check;
 pub mod early_refusal;
 pub mod http;
 pub mod ledger;

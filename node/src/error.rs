@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use jangbu_ledger::Cursor;
-use jangbu_proto::Malformed;
+use jangbu_proto::{Malformed, cluster_id::ClusterId};
 use jangbu_raft_store::{LogId, StoreError};
 
 /// Why a call failed, by what the caller should do next.
@@ -50,6 +50,12 @@ pub enum CallError {
          cluster; the last common event is {last_common}"
     )]
     HistoryChanged { last_common: Cursor },
+    /// The request names another cluster than this node's, or asks for its id. Nothing was done.
+    #[error(
+        "this node belongs to cluster {cluster_id}, and the client to another one; nothing was done. List only the nodes of one \
+         cluster in a client. After a restore, remove the old cluster's nodes from the list, and restart the application"
+    )]
+    WrongCluster { cluster_id: ClusterId },
     /// The store or the Raft core has failed. If they can't be trusted any more, the process ends for the same reason (node.rs); a
     /// snapshot's file that couldn't be read ends the call alone. The log of this node shows which.
     #[error("internal error: {message}")]
@@ -93,7 +99,7 @@ impl CallError {
             Self::NotProposed | Self::OutcomeUnknown { .. } => "DeadlineExceeded",
             Self::Unauthenticated { .. } => "Unauthenticated",
             Self::Denied { .. } | Self::Removed { .. } => "PermissionDenied",
-            Self::Precondition { .. } | Self::HistoryChanged { .. } => "FailedPrecondition",
+            Self::Precondition { .. } | Self::HistoryChanged { .. } | Self::WrongCluster { .. } => "FailedPrecondition",
             Self::Internal { .. } => "Internal",
         }
     }

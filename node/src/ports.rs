@@ -19,8 +19,8 @@ use tonic_health::{
 
 use crate::{
     api::{
-        SMALL_MESSAGE_BYTES_MAX, authentication::PeerAuthorizer, backup::BackupApi, early_refusal::LedgerRefusal,
-        http::HttpApi, ledger::LedgerApi, operator::OperatorApi, peer::PeerApi,
+        SMALL_MESSAGE_BYTES_MAX, authentication::PeerAuthorizer, backup::BackupApi, cluster_check::WithClusterCheck,
+        early_refusal::LedgerRefusal, http::HttpApi, ledger::LedgerApi, operator::OperatorApi, peer::PeerApi,
     },
     authorization::ClientAuthorizer,
     config::NodeConfig,
@@ -164,7 +164,8 @@ async fn client_server(
         .add_service(operator.max_decoding_message_size(SMALL_MESSAGE_BYTES_MAX))
         .add_service(health_service.max_decoding_message_size(SMALL_MESSAGE_BYTES_MAX))
         .add_service(reflection.max_decoding_message_size(SMALL_MESSAGE_BYTES_MAX));
-    Ok(Server::with_auth(routes, authorizer))
+    let authorizer = WithClusterCheck { authorizer, identity: process.identity.clone() };
+    Ok(Server::with_auth(routes, Arc::new(authorizer)))
 }
 
 fn peer_server(process: &Arc<Process>, group: &Arc<Group>, operator: OperatorServer<OperatorApi>) -> Server {

@@ -23,6 +23,7 @@
 
 pub mod audit_chain;
 pub mod batch;
+pub mod cluster_id;
 mod codec;
 pub mod convert;
 pub mod entry;

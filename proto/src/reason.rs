@@ -22,6 +22,7 @@
 //! |                     | WRONG_VERSION, REFUSED                                 |              |                           |
 //! | FAILED_PRECONDITION | QUOTA_EXCEEDED, LOW_DISK_SPACE                         | no           | an operator must make room|
 //! | FAILED_PRECONDITION | HISTORY_CHANGED (with the last common event)           | no           | an operator must look     |
+//! | FAILED_PRECONDITION | WRONG_CLUSTER (with the node's cluster id)             | no           | see `cluster_id`          |
 //! | INTERNAL            | INTERNAL                                               | maybe        | an operator must look     |
 //! | any                 | none: from a gRPC library or a proxy                   | maybe        | retry with the same ids   |
 //!
@@ -40,7 +41,7 @@ use prost_types::Any;
 use tonic::{Code, Status};
 use tonic_types::pb;
 
-use crate::{Malformed, cluster, jangbu::v1};
+use crate::{Malformed, cluster, cluster_id::ClusterId, jangbu::v1};
 
 /// The request can't be decoded, or breaks a limit.
 pub const MALFORMED: &str = "MALFORMED";
@@ -76,7 +77,7 @@ pub const NOT_PROPOSED: &str = "NOT_PROPOSED";
 /// The request was proposed, and may or may not have been applied.
 pub const OUTCOME_UNKNOWN: &str = "OUTCOME_UNKNOWN";
 
-/// The sender belongs to another cluster.
+/// The sender belongs to another cluster, or has named another one in its request.
 pub const WRONG_CLUSTER: &str = "WRONG_CLUSTER";
 /// The message is addressed to another node.
 pub const WRONG_NODE: &str = "WRONG_NODE";
@@ -172,6 +173,12 @@ pub fn history_changed(message: impl Into<String>, last_common: Cursor) -> Statu
     compose(Code::FailedPrecondition, message.into(), vec![error_info(HISTORY_CHANGED, metadata)])
 }
 
+/// FAILED_PRECONDITION, with the id of the node's cluster in ErrorInfo's metadata.
+pub fn wrong_cluster(message: impl Into<String>, cluster_id: ClusterId) -> Status {
+    let metadata = BTreeMap::from([(CLUSTER_ID.to_owned(), cluster_id.to_string())]);
+    compose(Code::FailedPrecondition, message.into(), vec![error_info(WRONG_CLUSTER, metadata)])
+}
+
 /// RESOURCE_EXHAUSTED, with the delay in RetryInfo.
 pub fn overloaded(message: impl Into<String>, retry_after: Duration) -> Status {
     let retry_delay =
@@ -218,6 +225,8 @@ pub struct ErrorDetails {
     pub removal: Option<cluster::v1::Removal>,
     /// Of HISTORY_CHANGED.
     pub last_common: Option<Cursor>,
+    /// Of WRONG_CLUSTER, if the request has named a cluster: the one that the node belongs to.
+    pub cluster_id: Option<ClusterId>,
 }
 
 /// Decodes the details of a status. Those that can't be decoded are left out.
@@ -228,6 +237,7 @@ pub fn details(status: &Status) -> ErrorDetails {
             ERROR_INFO => {
                 let info = decoded::<ErrorInfo>(&detail).filter(is_ours).unwrap_or_default();
                 details.last_common = info.metadata.get(LAST_COMMON).and_then(|cursor| cursor.parse().ok());
+                details.cluster_id = info.metadata.get(CLUSTER_ID).and_then(|id| id.parse().ok());
                 details.reason = info.reason;
             }
             RETRY_INFO => details.retry_after = decoded(&detail).and_then(retry_delay),
@@ -262,6 +272,7 @@ fn first_violation(bad_request: pb::BadRequest) -> Option<Malformed> {
 }
 
 const LAST_COMMON: &str = "last_common";
+const CLUSTER_ID: &str = "cluster_id";
 
 const ERROR_INFO: &str = "type.googleapis.com/google.rpc.ErrorInfo";
 const RETRY_INFO: &str = "type.googleapis.com/google.rpc.RetryInfo";

@@ -86,16 +86,22 @@ pub fn check_id(id: &str) -> Result<(), Malformed> {
     }
 }
 
-fn from_hex(text: &str) -> Option<[u8; SECRET_BYTES]> {
+/// Decodes exactly `N` bytes from lower-case hexadecimal digits.
+pub(crate) fn from_hex<const N: usize>(text: &str) -> Option<[u8; N]> {
     let (digits, []) = text.as_bytes().as_chunks::<2>() else { return None };
     let value = |digit: u8| match digit {
         b'0'..=b'9' => Some(digit - b'0'),
         b'a'..=b'f' => Some(digit - b'a' + 10),
         _ => None,
     };
-    let bytes: Vec<u8> =
-        digits.iter().map(|[high, low]| Some(value(*high)? << 4 | value(*low)?)).collect::<Option<_>>()?;
-    bytes.try_into().ok()
+    if digits.len() != N {
+        return None;
+    }
+    let mut bytes = [0; N];
+    for (byte, [high, low]) in bytes.iter_mut().zip(digits) {
+        *byte = value(*high)? << 4 | value(*low)?;
+    }
+    Some(bytes)
 }
 
 #[cfg(test)]

@@ -4,6 +4,8 @@
 //!     failover               a node that crashes or is paused interrupts service only briefly
 //!     partitions             real partitions and hanging disks interrupt service only briefly, and no money is wrong
 //!     durability             faults of one node's disk stay with that node
+//!     restored_disk          a node that runs on an earlier copy of its disk is stopped before it can lose a payment
+//!     two_clusters           a client with endpoints of two clusters uses only one of them
 //!     idempotency            a transfer id has at most one effect, however often and wherever it is sent
 //!     membership             nodes are added, removed and replaced, and an id is never reused
 //!     scaling                a cluster grows, shrinks and moves without an error for its clients
@@ -80,5 +82,6 @@ mod tenants;
 mod time;
 mod tlog;
 mod traces;
+mod two_clusters;
 mod verify;
 mod wallet;

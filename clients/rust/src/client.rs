@@ -25,11 +25,12 @@ use jangbu_proto::{
 };
 use jangbu_transport::{Channel, Http2Settings, TcpTransport, Transport};
 use tokio::time::Instant;
-use tonic::{Code, Response, Status};
+use tonic::{Code, Response, Status, service::interceptor::InterceptedService};
 
 use crate::{
-    ClientError, IdGenerator, Page, SessionToken,
+    ClientError, ClusterId, IdGenerator, Page, SessionToken,
     attempts::{Kind, TimeLimit},
+    cluster_pin::ClusterPin,
     endpoints::{Endpoint, Endpoints},
     environment::{Clock, Entropy, system_clock, system_entropy},
     retry::{FailedCall, Reply, Retrier, RetryPolicy},
@@ -48,6 +49,10 @@ pub struct ClientConfig {
     /// once. After an unknown outcome, the last one can still be hedged. Below 3, only one node is asked at a time, and one that
     /// doesn't reply uses up the deadline.
     pub attempts_max: u32,
+    /// The cluster that the client may use. `None`: that of the first node that responds, which costs the first call one more round
+    /// trip. Either way it stays the same for the client's whole life: a node of another cluster does nothing, and the call goes to the
+    /// next node. A restored cluster has a new id, so it needs a new client.
+    pub cluster_id: Option<ClusterId>,
     /// Of reads.
     pub consistency: Consistency,
     /// Whether concurrent small calls share requests. Without it each is sent at once, however many wait: for experiments.
@@ -66,6 +71,7 @@ impl Default for ClientConfig {
             deadline: Duration::from_secs(5),
             // One for each node of a small cluster, and one after an election.
             attempts_max: 4,
+            cluster_id: None,
             consistency: Consistency::Linearizable,
             batching: true,
             http2: None,
@@ -142,7 +148,8 @@ impl Client {
         endpoints: impl IntoIterator<Item = impl Into<String>>,
         config: ClientConfig,
     ) -> Result<Self, ClientError> {
-        let endpoints = Endpoints::new(endpoints.into_iter().map(Into::into), &config.transport, config.http2)
+        let (addresses, cluster) = (endpoints.into_iter().map(Into::into), ClusterPin::new(config.cluster_id));
+        let endpoints = Endpoints::new(addresses, &config.transport, config.http2, &cluster)
             .map_err(ClientError::InvalidRequest)?;
         let shared = Shared {
             retrier: Retrier::new(endpoints, config.entropy.clone()),
@@ -477,8 +484,9 @@ impl Client {
     }
 }
 
-fn stub(node: &Endpoint) -> LedgerClient<Channel> {
-    LedgerClient::new(node.channel.clone()).max_decoding_message_size(CLIENT_REPLY_BYTES_MAX)
+fn stub(node: &Endpoint) -> LedgerClient<InterceptedService<Channel, ClusterPin>> {
+    LedgerClient::with_interceptor(node.channel.clone(), node.cluster.clone())
+        .max_decoding_message_size(CLIENT_REPLY_BYTES_MAX)
 }
 
 fn transfers_page(reply: &v1::TransfersReply) -> ReceivedPage {

@@ -17,7 +17,7 @@ use jangbu_proto::{
 use jangbu_transport::{CallStream, Channel, Http2Settings, Transport, channel};
 use tokio::time::Instant;
 
-use crate::attempts::Kind;
+use crate::{attempts::Kind, cluster_pin::ClusterPin};
 
 /// How long a failed node is avoided at first, on average: about as long as a restart or an election takes.
 const AVOIDED_FOR_MIN: Duration = Duration::from_secs(1);
@@ -59,6 +59,8 @@ impl Health {
 pub(crate) struct Endpoint {
     pub(crate) address: String,
     pub(crate) channel: Channel,
+    /// The same for all endpoints of a client.
+    pub(crate) cluster: ClusterPin,
     pub(crate) submits: CallStream<SubmitRequest, SubmitReply>,
     pub(crate) histories: CallStream<HistoriesRequest, HistoriesReply>,
 }
@@ -69,6 +71,7 @@ impl Endpoints {
         addresses: impl IntoIterator<Item = String>,
         transport: &Arc<dyn Transport>,
         http2: Option<Http2Settings>,
+        cluster: &ClusterPin,
     ) -> Result<Self, Malformed> {
         let addresses: Vec<_> = addresses.into_iter().collect();
         let http2 = &http2.unwrap_or_else(|| match addresses.len() {
@@ -79,6 +82,7 @@ impl Endpoints {
             Ok(channel) => Ok(Arc::new(Endpoint {
                 address,
                 channel,
+                cluster: cluster.clone(),
                 submits: CallStream::default(),
                 histories: CallStream::default(),
             })),
@@ -180,7 +184,7 @@ mod tests {
     fn three() -> Endpoints {
         let transport: Arc<dyn Transport> = Arc::new(TcpTransport);
         let addresses = ["a:1", "b:1", "c:1"].map(String::from);
-        Endpoints::new(addresses, &transport, None).expect("these are addresses")
+        Endpoints::new(addresses, &transport, None, &ClusterPin::default()).expect("these are addresses")
     }
 
     #[tokio::test(start_paused = true)]
@@ -235,7 +239,7 @@ mod tests {
         let transport: Arc<dyn Transport> = Arc::new(TcpTransport);
         let refused = |addresses: &[&str]| {
             let addresses: Vec<String> = addresses.iter().map(|address| address.to_string()).collect();
-            Endpoints::new(addresses, &transport, None).err().expect("it must be refused").field
+            Endpoints::new(addresses, &transport, None, &ClusterPin::default()).err().expect("it must be refused").field
         };
         assert_eq!(refused(&[]), "endpoints");
         assert_eq!(refused(&["a:1", "no port"]), "endpoints[1]");

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use jangbu_ledger::Cursor;
-use jangbu_proto::Malformed;
+use jangbu_proto::{Malformed, reason::WRONG_CLUSTER};
 
 /// Why a call has no result, and whether it may have been carried out.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -27,7 +27,7 @@ pub enum ClientError {
     #[error("the outcome is unknown ({message}): retry with the same id{}", if ids.len() == 1 { "" } else { "s" })]
     OutcomeUnknown { ids: Vec<u128>, message: String },
 
-    /// The state of the cluster, a quota or the client's roles don't allow it, and nothing was done. `reason` is one of [`crate::reason`],
+    /// The state of the cluster, a quota or the client's roles don't allow it, or a node belongs to another cluster, and nothing was done. `reason` is one of [`crate::reason`],
     /// or empty.
     #[error("not allowed: {message}")]
     NotAllowed { reason: String, message: String },
@@ -61,8 +61,8 @@ impl ClientError {
             Self::Unavailable { reason, message } => {
                 Self::Unavailable { reason, message: format!("{address}: {message}") }
             }
-            // What answers there may be no node.
-            Self::NotAllowed { reason, message } if reason.is_empty() => {
+            // What answers there may be no node, or one that doesn't belong in the list.
+            Self::NotAllowed { reason, message } if reason.is_empty() || reason == WRONG_CLUSTER => {
                 Self::NotAllowed { reason, message: format!("{address}: {message}") }
             }
             other => other,

@@ -23,6 +23,7 @@
 //! * A retry has the same ids and the same content, byte for byte.
 //! * An error says what the caller can do, and whether the request may have been carried out: if so, it is
 //!   [`ClientError::OutcomeUnknown`].
+//! * All calls of a client go to one cluster, whatever its endpoints are ([`ClientConfig::cluster_id`]).
 //! * Retries are few, have random pauses, and add at most a tenth to the requests in the long run. While all nodes are
 //!   slow, at most a thirtieth are sent to a second one.
 //! * While a node refuses calls for overload, it gets only as many as it asks for.
@@ -31,6 +32,7 @@
 
 mod attempts;
 mod client;
+mod cluster_pin;
 mod endpoints;
 mod environment;
 mod error;
@@ -57,6 +59,7 @@ pub use jangbu_ledger::{
 pub use jangbu_proto::{
     Malformed, Secret,
     batch::{EVENTS_MAX, Operation, Packed},
+    cluster_id::ClusterId,
     convert::{ChangeEvent, ChangeEvents, Consistency, PendingOutcome, PostedBalance, Refusal, TransferDetails},
     jangbu::v1::{AppliedAt, ReadAt},
     reason,

@@ -4,6 +4,7 @@
 //! attempt ─► reply                                      ─► return it
 //!         ├► malformed, not allowed                     ─► return the error
 //!         ├► unavailable, connection refused or broken  ─► retry on another node at once
+//!         ├► a node of another cluster                  ─► the same
 //!         ├► outcome unknown                            ─► retry at once; the call is now in doubt
 //!         ├► overloaded                                 ─► retry on another node, after a random part of the delay that it asks for;
 //!         │                                                on the same one after the delay
@@ -143,10 +144,17 @@ struct Call<F> {
     last_error: Option<ClientError>,
     /// The latest refusal for overload.
     refusal: Option<(Next, ClientError)>,
+    /// The latest refusal by a node of another cluster.
+    wrong_cluster: Option<ClientError>,
 }
 
 impl<F> Call<F> {
     fn failed(&self, error: ClientError) -> FailedCall {
+        let error = match (&error, &self.wrong_cluster) {
+            // After a restore the client's own nodes are gone, and only the new ones can say what to do.
+            (ClientError::Unavailable { .. }, Some(wrong_cluster)) => wrong_cluster.clone(),
+            _ => error,
+        };
         FailedCall { error, in_doubt: self.attempts.maybe_done() }
     }
 }
@@ -180,6 +188,7 @@ impl Retrier {
             retry_node: None,
             last_error: None,
             refusal: None,
+            wrong_cluster: None,
         };
         self.budget.refill();
         loop {
@@ -217,6 +226,13 @@ impl Retrier {
                     let reply = Reply { value: response.into_inner(), in_doubt: call.attempts.maybe_done() };
                     return ControlFlow::Break(Ok(reply));
                 }
+                Ok((attempt, Err(status))) if self.endpoints.get(attempt.node).cluster.learn_from(&status) => {
+                    // The node has only told the cluster's id, so this counts as no attempt.
+                    call.attempts.received_count -= 1;
+                    call.retry_at = None;
+                    call.retry_node = Some(attempt.node);
+                    return ControlFlow::Continue(());
+                }
                 Ok((attempt, Err(status))) => {
                     let error = self.note_failure(call, &attempt, &status);
                     if call.retry_at.is_none() && call.attempts.in_flight.is_empty() {
@@ -250,6 +266,9 @@ impl Retrier {
         let (address, attempts) = (self.address(attempt), &mut call.attempts);
         let mut failure = classify(status);
         tracing::debug!(address, ?failure, "an attempt failed");
+        if matches!(&failure.error, ClientError::NotAllowed { reason, .. } if reason == reason::WRONG_CLUSTER) {
+            call.wrong_cluster = Some(failure.error.clone().at(address));
+        }
         let is_first_doubt = failure.maybe_done && !attempts.in_doubt;
         attempts.in_doubt |= failure.maybe_done;
         // Attempts that waited together for a lost leader count as one: the only retry might go to that very node.
@@ -447,6 +466,10 @@ pub(crate) fn classify(status: &Status) -> FailedAttempt {
             let error = ClientError::Overloaded { retry_after, message: cause.to_owned() };
             FailedAttempt::nothing_done(Next::After(retry_after), error)
         }
+        (_, reason::WRONG_CLUSTER) if details.cluster_id.is_some() => FailedAttempt::nothing_done(
+            Next::OtherNode,
+            ClientError::NotAllowed { reason: details.reason.clone(), message },
+        ),
         (_, reason::NOT_PROPOSED | reason::NOT_LEADER) => FailedAttempt::nothing_done(Next::OtherNode, unavailable()),
         (Code::Unavailable, known) if !known.is_empty() => FailedAttempt::nothing_done(Next::OtherNode, unavailable()),
         (Code::Unavailable, _) if was_not_sent(status) || HandshakeRefused::caused(status) => {

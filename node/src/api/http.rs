@@ -30,7 +30,7 @@ use jangbu_transport::{ConnectionInfo, Handler, RequestBody};
 use tokio::time::Instant;
 
 use self::{operations::Call, parameters::Parameters, problem::Problem, routes::Route};
-use super::{authentication::bearer_token, deadline_within, status::span_error};
+use super::{authentication::bearer_token, cluster_check::check_cluster, deadline_within, status::span_error};
 use crate::{
     authorization::{Authorization, ClientAuthorizer},
     error::CallError,
@@ -126,6 +126,7 @@ impl HttpApi {
         }
         let caller = self.authorizer.authorize(client, route.rpc, || bearer_token(headers))?;
         caller.count_call()?;
+        check_cluster(headers, self.process.identity.cluster_id())?;
         Ok(caller)
     }
 }

@@ -13,7 +13,9 @@ pub fn code(error: &CallError) -> Code {
         CallError::NotProposed | CallError::OutcomeUnknown { .. } => Code::DeadlineExceeded,
         CallError::Unauthenticated { .. } => Code::Unauthenticated,
         CallError::Denied { .. } | CallError::Removed { .. } => Code::PermissionDenied,
-        CallError::Precondition { .. } | CallError::HistoryChanged { .. } => Code::FailedPrecondition,
+        CallError::Precondition { .. } | CallError::HistoryChanged { .. } | CallError::WrongCluster { .. } => {
+            Code::FailedPrecondition
+        }
         CallError::Internal { .. } => Code::Internal,
     }
 }
@@ -32,6 +34,7 @@ pub fn to_status(error: CallError) -> Status {
             reason::overloaded(message, retry_after)
         }
         CallError::HistoryChanged { last_common } => reason::history_changed(message, last_common),
+        CallError::WrongCluster { cluster_id } => reason::wrong_cluster(message, cluster_id),
         CallError::NotProposed => reason::status(code, reason::NOT_PROPOSED, message),
         CallError::OutcomeUnknown { ids } => reason::outcome_unknown(message, ids.into_iter()),
         CallError::Unavailable { reason, .. }

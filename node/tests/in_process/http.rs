@@ -343,3 +343,27 @@ async fn beyond_a_quota_a_request_is_forbidden_and_an_event_among_others_has_its
     let statuses = [0, 1].map(|index| body["results"][index]["status"].as_str());
     assert_eq!((status, statuses), (200, [Some("quota_exceeded"), Some("created")]), "{body}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_request_that_names_another_cluster_does_nothing_and_learns_this_ones_id() {
+    let cluster = Cluster::of(1).await;
+    let open_account = async |cluster_id: &str| {
+        let body = json!({"ledger": 700, "code": 1}).to_string();
+        let head = format!(
+            "PUT /v1/accounts/1 HTTP/1.1\r\nhost: x\r\nconnection: close\r\njangbu-cluster-id: {cluster_id}\r\n"
+        );
+        let request = format!("{head}{JSON}content-length: {}\r\n\r\n{body}", body.len());
+        cluster.send(1, &request).await.expect("the node answers")
+    };
+    let refusal = open_account("unknown").await;
+    assert_eq!(
+        (refusal.status, &refusal.body["reason"], &refusal.body["done"]),
+        (412, &json!("WRONG_CLUSTER"), &json!("no"))
+    );
+    assert_eq!(open_account(&"0".repeat(32)).await.status, 412);
+    assert_eq!(open_account("ours").await.body["field"], "jangbu-cluster-id");
+    assert_eq!(cluster.status(1).await.expect("it runs").accounts_count, 0);
+
+    let own_id = refusal.body["cluster_id"].as_str().expect("the refusal names the node's cluster");
+    assert_eq!(open_account(own_id).await.status, 201);
+}

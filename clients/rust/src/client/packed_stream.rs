@@ -255,22 +255,23 @@ impl Driver {
     }
 
     async fn connect(&mut self, index: usize) -> Option<(mpsc::Sender<v1::SubmitRequest>, Streaming<v1::SubmitReply>)> {
-        let (requests, outgoing) = mpsc::channel(self.window);
-        let mut stub = stub(self.client.retrier().endpoints.get(index));
+        let node = self.client.retrier().endpoints.get(index).clone();
         let limit = self.next_deadline().min(Instant::now() + self.silence_max());
-        let opened = timeout_at(limit, stub.submit(ReceiverStream::new(outgoing))).await;
-        match opened {
-            Ok(Ok(replies)) => Some((requests, replies.into_inner())),
-            Ok(Err(status)) => {
-                // Nothing was sent on it yet, so no request is in doubt.
-                let failure = classify(&status);
-                for unanswered in self.unanswered.values_mut() {
-                    unanswered.error = failure.error.clone();
-                }
-                None
+        let refusal = loop {
+            let (requests, outgoing) = mpsc::channel(self.window);
+            match timeout_at(limit, stub(&node).submit(ReceiverStream::new(outgoing))).await.ok()? {
+                Ok(replies) => return Some((requests, replies.into_inner())),
+                // The node has only told the cluster's id.
+                Err(status) if node.cluster.learn_from(&status) => {}
+                Err(status) => break status,
             }
-            Err(_) => None,
+        };
+        // Nothing was sent on it yet, so no request is in doubt.
+        let error = classify(&refusal).error.at(&node.address);
+        for unanswered in self.unanswered.values_mut() {
+            unanswered.error = error.clone();
         }
+        None
     }
 
     /// Sends what is due and receives replies, until the stream breaks or all requests are done.

@@ -191,6 +191,10 @@ impl From<CallError> for Problem {
             }
             CallError::HistoryChanged { last_common } => new(StatusCode::CONFLICT, reason::HISTORY_CHANGED, Done::No)
                 .with(&serde_json::json!({ "last_common": last_common.to_string() })),
+            CallError::WrongCluster { cluster_id } => {
+                new(StatusCode::PRECONDITION_FAILED, reason::WRONG_CLUSTER, Done::No)
+                    .with(&serde_json::json!({ "cluster_id": cluster_id.to_string() }))
+            }
             CallError::NotProposed => {
                 new(StatusCode::SERVICE_UNAVAILABLE, reason::NOT_PROPOSED, Done::No).retry_after(UNAVAILABLE_RETRY)
             }

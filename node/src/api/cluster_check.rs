@@ -1,0 +1,101 @@
+//! Refuses a client's request that names another cluster than this node's (`jangbu_proto::cluster_id`).
+//!
+//! The check follows the authorization, so a client learns the id only of a cluster that accepts its credentials.
+//!
+//! Not here: the same check between nodes (`peers/envelope.rs`).
+
+use std::sync::Arc;
+
+use http::{Extensions, HeaderMap};
+use jangbu_proto::{
+    Malformed,
+    cluster_id::{ClusterId, HEADER, UNKNOWN},
+    reason,
+};
+use jangbu_transport::{Authorizer, CallKind, ConnectionInfo};
+use tonic::Status;
+
+use super::status::to_status;
+use crate::{error::CallError, identity::Identity};
+
+/// Refuses a request whose headers name a cluster, unless it is `own`. `own` is `None` while the node is in no cluster.
+pub fn check_cluster(headers: &HeaderMap, own: Option<[u8; 16]>) -> Result<(), CallError> {
+    let mut values = headers.get_all(HEADER).iter();
+    let Some(value) = values.next() else { return Ok(()) };
+    if values.next().is_some() {
+        return Err(Malformed::new(HEADER, "is given more than once").into());
+    }
+    let named = match value.to_str().unwrap_or_default() {
+        UNKNOWN => None,
+        text => {
+            let refusal = |error: Malformed| Malformed::new(HEADER, format!("{}, or `{UNKNOWN}`", error.reason));
+            Some(text.parse::<ClusterId>().map_err(refusal)?)
+        }
+    };
+    let Some(cluster_id) = own.map(ClusterId) else {
+        let message = "this node is in no cluster yet; create one (jangbu cluster init), or add it to one";
+        return Err(CallError::unavailable(reason::NOT_READY, message));
+    };
+    if named == Some(cluster_id) { Ok(()) } else { Err(CallError::WrongCluster { cluster_id }) }
+}
+
+/// Adds [`check_cluster`] to the authorizer of a gRPC port.
+pub struct WithClusterCheck {
+    pub authorizer: Arc<dyn Authorizer>,
+    pub identity: Arc<Identity>,
+}
+
+impl Authorizer for WithClusterCheck {
+    fn authorize(
+        &self,
+        client: &ConnectionInfo,
+        path: &str,
+        headers: &HeaderMap,
+        extensions: &mut Extensions,
+    ) -> Result<(), Status> {
+        self.authorizer.authorize(client, path, headers, extensions)?;
+        check_cluster(headers, self.identity.cluster_id()).map_err(to_status)
+    }
+
+    fn trusts_clients(&self) -> bool {
+        self.authorizer.trusts_clients()
+    }
+
+    fn call_kind(&self, path: &str) -> CallKind {
+        self.authorizer.call_kind(path)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const OWN: ClusterId = ClusterId([7; 16]);
+
+    fn check(values: &[&str], own: Option<ClusterId>) -> Result<(), CallError> {
+        let mut headers = HeaderMap::new();
+        for value in values {
+            headers.append(HEADER, value.parse().expect("a header's value"));
+        }
+        check_cluster(&headers, own.map(|id| id.0))
+    }
+
+    #[test]
+    fn only_a_request_for_this_cluster_or_for_any_is_served() {
+        let own = OWN.to_string();
+        assert!(check(&[], Some(OWN)).is_ok());
+        assert!(check(&[&own], Some(OWN)).is_ok());
+        for other in [UNKNOWN, &ClusterId([8; 16]).to_string()] {
+            assert!(matches!(check(&[other], Some(OWN)), Err(CallError::WrongCluster { cluster_id: OWN })));
+        }
+        assert!(matches!(check(&[UNKNOWN], None), Err(CallError::Unavailable { reason: reason::NOT_READY, .. })));
+    }
+
+    #[test]
+    fn a_malformed_or_repeated_header_is_refused() {
+        let own = OWN.to_string();
+        for values in [&["7"][..], &[""], &[&own, &own]] {
+            assert!(matches!(check(values, Some(OWN)), Err(CallError::Malformed(_))), "{values:?}");
+        }
+    }
+}

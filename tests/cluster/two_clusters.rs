@@ -1,0 +1,37 @@
+//! A client whose endpoints belong to two clusters uses only one of them.
+
+use jangbu_client::{Client, ClientConfig, ClientError, ClusterId, CreateTransferStatus, reason};
+use jangbu_tests::{Cluster, DEADLINE, Settings, open_accounts, payment};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_retry_is_not_booked_in_another_cluster_and_the_error_says_what_to_do() {
+    let mut own = Cluster::start_with(Settings { nodes_count: 1, ..Settings::default() }).await;
+    let foreign = own.start_foreign().await;
+    open_accounts(&own, 1).await;
+    open_accounts(&foreign, 1).await;
+    let [own_address, foreign_address] = [&own, &foreign].map(|cluster| cluster.node(1).addresses.client.clone());
+    let own_id = ClusterId(own.status(1).await.cluster_id[..].try_into().expect("a cluster id has 16 bytes"));
+    let config = ClientConfig { transport: own.transport(), deadline: DEADLINE, ..ClientConfig::default() };
+
+    // A client that is given its cluster's id passes over the foreign node, although that is its first.
+    let told = ClientConfig { cluster_id: Some(own_id), ..config.clone() };
+    let told = Client::connect([&foreign_address, &own_address], told).unwrap();
+    let created = told.create_transfers(&[payment(5)]).await.unwrap();
+    assert_eq!(created.results[0].status, CreateTransferStatus::Created);
+
+    // Another one keeps to the cluster that has responded first. Without hedges, that is its first node's.
+    let client = Client::connect([&own_address, &foreign_address], ClientConfig { attempts_max: 2, ..config }).unwrap();
+    let transfers = [payment(7)];
+    client.create_transfers(&transfers).await.unwrap();
+    own.node_mut(1).kill();
+    // The first retry may find the old connection, and end in doubt.
+    let _ = client.create_transfers(&transfers).await.unwrap_err();
+    match client.create_transfers(&transfers).await.unwrap_err() {
+        ClientError::NotAllowed { reason, message } => {
+            assert_eq!(reason, reason::WRONG_CLUSTER);
+            assert!(message.contains(&foreign_address) && message.contains("restart the application"), "{message}");
+        }
+        other => panic!("{other:?}"),
+    }
+    assert_eq!(foreign.status(1).await.events_count, 0);
+}
