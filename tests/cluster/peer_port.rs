@@ -1,6 +1,6 @@
 //! The peer port: a certificate alone opens nothing, and a node that was away catches up from a leader that it doesn't know.
 
-use std::sync::Arc;
+use std::{collections::VecDeque, net::SocketAddr, sync::Arc, time::Duration};
 
 use futures_util::{Stream, stream};
 use jangbu_proto::{
@@ -13,7 +13,7 @@ use jangbu_proto::{
 use jangbu_tests::{Cluster, Payments, Sizes, Workload, check_history, until, until_ok};
 use jangbu_transport::{Channel, Http2Settings, channel};
 use prost::Message as _;
-use tokio::sync::mpsc;
+use tokio::{net::TcpSocket, sync::mpsc, task::JoinSet, time::sleep};
 use tonic::{Code, Request, Status, metadata::MetadataValue};
 use tonic_prost::ProstCodec;
 
@@ -32,6 +32,45 @@ const SERVED: [&str; 10] = [
     "SetQuota",
     "UpdateMember",
 ];
+
+/// Keeps silent connections open to `address`, from 1,000 loopback addresses in turn, until it is dropped.
+async fn connect_silently(address: SocketAddr) {
+    // More than the port keeps, so that each new connection makes it close one.
+    const OPEN_MAX: usize = 200;
+    let mut open = VecDeque::new();
+    for number in (0..1_000_u16).cycle().take(100_000) {
+        let [high, low] = number.to_be_bytes();
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.bind(SocketAddr::from(([127, 1, high, low], 0))).unwrap();
+        open.extend(socket.connect(address).await.ok());
+        if open.len() > OPEN_MAX {
+            open.pop_front();
+        }
+        sleep(Duration::from_millis(1)).await;
+    }
+}
+
+/// The nodes' connections all come from one address, so it is the one with the most anonymous connections whenever they reconnect.
+#[tokio::test(flavor = "multi_thread")]
+async fn silent_connections_from_many_addresses_do_not_keep_the_nodes_apart() {
+    let mut cluster = Cluster::start().await;
+    let workload = Workload::start(&cluster).await;
+    let mut strangers = JoinSet::new();
+    for id in cluster.ids() {
+        strangers.spawn(connect_silently(cluster.node(id).addresses.peer.parse().unwrap()));
+    }
+    workload.until_progress(100, "while the stranger fills the peer ports").await;
+    for _ in 0..2 {
+        let leader = cluster.leader().await;
+        cluster.node_mut(leader).kill();
+        workload.until_progress(100, "after the leader was killed").await;
+        cluster.node_mut(leader).start();
+        cluster.until_serving().await;
+    }
+    assert!(strangers.try_join_next().is_none(), "the stranger is still connecting");
+    drop(strangers);
+    check_history(&mut cluster, &workload.stop().await).await;
+}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_removed_node_is_refused_on_every_call_and_on_every_open_stream() {

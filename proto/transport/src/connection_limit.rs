@@ -3,7 +3,7 @@
 //! | limit                                  | beyond it                                                             |
 //! |----------------------------------------|-----------------------------------------------------------------------|
 //! | connections, in total and per address  | the new one is refused                                                |
-//! | connections that aren't authenticated  | the oldest one of the address that has the most is closed             |
+//! | connections that aren't authenticated  | one is closed: of a crowded address, else of a stranger, else any     |
 //! | memory                                 | an idle one is closed, or the largest of the identity that holds most |
 //!
 //! The last two close an existing connection because refusing new work would let one client lock out all others. For the same reason,
@@ -14,7 +14,7 @@
 //! Not here: what counts as a connection's memory (`usage.rs`).
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     net::IpAddr,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
@@ -36,6 +36,12 @@ const IDLE_BYTES_MIN: usize = 64 * 1024;
 /// The longest that a port waits for closed connections to free their memory. They take milliseconds.
 const FREEING_MAX: Duration = Duration::from_secs(1);
 
+/// An address is crowded if it has more than this part of the places for anonymous connections: a sixteenth.
+const CROWDED_DIVISOR: usize = 16;
+
+/// How many addresses a port remembers as having authenticated.
+const KNOWN_ADDRESSES_MAX: usize = 4_096;
+
 pub(crate) struct ConnectionLimit {
     settings: Http2Settings,
     /// The memory of all connections in `Open::all`.
@@ -56,6 +62,8 @@ struct Open {
     all: BTreeMap<u64, Entry>,
     /// Those that weren't authenticated when they were last looked at.
     anonymous: BTreeMap<u64, ConnectionInfo>,
+    /// Addresses from which a connection has authenticated. Any other address is a stranger's.
+    known_addresses: BTreeSet<IpAddr>,
     closed_for_memory_at: Option<Instant>,
 }
 
@@ -198,15 +206,40 @@ impl Open {
     }
 
     /// The connection that must go before another anonymous one is added, if there are `max` of them.
+    ///
+    /// A member's or a client's connection is anonymous only during its handshake, so it is among the newest, and has few others
+    /// from its address beside it. The choice spares such connections, however many addresses a stranger has.
     fn anonymous_to_close(&mut self, max: usize) -> Option<u64> {
         if self.anonymous.len() >= max {
-            self.anonymous.retain(|_, info| info.identity().is_none());
+            let is_authenticated = |_: &u64, info: &mut ConnectionInfo| info.identity().is_some();
+            let authenticated: Vec<_> = self.anonymous.extract_if(.., is_authenticated).collect();
+            for (_, info) in &authenticated {
+                self.remember_address(info);
+            }
         }
         if self.anonymous.len() < max {
             return None;
         }
-        let address = largest_group(self.anonymous.values().map(|info| (info.address(), 1)))?;
-        self.anonymous.iter().find(|(_, info)| info.address() == address).map(|(number, _)| *number)
+        let busiest = largest_group(self.anonymous.values().map(|info| (info.address(), 1)))?;
+        let busiest_count = self.anonymous.values().filter(|info| info.address() == busiest).count();
+        if busiest_count > (max / CROWDED_DIVISOR).max(1) {
+            return self.oldest_anonymous(|address| address == busiest);
+        }
+        let is_of_stranger =
+            |address: Option<IpAddr>| address.is_none_or(|address| !self.known_addresses.contains(&address));
+        self.oldest_anonymous(is_of_stranger).or_else(|| self.oldest_anonymous(|_| true))
+    }
+
+    fn oldest_anonymous(&self, is_candidate: impl Fn(Option<IpAddr>) -> bool) -> Option<u64> {
+        self.anonymous.iter().find(|(_, info)| is_candidate(info.address())).map(|(number, _)| *number)
+    }
+
+    /// Remembers the address of a connection if it has authenticated.
+    fn remember_address(&mut self, connection: &ConnectionInfo) {
+        let Some(address) = connection.address().filter(|_| connection.identity().is_some()) else { return };
+        if self.known_addresses.insert(address) && self.known_addresses.len() > KNOWN_ADDRESSES_MAX {
+            self.known_addresses.pop_first();
+        }
     }
 
     fn largest_idle(&self) -> Option<u64> {
@@ -232,7 +265,9 @@ impl Open {
     }
 
     fn close(&mut self, number: u64) -> Option<ConnectionInfo> {
-        self.anonymous.remove(&number);
+        if let Some(info) = self.anonymous.remove(&number) {
+            self.remember_address(&info);
+        }
         let Entry { info, close } = self.all.remove(&number)?;
         info.usage().detach();
         close.cancel();
@@ -349,6 +384,30 @@ mod tests {
         let limit = ConnectionLimit::new(&Http2Settings { anonymous_connections_max: Some(3), ..Default::default() });
         let permits = [of("shop"), from(2), from(1), from(1), from(3)].map(|info| limit.acquire(&info).unwrap());
         assert_eq!(closed(&permits), [false, false, true, false, false]);
+    }
+
+    /// Opens a silent connection from each of `count` addresses, all below those of [`from`].
+    fn flood(limit: &Arc<ConnectionLimit>, count: u16) -> Vec<ConnectionPermit> {
+        let address = |number: u16| IpAddr::from([10, 0, (number >> 8) as u8, number as u8]);
+        (0..count).map(|number| limit.acquire(&ConnectionInfo::from(address(number))).unwrap()).collect()
+    }
+
+    #[test]
+    fn a_stranger_with_many_addresses_loses_its_oldest_connections_first() {
+        let limit = ConnectionLimit::new(&Http2Settings { anonymous_connections_max: Some(128), ..Default::default() });
+        let _before = flood(&limit, 1_000);
+        let newcomer = [from(1), from(1), from(1)].map(|info| limit.acquire(&info).unwrap());
+        let _meanwhile = flood(&limit, 100);
+        assert_eq!(closed(&newcomer), [false; 3]);
+    }
+
+    #[test]
+    fn a_handshake_from_an_address_that_has_authenticated_before_outlasts_any_number_of_strangers() {
+        let limit = ConnectionLimit::new(&Http2Settings { anonymous_connections_max: Some(128), ..Default::default() });
+        drop(limit.acquire(&of("node")));
+        let member = [from(1), from(1), from(1)].map(|info| limit.acquire(&info).unwrap());
+        let _meanwhile = flood(&limit, 1_000);
+        assert_eq!(closed(&member), [false; 3]);
     }
 
     #[tokio::test]
