@@ -11,7 +11,8 @@
 //!
 //! Hundreds of calls are read at once, long before the first of them starts. Without reservations all of them would pass,
 //! and be refused at the higher price. The same measurements pace entries and read rounds ([`ConcurrencyLimit::pace`]),
-//! connections whose calls are refused ([`ConcurrencyLimit::pause`]), and new ones ([`ConcurrencyLimit::admit_connection`]).
+//! connections whose calls are refused ([`ConcurrencyLimit::pause`]), and new ones ([`ConcurrencyLimit::admit_grpc_connection`],
+//! [`ConcurrencyLimit::admit_http_connection`]).
 //!
 //! Invariants
 //! * Some work of each class is always admitted, however many calls arrive (`shares`).
@@ -106,6 +107,15 @@ const QUORUM_AGE_MAX: Duration = Duration::from_millis(400);
 /// Even a node that is far behind ends one within this time.
 const QUORUM_LOST: Duration = Duration::from_secs(2);
 
+/// For how long new HTTP connections stay limited after the last sign of overload. Their clients notice only after a timeout or two
+/// that responses are fast again, and go on opening connections until then.
+const HTTP_LIMITED_FOR: Duration = Duration::from_secs(5);
+
+/// Abandoned HTTP calls are a sign of overload if the recent ticks have at least so many, …
+const ABANDONED_MIN: u64 = 3;
+/// … and at least one for so many calls that were answered. A caller may also leave for reasons of its own.
+const CALLS_PER_ABANDONED_MAX: u64 = 100;
+
 /// Of a call that waits for capacity.
 const WAIT_MAX: Duration = Duration::from_millis(700);
 
@@ -149,7 +159,11 @@ struct State {
     paused_until: Instant,
     /// See [`ConcurrencyLimit::note_quorum`].
     quorum_at: Instant,
-    handshakes: Handshakes,
+    grpc_handshakes: Handshakes,
+    /// A bucket of its own, so that a storm of connections at one port takes nothing from the other.
+    http_handshakes: Handshakes,
+    /// When there was last a reason to limit new HTTP connections.
+    http_overloaded_at: Option<Instant>,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -161,6 +175,8 @@ struct Tick {
     calls_done: u64,
     writes_done: u64,
     refused_count: u64,
+    /// HTTP calls whose callers left before the response.
+    abandoned_count: u64,
 }
 
 impl<'a> Sum<&'a Tick> for Tick {
@@ -172,6 +188,7 @@ impl<'a> Sum<&'a Tick> for Tick {
             calls_done: sum.calls_done + tick.calls_done,
             writes_done: sum.writes_done + tick.writes_done,
             refused_count: sum.refused_count + tick.refused_count,
+            abandoned_count: sum.abandoned_count + tick.abandoned_count,
         })
     }
 }
@@ -206,6 +223,7 @@ impl ConcurrencyLimit {
         let Some(demand) = demand.waiting() else { return self.start(demand) };
         let turn = self.lock().filter(|state| !state.started.has_capacity(demand, state.limit)).map(|mut state| {
             let (permit, turn) = oneshot::channel();
+            state.note_http_overload();
             state.forget_gone();
             state.waiting.push_back((demand, permit));
             // A quarter of its time is left for the work.
@@ -289,18 +307,39 @@ impl ConcurrencyLimit {
         pause
     }
 
-    /// Whether a new connection gets its handshake. Thousands of clients that turn from one overloaded node to the next would
+    /// Whether a new gRPC connection gets its handshake. Thousands of clients that turn from one overloaded node to the next would
     /// otherwise take all their time. Calls that are refused for want of a leader don't show that time is short.
-    pub fn admit_connection(&self, from: Option<IpAddr>) -> bool {
+    pub fn admit_grpc_connection(&self, from: Option<IpAddr>) -> bool {
         let Some(mut state) = self.lock() else { return true };
-        if !state.is_far_behind() || state.changed_at - state.quorum_at > QUORUM_LOST {
+        if !state.is_far_behind() || !state.has_quorum() {
             return true;
         }
-        let is_admitted = state.handshakes.admit(from);
+        let is_admitted = state.grpc_handshakes.admit(from);
         if !is_admitted {
             self.metrics.shed(metrics::CONNECTIONS);
         }
         is_admitted
+    }
+
+    /// Whether a new HTTP connection gets its handshake now.
+    ///
+    /// Over HTTP/1.1 each call in flight needs a connection, and a timeout closes it. So slow responses cause handshakes, which make
+    /// responses slower. That time is spent before a call starts, where the limit doesn't measure it, so this looks for more signs of
+    /// overload than [`Self::admit_grpc_connection`] does: calls that wait for capacity, and calls that are abandoned.
+    pub fn admit_http_connection(&self, from: Option<IpAddr>) -> bool {
+        let Some(mut state) = self.lock() else { return true };
+        let is_limited = state.http_overloaded_at.is_some_and(|at| state.changed_at - at < HTTP_LIMITED_FOR);
+        if !is_limited || !state.has_quorum() {
+            return true;
+        }
+        state.http_handshakes.admit(from)
+    }
+
+    /// Notes that the caller of an HTTP request has left before its response.
+    pub fn note_abandoned(&self) {
+        if let Some(mut state) = self.lock() {
+            state.tick.abandoned_count += 1;
+        }
     }
 
     /// The state, after a tick if one is due.
@@ -339,7 +378,9 @@ impl State {
             pace: Duration::ZERO,
             paused_until: now,
             quorum_at: now,
-            handshakes: Handshakes::new(),
+            grpc_handshakes: Handshakes::new(),
+            http_handshakes: Handshakes::new(),
+            http_overloaded_at: None,
         }
     }
 
@@ -352,7 +393,8 @@ impl State {
         }
         self.tick.seconds = (now - self.tick_began).as_secs_f64();
         self.tick_began = now;
-        self.handshakes.refill(self.tick.calls_done, self.tick.seconds);
+        self.grpc_handshakes.refill(self.tick.calls_done, self.tick.seconds);
+        self.http_handshakes.refill(self.tick.calls_done, self.tick.seconds);
         let is_stalled = self.tick.writes_done == 0 && self.started.has_writes();
         self.recent.push_back(std::mem::take(&mut self.tick));
         if self.recent.len() > TICKS {
@@ -360,6 +402,9 @@ impl State {
         }
         if !is_stalled {
             self.adjust();
+        }
+        if self.is_far_behind() || self.are_many_abandoned() {
+            self.note_http_overload();
         }
         true
     }
@@ -421,6 +466,22 @@ impl State {
         let recent: Tick = self.recent.iter().sum();
         let are_many_late = self.late_ticks_count >= LATE_TICKS_MIN && !self.pace.is_zero();
         are_many_late || (self.is_refusing() && recent.refused_count > recent.calls_done / 4)
+    }
+
+    fn are_many_abandoned(&self) -> bool {
+        let recent: Tick = self.recent.iter().sum();
+        recent.abandoned_count >= ABANDONED_MIN.max(recent.calls_done / CALLS_PER_ABANDONED_MAX)
+    }
+
+    /// Whether an entry or a read round was answered lately. Without a quorum, late calls don't show that time is short.
+    fn has_quorum(&self) -> bool {
+        self.changed_at - self.quorum_at <= QUORUM_LOST
+    }
+
+    fn note_http_overload(&mut self) {
+        if self.has_quorum() {
+            self.http_overloaded_at = Some(self.changed_at);
+        }
     }
 
     /// As long as the calls of one second would take: a caller that returns too early is only refused again.

@@ -64,7 +64,7 @@ impl EarlyRefusal for LedgerRefusal {
     }
 
     fn admits_connection(&self, client: &ConnectionInfo) -> bool {
-        !self.has_tls || self.limit.admit_connection(client.address())
+        !self.has_tls || self.limit.admit_grpc_connection(client.address())
     }
 
     fn decide(&self, call: &EarlyCall<'_>) -> Verdict {

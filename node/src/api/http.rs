@@ -12,6 +12,7 @@
 //! (`authorization.rs`).
 
 pub mod operations;
+mod overload;
 pub mod parameters;
 pub mod problem;
 pub mod routes;
@@ -26,10 +27,16 @@ use http::{
     request::Parts,
 };
 use jangbu_proto::{Malformed, json::parse_id};
-use jangbu_transport::{ConnectionInfo, Handler, RequestBody};
+use jangbu_transport::{ConnectionGate, ConnectionInfo, Handler, RequestBody};
 use tokio::time::Instant;
 
-use self::{operations::Call, parameters::Parameters, problem::Problem, routes::Route};
+use self::{
+    operations::Call,
+    overload::{AbandonmentWatch, HandshakeGate},
+    parameters::Parameters,
+    problem::Problem,
+    routes::{Operation, Route},
+};
 use super::{authentication::bearer_token, cluster_check::check_cluster, deadline_within, status::span_error};
 use crate::{
     authorization::{Authorization, ClientAuthorizer},
@@ -60,6 +67,12 @@ impl Handler for HttpApi {
     fn answer(self: Arc<Self>, request: Request<RequestBody>) -> BoxFuture<'static, Response<Bytes>> {
         async move { self.respond(request).await.unwrap_or_else(Problem::into_response) }.boxed()
     }
+
+    fn connection_gate(&self) -> Option<Arc<dyn ConnectionGate>> {
+        // Without TLS a connection is cheap, and its client sends a request before it knows whether anyone reads it.
+        self.process.config.tls.accepted_cluster()?;
+        Some(Arc::new(HandshakeGate { limit: self.process.concurrency.clone(), metrics: self.process.metrics.clone() }))
+    }
 }
 
 impl HttpApi {
@@ -89,7 +102,13 @@ impl HttpApi {
             waits_for_capacity: head.version < Version::HTTP_2,
         };
         let call = Call { operation: route.operation, context, id, parameters, body };
+        // The caller of a long poll leaves whenever it has no more interest.
+        let may_be_long_poll = matches!(route.operation, Operation::GetChangeEvents);
+        let watch = (!may_be_long_poll).then(|| AbandonmentWatch::new(&self.process.concurrency));
         let answer = operations::answer(&self.service, call).await;
+        if let Some(watch) = watch {
+            watch.answered();
+        }
         measured.end(&answer, span_error);
         Ok(answer?)
     }

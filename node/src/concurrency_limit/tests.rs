@@ -277,7 +277,42 @@ async fn new_connections_are_limited_only_under_overload_and_with_a_quorum() {
         if has_quorum {
             cpu.limit.note_quorum();
         }
-        let admitted = (0..1_000).filter(|_| cpu.limit.admit_connection(None)).count();
+        let admitted = (0..1_000).filter(|_| cpu.limit.admit_grpc_connection(None)).count();
         assert!(expected.contains(&admitted), "{admitted} at {load} x");
     }
+}
+
+/// Whether a storm of new HTTP connections is limited, once `time` has passed with a quorum.
+async fn limits_http_after(limit: &ConcurrencyLimit, time: Duration) -> bool {
+    for _ in 0..time.div_duration_f64(TICK).ceil() as u32 {
+        advance(TICK).await;
+        limit.note_quorum();
+    }
+    !(0..1_000).all(|_| limit.admit_http_connection(None))
+}
+
+#[tokio::test(start_paused = true)]
+async fn new_http_connections_are_limited_for_some_seconds_after_calls_were_abandoned() {
+    let limit = limit();
+    limit.note_abandoned();
+    assert!(!limits_http_after(&limit, TICK).await, "one caller may leave for any reason");
+
+    (0..ABANDONED_MIN).for_each(|_| limit.note_abandoned());
+    assert!(limits_http_after(&limit, TICK).await);
+    assert!((0..1_000).all(|_| limit.admit_grpc_connection(None)), "gRPC has its own rule and its own bucket");
+    assert!(limit.admit_http_connection(Some([10, 0, 0, 1].into())), "the reserve is for other addresses");
+    assert!(limits_http_after(&limit, HTTP_LIMITED_FOR / 2).await);
+    assert!(!limits_http_after(&limit, HTTP_LIMITED_FOR).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn new_http_connections_are_limited_while_calls_wait_for_capacity_but_not_without_a_quorum() {
+    let limit = learned_limit();
+    let _in_progress: Vec<Permit> = std::iter::from_fn(|| limit.start(payment(1)).ok()).collect();
+    let deadline = Instant::now() + Duration::from_millis(4);
+    assert!(limit.start_or_wait(payment(1), deadline).await.is_err());
+    assert!(limits_http_after(&limit, Duration::ZERO).await);
+
+    advance(QUORUM_LOST + TICK).await;
+    assert!(!limits_http_after(&limit, Duration::ZERO).await);
 }

@@ -3,6 +3,12 @@
 //! A TLS handshake takes as long as many calls. When more clients connect than a server can serve, all handshakes at once would take
 //! so long that each client has given up when its own is complete. So most of them wait, which costs nothing, and some are closed.
 //!
+//! A port may also have a [`ConnectionGate`], which limits the rate of handshakes. A connection that the gate doesn't admit goes on
+//! waiting, unread: if it were closed at once, its client would only connect again.
+//!
+//! Invariants
+//! * Nothing is read from a connection that waits, or written to it. So when it is closed, its client knows that no request was sent.
+//!
 //! Not here: how many connections may be open (`connection_limit.rs`).
 
 use std::{
@@ -16,11 +22,11 @@ use std::{
 use futures_util::{Stream, StreamExt as _, stream::BoxStream};
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
-    time::Instant,
+    time::{Instant, Sleep, sleep},
 };
 use tokio_util::sync::PollSemaphore;
 
-use crate::Incoming;
+use crate::{ConnectionInfo, Incoming};
 
 /// Connections that may begin their handshakes at once: enough to keep some CPUs busy.
 const STARTING_MAX: usize = 8;
@@ -30,6 +36,22 @@ const WAITING_MAX: usize = 1_024;
 
 /// Most clients wait for a connection for a second.
 const WAIT_MAX: Duration = Duration::from_millis(500);
+
+/// The same at a port with a gate. The HTTP libraries wait for a connection for this long, and each one that is closed earlier
+/// makes them open another.
+const GATED_WAIT_MAX: Duration = Duration::from_secs(2);
+
+/// How often a gate is asked again for the connections that it hasn't admitted.
+const GATE_RETRY: Duration = Duration::from_millis(100);
+
+/// Decides whether a new connection may begin its handshake now.
+pub trait ConnectionGate: Send + Sync + 'static {
+    /// If this returns false, the connection waits, and the gate is asked again later. If true, its handshake begins.
+    fn admits(&self, client: &ConnectionInfo) -> bool;
+
+    /// Notes that a connection was closed while it waited.
+    fn note_closed(&self);
+}
 
 /// The most file descriptors that the connections of a server with this limit take, waiting ones included.
 pub fn descriptors_max(connections_max: usize) -> usize {
@@ -47,12 +69,57 @@ pub(crate) struct AcceptQueue {
     waiting: VecDeque<(Instant, Incoming)>,
     waiting_max: usize,
     starting: PollSemaphore,
+    gate: Option<Arc<dyn ConnectionGate>>,
+    /// How many of `waiting`, from its front, the gate has refused since `gate_retry` was set.
+    refused_count: usize,
+    /// When the gate is asked for those again.
+    gate_retry: Option<Pin<Box<Sleep>>>,
 }
 
 impl AcceptQueue {
-    pub(crate) fn new(incoming: BoxStream<'static, Incoming>, connections_max: usize) -> Self {
-        let starting = PollSemaphore::new(Arc::new(Semaphore::new(STARTING_MAX)));
-        Self { incoming, waiting: VecDeque::new(), waiting_max: waiting_max(connections_max), starting }
+    pub(crate) fn new(
+        incoming: BoxStream<'static, Incoming>,
+        connections_max: usize,
+        gate: Option<Arc<dyn ConnectionGate>>,
+    ) -> Self {
+        Self {
+            incoming,
+            waiting: VecDeque::new(),
+            waiting_max: waiting_max(connections_max),
+            starting: PollSemaphore::new(Arc::new(Semaphore::new(STARTING_MAX))),
+            gate,
+            refused_count: 0,
+            gate_retry: None,
+        }
+    }
+
+    fn close_oldest(&mut self) {
+        self.waiting.pop_front();
+        self.refused_count = self.refused_count.saturating_sub(1);
+        if let Some(gate) = &self.gate {
+            gate.note_closed();
+        }
+    }
+
+    fn close_overdue(&mut self) {
+        let wait_max = if self.gate.is_some() { GATED_WAIT_MAX } else { WAIT_MAX };
+        while self.waiting.front().is_some_and(|(since, _)| since.elapsed() > wait_max) {
+            self.close_oldest();
+        }
+    }
+
+    /// Takes the newest connection that the gate admits, of those that it hasn't just refused.
+    fn take_newest_admitted(&mut self) -> Option<Incoming> {
+        let is_admitted = |connection: &Incoming| self.gate.as_ref().is_none_or(|gate| gate.admits(&connection.info));
+        let mut candidates = (self.refused_count..self.waiting.len()).rev();
+        let place = candidates.find(|place| is_admitted(&self.waiting[*place].1))?;
+        self.waiting.remove(place).map(|(_, connection)| connection)
+    }
+
+    /// Leaves all waiting connections alone until the next retry.
+    fn postpone_waiting(&mut self) {
+        self.refused_count = self.waiting.len();
+        self.gate_retry.get_or_insert_with(|| Box::pin(sleep(GATE_RETRY)));
     }
 }
 
@@ -61,33 +128,40 @@ impl Stream for AcceptQueue {
     type Item = (Incoming, OwnedSemaphorePermit);
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        let Self { incoming, waiting, waiting_max, starting } = self.get_mut();
-        while let Poll::Ready(accepted) = incoming.poll_next_unpin(cx) {
+        let queue = self.get_mut();
+        while let Poll::Ready(accepted) = queue.incoming.poll_next_unpin(cx) {
             let Some(accepted) = accepted else { return Poll::Ready(None) };
-            waiting.push_back((Instant::now(), accepted));
-            if waiting.len() > *waiting_max {
-                waiting.pop_front();
+            queue.waiting.push_back((Instant::now(), accepted));
+            if queue.waiting.len() > queue.waiting_max {
+                queue.close_oldest();
             }
         }
-        while waiting.front().is_some_and(|(since, _)| since.elapsed() > WAIT_MAX) {
-            waiting.pop_front();
+        loop {
+            queue.close_overdue();
+            if queue.gate_retry.take_if(|retry| retry.as_mut().poll(cx).is_ready()).is_some() {
+                queue.refused_count = 0;
+            }
+            if queue.waiting.len() == queue.refused_count {
+                return Poll::Pending;
+            }
+            let permit = ready!(queue.starting.poll_acquire(cx)).expect("it is never closed");
+            match queue.take_newest_admitted() {
+                Some(connection) => return Poll::Ready(Some((connection, permit))),
+                None => queue.postpone_waiting(),
+            }
         }
-        if waiting.is_empty() {
-            return Poll::Pending;
-        }
-        let permit = ready!(starting.poll_acquire(cx)).expect("it is never closed");
-        let (_, newest) = waiting.pop_back().expect("it isn't empty");
-        Poll::Ready(Some((newest, permit)))
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
     use futures_util::{FutureExt as _, stream};
     use tokio::time::advance;
 
     use super::*;
-    use crate::{ConnectionInfo, Io};
+    use crate::Io;
 
     fn connections(count: u8) -> BoxStream<'static, Incoming> {
         let connection = |number: u8| {
@@ -108,7 +182,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn handshakes_are_bounded_and_start_newest_first() {
-        let mut queue = AcceptQueue::new(connections(20), 100);
+        let mut queue = AcceptQueue::new(connections(20), 100, None);
         let mut starting: Vec<_> = std::iter::from_fn(|| next(&mut queue)).collect();
         assert_eq!(starting.iter().map(|(number, _)| *number).collect::<Vec<_>>(), [19, 18, 17, 16, 15, 14, 13, 12]);
         starting.truncate(6);
@@ -120,10 +194,58 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn abandoned_connections_are_closed() {
-        let mut queue = AcceptQueue::new(connections(20), 100);
+        let mut queue = AcceptQueue::new(connections(20), 100, None);
         let starting: Vec<_> = std::iter::from_fn(|| next(&mut queue)).collect();
         advance(2 * WAIT_MAX).await;
         drop(starting);
         assert!(next(&mut queue).is_none());
+    }
+
+    /// Admits as many connections as it has tokens, and always that of address 0.
+    #[derive(Default)]
+    struct Bucket {
+        tokens: AtomicUsize,
+        closed_count: AtomicUsize,
+    }
+
+    impl ConnectionGate for Bucket {
+        fn admits(&self, client: &ConnectionInfo) -> bool {
+            let take = |tokens: usize| tokens.checked_sub(1);
+            client.address() == Some([10, 0, 0, 0].into())
+                || self.tokens.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).is_ok()
+        }
+
+        fn note_closed(&self) {
+            self.closed_count.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_connection_that_the_gate_refuses_waits_holds_up_no_other_and_is_closed_only_later() {
+        let bucket = Arc::new(Bucket::default());
+        let mut queue = AcceptQueue::new(connections(5), 100, Some(bucket.clone()));
+        let mut admitted = || std::iter::from_fn(|| next(&mut queue)).map(|(number, _)| number).collect::<Vec<_>>();
+        assert_eq!(admitted(), [0], "it is the oldest, and passes those that are refused");
+
+        advance(GATED_WAIT_MAX / 2).await;
+        bucket.tokens.store(2, Ordering::Relaxed);
+        assert_eq!(admitted(), [4, 3]);
+        assert_eq!(bucket.closed_count.load(Ordering::Relaxed), 0);
+
+        advance(GATED_WAIT_MAX).await;
+        bucket.tokens.store(2, Ordering::Relaxed);
+        assert!(admitted().is_empty());
+        assert_eq!(bucket.closed_count.load(Ordering::Relaxed), 2);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_gate_is_asked_again_without_a_new_connection() {
+        let bucket = Arc::new(Bucket::default());
+        let mut queue = AcceptQueue::new(connections(2), 100, Some(bucket.clone()));
+        let _first = queue.next().await;
+        let second = tokio::spawn(async move { queue.next().await.is_some() });
+        sleep(GATE_RETRY / 2).await;
+        bucket.tokens.store(1, Ordering::Relaxed);
+        assert!(tokio::time::timeout(2 * GATE_RETRY, second).await.expect("the queue wakes itself").unwrap());
     }
 }

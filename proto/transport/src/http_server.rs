@@ -29,7 +29,7 @@ use tokio::time::timeout;
 use tonic::body::Body;
 
 use crate::{
-    ConnectionInfo, HEADERS_BYTES_MAX, Http2Settings, Listener, request_memory,
+    ConnectionGate, ConnectionInfo, HEADERS_BYTES_MAX, Http2Settings, Listener, request_memory,
     server::{Builder, Protocol, serve_port},
 };
 
@@ -46,6 +46,11 @@ const DISCARD_TIME_MAX: Duration = Duration::from_secs(2);
 /// Answers requests. The connection that a request came by is among its extensions ([`crate::ConnectionInfo`]).
 pub trait Handler: Send + Sync + 'static {
     fn answer(self: Arc<Self>, request: Request<RequestBody>) -> BoxFuture<'static, Response<Bytes>>;
+
+    /// What limits the rate of the port's new connections, if anything does. Asked once, when the server starts.
+    fn connection_gate(&self) -> Option<Arc<dyn ConnectionGate>> {
+        None
+    }
 }
 
 /// The body of a request, which has yet to be read.
@@ -150,6 +155,10 @@ impl Protocol for Http {
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES);
         builder
+    }
+
+    fn connection_gate(&self) -> Option<Arc<dyn ConnectionGate>> {
+        self.handler.connection_gate()
     }
 
     fn is_auxiliary(&self, _: &str) -> bool {

@@ -48,7 +48,7 @@ use futures_util::{future::BoxFuture, stream::BoxStream};
 use jangbu_proto::Secret;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-pub use accept_queue::descriptors_max;
+pub use accept_queue::{ConnectionGate, descriptors_max};
 pub use allocator::MeteredAllocator;
 pub use call_stream::{Call, CallStream, OpenStream, Requests};
 pub use channel::{Channel, channel};

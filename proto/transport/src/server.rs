@@ -26,8 +26,8 @@ use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
 
 use crate::{
-    ConnectionInfo, HEADERS_BYTES_MAX, Http2Settings, Listener, accept_queue::AcceptQueue, connection::Connection,
-    connection_limit::ConnectionLimit, unread_responses::TrackedBody,
+    ConnectionGate, ConnectionInfo, HEADERS_BYTES_MAX, Http2Settings, Listener, accept_queue::AcceptQueue,
+    connection::Connection, connection_limit::ConnectionLimit, unread_responses::TrackedBody,
 };
 
 /// How many streams a client may open and reset at once before its connection is closed (the "rapid reset" attack).
@@ -42,6 +42,11 @@ pub(crate) type Builder = auto::Builder<CallExecutor>;
 /// What a port speaks on top of HTTP.
 pub(crate) trait Protocol: Send + Sync + 'static {
     fn configure(&self, builder: Builder) -> Builder;
+
+    /// What limits the rate of new connections, if anything does.
+    fn connection_gate(&self) -> Option<Arc<dyn ConnectionGate>> {
+        None
+    }
 
     /// Whether a stopping server needn't wait for a call of this path.
     fn is_auxiliary(&self, path: &str) -> bool;
@@ -70,7 +75,7 @@ pub(crate) async fn serve_port(
     grace: Duration,
 ) {
     let (stopping, limit) = (CancellationToken::new(), ConnectionLimit::new(settings));
-    let mut incoming = AcceptQueue::new(listener.incoming, settings.connections_max);
+    let mut incoming = AcceptQueue::new(listener.incoming, settings.connections_max, protocol.connection_gate());
     let mut open = JoinSet::new();
     let mut stop = pin!(stop);
     loop {
