@@ -91,6 +91,7 @@ scripts_python() {
     conformance/node.py "${runner_python[@]}"
     conformance/node.py "${runner_python[@]}" --async
     python3 python/tests/client.py
+    python3 python/tests/pool.py
     python3 python/tests/arguments.py
     planted python src/jangbu/_cluster.py 's/in_doubt |= failed/in_doubt = failed/' 04
     planted python src/jangbu/_cluster.py 's/request.pause(pause)/&; request.seal().path += "0"/' 02
@@ -102,7 +103,7 @@ scripts_python() {
 scripts_typescript() {
     conformance/node.py "${runner_typescript[@]}"
     # With the `fetch` of browsers, which don't tell whether and how often they have sent a request, and have certificates and connections of their own.
-    conformance/node.py --only '^(?!05|06|07|10|17|18|19|38|42|45|47)' node --conditions=browser typescript/test/vectors.js
+    conformance/node.py --only '^(?!05|06|07|10|17|18|19|38|42|45|47|50|51|52|53|56|58)' node --conditions=browser typescript/test/vectors.js
     node typescript/test/client.js >"$work/report" || { cat "$work/report"; exit 1; }
     planted typescript src/cluster.js 's/inDoubt ||= outcome/inDoubt = outcome/' 04
     planted typescript src/cluster.js 's/await pause(pauseMs, signal);/& path = `${path.slice(0, -1)}0`;/' 02

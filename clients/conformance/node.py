@@ -118,10 +118,13 @@ def without_zeros(transfer):
 
 
 class Node:
-    """An HTTP/1.1 server on a port of its own. `answers`: what to do with the requests (see README.md)."""
+    """An HTTP/1.1 server on a port of its own. `answers`: what to do with the requests (see README.md).
+    `handshakes`: what to do with the connections, before their first byte is read.
+    """
 
-    def __init__(self, index, answers, record, tls=None):
+    def __init__(self, index, answers, record, tls=None, handshakes=("serve",)):
         self.index, self.answers, self.record, self.tls = index, answers, record, tls
+        self.handshakes = handshakes
         self.listener = socket.create_server(("127.0.0.1", 0))
         self.address = "127.0.0.1:%d" % self.listener.getsockname()[1]
         self.connections, self.accepted_count = [], 0
@@ -134,8 +137,21 @@ class Node:
             except OSError:
                 return
             self.connections.append(connection)
+            handshake = self.handshakes[min(self.accepted_count, len(self.handshakes) - 1)]
             self.accepted_count += 1
-            threading.Thread(target=self.serve, args=(connection,), daemon=True).start()
+            threading.Thread(target=self.admit, args=(connection, handshake), daemon=True).start()
+
+    def admit(self, connection, handshake):
+        """Treats a new connection as an overloaded node may: leaves it unread, and then serves or closes it."""
+        if isinstance(handshake, dict):
+            time.sleep(handshake["delay_ms"] / 1000)
+            handshake = handshake["then"]
+        if handshake == "serve":
+            self.serve(connection)
+        elif handshake == "close":
+            connection.close()
+        else:
+            assert handshake == "stall", handshake  # the connection stays unread until the node is closed
 
     def serve(self, connection):
         try:
@@ -263,7 +279,11 @@ class Script:
         self.calls = [whole(call) for call in self.script["calls"]]
         tls = credentials.node if self.script.get("tls") else None
         nodes = enumerate(deepcopy(self.script.get("nodes", [])))
-        self.nodes = [Node(index, answers, self.requests.append, tls) for index, answers in nodes]
+        handshakes = self.script.get("handshakes", {})
+        self.nodes = [
+            Node(index, answers, self.requests.append, tls, handshakes.get(str(index), ["serve"]))
+            for index, answers in nodes
+        ]
         for node in self.nodes:
             if node.answers == ["refuse"]:
                 node.listener.shutdown(socket.SHUT_RDWR)
@@ -295,6 +315,8 @@ class Script:
             if "calls" in call and len(result) != len(call["calls"]):
                 yield f"call {index} must report {len(call['calls'])} results, and reported {json.dumps(result)}"
             for inner, reported in zip(call["calls"], result) if "calls" in call else [(call, result)]:
+                if "says" in inner:
+                    yield from self.missing_from_message(index, inner, reported)
                 if not matches(inner["result"], reported):
                     yield f"call {index}: {json.dumps(inner)} reported {json.dumps(reported)[:1000]}"
         asked, wanted = [str(request) for request in self.requests], self.script.get("requests", [])
@@ -305,6 +327,9 @@ class Script:
             yield from self.altered_transfers()
         if not matches(wanted, asked):
             yield "it must ask\n      " + "\n      ".join(wanted) + "\n    and asked\n      " + "\n      ".join(asked)
+        named = [request.headers.get("jangbu-cluster-id") for request in self.requests]
+        if named != self.script.get("cluster_ids", named):
+            yield f"the requests must name the clusters {self.script['cluster_ids']}, and named {named}"
         count = sum(node.accepted_count for node in self.nodes)
         if count > self.script.get("connections", count):
             yield f"it may open {self.script['connections']} connections, and opened {count}"
@@ -323,6 +348,14 @@ class Script:
         least, most = self.script.get("seconds", [0, 20])
         if not least <= seconds <= most * self.stretch:
             yield f"it must take {least} to {most} s, and took {seconds:.2f} s"
+
+    def missing_from_message(self, index, call, reported):
+        """Takes the error's message out of a call's report, and checks that it has the texts that the script names."""
+        message = reported.pop("message", "") if isinstance(reported, dict) else ""
+        for template in call["says"]:
+            text = template.format(*(node.address for node in self.nodes))
+            if text not in message:
+                yield f"call {index}: its error must say {text!r}, and says {message!r}"
 
     def altered_transfers(self):
         calls = flattened(self.calls)

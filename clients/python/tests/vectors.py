@@ -121,6 +121,8 @@ async def report(client, call):
             report["ids"] = [str(id) for id in pickle.loads(pickle.dumps(error)).ids]
         if isinstance(error, jangbu.Overloaded):
             report["retry_after_ms"] = round(error.retry_after * 1000)
+        if "says" in call:
+            report["message"] = str(error)
         return report
 
 

@@ -14,8 +14,8 @@ export class Connections {
     }
   }
 
-  async request(url, options) {
-    const response = await fetch(url, { ...options, redirect: "manual", cache: "no-store" });
+  async request(url, { takeBody, ...options }) {
+    const response = await fetch(url, { ...options, body: takeBody(), redirect: "manual", cache: "no-store" });
     const [type] = (response.headers.get("content-type") ?? "").split(";");
     return { status: response.status, type, text: await response.text() };
   }

@@ -24,7 +24,7 @@ export class Client {
 
   constructor(nodes, settings = {}) {
     const {
-      ca, certificate, key, token, timeoutMs = 10_000, attemptTimeoutMs = 2_000, read = "linearizable",
+      ca, certificate, key, token, clusterId, timeoutMs = 10_000, attemptTimeoutMs = 2_000, read = "linearizable",
       batching = true, batchesMax = 2, connectionsMax = 16, queueMax = 10_000, ...unknown
     } = settings;
     refuseUnknown(unknown);
@@ -35,7 +35,7 @@ export class Client {
     if (typeof batching !== "boolean") throw new InvalidRequest("batching", "must be true or false");
     if (!/^[\w.]+$/.test(read)) throw new InvalidRequest("read", "must be linearizable, local, or such as 500ms");
     this.#settings = { timeoutMs, attemptTimeoutMs, read, batching, batchesMax, connectionsMax, queueMax };
-    this.#cluster = new Cluster(nodes, { ca, certificate, key, token }, this.#settings);
+    this.#cluster = new Cluster(nodes, { ca, certificate, key, token, clusterId }, this.#settings);
     this.#queue = new Queue(this.#cluster, this.#settings);
   }
 

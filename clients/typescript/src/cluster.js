@@ -4,10 +4,13 @@
 //     refused by the rules, malformed, forbidden ─► return the error
 //     overloaded                                 ─► the same node, after the delay that it asks for
 //     unavailable, no connection                 ─► the next node
+//     of the client's cluster, learned just now  ─► the same node, within the same attempt
+//     of another cluster                         ─► the next node
 //     cut, silent, or no response of ours        ─► the next node; the request is now in doubt
 //
 // Invariants
 // * A retry has the same ids and the same content, byte for byte.
+// * Every request names the client's cluster, so no node carries one out before that cluster is fixed.
 // * The doubt of an attempt is reported, whatever the later ones say.
 //
 // Not here: what doubt means for a call, and how many requests are in flight (queue.js).
@@ -24,6 +27,10 @@ const PAUSE_MIN_MS = 20;
 const PAUSE_MAX_MS = 500;
 // How long a failed node is avoided, on average: about as long as a restart takes.
 const AVOIDED_FOR_MS = 5_000;
+// What a request names until the client knows its cluster. Every node refuses it, and reports its own cluster's id.
+const UNKNOWN_CLUSTER = "unknown";
+
+const isClusterId = (value) => typeof value === "string" && /^[0-9a-f]{32}$/.test(value);
 
 // An attempt that may be followed by another one.
 class Failed {
@@ -35,18 +42,31 @@ class Failed {
   }
 }
 
+// A node has done nothing, because the request didn't name the node's cluster, whose id is `clusterId`.
+class WrongCluster {
+  constructor(clusterId, detail) {
+    Object.assign(this, { clusterId, detail });
+  }
+}
+
 // A node has read its state, and the record isn't there. Any other 404 may be a proxy's.
 export class Absent extends InvalidRequest {}
 
 export class Cluster {
   #nodes;
   #headers = { Accept: "application/json", "Content-Type": "application/json" };
+  // It is set once: by the application, or else by the first node that reports one.
+  #clusterId;
   #settings;
   #connections;
   #pollConnections;
 
-  constructor(nodes, { token: tokenText, ...tls }, settings) {
+  constructor(nodes, { token: tokenText, clusterId, ...tls }, settings) {
     this.#settings = settings;
+    if (clusterId !== undefined && !isClusterId(clusterId)) {
+      throw new InvalidRequest("clusterId", "must be 32 lowercase hexadecimal digits");
+    }
+    this.#clusterId = clusterId ?? UNKNOWN_CLUSTER;
     const token = tokenText?.trim(); // its file ends with a newline
     if (token && /[^!-~]/.test(token)) throw new InvalidRequest("token", "has characters that no token has");
     this.#nodes = [nodes].flat().map((address) => ({ url: urlOf(address), avoidedUntil: 0 }));
@@ -67,18 +87,18 @@ export class Cluster {
   /**
    * Resolves to `inDoubt` with the `value` that `parse` returns, or with an `error`; a final one has the HTTP `status`.
    * `waitMs`: how long the node may wait for news before it responds. `pause`: waits before a retry, perhaps longer
-   * than asked, until `signal` is aborted at the latest.
+   * than asked, until `signal` is aborted at the latest. `payload`: has the body and `parse`, which may change until
+   * there is a connection.
    */
-  async send({ method, path, body, parse, waitMs = 0 }, { endsAt, timeoutMs, signal, isBatch, pause }) {
+  async send({ method, path, waitMs = 0 }, { endsAt, timeoutMs, signal, isBatch, pause, payload }) {
     // A retry without the time for a response could only put the call in doubt.
     const retriesEndAt = endsAt - Math.min(100, timeoutMs / 5);
-    const data = body && JSON.stringify(body);
     const tries = new Map(this.#nodes.map((node) => [node, 0]));
     let [node, attempts, inDoubt] = [this.#pick(tries), 0, false];
     while (true) {
       const limitMs = Math.min(this.#settings.attemptTimeoutMs + waitMs, endsAt - performance.now());
       tries.set(node, tries.get(node) + 1);
-      const outcome = await this.#attempt(node, method, path, data, { limitMs, waitMs, signal, parse });
+      const outcome = await this.#attempt(node, { method, path, waitMs, payload }, limitMs, signal);
       if (!(outcome instanceof Failed)) return { ...outcome, inDoubt };
       const { error, reached, atFault } = outcome;
       attempts += Number(reached);
@@ -108,12 +128,38 @@ export class Cluster {
     return [...this.#nodes].sort(isBetter)[0];
   }
 
-  /** Returns `{ value }`, the final `{ error, status }`, or `Failed`. */
-  async #attempt(node, method, path, body, { limitMs, waitMs, signal, parse }) {
+  /**
+   * Sends the request to one node: twice if the first response tells the client its cluster. Returns `{ value }`, the
+   * final `{ error, status }`, or `Failed`.
+   */
+  async #attempt(node, request, limitMs, signal) {
     if (node.avoidedUntil) {
       // One call tests the node; the others stay away until it has answered.
       node.avoidedUntil = Math.max(node.avoidedUntil, performance.now() + AVOIDED_FOR_MS);
     }
+    const endsAt = performance.now() + limitMs;
+    while (true) {
+      const named = this.#clusterId;
+      const outcome = await this.#exchange(node, request, named, endsAt - performance.now(), signal);
+      if (!(outcome instanceof WrongCluster)) return outcome;
+      // A browser may have sent the request before, unasked, and a proxy may have passed that one to another node.
+      if (!Connections.mayResend) request.payload.unseal();
+      if (this.#clusterId === UNKNOWN_CLUSTER) this.#clusterId = outcome.clusterId;
+      if (named !== UNKNOWN_CLUSTER || outcome.clusterId !== this.#clusterId) {
+        const message = `${node.url.host}: ${outcome.detail}`;
+        request.payload.noteWrongCluster(message);
+        return new Failed(new Unavailable(message));
+      }
+      if (signal.aborted || performance.now() >= endsAt) {
+        return new Failed(new Unavailable(`${node.url.host}: no time was left`), { reached: false, atFault: false });
+      }
+    }
+  }
+
+  /** Sends the request once. Returns what `#attempt` does, or `WrongCluster`. */
+  async #exchange(node, { method, path, waitMs, payload }, clusterId, limitMs, signal) {
+    const headers = { ...this.#headers, "jangbu-cluster-id": clusterId };
+    const takeBody = () => payload.seal();
     const url = new URL(path, node.url);
     // The node ends a little earlier, so that its response arrives: it knows whether anything was done.
     if (!waitMs) url.searchParams.set("timeout", `${Math.max(1, Math.floor(limitMs * 0.9))}ms`);
@@ -124,7 +170,7 @@ export class Cluster {
     signal.addEventListener("abort", stop);
     let answer;
     try {
-      answer = await connections.request(url, { method, headers: this.#headers, body, signal: abort.signal });
+      answer = await connections.request(url, { method, headers, takeBody, signal: abort.signal });
     } catch (cause) {
       const why = abort.signal.aborted ? "no response in time" : `no response: ${cause.message || cause.code}`;
       const error = new Unavailable(`${node.url.host}: ${why}`, { cause });
@@ -141,18 +187,18 @@ export class Cluster {
       const body = JSON.parse(answer.text);
       // 422 with results: every event was refused.
       const isResult = answer.status === 200 || answer.status === 201 || (answer.status === 422 && "results" in body);
-      outcome = isResult ? parse(fromJson(body)) : errorOf(node, answer, body);
+      outcome = isResult ? payload.request.parse(fromJson(body)) : errorOf(node, answer, body);
     } catch (cause) {
       const message = `${node.url.host}: HTTP ${answer.status} ${answer.type}, which is no response of a node`;
       return new Failed(new Unavailable(message, { cause }), { inDoubt: true });
     }
-    if (outcome instanceof Failed) return outcome;
+    if (outcome instanceof Failed || outcome instanceof WrongCluster) return outcome;
     node.avoidedUntil = 0;
     return outcome instanceof Error ? { error: outcome, status: answer.status } : { value: outcome };
   }
 }
 
-/** The error that a node reports: final, or `Failed`. */
+/** The error that a node reports: final, `Failed` or `WrongCluster`. */
 function errorOf(node, { status, type }, problem) {
   const { reason, done, limit, field = "" } = problem;
   if (type !== "application/problem+json" || !reason || !done) throw new TypeError("not a problem of ours");
@@ -162,6 +208,10 @@ function errorOf(node, { status, type }, problem) {
   if (done !== "no") return new Failed(unavailable, { inDoubt: true, atFault: reason !== "OUTCOME_UNKNOWN" });
   if (reason === "OVERLOADED") {
     return new Failed(new Overloaded(problem.retry_after_ms ?? PAUSE_MAX_MS, message), { atFault: false, limit });
+  }
+  if (reason === "WRONG_CLUSTER") {
+    if (!isClusterId(problem.cluster_id)) throw new TypeError("not a cluster id");
+    return new WrongCluster(problem.cluster_id, message);
   }
   if (reason === "HISTORY_CHANGED") return new HistoryChanged(problem.last_common, message);
   if (status >= 500 || status === 429 || status === 408) return new Failed(unavailable);

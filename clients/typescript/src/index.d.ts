@@ -171,6 +171,8 @@ export interface Settings {
   ca?: string | Uint8Array;
   certificate?: string | Uint8Array;
   key?: string | Uint8Array;
+  /** The only cluster that the client may use. If left out, it is that of the first node that responds. */
+  clusterId?: string;
   /** Of a call: 10,000 if left out. */
   timeoutMs?: number;
   /** Of each attempt: 2,000 if left out. */
@@ -283,7 +285,10 @@ export class InvalidRequest extends JangbuError {
   readonly field: string;
 }
 
-/** The credentials or a limit of the cluster don't allow the call, and nothing was done. `reason` is one of docs/security.md. */
+/**
+ * The credentials or a limit of the cluster don't allow the call, and nothing was done. `reason` is one of
+ * docs/security.md, or `WRONG_CLUSTER` if a node belongs to another cluster than the client.
+ */
 export class NotAllowed extends JangbuError {
   readonly reason: string;
 }

@@ -20,8 +20,11 @@ export class Connections {
     this.#agents = { "http:": new http.Agent(agent), "https:": new https.Agent({ ...agent, ...tls }) };
   }
 
-  /** The response. If it fails with `notSent`, nothing was done; else the request may have been carried out. */
-  request(url, { method, headers, body, signal }) {
+  /**
+   * Resolves to the response. If it fails with `notSent`, nothing was done; else the request may have been carried out.
+   * Calls `takeBody` when there is a connection, and sends nothing before.
+   */
+  request(url, { method, headers, takeBody, signal }) {
     return new Promise((resolve, reject) => {
       let [isConnected, hasResponse] = [false, false];
       const fail = (error) => {
@@ -43,16 +46,20 @@ export class Connections {
           if (!attempt.writableFinished) attempt.destroy();
         });
       });
+      const send = () => {
+        if (signal.aborted) return;
+        isConnected = true;
+        attempt.end(takeBody());
+      };
       attempt.on("error", fail).on("socket", (socket) => {
         // A write may fail after the response has ended. Without a listener, that would end the process.
         socket.off("error", ignore).on("error", ignore);
-        if (!socket.connecting) isConnected = true;
-        else socket.once(url.protocol === "https:" ? "secureConnect" : "connect", () => (isConnected = true));
+        if (!socket.connecting) send();
+        else socket.once(url.protocol === "https:" ? "secureConnect" : "connect", send);
       });
       // After `101 Switching Protocols` there is neither a response nor an error.
       attempt.on("close", () => hasResponse || fail(new Error("the connection was closed")));
       signal.addEventListener("abort", () => fail(new Error("aborted")));
-      attempt.end(body);
     });
   }
 

@@ -7,10 +7,11 @@
 //
 // Invariants
 // * A call's result is what it would have been alone, and its events stay together in one request.
-// * A call ends by its own deadline or signal. If it ends while it waits, it is not sent.
+// * A call ends by its own deadline or signal. If it ends while it waits, also for its first connection, it is not sent.
 // * A write in doubt never ends with an error that says that nothing was done.
 
-import { AT_LIMIT, OutcomeUnknown, Overloaded, Refused, Unavailable } from "./errors.js";
+import { AT_LIMIT, NotAllowed, OutcomeUnknown, Overloaded, Refused, Unavailable } from "./errors.js";
+import { Payload } from "./payload.js";
 
 // The most events of a batch: with full text, its body stays far below a node's limit of 4 MiB.
 const BATCH_EVENTS_MAX = 1_000;
@@ -62,6 +63,8 @@ export class Queue {
         number: this.#callCount++,
         endsAt: performance.now() + limitMs,
         inDoubt: false,
+        // The address and the response of a node of another cluster, if an attempt has met one.
+        wrongCluster: undefined,
         // While it is in flight: the calls that still wait for its request, and how to abort that.
         flight: undefined,
         timer: setTimeout(() => this.#leave(call), limitMs),
@@ -161,17 +164,19 @@ export class Queue {
   async #exchange(calls, flight) {
     for (const call of calls) call.flight = flight;
     const { lane, isBatch } = flight;
-    const request = isBatch ? lane.kind(calls.flatMap((call) => call.events)) : calls[0].request;
+    const batchOf = (members) => lane.kind(members.flatMap((call) => call.events));
+    const payload = new Payload(calls, isBatch ? batchOf : () => calls[0].request);
+    flight.payload = payload;
     const { endsAt, timeoutMs } = calls.reduce((latest, call) => (call.endsAt > latest.endsAt ? call : latest));
     const { signal } = flight.abort;
     const pause = this.#pause.bind(this, flight);
-    const outcome = await this.#cluster.send(request, { endsAt, timeoutMs, signal, isBatch, pause });
+    const outcome = await this.#cluster.send(payload.request, { endsAt, timeoutMs, signal, isBatch, pause, payload });
     for (const call of calls) call.inDoubt ||= outcome.inDoubt;
     if (isBatch && outcome.error && ONE_CALLS_FAULT.includes(outcome.status) && !signal.aborted) {
       return this.#requeueSingly(flight.calls);
     }
     let offset = 0;
-    for (const call of calls) {
+    for (const call of payload.calls) {
       const own = isBatch && !outcome.error ? call.share(outcome.value, offset) : outcome;
       if (own && flight.calls.delete(call)) this.#end(call, own);
       if (isBatch) offset += call.events.length;
@@ -218,8 +223,8 @@ export class Queue {
     const { flight } = call;
     // The last call of a request aborts it, and ends with its outcome, which tells whether anything was sent.
     if (flight?.calls.size === 1) return flight.abort.abort();
-    // The batch goes on for the others, with this call's events.
-    if (flight) call.inDoubt = true;
+    // A batch that was sent goes on for the others, with this call's events.
+    if (flight && !flight.payload.withdraw(call)) call.inDoubt = true;
     flight?.calls.delete(call);
     const error = flight
       ? new Unavailable("no response in time")
@@ -245,9 +250,16 @@ export class Queue {
     }
     if (error instanceof Refused) return call.reject(error);
     if (this.#isClosed && !status) error = new Unavailable("the client is closed");
-    if (!inDoubt) return call.reject(signal?.aborted ? signal.reason : error);
+    const { wrongCluster } = call;
+    if (!inDoubt) {
+      const isUnserved = error instanceof Unavailable || error instanceof Overloaded;
+      if (wrongCluster && isUnserved) error = new NotAllowed("WRONG_CLUSTER", wrongCluster);
+      return call.reject(signal?.aborted ? signal.reason : error);
+    }
     // Without the errors whose message says that nothing was done.
     const cause = signal?.aborted ? signal.reason : error.detail ? error.cause : error;
-    call.reject(new OutcomeUnknown(ids, signal?.aborted ? "aborted" : error.detail ?? error.message, { cause }));
+    let message = signal?.aborted ? "aborted" : error.detail ?? error.message;
+    if (wrongCluster && !message.includes(wrongCluster)) message += `; ${wrongCluster}`;
+    call.reject(new OutcomeUnknown(ids, message, { cause }));
   }
 }

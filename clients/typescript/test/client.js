@@ -171,6 +171,9 @@ test("a bad address or setting is refused", () => {
   for (const [field, value] of Object.entries({ batching: "no", batchesMax: 0, queueMax: 1.5, timeoutMs: 2 ** 31 })) {
     assert.throws(() => new Client("seoul:7403", { [field]: value }), { name: "InvalidRequest", field });
   }
+  for (const clusterId of ["unknown", "A1".repeat(16), `${"a1".repeat(16)}\n`, 7]) {
+    assert.throws(() => new Client("seoul:7403", { clusterId }), { name: "InvalidRequest", field: "clusterId" });
+  }
 });
 
 test("an aborted write that was sent is in doubt; anything else ends with the signal's reason", async (t) => {

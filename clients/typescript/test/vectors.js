@@ -113,7 +113,8 @@ async function report(client, call) {
     const { name, status, reason, field, ids, retryAfterMs, lastCommon, results } = error;
     const statuses = results?.length ? results.map((result) => result.status) : undefined;
     const renamed = { retry_after_ms: retryAfterMs, last_common: lastCommon, results: statuses };
-    return plain({ error: name, status, reason, field, ids, ...renamed });
+    const message = call.says && error.message;
+    return plain({ error: name, status, reason, field, ids, message, ...renamed });
   }
 }
 

@@ -7,9 +7,10 @@ import os
 import re
 import ssl
 from collections.abc import Sequence
-from typing import Callable, TypeVar
+from typing import TypeVar
 
 from ._cluster import Cluster
+from ._cluster_id import ClusterId
 from ._dispatcher import Dispatcher
 from ._errors import InvalidRequest
 from ._ids import IdGenerator
@@ -26,6 +27,7 @@ class BaseClient:
         ca: str | None = None,
         certificate: str | None = None,
         key: str | None = None,
+        cluster_id: str | None = None,
         timeout: float = 10.0,
         attempt_timeout: float = 2.0,
         read: str = "linearizable",
@@ -40,8 +42,9 @@ class BaseClient:
         token: goes with each request; refused for `http://`.
         ca: the PEM file of the cluster's own authority.
         certificate, key: the PEM files of a client certificate.
+        cluster_id: the only cluster that the client may use. By default it is that of the first node that responds.
         timeout: of a call, in seconds, with its time in the queue.
-        attempt_timeout: of each attempt, in seconds.
+        attempt_timeout: how long an attempt waits for a connection, and then for its response, in seconds.
         read: `linearizable`, `local`, or the greatest staleness that a read may have, such as `500ms`.
         batching: whether concurrent transfers, and concurrent lookups of accounts, may share a request.
         batches_max: the most requests in flight for each of these two kinds of calls.
@@ -62,9 +65,13 @@ class BaseClient:
         if certificate:
             tls.load_cert_chain(certificate, key)
         addresses = [nodes] if isinstance(nodes, str) else list(nodes)
-        self._new_dispatcher: Callable[[], Dispatcher] = lambda: Dispatcher(
-            Cluster(addresses, tls, token, attempt_timeout), read, batching, batches_max, connections_max, queue_max
-        )
+        shared_cluster_id = ClusterId(cluster_id)  # a child process keeps the cluster that its parent has learned
+
+        def new_dispatcher() -> Dispatcher:
+            cluster = Cluster(addresses, tls, token, shared_cluster_id, attempt_timeout)
+            return Dispatcher(cluster, read, batching, batches_max, connections_max, queue_max)
+
+        self._new_dispatcher = new_dispatcher
         self._dispatchers = {os.getpid(): self._new_dispatcher()}
         self._timeout, self._read, self._ids = timeout, read, IdGenerator()
 

@@ -4,10 +4,13 @@
     refused by the rules, malformed, forbidden ─► return the error
     overloaded                                 ─► the same node, after the delay that it asks for
     unavailable, no connection                 ─► the next node
+    of the client's cluster, learned just now  ─► the same node, within the same attempt
+    of another cluster                         ─► the next node
     cut, silent, or no response of ours        ─► the next node; the request is now in doubt
 
 Invariants
 * A retry has the same ids and the same content, byte for byte.
+* Every request names the client's cluster, so no node carries one out before that cluster is fixed.
 * Every request ends by its deadline, unless the system's resolver of host names hangs.
 
 Not here: what doubt means for the outcome of a call (`_dispatcher.py`).
@@ -24,8 +27,10 @@ from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 from ._calls import milliseconds
+from ._cluster_id import UNKNOWN, ClusterId, is_cluster_id
+from ._connection import NotSent
 from ._errors import Error, HistoryChanged, InvalidRequest, NotAllowed, Overloaded, Unavailable, refusal
-from ._node import Node, NotSent
+from ._node import Node
 
 if TYPE_CHECKING:
     from ._dispatcher import Request
@@ -59,6 +64,15 @@ class _Failed(Exception):
         self.at_fault = at_fault
 
 
+class _WrongCluster(Exception):
+    """A node has done nothing, because the request didn't name the node's cluster."""
+
+    def __init__(self, cluster_id: str, detail: str):
+        #: The id of the node's cluster.
+        self.cluster_id = cluster_id
+        self.detail = detail
+
+
 class Absent(InvalidRequest):
     """A node has read its state, and the record isn't there. Any other 404 may be a proxy's."""
 
@@ -66,8 +80,15 @@ class Absent(InvalidRequest):
 class Cluster:
     """The nodes as one process sees them. Thread-safe."""
 
-    def __init__(self, addresses: Sequence[str], tls: ssl.SSLContext, token: str | None, attempt_timeout: float):
-        self.nodes = [Node(address, tls) for address in addresses]
+    def __init__(
+        self,
+        addresses: Sequence[str],
+        tls: ssl.SSLContext,
+        token: str | None,
+        cluster_id: ClusterId,
+        attempt_timeout: float,
+    ):
+        self.nodes = [Node(address, tls, attempt_timeout) for address in addresses]
         if not self.nodes:
             raise InvalidRequest("nodes", "is empty")
         token = token and token.strip()  # its file ends with a newline
@@ -78,6 +99,7 @@ class Cluster:
         self._headers = "Accept: application/json\r\nContent-Type: application/json\r\n"
         if token:
             self._headers += f"Authorization: Bearer {token}\r\n"
+        self._cluster_id = cluster_id
         self._attempt_timeout = attempt_timeout
 
     def send(self, request: Request) -> Any:
@@ -90,13 +112,12 @@ class Cluster:
         if request.error and time.monotonic() >= request.retries_end_at():
             return request.error  # it has waited too long for a slot
         while True:
-            started = time.monotonic()
-            limit = min(self._attempt_timeout + request.wait, request.ends_at() - started)
+            limit = self._wait_ends_at(request) - time.monotonic()
             if limit <= 0:
                 return Unavailable("timed out")
             tries[node] += 1
             try:
-                return self._attempt(node, request, started + limit)
+                return self._attempt(node, request)
             except _Failed as failed:
                 request.attempts += failed.reached
                 request.in_doubt |= failed.in_doubt
@@ -126,12 +147,34 @@ class Cluster:
         now = time.monotonic()
         return min(self.nodes, key=lambda node: (tries[node], max(node.avoided_until, now)))
 
-    def _attempt(self, node: Node, request: Request, ends_at: float) -> Any:
+    def _wait_ends_at(self, request: Request) -> float:
+        """The deadline of a wait that begins now, for a connection or for a response."""
+        return min(time.monotonic() + self._attempt_timeout + request.wait, request.ends_at())
+
+    def _attempt(self, node: Node, request: Request) -> Any:
+        """Sends the request to one node: twice if the first response tells the client its cluster. Raises `_Failed`."""
         if node.avoided_until:
             # One request tests the node; the others stay away until it has answered.
             node.avoided_until = max(node.avoided_until, time.monotonic() + _AVOIDED_FOR)
+        while True:
+            named = self._cluster_id.get()
+            try:
+                return self._exchange(node, request, named)
+            except _WrongCluster as refused:
+                request.unseal()
+                self._cluster_id.learn(refused.cluster_id)
+                if named == UNKNOWN and refused.cluster_id == self._cluster_id.get():
+                    continue  # only once, because the id is known from now on
+                message = f"{node.address}: {refused.detail}"
+                request.note_wrong_cluster(message)
+                raise _Failed(Unavailable(message)) from None
+
+    def _exchange(self, node: Node, request: Request, cluster_id: str) -> Any:
+        """Sends the request once, and returns its result or its final error. Raises `_Failed` or `_WrongCluster`."""
         try:
-            with node.connection(ends_at, bool(request.wait), request.is_cancelled) as connection:
+            with node.connection(self._wait_ends_at(request), bool(request.wait), request.is_cancelled) as connection:
+                # The response gets its full time. Otherwise a connection that came late would be lost to a timeout.
+                ends_at = self._wait_ends_at(request)
                 call = request.seal()
                 if not call:
                     return Unavailable("timed out")
@@ -140,10 +183,14 @@ class Cluster:
                     # The node ends a little earlier, so that its response arrives: it knows whether anything was done.
                     path += f"{'&' if '?' in path else '?'}timeout={milliseconds((ends_at - time.monotonic()) * 0.9)}"
                 head = f"{call.method} {path} HTTP/1.1\r\nHost: {node.address}\r\n{self._headers}"
+                head += f"jangbu-cluster-id: {cluster_id}\r\n"
                 data = b"" if call.body is None else _encode(call.body).encode()
-                status, content_type, answer = connection.exchange(head, data)
+                status, content_type, answer = connection.exchange(head, data, ends_at)
+                node.responded_at = time.monotonic()
         except NotSent as error:
-            raise _Failed(Unavailable(f"{node.address}: {error}"), reached=False) from error
+            # An overloaded node refuses new connections, and goes on serving those that it has.
+            is_responding = time.monotonic() - node.responded_at < self._attempt_timeout
+            raise _Failed(Unavailable(f"{node.address}: {error}"), reached=False, at_fault=not is_responding) from error
         except (OSError, http.client.HTTPException) as error:
             message = f"{node.address}: no response: {str(error) or type(error).__name__}"
             raise _Failed(Unavailable(message), in_doubt=True) from error
@@ -162,7 +209,7 @@ class Cluster:
 
 
 def _error(node: Node, status: int, content_type: str, problem: Mapping[str, Any]) -> Error:
-    """The error that a node reports, if it is final. Otherwise raises `_Failed`."""
+    """The error that a node reports, if it is final. Otherwise raises `_Failed` or `_WrongCluster`."""
     reason, done = problem["reason"], problem["done"]
     if content_type != "application/problem+json":
         raise ValueError("the content type")
@@ -175,6 +222,10 @@ def _error(node: Node, status: int, content_type: str, problem: Mapping[str, Any
         failed = _Failed(Overloaded(problem.get("retry_after_ms", 500) / 1000, message), at_fault=False)
         failed.limit = problem.get("limit")
         raise failed
+    if reason == "WRONG_CLUSTER":
+        if not is_cluster_id(problem["cluster_id"]):
+            raise ValueError("the cluster id")
+        raise _WrongCluster(problem["cluster_id"], message)
     if reason == "HISTORY_CHANGED":
         return HistoryChanged(problem["last_common"], message)
     if status >= 500 or status in (408, 429):

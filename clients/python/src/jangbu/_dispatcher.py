@@ -29,7 +29,7 @@ from typing import Any
 
 from ._calls import LOOKUPS, SEND_ALONE, TRANSFERS, Call, batch
 from ._cluster import Absent, Cluster
-from ._errors import AT_LIMIT, Error, OutcomeUnknown, Overloaded, Refused, Unavailable
+from ._errors import AT_LIMIT, Error, NotAllowed, OutcomeUnknown, Overloaded, Refused, Unavailable
 from ._node import Node
 
 #: The kind of the calls that are sent again singly after a batch. They may be thousands, and older than all others.
@@ -59,6 +59,8 @@ class Ticket:
     in_doubt = False
     #: The last request in which it has paused.
     paused_in: Request | None = None
+    #: The address and the response of a node of another cluster, if an attempt has met one.
+    wrong_cluster: str | None = None
 
     def __init__(self, call: Call[Any], timeout: float, waiter: Any):
         self.call, self.timeout, self.waiter = call, timeout, waiter
@@ -94,6 +96,8 @@ class Request:
         self.resumes_at = 0.0
         self._dispatcher = dispatcher
         self._sealed: Call[Any] | None = None
+        #: How often it was sent, without the times that a node refused it for its cluster id.
+        self._sent_count = 0
 
     def ends_at(self) -> float:
         """The latest deadline of the calls that haven't ended."""
@@ -123,7 +127,24 @@ class Request:
             if tickets and not self._sealed:
                 self.tickets, calls = tickets, [ticket.call for ticket in tickets]
                 self._sealed = batch(calls, self._dispatcher.read) if len(calls) > 1 else calls[0]
-            return self._sealed if tickets else None
+            if not tickets:
+                return None
+            self._sent_count += 1
+            return self._sealed
+
+    def unseal(self) -> None:
+        """Takes back the last `seal`, because the node has refused the request for its cluster id."""
+        with self._dispatcher.lock:
+            self._sent_count -= 1
+            if self._sent_count == 0:
+                self._sealed = None
+                for ticket in self.tickets:
+                    ticket.is_sent = False
+
+    def note_wrong_cluster(self, message: str) -> None:
+        """Records that a node belongs to another cluster, for the error of each call that ends without a result."""
+        for ticket in self.tickets:
+            ticket.wrong_cluster = message
 
 
 class Dispatcher:
@@ -375,13 +396,18 @@ def _truthful(ticket: Ticket, outcome: Any) -> Any:
     if isinstance(outcome, Absent) and ticket.call.is_optional:
         return None
     if not (isinstance(outcome, Error) and ticket.in_doubt and ticket.call.ids):
+        if ticket.wrong_cluster and isinstance(outcome, (Unavailable, Overloaded)):
+            return NotAllowed("WRONG_CLUSTER", ticket.wrong_cluster)
         return outcome
     if isinstance(outcome, Refused):
         # A limit burns no id, so an earlier attempt may still create what this one wasn't admitted for.
         is_at_limit = any(result.status in AT_LIMIT for result in outcome.results)
         return OutcomeUnknown(ticket.call.ids, "the cluster has reached a limit") if is_at_limit else outcome
     # Without the advice of the error, which says that nothing was done.
-    unknown = OutcomeUnknown(ticket.call.ids, getattr(outcome, "detail", str(outcome)))
+    message = getattr(outcome, "detail", str(outcome))
+    if ticket.wrong_cluster and ticket.wrong_cluster not in message:
+        message += f"; {ticket.wrong_cluster}"
+    unknown = OutcomeUnknown(ticket.call.ids, message)
     unknown.__cause__ = outcome.__cause__
     return unknown
 

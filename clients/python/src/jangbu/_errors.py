@@ -30,7 +30,9 @@ class InvalidRequest(Error):
 
 
 class NotAllowed(Error):
-    """The credentials or a limit of the cluster don't allow the call, and nothing was done. `reason` is one of docs/security.md."""
+    """The credentials or a limit of the cluster don't allow the call, and nothing was done. `reason` is one of
+    docs/security.md, or `WRONG_CLUSTER` if a node belongs to another cluster than the client.
+    """
 
     def __init__(self, reason: str, message: str):
         super().__init__(f"not allowed ({reason}): {message}")

@@ -1,42 +1,23 @@
-"""One node, and the connections to it.
-
-Invariants
-* A request ends by its time limit, however slowly bytes arrive.
-* `NotSent` means that no node has read the request.
-"""
+"""One node: its address, its connections, and what the client knows about its health."""
 
 from __future__ import annotations
 
-import http.client
-import io
 import re
-import selectors
-import socket
 import ssl
-import time
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
-from typing import Any, Callable
+from contextlib import contextmanager
+from functools import partial
+from typing import Callable
 
+from ._connection import Connection
 from ._errors import InvalidRequest
-
-#: How often a request that waits for its response checks whether it was cancelled, in seconds.
-_CHECK_EVERY = 0.2
-#: The header of an HTTP/2 SETTINGS or GOAWAY frame.
-_HTTP2_FRAME = re.compile(rb"\0..[\x04\x07]\0{5}", re.DOTALL)
-#: Checks one socket with one system call; epoll needs four.
-_Selector = getattr(selectors, "PollSelector", selectors.SelectSelector)
-_GRPC_PORT = "this is the gRPC port, which speaks only HTTP/2: use the address of the HTTP API (listen.api)"
-
-
-class NotSent(Exception):
-    """There was no connection to the HTTP API, so nothing was done."""
+from ._pool import PollPool, Pool
 
 
 class Node:
     """Thread-safe: each request has a connection of its own, which is kept for the next one."""
 
-    def __init__(self, address: str, tls: ssl.SSLContext):
+    def __init__(self, address: str, tls: ssl.SSLContext, attempt_timeout: float):
         form = r"(https?://)?([\w-]{1,63}(?:\.[\w-]{1,63})*\.?|\[[0-9a-fA-F:.]+\]):(\d{1,5})/?"
         parts = re.fullmatch(form, address, re.ASCII) if isinstance(address, str) else None
         if not parts or not 0 < int(parts[3]) < 65536:
@@ -45,16 +26,18 @@ class Node:
         self.is_plain = parts[1] == "http://"
         #: Other nodes are preferred until then.
         self.avoided_until = 0.0
-        self._host, self._port, self._tls = parts[2].strip("[]"), int(parts[3]), None if self.is_plain else tls
-        self._idle: list[Connection] = []
-        self._idle_for_polls: list[Connection] = []
+        #: When the node last sent a response, on any connection.
+        self.responded_at = float("-inf")
+        connect = partial(Connection, parts[2].strip("[]"), int(parts[3]), None if self.is_plain else tls)
+        self._pool = Pool(connect, attempt_timeout)
+        self._poll_pool = PollPool(connect)
 
     @contextmanager
     def connection(self, ends_at: float, is_poll: bool, is_cancelled: Callable[[], bool]) -> Iterator[Connection]:
-        """Lends an idle connection, or a new one. Raises `NotSent`."""
-        idle = self._idle_for_polls if is_poll else self._idle
-        connection = _take(idle) or Connection(self._host, self._port, self._tls, ends_at)
-        connection.ends_at, connection.is_cancelled = ends_at, is_cancelled
+        """Lends a connection. Blocks until one is free, and raises `NotSent` if none is by `ends_at`."""
+        pool = self._poll_pool if is_poll else self._pool
+        connection = pool.take(ends_at)
+        connection.is_cancelled = is_cancelled
         try:
             yield connection
         except BaseException:
@@ -64,110 +47,9 @@ class Node:
         if connection.will_close:
             connection.close()
         else:
-            idle.append(connection)
+            pool.put(connection)
 
     def close(self) -> None:
-        """Closes the idle connections."""
-        for idle in (self._idle, self._idle_for_polls):
-            while connection := _take(idle):
-                connection.close()
-
-
-def _take(idle: list[Connection]) -> Connection | None:
-    with suppress(IndexError):
-        while (connection := idle.pop()).is_closed_by_node():
-            connection.close()
-        return connection
-    return None
-
-
-class Connection:
-    """An HTTP/1.1 connection; `http.client` parses the responses. Every wait ends at `ends_at`; a socket's own timeout
-    would begin anew with each byte.
-    """
-
-    def __init__(self, host: str, port: int, tls: ssl.SSLContext | None, ends_at: float):
-        self.ends_at = ends_at
-        self.is_cancelled: Callable[[], bool] = bool
-        #: Whether the last response was the connection's last one.
-        self.will_close = False
-        self._is_new = True
-        try:
-            self._socket = self._connect(host, port)
-            try:
-                self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-                if tls:
-                    self._socket.settimeout(self._left())
-                    self._socket = tls.wrap_socket(self._socket, server_hostname=host)
-            except BaseException:
-                self._socket.close()
-                raise
-        except OSError as error:
-            is_alpn = "no application protocol" in str(error)
-            raise NotSent(_GRPC_PORT if is_alpn else f"no connection: {error}") from error
-
-    def exchange(self, head: str, body: bytes) -> tuple[int, str, bytes]:
-        """Returns status, content type and body of the response. Raises `NotSent`, or another `OSError` or
-        `HTTPException` after which the request may have been carried out.
-        """
-        try:
-            # A node that refuses a request before it has read the body closes the connection, but has responded.
-            with suppress(ConnectionError, ssl.SSLEOFError, ssl.SSLZeroReturnError):
-                self._socket.settimeout(self._left())
-                self._socket.sendall(f"{head}Content-Length: {len(body)}\r\n\r\n".encode() + body)
-            response = http.client.HTTPResponse(self)  # type: ignore[arg-type]
-            response.begin()
-            self.will_close = response.will_close
-            return response.status, response.headers.get_content_type(), response.read()
-        except ssl.SSLError as error:
-            # In TLS 1.3 a node refuses the client's certificate after the handshake, and before it reads the request.
-            if any(word in str(error.reason) for word in ("CERTIFICATE", "UNKNOWN_CA", "HANDSHAKE_FAILURE")):
-                raise NotSent(f"the node refused the client's certificate: {error}") from error
-            raise
-
-    def _connect(self, host: str, port: int) -> socket.socket:
-        """The addresses of a name share the time; `create_connection` would give each all of it."""
-        *others, last = [str(found[4][0]) for found in socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)]
-        for address in others:
-            with suppress(OSError):
-                return socket.create_connection((address, port), self._left() / 2)
-        return socket.create_connection((last, port), self._left())
-
-    def _left(self) -> float:
-        left = self.ends_at - time.monotonic()
-        if left <= 0:
-            raise socket.timeout("timed out")
-        return left
-
-    def recv_into(self, buffer: memoryview) -> int:
-        while not self.is_cancelled():
-            self._socket.settimeout(min(self._left(), _CHECK_EVERY))
-            with suppress(socket.timeout):
-                count = self._socket.recv_into(buffer)
-                if self._is_new and _HTTP2_FRAME.match(buffer[:count]):
-                    raise NotSent(_GRPC_PORT)
-                self._is_new = False
-                return count
-        raise ConnectionAbortedError("cancelled")
-
-    def makefile(self, _mode: str) -> io.BufferedReader:
-        return io.BufferedReader(_Reader(self))
-
-    def is_closed_by_node(self) -> bool:
-        with _Selector() as selector:
-            selector.register(self._socket, selectors.EVENT_READ)
-            return bool(selector.select(0))  # nothing else arrives between two responses
-
-    def close(self) -> None:
-        self._socket.close()
-
-
-class _Reader(io.RawIOBase):
-    def __init__(self, source: Connection):
-        self._source = source
-
-    def readable(self) -> bool:
-        return True
-
-    def readinto(self, buffer: Any) -> int:
-        return self._source.recv_into(buffer)
+        """Closes the idle connections, and ends the waits for a connection."""
+        self._pool.close()
+        self._poll_pool.close()

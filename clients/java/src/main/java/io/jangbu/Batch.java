@@ -3,6 +3,7 @@ package io.jangbu;
 import io.jangbu.Operation.Kind;
 import io.jangbu.Operation.Part;
 import java.math.BigInteger;
+import java.util.ArrayList;
 import java.util.Collections;
 import java.util.Comparator;
 import java.util.HashMap;
@@ -11,31 +12,113 @@ import java.util.Map;
 import java.util.Objects;
 import java.util.stream.Collectors;
 
-/** The calls that one request carries. Joins their events, and divides the response among them. */
-record Batch(List<Call<?, ?>> calls, Retries retries) {
-    /** Blocks until the response, a pause or the calls' latest deadline. A single call is sent as if unbatched. */
-    List<?> send(Reads reads) throws Failed {
+/**
+ * The calls that one request carries. Joins their events, and divides the response among them.
+ *
+ * <p>A batch is sealed only when there is a connection. A call that has ended by then is never sent.
+ */
+final class Batch {
+    private final List<Call<?, ?>> calls;
+    private final Retries retries;
+    /** Its lock guards the fields below, so that a call ends either before the batch is sealed, or after it. */
+    private final Batcher batcher;
+    /** The calls whose events are in the request, in order. */
+    private List<Call<?, ?>> carried;
+    /** The request of those calls, or {@code null} before the first attempt. Its method and its path never change. */
+    private Request<? extends List<?>> request;
+    /** How often the request was sent, without the times that a node refused it for its cluster id. */
+    private int sentCount;
+
+    Batch(List<Call<?, ?>> calls, Retries retries, Batcher batcher) {
+        this.calls = calls;
+        this.retries = retries;
+        this.batcher = batcher;
+        carried = calls;
+    }
+
+    List<Call<?, ?>> calls() {
+        return calls;
+    }
+
+    Retries retries() {
+        return retries;
+    }
+
+    /** Blocks until the response, a pause or the calls' latest deadline. */
+    List<?> send() throws Failed {
         Call<?, ?> latest = Collections.max(calls, Comparator.comparingDouble(call -> call.endsAt));
-        Request<? extends List<?>> request = calls.size() == 1 ? latest.operation.request() : joined(reads);
-        return retries.send(request, latest.endsAt, latest.timeout);
+        return retries.send(request(), this, latest.endsAt, latest.timeout);
+    }
+
+    /** Returns what to send now, or {@code null} if all calls have ended. The first time, drops the ended ones. */
+    Request<? extends List<?>> seal() {
+        synchronized (batcher) {
+            List<Call<?, ?>> open = new ArrayList<>(carried);
+            open.removeIf(call -> call.outcome.isDone());
+            if (open.isEmpty()) {
+                return null;
+            }
+            if (sentCount == 0 && open.size() < carried.size()) {
+                carried = open;
+                request = null;
+            }
+            sentCount++;
+            return request();
+        }
+    }
+
+    /** Takes back the last {@link #seal}, because the node has refused the request for its cluster id. */
+    void unseal() {
+        synchronized (batcher) {
+            sentCount--;
+        }
+    }
+
+    /** Whether the request was sent, and so may be sent again with the events of a call that ends now. */
+    boolean isSent() {
+        synchronized (batcher) {
+            return sentCount > 0;
+        }
+    }
+
+    /** Records that a node belongs to another cluster, for the error of each call that ends without a result. */
+    void noteWrongCluster(String message) {
+        for (Call<?, ?> call : calls) {
+            call.wrongCluster = message;
+        }
+    }
+
+    /** Returns the request of the carried calls. A single call is sent as if unbatched. */
+    private Request<? extends List<?>> request() {
+        synchronized (batcher) {
+            if (request == null && calls.size() == 1) {
+                request = calls.get(0).operation.request();
+            } else if (request == null) {
+                request = joined(batcher.reads);
+            }
+            return request;
+        }
     }
 
     private Request<? extends List<?>> joined(Reads reads) {
-        List<Part> parts = calls.stream().map(call -> call.operation.part()).toList();
+        List<Part> parts = carried.stream().map(call -> call.operation.part()).toList();
         String json = parts.stream().map(Part::json).collect(Collectors.joining(","));
         return kind() == Kind.TRANSFERS
                 ? Writes.post("transfers", parts.stream().flatMap(part -> part.ids().stream()).toList(), json)
                 : reads.lookup("accounts", Account.class, json);
     }
 
-    /** Returns each call's own records: results by position, as two calls may have the same id; accounts by id. */
+    /**
+     * Returns the own records of each call that was sent: results by position, as two calls may have the same id;
+     * accounts by id.
+     */
     Map<Call<?, ?>, List<?>> divide(List<?> records) {
         Map<Call<?, ?>, List<?>> own = new HashMap<>();
         if (calls.size() == 1) {
             own.put(calls.get(0), records);
         } else if (kind() == Kind.TRANSFERS) {
             int from = 0;
-            for (Call<?, ?> call : calls) {
+            for (Call<?, ?> call : carried) {
                 int count = call.operation.part().ids().size();
                 own.put(call, List.copyOf(records.subList(from, from + count)));
                 from += count;
@@ -43,7 +126,7 @@ record Batch(List<Call<?, ?>> calls, Retries retries) {
         } else {
             Map<BigInteger, Object> found = new HashMap<>();
             records.forEach(account -> found.put(((Account) account).id(), account));
-            for (Call<?, ?> call : calls) {
+            for (Call<?, ?> call : carried) {
                 own.put(call, call.operation.part().ids().stream().map(found::get).filter(Objects::nonNull).toList());
             }
         }

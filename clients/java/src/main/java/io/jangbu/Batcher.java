@@ -34,6 +34,7 @@ import java.util.function.Predicate;
  * <ul>
  *   <li>A call ends by its own deadline, whatever its batch does.
  *   <li>A call that ends in a queue is never sent: {@link #end} and {@link #dispatch} hold the same lock.
+ *   <li>Nor is a call that ends before its request has had a connection: {@link Batch#seal} holds that lock too.
  *   <li>No code of the application runs under that lock, or in a request's thread.
  * </ul>
  */
@@ -184,7 +185,7 @@ final class Batcher {
     }
 
     private void start(List<Call<?, ?>> calls) {
-        Batch batch = new Batch(calls, new Retries(nodes, settings.attemptTimeout(), calls.size() > 1));
+        Batch batch = new Batch(calls, new Retries(nodes, settings.attemptTimeout(), calls.size() > 1), this);
         batch.lane().started.add(batch);
         if (execute(batch)) {
             calls.forEach(call -> call.batch = batch); // in time: `run` needs the lock to finish
@@ -206,11 +207,16 @@ final class Batcher {
 
     private void run(Batch batch) {
         try {
-            Map<Call<?, ?>, List<?>> records = batch.divide(batch.send(reads));
+            Map<Call<?, ?>, List<?>> records = batch.divide(batch.send());
             // The other calls may have taken room at a limit that they didn't use.
-            Predicate<Call<?, ?>> isResent = call -> batch.calls().size() > 1 && Call.isNotAdmitted(records.get(call));
+            Predicate<Call<?, ?>> isResent =
+                    call -> batch.calls().size() > 1 && records.containsKey(call) && Call.isNotAdmitted(records.get(call));
             finish(batch, isResent);
-            batch.calls().stream().filter(isResent.negate()).forEach(call -> call.respond(records.get(call)));
+            for (Call<?, ?> call : batch.calls()) {
+                if (records.containsKey(call) && !isResent.test(call)) {
+                    call.respond(records.get(call));
+                }
+            }
         } catch (Failed failed) {
             batch.retries().last = failed;
             if (batch.retries().pause > 0) {

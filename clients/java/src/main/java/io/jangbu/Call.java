@@ -2,7 +2,9 @@ package io.jangbu;
 
 import io.jangbu.JangbuException.NotAllowed;
 import io.jangbu.JangbuException.OutcomeUnknown;
+import io.jangbu.JangbuException.Overloaded;
 import io.jangbu.JangbuException.Refused;
+import io.jangbu.JangbuException.Unavailable;
 import java.math.BigInteger;
 import java.time.Duration;
 import java.util.List;
@@ -22,6 +24,8 @@ final class Call<R, T> {
     final double endsAt;
     /** Never given to the application, so completing it runs none of its code. */
     final CompletableFuture<T> outcome = new CompletableFuture<>();
+    /** The address and the response of a node of another cluster, if an attempt has met one; else {@code null}. */
+    volatile String wrongCluster;
 
     // Guarded by the batcher's lock.
     /** Its place in the order of arrival. */
@@ -72,11 +76,18 @@ final class Call<R, T> {
 
     /** The error of a call that ends before its response. */
     JangbuException errorOnLeaving(JangbuException why) {
-        return truthful(why, inDoubt || batch != null);
+        return truthful(why, inDoubt || (batch != null && batch.isSent()));
     }
 
     private JangbuException truthful(JangbuException error, boolean mayBeDone) {
         List<BigInteger> ids = operation.request().ids();
-        return mayBeDone && !ids.isEmpty() ? new OutcomeUnknown(ids, error) : error;
+        if (mayBeDone && !ids.isEmpty()) {
+            return new OutcomeUnknown(ids, error, wrongCluster);
+        }
+        boolean isUnserved = error instanceof Unavailable || error instanceof Overloaded;
+        if (wrongCluster != null && isUnserved) {
+            return new NotAllowed("WRONG_CLUSTER", wrongCluster);
+        }
+        return error;
     }
 }

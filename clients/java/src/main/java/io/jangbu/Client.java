@@ -50,6 +50,7 @@ public final class Client implements AutoCloseable {
         private Path ca;
         private Path certificate;
         private Path key;
+        private String clusterId;
         private Duration timeout = Duration.ofSeconds(10);
         private Duration attemptTimeout = Duration.ofSeconds(2);
         private String read = "linearizable";
@@ -80,6 +81,15 @@ public final class Client implements AutoCloseable {
         public Builder certificate(Path certificate, Path key) {
             this.certificate = certificate;
             this.key = key;
+            return this;
+        }
+
+        /** The only cluster that the client may use. If left out, it is that of the first node that responds. */
+        public Builder clusterId(String clusterId) {
+            if (clusterId != null && !ClusterId.isValid(clusterId)) {
+                throw new InvalidRequest("clusterId", "must be 32 lowercase hexadecimal digits");
+            }
+            this.clusterId = clusterId;
             return this;
         }
 
@@ -138,12 +148,13 @@ public final class Client implements AutoCloseable {
             HttpClient http = HttpClient.newBuilder()
                     // With HTTP/2, a connection that hangs would hold up all calls.
                     .version(HttpClient.Version.HTTP_1_1)
-                    // A little earlier than the attempt, as it shows that nothing was sent.
+                    // A little earlier than the attempt, so that the JDK itself closes a connection that stalls.
                     .connectTimeout(attemptTimeout.multipliedBy(9).dividedBy(10))
                     .sslContext(Tls.context(ca, certificate, key))
                     .build();
+            ClusterId cluster = new ClusterId(clusterId);
             Batcher batcher = new Batcher(
-                    nodes.stream().map(address -> new Node(address, http, token)).toList(),
+                    nodes.stream().map(address -> new Node(address, http, token, cluster)).toList(),
                     new Settings(attemptTimeout, read, batching, batchesMax, connectionsMax, queueMax));
             return new Client(http, batcher, new IdGenerator(), timeout);
         }

@@ -9,13 +9,15 @@ final class Failed extends Exception {
         CALLER,
         /** Nothing was sent. */
         NO_CONNECTION,
+        /** Nothing was sent: the time limit ended the attempt before it had a connection. */
+        NO_CONNECTION_IN_TIME,
         /** The node says that it did nothing. */
         NOT_DONE,
         /** The same, at the tenant's limit on lookups: one call's repeated id can reach it for a whole batch. */
         TENANT_LOOKUPS,
         /** The node says that it doesn't know the outcome. */
         UNKNOWN,
-        /** The time limit ended the attempt. */
+        /** The time limit ended the attempt after the request was sent. */
         SILENT,
         /** The connection was cut, the node has a fault, or the response is no node's. */
         BROKEN
@@ -29,6 +31,16 @@ final class Failed extends Exception {
         super(null, null, false, false);
         this.why = why;
         this.error = error;
+    }
+
+    /** Whether there was a connection. */
+    boolean hasReachedNode() {
+        return why != Why.NO_CONNECTION && why != Why.NO_CONNECTION_IN_TIME;
+    }
+
+    /** Whether the time limit ended the attempt. */
+    boolean isTimeout() {
+        return why == Why.SILENT || why == Why.NO_CONNECTION_IN_TIME;
     }
 
     /** Whether the request may have been carried out. */

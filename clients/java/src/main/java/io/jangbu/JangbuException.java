@@ -27,6 +27,14 @@ public abstract sealed class JangbuException extends RuntimeException implements
         }
     }
 
+    /** Returns the error's detail, and after it {@code addition} unless that is {@code null} or a part of it. */
+    private static String detailWith(JangbuException error, String addition) {
+        if (addition == null || error.detail.contains(addition)) {
+            return error.detail;
+        }
+        return error.detail + "; " + addition;
+    }
+
     /** The request is malformed, and nothing was done. Correct the field; a retry is useless. */
     public static final class InvalidRequest extends JangbuException {
         private final String field;
@@ -51,7 +59,7 @@ public abstract sealed class JangbuException extends RuntimeException implements
             this.reason = reason;
         }
 
-        /** One of docs/security.md. */
+        /** One of docs/security.md, or {@code WRONG_CLUSTER} if a node belongs to another cluster than the client. */
         public String reason() {
             return reason;
         }
@@ -174,9 +182,10 @@ public abstract sealed class JangbuException extends RuntimeException implements
     public static final class OutcomeUnknown extends JangbuException {
         private final List<BigInteger> ids;
 
-        OutcomeUnknown(List<BigInteger> ids, JangbuException last) {
+        /** {@code wrongCluster} is what a node of another cluster has responded, or {@code null}. */
+        OutcomeUnknown(List<BigInteger> ids, JangbuException last, String wrongCluster) {
             super("the outcome is unknown (%s): repeat the call with the same id, never with a new one"
-                    .formatted(last.detail), last.getCause());
+                    .formatted(JangbuException.detailWith(last, wrongCluster)), last.getCause());
             this.ids = ids;
         }
 

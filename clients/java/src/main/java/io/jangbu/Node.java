@@ -9,14 +9,10 @@ import io.jangbu.JangbuException.NotAllowed;
 import io.jangbu.JangbuException.Overloaded;
 import io.jangbu.JangbuException.Refused;
 import io.jangbu.JangbuException.Unavailable;
-import java.net.ConnectException;
 import java.net.URI;
 import java.net.URISyntaxException;
 import java.net.http.HttpClient;
-import java.net.http.HttpConnectTimeoutException;
 import java.net.http.HttpRequest;
-import java.net.http.HttpRequest.BodyPublisher;
-import java.net.http.HttpRequest.BodyPublishers;
 import java.net.http.HttpResponse;
 import java.net.http.HttpResponse.BodyHandlers;
 import java.time.Duration;
@@ -28,22 +24,23 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Future;
 import java.util.concurrent.FutureTask;
-import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.stream.Stream;
-import javax.net.ssl.SSLHandshakeException;
+import javax.net.ssl.SSLException;
 
 /** A node's address. Makes one attempt of a request there, and classifies the response. */
 final class Node {
     private final URI uri;
     private final HttpClient http;
     private final String token;
+    private final ClusterId clusterId;
     /** Other nodes are preferred until then, by {@link Threads#now}. */
     volatile double avoidedUntil;
 
-    Node(String address, HttpClient http, String token) {
+    Node(String address, HttpClient http, String token, ClusterId clusterId) {
         uri = parse(address);
         this.http = http;
         this.token = token;
+        this.clusterId = clusterId;
         if (token != null && uri.getScheme().equals("http")) {
             throw new InvalidRequest("token", "would be sent in plain text: use https");
         }
@@ -63,23 +60,51 @@ final class Node {
         throw new InvalidRequest("nodes", message);
     }
 
-    /** Blocks until the response, for {@code limit} milliseconds, or until {@code abandoned} completes. */
-    <R> R attempt(Request<R> request, double limit, CompletableFuture<?> abandoned) throws Failed {
+    /**
+     * Sends the batch: twice if the first response tells the client its cluster. {@code request} gives the method and
+     * the path. Blocks until the response, for {@code limit} milliseconds, or until {@code abandoned} completes.
+     */
+    List<?> attempt(Request<?> request, Batch batch, double limit, CompletableFuture<?> abandoned) throws Failed {
+        double endsAt = Threads.now() + limit;
+        while (true) {
+            String named = clusterId.get();
+            try {
+                return exchange(request, batch, named, endsAt - Threads.now(), abandoned);
+            } catch (WrongCluster refused) {
+                batch.unseal();
+                clusterId.learn(refused.clusterId);
+                // This holds at most once, because the id is known from now on.
+                boolean isLearned = named.equals(ClusterId.UNKNOWN) && refused.clusterId.equals(clusterId.get());
+                if (!isLearned) {
+                    batch.noteWrongCluster(uri.getAuthority() + ": " + refused.getMessage());
+                    throw unavailable(Why.NOT_DONE, refused.getMessage(), null);
+                }
+            }
+        }
+    }
+
+    /** Sends the batch once, and names the cluster {@code named}. */
+    private List<?> exchange(Request<?> request, Batch batch, String named, double limit, CompletableFuture<?> abandoned)
+            throws Failed, WrongCluster {
         String path = request.path();
         if (request.poll().isZero()) {
             // The node ends a little earlier, so that its response arrives: it knows whether anything was done.
             path += (path.contains("?") ? "&" : "?") + "timeout=" + Math.max(1, (long) (limit * 0.9)) + "ms";
         }
-        AtomicBoolean isBodyRead = new AtomicBoolean();
-        BodyPublisher body = request.body() == null ? BodyPublishers.noBody() : watched(request.body(), isBodyRead);
+        Body body = new Body(batch);
         HttpRequest.Builder builder = HttpRequest.newBuilder(uri.resolve(path))
                 .method(request.method(), body)
                 .header("Accept", "application/json")
-                .header("Content-Type", "application/json");
+                .header("Content-Type", "application/json")
+                .header("jangbu-cluster-id", named);
         if (token != null) {
             builder.header("Authorization", "Bearer " + token);
         }
-        HttpResponse<String> response = send(builder.build(), isBodyRead, limit, abandoned);
+        HttpResponse<String> response = send(builder.build(), body, limit, abandoned);
+        Request<? extends List<?>> sent = body.close();
+        if (sent == null) {
+            throw unavailable(Why.NO_CONNECTION, "it has responded before the request was sent", null);
+        }
         String type = response.headers().firstValue("Content-Type").orElse("").split(";")[0];
         int status = response.statusCode();
         try {
@@ -87,12 +112,12 @@ final class Node {
             Map<String, Object> answer = (Map<String, Object>) Objects.requireNonNull(Json.parse(response.body()));
             // 422 with results: every event was refused.
             if (status == 200 || status == 201 || (status == 422 && answer.containsKey("results"))) {
-                return request.parse().apply(answer);
+                return sent.parse().apply(answer);
             }
             Failed failed = failure(status, type, answer);
             // The node has read its state, and the record isn't there. Any other 404 may be a proxy's.
-            if (status == 404 && answer.containsKey("read_at") && request.absent() != null) {
-                return request.absent();
+            if (status == 404 && answer.containsKey("read_at") && sent.absent() != null) {
+                return sent.absent();
             }
             throw failed;
         } catch (IllegalArgumentException | ClassCastException | NullPointerException cause) {
@@ -100,30 +125,25 @@ final class Node {
         }
     }
 
-    /** A body that sets {@code isRead} when the JDK begins to send it. */
-    private static BodyPublisher watched(String text, AtomicBoolean isRead) {
-        BodyPublisher body = BodyPublishers.ofString(text);
-        return BodyPublishers.fromPublisher(subscriber -> {
-            isRead.set(true);
-            body.subscribe(subscriber);
-        }, body.contentLength());
-    }
-
     /**
      * The whole response within {@code limit}; a request's own timeout would end with its first bytes. Not
      * {@code sendAsync}, which responds through the common pool.
      */
-    private HttpResponse<String> send(
-            HttpRequest request, AtomicBoolean isBodyRead, double limit, CompletableFuture<?> abandoned) throws Failed {
+    private HttpResponse<String> send(HttpRequest request, Body body, double limit, CompletableFuture<?> abandoned)
+            throws Failed {
         FutureTask<HttpResponse<String>> exchange = new FutureTask<>(() -> http.send(request, BodyHandlers.ofString()));
         Future<?> timer = Threads.after(limit, () -> exchange.cancel(true));
         abandoned.thenRun(() -> exchange.cancel(true));
         exchange.run();
         timer.cancel(false);
         Thread.interrupted(); // that of `cancel`
+        boolean hadConnection = body.close() != null;
         try {
             return exchange.get();
         } catch (CancellationException | InterruptedException late) {
+            if (!hadConnection) {
+                throw unavailable(Why.NO_CONNECTION_IN_TIME, "no connection in time", null);
+            }
             throw unavailable(Why.SILENT, "no response in time", null);
         } catch (ExecutionException failure) {
             Throwable cause = failure.getCause();
@@ -132,16 +152,23 @@ final class Node {
                 String message = "this is a gRPC port: give the address of the HTTP API (listen.api)";
                 throw unavailable(Why.NO_CONNECTION, message, null);
             }
+            if (!hadConnection) {
+                throw unavailable(Why.NO_CONNECTION, "no connection: " + cause, cause);
+            }
             // With this property the JDK resends a write by itself, and reports only the last failure.
             boolean mayResend = System.getProperty("jdk.httpclient.enableAllMethodRetry") != null;
-            // In TLS 1.3 a node refuses the client's certificate after the handshake, and before it reads the request;
-            // it is a failed handshake nevertheless.
-            boolean isNotSent = causes.stream().anyMatch(each -> each instanceof SSLHandshakeException
-                    ? !(mayResend && isBodyRead.get())
-                    : !isBodyRead.get()
-                            && (each instanceof ConnectException || each instanceof HttpConnectTimeoutException));
+            boolean isNotSent = !mayResend && causes.stream().anyMatch(Node::showsRefusedCertificate);
             throw unavailable(isNotSent ? Why.NO_CONNECTION : Why.BROKEN, "no response: " + cause, cause);
         }
+    }
+
+    /**
+     * Whether the node has refused the client's certificate. In TLS 1.3 it does so after the handshake, and before it
+     * reads the request. The exception's class proves nothing: the JDK may report later errors as a failed handshake.
+     */
+    private static boolean showsRefusedCertificate(Throwable error) {
+        String refusal = "(?s).*Received fatal alert: \\w*(certificate|unknown_ca|handshake_failure).*";
+        return error instanceof SSLException && String.valueOf(error.getMessage()).matches(refusal);
     }
 
     /** Whether the error is an ALPN refusal, or quotes an HTTP/2 SETTINGS or GOAWAY frame as the status line. */
@@ -151,7 +178,7 @@ final class Node {
     }
 
     /** Classifies the problem that a node reports. */
-    private Failed failure(int status, String type, Map<String, Object> problem) {
+    private Failed failure(int status, String type, Map<String, Object> problem) throws WrongCluster {
         String reason = (String) problem.get("reason");
         String done = (String) problem.get("done");
         check(type.equals("application/problem+json") && reason != null && done != null, "not a problem of ours");
@@ -168,6 +195,11 @@ final class Node {
             Why why = "tenant_lookups".equals(problem.get("limit")) ? Why.TENANT_LOOKUPS : Why.NOT_DONE;
             return new Failed(why, new Overloaded(Duration.ofMillis(delay.longValue()), message));
         }
+        if (reason.equals("WRONG_CLUSTER")) {
+            String reported = (String) problem.get("cluster_id");
+            check(ClusterId.isValid(reported), "not a cluster id");
+            throw new WrongCluster(reported, message);
+        }
         if (reason.equals("HISTORY_CHANGED")) {
             return new Failed(Why.CALLER, new HistoryChanged((String) problem.get("last_common"), message));
         }
@@ -182,5 +214,16 @@ final class Node {
 
     private Failed unavailable(Why why, String message, Throwable cause) {
         return new Failed(why, new Unavailable(uri.getAuthority() + ": " + message, cause));
+    }
+
+    /** A node has done nothing, because the request didn't name the node's cluster. The message is the node's. */
+    private static final class WrongCluster extends Exception {
+        /** The id of the node's cluster. */
+        final String clusterId;
+
+        WrongCluster(String clusterId, String detail) {
+            super(detail, null, false, false);
+            this.clusterId = clusterId;
+        }
     }
 }

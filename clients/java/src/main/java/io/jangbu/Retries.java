@@ -20,6 +20,7 @@ import java.util.concurrent.ThreadLocalRandom;
  * refused by the rules, malformed, forbidden ─► throw it
  * overloaded                                 ─► the same node, after the delay that it asks for
  * unavailable, no connection                 ─► the next node
+ * of another cluster                         ─► the next node
  * cut, silent, or no response of ours        ─► the next node; the request is now in doubt
  * </pre>
  *
@@ -62,7 +63,7 @@ final class Retries {
      * Makes attempts until a result, a {@link #pause} or {@code endsAt}, the end of a call's {@code timeout}. Throws
      * the last attempt's failure.
      */
-    <R> R send(Request<R> request, double endsAt, Duration timeout) throws Failed {
+    List<?> send(Request<? extends List<?>> request, Batch batch, double endsAt, Duration timeout) throws Failed {
         retriesEndAt = endsAt - Math.min(100, timeout.toMillis() / 5);
         // With less time than this, because the call waited in the queue, silence isn't the node's fault.
         double fairLimit = Math.min(attemptTimeout.toMillis(), timeout.toMillis()) / 2.0;
@@ -76,7 +77,7 @@ final class Retries {
                 node.avoidedUntil = Math.max(node.avoidedUntil, now() + AVOIDED_FOR_MS);
             }
             try {
-                R value = node.attempt(request, limit, abandoned);
+                List<?> value = node.attempt(request, batch, limit, abandoned);
                 node.avoidedUntil = 0;
                 return value;
             } catch (Failed failed) {
@@ -87,7 +88,7 @@ final class Retries {
                 if (isShared && failed.why == Why.TENANT_LOOKUPS) {
                     throw new Failed(Why.CONTENT, failed.error);
                 }
-                attempts += failed.why == Why.NO_CONNECTION ? 0 : 1;
+                attempts += failed.hasReachedNode() ? 1 : 0;
                 inDoubt |= failed.inDoubt();
                 double random = ThreadLocalRandom.current().nextDouble();
                 if (failed.error instanceof Overloaded overloaded) {
@@ -96,7 +97,7 @@ final class Retries {
                 } else {
                     // At the deadline the call ends, and abandons the request, about when the attempt does.
                     boolean isCutShort = limit < fairLimit || (abandoned.isDone() && now() < retriesEndAt);
-                    if (failed.why != Why.UNKNOWN && !(failed.why == Why.SILENT && isCutShort)) {
+                    if (failed.why != Why.UNKNOWN && !(failed.isTimeout() && isCutShort)) {
                         node.avoidedUntil = now() + AVOIDED_FOR_MS * (0.5 + random);
                     }
                     node = pick();

@@ -296,6 +296,26 @@ final class ClientTest {
         }
     }
 
+    public void aMalformedClusterIdIsRefused() throws Exception {
+        for (String id : List.of("unknown", "A1".repeat(16), "a1".repeat(16) + "\n")) {
+            Throwable error = error(CompletableFuture.runAsync(() -> Client.builder("a:1").clusterId(id)));
+            assert error instanceof InvalidRequest invalid && invalid.field().equals("clusterId") : error;
+        }
+    }
+
+    public void aWriteCancelledDuringItsHandshakeHasDoneNothing() throws Exception {
+        try (ServerSocket silent = new ServerSocket(0, 1, node.getAddress().getAddress());
+                Client other = Client.builder("https://127.0.0.1:" + silent.getLocalPort()).build()) {
+            silent.setSoTimeout((int) PATIENCE_SECONDS * 1_000);
+            CompletableFuture<Created> cancelled = other.async().createTransfer(payment(1).build());
+            try (Socket connection = silent.accept()) {
+                assert connection.getInputStream().read() != -1 : "the handshake hasn't begun";
+                assert cancelled.cancel(true);
+                assert error(cancelled) instanceof Unavailable;
+            }
+        }
+    }
+
     public void aHoldStaysAHoldWithMoreFlagsAndInAChain() {
         Transfer.Builder hold = Transfer.hold(BigInteger.TEN, BigInteger.ONE, BigInteger.TWO, 5, 700, 1, 60);
         List<Transfer> chain = Transfer.chain(hold.flags("balancing_debit").build(), payment(1).build());

@@ -40,7 +40,7 @@ final class Vectors {
             }
             try (Client client = client((Map<String, Object>) script.get("client"))) {
                 System.out.println(Json.write(
-                        calls.stream().map(call -> report(() -> make(timed(client, call), call))).toList()));
+                        calls.stream().map(call -> report(call, () -> make(timed(client, call), call))).toList()));
             }
         }
     }
@@ -53,6 +53,7 @@ final class Vectors {
                 case "timeout_ms" -> builder.timeout(Duration.ofMillis(((Number) value).longValue()));
                 case "attempt_timeout_ms" -> builder.attemptTimeout(Duration.ofMillis(((Number) value).longValue()));
                 case "token" -> builder.token((String) value);
+                case "cluster_id" -> builder.clusterId((String) value);
                 case "read" -> builder.read((String) value);
                 case "ca" -> builder.ca(Path.of((String) value));
                 case "certificate" ->
@@ -67,9 +68,9 @@ final class Vectors {
         return builder.build();
     }
 
-    private static Object report(Supplier<Object> call) {
+    private static Object report(Map<String, Object> call, Supplier<Object> result) {
         try {
-            return call.get();
+            return result.get();
         } catch (JangbuException error) {
             Map<String, Object> report = new LinkedHashMap<>();
             if (error instanceof JangbuException.InvalidRequest invalid) {
@@ -90,6 +91,9 @@ final class Vectors {
                     throw new AssertionError(unknown);
                 }
                 report.put("ids", unknown.ids().stream().map(BigInteger::toString).toList());
+            }
+            if (call.containsKey("says")) {
+                report.put("message", error.getMessage());
             }
             report.put("error", error.getClass().getSimpleName());
             return report;
@@ -176,13 +180,20 @@ final class Vectors {
                 new CompletableFuture<>().completeOnTimeout(null, 100, TimeUnit.MILLISECONDS).join();
             }
         }
-        return started.stream().map(future -> report(() -> {
-            try {
-                return future.join();
-            } catch (CompletionException failure) {
-                throw (RuntimeException) failure.getCause();
-            }
-        })).toList();
+        List<Object> reports = new ArrayList<>();
+        for (int index = 0; index < calls.size(); index++) {
+            CompletableFuture<?> future = started.get(index);
+            reports.add(report(calls.get(index), () -> joined(future)));
+        }
+        return reports;
+    }
+
+    private static Object joined(CompletableFuture<?> future) {
+        try {
+            return future.join();
+        } catch (CompletionException failure) {
+            throw (RuntimeException) failure.getCause();
+        }
     }
 
     private static CompletableFuture<?> start(AsyncClient client, Map<String, Object> call) {
