@@ -1,16 +1,17 @@
 //! `jangbu-lab`: experiments that measure the shipped binaries on this machine. It is not shipped itself.
 //!
 //! ```text
-//!     compare       throughput and latency beside PostgreSQL and TigerBeetle
-//!     overload      goodput at many times the capacity
-//!     faults        how long clients wait when a network, a disk or a process fails
-//!     drill         an outage scenario under load, through the voucher service
-//!     figures       a reconnection storm; cost, restart, replacement and restore with a long history
+//!     compare           throughput and latency beside PostgreSQL and TigerBeetle
+//!     overload          goodput at many times the capacity
+//!     overload_python   a rush through the Python library, with TLS and without
+//!     faults            how long clients wait when a network, a disk or a process fails
+//!     drill             an outage scenario under load, through the voucher service
+//!     figures           a reconnection storm; cost, restart, replacement and restore with a long history
 //!
-//!     nodes         a cluster that ends with the experiment;  confinement, network: its CPUs and its network
-//!     http_pool     an HTTP/1.1 client that is cheap enough to overload a server from one CPU
-//!     usage         CPU time, memory and bytes written, from /proc
-//!     results       the machine, and medians;  svg: elements of charts
+//!     nodes             a cluster that ends with the experiment;  confinement, network: its CPUs and its network
+//!     http_pool         an HTTP/1.1 client that is cheap enough to overload a server from one CPU
+//!     usage             CPU time, memory and bytes written, from /proc
+//!     results           the machine, medians and recovery;  svg: elements of charts
 //! ```
 //!
 //! `tests/lab/run.sh` builds and runs it.
@@ -28,6 +29,7 @@ mod http_pool;
 mod network;
 mod nodes;
 mod overload;
+mod overload_python;
 mod results;
 mod svg;
 mod usage;
@@ -54,6 +56,8 @@ enum Experiment {
     Compare(compare::Arguments),
     /// Measure goodput and latency at up to 20 times the capacity.
     Overload(overload::Arguments),
+    /// Measure a rush of calls through the Python library, with TLS and without.
+    OverloadPython(overload_python::Arguments),
     /// Measure how long clients wait when a network, a disk or a process fails.
     Faults(faults::Arguments),
     /// Run an outage scenario under load and write a report.
@@ -73,6 +77,7 @@ impl Cli {
         match experiment {
             Experiment::Compare(arguments) => arguments.run(output).await,
             Experiment::Overload(arguments) => arguments.run(output).await,
+            Experiment::OverloadPython(arguments) => arguments.run(output).await,
             Experiment::Faults(arguments) => arguments.run().await,
             Experiment::Drill(arguments) => arguments.run(output).await,
             Experiment::Figures(arguments) => arguments.run(output).await,

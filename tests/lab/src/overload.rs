@@ -4,6 +4,7 @@
 //!     CPU 0          three nodes with TLS, perhaps with a part of it only       confinement
 //!     CPU 1          this program: the clients, and an import beside            client, transport
 //!                    health probes, elections, the nodes' CPU time              observer
+//!                    new clients, beside a loop of connections                  newcomers
 //! ```
 //!
 //! Each kind of client gets fresh nodes. Their capacity is the most that these clients are answered with a fixed number of requests in
@@ -17,6 +18,7 @@ mod chart;
 mod client;
 mod grpc_connection;
 mod http_client;
+mod newcomers;
 mod observer;
 mod report;
 mod transport;
@@ -28,7 +30,7 @@ use std::{
 };
 
 use clap::Args;
-use futures_util::future::try_join;
+use futures_util::future::try_join3;
 use jangbu_ops::{
     connection::Global,
     credentials::SharedTransport,
@@ -45,6 +47,7 @@ use crate::{
     nodes,
     overload::{
         client::{Kind, LoadClient},
+        newcomers::Newcomers,
         observer::Observer,
         report::{Cost, Curve, Report, StepResult},
         transport::CountingTransport,
@@ -53,13 +56,14 @@ use crate::{
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
-  jangbu-lab overload                                          three kinds of clients: eight minutes
+  jangbu-lab overload                                          four kinds of clients, several minutes each
   jangbu-lab overload --clients library --connections 2000     this project's library, on many connections
+  jangbu-lab overload --clients backoff,http --newcomers       how soon a new client pays, on each port
   jangbu-lab overload --jangbud OTHER                          another build of the node
   jangbu-lab overload --steps 1,3 --seconds 5                  a first look")]
 pub struct Arguments {
     /// The kinds of clients, one after the other.
-    #[arg(long, value_enum, value_delimiter = ',', default_value = "library,backoff,retry-storm")]
+    #[arg(long, value_enum, value_delimiter = ',', default_value = "library,backoff,retry-storm,http")]
     clients: Vec<Kind>,
     /// Number of clients, each with its own connection.
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=5_000))]
@@ -73,6 +77,10 @@ pub struct Arguments {
     /// The share of a CPU that all nodes have together. Below 100%, this needs root and control groups.
     #[arg(long, value_name = "SHARE", default_value = "20%", value_parser = text::share)]
     cpu: u32,
+    /// During the steps, connect to one node in a loop, and measure how soon new clients from other addresses pay at the
+    /// same port. The loop's handshakes lower the goodput.
+    #[arg(long)]
+    newcomers: bool,
     /// Path of the node binary. Default: `jangbud` beside this binary.
     #[arg(long, value_name = "PATH")]
     jangbud: Option<PathBuf>,
@@ -188,17 +196,31 @@ impl Experiment<'_> {
         let crowd = shutdown.or(self.prepare(crowd)).await?;
         let bystander = load::Arguments { clients: 1, accounts: 100, ledger: 701, ..self.load(0, 0) };
         let bystander = shutdown.or(self.prepare(bystander)).await?;
+        let newcomers = if self.arguments.newcomers {
+            Some(shutdown.or(Newcomers::prepare(&self.observer.cluster, self.kind)).await?)
+        } else {
+            None
+        };
         let probes_failed_before = self.observer.probes_failed();
-        let load = try_join(
+        let load = try_join3(
             async {
                 let tally = self.send(self.kind, self.offer(&crowd, &steps), counted.clone()).await;
                 bystander.stop();
+                if let Some(newcomers) = &newcomers {
+                    newcomers.stop();
+                }
                 tally
             },
             self.stand_by(&bystander, capacity, seconds * steps.len() as u32),
+            async {
+                match &newcomers {
+                    Some(newcomers) => newcomers.run().await.map(Some),
+                    None => Ok(None),
+                }
+            },
         );
         tokio::pin!(load);
-        let (tally, beside) = tokio::select! {
+        let (tally, beside, newcomer_attempts) = tokio::select! {
             tally = &mut load => tally?,
             () = shutdown.requested() => {
                 crowd.stop();
@@ -234,6 +256,7 @@ impl Experiment<'_> {
             recovered_after_s: report::recovered_after(recovery_seconds),
             recovery,
             steps,
+            newcomers: newcomer_attempts.map(|attempts| attempts.since(tally.began)),
             elections: self.observer.term().await.map_or(0, |now| now - term),
             probes_failed,
             imported: self.observer.imported(),

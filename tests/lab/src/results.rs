@@ -1,10 +1,13 @@
-//! What the reports of all experiments share: the machine, and medians.
+//! What the reports of all experiments share: the machine, medians, and the definition of recovery.
 
 use std::fs;
 
 use jangbu_ops::text;
 
 use crate::usage;
+
+/// A cluster has recovered from an overload when it serves this part of the offered load in every second.
+const RECOVERED: f64 = 0.95;
 
 /// Describes this machine. Call it before a run: a load average above a few tenths then means that other processes run.
 pub fn machine() -> String {
@@ -16,6 +19,16 @@ pub fn machine() -> String {
     let kernel = read("/proc/sys/kernel/osrelease");
     let load = read("/proc/loadavg").split_whitespace().take(3).collect::<Vec<_>>().join(" ");
     format!("{cores} cores ({cpu}), {memory_gib:.1} GiB, Linux {}, load average before {load}", kernel.trim())
+}
+
+/// Returns after how many seconds a cluster has recovered for good, or `None` if it hasn't by the last second.
+///
+/// `seconds` has two counts for each second after the overload: the requests that were served in time, and those that were offered.
+pub fn recovered_after(seconds: impl Iterator<Item = (u64, u64)>) -> Option<usize> {
+    let enough: Vec<bool> = seconds.map(|(served, offered)| served as f64 >= RECOVERED * offered as f64).collect();
+    let last_bad = enough.iter().rposition(|is_enough| !is_enough);
+    let recovered_after = last_bad.map_or(0, |second| second + 1);
+    (recovered_after < enough.len()).then_some(recovered_after)
 }
 
 /// A figure over several samples.

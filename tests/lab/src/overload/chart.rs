@@ -3,10 +3,12 @@
 use jangbu_ops::text::grouped;
 
 use super::report::{Curve, Report, StepResult};
-use crate::svg::{WIDTH, head, line, path, rectangle, text};
+use crate::svg::{WIDTH, head_with_width, line, path, rectangle, text};
 
 const LEFT: f64 = 50.0;
 const GAP: f64 = 45.0;
+/// A narrower panel has no room for its legend, so a chart with more than three columns is wider than others.
+const PANEL_WIDTH_MIN: f64 = 238.0;
 const TOP: f64 = 75.0;
 const PANEL_HEIGHT: f64 = 130.0;
 const PANEL_GAP: f64 = 58.0;
@@ -32,10 +34,12 @@ fn share(step: &StepResult, count: u64) -> f64 {
 
 pub fn svg(report: &Report) -> String {
     let height = TOP + 3.0 * (PANEL_HEIGHT + PANEL_GAP) + 20.0;
-    let mut svg = head(height);
+    let columns_count = report.curves.len().max(1) as f64;
+    let chart_width = WIDTH.max(LEFT + columns_count * (PANEL_WIDTH_MIN + GAP));
+    let mut svg = head_with_width(chart_width, height);
     let title = "Goodput (responses within 1 s) over offered load, in multiples of the capacity";
     text(&mut svg, 16.0, 22.0, "start", title);
-    let width = (WIDTH - LEFT) / report.curves.len().max(1) as f64 - GAP;
+    let width = (chart_width - LEFT) / columns_count - GAP;
     for (column, curve) in report.curves.iter().enumerate() {
         let left = LEFT + column as f64 * (width + GAP);
         let name = format!("{}, capacity {}/s", curve.client, grouped(curve.capacity.round() as u128));
@@ -110,5 +114,15 @@ mod tests {
         let svg = svg(&report(&[100, 200, 250]));
         assert!(svg.contains("capacity 10/s"), "{svg}");
         assert_eq!(svg.matches("stroke-width").count(), UNANSWERED.len() + LATENCY.len());
+    }
+
+    #[test]
+    fn a_fourth_column_widens_the_chart() {
+        let svg_with = |columns_count: usize| {
+            let curves = (0..columns_count).flat_map(|_| report(&[100, 200]).curves).collect();
+            svg(&Report { curves, ..report(&[]) })
+        };
+        assert!(svg_with(3).contains(r#"viewBox="0 0 900 "#));
+        assert!(svg_with(4).contains(r#"viewBox="0 0 1182 "#));
     }
 }

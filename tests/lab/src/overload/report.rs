@@ -6,11 +6,8 @@ use jangbu_ops::{
 };
 use serde::Serialize;
 
-use super::client::Kind;
-use crate::results::machine;
-
-/// What the load must reach again after the surge.
-const RECOVERED: f64 = 0.95;
+use super::{client::Kind, newcomers::NewcomersResult};
+use crate::results::{self, machine};
 
 /// If more requests than this aren't sent, a step shows the limits of this program, not those of the nodes.
 const NOT_SENT_MAX: f64 = 0.05;
@@ -44,6 +41,8 @@ pub struct Curve {
     pub recovery: Option<StepResult>,
     /// When enough payments were answered again, in seconds after the last step; absent: not within the time measured.
     pub recovered_after_s: Option<usize>,
+    /// The newcomers are measured only with `--newcomers`.
+    pub newcomers: Option<NewcomersResult>,
     pub elections: u64,
     /// Health probes that failed, as Kubernetes makes them.
     pub probes_failed: u64,
@@ -80,14 +79,10 @@ pub struct StepResult {
 
 /// After how many seconds enough payments are answered, and remain so.
 pub fn recovered_after(seconds: impl Iterator<Item = Summary>) -> Option<usize> {
-    let is_enough = |second: Summary| {
+    results::recovered_after(seconds.map(|second| {
         let (pay, finish) = (second.classes.pay, second.classes.finish);
-        (pay.answered + finish.answered) as f64 >= RECOVERED * (pay.offered + finish.offered) as f64
-    };
-    let enough: Vec<bool> = seconds.map(is_enough).collect();
-    let last_bad = enough.iter().rposition(|is_enough| !is_enough);
-    let recovered_after = last_bad.map_or(0, |second| second + 1);
-    (recovered_after < enough.len()).then_some(recovered_after)
+        (pay.answered + finish.answered, pay.offered + finish.offered)
+    }))
 }
 
 impl Report {
@@ -184,6 +179,9 @@ impl Curve {
             ("CPU time of a payment", format!("{:.0} µs", self.payment.cpu_us)),
             ("CPU time of a lookup", format!("{:.0} µs", self.lookup.cpu_us)),
         ];
+        if let Some(newcomers) = &self.newcomers {
+            pairs.extend(newcomers.pairs());
+        }
         match self.problems.is_empty() {
             true => pairs.push(("verification", "no problems found".into())),
             false => pairs.extend(self.problems.iter().map(|problem| ("PROBLEM", problem.clone()))),
@@ -236,6 +234,7 @@ pub mod tests {
             steps: answered.iter().enumerate().map(step).collect(),
             recovery: None,
             recovered_after_s: None,
+            newcomers: None,
             elections: 0,
             probes_failed: 0,
             imported: 0,
