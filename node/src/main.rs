@@ -132,7 +132,7 @@ fn main() -> ExitCode {
     end(ended.expect("its panic ends the process").map_err(|error| error.to_string()))
 }
 
-/// A certificate that other ends refuse is only a warning: systemd checks before each start, and the node can start with it.
+/// A certificate that other ends refuse is only a warning: the node can start with it.
 fn check(config: &NodeConfig, file: &Path) -> ExitCode {
     let now = system_time().duration_since(UNIX_EPOCH).unwrap_or_default();
     let faults = match TlsIdentity::open(config) {

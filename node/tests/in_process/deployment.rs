@@ -158,6 +158,21 @@ fn the_systemd_unit_uses_notify_and_waits_for_the_drain() {
 }
 
 #[test]
+fn the_systemd_unit_retries_for_minutes_without_a_tight_loop_and_then_gives_up() {
+    let unit = deployed("systemd/jangbud.service");
+    let number = |name: &str| -> u64 {
+        let value = unit.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix('='));
+        value.unwrap_or_else(|| panic!("{name} is missing")).parse().expect("a number")
+    };
+    let pause_seconds = number("RestartSec");
+    let retry_seconds = pause_seconds * (number("StartLimitBurst") - 1);
+    assert!(pause_seconds >= 5, "a node that must stay down would restart in a tight loop");
+    assert!(retry_seconds >= 120, "an address may be assigned a minute late");
+    assert!(number("StartLimitIntervalSec") >= 2 * retry_seconds, "the limit would never be reached");
+    assert!(!unit.contains("\nExecStartPre="), "RestartPreventExitStatus doesn't apply to that command");
+}
+
+#[test]
 fn the_image_starts_the_node_with_its_ports_and_its_directory() {
     let image = deployed("container/Containerfile");
     let config = NodeConfig::read(include_str!("../../jangbud.example.toml"), [], []).expect("the example is good");
