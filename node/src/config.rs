@@ -436,8 +436,8 @@ pub struct Storage {
     pub block_cache_bytes: Option<usize>,
     /// A node with at least so many accounts opens its ports before it has loaded them; one with fewer, afterwards. 0 to 4,294,967,295.
     pub background_load_accounts_min: u32,
-    /// With fewer bytes free this node's disk is low; once no quorum has space, new accounts and transfers are refused. 0: never. If
-    /// it isn't set, 2 GiB or 4 % of the disk, whichever is less.
+    /// With fewer bytes free, beside 1 KiB for each open pending transfer, this node's disk is low; once no quorum has space, new
+    /// accounts and transfers are refused. 0: never. If it isn't set, 2 GiB or 4 % of the disk, whichever is less.
     pub disk_free_bytes_min: Option<u64>,
 }
 

@@ -4,12 +4,14 @@
 
 pub mod administration;
 pub mod applied_index;
+pub mod backup_lag;
 pub mod digests;
 pub mod disk_space;
 pub mod expiry;
 pub mod fast_failover;
 pub mod leadership;
 pub mod loading;
+pub mod log_readers;
 pub mod membership;
 pub mod quotas;
 pub mod read_index;
@@ -32,6 +34,7 @@ use crate::{
     group::{
         administration::Administration,
         applied_index::AppliedIndex,
+        backup_lag::BackupLag,
         digests::Digests,
         disk_space::DiskSpace,
         expiry::Expiry,
@@ -68,6 +71,7 @@ pub struct Group {
     pub reader: Arc<Reader>,
     pub quotas: Arc<QuotaCheck>,
     pub disk_space: Arc<DiskSpace>,
+    pub backup_lag: Arc<BackupLag>,
     pub membership: Arc<Membership>,
     pub administration: Arc<Administration>,
     pub snapshots: Arc<SnapshotSchedule>,
@@ -95,7 +99,8 @@ impl Group {
         let proposer = Arc::new(Proposer::new(raft.clone(), process.clock_skew.clone()));
         let batcher = Batcher::start(process, leadership.clone(), proposer.clone());
         let reader = Reader::start(process, raft.clone(), log_stats.clone(), applied.clone(), leadership.clone());
-        let disk_space = Arc::new(DiskSpace::new(process));
+        let disk_space = Arc::new(DiskSpace::new(process, state.clone()));
+        let backup_lag = Arc::new(BackupLag::new(log.clone(), state.clone(), applied.clone()));
         let quotas = Arc::new(QuotaCheck::new(state.clone(), reader.clone(), disk_space.clone(), metrics.clone()));
         let membership = Arc::new(Membership {
             raft: raft.clone(),
@@ -114,7 +119,14 @@ impl Group {
             tasks: background.clone(),
             changing: Default::default(),
         };
-        let snapshots = SnapshotSchedule::new(&config.storage, raft.clone(), log_stats.clone(), applied.clone(), peers);
+        let snapshots = SnapshotSchedule::new(
+            &config.storage,
+            raft.clone(),
+            log_stats.clone(),
+            applied.clone(),
+            disk_space.clone(),
+            peers,
+        );
         let envelope_check = EnvelopeCheck::new(identity.clone(), raft.clone(), state.clone(), process.end.clone());
         let envelope_check = Arc::new(envelope_check);
         let snapshot_reception = SnapshotReception {
@@ -138,6 +150,7 @@ impl Group {
             reader,
             quotas,
             disk_space,
+            backup_lag,
             membership,
             administration: Arc::new(administration),
             snapshots: Arc::new(snapshots),
@@ -199,6 +212,7 @@ impl Group {
         background.spawn(peers.clone().follow(self.raft.clone()));
         background.spawn(self.envelope_check.newcomers.clone().run(self.raft.clone(), peers.clone()));
         background.spawn(self.snapshots.clone().run());
+        background.spawn(self.backup_lag.clone().run());
         background.spawn(fast_failover::watch(self.raft.clone(), peers.clone(), self.state.clone()));
     }
 }

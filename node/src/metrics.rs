@@ -148,9 +148,11 @@ struct RaftGauges {
     log_time_ahead: FloatGauge,
     accounts: Gauge,
     backed_up_at: Gauge,
+    backup_lag: Gauge,
     events: Counter,
     transfers_refused: Counter,
     pendings_open: Gauge,
+    disk_reserved: Gauge,
     quota_ratios: Family<QuotaLabels, FloatGauge>,
     filter_bytes: Gauge,
     filter_memory: Gauge,
@@ -198,9 +200,13 @@ pub struct Readings {
     pub accounts: u64,
     /// Nanoseconds since the Unix epoch, log time; 0: never.
     pub backed_up_at: u64,
+    /// The age of the oldest change that no backup has reported as archived.
+    pub backup_lag: Duration,
     pub events: u64,
     pub transfers_refused: u64,
     pub pendings_open: u64,
+    /// The disk space that the open pending transfers will still need.
+    pub disk_reserved_bytes: u64,
     /// The used part of each quota, by resource and scope.
     pub quota_ratios: BTreeMap<(&'static str, &'static str), f64>,
     /// The Bloom filters of transfer ids: all of them, on disk.
@@ -436,12 +442,24 @@ impl RaftGauges {
             Unit::Seconds,
             self.backed_up_at.clone(),
         );
+        registry.register_with_unit(
+            "backup_lag",
+            "Age of the oldest change that no backup has reported as archived; 0: there is none",
+            Unit::Seconds,
+            self.backup_lag.clone(),
+        );
         registry.register("events", "Change events in the ledger, since its beginning", self.events.clone());
         registry.register("transfers_refused", "Transfers that the rules refused", self.transfers_refused.clone());
         registry.register(
             "pendings_open",
             "Pending transfers neither posted, voided nor expired",
             self.pendings_open.clone(),
+        );
+        registry.register_with_unit(
+            "disk_reserved",
+            "Free disk space that is reserved for the posts, voids and expiries of open pending transfers",
+            Unit::Bytes,
+            self.disk_reserved.clone(),
         );
         registry.register(
             "quota_usage_ratio",
@@ -522,9 +540,11 @@ impl RaftGauges {
         self.log_time_ahead.set(now.log_time_ahead.as_secs_f64());
         self.accounts.set(now.accounts as i64);
         self.backed_up_at.set((now.backed_up_at / 1_000_000_000) as i64);
+        self.backup_lag.set(now.backup_lag.as_secs() as i64);
         self.events.inner().store(now.events, Ordering::Relaxed);
         self.transfers_refused.inner().store(now.transfers_refused, Ordering::Relaxed);
         self.pendings_open.set(now.pendings_open as i64);
+        self.disk_reserved.set(now.disk_reserved_bytes as i64);
         for ((resource, scope), ratio) in now.quota_ratios {
             self.quota_ratios.get_or_create(&QuotaLabels { resource, scope }).set(ratio);
         }

@@ -104,6 +104,8 @@ pub struct Common {
     pub timings: Timings,
     pub follower_logs: FollowerLogs,
     pub outgoing_snapshots: Arc<OutgoingSnapshots>,
+    /// The last entry of a purge that must not wait for a slow peer, because the disk is filling (`group/snapshot_schedule.rs`).
+    pub urgent_purge_index: AtomicU64,
     /// Set while this leader lets another node lead: it sends no entries, heartbeats or snapshots (`group/watchdog.rs`).
     pub is_silent: AtomicBool,
     /// While this node leads: for how long entries have waited and none was committed.
@@ -153,6 +155,7 @@ impl Peers {
             timings,
             follower_logs: FollowerLogs::default(),
             outgoing_snapshots: Arc::default(),
+            urgent_purge_index: AtomicU64::new(0),
             is_silent: AtomicBool::default(),
             commits_stalled_ms: AtomicU64::default(),
             connection_ended: Arc::default(),

@@ -162,7 +162,7 @@ impl LedgerService {
         }
         let (operation, packed) = (request.operation, request.packed.clone());
         let outcome_unknown = || CallError::OutcomeUnknown { ids: packed.ids().collect() };
-        let refused = self.quotas.admit(&mut request, call.deadline).await?;
+        let (refused, _reservation) = self.quotas.admit(&mut request, call.deadline).await?;
         call.caller.check_credential_for_change(call.deadline).await?;
         let applied = self.batcher.submit(vec![request], permit, call.deadline, call.trace.clone()).await;
         let applied = applied.map_err(|error| match error {

@@ -25,6 +25,8 @@ pub struct PackedRequest {
     pub ledgers: RequestLedgers,
     /// The events that count against a quota: accounts, and pending transfers with a timeout.
     pub counted_count: u32,
+    /// The pending transfers, with or without a timeout. Each needs disk space for its post, void or expiry.
+    pub pendings_count: u32,
 }
 
 /// Which requests are admitted first under overload. Lower is sooner.
@@ -102,6 +104,7 @@ impl From<RequestView> for PackedRequest {
     fn from(RequestView { operation, events_count, packed }: RequestView) -> Self {
         let events = packed.records.as_chunks::<RECORD_BYTES>().0.iter();
         let mut roles = Roles::NONE;
+        let mut pendings_count = 0;
         let (priority, ledgers, counted_count) = match operation {
             Operation::CreateAccounts => summarize(events.map(|record| {
                 let account = Account::decode(record);
@@ -111,10 +114,11 @@ impl From<RequestView> for PackedRequest {
             Operation::CreateTransfers => summarize(events.map(|record| {
                 let transfer = Transfer::decode(record);
                 roles = roles.with(Role::weakest_for(transfer.flags));
+                pendings_count += u32::from(transfer.flags.contains(TransferFlags::PENDING));
                 (Priority::of_transfer(&transfer), transfer.ledger, transfer.is_pending_with_timeout())
             })),
         };
-        Self { operation, events_count, packed, roles, priority, ledgers, counted_count }
+        Self { operation, events_count, packed, roles, priority, ledgers, counted_count, pendings_count }
     }
 }
 

@@ -206,6 +206,11 @@ impl StateReader {
         self.shared.read().control.backed_up_at()
     }
 
+    /// The last entry that a backup has reported as archived; 0: none.
+    pub fn backed_up_index(&self) -> u64 {
+        self.shared.read().control.backed_up_index()
+    }
+
     /// Records of the audit trail from `number` (from 1) on, at most `limit`; and how many there are, with the last one's hash.
     pub async fn audit(&self, number: u64, limit: usize) -> Result<(Vec<AuditRecord>, u64, [u8; 32]), StoreError> {
         let (flushed, recent, count, last_hash) = {

@@ -11,13 +11,14 @@ use std::{
 use hyper::server::conn::http1;
 use hyper_util::rt::TokioIo;
 use jangbu_archive::backup::repository::Place;
+use jangbu_ledger::{Text, Transfer};
 use jangbu_proto::{
     cluster::v1::{EntryId, ReadLogRequest, StatusReply},
     reason,
 };
 use jangbu_tests::{
-    Cluster, DEADLINE, Node, NodeClient, Payments, Process, Settings, Signal, Storage, StorageFault, Workload,
-    check_history, damage, jangbu, jangbud, replicas_agree, until,
+    Cluster, DEADLINE, Node, NodeClient, Payments, Process, Settings, Signal, Sizes, Storage, StorageFault, Workload,
+    check_history, damage, jangbu, jangbud, payment, replicas_agree, until, until_ok,
 };
 use jangbu_transport::TcpTransport;
 use s3s::{auth::SimpleAuth, service::S3ServiceBuilder};
@@ -661,6 +662,29 @@ async fn a_gap_or_a_deleted_end_fails_restore_and_test_restore_and_a_damaged_rec
     fs::remove_file(stray).expect("prune leaves what it can't date");
     code(WELL, &["backup", "verify", &place]);
     assert!(!fulls[0].exists(), "a damaged record is pruned like another");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn following_keeps_up_with_a_log_that_grows_faster_than_the_rate_limit() {
+    // With these sizes nothing is purged, so no further full backup can make up for the lag.
+    let cluster = Cluster::start_with(Settings { nodes_count: 1, sizes: Sizes::Shipped, ..Settings::default() }).await;
+    let place = cluster.node(1).data.with_file_name("backups");
+    let bank = Bank { cluster, place };
+    let place = bank.place();
+    let arguments = ["backup", "run", &place, "--follow", "--every", "200ms", "--rate", "1", "-o", "json"];
+    let follower = bank.cluster.start_command(&[1], &arguments, &bank.place.with_file_name("archiver.log"));
+    until("it follows", async || follower.output().contains("archived_to").then_some(())).await;
+
+    // The rules refuse these transfers. At 1 MiB a second, their 73 MiB would take longer than this test waits.
+    let text = Text::new("", &"m".repeat(255)).expect("a memo may be so long");
+    let refused = vec![Transfer { code: 0, text, ..payment(1) }; 4_000];
+    let client = bank.cluster.client(1);
+    for _ in 0..50 {
+        until_ok("the request is logged", async || client.create_transfers(&refused, DEADLINE).await).await;
+    }
+    bank.archives(bank.status().await.applied_index).await;
+    follower.signal(Signal::Terminate);
+    follower.ended("it was told to").await.assert_clean();
 }
 
 #[tokio::test(flavor = "multi_thread")]

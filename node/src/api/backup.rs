@@ -12,7 +12,8 @@
 //! * Only applied entries are sent: they are committed, and the mark behind them identifies this replica's state there.
 //! * The log is sent without a gap, or the call fails: if entries were purged, or if the client's last entry is another one here.
 //! * A client that makes no progress is disconnected: the snapshot that it reads takes space on this disk.
-//! * While a client reads a snapshot or catches up with the log, the next snapshot is postponed: it would purge what the client needs.
+//! * While a client reads a snapshot, the next snapshot is postponed: it would purge the log that the client needs next.
+//! * A purge spares the entries that a client of the log hasn't got yet, as long as the disk has room for them.
 //! * Nothing that was read after the caller's credential has expired or was revoked is sent.
 //!
 //! Not here: when a snapshot is taken (`group/snapshot_schedule.rs`), where a backup is stored (`ops`).
@@ -39,7 +40,7 @@ use super::status::to_status;
 use crate::{
     authorization::Authorization,
     error::CallError,
-    group::{Group, loading::check_readable},
+    group::{Group, loading::check_readable, log_readers::LogReader},
     process::Process,
 };
 
@@ -155,16 +156,16 @@ impl BackupApi {
 
     async fn send_log(&self, after: EntryId, follow: bool, replies: Replies<ReadLogReply>) -> Result<(), CallError> {
         let mut after = log_id(after.term, after.node_id, after.index);
+        let reader = self.group.snapshots.log_readers.begin(after.index);
         // A replica that is behind its client waits until it has caught up.
         if !self.group.applied.reached(after.index.max(1), Instant::now() + PROGRESS_LIMIT).await {
             let message = format!("entry {} isn't applied here yet; use another node", after.index);
             return Err(CallError::unavailable(reason::STALE, message));
         }
-        let outgoing = &self.process.peers.common.outgoing_snapshots;
         loop {
             self.check_history(after)?;
             let mark = self.group.state.mark();
-            outgoing.retain_log_if_slow(self.send_entries(&mut after, &mark, &replies)).await?;
+            self.send_entries(&mut after, &mark, &reader, &replies).await?;
             self.check_fresh()?;
             if !follow {
                 return Ok(());
@@ -200,6 +201,7 @@ impl BackupApi {
         &self,
         after: &mut LogId,
         mark: &StateMark,
+        reader: &LogReader<'_>,
         replies: &Replies<ReadLogReply>,
     ) -> Result<(), CallError> {
         while after.index < mark.at.log_index {
@@ -214,6 +216,7 @@ impl BackupApi {
             *after = id;
             let mark = (last == mark.at.log_index).then(|| wire_mark(mark));
             push(replies, ReadLogReply { entries, mark }).await?;
+            reader.advance(last);
         }
         Ok(())
     }

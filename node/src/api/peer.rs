@@ -199,8 +199,15 @@ impl Peer for PeerApi {
             digests.map(|(log_index, digest)| DigestAt { log_index, digest: digest.to_vec().into() }).collect();
         let membership = *self.group.raft.server_metrics().borrow_watched().membership_config.log_id();
         let membership = membership.as_ref().map(convert::log_id_to_wire);
-        let (is_disk_low, clock_ns) = (self.group.disk_space.is_low_here(), self.process.clock_skew.read().time_ns);
-        Ok(Response::new(DigestsReply { digests, clock_ns, membership, is_disk_low }))
+        let disk = self.group.disk_space.report();
+        let clock_ns = self.process.clock_skew.read().time_ns;
+        Ok(Response::new(DigestsReply {
+            digests,
+            clock_ns,
+            membership,
+            is_disk_low: disk.is_low,
+            pendings_max: disk.pendings_max,
+        }))
     }
 
     async fn record(&self, request: Request<RecordRequest>) -> Result<Response<AuditRecord>, Status> {

@@ -22,7 +22,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
     clock_skew::ClockSkew,
-    group::disk_space::DiskSpace,
+    group::disk_space::{DiskReport, DiskSpace},
     identity::hex,
     metrics::Metrics,
     peers::{Peers, Purpose},
@@ -60,7 +60,7 @@ impl Digests {
             if let Some(reply) = self.ask(*id, node).await {
                 let offset = self.clock_skew.estimate(clock, reply.clock_ns, asked.elapsed());
                 offsets.extend(offset.map(|offset| (*id, offset)));
-                disks.insert(*id, reply.is_disk_low);
+                disks.insert(*id, DiskReport { is_low: reply.is_disk_low, pendings_max: reply.pendings_max });
                 reported.extend(digests_of(reply).map(|digests| (*id, digests)));
             }
         }

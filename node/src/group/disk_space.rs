@@ -1,53 +1,91 @@
 //! Tracks whether a quorum of the voters has disk space left. Each node judges its own disk, and reports that with its digests.
 //!
+//! ```text
+//! disk   | used | room | reserve for open pending transfers | margin |
+//! ```
+//!
+//! Posts, voids and expiries are never refused, so each open pending transfer will write one more event. The reserve is the
+//! space for those events. A disk is low when its free space is less than the reserve and the margin together.
+//!
 //! Invariants
 //! * One node with a full disk refuses nothing: it stops when a write fails, and the others go on.
 //! * A node that has never reported, or can't measure its disk, counts as having space.
 //! * A node that is silent counts as it last reported: it may have stopped because its disk is full.
+//! * New pending transfers are counted when they are admitted. Between two reports they could otherwise promise more than the margin.
 //!
-//! Not here: asking the other nodes (`digests.rs`), what is refused (`quotas.rs`).
+//! Not here: asking the other nodes (`digests.rs`), what is refused (`quotas.rs`), purging the log while there is still room
+//! (`snapshot_schedule.rs`).
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::PathBuf,
     sync::{
         Arc, Mutex,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
 };
 
 use jangbu_raft_store::{
+    StateReader,
     panics::poisoned,
     vfs::{Space, Vfs},
 };
 
 use crate::process::Process;
 
-/// The default minimum: several times what the log and a flush take, and seconds of the highest load until the next report.
+/// The default margin: several times what the log and a flush take, and seconds of the highest load until the next report.
 const FREE_BYTES_MIN: u64 = 2 << 30;
 
-/// On a small disk the default is at most this part of it, so that the alert at 5 % comes first.
+/// On a small disk the default margin is at most this part of the disk, so that the alert at 5 % comes first.
 const FREE_PERCENT_MIN: u64 = 4;
+
+/// The reserve for one open pending transfer. Its post, void or expiry takes at most 730 bytes in the journal, with full text.
+/// The event also has five pairs of 16 bytes in index runs, which exist twice during a merge. The event's log entry needs no
+/// reserve, because the log is purged.
+const RESERVE_BYTES_PER_PENDING: u64 = 1 << 10;
 
 pub struct DiskSpace {
     node_id: u64,
     vfs: Arc<dyn Vfs>,
     data_dir: PathBuf,
     free_bytes_min: Option<u64>,
-    /// Whether each node's disk was low when it last reported.
-    reports: Mutex<BTreeMap<u64, bool>>,
+    state: StateReader,
+    /// The last report of each node.
+    reports: Mutex<BTreeMap<u64, DiskReport>>,
+    /// Whether no quorum had space in the last round of reports.
     is_low: AtomicBool,
+    /// How many open pending transfers a quorum had space for in the last round of reports.
+    pendings_max: AtomicU64,
+    /// The pending transfers in the requests that this node has admitted and not answered yet.
+    pendings_in_flight: AtomicU64,
+}
+
+/// What a node reports about its disk. The default stands for a disk that sets no limit.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct DiskReport {
+    pub is_low: bool,
+    /// How many open pending transfers the disk has space for, including those that are open now. `None` means no limit.
+    pub pendings_max: Option<u64>,
+}
+
+/// Counts the pending transfers of one request as in flight, until it is dropped.
+pub struct Reservation<'a> {
+    disk_space: &'a DiskSpace,
+    pendings_count: u64,
 }
 
 impl DiskSpace {
-    pub fn new(Process { config, environment, .. }: &Process) -> Self {
+    pub fn new(Process { config, environment, .. }: &Process, state: StateReader) -> Self {
         Self {
             node_id: config.node_id,
             vfs: environment.store.log_vfs.clone(),
             data_dir: config.data_dir.clone(),
             free_bytes_min: config.storage.disk_free_bytes_min,
+            state,
             reports: Mutex::default(),
             is_low: AtomicBool::new(false),
+            pendings_max: AtomicU64::new(u64::MAX),
+            pendings_in_flight: AtomicU64::new(0),
         }
     }
 
@@ -56,15 +94,49 @@ impl DiskSpace {
         self.is_low.load(Ordering::Relaxed)
     }
 
+    /// Reserves space for the new pending transfers of a request. Returns `None` if no quorum has that space.
+    pub fn reserve(&self, pendings_count: u64) -> Option<Reservation<'_>> {
+        if pendings_count == 0 {
+            return Some(Reservation { disk_space: self, pendings_count });
+        }
+        let of_other_requests = self.pendings_in_flight.fetch_add(pendings_count, Ordering::Relaxed);
+        let reservation = Reservation { disk_space: self, pendings_count };
+        let total = self.state.head().pendings_open + of_other_requests + pendings_count;
+        let fits = total <= self.pendings_max.load(Ordering::Relaxed);
+        fits.then_some(reservation)
+    }
+
+    /// Measures this node's disk.
+    pub fn report(&self) -> DiskReport {
+        match self.vfs.space(&self.data_dir) {
+            Some(space) => report_of(space, self.free_bytes_min, self.reserved_bytes()),
+            None => DiskReport::default(),
+        }
+    }
+
     pub fn is_low_here(&self) -> bool {
-        self.vfs.space(&self.data_dir).is_some_and(|space| is_below(space, self.free_bytes_min))
+        self.report().is_low
+    }
+
+    /// The space that the open pending transfers will still need.
+    pub fn reserved_bytes(&self) -> u64 {
+        self.state.head().pendings_open * RESERVE_BYTES_PER_PENDING
+    }
+
+    /// How much this node can write before its disk is low. A disk that can't be measured has unlimited room.
+    pub fn room_bytes(&self) -> u64 {
+        let Some(space) = self.vfs.space(&self.data_dir) else { return u64::MAX };
+        let above_margin = space.free_bytes.saturating_sub(margin_bytes(space, self.free_bytes_min));
+        above_margin.saturating_sub(self.reserved_bytes())
     }
 
     /// Takes a round of other nodes' reports. `configs`: the voters; two sets while they change.
-    pub fn judge(&self, reported: BTreeMap<u64, bool>, configs: &[BTreeSet<u64>]) {
+    pub fn judge(&self, reported: BTreeMap<u64, DiskReport>, configs: &[BTreeSet<u64>]) {
+        let own = self.report();
         let mut reports = self.reports.lock().unwrap_or_else(poisoned);
         reports.extend(reported);
-        reports.insert(self.node_id, self.is_low_here());
+        reports.insert(self.node_id, own);
+        self.pendings_max.store(pendings_max_of_quorum(&reports, configs), Ordering::Relaxed);
         let is_low = !has_quorum_with_space(&reports, configs);
         match (self.is_low.swap(is_low, Ordering::Relaxed), is_low) {
             (false, true) => tracing::error!("no quorum has disk space: new accounts and transfers are refused"),
@@ -74,26 +146,64 @@ impl DiskSpace {
     }
 }
 
-fn is_below(space: Space, free_bytes_min: Option<u64>) -> bool {
-    space.free_bytes < free_bytes_min.unwrap_or(FREE_BYTES_MIN.min(space.size_bytes / 100 * FREE_PERCENT_MIN))
+impl Drop for Reservation<'_> {
+    fn drop(&mut self) {
+        // Payments reserve nothing, and shouldn't contend for the counter.
+        if self.pendings_count > 0 {
+            self.disk_space.pendings_in_flight.fetch_sub(self.pendings_count, Ordering::Relaxed);
+        }
+    }
 }
 
-fn has_quorum_with_space(reports: &BTreeMap<u64, bool>, configs: &[BTreeSet<u64>]) -> bool {
+fn report_of(space: Space, free_bytes_min: Option<u64>, reserved_bytes: u64) -> DiskReport {
+    let is_guard_off = free_bytes_min == Some(0);
+    if is_guard_off {
+        return DiskReport::default();
+    }
+    let margin_bytes = margin_bytes(space, free_bytes_min);
+    DiskReport {
+        is_low: space.free_bytes < margin_bytes.saturating_add(reserved_bytes),
+        pendings_max: Some(space.free_bytes.saturating_sub(margin_bytes) / RESERVE_BYTES_PER_PENDING),
+    }
+}
+
+fn margin_bytes(space: Space, free_bytes_min: Option<u64>) -> u64 {
+    free_bytes_min.unwrap_or(FREE_BYTES_MIN.min(space.size_bytes / 100 * FREE_PERCENT_MIN))
+}
+
+fn has_quorum_with_space(reports: &BTreeMap<u64, DiskReport>, configs: &[BTreeSet<u64>]) -> bool {
+    let is_low = |id: u64| reports.get(&id).is_some_and(|report| report.is_low);
     configs.iter().filter(|voters| !voters.is_empty()).all(|voters| {
-        let with_space = voters.iter().filter(|id| reports.get(id) != Some(&true));
+        let with_space = voters.iter().filter(|id| !is_low(**id));
         with_space.count() > voters.len() / 2
     })
+}
+
+/// The most open pending transfers that a majority of each set of voters has space for.
+fn pendings_max_of_quorum(reports: &BTreeMap<u64, DiskReport>, configs: &[BTreeSet<u64>]) -> u64 {
+    let of_node = |id: u64| reports.get(&id).and_then(|report| report.pendings_max).unwrap_or(u64::MAX);
+    let of_majority = |voters: &BTreeSet<u64>| {
+        let mut maximums: Vec<u64> = voters.iter().map(|id| of_node(*id)).collect();
+        maximums.sort_unstable();
+        maximums.reverse();
+        maximums.get(voters.len() / 2).copied()
+    };
+    configs.iter().filter_map(of_majority).min().unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn sets(configs: &[&[u64]]) -> Vec<BTreeSet<u64>> {
+        configs.iter().map(|voters| voters.iter().copied().collect()).collect()
+    }
+
     #[test]
     fn space_is_low_only_if_no_quorum_has_any() {
         let has_space = |low: &[u64], configs: &[&[u64]]| {
-            let configs: Vec<BTreeSet<u64>> = configs.iter().map(|voters| voters.iter().copied().collect()).collect();
-            has_quorum_with_space(&low.iter().map(|id| (*id, true)).collect(), &configs)
+            let report = DiskReport { is_low: true, pendings_max: Some(0) };
+            has_quorum_with_space(&low.iter().map(|id| (*id, report)).collect(), &sets(configs))
         };
         assert!(has_space(&[], &[]));
         assert!(has_space(&[1, 4, 5], &[&[1, 2, 3]]), "learners don't count");
@@ -103,10 +213,29 @@ mod tests {
     }
 
     #[test]
+    fn pending_transfers_are_limited_by_the_smallest_disk_of_the_best_quorum() {
+        let report = |pendings_max: u64| DiskReport { is_low: false, pendings_max: Some(pendings_max) };
+        let reports = BTreeMap::from([(1, report(10)), (2, report(30)), (3, report(20))]);
+        let pendings_max = |configs: &[&[u64]]| pendings_max_of_quorum(&reports, &sets(configs));
+        assert_eq!(pendings_max(&[]), u64::MAX);
+        assert_eq!(pendings_max(&[&[1, 2, 3]]), 20);
+        assert_eq!(pendings_max(&[&[1, 2, 4]]), 30, "node 4 has never reported");
+        assert_eq!(pendings_max(&[&[1, 2, 3], &[1, 2]]), 10, "a change needs both quorums");
+    }
+
+    #[test]
     fn the_default_minimum_is_reached_after_the_critical_alert() {
+        let is_low = |free_bytes: u64, size_bytes: u64| report_of(Space { free_bytes, size_bytes }, None, 0).is_low;
         for size_bytes in [24 << 20, 8 << 30, 100 << 30, 4 << 40] {
-            assert!(!is_below(Space { free_bytes: size_bytes / 20, size_bytes }, None), "{size_bytes}");
-            assert!(is_below(Space { free_bytes: size_bytes / 10_000, size_bytes }, None), "{size_bytes}");
+            assert!(!is_low(size_bytes / 20, size_bytes), "{size_bytes}");
+            assert!(is_low(size_bytes / 10_000, size_bytes), "{size_bytes}");
         }
+    }
+
+    #[test]
+    fn a_minimum_of_zero_turns_the_reserve_off_too() {
+        let space = Space { free_bytes: 1 << 20, size_bytes: 1 << 30 };
+        assert!(report_of(space, Some(1), 1 << 20).is_low);
+        assert_eq!(report_of(space, Some(0), 2 << 20), DiskReport::default());
     }
 }

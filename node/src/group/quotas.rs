@@ -14,6 +14,7 @@
 //! Invariants
 //! * An event is refused only if its id was unused in a linearizable read that began after the request arrived.
 //! * A replica that is staler, or is loading its accounts, admits at most `UNCHECKED_COUNT_MAX` events before it catches up.
+//! * The disk counts as low for a request whose pending transfers no quorum has space for.
 //! * Payments, posts and voids take no lock here while a quorum has disk space.
 //! * At a limit a request costs two rounds of lookups at most, within its own permit and deadline.
 //!
@@ -46,7 +47,11 @@ pub use self::selection::Refused;
 use self::selection::{Event, Room, UsedIds};
 use crate::{
     error::CallError,
-    group::{disk_space::DiskSpace, loading::check_loaded, read_index::Reader},
+    group::{
+        disk_space::{DiskSpace, Reservation},
+        loading::check_loaded,
+        read_index::Reader,
+    },
     health::STALENESS_MAX,
     metrics::Metrics,
 };
@@ -73,16 +78,23 @@ impl QuotaCheck {
     }
 
     /// Blanks the events of a request that are refused, and returns their statuses; an error if all are. At a limit it blocks on
-    /// a quorum.
-    pub async fn admit(&self, request: &mut PackedRequest, deadline: Instant) -> Result<Refused, CallError> {
+    /// a quorum. The caller keeps the reservation of disk space until the request is applied.
+    pub async fn admit(
+        &self,
+        request: &mut PackedRequest,
+        deadline: Instant,
+    ) -> Result<(Refused, Option<Reservation<'_>>), CallError> {
         let is_within_quotas = request.counted_count == 0 || (self.may_trust_state(request) && self.fits(request));
+        let reservation = self.disk_space.reserve(u64::from(request.pendings_count));
+        let is_disk_low = self.disk_space.is_low() || reservation.is_none();
         // While the accounts are loaded no id can be looked up, and posts and voids go on.
         let goes_on = || request.priority == Priority::Finish && self.state.is_loading();
-        if is_within_quotas && (!self.disk_space.is_low() || goes_on()) {
-            return Ok(Refused::default());
+        if is_within_quotas && (!is_disk_low || goes_on()) {
+            return Ok((Refused::default(), reservation));
         }
         // Boxed, so that the usual request doesn't carry its state.
-        Box::pin(self.admit_each(request, deadline)).await
+        let refused = Box::pin(self.admit_each(request, is_disk_low, deadline)).await?;
+        Ok((refused, reservation))
     }
 
     fn may_trust_state(&self, request: &PackedRequest) -> bool {
@@ -110,15 +122,20 @@ impl QuotaCheck {
         })
     }
 
-    async fn admit_each(&self, request: &mut PackedRequest, deadline: Instant) -> Result<Refused, CallError> {
+    async fn admit_each(
+        &self,
+        request: &mut PackedRequest,
+        is_disk_low: bool,
+        deadline: Instant,
+    ) -> Result<Refused, CallError> {
         check_loaded(&self.state)?;
         let events = Event::all_of(request);
         // An id that is used here is used everywhere, so a retry needs no quorum for this.
-        if self.is_fresh() && self.select(request, &events, deadline).await?.is_empty() {
+        if self.is_fresh() && self.select(request, &events, is_disk_low, deadline).await?.is_empty() {
             return Ok(Refused::default());
         }
         self.reader.check(deadline).await?;
-        let refused = self.select(request, &events, deadline).await?;
+        let refused = self.select(request, &events, is_disk_low, deadline).await?;
         if let Some(limit) = refused.first_limit() {
             self.metrics.not_admitted(limit.reason());
             if refused.len() == events.len() {
@@ -129,10 +146,15 @@ impl QuotaCheck {
         Ok(refused)
     }
 
-    async fn select(&self, request: &PackedRequest, events: &[Event], deadline: Instant) -> Result<Refused, CallError> {
+    async fn select(
+        &self,
+        request: &PackedRequest,
+        events: &[Event],
+        is_disk_low: bool,
+        deadline: Instant,
+    ) -> Result<Refused, CallError> {
         // Before the ids: an event that is created in between must not be counted and be taken for new as well.
-        let mut room =
-            self.state.read_quotas(|quotas, usage| Room::new(quotas, usage, request, self.disk_space.is_low()));
+        let mut room = self.state.read_quotas(|quotas, usage| Room::new(quotas, usage, request, is_disk_low));
         let lookups = async {
             if room.is_disk_low {
                 room.closed_pendings = self.closed_pendings(events).await?;

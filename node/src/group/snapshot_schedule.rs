@@ -4,28 +4,35 @@
 //! next snapshot is taken, and those kept in the log behind it for peers that were briefly away. A restart reads what isn't purged.
 //!
 //! A peer that was sent a snapshot needs the log behind it. If the next snapshot purged that log, the peer would need the next one,
-//! and under load so on for ever; so the node waits for the peer, up to `PATIENCE` times as many bytes. A backup is
-//! waited for in the same way.
+//! and under load so on for ever. So the next snapshot is postponed while a peer or a backup reads one. A purge also spares the
+//! entries that a backup hasn't read yet (`log_readers.rs`).
+//!
+//! Invariants
+//! * The log that is kept for a peer or a backup is at most `PATIENCE` times the log between two snapshots.
+//! * That log is purged once it is as large as the room that is left on the disk (`disk_space.rs`), so before the disk is low.
 //!
 //! Not here: the contents of a snapshot (`raft-store`), sending it (`peers/snapshot_sender.rs`).
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use futures_util::FutureExt;
 use jangbu_proto::reason;
 use jangbu_raft_store::{LogStats, Raft};
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout, timeout_at};
 
-use super::applied_index::AppliedIndex;
+use super::{applied_index::AppliedIndex, disk_space::DiskSpace, log_readers::LogReaders};
 use crate::{
     config::Storage,
     error::CallError,
-    peers::{Peers, snapshot_sender::OutgoingSnapshots},
+    peers::{Common, Peers},
 };
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
-/// How many times larger than usual the log may grow while a peer needs it.
+/// How many times larger than usual the log may grow while a peer or a backup needs it.
 const PATIENCE: u64 = 64;
 
 /// Short compared with a large snapshot, long compared with a check.
@@ -39,11 +46,20 @@ pub struct SnapshotSchedule {
     /// What stays in the log behind a snapshot: the less of the two.
     log_entries_kept: u64,
     log_bytes_kept: u64,
-    transfers: Arc<OutgoingSnapshots>,
+    disk_space: Arc<DiskSpace>,
+    peers: Arc<Common>,
+    pub log_readers: LogReaders,
 }
 
 impl SnapshotSchedule {
-    pub fn new(storage: &Storage, raft: Raft, log: LogStats, applied: AppliedIndex, peers: &Peers) -> Self {
+    pub fn new(
+        storage: &Storage,
+        raft: Raft,
+        log: LogStats,
+        applied: AppliedIndex,
+        disk_space: Arc<DiskSpace>,
+        peers: &Peers,
+    ) -> Self {
         Self {
             raft,
             log,
@@ -51,7 +67,9 @@ impl SnapshotSchedule {
             after_log_bytes: storage.snapshot_after_log_bytes,
             log_entries_kept: storage.log_entries_kept,
             log_bytes_kept: storage.log_bytes_kept,
-            transfers: peers.common.outgoing_snapshots.clone(),
+            disk_space,
+            peers: peers.common.clone(),
+            log_readers: LogReaders::default(),
         }
     }
 
@@ -69,22 +87,25 @@ impl SnapshotSchedule {
         self.applied.past(0).await;
         let mut ticks = interval(CHECK_EVERY);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        // The log bytes after the last snapshot; entries that are kept behind it don't count twice.
-        let mut base = 0;
+        let transfers = &self.peers.outgoing_snapshots;
+        let mut position_at_last_snapshot = 0;
         loop {
             ticks.tick().await;
             // Checked once a tick, so that a peer that refuses every snapshot doesn't keep the disk busy.
-            if self.transfers.refused.notified().now_or_never().is_some() {
+            if transfers.refused.notified().now_or_never().is_some() {
                 tracing::warn!("a peer refused the snapshot that it was sent; taking another");
                 if self.raft.trigger().snapshot().await.is_err() {
                     return;
                 }
             }
             let log_bytes = self.log.bytes_unpurged();
-            base = log_bytes.min(base);
-            let patience = if self.transfers.need_log(Instant::now()) { PATIENCE } else { 1 };
-            if log_bytes - base >= self.after_log_bytes.saturating_mul(patience) {
-                base = log_bytes;
+            let position = self.log.position();
+            // Entries that are kept behind the last snapshot don't count twice, and purged entries don't count at all.
+            let new_bytes = log_bytes.min(position - position_at_last_snapshot);
+            let due_bytes =
+                if transfers.need_log(Instant::now()) { self.retained_bytes_max() } else { self.after_log_bytes };
+            if new_bytes >= due_bytes {
+                position_at_last_snapshot = position;
                 tracing::info!(applied = self.applied.get(), log_bytes, "taking a snapshot");
                 if self.raft.trigger().snapshot().await.is_err() {
                     return;
@@ -93,17 +114,53 @@ impl SnapshotSchedule {
         }
     }
 
-    /// openraft purges at once, or when no peer is being sent those entries.
+    /// Purges after each snapshot, and at each check: a backup may have read on, or the disk may have filled.
     async fn purge_behind_them(&self) {
         let mut taken = self.raft.watch_snapshot_progress();
-        while let Ok(last) = taken.next().await {
-            let upto = |last| self.log.last_to_purge(last, self.log_entries_kept, self.log_bytes_kept);
-            if let Some(upto) = last.and_then(|last| upto(last.index))
-                && self.raft.trigger().purge_log(upto).await.is_err()
-            {
+        loop {
+            let has_raft_ended = matches!(timeout(CHECK_EVERY, taken.changed()).await, Ok(Err(_)));
+            if has_raft_ended {
                 return;
             }
+            let Some(snapshot) = taken.get() else { continue };
+            let Some(upto) = self.last_to_purge(snapshot.index) else { continue };
+            if self.raft.trigger().purge_log(upto).await.is_err() {
+                return;
+            }
+            // openraft postpones the purge while it sends those entries to a peer. On a filling disk that replication is
+            // ended (`peers/network.rs`).
+            if self.log.bytes_unpurged() >= self.disk_space.room_bytes() {
+                self.peers.urgent_purge_index.store(upto, Ordering::Relaxed);
+            }
         }
+    }
+
+    /// Returns the last entry to purge behind a snapshot, or `None` if there is nothing to purge.
+    fn last_to_purge(&self, snapshot_index: u64) -> Option<u64> {
+        let upto = self.log.last_to_purge(snapshot_index, self.log_entries_kept, self.log_bytes_kept)?;
+        let purged_index = self.log.purged_index().unwrap_or(0);
+        let read_index = self.log_readers.slowest(purged_index).unwrap_or(upto);
+        if read_index >= upto {
+            return Some(upto);
+        }
+        let log_bytes = self.log.bytes_unpurged();
+        if log_bytes < self.retained_bytes_max() {
+            return (read_index > purged_index).then_some(read_index);
+        }
+        tracing::warn!(
+            read_index,
+            upto,
+            log_bytes,
+            "purging entries that a backup hasn't read, because the log is too large or the disk is filling; the backup will have a gap"
+        );
+        Some(upto)
+    }
+
+    /// How large the log may be while a peer or a backup needs it. The room on the disk shrinks as the log grows, so the log
+    /// takes at most half of the room that there would be without it. The other half is for what is written until the purge.
+    fn retained_bytes_max(&self) -> u64 {
+        let with_large_disk = self.after_log_bytes.saturating_mul(PATIENCE);
+        self.disk_space.room_bytes().clamp(self.after_log_bytes, with_large_disk)
     }
 
     /// Takes a snapshot of at least what is applied now; returns its index. Blocks on the disk.

@@ -6,9 +6,12 @@
 //!
 //! Not here: the receiving side (`api/peer.rs`).
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
-use futures_util::{Stream, StreamExt as _, stream};
+use futures_util::{Stream, StreamExt as _, TryFutureExt as _, stream};
 use jangbu_proto::{
     cluster::v1::{self as wire, TransferLeaderReply, peer_client::PeerClient, transfer_leader_reply},
     entry::NodeInfo,
@@ -104,7 +107,13 @@ impl NetStreamAppend<TypeConfig> for PeerNetwork {
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
         if self.purpose == Purpose::Append {
-            return Box::pin(append::stream(self.bulk.clone(), input));
+            let common = self.bulk.common.clone();
+            let check = move |answer: append::Answer| {
+                let urgent_purge_index = common.urgent_purge_index.load(Ordering::Relaxed);
+                fail_if_behind(answer, urgent_purge_index)
+            };
+            let opening = append::stream(self.bulk.clone(), input);
+            return Box::pin(opening.map_ok(move |answers: BoxStream<'s, append::Answer>| answers.map(check).boxed()));
         }
         // The limit is the heartbeat interval. openraft sends no further heartbeat to this peer until this one has ended.
         let limit = option.hard_ttl();
@@ -116,6 +125,15 @@ impl NetStreamAppend<TypeConfig> for PeerNetwork {
         });
         Box::pin(std::future::ready(Ok(answers.boxed())))
     }
+}
+
+/// Fails the replication to a peer that holds back an urgent purge. openraft then purges, and sends that peer a snapshot.
+fn fail_if_behind(answer: append::Answer, urgent_purge_index: u64) -> append::Answer {
+    let is_behind = matches!(&answer, Ok(Ok(Some(matched))) if matched.index < urgent_purge_index);
+    if is_behind {
+        return Err(network_error("the peer lacks entries that must be purged, because the disk is filling".into()));
+    }
+    answer
 }
 
 impl NetVote<TypeConfig> for PeerNetwork {
@@ -218,4 +236,19 @@ async fn within<T>(
 
 fn no_response(limit: Duration) -> RPCError<TypeConfig> {
     network_error(format!("no response within {limit:?}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use jangbu_raft_store::log_id;
+
+    use super::*;
+
+    #[test]
+    fn replication_fails_only_for_a_peer_that_holds_back_an_urgent_purge() {
+        let acknowledged = |index: u64| -> append::Answer { Ok(Ok(Some(log_id(1, 1, index)))) };
+        assert!(fail_if_behind(acknowledged(9), 0).is_ok());
+        assert!(fail_if_behind(acknowledged(9), 9).is_ok());
+        assert!(fail_if_behind(acknowledged(9), 10).is_err());
+    }
 }

@@ -58,7 +58,7 @@ const INSTALL_LIMITS: u32 = 60;
 /// The slowest verification that is waited for: two reads of every file, on a slow and busy disk.
 const VERIFIED_BYTES_PER_SECOND_MIN: u64 = 10 << 20;
 
-/// A peer or a backup that takes longer for one step has much to read. Refusals, and the steps of one that is current, are shorter.
+/// A peer that takes longer to answer an offer has many files to verify. A refusal takes less time.
 const SLOW: Duration = Duration::from_secs(1);
 
 /// How long a snapshot that its receiver couldn't open isn't offered again: the cause may have been temporary, but megabytes must

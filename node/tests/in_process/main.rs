@@ -5,10 +5,12 @@
 #![allow(unreachable_pub, reason = "a test binary has no outside")]
 
 mod administration;
+mod backup_lag;
 mod change_events;
 mod clocks;
 mod deployment;
 mod digests;
+mod disk_space;
 mod distances;
 mod envelopes;
 mod fast_failover;

@@ -19,7 +19,7 @@ use tonic::{Code, Request};
 use crate::harness::{Cluster, intercepted, payment, reason, slow_elections, uint, until};
 
 /// The names of the statuses, or the reason of the error.
-type Outcome = Result<Vec<&'static str>, String>;
+pub type Outcome = Result<Vec<&'static str>, String>;
 
 impl Cluster {
     /// Sets a quota through the last node, and waits until all have applied it.
@@ -54,7 +54,7 @@ pub fn hold(id: u128) -> Transfer {
     Transfer { flags: TransferFlags::PENDING.0.into(), timeout: 3_600, ..payment(id, 1) }
 }
 
-fn post(id: u128, pending_id: u128) -> Transfer {
+pub fn post(id: u128, pending_id: u128) -> Transfer {
     Transfer { flags: TransferFlags::POST_PENDING_TRANSFER.0.into(), pending_id: uint(pending_id), ..payment(id, 1) }
 }
 

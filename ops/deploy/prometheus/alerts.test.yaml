@@ -300,21 +300,45 @@ tests:
               summary: "node 1 of jangbu uses a certificate for peers that expires in 6d 22h 0m 0s"
               runbook_url: docs/operating/runbook/JangbuCertificateExpires.md
 
-  - name: a backup older than a day fires, and so does a missing one
+  - name: a change that is in no backup for a day fires, an idle cluster does not
     interval: 5m
     input_series:
-      - { series: 'jangbu_backup_newest_timestamp_seconds{job="jangbu",node="1"}', values: '3600x360' }
-      # A node that is behind knows of an older one.
-      - { series: 'jangbu_backup_newest_timestamp_seconds{job="jangbu",node="2"}', values: '0x360' }
-      - { series: 'jangbu_backup_newest_timestamp_seconds{job="jangbu-followed",node="1"}', values: '0+300x360' }
+      # The backup reports all the time, and archives nothing.
+      - { series: 'jangbu_backup_lag_seconds{job="jangbu",node="1"}', values: '0+300x360' }
+      - { series: 'jangbu_backup_newest_timestamp_seconds{job="jangbu",node="1"}', values: '1+300x360' }
+      - { series: 'jangbu_ready{job="jangbu",node="1"}', values: '1x360' }
+      - { series: 'jangbu_backup_lag_seconds{job="jangbu-idle",node="1"}', values: '0x360' }
+      - { series: 'jangbu_backup_newest_timestamp_seconds{job="jangbu-idle",node="1"}', values: '1x360' }
+      - { series: 'jangbu_ready{job="jangbu-idle",node="1"}', values: '1x360' }
+      # A node that is cut off has missed the last report.
+      - { series: 'jangbu_backup_lag_seconds{job="jangbu-idle",node="2"}', values: '0+300x360' }
+      - { series: 'jangbu_backup_newest_timestamp_seconds{job="jangbu-idle",node="2"}', values: '0x360' }
+      - { series: 'jangbu_ready{job="jangbu-idle",node="2"}', values: '0x360' }
     alert_rule_test:
-      - { alertname: JangbuBackupOld, eval_time: 27h55m, exp_alerts: [] }
+      - { alertname: JangbuBackupOld, eval_time: 26h55m, exp_alerts: [] }
       - alertname: JangbuBackupOld
-        eval_time: 28h15m
+        eval_time: 27h15m
         exp_alerts:
           - exp_labels: { severity: warning, job: jangbu }
             exp_annotations:
-              summary: "the newest backup of jangbu is more than a day old, or there is none"
+              summary: "jangbu has changes that are in no backup, the oldest from 1d 3h 15m 0s ago"
+              runbook_url: docs/operating/runbook/JangbuBackupOld.md
+
+  - name: a cluster that never had a backup fires after an hour, unless it is empty
+    interval: 5m
+    input_series:
+      - { series: 'jangbu_backup_lag_seconds{job="jangbu",node="1"}', values: '0+300x24' }
+      - { series: 'jangbu_backup_newest_timestamp_seconds{job="jangbu",node="1"}', values: '0x24' }
+      - { series: 'jangbu_backup_lag_seconds{job="jangbu-empty",node="1"}', values: '0x24' }
+      - { series: 'jangbu_backup_newest_timestamp_seconds{job="jangbu-empty",node="1"}', values: '0x24' }
+    alert_rule_test:
+      - { alertname: JangbuBackupOld, eval_time: 55m, exp_alerts: [] }
+      - alertname: JangbuBackupOld
+        eval_time: 1h15m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: jangbu }
+            exp_annotations:
+              summary: "jangbu has changes that are in no backup, the oldest from 1h 15m 0s ago"
               runbook_url: docs/operating/runbook/JangbuBackupOld.md
 
   - name: lasting unknown outcomes fire, a few of a failover do not
@@ -443,10 +467,13 @@ tests:
     input_series:
       - { series: 'jangbu_disk_free_bytes{job="jangbu",node="1"}', values: '10x800' }
       - { series: 'jangbu_disk_size_bytes{job="jangbu",node="1"}', values: '100x800' }
+      - { series: 'jangbu_disk_reserved_bytes{job="jangbu",node="1"}', values: '0x800' }
       - { series: 'jangbu_disk_free_bytes{job="jangbu",node="2"}', values: '80-0.04x800' }
       - { series: 'jangbu_disk_size_bytes{job="jangbu",node="2"}', values: '100x800' }
+      - { series: 'jangbu_disk_reserved_bytes{job="jangbu",node="2"}', values: '0x800' }
       - { series: 'jangbu_disk_free_bytes{job="jangbu",node="3"}', values: '30x800' }
       - { series: 'jangbu_disk_size_bytes{job="jangbu",node="3"}', values: '100x800' }
+      - { series: 'jangbu_disk_reserved_bytes{job="jangbu",node="3"}', values: '0x800' }
     alert_rule_test:
       - alertname: JangbuDiskFilling
         eval_time: 400m
@@ -465,8 +492,24 @@ tests:
     input_series:
       - { series: 'jangbu_disk_free_bytes{job="jangbu",node="1"}', values: '10 4x10' }
       - { series: 'jangbu_disk_size_bytes{job="jangbu",node="1"}', values: '100x10' }
+      - { series: 'jangbu_disk_reserved_bytes{job="jangbu",node="1"}', values: '0x10' }
     alert_rule_test:
       - { alertname: JangbuDiskAlmostFull, eval_time: 1m, exp_alerts: [] }
+      - alertname: JangbuDiskAlmostFull
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: jangbu, node: "1" }
+            exp_annotations:
+              summary: "node 1 of jangbu has 4% of its disk left, and stops when it is full"
+              runbook_url: docs/operating/runbook/JangbuDiskAlmostFull.md
+
+  - name: space that is reserved for open pending transfers does not count as free
+    interval: 30s
+    input_series:
+      - { series: 'jangbu_disk_free_bytes{job="jangbu",node="1"}', values: '20x10' }
+      - { series: 'jangbu_disk_size_bytes{job="jangbu",node="1"}', values: '100x10' }
+      - { series: 'jangbu_disk_reserved_bytes{job="jangbu",node="1"}', values: '16x10' }
+    alert_rule_test:
       - alertname: JangbuDiskAlmostFull
         eval_time: 2m
         exp_alerts:

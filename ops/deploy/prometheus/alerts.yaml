@@ -129,12 +129,16 @@ groups:
           runbook_url: docs/operating/runbook/JangbuCertificateExpires.md
 
       - alert: JangbuBackupOld
-        # 0 means that there never was one. A nightly backup may take two hours longer than the night before.
-        expr: time() - max by (job) (jangbu_backup_newest_timestamp_seconds) > 26 * 3600
+        # The first line allows for a nightly backup that takes two hours longer than the night before. With
+        # `backup run --follow`, lower it to 15 * 60, and `for` to 5m. A node that isn't ready may have missed the newest report.
+        # The second line is for a cluster that has changes and never had a backup.
+        expr: |
+          max by (job) (jangbu_backup_lag_seconds and jangbu_ready == 1) > 26 * 3600
+            or (max by (job) (jangbu_backup_lag_seconds) > 0 and max by (job) (jangbu_backup_newest_timestamp_seconds) == 0)
         for: 1h
         labels: { severity: warning }
         annotations:
-          summary: "the newest backup of {{ $labels.job }} is more than a day old, or there is none"
+          summary: "{{ $labels.job }} has changes that are in no backup, the oldest from {{ $value | humanizeDuration }} ago"
           runbook_url: docs/operating/runbook/JangbuBackupOld.md
 
       - alert: JangbuPublisherBehind
@@ -246,7 +250,7 @@ groups:
     rules:
       - alert: JangbuDiskFilling
         expr: |
-          jangbu_disk_free_bytes / jangbu_disk_size_bytes < 0.15
+          (jangbu_disk_free_bytes - jangbu_disk_reserved_bytes) / jangbu_disk_size_bytes < 0.15
             or predict_linear(jangbu_disk_free_bytes[6h], 24 * 3600) < 0
         for: 10m
         labels: { severity: warning }
@@ -255,7 +259,7 @@ groups:
           runbook_url: docs/operating/runbook/JangbuDiskFilling.md
 
       - alert: JangbuDiskAlmostFull
-        expr: jangbu_disk_free_bytes / jangbu_disk_size_bytes < 0.05
+        expr: (jangbu_disk_free_bytes - jangbu_disk_reserved_bytes) / jangbu_disk_size_bytes < 0.05
         for: 1m
         labels: { severity: critical }
         annotations:

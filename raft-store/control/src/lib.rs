@@ -96,6 +96,7 @@ pub struct ControlState {
     tokens: BTreeMap<String, Token>,
     quotas: Quotas,
     backed_up_at: u64,
+    backed_up_index: u64,
     /// Records that are not flushed yet, oldest first.
     recent: Vec<AuditRecord>,
     /// How many of them are being flushed.
@@ -111,6 +112,7 @@ impl Default for ControlState {
             tokens: BTreeMap::new(),
             quotas: Quotas::default(),
             backed_up_at: 0,
+            backed_up_index: 0,
             recent: Vec::new(),
             frozen: 0,
         }
@@ -154,6 +156,11 @@ impl ControlState {
         self.backed_up_at
     }
 
+    /// The last entry that a backup has reported as archived; 0: none. For the metrics only.
+    pub fn backed_up_index(&self) -> u64 {
+        self.backed_up_index
+    }
+
     /// The records in memory, from `number` on.
     pub fn recent_from(&self, number: u64) -> impl Iterator<Item = &AuditRecord> {
         self.recent.iter().filter(move |record| record.number >= number)
@@ -172,7 +179,7 @@ impl ControlState {
         let refused = match asked {
             Command::Note(note) => {
                 if note.action == NOTE_BACKUP && note.outcome == NOTE_DONE {
-                    self.backed_up_at = timestamp;
+                    self.note_backup(&note, log_index, timestamp);
                 }
                 Ok(())
             }
@@ -199,6 +206,17 @@ impl ControlState {
             Some(Command::RevokeToken(revoke)) => self.check_revoke(&revoke.token_id),
             Some(Command::SetQuota(quota)) => self.quotas.check(quota),
             Some(Command::Note(_) | Command::RaiseVersion(_)) | None => Ok(()),
+        }
+    }
+
+    /// Takes a backup's report, which is the entry at `log_index`.
+    fn note_backup(&mut self, report: &Note, log_index: u64, timestamp: u64) {
+        self.backed_up_at = timestamp;
+        // A backup can't have entries that follow its own report. Such a claim would silence the alert for them.
+        if let Some((archived_index, _place)) = backup_of(report)
+            && archived_index < log_index
+        {
+            self.backed_up_index = self.backed_up_index.max(archived_index);
         }
     }
 
@@ -301,6 +319,7 @@ impl ControlState {
             tokens: self.tokens.values().cloned().collect(),
             quotas: self.quotas.iter().collect(),
             backed_up_at: self.backed_up_at,
+            backed_up_index: self.backed_up_index,
         }
         .encode_to_vec()
     }
@@ -314,6 +333,7 @@ impl ControlState {
             tokens: state.tokens.into_iter().map(|token| (token.token_id.clone(), token)).collect(),
             quotas: Quotas::of(state.quotas),
             backed_up_at: state.backed_up_at,
+            backed_up_index: state.backed_up_index,
             recent: Vec::new(),
             frozen: 0,
         })
@@ -475,6 +495,16 @@ mod tests {
         assert_eq!(control.backed_up_at(), done);
         let again = apply(&mut control, &backup(NOTE_DONE)).timestamp;
         assert_eq!(control.backed_up_at(), again);
+    }
+
+    #[test]
+    fn the_archived_index_is_the_highest_that_was_reported_and_precedes_its_report() {
+        let mut control = ControlState::default();
+        for archived_index in [7, 5, u64::MAX] {
+            apply(&mut control, &command(Command::Note(backup_note(archived_index, "place"))));
+            assert_eq!(control.backed_up_index(), 7);
+        }
+        assert_eq!(ControlState::decode(&control.encode()).unwrap().backed_up_index(), 7);
     }
 
     #[test]

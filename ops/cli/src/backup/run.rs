@@ -55,8 +55,12 @@ use crate::{
 /// A segment is stored when it has this size, before `--every` is over.
 const SEGMENT_BYTES: usize = 8 << 20;
 
-/// How often `--follow` records its progress in the cluster; the metric of the backup's age is as coarse as that.
-const RECORD_INTERVAL: Duration = Duration::from_secs(3_600);
+/// How often `--follow` records its progress in the cluster. The metric of the backup's lag is as coarse as this interval, and
+/// each record stays in the audit trail for ever.
+const RECORD_INTERVAL: Duration = Duration::from_secs(300);
+
+/// How often `--follow` records its progress while the cluster is idle.
+const IDLE_RECORD_INTERVAL: Duration = Duration::from_secs(3_600);
 
 /// Between two attempts of `--follow`.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -71,7 +75,7 @@ pub struct Arguments {
     /// With --follow: how long entries are collected before they are stored, as 2s.
     #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = text::duration)]
     pub every: Duration,
-    /// Rate limit for reading from the node, in MiB per second. The default doesn't slow down transfers.
+    /// Rate limit for reading from the node, in MiB per second. The default doesn't slow down transfers. With --follow, the log is read without a limit.
     #[arg(long, value_name = "MIB", default_value_t = 16, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub rate: u32,
 }
@@ -112,12 +116,14 @@ impl Arguments {
             place: repository.canonical_place()?,
             every: self.every,
             pace: RateLimit::new(self.rate),
+            is_log_paced: !self.follow,
             after: LogId { term: 0, node_id: 0, index: 0 },
             output: global.output,
             line: progress::spinner(format!("reading what is in {}", repository.place())),
             follow: false,
             full: LogId { term: 0, node_id: 0, index: 0 },
             recorded_at: tokio::time::Instant::now(),
+            recorded_index: 0,
             began_after: None,
         };
         let mut shutdown = interruption::graceful_shutdown("storing the log entries that were read");
@@ -154,7 +160,7 @@ impl Arguments {
             }
         };
         archiver.line.finish_and_clear();
-        // The record silences the alert on the backup's age.
+        // The record resets the metric of the backup's lag.
         if is_current {
             archiver.record_in_cluster(&source).await?;
         }
@@ -362,6 +368,8 @@ struct LogArchiver<'a> {
     place: String,
     every: Duration,
     pace: RateLimit,
+    /// Whether `pace` applies to the log too. With --follow it doesn't: the backup would fall behind a log that grows faster.
+    is_log_paced: bool,
     /// The last entry that is archived.
     after: LogId,
     output: Output,
@@ -371,6 +379,8 @@ struct LogArchiver<'a> {
     full: LogId,
     /// When the progress was last recorded in the cluster.
     recorded_at: tokio::time::Instant,
+    /// The last entry that the cluster has recorded as archived by this run.
+    recorded_index: u64,
     /// If this run has found the location empty: what the audit trail had then.
     began_after: Option<Newest>,
 }
@@ -436,7 +446,7 @@ impl LogArchiver<'_> {
                 biased;
                 () = shutdown.requested() => return self.put(&mut segment).await,
                 () = sleep_until(began + self.every), if is_due => self.put(&mut segment).await?,
-                () = sleep_until(self.recorded_at + RECORD_INTERVAL), if self.follow && segment.is_empty() => {
+                () = sleep_until(self.next_record_at()), if self.follow && segment.is_empty() => {
                     self.record_in_cluster(source).await?;
                 }
                 reply = replies.message() => match reply {
@@ -468,7 +478,9 @@ impl LogArchiver<'_> {
         if let Some(mark) = reply.mark {
             segment.record(StateMark::from(mark)).map_err(invalid)?;
         }
-        self.pace.spend(bytes).await;
+        if self.is_log_paced {
+            self.pace.spend(bytes).await;
+        }
         if segment.bytes() >= SEGMENT_BYTES { self.put(segment).await } else { Ok(()) }
     }
 
@@ -488,6 +500,13 @@ impl LogArchiver<'_> {
 impl LogArchiver<'_> {
     fn archived_to(&self) -> u64 {
         self.after.index.max(self.full.index)
+    }
+
+    fn next_record_at(&self) -> tokio::time::Instant {
+        // The last record is itself an entry, also in an idle cluster.
+        let is_idle = self.archived_to() <= self.recorded_index + 1;
+        let interval = if is_idle { IDLE_RECORD_INTERVAL } else { RECORD_INTERVAL };
+        self.recorded_at + interval
     }
 
     /// Fails if the node that answers now has another history. A restored cluster even continues the archived log, and a recovered
@@ -510,8 +529,12 @@ impl LogArchiver<'_> {
             self.check_history(source).await?;
             source.operator.record_backup(self.archived_to(), self.place.clone()).await
         };
-        if let Err(failure) = recorded.await {
-            self.line.suspend(|| output::note(format!("the backup isn't recorded in the cluster: {failure}")));
+        let outcome = recorded.await;
+        match outcome {
+            Ok(_) => self.recorded_index = self.archived_to(),
+            Err(failure) => {
+                self.line.suspend(|| output::note(format!("the backup isn't recorded in the cluster: {failure}")));
+            }
         }
         Ok(())
     }

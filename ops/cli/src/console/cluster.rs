@@ -182,6 +182,13 @@ fn newest_backup(nodes: &[(Node, Option<Metrics>)]) -> Option<f64> {
     metrics.filter_map(|metrics| metrics.value("jangbu_backup_newest_timestamp_seconds")).reduce(f64::max)
 }
 
+/// The age of the oldest change that isn't archived. A node that isn't ready may have missed the backup's newest report.
+fn backup_lag_s(nodes: &[(Node, Option<Metrics>)]) -> f64 {
+    let ready = nodes.iter().filter(|(node, _)| node.status.as_ref().is_some_and(|status| status.ready));
+    let metrics = ready.filter_map(|(_, metrics)| metrics.as_ref());
+    metrics.filter_map(|metrics| metrics.value("jangbu_backup_lag_seconds")).fold(0.0, f64::max)
+}
+
 /// What is wrong, in the order of [`PAGES`].
 fn problems(view: &View, nodes: &[(Node, Option<Metrics>)], now_s: f64) -> Vec<Problem> {
     if view.quorum_margin.is_none() {
@@ -227,12 +234,11 @@ fn problems(view: &View, nodes: &[(Node, Option<Metrics>)], now_s: f64) -> Vec<P
             }
         }
     }
-    match newest_backup(nodes) {
-        Some(0.0) => wrong.push(Problem::new("backup_never", "", "")),
-        Some(at) if now_s - at > BACKUP_AGE_S_MAX => {
-            wrong.push(Problem::new("backup_old", "", ((now_s - at) / 3_600.0).floor()));
-        }
-        _ => {}
+    let lag_s = backup_lag_s(nodes);
+    if newest_backup(nodes) == Some(0.0) {
+        wrong.push(Problem::new("backup_never", "", ""));
+    } else if lag_s > BACKUP_AGE_S_MAX {
+        wrong.push(Problem::new("backup_old", "", (lag_s / 3_600.0).floor()));
     }
     wrong.sort_by_key(|problem| PAGES.iter().position(|(kind, _)| *kind == problem.kind));
     wrong
@@ -245,7 +251,9 @@ fn measured_problems(id: u64, metrics: &Metrics, now_s: f64) -> Vec<Problem> {
     if value("jangbu_clock_wrong") == Some(1.0) {
         wrong.push(Problem::new("clock_wrong", id, ""));
     }
-    let free = value("jangbu_disk_free_bytes").zip(value("jangbu_disk_size_bytes")).filter(|(_, size)| *size > 0.0);
+    let reserved = value("jangbu_disk_reserved_bytes").unwrap_or(0.0);
+    let unreserved = value("jangbu_disk_free_bytes").map(|free| (free - reserved).max(0.0));
+    let free = unreserved.zip(value("jangbu_disk_size_bytes")).filter(|(_, size)| *size > 0.0);
     if let Some(share) = free.map(|(free, size)| free / size).filter(|share| *share < DISK_FREE_SHARE_MIN) {
         wrong.push(Problem::new("disk_filling", id, (share * 100.0).floor()));
     }
@@ -346,7 +354,9 @@ mod tests {
             ("backup_never", String::new()),
         ];
         assert_eq!(found, expected);
-        let old = three(|nodes| nodes[1].1 = metrics("jangbu_backup_newest_timestamp_seconds 999900000\n"));
+        let idle = three(|nodes| nodes[1].1 = metrics("jangbu_backup_newest_timestamp_seconds 999900000\n"));
+        assert!(idle.is_empty(), "{idle:?}");
+        let old = three(|nodes| nodes[1].1 = metrics("jangbu_backup_lag_seconds 100000\n"));
         assert_eq!(old, [("backup_old", String::new())]);
     }
 }

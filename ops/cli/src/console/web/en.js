@@ -71,7 +71,7 @@ export default {
   "disk_free": "Disk free",
   "totals": "Accounts: {accounts} · transfers and expiries: {events} · open holds: {holds}.",
   "as_of": "As of {time}",
-  "backup.at": "Backed up until {time}.",
+  "backup.at": "A backup last reported at {time}.",
   "backup.unknown": "No node's metrics can be read from here, so disks, certificates and backups aren't checked.",
 
   "runbook": "What to do, step by step",
@@ -117,7 +117,7 @@ export default {
   "problem.certificate_ends.title": "A certificate of node {node} expires in {detail} days",
   "problem.certificate_ends.effect": "After that, connections to it fail.",
   "problem.certificate_ends.do": "`jangbu cert node --help` shows how to renew it. Nothing is restarted.",
-  "problem.backup_old.title": "The newest backup is {detail} hours old",
+  "problem.backup_old.title": "Changes from {detail} hours ago are in no backup",
   "problem.backup_old.effect": "A disaster in all data centres, or a mistake, would lose what happened since.",
   "problem.backup_old.do": "Is `jangbu backup run` still running?",
   "problem.backup_never.title": "There is no backup",

@@ -71,7 +71,7 @@ export default {
   "disk_free": "디스크 여유",
   "totals": "계좌 {accounts}개 · 거래와 만료 {events}건 · 진행 중인 보류 {holds}건.",
   "as_of": "{time} 기준",
-  "backup.at": "{time}까지 백업되었습니다.",
+  "backup.at": "마지막 백업 보고: {time}.",
   "backup.unknown": "노드의 지표를 읽을 수 없어 디스크, 인증서, 백업은 확인하지 못했습니다.",
 
   "runbook": "단계별 조치 방법(영문)",
@@ -117,7 +117,7 @@ export default {
   "problem.certificate_ends.title": "노드 {node}의 인증서가 {detail}일 뒤 만료됩니다",
   "problem.certificate_ends.effect": "만료되면 아무도 이 노드에 연결할 수 없습니다.",
   "problem.certificate_ends.do": "`jangbu cert node --help`에 갱신 방법이 있습니다. 다시 시작할 필요는 없습니다.",
-  "problem.backup_old.title": "마지막 백업이 {detail}시간 전입니다",
+  "problem.backup_old.title": "{detail}시간 전의 변경이 아직 백업되지 않았습니다",
   "problem.backup_old.effect": "모든 데이터 센터에 재해가 나거나 실수가 있으면, 그 뒤의 기록을 잃습니다.",
   "problem.backup_old.do": "`jangbu backup run`이 실행 중인지 확인하세요.",
   "problem.backup_never.title": "백업이 없습니다",

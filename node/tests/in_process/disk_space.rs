@@ -1,0 +1,243 @@
+//! The use of a disk that fills: space is reserved for open holds, and the log that is kept for a backup is purged in time.
+
+use std::{
+    io,
+    path::{Path, PathBuf},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+};
+
+use futures_util::future::join_all;
+use jangbu_node::{Environment, NodeConfig};
+use jangbu_proto::{
+    cluster::v1::{EntryId, ReadLogReply, ReadLogRequest, ReadSnapshotRequest, TakeSnapshotRequest},
+    jangbu::v1::Transfer,
+    reason::{GONE_BY, LOW_DISK_SPACE},
+};
+use jangbu_raft_store::vfs::{OpenMode, Space, StdVfs, Vfs, VfsFile};
+use tokio::time::timeout;
+use tonic::{Status, Streaming};
+
+use crate::{
+    harness::{Cluster, PATIENCE, payment, reason, slow_elections, until},
+    quotas::{Outcome, hold, post},
+};
+
+const MARGIN_BYTES: u64 = 1 << 20;
+
+/// What a node reserves for each open hold.
+const HOLD_BYTES: u64 = 1 << 10;
+
+/// The real file system, with as much free space as the test says.
+struct Disk {
+    free_bytes: AtomicU64,
+}
+
+impl Disk {
+    fn with_room(room_bytes: u64) -> Arc<Disk> {
+        Arc::new(Disk { free_bytes: AtomicU64::new(MARGIN_BYTES + room_bytes) })
+    }
+
+    /// Sets the free space above the margin.
+    fn set_room(&self, room_bytes: u64) {
+        self.free_bytes.store(MARGIN_BYTES + room_bytes, Ordering::Relaxed);
+    }
+}
+
+impl Vfs for Disk {
+    fn space(&self, _path: &Path) -> Option<Space> {
+        Some(Space { free_bytes: self.free_bytes.load(Ordering::Relaxed), size_bytes: 1 << 40 })
+    }
+
+    fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Box<dyn VfsFile>> {
+        StdVfs.open(path, mode)
+    }
+
+    fn list(&self, dir: &Path) -> io::Result<Vec<PathBuf>> {
+        StdVfs.list(dir)
+    }
+
+    fn create_dir_all(&self, path: &Path) -> io::Result<()> {
+        StdVfs.create_dir_all(path)
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        StdVfs.rename(from, to)
+    }
+
+    fn hard_link(&self, from: &Path, to: &Path) -> io::Result<()> {
+        StdVfs.hard_link(from, to)
+    }
+
+    fn remove_file(&self, path: &Path) -> io::Result<()> {
+        StdVfs.remove_file(path)
+    }
+
+    fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
+        StdVfs.remove_dir_all(path)
+    }
+
+    fn sync_dir(&self, dir: &Path) -> io::Result<()> {
+        StdVfs.sync_dir(dir)
+    }
+
+    fn exists(&self, path: &Path) -> bool {
+        StdVfs.exists(path)
+    }
+
+    fn len(&self, path: &Path) -> io::Result<u64> {
+        StdVfs.len(path)
+    }
+
+    fn lock(&self, path: &Path) -> io::Result<Box<dyn Send + Sync>> {
+        StdVfs.lock(path)
+    }
+}
+
+fn frequent_reports(config: &mut NodeConfig) {
+    slow_elections(config);
+    config.storage.disk_free_bytes_min = Some(MARGIN_BYTES);
+    config.storage.digest_interval_ms = 100;
+}
+
+fn no_log_behind_snapshots(config: &mut NodeConfig) {
+    frequent_reports(config);
+    config.storage.log_entries_kept = 0;
+}
+
+fn frequent_snapshots(config: &mut NodeConfig) {
+    no_log_behind_snapshots(config);
+    config.storage.snapshot_after_log_bytes = 64 << 10;
+}
+
+/// Starts one node on this disk, with accounts 1 and 2.
+async fn node_on(disk: &Arc<Disk>, adjust: fn(&mut NodeConfig)) -> Cluster {
+    let disk = disk.clone();
+    let world = move |_id: u64| {
+        let mut environment = Environment::production();
+        environment.store.log_vfs = disk.clone();
+        environment
+    };
+    let cluster = Cluster::in_world(1, adjust, world).await;
+    cluster.open_accounts().await;
+    cluster
+}
+
+fn hold_without_timeout(id: u128) -> Transfer {
+    Transfer { timeout: 0, ..hold(id) }
+}
+
+fn is_refused_for_disk_space(outcome: &Outcome) -> bool {
+    *outcome == Err(LOW_DISK_SPACE.to_owned())
+}
+
+/// Appends about 1 MB to the log. The rules refuse the transfers, so the state doesn't grow.
+async fn append_megabyte(cluster: &Cluster) {
+    let refused = vec![Transfer { code: 0, ..payment(99, 1) }; 8_000];
+    cluster.transfers(1, &refused).await.expect("the request is admitted");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_disk_is_low_when_its_free_space_is_needed_for_open_holds() {
+    let disk = Disk::with_room(100 * HOLD_BYTES);
+    let cluster = node_on(&disk, frequent_reports).await;
+    assert_eq!(cluster.transfers(1, &[hold(1), hold_without_timeout(2)]).await.unwrap(), ["created", "created"]);
+    assert_eq!(cluster.metric(1, "jangbu_disk_reserved_bytes").await, 2 * HOLD_BYTES);
+    // The rules refuse the probe if it is admitted, and it leaves no trace.
+    let probe = [Transfer { code: 0, ..payment(99, 1) }];
+
+    disk.set_room(2 * HOLD_BYTES - 1);
+    until(async || cluster.transfers(1, &probe).await, is_refused_for_disk_space).await;
+
+    assert_eq!(cluster.transfers(1, &[post(3, 2)]).await.unwrap(), ["created"]);
+    until(async || cluster.transfers(1, &probe).await, |outcome: &Outcome| outcome.is_ok()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn holds_between_two_reports_get_no_more_space_than_there_is() {
+    let disk = Disk::with_room(10 * HOLD_BYTES);
+    let cluster = node_on(&disk, frequent_reports).await;
+    // The rules refuse these holds if they are admitted before the node has judged its disk.
+    let too_many = vec![Transfer { code: 0, ..hold(99) }; 11];
+    until(async || cluster.transfers(1, &too_many).await, is_refused_for_disk_space).await;
+
+    let requests: Vec<[Transfer; 1]> = (1..=40).map(|id| [hold_without_timeout(id)]).collect();
+    join_all(requests.iter().map(|request| cluster.transfers(1, request))).await;
+    assert!(cluster.metric(1, "jangbu_pendings_open").await <= 10, "concurrent requests share the space");
+
+    for request in &requests {
+        let _created_or_refused = cluster.transfers(1, request).await;
+    }
+    assert_eq!(cluster.metric(1, "jangbu_pendings_open").await, 10);
+    assert_eq!(cluster.transfers(1, &[hold(41)]).await.unwrap_err(), LOW_DISK_SPACE);
+    assert_eq!(cluster.transfers(1, &[payment(42, 1)]).await.unwrap(), ["created"], "a payment needs no reserve");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_that_reads_a_snapshot_postpones_no_purge_on_a_filling_disk() {
+    let disk = Disk::with_room(1 << 30);
+    let cluster = node_on(&disk, frequent_snapshots).await;
+    let mut operator = cluster.operator(1).await;
+    let read_index = operator.take_snapshot(TakeSnapshotRequest {}).await.unwrap().into_inner().log_index;
+    let _reading = operator.read_snapshot(tokio_stream::pending::<ReadSnapshotRequest>()).await.unwrap();
+    append_megabyte(&cluster).await;
+
+    disk.set_room(512 << 10);
+    cluster.until(1, "the log is purged", |status| status.purged_index > read_index).await;
+    assert_eq!(cluster.transfers(1, &[payment(1, 1)]).await.unwrap(), ["created"]);
+}
+
+/// Begins to follow the log without reading it, appends more than the stream buffers, and takes a snapshot.
+/// Returns the stream, and the index of the snapshot.
+async fn stalled_backup(cluster: &Cluster) -> (Streaming<ReadLogReply>, u64) {
+    let status = cluster.status(1).await.expect("it answers");
+    let after = Some(EntryId { term: status.term, node_id: 1, index: status.applied_index });
+    let request = ReadLogRequest { after, follow: true };
+    let mut operator = cluster.operator(1).await.max_decoding_message_size(16 << 20);
+    let log = operator.read_log(request).await.unwrap().into_inner();
+    for _ in 0..30 {
+        append_megabyte(cluster).await;
+    }
+    // The connection of the stream may be stalled too.
+    let taken = cluster.operator(1).await.take_snapshot(TakeSnapshotRequest {}).await.unwrap().into_inner();
+    cluster.until(1, "what the backup has got is purged", |status| status.purged_index > 0).await;
+    (log, taken.log_index)
+}
+
+async fn read_to(log: &mut Streaming<ReadLogReply>, index: u64) -> Result<(), Status> {
+    loop {
+        let reply = timeout(PATIENCE, log.message()).await.expect("the node replies")?;
+        let reply = reply.expect("the stream has no end");
+        if reply.mark.is_some_and(|mark| mark.log_index >= index) {
+            return Ok(());
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_purge_spares_the_entries_that_a_backup_has_not_read() {
+    let disk = Disk::with_room(1 << 30);
+    let cluster = node_on(&disk, no_log_behind_snapshots).await;
+    let (mut log, snapshot_index) = stalled_backup(&cluster).await;
+    read_to(&mut log, snapshot_index).await.expect("the log has no gap");
+    cluster.until(1, "the rest is purged", |status| status.purged_index >= snapshot_index).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_log_of_a_stalled_backup_is_purged_before_the_disk_is_low_and_the_backup_learns_of_its_gap() {
+    let disk = Disk::with_room(1 << 30);
+    let cluster = node_on(&disk, |config| {
+        no_log_behind_snapshots(config);
+        config.storage.snapshot_after_log_bytes = 1 << 20;
+    })
+    .await;
+    let (mut log, snapshot_index) = stalled_backup(&cluster).await;
+
+    disk.set_room(2 << 20);
+    cluster.until(1, "the log is purged", |status| status.purged_index >= snapshot_index).await;
+    assert_eq!(cluster.transfers(1, &[payment(1, 1)]).await.unwrap(), ["created"]);
+    let gap = read_to(&mut log, snapshot_index).await.unwrap_err();
+    assert_eq!(reason(&gap), GONE_BY);
+}
