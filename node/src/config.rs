@@ -59,6 +59,9 @@ pub struct NodeConfig {
     /// Only a simulation sets these.
     #[serde(skip)]
     pub http2: Http2Overrides,
+    /// Only a simulation sets these.
+    #[serde(skip)]
+    pub state_overrides: StateOverrides,
 }
 
 /// host:port of each listener. Port 0 picks a free one.
@@ -544,6 +547,12 @@ pub struct Http2Overrides {
     pub fixed_date: bool,
 }
 
+/// Thresholds of the state that a simulation lowers, so that a small run reaches them. `None` keeps the value of [`StateConfig`].
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct StateOverrides {
+    pub accounts_per_stripe: Option<usize>,
+}
+
 /// At most half of a port's connections, so that strangers can't lock out authenticated clients.
 fn anonymous_max(connections_max: usize) -> usize {
     (connections_max / 2).clamp(1, ANONYMOUS_CONNECTIONS_MAX)
@@ -726,6 +735,9 @@ impl NodeConfig {
         }
         if let Some(bytes) = self.storage.filter_bytes {
             state.filter_bytes = bytes;
+        }
+        if let Some(count) = self.state_overrides.accounts_per_stripe {
+            state.accounts_per_stripe = count;
         }
         state
     }

@@ -39,11 +39,8 @@ pub struct Plan {
 }
 
 /// `before`: the header of the last flush. `count`: accounts now. `next_event`: the accounts include the events before it.
-pub fn plan(before: &StateHeader, count: usize, next_event: EventNumber) -> Plan {
-    plan_of(before, count, next_event, ACCOUNTS_PER_STRIPE)
-}
-
-fn plan_of(before: &StateHeader, count: usize, next_event: EventNumber, per_stripe: usize) -> Plan {
+/// `per_stripe`: the accounts of one stripe, as in all earlier flushes.
+pub fn plan(before: &StateHeader, count: usize, next_event: EventNumber, per_stripe: usize) -> Plan {
     let mut stripes = before.stripes.clone();
     let oldest = (0..stripes.len()).min_by_key(|stripe| (stripes[*stripe], *stripe));
     // Stripes that are new are written whole, as all of their accounts are new.
@@ -138,7 +135,7 @@ mod tests {
     fn few_accounts_are_one_stripe_and_written_by_every_flush() {
         let mut header = StateHeader::start();
         for flush in 1..5u64 {
-            let plan = plan_of(&header, 100, EventNumber(flush * 10), 128);
+            let plan = plan(&header, 100, EventNumber(flush * 10), 128);
             assert_eq!(plan.ranges, vec![0..100; 1]);
             header = StateHeader { stripes: plan.stripes, accounts_count: 100, ..header };
             assert_eq!(carry_from(&header), EventNumber(flush * 10));
@@ -153,7 +150,7 @@ mod tests {
             let new = if flush < 100 { 37 } else { 0 };
             let before = count;
             count += new;
-            let plan = plan_of(&header, count, EventNumber(flush * 10), 64);
+            let plan = plan(&header, count, EventNumber(flush * 10), 64);
             assert!(plan.ranges.iter().all(|range| range.start % ACCOUNTS_PER_PAGE == 0));
             for slot in before..count {
                 assert!(plan.ranges.iter().any(|range| range.contains(&slot)), "slot {slot} is new in flush {flush}");

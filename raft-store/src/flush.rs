@@ -79,20 +79,20 @@ impl Flushes {
             books.recent_events_count() + books.recent_burnt_count() + books.accounts_count() - self.accounts_frozen
         };
         if gathered >= config.flush_events || self.log_bytes >= config.flush_log_bytes {
-            let _in_progress = self.start().await?;
+            let _in_progress = self.start(config).await?;
         }
         Ok(())
     }
 
     /// Freezes, and queues the flush. Waits for the flush before, and for the log: an entry is applied once a quorum has it, though this disk
     /// may not have it yet, and if a crash left the state ahead of its log, no log and no snapshot here would hold the entries between.
-    pub(crate) async fn start(&mut self) -> Result<Flushing, StoreError> {
+    pub(crate) async fn start(&mut self, config: &StateConfig) -> Result<Flushing, StoreError> {
         self.finish().await?;
         self.log.synced().await?;
         let input = {
             let mut state = self.shared.write();
             self.accounts_frozen = state.books.accounts_count();
-            FlushInput::freeze(&mut state)
+            FlushInput::freeze(&mut state, config.accounts_per_stripe)
         };
         self.log_bytes = 0;
         let (flusher, fatal) = (self.flusher.clone(), self.fatal.clone());
@@ -157,9 +157,10 @@ pub struct FlushInput {
 
 impl FlushInput {
     /// Freezes the books. Short: it packs at most some stripes of accounts (16 MiB each) and moves the rest.
-    fn freeze(state: &mut ReplicaState) -> FlushInput {
+    fn freeze(state: &mut ReplicaState, accounts_per_stripe: usize) -> FlushInput {
         let frozen = state.books.freeze();
-        let plan = accounts::plan(&state.flushed.header, state.books.accounts_count(), frozen.head.next_event);
+        let accounts_count = state.books.accounts_count();
+        let plan = accounts::plan(&state.flushed.header, accounts_count, frozen.head.next_event, accounts_per_stripe);
         let pages = |range: Range<usize>| accounts::pages(range.start, &state.books.records()[range]);
         let accounts = plan.ranges.into_iter().flat_map(pages).collect();
         let header = StateHeader {
@@ -167,7 +168,7 @@ impl FlushInput {
             membership: state.membership.clone(),
             highest_node_id: state.highest_node_id,
             head: frozen.head.clone(),
-            accounts_count: state.books.accounts_count() as u32,
+            accounts_count: accounts_count as u32,
             stripes: plan.stripes,
             version: state.control.version(),
         };

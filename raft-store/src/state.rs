@@ -20,7 +20,7 @@ use jangbu_raft_log::{
 };
 use tokio::sync::oneshot;
 
-use crate::{flushed_state::FlushedState, panics::poisoned, refusals::Refusals};
+use crate::{accounts::ACCOUNTS_PER_STRIPE, flushed_state::FlushedState, panics::poisoned, refusals::Refusals};
 
 /// The digest is recorded at every index that is a multiple of this, for replicas to compare. A power of two.
 pub const DIGEST_INTERVAL: u64 = 1_024;
@@ -41,6 +41,9 @@ pub struct StateConfig {
     pub version_max: u32,
     /// A state with at least so many accounts is loaded in the background (`loading.rs`); `None`: before `open` returns.
     pub background_load_accounts_min: Option<u32>,
+    /// How many accounts one stripe has (`accounts.rs`): a multiple of the accounts of a page. A state doesn't record this number, so
+    /// all replicas must use the same one for ever. Only a simulation changes it.
+    pub accounts_per_stripe: usize,
 }
 
 impl Default for StateConfig {
@@ -51,6 +54,7 @@ impl Default for StateConfig {
             filter_bytes: 1 << 30,
             version_max: VERSION_MAX,
             background_load_accounts_min: None,
+            accounts_per_stripe: ACCOUNTS_PER_STRIPE,
         }
     }
 }

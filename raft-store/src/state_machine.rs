@@ -474,7 +474,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     /// Freezes here, between two entries; the flush and the checkpoint run beside the entries that follow.
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
         let flushing = match self.finish_loading().await {
-            Ok(()) => self.flushes.start().await.map_err(|error| self.fatal.raise(error)),
+            Ok(()) => self.flushes.start(&self.config).await.map_err(|error| self.fatal.raise(error)),
             Err(cause) => Err(cause),
         };
         SnapshotBuilder::new(self.snapshots.clone(), flushing, self.fatal.clone())

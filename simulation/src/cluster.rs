@@ -21,6 +21,7 @@ mod lifecycle;
 mod machines;
 mod messages;
 mod network;
+mod restarts;
 mod revert;
 
 use std::{

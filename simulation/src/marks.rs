@@ -106,6 +106,7 @@ marks! {
     PAID_UNDER_LEDGER_ID = "a hostile customer paid under an id of the ledger" within 30;
     COPY_REFUSED = "a copy of a redeemed note was refused" within 30;
     CANCEL_AFTER_PAYOUT = "a merchant couldn't give back a payment that was paid out" within 60;
+    STRIPES_RESTORED = "a node restarted with accounts of several stripes" within 100;
     EXPIRY_CLOSE = "a post came less than a second before its expiry" within 60;
 }
 

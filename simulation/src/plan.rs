@@ -80,6 +80,9 @@ pub struct Tuning {
     /// Whether nodes start as they do with many accounts: serving before these are loaded.
     #[serde(default)]
     pub loads_in_background: bool,
+    /// How many accounts one flush writes, a multiple of 32. `None`: as many as in production, so each flush writes all.
+    #[serde(default)]
+    pub accounts_per_stripe: Option<usize>,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize, PartialEq)]
@@ -184,6 +187,7 @@ impl Plan {
                 latency_ms: 2,
                 wallets: 12,
                 loads_in_background: false,
+                accounts_per_stripe: None,
             },
             clients: vec![
                 client(&[Habit::Pay, Habit::Repeat]),

@@ -532,6 +532,20 @@ const STORIES: &[Story] = &[
         },
     },
     Story {
+        name: "restart-with-stripes",
+        story: "There are more accounts than one flush writes, so most of their pages on disk are out of date. Nodes \
+                crash, and all power fails. Each restart brings the balances up to date from the journal.",
+        plan: |seed| {
+            let mut plan = Plan::quiet(seed, 3, 7_000).reaching(&marks::STRIPES_RESTORED);
+            plan.tuning.wallets = 100;
+            plan.tuning.accounts_per_stripe = Some(32);
+            plan.tuning.flush_events = 20;
+            plan.with(1_500, 300, Kind::Kill { node: Target::Follower(0) })
+                .with(3_000, 300, Kind::PowerOff { node: Target::Leader })
+                .with(5_500, 300, Kind::PowerCut)
+        },
+    },
+    Story {
         name: "ten-times",
         story: "All CPUs are slow, and for ten seconds 1,000 clients send ten times what the cluster can answer, \
                 half of it payments. Nodes refuse calls and answer late. The leader stays, payments and inquiries go \

@@ -7,7 +7,7 @@
 //!
 //! Invariants
 //! * The threads only read the engine, share nothing that changes, and end before the call does: the result doesn't depend on their timing.
-//! * Up to one stripe of accounts, as in every simulation, no thread is started.
+//! * Up to [`ACCOUNTS_PER_STRIPE`] accounts, as in every simulation, no thread is started.
 //!
 //! Not here: which pages a flush writes (`accounts.rs`).
 

@@ -11,7 +11,7 @@ use std::{
 
 use jangbu_node::{
     Environment, NodeConfig,
-    config::{Advertise, Http2Overrides, Limits, Listen, Logging, Network, Storage, Tls, Tracing},
+    config::{Advertise, Http2Overrides, Limits, Listen, Logging, Network, StateOverrides, Storage, Tls, Tracing},
     environment::Term,
     traces::Traces,
 };
@@ -254,5 +254,6 @@ fn node_config(plan: &Plan, name: &str, id: u64, data_dir: &Path) -> NodeConfig 
         logging: Logging::default(),
         tracing: Tracing::default(),
         http2: Http2Overrides { reset_stream_duration: Some(RESET_STREAM_DURATION), fixed_date: true },
+        state_overrides: StateOverrides { accounts_per_stripe: tuning.accounts_per_stripe },
     }
 }

@@ -141,6 +141,7 @@ impl Cluster<'_> {
     }
 
     pub(super) fn start(&mut self, place: usize) {
+        self.mark_restart(place);
         let node = &mut self.nodes[place];
         node.state = NodeState::Up;
         node.up_at_ms = None;

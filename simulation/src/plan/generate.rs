@@ -25,6 +25,7 @@ impl Plan {
             latency_ms: *rng.pick(&[1, 2, 5]),
             wallets: *rng.pick(&[3, 12, 60]),
             loads_in_background: Rng::new(seed, "loading").percent(40),
+            accounts_per_stripe: Rng::new(seed, "stripes").percent(50).then_some(32),
         };
         let clients = clients(seed, &mut rng);
         let mut faults = faults(nodes, duration_ms, &mut rng);
