@@ -551,6 +551,7 @@ pub struct Http2Overrides {
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct StateOverrides {
     pub accounts_per_stripe: Option<usize>,
+    pub page_text_bytes_max: Option<usize>,
 }
 
 /// At most half of a port's connections, so that strangers can't lock out authenticated clients.
@@ -738,6 +739,9 @@ impl NodeConfig {
         }
         if let Some(count) = self.state_overrides.accounts_per_stripe {
             state.accounts_per_stripe = count;
+        }
+        if let Some(bytes) = self.state_overrides.page_text_bytes_max {
+            state.page_text_bytes_max = bytes;
         }
         state
     }

@@ -183,7 +183,7 @@ pub async fn open(config: StoreConfig, env: StoreEnv) -> Result<Store, StoreErro
     let log = LogStore::open(log_setup, env.log_vfs, env.blocking.clone(), fatal.clone());
 
     let group_directory = GroupDirectory::new(env.state_vfs, env.engines, group_dir);
-    let StateConfig { filter_bytes, background_load_accounts_min, .. } = config.state;
+    let StateConfig { filter_bytes, background_load_accounts_min, page_text_bytes_max, .. } = config.state;
     let new_key = Some(config.new_keys.state);
     let open_state = move || {
         let number = group_directory.prepare(founded)?;
@@ -237,8 +237,15 @@ pub async fn open(config: StoreConfig, env: StoreEnv) -> Result<Store, StoreErro
         state.start_loading(books, loader).await?;
     }
     let node_id = directory.identity().node_id;
-    let reader =
-        StateReader::new(state.shared.clone(), node_id, is_loading, env.blocking, snapshots.clone(), fatal.clone());
+    let reader = StateReader::new(
+        state.shared.clone(),
+        node_id,
+        is_loading,
+        env.blocking,
+        snapshots.clone(),
+        fatal.clone(),
+        page_text_bytes_max,
+    );
     let incoming = SnapshotReceiver::new(snapshots, state.shared.clone(), log.stats(), version_max, fatal.clone());
     Ok(Store { directory, log_stats: log.stats(), log, state, reader, incoming, fatal })
 }

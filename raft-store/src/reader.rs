@@ -35,7 +35,7 @@ use jangbu_raft_log::{
     error::{Fatal, StoreError},
     type_config::LogId,
 };
-pub use scan::{EXAMINED_MAX, MissingStart};
+pub use scan::{EXAMINED_MAX, MissingStart, PAGE_TEXT_BYTES_MAX};
 use tokio::{
     sync::{Mutex, watch},
     task::yield_now,
@@ -90,6 +90,8 @@ pub struct StateReader {
     blocking: Arc<dyn Blocking>,
     snapshots: Snapshots,
     fatal: Fatal,
+    /// A page of change events ends with this much text.
+    page_text_bytes_max: usize,
     /// Held by the verification that reads a piece of the journal, …
     recounting: Arc<Mutex<()>>,
     /// … and by the one that reads everything.
@@ -104,9 +106,20 @@ impl StateReader {
         blocking: Arc<dyn Blocking>,
         snapshots: Snapshots,
         fatal: Fatal,
+        page_text_bytes_max: usize,
     ) -> StateReader {
         let (recounting, scrubbing) = Default::default();
-        StateReader { shared, node_id, is_loading, blocking, snapshots, fatal, recounting, scrubbing }
+        StateReader {
+            shared,
+            node_id,
+            is_loading,
+            blocking,
+            snapshots,
+            fatal,
+            page_text_bytes_max,
+            recounting,
+            scrubbing,
+        }
     }
 
     /// Whether this replica has reached the entry that made its node a member. Until then, it holds nothing, or a part of the

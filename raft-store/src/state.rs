@@ -20,7 +20,10 @@ use jangbu_raft_log::{
 };
 use tokio::sync::oneshot;
 
-use crate::{accounts::ACCOUNTS_PER_STRIPE, flushed_state::FlushedState, panics::poisoned, refusals::Refusals};
+use crate::{
+    accounts::ACCOUNTS_PER_STRIPE, flushed_state::FlushedState, panics::poisoned, reader::PAGE_TEXT_BYTES_MAX,
+    refusals::Refusals,
+};
 
 /// The digest is recorded at every index that is a multiple of this, for replicas to compare. A power of two.
 pub const DIGEST_INTERVAL: u64 = 1_024;
@@ -44,6 +47,8 @@ pub struct StateConfig {
     /// How many accounts one stripe has (`accounts.rs`): a multiple of the accounts of a page. A state doesn't record this number, so
     /// all replicas must use the same one for ever. Only a simulation changes it.
     pub accounts_per_stripe: usize,
+    /// A page of change events ends with this much text. It is above 0, and only a simulation changes it.
+    pub page_text_bytes_max: usize,
 }
 
 impl Default for StateConfig {
@@ -55,6 +60,7 @@ impl Default for StateConfig {
             version_max: VERSION_MAX,
             background_load_accounts_min: None,
             accounts_per_stripe: ACCOUNTS_PER_STRIPE,
+            page_text_bytes_max: PAGE_TEXT_BYTES_MAX,
         }
     }
 }

@@ -476,13 +476,19 @@ async fn hold_ends(recorder: &Recorder, client: &Client) {
     };
     let [Outcome { status: CREATED, timestamp }] = results[..] else { return };
     let expired = timeout(HOLD_MAX, async {
+        let mut timestamp_min = timestamp + 1_000_000_000;
         loop {
-            let timestamp_min = timestamp + 1_000_000_000;
             let op = Op::ChangeEvents(EventsFilter { timestamp_min, limit: PAGE, ..EventsFilter::default() });
             let answer = ask(recorder, client, 4_000, op, Level::Linearizable, true).await;
             let is_it = |event: &ChangeEvent| event.kind == EXPIRED && event.transfer.id == hold.id;
-            if matches!(answer, Answer::Read { rows: Rows::Events(page), .. } if page.events.iter().any(is_it)) {
-                return;
+            if let Answer::Read { rows: Rows::Events(page), .. } = answer {
+                if page.events.iter().any(is_it) {
+                    return;
+                }
+                if let Some(last) = page.events.last().filter(|_| page.has_more) {
+                    timestamp_min = last.timestamp + 1;
+                    continue;
+                }
             }
             sleep(Duration::from_millis(100)).await;
         }

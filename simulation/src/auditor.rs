@@ -76,8 +76,8 @@ pub struct Verdict {
 /// More than this says nothing new.
 const VIOLATIONS_MAX: usize = 20;
 
-/// Audits a whole run.
-pub fn judge(history: &[Call], books: &Books) -> Verdict {
+/// Audits a whole run. `page_text_bytes_max`: the text with which a page of change events ends, if the plan has lowered it.
+pub fn judge(history: &[Call], books: &Books, page_text_bytes_max: Option<usize>) -> Verdict {
     let mut judge = Judge {
         history,
         books,
@@ -89,7 +89,7 @@ pub fn judge(history: &[Call], books: &Books) -> Verdict {
         silent: Vec::new(),
         silent_until: 0,
         verdict: Verdict::default(),
-        model: Model::default(),
+        model: Model::new(page_text_bytes_max),
     };
     let steps = judge.order();
     for step in &steps {

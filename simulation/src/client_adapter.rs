@@ -298,6 +298,11 @@ fn spell(number: u8, bytes_max: usize) -> String {
     }
 }
 
+/// Returns the length of a reference and its memo together, as they are spelt.
+pub fn text_bytes(text: Text) -> usize {
+    spell(text.reference, REFERENCE_BYTES_MAX).len() + spell(text.memo, MEMO_BYTES_MAX).len()
+}
+
 fn text_out(text: Text) -> product::Text {
     let (reference, memo) = (spell(text.reference, REFERENCE_BYTES_MAX), spell(text.memo, MEMO_BYTES_MAX));
     product::Text::new(&reference, &memo).expect("the text is valid")

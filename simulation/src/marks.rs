@@ -107,6 +107,7 @@ marks! {
     COPY_REFUSED = "a copy of a redeemed note was refused" within 30;
     CANCEL_AFTER_PAYOUT = "a merchant couldn't give back a payment that was paid out" within 60;
     STRIPES_RESTORED = "a node restarted with accounts of several stripes" within 100;
+    PAGE_CUT = "a page of change events was cut by its text" within 100;
     EXPIRY_CLOSE = "a post came less than a second before its expiry" within 60;
 }
 
@@ -187,6 +188,7 @@ pub fn look_back(history: &[Call], books: &Books, leaders: &[u64]) -> Vec<(&'sta
         (&REFUND_UNDONE, history.iter().filter(|call| has_refund_in_failed_chain(call)).count() as u64),
         (&TEXT_DIFFERED, status(codes::transfer::EXISTS_WITH_DIFFERENT_TEXT)),
         (&REFERENCE_FOUND, history.iter().filter(|call| found_by_reference(call)).count() as u64),
+        (&PAGE_CUT, history.iter().filter(|call| is_cut_by_text(call)).count() as u64),
         (&CHAIN_UNDONE, status(codes::transfer::LINKED_EVENT_FAILED)),
         (&EXPIRY_LATE, status(codes::transfer::PENDING_TRANSFER_EXPIRED)),
         (&EXPIRY_CLOSE, posts_close_to_expiry(books)),
@@ -207,6 +209,13 @@ fn has_refund_in_failed_chain(call: &Call) -> bool {
 fn found_by_reference(call: &Call) -> bool {
     matches!(&call.op, Op::QueryAccounts(filter) | Op::QueryTransfers(filter) if filter.reference != 0)
         && matches!(&call.answer, Answer::Read { rows, .. } if rows.count() > 0)
+}
+
+/// Whether a read of change events got fewer than it asked for, although there were more.
+fn is_cut_by_text(call: &Call) -> bool {
+    let Op::ChangeEvents(filter) = &call.op else { return false };
+    let Answer::Read { rows: Rows::Events(page), .. } = &call.answer else { return false };
+    page.has_more && page.events.len() < filter.limit as usize
 }
 
 fn posts_close_to_expiry(books: &Books) -> u64 {

@@ -83,6 +83,9 @@ pub struct Tuning {
     /// How many accounts one flush writes, a multiple of 32. `None`: as many as in production, so each flush writes all.
     #[serde(default)]
     pub accounts_per_stripe: Option<usize>,
+    /// A page of change events ends with this much text. `None`: with as much as in production, which no page here has.
+    #[serde(default)]
+    pub page_text_bytes_max: Option<usize>,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize, PartialEq)]
@@ -188,6 +191,7 @@ impl Plan {
                 wallets: 12,
                 loads_in_background: false,
                 accounts_per_stripe: None,
+                page_text_bytes_max: None,
             },
             clients: vec![
                 client(&[Habit::Pay, Habit::Repeat]),

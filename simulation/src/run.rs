@@ -72,7 +72,8 @@ pub fn run(plan: &Plan, verbosity: Verbosity) -> Story {
         let mut data = recorder.data();
         (std::mem::take(&mut data.history), data.books.take(), data.vouchers.take(), data.consumed.take())
     };
-    let verdict = auditor::judge(&history, books.as_ref().unwrap_or(&auditor::Books::default()));
+    let verdict =
+        auditor::judge(&history, books.as_ref().unwrap_or(&auditor::Books::default()), plan.tuning.page_text_bytes_max);
     if books.is_some() {
         for violation in &verdict.violations {
             let call = violation.call.map_or(String::new(), |index| describe_call(&history[index], index));

@@ -546,6 +546,18 @@ const STORIES: &[Story] = &[
         },
     },
     Story {
+        name: "pages-cut-by-text",
+        story: "A little text ends a page of change events, while the leader crashes. The cursor of such a page is that \
+                of its last event, so a reader misses none of the events that were left out.",
+        plan: |seed| {
+            let mut plan = Plan::quiet(seed, 3, 5_000).reaching(&marks::PAGE_CUT);
+            plan.tuning.page_text_bytes_max = Some(100);
+            plan.clients[2].habits = vec![Habit::Query];
+            plan.clients[2].think_ms = 5;
+            plan.with(2_500, 500, Kind::Kill { node: Target::Leader })
+        },
+    },
+    Story {
         name: "ten-times",
         story: "All CPUs are slow, and for ten seconds 1,000 clients send ten times what the cluster can answer, \
                 half of it payments. Nodes refuse calls and answer late. The leader stays, payments and inquiries go \

@@ -25,7 +25,7 @@ const DISK_CHUNK: usize = 4_096;
 
 /// A page of change events ends with this much text. Each event has that of its transfer and of both accounts, and a full page of the longest
 /// would take several times as long to encode as any other response.
-const PAGE_TEXT_BYTES_MAX: usize = 1 << 20;
+pub const PAGE_TEXT_BYTES_MAX: usize = 1 << 20;
 
 /// Why a read of change events can't begin where its filter says.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -85,7 +85,7 @@ impl StateReader {
             is_granted(event.transfer.ledger) && (filter.ledger == 0 || filter.ledger == event.transfer.ledger)
         };
         let scan = self.run_scan(first, last, false, filter.limit as usize, matches).await?;
-        let (events, cut_at) = with_accounts(&self.loaded_state(), scan.items);
+        let (events, cut_at) = with_accounts(&self.loaded_state(), scan.items, self.page_text_bytes_max);
         let next = cut_at.unwrap_or(scan.first);
         let cursor = self.cursor_before(next).await?;
         Ok(Read { at, value: Ok(ChangeEvents { events, cursor, has_more: next < last }) })
@@ -316,10 +316,11 @@ impl Scan {
 fn with_accounts(
     state: &ReplicaState,
     found: Vec<(EventNumber, JournalEvent)>,
+    text_bytes_max: usize,
 ) -> (Vec<ChangeEvent>, Option<EventNumber>) {
     let (mut events, mut text_bytes) = (Vec::with_capacity(found.len()), 0);
     for (number, event) in found {
-        if text_bytes >= PAGE_TEXT_BYTES_MAX {
+        if text_bytes >= text_bytes_max {
             return (events, Some(number));
         }
         let event = change_event(state, number, event);

@@ -13,6 +13,7 @@ use super::{
     codes::{account as ac, transfer as tc},
     records::{account_flags as af, transfer_flags as tf, *},
 };
+use crate::client_adapter::text_bytes;
 
 const SECOND_NS: u64 = 1_000_000_000;
 const TIMESTAMP_MAX: u64 = (1 << 63) - 1;
@@ -73,6 +74,8 @@ pub struct Model {
     last_transfer_timestamp: u64,
     undo: Option<Vec<Undo>>,
     trial: Option<Trial>,
+    /// A page of change events ends with this much text. `None`: no page has enough text to end early.
+    page_text_bytes_max: Option<usize>,
 }
 
 /// The effects of a request that is only tried.
@@ -84,6 +87,10 @@ struct Trial {
 }
 
 impl Model {
+    pub fn new(page_text_bytes_max: Option<usize>) -> Model {
+        Model { page_text_bytes_max, ..Model::default() }
+    }
+
     pub fn create_accounts(&mut self, time: u64, events: &[Account]) -> Vec<Outcome> {
         let imported = events.first().is_some_and(|event| event.flags & af::IMPORTED != 0);
         let codes = Codes {
@@ -792,12 +799,26 @@ impl Model {
         let max = if filter.timestamp_max == 0 { u64::MAX } else { filter.timestamp_max };
         let first = self.entries.partition_point(|entry| entry.timestamp < filter.timestamp_min);
         let end = self.entries.partition_point(|entry| entry.timestamp <= max);
-        let next = end.min(first + filter.limit as usize);
+        let next = self.end_by_text(first, end.min(first + filter.limit as usize));
         EventsPage {
             events: (first..next).map(|index| self.event(index)).collect(),
             cursor: next.checked_sub(1).map_or((0, 0), |last| (last as u64, self.entries[last].timestamp)),
             has_more: next < end,
         }
+    }
+
+    /// Returns where a page of the events from `first` to `end` ends: at `end`, or behind the event with which it has enough text.
+    fn end_by_text(&self, first: usize, end: usize) -> usize {
+        let Some(bytes_max) = self.page_text_bytes_max else { return end };
+        let mut bytes = 0;
+        for index in first..end {
+            let Entry { transfer, debit, credit, .. } = &self.entries[index];
+            bytes += text_bytes(transfer.text) + text_bytes(debit.text) + text_bytes(credit.text);
+            if bytes >= bytes_max {
+                return index + 1;
+            }
+        }
+        end
     }
 
     fn account_entries(&self, filter: &AccountFilter, scanned_to: u64) -> impl Iterator<Item = &Entry> {

@@ -252,13 +252,13 @@ fn books_of(model: &Model) -> Books {
 }
 
 fn violated(run: &Run) -> Vec<&'static str> {
-    judge(&run.history, &run.books).violations.iter().map(|violation| violation.invariant).collect()
+    judge(&run.history, &run.books, None).violations.iter().map(|violation| violation.invariant).collect()
 }
 
 #[test]
 fn a_good_run_passes() {
     let run = good_run();
-    let verdict = judge(&run.history, &run.books);
+    let verdict = judge(&run.history, &run.books, None);
     assert!(verdict.violations.is_empty(), "{:?}", verdict.violations);
     assert_eq!((verdict.writes, verdict.reads, verdict.silent), (2, 1, 0));
 }
@@ -291,7 +291,7 @@ fn an_unrequested_payment_is_found() {
 fn a_payment_under_another_id_is_traced_to_its_call() {
     let mut run = good_run();
     run.books.events[0].transfer.id = 99;
-    let violations = judge(&run.history, &run.books).violations;
+    let violations = judge(&run.history, &run.books, None).violations;
     let phantom = violations.iter().find(|violation| violation.invariant == "no_phantom").unwrap();
     assert_eq!(phantom.call, Some(1));
     assert!(phantom.text.contains("log time 20") && phantom.text.ends_with("to id 7"), "{}", phantom.text);
@@ -315,7 +315,7 @@ fn an_unknown_outcome_may_take_effect_but_an_unavailable_call_may_not() {
     let mut run = good_run();
     run.history[1].answer = Answer::Unknown("no response in time".into());
     assert_eq!(violated(&run), [""; 0]);
-    assert_eq!(judge(&run.history, &run.books).silent, 1);
+    assert_eq!(judge(&run.history, &run.books, None).silent, 1);
     run.history[1].answer = Answer::Unavailable("no leader".into());
     assert_eq!(violated(&run)[0], "nothing_done_means_nothing_done");
 }
@@ -429,7 +429,7 @@ fn an_effect_is_attributed_to_the_call_that_matches_the_state_exactly() {
         ],
         books: books_of(&model),
     };
-    let verdict = judge(&run.history, &run.books);
+    let verdict = judge(&run.history, &run.books, None);
     assert_eq!(
         (verdict.violations.len(), verdict.silent, verdict.assumed_burnt),
         (0, 1, 0),

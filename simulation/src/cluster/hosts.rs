@@ -254,6 +254,9 @@ fn node_config(plan: &Plan, name: &str, id: u64, data_dir: &Path) -> NodeConfig 
         logging: Logging::default(),
         tracing: Tracing::default(),
         http2: Http2Overrides { reset_stream_duration: Some(RESET_STREAM_DURATION), fixed_date: true },
-        state_overrides: StateOverrides { accounts_per_stripe: tuning.accounts_per_stripe },
+        state_overrides: StateOverrides {
+            accounts_per_stripe: tuning.accounts_per_stripe,
+            page_text_bytes_max: tuning.page_text_bytes_max,
+        },
     }
 }

@@ -26,6 +26,7 @@ impl Plan {
             wallets: *rng.pick(&[3, 12, 60]),
             loads_in_background: Rng::new(seed, "loading").percent(40),
             accounts_per_stripe: Rng::new(seed, "stripes").percent(50).then_some(32),
+            page_text_bytes_max: None,
         };
         let clients = clients(seed, &mut rng);
         let mut faults = faults(nodes, duration_ms, &mut rng);
@@ -39,16 +40,31 @@ impl Plan {
         };
         let mut plan = Plan { engine, tuning, clients, faults, older, ..Plan::quiet(seed, nodes, duration_ms) };
         plan.tuning.flush_events = plan.tuning.flush_events.max(plan.flush_events_min());
-        plan.with_further_callers().with_depositions()
+        plan.with_short_pages().with_further_callers().with_depositions()
     }
 
     /// RocksDB doesn't compact here, so each flush slows all later reads: the more the clients send, the larger a flush must be.
     pub fn flush_events_min(&self) -> usize {
-        let events_in_100_ms = |client: &ClientPlan| client.events_max * 100 / client.think_ms.max(1);
         match self.engine {
-            Engine::Rocks => self.clients.iter().map(events_in_100_ms).sum::<u64>().max(50) as usize,
+            Engine::Rocks => self.events_in_100_ms().max(50),
             Engine::Memory => 1,
         }
+    }
+
+    /// Estimates how many events the clients send in 100 ms, if each request has as many as it may.
+    fn events_in_100_ms(&self) -> usize {
+        let of_client = |client: &ClientPlan| client.events_max * 100 / client.think_ms.max(1);
+        self.clients.iter().map(of_client).sum::<u64>() as usize
+    }
+
+    /// Lets a little text end a page of change events, in some seeds. The final checks read all events in a limited time, so the
+    /// more the clients send, the larger a page must be.
+    fn with_short_pages(mut self) -> Plan {
+        if Rng::new(self.seed, "short pages").percent(30) {
+            let text_bytes = 8 * self.events_in_100_ms();
+            self.tuning.page_text_bytes_max = Some(text_bytes.max(1 << 10));
+        }
+        self
     }
 
     fn with_further_callers(self) -> Plan {
