@@ -7,6 +7,7 @@
 pub mod consumer;
 pub mod deposition;
 mod operator_api;
+pub mod quota;
 pub mod repeated_chains;
 pub mod shared_client;
 

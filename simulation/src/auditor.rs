@@ -37,6 +37,9 @@ use real_time::Told;
 use records::{Account, Answer, CREATED, Call, ChangeEvent, EXPIRED, Op, Outcome, Rows, Transfer};
 use unacknowledged::Effect;
 
+/// The only ledger whose quota a run reaches (`actors/quota.rs`).
+pub const QUOTA_LEDGER: u32 = 7;
+
 /// The final state of the replicas.
 #[derive(Debug, Clone, Default)]
 pub struct Books {
@@ -246,7 +249,7 @@ impl Judge<'_> {
             return self.violate("one_result_per_event", Some(call), text);
         }
         let mut expected = match &history[call].op {
-            Op::CreateAccounts(events) => self.model.create_accounts(timestamp, events),
+            Op::CreateAccounts(events) => self.create_admitted_accounts(timestamp, events, results),
             Op::CreateTransfers(events) => {
                 self.believe_burnt(call, events, results);
                 for result in results {
@@ -269,6 +272,25 @@ impl Judge<'_> {
             );
             self.violate("every_result_is_right", Some(call), text);
         }
+    }
+
+    /// Creates the accounts of a request, except those that the quota has refused. A node decides that before the request is in
+    /// the log, so the replay can't tell whether the refusal was right; `actors/quota.rs` checks that.
+    fn create_admitted_accounts(&mut self, timestamp: u64, events: &[Account], results: &[Outcome]) -> Vec<Outcome> {
+        let is_refused = |index: &usize| {
+            events[*index].ledger == QUOTA_LEDGER && results[*index].status == codes::account::QUOTA_EXCEEDED
+        };
+        let refused: Vec<usize> = (0..events.len()).filter(is_refused).collect();
+        let mut admitted = events.to_vec();
+        for &index in &refused {
+            // An account without an id creates nothing, and the others keep their timestamps.
+            admitted[index] = Account::default();
+        }
+        let mut expected = self.model.create_accounts(timestamp, &admitted);
+        for &index in &refused {
+            expected[index].status = codes::account::QUOTA_EXCEEDED;
+        }
+        expected
     }
 
     /// Corrects the events of a chain that follow one whose id exists: if their own id existed before them, they get `exists` or

@@ -39,7 +39,7 @@ use crate::{
     actors::{
         self, CallerConfig, consumer,
         deposition::{self, Split},
-        repeated_chains, shared_client,
+        quota, repeated_chains, shared_client,
     },
     environment::relay,
     invariants::{Disks, DurableNode, Loss},
@@ -180,6 +180,10 @@ impl<'a> Cluster<'a> {
         if self.plan.crowd.is_none() {
             let config = self.caller_config(consumer::NUMBER, &mut rng);
             self.caller(config.host(), consumer::consumer(self.recorder.clone(), config));
+        }
+        if self.plan.reaches_quota {
+            let config = self.caller_config(quota::NUMBER, &mut rng);
+            self.caller(config.host(), quota::fill_ledger(self.recorder.clone(), config, self.lives.clone()));
         }
         let deposes = |fault: &Fault| matches!(fault.kind, Kind::LeaderDeposed | Kind::LeaderDeposedGrowing { .. });
         if self.plan.faults.iter().any(deposes) {

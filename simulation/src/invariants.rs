@@ -221,6 +221,10 @@ pub const TABLE: &[Entry] = &[
         about: "a note is sold once and paid once; only the shop that was paid is told so; no forged, unsold or cancelled one is paid",
     },
     Entry { name: "a_day_has_one_payout_file", about: "each run of a settlement returns exactly the ledger's payouts" },
+    Entry {
+        name: crate::actors::quota::INVARIANT,
+        about: "only a full ledger refuses an account, and only a new one; a node that has shown it full creates no more",
+    },
     Entry { name: "open_under_overload", about: "under any load, payments and inquiries keep a minimum goodput" },
     Entry { name: "the_scenario_happens", about: "a scenario reaches the marks that it is for" },
     Entry { name: "leaders_stay", about: "a scenario may bound how often the leader changes" },

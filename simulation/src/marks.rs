@@ -108,6 +108,8 @@ marks! {
     CANCEL_AFTER_PAYOUT = "a merchant couldn't give back a payment that was paid out" within 60;
     STRIPES_RESTORED = "a node restarted with accounts of several stripes" within 100;
     PAGE_CUT = "a page of change events was cut by its text" within 100;
+    QUOTA_REFUSED = "a quota refused a new account" within 100;
+    QUOTA_REFUSED_PART = "a quota refused one account of a request, and not the other" within 100;
     EXPIRY_CLOSE = "a post came less than a second before its expiry" within 60;
 }
 

@@ -40,6 +40,9 @@ pub struct Plan {
     /// Whether further callers repeat linked chains, over HTTP and through the library.
     #[serde(default)]
     pub repeats_chains: bool,
+    /// Whether a further caller fills a ledger to its quota of accounts.
+    #[serde(default)]
+    pub reaches_quota: bool,
     pub faults: Vec<Fault>,
     /// Bit i is set: node i begins as an older binary, which does not know the newest version of the cluster.
     #[serde(default)]
@@ -200,6 +203,7 @@ impl Plan {
             ],
             callers_sharing: 0,
             repeats_chains: false,
+            reaches_quota: false,
             faults: Vec::new(),
             older: 0,
             leaders_max: None,

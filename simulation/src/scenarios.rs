@@ -558,6 +558,18 @@ const STORIES: &[Story] = &[
         },
     },
     Story {
+        name: "quota-reached",
+        story: "A ledger reaches its quota of accounts, and then the leader crashes and all power fails. Before and \
+                after, new accounts are refused and leave no trace, and accounts that exist are still found.",
+        plan: |seed| {
+            Plan { reaches_quota: true, ..Plan::quiet(seed, 3, 10_000) }
+                .with(4_000, 500, Kind::Kill { node: Target::Leader })
+                .with(6_500, 300, Kind::PowerCut)
+                .reaching(&marks::QUOTA_REFUSED)
+                .reaching(&marks::QUOTA_REFUSED_PART)
+        },
+    },
+    Story {
         name: "ten-times",
         story: "All CPUs are slow, and for ten seconds 1,000 clients send ten times what the cluster can answer, \
                 half of it payments. Nodes refuse calls and answer late. The leader stays, payments and inquiries go \

@@ -71,7 +71,8 @@ impl Plan {
         let mut rng = Rng::new(self.seed, "further callers");
         let callers_sharing = if rng.percent(35) { rng.range(4, 12) as u32 } else { 0 };
         let vouchers = Rng::new(self.seed, "uses vouchers").percent(35).then(|| TERMS.into());
-        Plan { callers_sharing, repeats_chains: rng.percent(35), vouchers, ..self }
+        let reaches_quota = Rng::new(self.seed, "reaches a quota").percent(25);
+        Plan { callers_sharing, repeats_chains: rng.percent(35), reaches_quota, vouchers, ..self }
     }
 
     /// A deposition needs a healthy cluster, so it comes before most other faults; and growth comes after all of them, so that they
