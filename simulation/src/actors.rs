@@ -6,6 +6,7 @@
 
 pub mod consumer;
 pub mod deposition;
+pub mod forger;
 mod operator_api;
 pub mod quota;
 pub mod repeated_chains;

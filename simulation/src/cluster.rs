@@ -39,6 +39,7 @@ use crate::{
     actors::{
         self, CallerConfig, consumer,
         deposition::{self, Split},
+        forger::{self, LogFiles},
         quota, repeated_chains, shared_client,
     },
     environment::relay,
@@ -184,6 +185,12 @@ impl<'a> Cluster<'a> {
         if self.plan.reaches_quota {
             let config = self.caller_config(quota::NUMBER, &mut rng);
             self.caller(config.host(), quota::fill_ledger(self.recorder.clone(), config, self.lives.clone()));
+        }
+        if self.plan.forges_records {
+            let config = self.caller_config(forger::NUMBER, &mut rng);
+            let log_of = |node: &Node| LogFiles { disk: node.disk.mount_for_ever(), dir: node.log_dir() };
+            let logs = self.nodes.iter().map(log_of).collect();
+            self.caller(config.host(), forger::forger(self.recorder.clone(), config, logs));
         }
         let deposes = |fault: &Fault| matches!(fault.kind, Kind::LeaderDeposed | Kind::LeaderDeposedGrowing { .. });
         if self.plan.faults.iter().any(deposes) {

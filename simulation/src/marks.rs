@@ -110,6 +110,7 @@ marks! {
     PAGE_CUT = "a page of change events was cut by its text" within 100;
     QUOTA_REFUSED = "a quota refused a new account" within 100;
     QUOTA_REFUSED_PART = "a quota refused one account of a request, and not the other" within 100;
+    FORGERY_SEARCHED = "recovery searched a segment that held a forged record" within 600;
     EXPIRY_CLOSE = "a post came less than a second before its expiry" within 60;
 }
 

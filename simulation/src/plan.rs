@@ -43,6 +43,9 @@ pub struct Plan {
     /// Whether a further caller fills a ledger to its quota of accounts.
     #[serde(default)]
     pub reaches_quota: bool,
+    /// Whether a further caller sends transfers that have the bytes of log records.
+    #[serde(default)]
+    pub forges_records: bool,
     pub faults: Vec<Fault>,
     /// Bit i is set: node i begins as an older binary, which does not know the newest version of the cluster.
     #[serde(default)]
@@ -204,6 +207,7 @@ impl Plan {
             callers_sharing: 0,
             repeats_chains: false,
             reaches_quota: false,
+            forges_records: false,
             faults: Vec::new(),
             older: 0,
             leaders_max: None,
@@ -255,6 +259,16 @@ impl Plan {
             .iter()
             .any(|fault| matches!(fault.kind, Kind::LargeMessagesLost { .. } | Kind::NoNewConnections { .. }));
         is_one_kind && !loses_entries
+    }
+
+    /// Adds a power failure right after a node has next synced its log's directory. Mostly, that sync makes a reused file the
+    /// newest segment. The faults stay in the order of their times.
+    pub fn with_crash_at_new_segment(mut self, at_ms: u64, node: Target) -> Plan {
+        let step = Step { act: Act::SyncDirectory, place: Place::Log, skip: 0, before: false };
+        let kind = Kind::CrashAtStep { node, step, survival: Survival::Nothing };
+        self.faults.push(Fault { at_ms, for_ms: 100, kind });
+        self.faults.sort_by_key(|fault| fault.at_ms);
+        self
     }
 
     pub fn with(mut self, at_ms: u64, for_ms: u64, kind: Kind) -> Plan {

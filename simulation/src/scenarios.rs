@@ -570,6 +570,22 @@ const STORIES: &[Story] = &[
         },
     },
     Story {
+        name: "forged-records",
+        story: "A client sends transfers that have the bytes of log records, and they remain in the files that the log \
+                reuses. The power fails just after such a file has become the newest segment. Recovery searches it, \
+                believes none of them, and the node starts.",
+        plan: |seed| {
+            let mut plan = Plan { forges_records: true, ..Plan::quiet(seed, 3, 14_000) };
+            plan.tuning.segment_bytes = 32 << 10;
+            plan.tuning.snapshot_after_log_bytes = 32 << 10;
+            plan.tuning.log_entries_kept = 1_000;
+            for round in 0..9 {
+                plan = plan.with_crash_at_new_segment(3_000 + 1_150 * round, Target::Node(round as usize % 3));
+            }
+            plan.reaching(&marks::FORGERY_SEARCHED)
+        },
+    },
+    Story {
         name: "ten-times",
         story: "All CPUs are slow, and for ten seconds 1,000 clients send ten times what the cluster can answer, \
                 half of it payments. Nodes refuse calls and answer late. The leader stays, payments and inquiries go \

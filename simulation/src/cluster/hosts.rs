@@ -81,6 +81,10 @@ pub(super) enum NodeState {
 }
 
 impl Node {
+    pub(super) fn log_dir(&self) -> PathBuf {
+        self.data_dir.join("group-0/log")
+    }
+
     /// The newest cluster version that its binary knows.
     pub(super) fn knows(&self) -> u32 {
         self.config.borrow().limits.cluster_version_max
@@ -161,7 +165,7 @@ impl Cluster<'_> {
 
 /// The log as the node would find it after a power failure now.
 pub(super) fn durable_log(node: &Node) -> Result<Option<Inspection>, String> {
-    let dir = node.data_dir.join("group-0/log");
+    let dir = node.log_dir();
     let mount = node.disk.durable_image(&dir).mount();
     match mount.exists(&dir) {
         true => inspect(&*mount, &dir, 0).map(Some).map_err(|error| error.to_string()),

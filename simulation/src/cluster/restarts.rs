@@ -3,7 +3,7 @@
 //! Not here: how a node is stopped and started (`lifecycle.rs`).
 
 use super::Cluster;
-use crate::marks;
+use crate::{actors::forger::LogFiles, marks};
 
 impl Cluster<'_> {
     /// Records the marks of a node that is about to start.
@@ -11,6 +11,17 @@ impl Cluster<'_> {
         if self.has_flushed_several_stripes(place) {
             self.recorder.mark(&marks::STRIPES_RESTORED);
         }
+        if self.plan.forges_records && self.has_forgery_for_recovery(place) {
+            self.recorder.mark(&marks::FORGERY_SEARCHED);
+        }
+    }
+
+    fn has_forgery_for_recovery(&self, place: usize) -> bool {
+        let node = &self.nodes[place];
+        let dir = node.log_dir();
+        // The copy has none of the disk's faults, and reading it draws no random numbers of the disk.
+        let disk = node.disk.durable_image(&dir).mount();
+        LogFiles { disk, dir }.has_forgery_for_recovery()
     }
 
     /// Whether the node's last status showed more accounts than one stripe has, and enough events for several flushes.

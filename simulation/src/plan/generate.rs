@@ -40,7 +40,7 @@ impl Plan {
         };
         let mut plan = Plan { engine, tuning, clients, faults, older, ..Plan::quiet(seed, nodes, duration_ms) };
         plan.tuning.flush_events = plan.tuning.flush_events.max(plan.flush_events_min());
-        plan.with_short_pages().with_further_callers().with_depositions()
+        plan.with_short_pages().with_further_callers().with_forger().with_depositions()
     }
 
     /// RocksDB doesn't compact here, so each flush slows all later reads: the more the clients send, the larger a flush must be.
@@ -73,6 +73,22 @@ impl Plan {
         let vouchers = Rng::new(self.seed, "uses vouchers").percent(35).then(|| TERMS.into());
         let reaches_quota = Rng::new(self.seed, "reaches a quota").percent(25);
         Plan { callers_sharing, repeats_chains: rng.percent(35), reaches_quota, vouchers, ..self }
+    }
+
+    /// Adds the forger, and the crashes that it waits for, to the plans whose logs reuse their files soonest.
+    fn with_forger(mut self) -> Plan {
+        let reuses_files_soon =
+            self.tuning.segment_bytes <= 32 << 10 && self.tuning.snapshot_after_log_bytes <= 64 << 10;
+        if !reuses_files_soon {
+            return self;
+        }
+        self.forges_records = true;
+        let mut rng = Rng::new(self.seed, "crashes for the forger");
+        for node in 0..2 {
+            let at_ms = rng.range(self.duration_ms / 3, self.duration_ms - 1_000);
+            self = self.with_crash_at_new_segment(at_ms, Target::Node(node));
+        }
+        self
     }
 
     /// A deposition needs a healthy cluster, so it comes before most other faults; and growth comes after all of them, so that they

@@ -1,0 +1,146 @@
+//! A hostile client whose transfers have the bytes of log record headers (docs/internals/decisions/0029-keyed-hashes.md).
+//!
+//! The log reuses the files of purged segments, with their old contents. If the power fails right after such a file has become the
+//! newest segment, recovery searches all of it for records of that segment. So the forger sends a header for each of the next
+//! segments, and each header claims that much more of the log was durable. A node that believed one would refuse to start, which
+//! violates `a_node_stops_only_for_a_reason`.
+//!
+//! The forger knows everything but the log's key: it reads the numbers of the segments from the nodes' disks. The rules refuse its
+//! transfers, but only after they are in the log.
+//!
+//! Not here: forged headers behind the end of a segment that has its own header (`raft-store/log/src/testing/hostile_bodies.rs`).
+
+use std::{
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
+
+use jangbu_raft_store::{
+    ChecksumKey,
+    log::record::{ALIGNMENT, HEADER_BYTES, Header, Kind, LogIdOrVote, parse_header},
+    testing::GUESSED_KEY,
+    vfs::{Vfs, read_file},
+};
+use tokio::time::sleep;
+
+use super::{CallerConfig, ask};
+use crate::{
+    auditor::records::{Level, Op, Transfer},
+    random::Rng,
+    recorder::{Phase, Recorder},
+};
+
+/// The forger's number among the clients.
+pub const NUMBER: u32 = 8_700;
+
+/// How many of the next segments a request has headers for. A small file is reused sooner than that.
+const SEGMENTS_AHEAD: u64 = 16;
+
+/// The pause between two requests. A small segment takes longer to fill, so each gets some forged headers.
+const PAUSE: Duration = Duration::from_millis(80);
+
+/// The directory of a node's log, and the disk that it is on.
+pub struct LogFiles {
+    pub disk: Arc<dyn Vfs>,
+    pub dir: PathBuf,
+}
+
+/// Sends forged headers until the load ends. `logs`: those of the nodes that found the cluster.
+pub async fn forger(recorder: Recorder, config: CallerConfig, logs: Vec<LogFiles>) {
+    let client = config.connect(config.client_config());
+    let mut rng = Rng::new(config.seed, "forger");
+    recorder.data().callers_running += 1;
+    while recorder.phase() <= Phase::Load {
+        sleep(PAUSE).await;
+        if !recorder.is_under_load() {
+            continue;
+        }
+        let Some((newest, _)) = rng.pick(&logs).newest_segment() else { continue };
+        let transfers = (newest + 1..=newest + SEGMENTS_AHEAD).map(forged_transfer).collect();
+        let retried = config.attempts_max > 1;
+        ask(&recorder, &client, NUMBER, Op::CreateTransfers(transfers), Level::Linearizable, retried).await;
+    }
+    recorder.data().callers_running -= 1;
+}
+
+/// Returns a header that is valid in this segment under the guessed key, if the segment has lost its own header.
+fn forged_header(segment: u64) -> [u8; HEADER_BYTES] {
+    let log_id = LogIdOrVote { term: 1, node_id: 1, index: 0 };
+    let header = Header {
+        segment,
+        // Without the segment's own header, recovery doesn't know which position to expect.
+        position: 1 << 61,
+        durable: 1 << 62,
+        group: 0,
+        kind: Kind::Mark,
+        body_bytes: 0,
+        body_checksum: GUESSED_KEY.of_body(&[]),
+        subject: log_id,
+        committed: log_id,
+    };
+    header.encode(GUESSED_KEY)
+}
+
+/// Returns a transfer whose first six fields are a forged header. In the first request of an entry, it is aligned as a record is.
+fn forged_transfer(segment: u64) -> Transfer {
+    let header = forged_header(segment);
+    let (fields, _) = header.as_chunks::<16>();
+    let field = |index: usize| u128::from_le_bytes(fields[index]);
+    Transfer {
+        id: field(0),
+        debit_account_id: field(1),
+        credit_account_id: field(2),
+        amount: field(3),
+        pending_id: field(4),
+        user_data_128: field(5),
+        ledger: 1,
+        code: 1,
+        ..Transfer::default()
+    }
+}
+
+impl LogFiles {
+    /// Whether recovery will come upon a header that only its key tells from a genuine one.
+    pub fn has_forgery_for_recovery(&self) -> bool {
+        let Some((segment, path)) = self.newest_segment() else { return false };
+        let Ok(bytes) = read_file(&*self.disk, &path) else { return false };
+        let forged = forged_header(segment);
+        let mut offsets = (0..bytes.len()).step_by(ALIGNMENT as usize);
+        !has_own_header(&bytes, segment) && offsets.any(|offset| bytes[offset..].starts_with(&forged))
+    }
+
+    /// Returns the number and the path of the newest segment.
+    fn newest_segment(&self) -> Option<(u64, PathBuf)> {
+        let paths = self.disk.list(&self.dir).ok()?;
+        paths.into_iter().filter_map(|path| Some((segment_number(&path)?, path))).max()
+    }
+}
+
+fn segment_number(path: &Path) -> Option<u64> {
+    path.file_name()?.to_str()?.strip_suffix(".log")?.parse().ok()
+}
+
+/// Whether a file begins with a record of this segment. The offsets are those of `raft-store/log/src/log/record.rs`.
+fn has_own_header(bytes: &[u8], segment: u64) -> bool {
+    let position = bytes.get(16..).and_then(|rest| rest.first_chunk::<8>());
+    let key = bytes.get(HEADER_BYTES + 8..).and_then(|rest| rest.first_chunk::<16>());
+    let (Some(position), Some(key)) = (position, key) else { return false };
+    parse_header(bytes, ChecksumKey::new(*key), segment, u64::from_le_bytes(*position), 0).is_ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::client_adapter::transfer_out;
+
+    #[test]
+    fn a_forged_transfer_is_a_header_of_its_segment_under_the_guessed_key_only() {
+        let mut record = [0; 128];
+        transfer_out(&forged_transfer(9)).encode(&mut record);
+        let is_header = |key: ChecksumKey, segment: u64| parse_header(&record, key, segment, 1 << 61, 0).is_ok();
+        assert!(is_header(GUESSED_KEY, 9));
+        assert!(!is_header(GUESSED_KEY, 10));
+        assert!(!is_header(ChecksumKey::new([1; 16]), 9));
+    }
+}
