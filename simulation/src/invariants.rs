@@ -225,6 +225,10 @@ pub const TABLE: &[Entry] = &[
         name: crate::actors::quota::INVARIANT,
         about: "only a full ledger refuses an account, and only a new one; a node that has shown it full creates no more",
     },
+    Entry {
+        name: "a_payout_is_answered_once",
+        about: "each row of the bank's answer is booked once, as paid or as rejected; the opposite answer is declined",
+    },
     Entry { name: "open_under_overload", about: "under any load, payments and inquiries keep a minimum goodput" },
     Entry { name: "the_scenario_happens", about: "a scenario reaches the marks that it is for" },
     Entry { name: "leaders_stay", about: "a scenario may bound how often the leader changes" },

@@ -586,6 +586,17 @@ const STORIES: &[Story] = &[
         },
     },
     Story {
+        name: "the-bank-answers",
+        story: "The merchants are paid out, and the bank pays or rejects each payout. An instance ends while it books \
+                that answer, two others book it at once, and then the opposite answer arrives. Each payout is answered \
+                once, and the trust account agrees with the bank.",
+        plan: |seed| {
+            Plan { vouchers: Some(TERMS.into()), ..Plan::quiet(seed, 3, 8_000) }
+                .with(4_000, 500, Kind::Kill { node: Target::Leader })
+                .reaching(&marks::ANSWER_BOOKED)
+        },
+    },
+    Story {
         name: "ten-times",
         story: "All CPUs are slow, and for ten seconds 1,000 clients send ten times what the cluster can answer, \
                 half of it payments. Nodes refuse calls and answer late. The leader stays, payments and inquiries go \

@@ -6,11 +6,12 @@
 //! ```
 //!
 //! All its calls to the ledger are in the history like those of other clients, so the auditor checks them. The rest is checked at
-//! the end, over all change events: by `payouts`, `responses`, `notes` and `settlement`, which share no logic with the service, and
-//! by the service's audit.
+//! the end, over all change events: by `payouts`, `responses`, `notes`, `settlement` and `bank_answer`, which share no logic with the
+//! service, and by the service's audit.
 
 mod attacker;
 mod bank;
+mod bank_answer;
 mod crowd;
 mod ledger;
 mod notes;
@@ -27,7 +28,7 @@ use jangbu_client::{Client, ClientConfig};
 use jangbu_node::environment::Clock;
 use jangbu_vouchers::{
     audit::Audit,
-    bank::file::PayoutFile,
+    bank::file::{PayoutFile, Row},
     chart::{Chart, Kind},
     recovery::Recovered,
     secret::Secret,
@@ -92,6 +93,8 @@ pub struct Record {
     exchanges: Option<Vec<Exchange>>,
     notes: Vec<Note>,
     payout_files: Vec<PayoutFile>,
+    /// The bank's answer to the payout file.
+    answer: Vec<Row>,
 }
 
 /// What all instances of the service share.
@@ -179,16 +182,17 @@ pub async fn people(recorder: Recorder, plan: Plan, scheme: Scheme) {
     let (began, platform) = (Instant::now(), Rc::new(Platform::new(recorder.clone(), &plan, scheme)));
     // Its clock is ahead of log time, so that the last recovery takes every operation for abandoned.
     let operator = platform.service_with_clock_ahead(OPERATOR_INSTANCE, WEEK_NS);
-    let (mut notes, mut payout_files) = (Vec::new(), Vec::new());
+    let (mut notes, mut payout_files, mut answer) = (Vec::new(), Vec::new(), Vec::new());
     if let Err(failure) = repeat(async || operator.set_up(&MERCHANTS).await).await {
         recorder.violation("the_cluster_heals", format!("the vouchers could not be set up: {failure}"));
     } else if let Some(crowd) = plan.crowd {
         crowd::run(platform.clone(), crowd, began).await;
     } else {
         // Boxed: their futures are large.
-        let (copying, settling) = (Box::pin(notes::run(&platform)), Box::pin(settlement::run(&platform)));
+        let (copying, settling) = (Box::pin(notes::run(&platform)), Box::pin(pay_merchants(&platform)));
         let (races, attacks) = (races::run(&platform), attacker::run(&platform));
-        (_, _, _, notes, payout_files) = join5(races, attacks, recover_under_load(&platform), copying, settling).await;
+        (_, _, _, notes, (payout_files, answer)) =
+            join5(races, attacks, recover_under_load(&platform), copying, settling).await;
     }
     for _ in 0..RECOVERY_PASSES_MAX {
         if !repeat(async || operator.recover(0).await).await.is_ok_and(|done| done != Recovered::default()) {
@@ -197,8 +201,18 @@ pub async fn people(recorder: Recorder, plan: Plan, scheme: Scheme) {
     }
     let exchanges = (!platform.is_crowded).then(|| platform.exchanges.take());
     let (scheme, chart, bank) = (platform.scheme.clone(), platform.chart(), platform.bank.books());
-    recorder.data().vouchers = Some(Record { scheme, chart, bank, exchanges, notes, payout_files });
+    recorder.data().vouchers = Some(Record { scheme, chart, bank, exchanges, notes, payout_files, answer });
     recorder.data().callers_running -= 1;
+}
+
+/// Settles the day, and books the bank's answer. Returns the file of each run of the settlement, and the rows of the answer.
+async fn pay_merchants(platform: &Platform) -> (Vec<PayoutFile>, Vec<Row>) {
+    let files = settlement::run(platform).await;
+    let answer = match files.first() {
+        Some(file) => bank_answer::run(platform, file).await,
+        None => Vec::new(),
+    };
+    (files, answer)
 }
 
 /// Runs recovery far earlier than the service does, so that it also meets operations that are still in progress.
@@ -237,12 +251,15 @@ impl Record {
         }
         let false_responses = |exchanges| responses::check(exchanges, &events, &self.bank, &self.scheme);
         let false_files = self.payout_files.iter().filter_map(|file| settlement::check(file, &events));
+        let mut statement = self.bank.statement();
+        statement.paid_out += bank_answer::paid_sum(&self.answer);
         let found = [
             ("the_bank_pays_only_what_is_due", payouts::overpaid(&self.bank, &events)),
             ("the_bank_agrees_with_the_ledger", payouts::differences(&self.bank, &events)),
             ("a_note_is_paid_once", self.notes.iter().filter_map(|note| note.check(&events)).collect()),
             ("a_day_has_one_payout_file", false_files.collect()),
-            ("vouchers_keep_their_terms", audit.finish(Some(self.bank.statement())).breaches),
+            (bank_answer::INVARIANT, Vec::from_iter(bank_answer::check(&self.answer, &self.chart, &events))),
+            ("vouchers_keep_their_terms", audit.finish(Some(statement)).breaches),
             ("voucher_responses_are_true", self.exchanges.as_deref().map(false_responses).unwrap_or_default()),
         ];
         for (invariant, texts) in found {
