@@ -220,6 +220,10 @@ pub const TABLE: &[Entry] = &[
         name: "a_note_is_paid_once",
         about: "a note is sold once and paid once; only the shop that was paid is told so; no forged, unsold or cancelled one is paid",
     },
+    Entry {
+        name: "notes_expire_by_their_terms",
+        about: "an expired note is refused, and its money returns to the budget once; a valid note is paid",
+    },
     Entry { name: "a_day_has_one_payout_file", about: "each run of a settlement returns exactly the ledger's payouts" },
     Entry {
         name: crate::actors::quota::INVARIANT,

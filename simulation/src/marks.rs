@@ -112,6 +112,7 @@ marks! {
     QUOTA_REFUSED_PART = "a quota refused one account of a request, and not the other" within 100;
     FORGERY_SEARCHED = "recovery searched a segment that held a forged record" within 600;
     ANSWER_BOOKED = "the bank's answer to a payout file was booked" within 60;
+    NOTE_EXPIRED = "a paper note was expired" within 60;
     EXPIRY_CLOSE = "a post came less than a second before its expiry" within 60;
 }
 

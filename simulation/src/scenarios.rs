@@ -597,6 +597,17 @@ const STORIES: &[Story] = &[
         },
     },
     Story {
+        name: "notes-expire",
+        story: "One note has expired a month ago, and another is valid for a month more. Several instances expire \
+                notes while the leader crashes. No shop is paid for the expired note, and its money returns to the \
+                budget once. The valid note is paid.",
+        plan: |seed| {
+            Plan { vouchers: Some(TERMS.into()), ..Plan::quiet(seed, 3, 6_000) }
+                .with(2_500, 500, Kind::Kill { node: Target::Leader })
+                .reaching(&marks::NOTE_EXPIRED)
+        },
+    },
+    Story {
         name: "ten-times",
         story: "All CPUs are slow, and for ten seconds 1,000 clients send ten times what the cluster can answer, \
                 half of it payments. Nodes refuse calls and answer late. The leader stays, payments and inquiries go \

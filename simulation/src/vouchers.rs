@@ -6,14 +6,15 @@
 //! ```
 //!
 //! All its calls to the ledger are in the history like those of other clients, so the auditor checks them. The rest is checked at
-//! the end, over all change events: by `payouts`, `responses`, `notes`, `settlement` and `bank_answer`, which share no logic with the
-//! service, and by the service's audit.
+//! the end, over all change events: by `payouts`, `responses`, `notes`, `note_expiry`, `settlement` and `bank_answer`, which share no
+//! logic with the service, and by the service's audit.
 
 mod attacker;
 mod bank;
 mod bank_answer;
 mod crowd;
 mod ledger;
+mod note_expiry;
 mod notes;
 mod payouts;
 mod races;
@@ -23,7 +24,7 @@ mod settlement;
 
 use std::{cell::RefCell, rc::Rc, sync::Arc, time::Duration};
 
-use futures_util::future::join5;
+use futures_util::future::{join, join5};
 use jangbu_client::{Client, ClientConfig};
 use jangbu_node::environment::Clock;
 use jangbu_vouchers::{
@@ -40,6 +41,7 @@ use tokio::time::{Instant, sleep};
 use self::{
     bank::{BankBooks, ForgetfulBank},
     ledger::{Recorded, Texts},
+    note_expiry::OldNote,
     notes::Note,
     requests::Exchange,
 };
@@ -71,8 +73,10 @@ const OPERATOR_INSTANCE: u64 = 0;
 const ATTACKER_INSTANCE: u64 = 100;
 const RECOVERY_INSTANCE: u64 = 101;
 
+const DAY_NS: i64 = 24 * 3_600 * 1_000_000_000;
+
 /// More than faults of the nodes' clocks can move log time ahead.
-const WEEK_NS: u64 = 7 * 24 * 3_600 * 1_000_000_000;
+const WEEK_NS: i64 = 7 * DAY_NS;
 
 /// A pass leaves an operation open only if the bank loses a message, or by a bug.
 const RECOVERY_PASSES_MAX: usize = 30;
@@ -92,6 +96,7 @@ pub struct Record {
     /// `None`: a crowd's requests aren't recorded.
     exchanges: Option<Vec<Exchange>>,
     notes: Vec<Note>,
+    old_notes: Vec<OldNote>,
     payout_files: Vec<PayoutFile>,
     /// The bank's answer to the payout file.
     answer: Vec<Row>,
@@ -134,12 +139,13 @@ impl Platform {
     }
 
     fn service(&self, instance: u64) -> Service {
-        self.service_with_clock_ahead(instance, 0)
+        self.service_with_clock_offset(instance, 0)
     }
 
-    fn service_with_clock_ahead(&self, instance: u64, ahead_ns: u64) -> Service {
+    /// Returns an instance whose clock is ahead by `offset_ns`, or behind if that is negative.
+    fn service_with_clock_offset(&self, instance: u64, offset_ns: i64) -> Service {
         let (clock, entropy) = (SimClock::default(), self.config(instance, "ids").entropy);
-        let clock = Arc::new(move || clock.wall_ns() + ahead_ns);
+        let clock = Arc::new(move || clock.wall_ns().saturating_add_signed(offset_ns));
         Vouchers::new(self.ledger(instance), self.bank.clone(), self.scheme.clone(), &self.secret, clock, entropy)
     }
 
@@ -181,18 +187,20 @@ pub async fn people(recorder: Recorder, plan: Plan, scheme: Scheme) {
     }
     let (began, platform) = (Instant::now(), Rc::new(Platform::new(recorder.clone(), &plan, scheme)));
     // Its clock is ahead of log time, so that the last recovery takes every operation for abandoned.
-    let operator = platform.service_with_clock_ahead(OPERATOR_INSTANCE, WEEK_NS);
-    let (mut notes, mut payout_files, mut answer) = (Vec::new(), Vec::new(), Vec::new());
+    let operator = platform.service_with_clock_offset(OPERATOR_INSTANCE, WEEK_NS);
+    let (mut notes, mut old_notes) = (Vec::new(), Vec::new());
+    let (mut payout_files, mut answer) = (Vec::new(), Vec::new());
     if let Err(failure) = repeat(async || operator.set_up(&MERCHANTS).await).await {
         recorder.violation("the_cluster_heals", format!("the vouchers could not be set up: {failure}"));
     } else if let Some(crowd) = plan.crowd {
         crowd::run(platform.clone(), crowd, began).await;
     } else {
         // Boxed: their futures are large.
-        let (copying, settling) = (Box::pin(notes::run(&platform)), Box::pin(pay_merchants(&platform)));
+        let paper = join(Box::pin(notes::run(&platform)), Box::pin(note_expiry::run(&platform)));
+        let settling = Box::pin(pay_merchants(&platform));
         let (races, attacks) = (races::run(&platform), attacker::run(&platform));
-        (_, _, _, notes, (payout_files, answer)) =
-            join5(races, attacks, recover_under_load(&platform), copying, settling).await;
+        (_, _, _, (notes, old_notes), (payout_files, answer)) =
+            join5(races, attacks, recover_under_load(&platform), paper, settling).await;
     }
     for _ in 0..RECOVERY_PASSES_MAX {
         if !repeat(async || operator.recover(0).await).await.is_ok_and(|done| done != Recovered::default()) {
@@ -201,7 +209,7 @@ pub async fn people(recorder: Recorder, plan: Plan, scheme: Scheme) {
     }
     let exchanges = (!platform.is_crowded).then(|| platform.exchanges.take());
     let (scheme, chart, bank) = (platform.scheme.clone(), platform.chart(), platform.bank.books());
-    recorder.data().vouchers = Some(Record { scheme, chart, bank, exchanges, notes, payout_files, answer });
+    recorder.data().vouchers = Some(Record { scheme, chart, bank, exchanges, notes, old_notes, payout_files, answer });
     recorder.data().callers_running -= 1;
 }
 
@@ -251,12 +259,14 @@ impl Record {
         }
         let false_responses = |exchanges| responses::check(exchanges, &events, &self.bank, &self.scheme);
         let false_files = self.payout_files.iter().filter_map(|file| settlement::check(file, &events));
+        let wrongly_ended = self.old_notes.iter().filter_map(|note| note.check(&self.chart, &events));
         let mut statement = self.bank.statement();
         statement.paid_out += bank_answer::paid_sum(&self.answer);
         let found = [
             ("the_bank_pays_only_what_is_due", payouts::overpaid(&self.bank, &events)),
             ("the_bank_agrees_with_the_ledger", payouts::differences(&self.bank, &events)),
             ("a_note_is_paid_once", self.notes.iter().filter_map(|note| note.check(&events)).collect()),
+            (note_expiry::INVARIANT, wrongly_ended.collect()),
             ("a_day_has_one_payout_file", false_files.collect()),
             (bank_answer::INVARIANT, Vec::from_iter(bank_answer::check(&self.answer, &self.chart, &events))),
             ("vouchers_keep_their_terms", audit.finish(Some(statement)).breaches),

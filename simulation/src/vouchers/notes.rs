@@ -82,7 +82,7 @@ fn expect_no_error<T>(platform: &Platform, result: Result<T, Failure>) -> Option
 }
 
 /// The id of a sale is its buyer's number, which `payouts.rs` relies on.
-async fn sell(service: &Service, buyer: u128, serials: &[Serial]) -> Result<(), Failure> {
+pub(super) async fn sell(service: &Service, buyer: u128, serials: &[Serial]) -> Result<(), Failure> {
     repeat(async || service.sell_notes(Actor::Operator, buyer, buyer, serials).await).await.map(drop)
 }
 
