@@ -136,7 +136,10 @@ async fn member_update_reconnects_a_cluster_whose_addresses_all_changed() {
     let history = workload.stop().await;
     let foreign = cluster.start_foreign().await;
     cluster.kill_all();
+    // The addresses of a lost site don't refuse connections: they stay silent.
+    let mut old_addresses = Vec::new();
     for id in cluster.ids() {
+        old_addresses.push(std::net::TcpListener::bind(&cluster.node(id).addresses.peer).unwrap());
         cluster.node_mut(id).change_addresses(Sizes::Small);
     }
     cluster.start_all();
@@ -154,7 +157,9 @@ async fn member_update_reconnects_a_cluster_whose_addresses_all_changed() {
     refused([first, first], "is named twice");
     refused([first, &foreign.node(1).addresses.peer], "is in another cluster");
 
-    exits(WELL, &cluster, &["member", "update", first, second, third, "--timeout", "60s"]);
+    // This is less time than three silent addresses take in turn. A slow machine may need several attempts.
+    let update = ["member", "update", first, second, third, "--timeout", "2s"];
+    until("the addresses are updated", async || ask(&cluster, &update).status.success().then_some(())).await;
     cluster.until_serving().await;
     let listed = exits(WELL, &cluster, &["member", "list"]);
     let listed = String::from_utf8_lossy(&listed.stdout);

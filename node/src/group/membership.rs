@@ -27,6 +27,7 @@ use std::{
 };
 
 use futures_util::TryFutureExt as _;
+use futures_util::future::join_all;
 use jangbu_proto::{
     cluster::v1::{IdentifyReply, IdentifyRequest, MemberStatus, NodeVersion},
     convert,
@@ -154,8 +155,10 @@ impl Membership {
     /// elected to change it. Votes and members stay as they are. All addresses are accepted, or none. Blocks on those members.
     pub async fn locate(&self, peer_addresses: &[String], deadline: Instant) -> Result<(), CallError> {
         let mut found: BTreeMap<u64, (NodeInfo, NodeInfo)> = BTreeMap::new();
-        for address in peer_addresses {
-            let (id, known, node) = self.identify_member(address, deadline).await?;
+        // All at once, because each member's old address may stay silent until its time limit.
+        let answers = join_all(peer_addresses.iter().map(|address| self.identify_member(address, deadline))).await;
+        for (address, answer) in peer_addresses.iter().zip(answers) {
+            let (id, known, node) = answer?;
             if let Some((same, _)) = found.iter().find(|(_, (_, other))| other.peer_address == node.peer_address) {
                 if *same == id {
                     return Err(named_twice(address, id));
@@ -397,7 +400,7 @@ impl Membership {
         moved: &NodeInfo,
         deadline: Instant,
     ) -> Result<(), CallError> {
-        let limit = deadline.min(Instant::now() + self.answer_limit());
+        let limit = Instant::now() + self.answer_limit(deadline);
         let Ok(reply) = self.identify_raw(&known.peer_address, limit).await else { return Ok(()) };
         let (answering_id, answering) = convert::node_from_wire(reply.node.as_ref())?;
         let is_the_member = answering_id == id && answering.incarnation == known.incarnation;
@@ -413,9 +416,11 @@ impl Membership {
         Err(CallError::precondition(reason::NODE_IN_USE, message))
     }
 
-    /// How long a node that runs may take to answer a question, also on a busy machine.
-    fn answer_limit(&self) -> Duration {
-        (2 * self.peers.common.timings.election_max).max(ANSWER_LIMIT_MIN)
+    /// How long a node that runs may take to answer a question, also on a busy machine. It is at most half of the time until
+    /// `deadline`: the other half is for the change, or for recording its refusal.
+    fn answer_limit(&self, deadline: Instant) -> Duration {
+        let usual = (2 * self.peers.common.timings.election_max).max(ANSWER_LIMIT_MIN);
+        usual.min(deadline.saturating_duration_since(Instant::now()) / 2)
     }
 
     async fn identify_raw(&self, peer_address: &str, deadline: Instant) -> Result<IdentifyReply, CallError> {
@@ -481,9 +486,7 @@ impl Membership {
             answering.insert(metrics.id);
             check(&answering)
         };
-        // The other half of the call's time is for the change, or for recording its refusal.
-        let limit = self.answer_limit().min(deadline.saturating_duration_since(since) / 2);
-        let wait = self.raft.wait(Some(limit));
+        let wait = self.raft.wait(Some(self.answer_limit(deadline)));
         if wait.metrics(|metrics| check_metrics(metrics).is_ok(), "the members answer").await.is_ok() {
             return Ok(());
         }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use clap::Subcommand;
 use jangbu_proto::cluster::v1::{MemberStatus, MembershipReply};
 use serde::Serialize;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::{
     connection::Global,
@@ -98,7 +98,8 @@ impl Command {
 /// Returns the members as the leader knows them, or without a leader, as any member does. Only a leader knows who answers.
 async fn list(global: &Global) -> Result<MembershipReply, Failure> {
     let (operator, mut status) = nodes::any(global).await?;
-    if let Ok((_, of_leader)) = nodes::leader_of(global, operator, status.clone()).await {
+    let leader = timeout(nodes::OPTIONAL_STATUS_TIMEOUT, nodes::leader_of(global, operator, status.clone())).await;
+    if let Ok(Ok((_, of_leader))) = leader {
         status = of_leader;
     }
     Ok(MembershipReply { members: status.members, cluster_id: status.cluster_id, node_ids: Vec::new() })

@@ -88,7 +88,7 @@ pub fn in_no_cluster(address: &str) -> Failure {
 /// Fails if another named node is of another cluster than the chosen one: their order would decide which cluster is changed.
 async fn check_same_cluster(global: &Global, chosen: &str, status: &StatusReply) -> Result<(), Failure> {
     let others = global.endpoints()?.into_iter().filter(|endpoint| endpoint != chosen).map(|endpoint| async move {
-        let answer = timeout(CLUSTER_CHECK_TIMEOUT, global.operator(&endpoint).ok()?.status()).await.ok()?;
+        let answer = timeout(OPTIONAL_STATUS_TIMEOUT, global.operator(&endpoint).ok()?.status()).await.ok()?;
         Some((endpoint, answer))
     });
     let mut answers = BTreeMap::from([(chosen.to_owned(), Ok(status.clone()))]);
@@ -96,8 +96,8 @@ async fn check_same_cluster(global: &Global, chosen: &str, status: &StatusReply)
     common_cluster_id(&answers).map(drop)
 }
 
-/// Short, as a node that hangs mustn't hold up the commands that deal with it.
-const CLUSTER_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
+/// The time limit for a status that a command can do without. A node that hangs mustn't hold up the commands that deal with it.
+pub const OPTIONAL_STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Waits until the node has applied all that was acknowledged before this call, or fails [`has_quorum`]: for two seconds at most.
 /// A single status doesn't show that, as a node that was just cut off still counts as having a quorum.
