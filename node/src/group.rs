@@ -58,6 +58,9 @@ const APPEND_ENTRIES_MAX: u64 = 256;
 /// Entries written to the log at once.
 const WRITE_ENTRIES_MAX: u64 = 64;
 
+/// How long an idle log may lack a record of its last commit. Each such record costs a sync.
+const WRITE_COMMITTED_EVERY: Duration = Duration::from_millis(250);
+
 pub struct Group {
     pub raft: Raft,
     pub log: LogStore,
@@ -213,7 +216,18 @@ impl Group {
         background.spawn(self.envelope_check.newcomers.clone().run(self.raft.clone(), peers.clone()));
         background.spawn(self.snapshots.clone().run());
         background.spawn(self.backup_lag.clone().run());
+        background.spawn(write_commits(self.log.clone()));
         background.spawn(fast_failover::watch(self.raft.clone(), peers.clone(), self.state.clone()));
+    }
+}
+
+/// Keeps the last committed entry on the disk while no further entries arrive. Runs until the store fails.
+async fn write_commits(log: LogStore) {
+    loop {
+        tokio::time::sleep(WRITE_COMMITTED_EVERY).await;
+        if log.write_committed().is_err() {
+            return;
+        }
     }
 }
 

@@ -4,9 +4,10 @@ use std::{fs, path::Path, process::Command, time::Duration};
 
 use jangbu_ledger::TransferId;
 use jangbu_proto::convert::Consistency;
+use jangbu_raft_store::{log, vfs::StdVfs};
 use jangbu_tests::{Cluster, Node, Sizes, open_accounts, payment, until, until_ok};
 
-use crate::cli::{CONFLICT, UNHEALTHY, WELL, exits_at};
+use crate::cli::{CONFLICT, UNHEALTHY, WELL, exits, exits_at, told};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_follower_that_lost_an_acknowledged_transfer_stops_for_good() {
@@ -34,7 +35,13 @@ async fn a_follower_that_lost_an_acknowledged_transfer_stops_for_good() {
 /// No node can prevent this loss: the only one that knew of the acknowledgement was away.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_keeps_committed_entries_that_the_others_have_lost() {
-    let Incident { mut cluster, leader, restored, away, .. } = Incident::prepare().await;
+    let Incident { mut cluster, leader, restored, away, transfer } = Incident::prepare().await;
+    let data = cluster.node(leader).data.clone();
+    until("the idle leader has written down its last commit", async || {
+        let log = log::inspect(&StdVfs, &data.join("group-0/log"), 0).ok()?;
+        (log.committed? == log.entries.last()?.log_id).then_some(())
+    })
+    .await;
     cluster.node_mut(leader).kill();
     cluster.node_mut(restored).start();
     cluster.node_mut(away).start();
@@ -42,7 +49,18 @@ async fn a_node_keeps_committed_entries_that_the_others_have_lost() {
 
     cluster.node_mut(leader).start();
     let ended = cluster.node_ended(leader, "it is told to drop committed entries").await;
-    ended.assert_gave_up_saying(&["is committed here", "only copy", "jangbu inspect"]);
+    ended.assert_gave_up_saying(&["is committed here", "only copy", "recovery.md"]);
+
+    // As that page says: the directory is recovered where it can't reach the others, and then shows the transfer.
+    cluster.detach(restored).kill();
+    cluster.detach(away).kill();
+    fs::remove_file(data.join("group-0/FENCED")).unwrap();
+    let dir = data.display().to_string();
+    let last_index = told(&cluster, &["inspect", "vote", &dir])["last_index"].to_string();
+    exits(WELL, &cluster, &["recover", &dir, "--i-understand", &last_index]);
+    cluster.node_mut(leader).start();
+    cluster.until_serving().await;
+    exits(WELL, &cluster, &["transfer", "show", &transfer.0.to_string()]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -99,12 +117,9 @@ impl Incident {
         copy_directory(&data, &snapshot);
         cluster.node_mut(restored).start();
         cluster.node_mut(away).kill();
-        // The record of the second transfer tells a restarted leader that the first one is committed.
-        let transfers = [payment(1), payment(1)];
-        for transfer in transfers.chunks(1) {
-            let pay = async || cluster.client(leader).create_transfers(transfer, Duration::from_secs(5)).await;
-            until_ok("a transfer is acknowledged", pay).await;
-        }
+        let transfers = [payment(1)];
+        let pay = async || cluster.client(leader).create_transfers(&transfers, Duration::from_secs(5)).await;
+        until_ok("a transfer is acknowledged", pay).await;
 
         cluster.node_mut(restored).kill();
         cluster.node_mut(restored).wipe();

@@ -229,7 +229,7 @@ impl PeerApi {
         Err(self.fence(format!(
             "entry {index} is committed here, and the leader, node {from}, has another entry in its place. The other \
              nodes have lost acknowledged entries: was a disk restored from a snapshot? This data directory may hold \
-             their only copy. Keep it, read them with `jangbu inspect`, and replace this node (jangbu node replace)"
+             their only copy. Keep it, and follow docs/operating/recovery.md to read them and to replace this node"
         )))
     }
 

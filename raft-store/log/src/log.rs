@@ -187,9 +187,19 @@ impl Log {
         Ok(())
     }
 
-    /// Written with the next record, not by itself: losing it delays a restart a little, and never loses an entry.
+    /// Notes the last committed entry. It is written with the next record, or by [`Self::write_committed`].
     pub(crate) fn save_committed(&self, committed: Option<LogId>) -> io::Result<()> {
         self.running_memory()?.committed = committed;
+        Ok(())
+    }
+
+    /// Queues a record with the last committed entry, if the writer is idle and no record names that entry yet.
+    pub(crate) fn write_committed(self: &Arc<Self>) -> io::Result<()> {
+        let mut memory = self.running_memory()?;
+        if memory.queue.is_idle() && memory.queue.committed() != memory.committed {
+            self.queue(&mut memory, Kind::Mark, LogIdOrVote::NONE, Body::default(), None);
+            self.wake(memory);
+        }
         Ok(())
     }
 

@@ -70,10 +70,18 @@ impl LogStore {
         self.0.memory().log_id_at(index)
     }
 
+    /// Writes down which entry was committed last, unless a record names it already. Returns at once, and fails if the store has.
+    ///
+    /// Each record names the last committed entry, so only a log that has become idle needs this. Without it, a restarted node
+    /// wouldn't know that its newest entries are committed, and [`Self::find_replaced_commit`] couldn't protect them.
+    pub fn write_committed(&self) -> io::Result<()> {
+        self.0.write_committed()
+    }
+
     /// Returns the index of an entry that this log knows to be committed, and in whose place a leader has another one.
     ///
     /// `leaders_entries` are ids from the log of the leader with this `vote`. Raft's Leader Completeness rules such an entry out, so
-    /// it shows that a quorum has lost entries. A leader that was deposed may differ, and purged entries can't be compared.
+    /// it shows that a quorum has lost entries. A leader that was deposed may differ.
     pub fn find_replaced_commit(&self, vote: &Vote, leaders_entries: impl Iterator<Item = LogId>) -> Option<u64> {
         let memory = self.0.memory();
         if memory.vote.is_some_and(|own| own.leader_id > vote.leader_id) {
@@ -85,7 +93,12 @@ impl LogStore {
             return None;
         }
         for theirs in leaders_entries.take_while(|entry| entry.index <= committed.index) {
-            if memory.log_id_at(theirs.index).is_some_and(|own| own != theirs) {
+            let differs = match memory.log_id_at(theirs.index) {
+                Some(own) => own != theirs,
+                // The entry is purged here, but it can't be of a later leader than the entries after it.
+                None => theirs.leader_id > committed.leader_id,
+            };
+            if differs {
                 return Some(theirs.index);
             }
         }
@@ -214,4 +227,54 @@ fn bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
         Bound::Unbounded => u64::MAX,
     };
     (start, end)
+}
+
+#[cfg(test)]
+mod tests {
+    use openraft::entry::RaftEntry as _;
+
+    use super::*;
+    use crate::{
+        ChecksumKey, LogConfig, log_id,
+        testing::{CrashVfs, ManualLanes},
+    };
+
+    /// Returns a log whose entries 0 to 9 are of term 1, and committed.
+    async fn committed_log(disk: &CrashVfs, lanes: &ManualLanes) -> LogStore {
+        let config = LogConfig { segment_bytes: 1 << 16, ..LogConfig::default() };
+        let setup =
+            LogSetup { dir: "/log".into(), group: 0, config, must_exist: false, new_key: ChecksumKey::new([1; 16]) };
+        let opening = LogStore::open(setup, Arc::new(disk.clone()), Arc::new(lanes.clone()), Fatal::default());
+        let mut log = lanes.finish(opening).await.unwrap();
+        log.append((0..10).map(|index| Entry::new_blank(log_id(1, 1, index))), IOFlushed::noop()).await.unwrap();
+        lanes.drain();
+        log.save_committed(Some(log_id(1, 1, 9))).await.unwrap();
+        log
+    }
+
+    #[tokio::test]
+    async fn a_replaced_commit_is_found_also_after_it_was_purged() {
+        let mut log = committed_log(&CrashVfs::default(), &ManualLanes::default()).await;
+        log.purge(log_id(1, 1, 5)).await.unwrap();
+        let find = |theirs: LogId| log.find_replaced_commit(&Vote::new_committed(2, 2), [theirs].into_iter());
+        for index in [3, 7] {
+            assert_eq!(find(log_id(1, 1, index)), None);
+            assert_eq!(find(log_id(2, 2, index)), Some(index));
+        }
+        assert_eq!(find(log_id(2, 2, 10)), None, "it follows the committed entries");
+    }
+
+    #[tokio::test]
+    async fn an_idle_log_writes_its_last_commit_once() {
+        let disk = CrashVfs::default();
+        let lanes = ManualLanes::default();
+        let log = committed_log(&disk, &lanes).await;
+        log.write_committed().unwrap();
+        lanes.drain();
+        assert_eq!(crate::log::inspect(&disk, "/log".as_ref(), 0).unwrap().committed, Some(log_id(1, 1, 9)));
+
+        let position = log.stats().position();
+        log.write_committed().unwrap();
+        assert_eq!(log.stats().position(), position);
+    }
 }

@@ -34,7 +34,12 @@ use super::{
     record::{ALIGNMENT, Body, HEADER_BYTES, Header, Kind, LogIdOrVote, SegmentHeader, record_bytes},
     segment::{self, Segment, Spares},
 };
-use crate::{blocking::Lane, error::StoreError, type_config::TypeConfig, vfs::PAGE_BYTES};
+use crate::{
+    blocking::Lane,
+    error::StoreError,
+    type_config::{LogId, TypeConfig},
+    vfs::PAGE_BYTES,
+};
 
 /// The next segment is prepared once a quarter of the current one is used: early enough not to wait for it, late enough
 /// that a node with little load never spends the space.
@@ -61,6 +66,8 @@ pub(crate) struct Queue {
     durable: u64,
     /// Nothing before this position is needed once everything queued is durable.
     keep_from: u64,
+    /// The last committed entry, as the newest record that was queued since the start names it.
+    committed: Option<LogId>,
 }
 
 /// A record that waits to be written.
@@ -110,6 +117,7 @@ impl Queue {
             written: end,
             durable: end,
             keep_from: 0,
+            committed: None,
         }
     }
 
@@ -121,6 +129,10 @@ impl Queue {
     /// How long the writer has made nothing durable although something waits.
     pub(super) fn unsynced_for(&self) -> Duration {
         self.writing_since.map_or(Duration::ZERO, |since| since.elapsed())
+    }
+
+    pub(super) fn committed(&self) -> Option<LogId> {
+        self.committed
     }
 
     pub(super) fn written(&self) -> u64 {
@@ -168,6 +180,7 @@ impl Queue {
     ) -> u64 {
         let position = self.end;
         self.end += record_bytes(body.len());
+        self.committed = committed.log_id();
         self.waiting.push(QueuedRecord { segment: self.sequence, position, kind, subject, committed, body, done });
         position
     }
