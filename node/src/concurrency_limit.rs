@@ -116,6 +116,9 @@ const ABANDONED_MIN: u64 = 3;
 /// … and at least one for so many calls that were answered. A caller may also leave for reasons of its own.
 const CALLS_PER_ABANDONED_MAX: u64 = 100;
 
+/// Calls are fast if they take at most this part of the latency target, which leaves time for two round trips between the nodes.
+const FAST_PART: f64 = 0.2;
+
 /// Of a call that waits for capacity.
 const WAIT_MAX: Duration = Duration::from_millis(700);
 
@@ -395,6 +398,9 @@ impl State {
         self.tick_began = now;
         self.grpc_handshakes.refill(self.tick.calls_done, self.tick.seconds);
         self.http_handshakes.refill(self.tick.calls_done, self.tick.seconds);
+        if !self.are_calls_slow() {
+            self.http_handshakes.reward_fast_calls(self.tick.calls_done);
+        }
         let is_stalled = self.tick.writes_done == 0 && self.started.has_writes();
         self.recent.push_back(std::mem::take(&mut self.tick));
         if self.recent.len() > TICKS {
@@ -403,7 +409,7 @@ impl State {
         if !is_stalled {
             self.adjust();
         }
-        if self.is_far_behind() || self.are_many_abandoned() {
+        if self.is_far_behind() || (self.are_many_abandoned() && self.are_calls_slow()) {
             self.note_http_overload();
         }
         true
@@ -466,6 +472,14 @@ impl State {
         let recent: Tick = self.recent.iter().sum();
         let are_many_late = self.late_ticks_count >= LATE_TICKS_MIN && !self.pace.is_zero();
         are_many_late || (self.is_refusing() && recent.refused_count > recent.calls_done / 4)
+    }
+
+    /// Whether the recent calls took, on average, more than [`FAST_PART`] of the latency target. A node whose calls are
+    /// faster has time for handshakes, and isn't the reason why callers leave.
+    fn are_calls_slow(&self) -> bool {
+        let recent: Tick = self.recent.iter().chain([&self.tick]).sum();
+        let fast_max = self.target.mul_f64(FAST_PART);
+        recent.work_seconds > recent.work_done as f64 * fast_max.as_secs_f64()
     }
 
     fn are_many_abandoned(&self) -> bool {

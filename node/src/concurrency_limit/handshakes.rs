@@ -9,6 +9,9 @@ use std::{collections::VecDeque, net::IpAddr};
 const CALLS_PER_HANDSHAKE: f64 = 30.0;
 /// At least so many a second.
 const RATE_MIN: f64 = 5.0;
+/// The further handshakes that a fast call earns. It is more than one, so that clients with a new connection for each call double
+/// their rate from tick to tick.
+const HANDSHAKES_PER_FAST_CALL: f64 = 2.0;
 /// So many may come at once, as those of an operator's commands do.
 const BURST: usize = 16;
 /// Further tokens, for addresses with less than a burst among the recent handshakes.
@@ -34,6 +37,11 @@ impl Handshakes {
         }
         let earned = (calls_done as f64 / CALLS_PER_HANDSHAKE).max(seconds * RATE_MIN);
         self.tokens = self.tokens.min(TOKENS_MAX) + earned;
+    }
+
+    /// Adds tokens for calls that were answered fast. After a mere pause, such as an election, the limit then fades at once.
+    pub(super) fn reward_fast_calls(&mut self, calls_done: u64) {
+        self.tokens += calls_done as f64 * HANDSHAKES_PER_FAST_CALL;
     }
 
     pub(super) fn admit(&mut self, from: Option<IpAddr>) -> bool {

@@ -294,6 +294,7 @@ async fn limits_http_after(limit: &ConcurrencyLimit, time: Duration) -> bool {
 #[tokio::test(start_paused = true)]
 async fn new_http_connections_are_limited_for_some_seconds_after_calls_were_abandoned() {
     let limit = limit();
+    let _slow_call = limit.start(payment(1));
     limit.note_abandoned();
     assert!(!limits_http_after(&limit, TICK).await, "one caller may leave for any reason");
 
@@ -303,6 +304,33 @@ async fn new_http_connections_are_limited_for_some_seconds_after_calls_were_aban
     assert!(limit.admit_http_connection(Some([10, 0, 0, 1].into())), "the reserve is for other addresses");
     assert!(limits_http_after(&limit, HTTP_LIMITED_FOR / 2).await);
     assert!(!limits_http_after(&limit, HTTP_LIMITED_FOR).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_caller_that_abandons_its_calls_at_a_fast_node_limits_no_connections() {
+    let limit = limit();
+    (0..100).for_each(|_| limit.note_abandoned());
+    assert!(!limits_http_after(&limit, TICK).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn after_a_pause_fast_calls_soon_lift_the_limit_on_http_connections() {
+    const CONNECTIONS_PER_TICK: usize = 100;
+    let limit = limit();
+    let paused_call = limit.start(payment(1));
+    (0..ABANDONED_MIN).for_each(|_| limit.note_abandoned());
+    assert!(limits_http_after(&limit, TICK).await);
+    drop(paused_call);
+
+    // For a second and a half, each connection makes one call, which is answered at once.
+    let mut admitted_count = 0;
+    for _ in 0..15 {
+        advance(TICK).await;
+        limit.note_quorum();
+        admitted_count = (0..CONNECTIONS_PER_TICK).filter(|_| limit.admit_http_connection(None)).count();
+        (0..admitted_count).for_each(|_| drop(limit.start(payment(1))));
+    }
+    assert_eq!(admitted_count, CONNECTIONS_PER_TICK);
 }
 
 #[tokio::test(start_paused = true)]
