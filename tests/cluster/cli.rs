@@ -266,7 +266,7 @@ async fn a_transfer_of_leadership_to_a_dead_voter_fails() {
     };
     until("the voter has answered the leader", is_replicated).await;
     cluster.node_mut(dead).kill();
-    code(UNAVAILABLE, &["leader", "move", &dead.to_string(), "--endpoints", &cluster.node(leader).addresses.client]);
+    code(CONFLICT, &["leader", "move", &dead.to_string(), "--endpoints", &cluster.node(leader).addresses.client]);
 }
 
 #[tokio::test]

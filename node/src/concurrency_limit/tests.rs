@@ -336,7 +336,9 @@ async fn after_a_pause_fast_calls_soon_lift_the_limit_on_http_connections() {
 #[tokio::test(start_paused = true)]
 async fn new_http_connections_are_limited_while_calls_wait_for_capacity_but_not_without_a_quorum() {
     let limit = learned_limit();
-    let _in_progress: Vec<Permit> = std::iter::from_fn(|| limit.start(payment(1)).ok()).collect();
+    // Calls that may wait have a share of their own.
+    let http_payment = payment(1).waiting().expect("it is small");
+    let _in_progress: Vec<Permit> = std::iter::from_fn(|| limit.start(http_payment).ok()).collect();
     let deadline = Instant::now() + Duration::from_millis(4);
     assert!(limit.start_or_wait(payment(1), deadline).await.is_err());
     assert!(limits_http_after(&limit, Duration::ZERO).await);

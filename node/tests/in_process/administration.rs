@@ -87,7 +87,7 @@ async fn a_token_is_known_and_revoked_on_every_node() {
     assert_eq!((refused.code(), reason(&refused).as_str()), (Code::FailedPrecondition, "REFUSED"), "made once");
     cluster.operator(3).await.revoke_token(RevokeTokenRequest { token_id: "shop-1".into() }).await.unwrap();
     for id in 1..=3 {
-        trail_of(&cluster, id, 4).await;
+        trail_of(&cluster, id, 3).await;
         let tokens = cluster.operator(id).await.list_tokens(ListTokensRequest {}).await.unwrap().into_inner().tokens;
         assert!(matches!(&tokens[..], [token] if token.token_id == "shop-1" && token.revoked_at > 0), "{tokens:?}");
     }
@@ -234,8 +234,8 @@ async fn actions_on_one_node_are_audited_with_the_callers_address() {
     cluster.operator(follower).await.drain(DrainRequest { undrain: true }).await.unwrap();
     cluster.operator(follower).await.take_snapshot(TakeSnapshotRequest {}).await.unwrap();
     cluster.operator(leader).await.drain(DrainRequest { undrain: false }).await.unwrap();
-    // After the version and the making of the cluster.
-    let records = &trail_of(&cluster, 1, 10).await[2..];
+    // The first record is that of `cluster init`.
+    let records = &trail_of(&cluster, 1, 9).await[1..];
     let acts: Vec<(String, String)> = records.iter().map(told).collect();
     let of = |action: &str, outcome: &str| (action.to_owned(), outcome.to_owned());
     let done = ["node drain", "node undrain", "snapshot", "node drain"];

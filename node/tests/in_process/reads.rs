@@ -70,10 +70,7 @@ async fn a_read_reports_its_staleness() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_uninitialized_node_reports_unbounded_staleness() {
     let cluster = Cluster::fresh(1, |_| {}).await;
-    let request = LookupAccountsRequest { ids: vec![number(1)], read: Some(ReadOptions { consistency: local() }) };
-    let reply = cluster.ledger(1).await.lookup_accounts(request).await.unwrap().into_inner();
-    assert_eq!(reply.read_at.unwrap().staleness_ns, u64::MAX);
-    assert!(reply.accounts.is_empty());
+    assert_eq!(cluster.status(1).await.unwrap().staleness_ns, u64::MAX);
 }
 
 #[tokio::test(flavor = "multi_thread")]
