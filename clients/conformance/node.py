@@ -149,6 +149,11 @@ class Node:
         if handshake == "serve":
             self.serve(connection)
         elif handshake == "close":
+            # A node closes a connection after it has waited, so the client's hello has arrived and lies unread.
+            try:
+                connection.recv(1, socket.MSG_PEEK)
+            except OSError:
+                pass  # the client has left
             connection.close()
         else:
             assert handshake == "stall", handshake  # the connection stays unread until the node is closed
