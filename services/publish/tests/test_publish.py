@@ -287,13 +287,15 @@ class Sinks(Case):
 
 
 class Restores(Case):
-    def test_a_lossless_restore_goes_unnoticed(self):
+    def test_after_a_lossless_restore_a_restart_is_enough(self):
         world = self.world
         world.pay(5)
         world.jangbu("backup", "run", "backup")
         publisher = world.publisher(*execute("--from", "start"))
         wait_for("the events before the restore", lambda: world.applied_count() == 5)
         world.restore("backup", node=2)
+        self.assertIn("restart the application", publisher.finish(7))
+        publisher.start()
         world.pay(3)
         wait_for("the events after the restore", lambda: publisher.check_running() or world.applied_count() == 8)
         self.assert_chain(world.applied(), world.events())
@@ -309,6 +311,8 @@ class Restores(Case):
         wait_for("the events that get lost", lambda: world.applied_count() == nats.count() == 8)
         world.restore("backup", node=2)
         for publisher in running:
+            self.assertIn("restart the application", publisher.finish(7))
+            publisher.start()
             self.assertIn(common, publisher.finish(7))
 
         world.pay(6)  # reuses the lost numbers

@@ -264,6 +264,8 @@ class Tampering(WithCluster):
 
         self.cluster.restore(backup)
         self.assertEqual(len(self.cluster.events()), 250)
+        self.assertEqual(writer.wait(PATIENCE_S), 7, "a running writer keeps to the old cluster")
+        writer = self.log.follow("write", "100ms")
         self.assertEqual(writer.wait(PATIENCE_S), TAMPERED)
         self.assertEqual(self.log.checkpoint(), checkpoint)
         # The numbers of the lost events are free, then used again.

@@ -468,7 +468,7 @@ class Run(Case):
         bank.copy()
         bank.sql("SELECT apply_payment(102, 2, 3, 1)")
         proxy.before("request", rb"pg_prepared_xacts", lambda: bank.restore("backup", node=2))
-        self.assertIn("lost rows", bank.copy(code=4).stderr)
+        self.assertIn("After a restore", bank.copy(code=7).stderr)
         bank.copy()
         bank.assert_equal()
 
