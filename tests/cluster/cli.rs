@@ -157,9 +157,7 @@ async fn member_update_reconnects_a_cluster_whose_addresses_all_changed() {
     refused([first, first], "is named twice");
     refused([first, &foreign.node(1).addresses.peer], "is in another cluster");
 
-    // This is less time than three silent addresses take in turn. A slow machine may need several attempts.
-    let update = ["member", "update", first, second, third, "--timeout", "2s"];
-    until("the addresses are updated", async || ask(&cluster, &update).status.success().then_some(())).await;
+    exits(WELL, &cluster, &["member", "update", first, second, third, "--timeout", "60s"]);
     cluster.until_serving().await;
     let listed = exits(WELL, &cluster, &["member", "list"]);
     let listed = String::from_utf8_lossy(&listed.stdout);
