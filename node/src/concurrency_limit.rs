@@ -22,6 +22,7 @@
 //! Why it is done so: docs/internals/decisions/0021-overload.md.
 
 mod handshakes;
+mod http_handshakes;
 mod shares;
 
 use std::{
@@ -44,7 +45,7 @@ use tokio::{
 };
 
 pub use self::shares::Demand;
-use self::{handshakes::Handshakes, shares::Shares};
+use self::{handshakes::Handshakes, http_handshakes::HttpHandshakes, shares::Shares};
 use crate::{
     environment::Entropy,
     error::CallError,
@@ -107,18 +108,6 @@ const QUORUM_AGE_MAX: Duration = Duration::from_millis(400);
 /// Even a node that is far behind ends one within this time.
 const QUORUM_LOST: Duration = Duration::from_secs(2);
 
-/// For how long new HTTP connections stay limited after the last sign of overload. Their clients notice only after a timeout or two
-/// that responses are fast again, and go on opening connections until then.
-const HTTP_LIMITED_FOR: Duration = Duration::from_secs(5);
-
-/// Abandoned HTTP calls are a sign of overload if the recent ticks have at least so many, …
-const ABANDONED_MIN: u64 = 3;
-/// … and at least one for so many calls that were answered. A caller may also leave for reasons of its own.
-const CALLS_PER_ABANDONED_MAX: u64 = 100;
-
-/// Calls are fast if they take at most this part of the latency target, which leaves time for two round trips between the nodes.
-const FAST_PART: f64 = 0.2;
-
 /// Of a call that waits for capacity.
 const WAIT_MAX: Duration = Duration::from_millis(700);
 
@@ -163,10 +152,7 @@ struct State {
     /// See [`ConcurrencyLimit::note_quorum`].
     quorum_at: Instant,
     grpc_handshakes: Handshakes,
-    /// A bucket of its own, so that a storm of connections at one port takes nothing from the other.
-    http_handshakes: Handshakes,
-    /// When there was last a reason to limit new HTTP connections.
-    http_overloaded_at: Option<Instant>,
+    http_handshakes: HttpHandshakes,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -178,8 +164,6 @@ struct Tick {
     calls_done: u64,
     writes_done: u64,
     refused_count: u64,
-    /// HTTP calls whose callers left before the response.
-    abandoned_count: u64,
 }
 
 impl<'a> Sum<&'a Tick> for Tick {
@@ -191,7 +175,6 @@ impl<'a> Sum<&'a Tick> for Tick {
             calls_done: sum.calls_done + tick.calls_done,
             writes_done: sum.writes_done + tick.writes_done,
             refused_count: sum.refused_count + tick.refused_count,
-            abandoned_count: sum.abandoned_count + tick.abandoned_count,
         })
     }
 }
@@ -226,7 +209,6 @@ impl ConcurrencyLimit {
         let Some(demand) = demand.waiting() else { return self.start(demand) };
         let turn = self.lock().filter(|state| !state.started.has_capacity(demand, state.limit)).map(|mut state| {
             let (permit, turn) = oneshot::channel();
-            state.note_http_overload();
             state.forget_gone();
             state.waiting.push_back((demand, permit));
             // A quarter of its time is left for the work.
@@ -326,22 +308,19 @@ impl ConcurrencyLimit {
 
     /// Whether a new HTTP connection gets its handshake now.
     ///
-    /// Over HTTP/1.1 each call in flight needs a connection, and a timeout closes it. So slow responses cause handshakes, which make
-    /// responses slower. That time is spent before a call starts, where the limit doesn't measure it, so this looks for more signs of
-    /// overload than [`Self::admit_grpc_connection`] does: calls that wait for capacity, and calls that are abandoned.
+    /// The rate is limited by gRPC's rule, while HTTP calls wait for capacity, and while threads are short (`http_handshakes`).
     pub fn admit_http_connection(&self, from: Option<IpAddr>) -> bool {
         let Some(mut state) = self.lock() else { return true };
-        let is_limited = state.http_overloaded_at.is_some_and(|at| state.changed_at - at < HTTP_LIMITED_FOR);
-        if !is_limited || !state.has_quorum() {
-            return true;
-        }
-        state.http_handshakes.admit(from)
+        state.forget_gone();
+        let are_calls_waiting = !state.waiting.is_empty();
+        let is_overloaded = state.has_quorum() && (are_calls_waiting || state.is_far_behind());
+        state.http_handshakes.admit(from, is_overloaded)
     }
 
-    /// Notes that the caller of an HTTP request has left before its response.
-    pub fn note_abandoned(&self) {
+    /// Ends a round of the HTTP port's accept queue, whose timer has waited for a thread for `scheduling_delay`.
+    pub fn end_http_round(&self, scheduling_delay: Duration) {
         if let Some(mut state) = self.lock() {
-            state.tick.abandoned_count += 1;
+            state.http_handshakes.end_round(scheduling_delay);
         }
     }
 
@@ -382,8 +361,7 @@ impl State {
             paused_until: now,
             quorum_at: now,
             grpc_handshakes: Handshakes::new(),
-            http_handshakes: Handshakes::new(),
-            http_overloaded_at: None,
+            http_handshakes: HttpHandshakes::new(),
         }
     }
 
@@ -398,9 +376,6 @@ impl State {
         self.tick_began = now;
         self.grpc_handshakes.refill(self.tick.calls_done, self.tick.seconds);
         self.http_handshakes.refill(self.tick.calls_done, self.tick.seconds);
-        if !self.are_calls_slow() {
-            self.http_handshakes.reward_fast_calls(self.tick.calls_done);
-        }
         let is_stalled = self.tick.writes_done == 0 && self.started.has_writes();
         self.recent.push_back(std::mem::take(&mut self.tick));
         if self.recent.len() > TICKS {
@@ -408,9 +383,6 @@ impl State {
         }
         if !is_stalled {
             self.adjust();
-        }
-        if self.is_far_behind() || (self.are_many_abandoned() && self.are_calls_slow()) {
-            self.note_http_overload();
         }
         true
     }
@@ -474,28 +446,9 @@ impl State {
         are_many_late || (self.is_refusing() && recent.refused_count > recent.calls_done / 4)
     }
 
-    /// Whether the recent calls took, on average, more than [`FAST_PART`] of the latency target. A node whose calls are
-    /// faster has time for handshakes, and isn't the reason why callers leave.
-    fn are_calls_slow(&self) -> bool {
-        let recent: Tick = self.recent.iter().chain([&self.tick]).sum();
-        let fast_max = self.target.mul_f64(FAST_PART);
-        recent.work_seconds > recent.work_done as f64 * fast_max.as_secs_f64()
-    }
-
-    fn are_many_abandoned(&self) -> bool {
-        let recent: Tick = self.recent.iter().sum();
-        recent.abandoned_count >= ABANDONED_MIN.max(recent.calls_done / CALLS_PER_ABANDONED_MAX)
-    }
-
     /// Whether an entry or a read round was answered lately. Without a quorum, late calls don't show that time is short.
     fn has_quorum(&self) -> bool {
         self.changed_at - self.quorum_at <= QUORUM_LOST
-    }
-
-    fn note_http_overload(&mut self) {
-        if self.has_quorum() {
-            self.http_overloaded_at = Some(self.changed_at);
-        }
     }
 
     /// As long as the calls of one second would take: a caller that returns too early is only refused again.

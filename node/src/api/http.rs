@@ -30,13 +30,7 @@ use jangbu_proto::{Malformed, json::parse_id};
 use jangbu_transport::{ConnectionGate, ConnectionInfo, Handler, RequestBody};
 use tokio::time::Instant;
 
-use self::{
-    operations::Call,
-    overload::{AbandonmentWatch, HandshakeGate},
-    parameters::Parameters,
-    problem::Problem,
-    routes::{Operation, Route},
-};
+use self::{operations::Call, overload::HandshakeGate, parameters::Parameters, problem::Problem, routes::Route};
 use super::{authentication::bearer_token, cluster_check::check_cluster, deadline_within, status::span_error};
 use crate::{
     authorization::{Authorization, ClientAuthorizer},
@@ -102,13 +96,7 @@ impl HttpApi {
             waits_for_capacity: head.version < Version::HTTP_2,
         };
         let call = Call { operation: route.operation, context, id, parameters, body };
-        // The caller of a long poll leaves whenever it has no more interest.
-        let may_be_long_poll = matches!(route.operation, Operation::GetChangeEvents);
-        let watch = (!may_be_long_poll).then(|| AbandonmentWatch::new(&self.process.concurrency));
         let answer = operations::answer(&self.service, call).await;
-        if let Some(watch) = watch {
-            watch.answered();
-        }
         measured.end(&answer, span_error);
         Ok(answer?)
     }

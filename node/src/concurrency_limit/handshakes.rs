@@ -3,15 +3,15 @@
 //! A new connection has no identity yet. Without the reserve, one address that connects in a loop would take every token, and lock
 //! out the operator who comes to revoke its credential.
 
-use std::{collections::VecDeque, net::IpAddr};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    net::IpAddr,
+};
 
 /// One new connection is admitted for so many calls that are answered: a handshake costs as much as some five.
 const CALLS_PER_HANDSHAKE: f64 = 30.0;
 /// At least so many a second.
 const RATE_MIN: f64 = 5.0;
-/// The further handshakes that a fast call earns. It is more than one, so that clients with a new connection for each call double
-/// their rate from tick to tick.
-const HANDSHAKES_PER_FAST_CALL: f64 = 2.0;
 /// So many may come at once, as those of an operator's commands do.
 const BURST: usize = 16;
 /// Further tokens, for addresses with less than a burst among the recent handshakes.
@@ -24,37 +24,54 @@ pub(super) struct Handshakes {
     tokens: f64,
     /// Those admitted since the bucket was last full, the newest at the back.
     recent: VecDeque<Option<IpAddr>>,
+    /// How often each address occurs in `recent`.
+    recent_counts: BTreeMap<Option<IpAddr>, usize>,
 }
 
 impl Handshakes {
     pub(super) fn new() -> Self {
-        Self { tokens: TOKENS_MAX, recent: VecDeque::new() }
+        Self { tokens: TOKENS_MAX, recent: VecDeque::new(), recent_counts: BTreeMap::new() }
     }
 
     pub(super) fn refill(&mut self, calls_done: u64, seconds: f64) {
         if self.tokens >= TOKENS_MAX {
             self.recent.clear();
+            self.recent_counts.clear();
         }
         let earned = (calls_done as f64 / CALLS_PER_HANDSHAKE).max(seconds * RATE_MIN);
         self.tokens = self.tokens.min(TOKENS_MAX) + earned;
     }
 
-    /// Adds tokens for calls that were answered fast. After a mere pause, such as an election, the limit then fades at once.
-    pub(super) fn reward_fast_calls(&mut self, calls_done: u64) {
-        self.tokens += calls_done as f64 * HANDSHAKES_PER_FAST_CALL;
+    /// Leaves the reserve, the next token, and what has been earned towards the one after it.
+    pub(super) fn discard_burst(&mut self) {
+        self.tokens = self.tokens.min(RESERVE + 2.0);
+    }
+
+    /// Whether this address has had a burst of the recent handshakes, and so may not use the reserve.
+    pub(super) fn is_frequent(&self, from: Option<IpAddr>) -> bool {
+        self.recent_counts.get(&from).is_some_and(|count| *count >= BURST)
     }
 
     pub(super) fn admit(&mut self, from: Option<IpAddr>) -> bool {
-        let is_frequent = || self.recent.iter().filter(|address| **address == from).nth(BURST - 1).is_some();
-        if self.tokens < 1.0 || (self.tokens < RESERVE + 1.0 && is_frequent()) {
+        if self.tokens < 1.0 || (self.tokens < RESERVE + 1.0 && self.is_frequent(from)) {
             return false;
         }
         self.tokens -= 1.0;
         if self.recent.len() == RECENT_MAX {
-            self.recent.pop_front();
+            self.forget_oldest();
         }
         self.recent.push_back(from);
+        *self.recent_counts.entry(from).or_default() += 1;
         true
+    }
+
+    fn forget_oldest(&mut self) {
+        let Some(oldest) = self.recent.pop_front() else { return };
+        let count = self.recent_counts.get_mut(&oldest).expect("each recent address is counted");
+        *count -= 1;
+        if *count == 0 {
+            self.recent_counts.remove(&oldest);
+        }
     }
 }
 

@@ -282,55 +282,12 @@ async fn new_connections_are_limited_only_under_overload_and_with_a_quorum() {
     }
 }
 
-/// Whether a storm of new HTTP connections is limited, once `time` has passed with a quorum.
-async fn limits_http_after(limit: &ConcurrencyLimit, time: Duration) -> bool {
-    for _ in 0..time.div_duration_f64(TICK).ceil() as u32 {
-        advance(TICK).await;
-        limit.note_quorum();
-    }
-    !(0..1_000).all(|_| limit.admit_http_connection(None))
-}
-
-#[tokio::test(start_paused = true)]
-async fn new_http_connections_are_limited_for_some_seconds_after_calls_were_abandoned() {
-    let limit = limit();
-    let _slow_call = limit.start(payment(1));
-    limit.note_abandoned();
-    assert!(!limits_http_after(&limit, TICK).await, "one caller may leave for any reason");
-
-    (0..ABANDONED_MIN).for_each(|_| limit.note_abandoned());
-    assert!(limits_http_after(&limit, TICK).await);
-    assert!((0..1_000).all(|_| limit.admit_grpc_connection(None)), "gRPC has its own rule and its own bucket");
-    assert!(limit.admit_http_connection(Some([10, 0, 0, 1].into())), "the reserve is for other addresses");
-    assert!(limits_http_after(&limit, HTTP_LIMITED_FOR / 2).await);
-    assert!(!limits_http_after(&limit, HTTP_LIMITED_FOR).await);
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_caller_that_abandons_its_calls_at_a_fast_node_limits_no_connections() {
-    let limit = limit();
-    (0..100).for_each(|_| limit.note_abandoned());
-    assert!(!limits_http_after(&limit, TICK).await);
-}
-
-#[tokio::test(start_paused = true)]
-async fn after_a_pause_fast_calls_soon_lift_the_limit_on_http_connections() {
-    const CONNECTIONS_PER_TICK: usize = 100;
-    let limit = limit();
-    let paused_call = limit.start(payment(1));
-    (0..ABANDONED_MIN).for_each(|_| limit.note_abandoned());
-    assert!(limits_http_after(&limit, TICK).await);
-    drop(paused_call);
-
-    // For a second and a half, each connection makes one call, which is answered at once.
-    let mut admitted_count = 0;
-    for _ in 0..15 {
-        advance(TICK).await;
-        limit.note_quorum();
-        admitted_count = (0..CONNECTIONS_PER_TICK).filter(|_| limit.admit_http_connection(None)).count();
-        (0..admitted_count).for_each(|_| drop(limit.start(payment(1))));
-    }
-    assert_eq!(admitted_count, CONNECTIONS_PER_TICK);
+/// Whether the bucket limits new HTTP connections that come one in a round, while threads are free.
+fn limits_http(limit: &ConcurrencyLimit) -> bool {
+    (0..1_000).any(|_| {
+        limit.end_http_round(Duration::ZERO);
+        !limit.admit_http_connection(None)
+    })
 }
 
 #[tokio::test(start_paused = true)]
@@ -339,10 +296,13 @@ async fn new_http_connections_are_limited_while_calls_wait_for_capacity_but_not_
     // Calls that may wait have a share of their own.
     let http_payment = payment(1).waiting().expect("it is small");
     let _in_progress: Vec<Permit> = std::iter::from_fn(|| limit.start(http_payment).ok()).collect();
-    let deadline = Instant::now() + Duration::from_millis(4);
-    assert!(limit.start_or_wait(payment(1), deadline).await.is_err());
-    assert!(limits_http_after(&limit, Duration::ZERO).await);
+    assert!(!limits_http(&limit));
+
+    let mut waiting = Box::pin(limit.start_or_wait(payment(1), Instant::now() + Duration::from_secs(5)));
+    assert!(futures_util::FutureExt::now_or_never(&mut waiting).is_none());
+    assert!(limits_http(&limit));
+    assert!((0..1_000).all(|_| limit.admit_grpc_connection(None)), "gRPC has its own rule and its own bucket");
 
     advance(QUORUM_LOST + TICK).await;
-    assert!(!limits_http_after(&limit, Duration::ZERO).await);
+    assert!(!limits_http(&limit));
 }

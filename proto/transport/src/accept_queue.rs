@@ -41,13 +41,18 @@ const WAIT_MAX: Duration = Duration::from_millis(500);
 /// makes them open another.
 const GATED_WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// How often a gate is asked again for the connections that it hasn't admitted.
-const GATE_RETRY: Duration = Duration::from_millis(100);
+/// The length of a round. In each round, a gate is asked once for each waiting connection.
+const ROUND: Duration = Duration::from_millis(20);
 
 /// Decides whether a new connection may begin its handshake now.
 pub trait ConnectionGate: Send + Sync + 'static {
-    /// If this returns false, the connection waits, and the gate is asked again later. If true, its handshake begins.
+    /// If this returns false, the connection waits, and the gate is asked again in the next round. If it returns
+    /// true, the handshake begins.
     fn admits(&self, client: &ConnectionInfo) -> bool;
+
+    /// Ends a round. A round begins when the gate is asked, and is meant to last 20 ms. `scheduling_delay` is how much
+    /// longer it has lasted, because no thread was free to end it.
+    fn end_round(&self, scheduling_delay: Duration);
 
     /// Notes that a connection was closed while it waited.
     fn note_closed(&self);
@@ -70,10 +75,10 @@ pub(crate) struct AcceptQueue {
     waiting_max: usize,
     starting: PollSemaphore,
     gate: Option<Arc<dyn ConnectionGate>>,
-    /// How many of `waiting`, from its front, the gate has refused since `gate_retry` was set.
+    /// How many of `waiting`, from its front, the gate has refused in this round.
     refused_count: usize,
-    /// When the gate is asked for those again.
-    gate_retry: Option<Pin<Box<Sleep>>>,
+    /// The end of the current round. There are no rounds without a gate, or while no connections arrive.
+    round: Option<Pin<Box<Sleep>>>,
 }
 
 impl AcceptQueue {
@@ -89,7 +94,7 @@ impl AcceptQueue {
             starting: PollSemaphore::new(Arc::new(Semaphore::new(STARTING_MAX))),
             gate,
             refused_count: 0,
-            gate_retry: None,
+            round: None,
         }
     }
 
@@ -116,10 +121,11 @@ impl AcceptQueue {
         self.waiting.remove(place).map(|(_, connection)| connection)
     }
 
-    /// Leaves all waiting connections alone until the next retry.
-    fn postpone_waiting(&mut self) {
-        self.refused_count = self.waiting.len();
-        self.gate_retry.get_or_insert_with(|| Box::pin(sleep(GATE_RETRY)));
+    fn end_round_if_due(&mut self, cx: &mut Context<'_>) {
+        let Some(gate) = &self.gate else { return };
+        let Some(round) = self.round.take_if(|round| round.as_mut().poll(cx).is_ready()) else { return };
+        gate.end_round(round.deadline().elapsed());
+        self.refused_count = 0;
     }
 }
 
@@ -138,16 +144,17 @@ impl Stream for AcceptQueue {
         }
         loop {
             queue.close_overdue();
-            if queue.gate_retry.take_if(|retry| retry.as_mut().poll(cx).is_ready()).is_some() {
-                queue.refused_count = 0;
-            }
+            queue.end_round_if_due(cx);
             if queue.waiting.len() == queue.refused_count {
                 return Poll::Pending;
             }
             let permit = ready!(queue.starting.poll_acquire(cx)).expect("it is never closed");
+            if queue.gate.is_some() && queue.round.is_none() {
+                queue.round = Some(Box::pin(sleep(ROUND)));
+            }
             match queue.take_newest_admitted() {
                 Some(connection) => return Poll::Ready(Some((connection, permit))),
-                None => queue.postpone_waiting(),
+                None => queue.refused_count = queue.waiting.len(),
             }
         }
     }
@@ -155,7 +162,10 @@ impl Stream for AcceptQueue {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::{AtomicUsize, Ordering};
+    use std::sync::{
+        Mutex,
+        atomic::{AtomicUsize, Ordering},
+    };
 
     use futures_util::{FutureExt as _, stream};
     use tokio::time::advance;
@@ -206,6 +216,7 @@ mod tests {
     struct Bucket {
         tokens: AtomicUsize,
         closed_count: AtomicUsize,
+        scheduling_delays: Mutex<Vec<Duration>>,
     }
 
     impl ConnectionGate for Bucket {
@@ -213,6 +224,10 @@ mod tests {
             let take = |tokens: usize| tokens.checked_sub(1);
             client.address() == Some([10, 0, 0, 0].into())
                 || self.tokens.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).is_ok()
+        }
+
+        fn end_round(&self, scheduling_delay: Duration) {
+            self.scheduling_delays.lock().unwrap().push(scheduling_delay);
         }
 
         fn note_closed(&self) {
@@ -239,13 +254,26 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn the_gate_learns_how_late_a_round_has_ended_and_an_idle_port_has_no_rounds() {
+        let bucket = Arc::new(Bucket::default());
+        let mut queue = AcceptQueue::new(connections(1), 100, Some(bucket.clone()));
+        assert!(next(&mut queue).is_some());
+        let delay = Duration::from_millis(70);
+        for _ in 0..2 {
+            advance(ROUND + delay).await;
+            assert!(next(&mut queue).is_none());
+        }
+        assert_eq!(*bucket.scheduling_delays.lock().unwrap(), [delay]);
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn the_gate_is_asked_again_without_a_new_connection() {
         let bucket = Arc::new(Bucket::default());
         let mut queue = AcceptQueue::new(connections(2), 100, Some(bucket.clone()));
         let _first = queue.next().await;
         let second = tokio::spawn(async move { queue.next().await.is_some() });
-        sleep(GATE_RETRY / 2).await;
+        sleep(ROUND / 2).await;
         bucket.tokens.store(1, Ordering::Relaxed);
-        assert!(tokio::time::timeout(2 * GATE_RETRY, second).await.expect("the queue wakes itself").unwrap());
+        assert!(tokio::time::timeout(2 * ROUND, second).await.expect("the queue wakes itself").unwrap());
     }
 }
