@@ -193,7 +193,7 @@ impl Log {
         Ok(())
     }
 
-    /// Queues a record with the last committed entry, if the writer is idle and no record names that entry yet.
+    /// Queues a record with the last committed entry, if the writer is idle and no synced record names that entry yet.
     pub(crate) fn write_committed(self: &Arc<Self>) -> io::Result<()> {
         let mut memory = self.running_memory()?;
         if memory.queue.is_idle() && memory.queue.committed() != memory.committed {

@@ -236,7 +236,7 @@ mod tests {
     use super::*;
     use crate::{
         ChecksumKey, LogConfig, log_id,
-        testing::{CrashVfs, ManualLanes},
+        testing::{CrashVfs, ManualLanes, Survival},
     };
 
     /// Returns a log whose entries 0 to 9 are of term 1, and committed.
@@ -262,6 +262,22 @@ mod tests {
             assert_eq!(find(log_id(2, 2, index)), Some(index));
         }
         assert_eq!(find(log_id(2, 2, 10)), None, "it follows the committed entries");
+    }
+
+    #[tokio::test]
+    async fn a_commit_that_is_learned_during_a_write_survives_a_power_failure() {
+        let disk = CrashVfs::default();
+        let lanes = ManualLanes::default();
+        let mut log = committed_log(&disk, &lanes).await;
+        let last = log_id(1, 1, 10);
+        log.append([Entry::new_blank(last)], IOFlushed::noop()).await.unwrap();
+        log.save_committed(Some(last)).await.unwrap();
+        lanes.drain();
+        log.write_committed().unwrap();
+        lanes.drain();
+
+        let disk = disk.restart(Survival::Lost);
+        assert_eq!(crate::log::inspect(&disk, "/log".as_ref(), 0).unwrap().committed, Some(last));
     }
 
     #[tokio::test]

@@ -66,7 +66,7 @@ pub(crate) struct Queue {
     durable: u64,
     /// Nothing before this position is needed once everything queued is durable.
     keep_from: u64,
-    /// The last committed entry, as the newest record that was queued since the start names it.
+    /// The last committed entry, as the newest record that is synced, or will be, names it.
     committed: Option<LogId>,
 }
 
@@ -285,7 +285,10 @@ impl Log {
             return true;
         }
         let committed = LogIdOrVote::of(memory.committed);
+        let committed_and_synced = memory.queue.committed;
         memory.queue.push(Kind::Mark, LogIdOrVote::NONE, committed, Body::default(), None);
+        // No sync follows this mark, so a power failure can lose the commit that it names.
+        memory.queue.committed = committed_and_synced;
         let round = memory.queue.take();
         drop(memory);
         self.write_round(round).is_some()
