@@ -5,6 +5,7 @@
 //! envelope   checks both ends of each call          snapshot_sender, _receiver   for a replica too far behind for entries
 //! convert    openraft's types to messages and back  lost_entries                 a follower whose disk went back in time
 //! newcomers  whether an unknown caller may be a member
+//! member_addresses   which new connections the peer port prefers
 //! ```
 //!
 //! There are three connections per peer, so that a vote or a heartbeat never waits behind megabytes: `append` for entries and for
@@ -23,6 +24,7 @@ pub mod envelope;
 pub mod errors;
 pub mod heartbeat;
 pub mod lost_entries;
+pub mod member_addresses;
 pub mod network;
 pub mod newcomers;
 pub mod snapshot_receiver;

@@ -30,6 +30,7 @@ use crate::{
     group::{Group, verification::Verifier},
     health::Health,
     monitoring,
+    peers::member_addresses::MemberAddresses,
     process::Process,
     service::LedgerService,
     tls::TlsIdentity,
@@ -93,8 +94,14 @@ impl Listeners {
         let connection_ended = process.peers.common.connection_ended.clone();
         let (background, clients) = (&process.background, &process.clients);
         let (stop, settings) = (background.stop.clone(), process.config.http2());
+        let members = MemberAddresses::default();
+        // In plain text, a stranger can pass for a member anyway.
+        if process.config.tls.accepted_cluster().is_some() {
+            background.spawn(members.clone().follow(group.raft.clone()));
+        }
+        let listener = members.mark_connections(self.peer);
         background.spawn_to_end(async move {
-            serve(peer, self.peer, &settings, connection_ended, stop.cancelled(), Duration::ZERO).await;
+            serve(peer, listener, &settings, connection_ended, stop.cancelled(), Duration::ZERO).await;
         });
         let (stop, grace) = (clients.stop.clone(), process.config.limits.drain_max());
         let settings = process.config.http2_of_clients();

@@ -40,6 +40,7 @@ struct Inner {
     identity: OnceLock<String>,
     tenant: AtomicU32,
     is_closing: AtomicBool,
+    is_expected: AtomicBool,
     /// Set when the TLS handshake is over, before any byte of a request is read. Never set: the connection is in plain text.
     certificate: OnceLock<Option<CertificateInfo>>,
 }
@@ -62,6 +63,17 @@ impl ConnectionInfo {
     /// `None`: the transport doesn't know.
     pub fn address(&self) -> Option<IpAddr> {
         self.0.address
+    }
+
+    /// Records that the server expects connections from this address. Until it has authenticated, such a connection is
+    /// closed only after those of strangers.
+    pub fn set_expected(&self) {
+        self.0.is_expected.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether [`Self::set_expected`] was called.
+    pub fn is_expected(&self) -> bool {
+        self.0.is_expected.load(Ordering::Relaxed)
     }
 
     /// `None`: the client sent no certificate.

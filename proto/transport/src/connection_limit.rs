@@ -62,7 +62,7 @@ struct Open {
     all: BTreeMap<u64, Entry>,
     /// Those that weren't authenticated when they were last looked at.
     anonymous: BTreeMap<u64, ConnectionInfo>,
-    /// Addresses from which a connection has authenticated. Any other address is a stranger's.
+    /// Addresses from which a connection has authenticated, or was expected. Any other address is a stranger's.
     known_addresses: BTreeSet<IpAddr>,
     closed_for_memory_at: Option<Instant>,
 }
@@ -112,6 +112,7 @@ impl ConnectionLimit {
                 );
             }
             open.anonymous.insert(number, info.clone());
+            open.remember_address(info);
         }
         info.usage().attach(self.bytes.clone());
         info.usage().limit.get_or_init(|| self.clone());
@@ -234,9 +235,12 @@ impl Open {
         self.anonymous.iter().find(|(_, info)| is_candidate(info.address())).map(|(number, _)| *number)
     }
 
-    /// Remembers the address of a connection if it has authenticated.
+    /// Remembers the address of a connection if it has authenticated, or is expected.
     fn remember_address(&mut self, connection: &ConnectionInfo) {
-        let Some(address) = connection.address().filter(|_| connection.identity().is_some()) else { return };
+        if connection.identity().is_none() && !connection.is_expected() {
+            return;
+        }
+        let Some(address) = connection.address() else { return };
         if self.known_addresses.insert(address) && self.known_addresses.len() > KNOWN_ADDRESSES_MAX {
             self.known_addresses.pop_first();
         }
@@ -408,6 +412,16 @@ mod tests {
         let member = [from(1), from(1), from(1)].map(|info| limit.acquire(&info).unwrap());
         let _meanwhile = flood(&limit, 1_000);
         assert_eq!(closed(&member), [false; 3]);
+    }
+
+    #[test]
+    fn the_first_handshake_from_an_expected_address_outlasts_any_number_of_strangers() {
+        let limit = ConnectionLimit::new(&Http2Settings { anonymous_connections_max: Some(128), ..Default::default() });
+        let member = from(1);
+        member.set_expected();
+        let permits = [limit.acquire(&member).unwrap()];
+        let _meanwhile = flood(&limit, 1_000);
+        assert_eq!(closed(&permits), [false]);
     }
 
     #[tokio::test]

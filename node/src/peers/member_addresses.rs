@@ -1,0 +1,79 @@
+//! Tells the peer port which new connections come from the addresses of members.
+//!
+//! When too many connections have yet to authenticate, the port closes those of strangers first. A node that has just
+//! started has seen no member authenticate, so without this a flood could keep it out of its cluster.
+//!
+//! Invariants
+//! * An address grants nothing else: every connection still has to authenticate.
+//!
+//! Not here: which connection is closed (`proto/transport/src/connection_limit.rs`).
+
+use std::{
+    collections::BTreeSet,
+    net::IpAddr,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use futures_util::{StreamExt as _, future::join_all};
+use jangbu_raft_store::{Raft, panics::poisoned};
+use jangbu_transport::Listener;
+use openraft::async_runtime::WatchReceiver as _;
+use tokio::{net::lookup_host, time::sleep};
+
+/// How often the members' host names are resolved.
+const RESOLVE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The IP addresses of the members' peer ports. Clones share them.
+#[derive(Clone, Default)]
+pub struct MemberAddresses(Arc<Mutex<BTreeSet<IpAddr>>>);
+
+impl MemberAddresses {
+    /// Returns a listener that marks the connections from these addresses as expected.
+    pub fn mark_connections(self, listener: Listener) -> Listener {
+        let incoming = listener.incoming.inspect(move |connection| {
+            let members = self.0.lock().unwrap_or_else(poisoned);
+            if connection.info.address().is_some_and(|address| members.contains(&address.to_canonical())) {
+                connection.info.set_expected();
+            }
+        });
+        Listener { address: listener.address, incoming: incoming.boxed() }
+    }
+
+    /// Keeps the addresses current. It uses the system's resolver, and never returns.
+    pub async fn follow(self, raft: Raft) {
+        loop {
+            let membership = raft.server_metrics().borrow_watched().membership_config.clone();
+            let peer_addresses = membership.nodes().map(|(_, node)| node.peer_address.clone()).collect();
+            self.resolve(peer_addresses).await;
+            sleep(RESOLVE_INTERVAL).await;
+        }
+    }
+
+    /// Replaces the addresses. A name that can't be resolved is left out, and connecting to it reports that.
+    async fn resolve(&self, peer_addresses: Vec<String>) {
+        let lookups = join_all(peer_addresses.into_iter().map(lookup_host)).await;
+        let resolved = lookups.into_iter().filter_map(Result::ok).flatten();
+        *self.0.lock().unwrap_or_else(poisoned) = resolved.map(|address| address.ip().to_canonical()).collect();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use jangbu_transport::{TcpTransport, Transport as _};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn only_connections_from_the_address_of_a_member_are_expected() {
+        let members = MemberAddresses::default();
+        let listener = TcpTransport.listen("127.0.0.1:0".into()).await.unwrap();
+        let mut listener = members.clone().mark_connections(listener);
+        for (member, is_expected) in [("localhost:7401", true), ("127.0.0.2:7401", false)] {
+            members.resolve(vec![member.into()]).await;
+            let _client = TcpTransport.connect(listener.address.clone()).await.unwrap();
+            let accepted = listener.incoming.next().await.unwrap();
+            assert_eq!(accepted.info.is_expected(), is_expected, "{member}");
+        }
+    }
+}
