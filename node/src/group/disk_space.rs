@@ -39,6 +39,9 @@ const FREE_BYTES_MIN: u64 = 2 << 30;
 /// On a small disk the default margin is at most this part of the disk, so that the alert at 5 % comes first.
 const FREE_PERCENT_MIN: u64 = 4;
 
+/// Full batches can write more than this between two reports, so a node warns of a smaller default margin.
+const FREE_BYTES_ADVISED: u64 = 256 << 20;
+
 /// The reserve for one open pending transfer. Its post, void or expiry takes at most 730 bytes in the journal, with full text.
 /// The event also has five pairs of 16 bytes in index runs, which exist twice during a merge. The event's log entry needs no
 /// reserve, because the log is purged.
@@ -76,6 +79,17 @@ pub struct Reservation<'a> {
 
 impl DiskSpace {
     pub fn new(Process { config, environment, .. }: &Process, state: StateReader) -> Self {
+        if config.storage.disk_free_bytes_min.is_none()
+            && let Some(space) = environment.store.log_vfs.space(&config.data_dir)
+            && margin_bytes(space, None) < FREE_BYTES_ADVISED
+        {
+            tracing::warn!(
+                disk_bytes = space.size_bytes,
+                margin_bytes = margin_bytes(space, None),
+                "the disk is so small that large batches can fill it before it counts as low: use a larger disk, or \
+                 set storage.disk_free_bytes_min"
+            );
+        }
         Self {
             node_id: config.node_id,
             vfs: environment.store.log_vfs.clone(),
