@@ -4,6 +4,7 @@ import csv
 import hashlib
 import json
 import re
+import shutil
 import signal
 import tempfile
 import threading
@@ -469,6 +470,30 @@ class Run(Case):
         bank.sql("SELECT apply_payment(102, 2, 3, 1)")
         proxy.before("request", rb"pg_prepared_xacts", lambda: bank.restore("backup", node=2))
         self.assertIn("After a restore", bank.copy(code=7).stderr)
+        bank.copy()
+        bank.assert_equal()
+
+    def test_rows_that_the_same_cluster_loses_within_a_pass_are_copied_again(self):
+        """As after `jangbu recover` from a survivor that was behind: the cluster's id stays."""
+        bank = self.bank()
+        proxy = bank.enter_context(Proxy())
+        bank.configure(port=proxy.port)
+        data = bank.directory / "jangbu-dev/node-1/data"
+        earlier = bank.directory / "earlier"
+
+        def copy_while_stopped(source, destination):
+            bank.jangbu("dev", "stop")
+            shutil.rmtree(destination, ignore_errors=True)
+            shutil.copytree(source, destination)
+            bank.jangbu("dev", "start")
+
+        bank.copy()
+        copy_while_stopped(data, earlier)
+        bank.sql("SELECT apply_payment(101, 2, 3, 1)")
+        bank.copy()
+        bank.sql("SELECT apply_payment(102, 2, 3, 1)")
+        proxy.before("request", rb"pg_prepared_xacts", lambda: copy_while_stopped(earlier, data))
+        self.assertIn("lost rows", bank.copy(code=4).stderr)
         bank.copy()
         bank.assert_equal()
 
