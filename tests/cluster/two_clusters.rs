@@ -3,6 +3,8 @@
 use jangbu_client::{Client, ClientConfig, ClientError, ClusterId, CreateTransferStatus, reason};
 use jangbu_tests::{Cluster, DEADLINE, Settings, open_accounts, payment};
 
+use crate::cli::{CONFLICT, WELL, exits};
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_retry_is_not_booked_in_another_cluster_and_the_error_says_what_to_do() {
     let mut own = Cluster::start_with(Settings { nodes_count: 1, ..Settings::default() }).await;
@@ -33,5 +35,26 @@ async fn a_retry_is_not_booked_in_another_cluster_and_the_error_says_what_to_do(
         }
         other => panic!("{other:?}"),
     }
+    assert_eq!(foreign.status(1).await.events_count, 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_command_keeps_to_the_cluster_that_it_is_given() {
+    let own = Cluster::start_with(Settings { nodes_count: 1, ..Settings::default() }).await;
+    let foreign = own.start_foreign().await;
+    let own_id = ClusterId(own.status(1).await.cluster_id[..].try_into().expect("a cluster id has 16 bytes"));
+    let foreign_address = &foreign.node(1).addresses.client;
+    let foreign_first = format!("{foreign_address},{}", own.node(1).addresses.client);
+    let run = |code: i32, command: &str, endpoints: &str| {
+        let line = format!("{command} --endpoints {endpoints} --cluster-id {own_id}");
+        let words: Vec<&str> = line.split(' ').collect();
+        exits(code, &own, &words);
+    };
+
+    run(WELL, "load --count 10 --accounts 2 --clients 2", &foreign_first);
+    run(WELL, "member list", &foreign_first);
+    run(CONFLICT, "member list", foreign_address);
+    run(CONFLICT, "transfer create --from 1 --to 2 --amount 5 --ledger 1 --code 1", foreign_address);
+    assert_eq!(own.status(1).await.events_count, 10);
     assert_eq!(foreign.status(1).await.events_count, 0);
 }

@@ -49,9 +49,11 @@ pub struct ClientConfig {
     /// once. After an unknown outcome, the last one can still be hedged. Below 3, only one node is asked at a time, and one that
     /// doesn't reply uses up the deadline.
     pub attempts_max: u32,
-    /// The cluster that the client may use. `None`: that of the first node that responds, which costs the first call one more round
-    /// trip. Either way it stays the same for the client's whole life: a node of another cluster does nothing, and the call goes to the
-    /// next node. A restored cluster has a new id, so it needs a new client.
+    /// The cluster that the client may use. With `None`, it is the cluster of the first node that responds, which costs
+    /// the first call one more round trip.
+    ///
+    /// The cluster stays the same for the client's whole life. A node of another cluster does nothing, and the call goes
+    /// to the next node. A restored cluster has a new id, so it needs a new client.
     pub cluster_id: Option<ClusterId>,
     /// Of reads.
     pub consistency: Consistency,
@@ -148,7 +150,8 @@ impl Client {
         endpoints: impl IntoIterator<Item = impl Into<String>>,
         config: ClientConfig,
     ) -> Result<Self, ClientError> {
-        let (addresses, cluster) = (endpoints.into_iter().map(Into::into), ClusterPin::new(config.cluster_id));
+        let addresses = endpoints.into_iter().map(Into::into);
+        let cluster = ClusterPin::new(config.cluster_id);
         let endpoints = Endpoints::new(addresses, &config.transport, config.http2, &cluster)
             .map_err(ClientError::InvalidRequest)?;
         let shared = Shared {

@@ -27,8 +27,8 @@ pub enum ClientError {
     #[error("the outcome is unknown ({message}): retry with the same id{}", if ids.len() == 1 { "" } else { "s" })]
     OutcomeUnknown { ids: Vec<u128>, message: String },
 
-    /// The state of the cluster, a quota or the client's roles don't allow it, or a node belongs to another cluster, and nothing was done. `reason` is one of [`crate::reason`],
-    /// or empty.
+    /// Nothing was done, because the state of the cluster, a quota or the client's roles don't allow the call, or because
+    /// the node belongs to another cluster. `reason` is one of [`crate::reason`], or empty.
     #[error("not allowed: {message}")]
     NotAllowed { reason: String, message: String },
 

@@ -3,9 +3,9 @@
 use std::{path::Path, time::Duration};
 
 use clap::Args;
-use jangbu_client::Client;
+use jangbu_client::{Client, ClusterId};
 use jangbu_proto::Secret;
-pub use jangbu_shared::connection::{client, failure};
+pub use jangbu_shared::connection::{client, failure, is_denial};
 
 use crate::{
     credentials::{self, Credentials, SharedTransport},
@@ -23,6 +23,9 @@ pub struct Global {
     /// credentials.
     #[arg(long, global = true, value_name = "ADDRESSES", value_delimiter = ',', env = "JANGBU_ENDPOINTS")]
     pub endpoints: Vec<String>,
+    /// Use only nodes of the cluster with this id, which `jangbu cluster status -o json` shows.
+    #[arg(long, global = true, value_name = "ID", env = "JANGBU_CLUSTER_ID")]
+    pub cluster_id: Option<ClusterId>,
     /// Output format.
     #[arg(short, long, global = true, value_enum, default_value_t)]
     pub output: Output,
@@ -91,12 +94,13 @@ impl Global {
 
     /// A client of the ledger.
     pub fn client(&self) -> Result<Client, Failure> {
-        client(&self.endpoints()?, self.timeout, &self.transport()?)
+        client(&self.endpoints()?, self.cluster_id, self.timeout, &self.transport()?)
     }
 
     /// A client of one node's operator API.
     pub fn operator(&self, endpoint: &str) -> Result<Operator, Failure> {
-        Operator::new(&self.transport()?, endpoint, self.timeout)
+        let operator = Operator::new(&self.transport()?, endpoint, self.timeout)?;
+        Ok(operator.keeping_to(self.cluster_id))
     }
 }
 

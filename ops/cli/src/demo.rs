@@ -103,7 +103,12 @@ impl Arguments {
             output::note(format!("  node {} in {:<8} {}", node.id, node.data_center, node.client));
         }
         let cluster = LocalCluster::existing(&self.dir)?;
-        let global = Global { endpoints: started.endpoints, credentials: cluster.credentials(), ..global.clone() };
+        let global = Global {
+            endpoints: started.endpoints,
+            cluster_id: None,
+            credentials: cluster.credentials(),
+            ..global.clone()
+        };
         let mut checks = Vec::new();
         if let Some(directory) = &self.data {
             checks.push(import(directory, &global).await?);
@@ -137,6 +142,7 @@ impl Arguments {
             ledger: 700,
             seed: 1,
             patience: Duration::from_secs(30),
+            cluster_id: None,
         };
         let (run, workers) = load.begin(&global.endpoints, global.timeout, &cluster.transport()?).await?;
         output::note(format!("{} clients pay through all three nodes", self.clients));

@@ -36,7 +36,7 @@ use std::{
 
 use clap::{Args, ValueEnum, builder::ArgPredicate};
 use futures_util::FutureExt as _;
-use jangbu_client::Client;
+use jangbu_client::{Client, ClusterId};
 use jangbu_ledger::{Account, CreateAccountStatus, CreateResult, CreateTransferStatus, EVENTS_MAX, Transfer};
 use tokio::task::JoinHandle;
 
@@ -116,6 +116,9 @@ pub struct Arguments {
     #[arg(long, value_name = "DURATION", default_value = "30s", hide_default_value = true, value_parser = text::duration,
           default_value_if("per_second", ArgPredicate::IsPresent, "1s"))]
     pub patience: Duration,
+    /// The global option `--cluster-id`.
+    #[arg(skip)]
+    pub cluster_id: Option<ClusterId>,
 }
 
 /// The kind of transfer ids. Neither depends on the seed, so ids are unique across runs.
@@ -274,7 +277,9 @@ impl Run {
 }
 
 impl Arguments {
-    pub async fn run(self, global: &Global) -> Result<(), Failure> {
+    pub async fn run(mut self, global: &Global) -> Result<(), Failure> {
+        let cluster_id = global.cluster_id;
+        self.cluster_id = cluster_id;
         let endpoints = self.chosen(&global.endpoints()?)?;
         let transport = global.transport()?;
         let report = if let Some(OpenLoop { per_second, in_flight_max }) = self.rate {
@@ -287,7 +292,8 @@ impl Arguments {
                 endpoints: endpoints.clone(),
                 transport: transport.clone(),
             };
-            let connect = move |number: usize| connection::client(&rotated(&endpoints, number), patience, &transport);
+            let connect =
+                move |number: usize| connection::client(&rotated(&endpoints, number), cluster_id, patience, &transport);
             Report::of(&run, &watched(&run, load.send(connect)).await?, BTreeMap::new())
         } else {
             let (run, workers) = self.begin(&endpoints, global.timeout, &transport).await?;
@@ -316,7 +322,7 @@ impl Arguments {
         timeout: Duration,
         transport: &SharedTransport,
     ) -> Result<Arc<Run>, Failure> {
-        let client = connection::client(endpoints, timeout, transport)?;
+        let client = connection::client(endpoints, self.cluster_id, timeout, transport)?;
         interruption::track("the accounts", create_accounts(&self, &client, timeout)).await?;
         Ok(Arc::new(Run::new(self)?))
     }
@@ -328,7 +334,7 @@ impl Arguments {
         timeout: Duration,
         transport: &SharedTransport,
     ) -> Result<(Arc<Run>, Workers), Failure> {
-        let connections = connections(self.clients as usize, endpoints, timeout, transport)?;
+        let connections = connections(self.clients as usize, endpoints, self.cluster_id, timeout, transport)?;
         let run = self.prepare(endpoints, timeout, transport).await?;
         let workers = (0..run.arguments.clients as usize).map(|number| {
             let (endpoint, client) = &connections[number % connections.len()];
@@ -368,13 +374,14 @@ const CLIENTS_PER_CONNECTION: usize = 32;
 fn connections(
     clients: usize,
     endpoints: &[String],
+    cluster_id: Option<ClusterId>,
     timeout: Duration,
     transport: &SharedTransport,
 ) -> Result<Vec<(String, Client)>, Failure> {
     let count = clients.div_ceil(CLIENTS_PER_CONNECTION).next_multiple_of(endpoints.len());
     let connect = |number: usize| {
         let order = rotated(endpoints, number);
-        Ok((order[0].clone(), connection::client(&order, timeout, transport)?))
+        Ok((order[0].clone(), connection::client(&order, cluster_id, timeout, transport)?))
     };
     (0..count).map(connect).collect()
 }

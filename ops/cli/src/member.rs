@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use clap::Subcommand;
+use futures_util::future::join_all;
 use jangbu_proto::cluster::v1::{MemberStatus, MembershipReply};
 use serde::Serialize;
 use tokio::time::{sleep, timeout};
@@ -121,8 +122,8 @@ pub async fn add(global: &Global, peers: Vec<String>, promote: bool) -> Result<M
 /// Records new addresses of members.
 async fn update(global: &Global, peers: &[String]) -> Result<MembershipReply, Failure> {
     // Fails if no named node answers, or if they are of two clusters.
-    nodes::any(global).await?;
-    let leader = match nodes::leader(global).await {
+    let (node, status) = nodes::any(global).await?;
+    let leader = match nodes::leader_of(global, node, status).await {
         // Another node may have the old address now.
         Ok((leader, status)) if status.role == "Leader" => leader,
         _ => elect_at_new_addresses(global, peers).await?,
@@ -139,10 +140,12 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Tells all named nodes that answer where the members are now, and waits until they have a leader.
 async fn elect_at_new_addresses(global: &Global, peers: &[String]) -> Result<Operator, Failure> {
+    let endpoints = global.endpoints()?;
+    let named: Vec<Operator> = endpoints.iter().map(|endpoint| global.operator(endpoint)).collect::<Result<_, _>>()?;
+    let statuses = join_all(named.iter().map(Operator::status)).await;
     let mut nodes = Vec::new();
-    for endpoint in global.endpoints()? {
-        let node = global.operator(&endpoint)?;
-        if node.status().await.is_ok() {
+    for (node, status) in named.into_iter().zip(statuses) {
+        if status.is_ok() {
             nodes.push(node);
         }
     }

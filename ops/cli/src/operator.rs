@@ -10,6 +10,7 @@ use futures_util::Stream;
 use jangbu_proto::{
     PEER_MESSAGE_BYTES_MAX,
     cluster::v1::{operator_client::OperatorClient, *},
+    cluster_id::{self, ClusterId},
     reason,
 };
 use jangbu_transport::{Channel, HandshakeRefused, Http2Settings};
@@ -19,7 +20,7 @@ use tonic_types::StatusExt as _;
 use crate::{
     credentials::{self, SharedTransport},
     error::{Failure, Kind},
-    interruption,
+    interruption, text,
 };
 
 /// Holds the list of all tokens, and a page of the largest audit records.
@@ -31,6 +32,8 @@ pub struct Operator {
     pub address: String,
     client: OperatorClient<Channel>,
     timeout: Duration,
+    /// The cluster that the node must belong to. `None` allows any.
+    cluster_id: Option<ClusterId>,
 }
 
 impl Operator {
@@ -41,16 +44,31 @@ impl Operator {
         let channel = jangbu_transport::channel(transport.clone(), address, &settings)
             .map_err(|malformed| Failure::usage(malformed.to_string()))?;
         let client = OperatorClient::new(channel).max_decoding_message_size(REPLY_BYTES_MAX);
-        Ok(Operator { address: address.to_string(), client, timeout })
+        Ok(Operator { address: address.to_string(), client, timeout, cluster_id: None })
     }
 
+    /// Makes calls fail if the node belongs to another cluster than this one. `None` allows any cluster.
+    pub fn keeping_to(self, cluster_id: Option<ClusterId>) -> Operator {
+        Operator { cluster_id, ..self }
+    }
+
+    /// Returns the node's status, also if the node is in no cluster yet.
     pub async fn status(&self) -> Result<StatusReply, Failure> {
-        let answer = self.client.clone().status(self.request(StatusRequest {})).await;
-        answer.map(tonic::Response::into_inner).map_err(|status| status_failure(&self.address, &status))
+        let answer = self.client.clone().status(self.request_to_any_cluster(StatusRequest {})).await;
+        let status = answer.map_err(|status| status_failure(&self.address, &status))?.into_inner();
+        if let Some(expected) = self.cluster_id
+            && !status.cluster_id.is_empty()
+            && status.cluster_id[..] != expected.0
+        {
+            let message =
+                format!("{} is a node of cluster {}, not of {expected}", self.address, text::hex(&status.cluster_id));
+            return Err(Failure::new(Kind::Conflict, message).advise("correct --endpoints or --cluster-id"));
+        }
+        Ok(status)
     }
 
     pub async fn initialize(&self, peer_addresses: Vec<String>) -> Result<MembershipReply, Failure> {
-        let request = self.request(InitializeRequest { peer_addresses });
+        let request = self.request_to_any_cluster(InitializeRequest { peer_addresses });
         self.change("the creation of the cluster", self.client.clone().initialize(request)).await
     }
 
@@ -180,6 +198,15 @@ impl Operator {
     }
 
     fn request<T>(&self, message: T) -> Request<T> {
+        let mut request = self.request_to_any_cluster(message);
+        if let Some(id) = self.cluster_id {
+            let value = id.to_string().parse().expect("hexadecimal digits are valid in a header");
+            request.metadata_mut().insert(cluster_id::HEADER, value);
+        }
+        request
+    }
+
+    fn request_to_any_cluster<T>(&self, message: T) -> Request<T> {
         let mut request = Request::new(message);
         request.set_timeout(self.timeout);
         request

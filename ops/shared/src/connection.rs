@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
-use jangbu_client::{Client, ClientConfig, ClientError, reason};
+use jangbu_client::{Client, ClientConfig, ClientError, ClusterId, reason};
 
 use crate::{
     credentials::{self, Credentials, SharedTransport},
@@ -18,6 +18,9 @@ pub struct Cluster {
     /// Client addresses of the nodes, host:port, separated by commas. The first is preferred.
     #[arg(long, value_name = "ADDRESSES", value_delimiter = ',', env = "JANGBU_ENDPOINTS", required = true)]
     pub endpoints: Vec<String>,
+    /// Use only nodes of the cluster with this id, which `jangbu cluster status -o json` shows.
+    #[arg(long, value_name = "ID", env = "JANGBU_CLUSTER_ID")]
+    pub cluster_id: Option<ClusterId>,
     /// Deadline of a call, as 500ms, 5s or 1m.
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = text::duration)]
     pub timeout: Duration,
@@ -33,13 +36,20 @@ impl Cluster {
     /// Uses TLS with these credentials; without any, plain text.
     pub fn config(&self) -> Result<ClientConfig, Failure> {
         let transport = self.credentials.transport()?.unwrap_or_else(credentials::plain_text);
-        Ok(ClientConfig { deadline: self.timeout, transport, ..ClientConfig::default() })
+        Ok(ClientConfig { cluster_id: self.cluster_id, deadline: self.timeout, transport, ..ClientConfig::default() })
     }
 }
 
-/// Prefers the first of `endpoints`, and falls back to the others.
-pub fn client(endpoints: &[String], timeout: Duration, transport: &SharedTransport) -> Result<Client, Failure> {
-    let config = ClientConfig { deadline: timeout, transport: transport.clone(), ..ClientConfig::default() };
+/// Prefers the first of `endpoints`, and falls back to the others. Without `cluster_id`, the client keeps to the
+/// cluster that responds first.
+pub fn client(
+    endpoints: &[String],
+    cluster_id: Option<ClusterId>,
+    timeout: Duration,
+    transport: &SharedTransport,
+) -> Result<Client, Failure> {
+    let config =
+        ClientConfig { cluster_id, deadline: timeout, transport: transport.clone(), ..ClientConfig::default() };
     Client::connect(endpoints, config).map_err(failure)
 }
 
@@ -75,7 +85,8 @@ pub fn failure(error: ClientError) -> Failure {
     }
 }
 
-fn is_denial(reason: &str) -> bool {
+/// Whether this reason of a refusal concerns the caller's credentials or roles.
+pub fn is_denial(reason: &str) -> bool {
     [
         reason::NO_IDENTITY,
         reason::IDENTITY_EXPIRED,

@@ -367,6 +367,7 @@ impl Experiment<'_> {
             ledger: 700,
             seed: 1,
             patience: PATIENCE,
+            cluster_id: None,
         }
     }
 
@@ -381,6 +382,7 @@ impl Experiment<'_> {
     async fn verify(&self) -> Result<Vec<String>, Failure> {
         let global = Global {
             endpoints: self.endpoints(),
+            cluster_id: None,
             output: Output::Table,
             timeout: TIMEOUT,
             credentials: self.observer.cluster.credentials(),

@@ -19,6 +19,7 @@ use crate::{
         as_of::BalancesAsOf,
         trial_balance::{Totals, TrialBalance},
     },
+    connection::is_denial,
     error::Failure,
 };
 
@@ -59,7 +60,7 @@ impl Referenced {
     /// Adds what matches. Returns whether the viewer may read the filter's ledger.
     async fn search(&mut self, client: &Client, filter: &QueryFilter) -> Result<bool, ClientError> {
         let (accounts, transfers) = match tokio::join!(client.query_accounts(filter), client.query_transfers(filter)) {
-            (Err(ClientError::NotAllowed { .. }), _) => return Ok(false),
+            (Err(ClientError::NotAllowed { reason, .. }), _) if is_denial(&reason) => return Ok(false),
             (accounts, transfers) => (accounts?.value, transfers?.value),
         };
         self.is_cut |= accounts.len().max(transfers.items.len()) >= LISTED_MAX as usize || transfers.scanned_to != 0;

@@ -9,7 +9,7 @@ use jangbu_client::{Client, ClientError};
 use jangbu_ledger::{AccountId, EVENTS_MAX, QueryFilter, TIMESTAMP_MAX};
 use serde::{Deserialize, Serialize};
 
-use crate::{error::Failure, text};
+use crate::{connection::is_denial, error::Failure, text};
 
 #[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]
@@ -108,7 +108,7 @@ pub async fn may_read(client: &Client, ledger: u32) -> Result<bool, ClientError>
     let filter = QueryFilter { ledger, timestamp_min: TIMESTAMP_MAX, limit: 1, ..QueryFilter::default() };
     match client.query_transfers(&filter).await {
         Ok(_) => Ok(true),
-        Err(ClientError::NotAllowed { .. }) => Ok(false),
+        Err(ClientError::NotAllowed { reason, .. }) if is_denial(&reason) => Ok(false),
         Err(error) => Err(error),
     }
 }

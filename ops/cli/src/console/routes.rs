@@ -433,6 +433,7 @@ mod tests {
     fn console() -> Console {
         let global = Global {
             endpoints: vec!["127.0.0.1:1".into()],
+            cluster_id: None,
             output: Default::default(),
             timeout: Duration::from_millis(50),
             credentials: Default::default(),

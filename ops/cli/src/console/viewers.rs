@@ -156,7 +156,8 @@ impl Viewer {
         let transport = self.global.transport().ok()?;
         let mut asking = JoinSet::new();
         for endpoint in self.global.endpoints().ok()? {
-            let client = connection::client(&[endpoint], self.global.timeout, &transport).ok()?;
+            let client =
+                connection::client(&[endpoint], self.global.cluster_id, self.global.timeout, &transport).ok()?;
             let client = client.with_consistency(Consistency::Local);
             asking.spawn(async move { Some((check(&client).await.ok()?, client)) });
         }

@@ -130,7 +130,7 @@ impl Load {
         let requests_count: f64 = self.steps.iter().map(|step| step.per_second * step.lasts.as_secs_f64()).sum();
         let share = (1.0 - f64::from(arguments.read) / 1e6) * f64::from(arguments.two_phase) / 1e6 / 2.0;
         let count = (requests_count * share * f64::from(arguments.batch)).min(HOLDS_MAX) as usize / threads_count;
-        let client = connection::client(&self.endpoints, PREPARATION_TIMEOUT, &self.transport)?;
+        let client = connection::client(&self.endpoints, arguments.cluster_id, PREPARATION_TIMEOUT, &self.transport)?;
         let holds = workload.holds(count, || arguments.ids.generate(|| id().0));
         for holds in holds.chunks(EVENTS_MAX) {
             let created = retry(PREPARATION_TIMEOUT, || client.create_transfers(holds)).await?;

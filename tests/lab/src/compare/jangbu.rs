@@ -56,7 +56,7 @@ impl Jangbu {
         let mut endpoints = self.cluster.client_addresses();
         let count = endpoints.len();
         endpoints.rotate_left(number % count);
-        Ok(connection::client(&endpoints, TIMEOUT, &self.cluster.transport()?)?)
+        Ok(connection::client(&endpoints, None, TIMEOUT, &self.cluster.transport()?)?)
     }
 
     async fn kill(&mut self, leads: bool) -> Result<()> {

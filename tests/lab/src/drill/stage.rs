@@ -130,7 +130,7 @@ impl<'a> Stage<'a> {
         let writer = issue("vouchers", &[Role::Writer], Ledgers::Only(vec![LEDGER]))?;
         let reader = issue("vouchers-audit", &[Role::Reader], Ledgers::Only(vec![LEDGER]))?;
         let credentials = issue("operator", &[Role::Operator, Role::Auditor], Ledgers::All)?;
-        let global = Global { endpoints, credentials, timeout: TIMEOUT, output: Default::default() };
+        let global = Global { endpoints, cluster_id: None, credentials, timeout: TIMEOUT, output: Default::default() };
         let address = |port| format!("127.0.0.1:{port}");
         let ports = free_ports(2 + SERVICES_COUNT).during(|| "looking for free ports".into())?;
         let service = |port: &u16| Service { address: address(*port), process: Cell::new(None) };

@@ -240,6 +240,7 @@ async fn begin_load(
         ledger: 700,
         seed: 1,
         patience: TIMEOUT,
+        cluster_id: None,
     };
     load.begin(&endpoints, TIMEOUT, &cluster.transport()).await
 }

@@ -81,7 +81,7 @@ impl LoadClient {
         transport: SharedTransport,
     ) -> Result<LoadClient, Failure> {
         if kind == Kind::Library {
-            return connection::client(endpoints, patience, &transport).map(LoadClient::Library);
+            return connection::client(endpoints, None, patience, &transport).map(LoadClient::Library);
         }
         if kind.is_http() {
             let retries_max = if kind == Kind::Http { 0 } else { RETRIES_MAX };

@@ -91,7 +91,7 @@ impl Newcomers {
     /// Creates the newcomers' accounts. The newcomers use the same port as clients of the kind `crowd`.
     pub async fn prepare(cluster: &LocalCluster, crowd: Kind) -> Result<Newcomers, Failure> {
         let transport = cluster.transport()?;
-        let client = connection::client(&cluster.client_addresses(), TIMEOUT, &transport)?;
+        let client = connection::client(&cluster.client_addresses(), None, TIMEOUT, &transport)?;
         let ids = [AccountId(id().0), AccountId(id().0)];
         let accounts = ids.map(|id| Account { id, ledger: LEDGER, code: 1, ..Account::default() });
         retry(TIMEOUT, || client.create_accounts(&accounts)).await?;

@@ -54,7 +54,7 @@ impl Observer {
     pub async fn start(cluster: LocalCluster) -> Result<Observer, Failure> {
         let (transport, seen, mut tasks) = (cluster.transport()?, Arc::new(Seen::default()), JoinSet::new());
         tasks.spawn(sample_cpu(pids(&cluster), seen.clone()));
-        tasks.spawn(import(connection::client(&cluster.client_addresses(), TIMEOUT, &transport)?, seen.clone()));
+        tasks.spawn(import(connection::client(&cluster.client_addresses(), None, TIMEOUT, &transport)?, seen.clone()));
         for node in &cluster.nodes {
             for (path, interval, limit) in PROBES {
                 tasks.spawn(probe(node.http.clone(), path, interval, limit, seen.clone()));
