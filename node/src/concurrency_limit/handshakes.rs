@@ -22,55 +22,62 @@ const RECENT_MAX: usize = 64 * BURST;
 
 pub(super) struct Handshakes {
     tokens: f64,
-    /// Those admitted since the bucket was last full, the newest at the back.
-    recent: VecDeque<Option<IpAddr>>,
-    /// How often each address occurs in `recent`.
-    recent_counts: BTreeMap<Option<IpAddr>, usize>,
+    /// The handshakes that were admitted since the bucket was last full.
+    recent: RecentHandshakes,
 }
 
 impl Handshakes {
     pub(super) fn new() -> Self {
-        Self { tokens: TOKENS_MAX, recent: VecDeque::new(), recent_counts: BTreeMap::new() }
+        Self { tokens: TOKENS_MAX, recent: RecentHandshakes::default() }
     }
 
     pub(super) fn refill(&mut self, calls_done: u64, seconds: f64) {
         if self.tokens >= TOKENS_MAX {
-            self.recent.clear();
-            self.recent_counts.clear();
+            self.recent = RecentHandshakes::default();
         }
         let earned = (calls_done as f64 / CALLS_PER_HANDSHAKE).max(seconds * RATE_MIN);
         self.tokens = self.tokens.min(TOKENS_MAX) + earned;
     }
 
-    /// Leaves the reserve, the next token, and what has been earned towards the one after it.
-    pub(super) fn discard_burst(&mut self) {
-        self.tokens = self.tokens.min(RESERVE + 2.0);
-    }
-
-    /// Whether this address has had a burst of the recent handshakes, and so may not use the reserve.
-    pub(super) fn is_frequent(&self, from: Option<IpAddr>) -> bool {
-        self.recent_counts.get(&from).is_some_and(|count| *count >= BURST)
-    }
-
     pub(super) fn admit(&mut self, from: Option<IpAddr>) -> bool {
-        if self.tokens < 1.0 || (self.tokens < RESERVE + 1.0 && self.is_frequent(from)) {
+        if self.tokens < 1.0 || (self.tokens < RESERVE + 1.0 && self.recent.is_frequent(from)) {
             return false;
         }
         self.tokens -= 1.0;
-        if self.recent.len() == RECENT_MAX {
+        self.recent.add(from);
+        true
+    }
+}
+
+/// The addresses of the last [`RECENT_MAX`] handshakes.
+#[derive(Default)]
+pub(super) struct RecentHandshakes {
+    /// The newest is at the back.
+    addresses: VecDeque<Option<IpAddr>>,
+    /// How often each address occurs in `addresses`.
+    counts: BTreeMap<Option<IpAddr>, usize>,
+}
+
+impl RecentHandshakes {
+    /// Whether this address has had at least a burst of them.
+    pub(super) fn is_frequent(&self, from: Option<IpAddr>) -> bool {
+        self.counts.get(&from).is_some_and(|count| *count >= BURST)
+    }
+
+    pub(super) fn add(&mut self, from: Option<IpAddr>) {
+        if self.addresses.len() == RECENT_MAX {
             self.forget_oldest();
         }
-        self.recent.push_back(from);
-        *self.recent_counts.entry(from).or_default() += 1;
-        true
+        self.addresses.push_back(from);
+        *self.counts.entry(from).or_default() += 1;
     }
 
     fn forget_oldest(&mut self) {
-        let Some(oldest) = self.recent.pop_front() else { return };
-        let count = self.recent_counts.get_mut(&oldest).expect("each recent address is counted");
+        let Some(oldest) = self.addresses.pop_front() else { return };
+        let count = self.counts.get_mut(&oldest).expect("each recent address is counted");
         *count -= 1;
         if *count == 0 {
-            self.recent_counts.remove(&oldest);
+            self.counts.remove(&oldest);
         }
     }
 }

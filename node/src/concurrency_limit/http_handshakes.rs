@@ -22,7 +22,10 @@ use std::{net::IpAddr, time::Duration};
 
 use tokio::time::Instant;
 
-use super::{TURN_LATE, handshakes::Handshakes};
+use super::{
+    TURN_LATE,
+    handshakes::{Handshakes, RecentHandshakes},
+};
 
 /// How much the window grows in a round. It doesn't double, because a distant client's handshake takes its CPU time only a
 /// round trip after it has begun.
@@ -31,12 +34,17 @@ const WINDOW_GROWTH: usize = 2;
 /// After a late round, threads count as short for this many times the delay beyond [`TURN_LATE`].
 const SHORTAGE_PER_DELAY: u32 = 4;
 
+/// The most that one round adds to that time. A single long delay may be a pause of the machine.
+const SHORTAGE_PER_ROUND_MAX: Duration = Duration::from_secs(1);
+
 /// The longest that threads count as short after the last late round.
 const SHORTAGE_MAX: Duration = Duration::from_secs(5);
 
 pub(super) struct HttpHandshakes {
     /// The port has a bucket of its own, so that a storm of connections takes nothing from the gRPC port.
     bucket: Handshakes,
+    /// Unlike the bucket's own record, this also has the handshakes that needed no token.
+    recent: RecentHandshakes,
     /// How many handshakes may begin in this round, for frequent addresses and for rare ones each. At least 1.
     window: usize,
     /// The handshakes of this round for addresses that connect often.
@@ -50,6 +58,7 @@ impl HttpHandshakes {
     pub(super) fn new() -> Self {
         Self {
             bucket: Handshakes::new(),
+            recent: RecentHandshakes::default(),
             window: WINDOW_GROWTH,
             frequent_count: 0,
             rare_count: 0,
@@ -63,7 +72,7 @@ impl HttpHandshakes {
 
     /// Whether a handshake may begin now. `is_overloaded` says whether the node's calls show an overload.
     pub(super) fn admit(&mut self, from: Option<IpAddr>, is_overloaded: bool) -> bool {
-        let begun_count = if self.bucket.is_frequent(from) { &mut self.frequent_count } else { &mut self.rare_count };
+        let begun_count = if self.recent.is_frequent(from) { &mut self.frequent_count } else { &mut self.rare_count };
         if *begun_count >= self.window {
             return false;
         }
@@ -72,13 +81,15 @@ impl HttpHandshakes {
             return false;
         }
         *begun_count += 1;
+        self.recent.add(from);
         true
     }
 
     pub(super) fn end_round(&mut self, scheduling_delay: Duration) {
         let now = Instant::now();
         let earlier_shortage = self.threads_short_until.saturating_duration_since(now);
-        let shortage = earlier_shortage + scheduling_delay.saturating_sub(TURN_LATE) * SHORTAGE_PER_DELAY;
+        let added_shortage = scheduling_delay.saturating_sub(TURN_LATE) * SHORTAGE_PER_DELAY;
+        let shortage = earlier_shortage + added_shortage.min(SHORTAGE_PER_ROUND_MAX);
         self.threads_short_until = now + shortage.min(SHORTAGE_MAX);
 
         let begun_count = self.frequent_count.max(self.rare_count);
@@ -88,8 +99,6 @@ impl HttpHandshakes {
             self.window = begun_count + WINDOW_GROWTH;
         } else {
             self.window = (begun_count / 2).max(1);
-            // Behind a small window the bucket would fill up, and then forget which addresses connect often.
-            self.bucket.discard_burst();
         }
     }
 }
@@ -143,10 +152,14 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_newcomer_passes_a_storm_that_fills_every_window() {
-        let mut handshakes = HttpHandshakes::new();
-        // Each of these rounds earns more tokens than its window can use.
-        rounds(&mut handshakes, 100, Duration::from_millis(400)).await;
-        assert_eq!(storm(&mut handshakes), 1);
-        assert!(handshakes.admit(Some([10, 0, 0, 2].into()), false));
+        for delay in [Duration::ZERO, Duration::from_millis(400)] {
+            let mut handshakes = HttpHandshakes::new();
+            rounds(&mut handshakes, 100, delay).await;
+            // The calls of a busy node earn more tokens than a window can use.
+            handshakes.refill(1_000, 0.1);
+            handshakes.refill(1_000, 0.1);
+            assert!(storm(&mut handshakes) < 1_000);
+            assert!(handshakes.admit(Some([10, 0, 0, 2].into()), false), "{delay:?}");
+        }
     }
 }

@@ -19,10 +19,16 @@ use futures_util::{StreamExt as _, future::join_all};
 use jangbu_raft_store::{Raft, panics::poisoned};
 use jangbu_transport::Listener;
 use openraft::async_runtime::WatchReceiver as _;
-use tokio::{net::lookup_host, time::sleep};
+use tokio::{
+    net::lookup_host,
+    time::{sleep, timeout},
+};
 
 /// How often the members' host names are resolved.
 const RESOLVE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// A name that takes longer to resolve must not hold up the others.
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The IP addresses of the members' peer ports. Clones share them.
 #[derive(Clone, Default)]
@@ -52,7 +58,8 @@ impl MemberAddresses {
 
     /// Replaces the addresses. A name that can't be resolved is left out, and connecting to it reports that.
     async fn resolve(&self, peer_addresses: Vec<String>) {
-        let lookups = join_all(peer_addresses.into_iter().map(lookup_host)).await;
+        let look_up = |address: String| async { timeout(RESOLVE_TIMEOUT, lookup_host(address)).await? };
+        let lookups = join_all(peer_addresses.into_iter().map(look_up)).await;
         let resolved = lookups.into_iter().filter_map(Result::ok).flatten();
         *self.0.lock().unwrap_or_else(poisoned) = resolved.map(|address| address.ip().to_canonical()).collect();
     }
