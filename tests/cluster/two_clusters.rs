@@ -57,4 +57,9 @@ async fn the_command_keeps_to_the_cluster_that_it_is_given() {
     run(CONFLICT, "transfer create --from 1 --to 2 --amount 5 --ledger 1 --code 1", foreign_address);
     assert_eq!(own.status(1).await.events_count, 10);
     assert_eq!(foreign.status(1).await.events_count, 0);
+
+    let backups = tempfile::tempdir().unwrap();
+    let place = backups.path().to_str().unwrap();
+    exits(WELL, &foreign, &["backup", "run", place]);
+    run(CONFLICT, &format!("backup prune {place} --keep 1"), &foreign_first);
 }

@@ -100,13 +100,15 @@ impl PlaceArguments {
         Place::at(&self.place, self.key_file.as_deref())
     }
 
-    /// A repository that must exist.
-    pub async fn existing(&self) -> Result<Repository, Failure> {
+    /// A repository that must exist, and be of the cluster that `--cluster-id` names.
+    pub async fn existing(&self, global: &Global) -> Result<Repository, Failure> {
         if !self.place.contains("://") && !std::path::Path::new(&self.place).is_dir() {
             return Err(Failure::usage(format!("{}: there is no such directory", self.place))
                 .advise("name the same place as for `jangbu backup run`"));
         }
-        self.place()?.existing().await
+        let repository = self.place()?.existing().await?;
+        global.check_cluster_id(&self.place, repository.cluster_id())?;
+        Ok(repository)
     }
 }
 
@@ -147,7 +149,7 @@ struct Backup {
 }
 
 async fn list(arguments: &PlaceArguments, global: &Global) -> Result<(), Failure> {
-    let repository = arguments.existing().await?;
+    let repository = arguments.existing(global).await?;
     let catalog = Catalog::read(&repository).await?;
     let backup = |full: &catalog::FullBackup| Backup {
         log_index: full.last.index,

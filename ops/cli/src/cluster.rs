@@ -36,6 +36,10 @@ impl Command {
     pub async fn run(self, global: &Global) -> Result<(), Failure> {
         match self {
             Command::Init { peers } => {
+                if global.cluster_id.is_some() {
+                    return Err(Failure::usage("a new cluster draws its own id")
+                        .advise("leave out --cluster-id, and unset JANGBU_CLUSTER_ID"));
+                }
                 let reply = global.operator(&global.endpoints()?[0])?.initialize(peers).await?;
                 member::show(global.output, &reply)
             }

@@ -1,6 +1,6 @@
 //! Options that every command shares: which cluster, with which credentials; and the clients that they make.
 
-use std::{path::Path, time::Duration};
+use std::{fmt::Display, path::Path, time::Duration};
 
 use clap::Args;
 use jangbu_client::{Client, ClusterId};
@@ -10,7 +10,7 @@ pub use jangbu_shared::connection::{client, failure, is_denial};
 use crate::{
     credentials::{self, Credentials, SharedTransport},
     dev::local_cluster::{self, LocalCluster},
-    error::Failure,
+    error::{Failure, Kind},
     operator::Operator,
     output::Output,
     text,
@@ -90,6 +90,18 @@ impl Global {
     pub fn with_token(&self, token: Secret) -> Result<Global, Failure> {
         let credentials = Credentials { ca: self.credentials()?.ca, token: Some(token), ..Credentials::default() };
         Ok(Global { endpoints: self.endpoints()?, credentials, ..self.clone() })
+    }
+
+    /// Fails if `--cluster-id` names another cluster than the one with the id `found`, to which `subject` belongs.
+    pub fn check_cluster_id(&self, subject: impl Display, found: &str) -> Result<(), Failure> {
+        match self.cluster_id {
+            Some(expected) if expected.to_string() != found => {
+                let message = format!("{subject} belongs to cluster {found}, not to {expected}");
+                Err(Failure::new(Kind::Conflict, message)
+                    .advise("check the name, and --cluster-id or JANGBU_CLUSTER_ID"))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// A client of the ledger.

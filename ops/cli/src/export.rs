@@ -132,7 +132,7 @@ impl Arguments {
     async fn copy_state(&self, global: &Global, work: &Path) -> Result<StateCopy, Failure> {
         let Some(place) = &self.from else { return state_copy::of_cluster(global, work, self.rate).await };
         let place = PlaceArguments { place: place.clone(), key_file: self.key_file.clone() };
-        state_copy::of_backup(&place.existing().await?, Moment::of(self.index, self.time), work).await
+        state_copy::of_backup(&place.existing(global).await?, Moment::of(self.index, self.time), work).await
     }
 }
 

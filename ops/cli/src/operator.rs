@@ -68,7 +68,7 @@ impl Operator {
     }
 
     pub async fn initialize(&self, peer_addresses: Vec<String>) -> Result<MembershipReply, Failure> {
-        let request = self.request_to_any_cluster(InitializeRequest { peer_addresses });
+        let request = self.request(InitializeRequest { peer_addresses });
         self.change("the creation of the cluster", self.client.clone().initialize(request)).await
     }
 
@@ -188,17 +188,21 @@ impl Operator {
     ) -> Result<Streaming<ReadSnapshotReply>, Failure> {
         // The manifest is as large as between nodes.
         let mut client = self.client.clone().max_decoding_message_size(PEER_MESSAGE_BYTES_MAX);
-        self.answer(client.read_snapshot(requests).await)
+        self.answer(client.read_snapshot(self.name_cluster(Request::new(requests))).await)
     }
 
     /// Without a deadline; with `follow` it never ends.
     pub async fn read_log(&self, after: EntryId, follow: bool) -> Result<Streaming<ReadLogReply>, Failure> {
         let mut client = self.client.clone().max_decoding_message_size(PEER_MESSAGE_BYTES_MAX);
-        self.answer(client.read_log(ReadLogRequest { after: Some(after), follow }).await)
+        let request = Request::new(ReadLogRequest { after: Some(after), follow });
+        self.answer(client.read_log(self.name_cluster(request)).await)
     }
 
     fn request<T>(&self, message: T) -> Request<T> {
-        let mut request = self.request_to_any_cluster(message);
+        self.name_cluster(self.request_to_any_cluster(message))
+    }
+
+    fn name_cluster<T>(&self, mut request: Request<T>) -> Request<T> {
         if let Some(id) = self.cluster_id {
             let value = id.to_string().parse().expect("hexadecimal digits are valid in a header");
             request.metadata_mut().insert(cluster_id::HEADER, value);

@@ -23,11 +23,10 @@ use tokio::{net::TcpStream, time::timeout};
 
 use crate::{
     backup, clock,
+    connection::Global,
     error::{Failure, Kind},
     inspect::{self, DataDir},
-    interruption,
-    output::{self, Output},
-    text,
+    interruption, output, text,
 };
 
 /// For a connection to another member, which is on the same network or lost.
@@ -86,9 +85,10 @@ struct Report {
 }
 
 impl Arguments {
-    pub async fn run(self, output: Output) -> Result<(), Failure> {
+    pub async fn run(self, global: &Global) -> Result<(), Failure> {
         inspect::check_owner(&self.dir)?;
         let survivor = Survivor::look(self.dir.clone())?;
+        global.check_cluster_id(self.dir.display(), &survivor.cluster_id)?;
         self.check(&survivor).await?;
         let last = survivor.last_index;
         let recovered = match self.i_understand {
@@ -102,7 +102,7 @@ impl Arguments {
                 true
             }
         };
-        output::show(output, &Report { survivor, recovered }, text_of)?;
+        output::show(global.output, &Report { survivor, recovered }, text_of)?;
         if recovered {
             return Ok(());
         }

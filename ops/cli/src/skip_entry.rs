@@ -22,10 +22,10 @@ use jangbu_raft_store::{
 use serde::Serialize;
 
 use crate::{
+    connection::Global,
     error::{Failure, Kind},
     inspect::{self, DataDir},
-    interruption,
-    output::{self, Output},
+    interruption, output,
     query::transfers_text,
     recover::is_running,
     text,
@@ -94,11 +94,13 @@ struct Report {
 }
 
 impl Arguments {
-    pub async fn run(self, output: Output) -> Result<(), Failure> {
+    pub async fn run(self, global: &Global) -> Result<(), Failure> {
         inspect::check_owner(&self.directory.dir)?;
         // Says what to do if the directory is in use, or no node's.
         drop(inspect::open(&self.directory)?);
         let examined = skip::examine(&self.directory.dir).await.map_err(failure)?;
+        let cluster_id = text::hex(&examined.identity.cluster_id.unwrap_or_default());
+        global.check_cluster_id(self.directory.dir.display(), &cluster_id)?;
         if !self.codes.is_empty() {
             self.check(&examined).await?;
             let node_id = examined.identity.node_id;
@@ -106,7 +108,7 @@ impl Arguments {
             interruption::track(format!("the mark on node {node_id}"), marking).await?;
         }
         let report = Report::of(&examined, !self.codes.is_empty());
-        output::show(output, &report, text_of)?;
+        output::show(global.output, &report, text_of)?;
         if report.marked {
             return Ok(());
         }

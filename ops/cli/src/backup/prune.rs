@@ -62,7 +62,7 @@ struct Report {
 
 impl Arguments {
     pub async fn run(self, global: &Global) -> Result<(), Failure> {
-        let repository = self.place.existing().await?;
+        let repository = self.place.existing(global).await?;
         let plan = self.plan(&repository).await?;
         if !self.dry_run {
             plan.carry_out(&repository).await?;

@@ -149,7 +149,7 @@ impl Arguments {
             ..NodeInfo::default()
         };
         interruption::progress(format!("restored so far: {}", work_directory(&self.into)?.display()));
-        let repository = self.place.existing().await?;
+        let repository = self.place.existing(global).await?;
         let restored = restore(&repository, moment, &self.into, self.node_id, node).await?;
         output::show(global.output, &restored, |restored| text_of(restored, &self.client_address))
     }

@@ -69,7 +69,7 @@ struct Report {
 
 impl Arguments {
     pub async fn run(self, global: &Global) -> Result<(), Failure> {
-        let repository = self.place.existing().await?;
+        let repository = self.place.existing(global).await?;
         // Before the restore: what is recorded by then was stored by then.
         let recorded = RecordedEnd::ask(global, &repository).await;
         let jangbud = dev::jangbud(self.jangbud.as_deref())?;

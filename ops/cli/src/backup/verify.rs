@@ -57,7 +57,7 @@ pub async fn piece(repository: &Repository, xxh3_128: &str, bytes: u64, number: 
 }
 
 pub async fn run(arguments: &PlaceArguments, global: &Global) -> Result<(), Failure> {
-    let repository = arguments.existing().await?;
+    let repository = arguments.existing(global).await?;
     // Before the listing: what is recorded by then was stored by then.
     let recorded = RecordedEnd::ask(global, &repository).await;
     let report = read_all(&repository, recorded.as_ref().ok().copied().unwrap_or_default()).await?;

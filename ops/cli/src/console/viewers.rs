@@ -122,7 +122,7 @@ impl Viewer {
         let checked = match check(&self.client.with_consistency(Consistency::Local)).await {
             Ok(_) => Ok(()),
             Err(ClientError::NotAllowed { reason, .. }) if reason == reason::ROLE_MISSING => Ok(()),
-            Err(ClientError::NotAllowed { reason, message }) if !reason.is_empty() => {
+            Err(ClientError::NotAllowed { reason, message }) if connection::is_denial(&reason) => {
                 Err(ClientError::NotAllowed { reason, message })
             }
             Err(_) if self.is_accepted() => Ok(()),
@@ -144,6 +144,10 @@ impl Viewer {
         let unavailable = match check(&self.client).await {
             Ok(_) => return Ok(self.client.clone()),
             Err(error @ ClientError::Unavailable { .. }) => error,
+            // The client reports a foreign node only if none of its own cluster has served the call.
+            Err(ClientError::NotAllowed { reason, message }) if reason == reason::WRONG_CLUSTER => {
+                ClientError::NotAllowed { reason, message }
+            }
             Err(error) => return Err(error),
         };
         // One replica for all reads of a page: two of them may differ by some entries.
