@@ -260,7 +260,12 @@ class Tampering(WithCluster):
             lost = self.cluster.pay(6)
             log.publish()
         [receipt] = self.log.receipts("--transfer", lost)
-        checkpoint, writer = self.log.checkpoint(), self.log.follow("write", "100ms")
+        size, _ = self.log.checkpoint()
+        writer = self.log.follow("write", "100ms")
+        self.cluster.pay()
+        wait_for("the writer's first round with the old cluster", lambda: self.log.checkpoint()[0] > size)
+        self.log.run("audit")
+        checkpoint = self.log.checkpoint()
 
         self.cluster.restore(backup)
         self.assertEqual(len(self.cluster.events()), 250)
@@ -274,7 +279,7 @@ class Tampering(WithCluster):
             for log in logs:
                 self.assert_refuses(log, "write")
                 self.assertIn("no event is proven unchanged without --full", self.assert_refuses(log, "audit"))
-                self.assertRegex(self.assert_refuses(log, "audit", "--full"), "the first 250 of the (256|262) cosigned events are proven")
+                self.assertRegex(self.assert_refuses(log, "audit", "--full"), "the first 250 of the (256|263) cosigned events are proven")
             self.assert_refuses(Log(self.cluster, cosigned="new-auditor"), "audit")
         self.assertIn("at event 250\n", self.assert_refuses(self.log, "audit", "--full"))
         self.assertEqual([proven["transfer"]["id"] for proven in self.world.verify(receipt)], [lost])
