@@ -33,7 +33,7 @@ pub struct Deposition {
     pub leader: usize,
     /// The nodes that it still reaches.
     pub companions: Vec<usize>,
-    /// For so long before the cut the majority receives entries and syncs none. It still acknowledges these, and gets no others.
+    /// For so long the majority receives entries and syncs none. It then acknowledges these, and the cut follows.
     pub stall_ms: u64,
     pub for_ms: u64,
     /// Reached if it is read from within its lease, after another leader has acknowledged a write.
@@ -126,7 +126,8 @@ pub(super) async fn interrupt_growth(
     match stage {
         GrowthStage::Learners => depose(new.into(), 0, &marks::DEPOSED_WITH_JOINING),
         GrowthStage::Joint => {
-            // A promotion begins with its audit record. The old voters must commit that, and not receive the entry after it.
+            // A promotion begins with its audit record. The old voters must commit that and answer a heartbeat, and
+            // not receive the entry after it.
             depose(new.into(), STALL_MS, &marks::DEPOSED_WITH_JOINING);
             sleep(Duration::from_millis(1)).await;
             let status = async {

@@ -12,8 +12,11 @@ use crate::{
     plan::Target,
 };
 
-/// The time for a sync that has hung to end, and for its acknowledgement to arrive.
+/// The time in which the majority's last responses reach a muted leader.
 const ACKNOWLEDGED_MS: u64 = 20;
+
+/// The fixed latency between a promoting leader and the majority, so that a cut can be timed between two messages.
+const HOP_MS: u64 = 10;
 
 impl Cluster<'_> {
     pub(super) fn lose_data_center(&mut self, of: Target) -> Revert {
@@ -92,12 +95,23 @@ impl Cluster<'_> {
         let synced_ms = now_ms + deposition.stall_ms;
         for place in self.majority_of(&deposition) {
             self.nodes[place].pace.hang_disk_until(synced_ms * 1_000_000);
+            let leader = self.nodes[deposition.leader].name.as_str();
+            self.sim.set_link_latency(leader, self.nodes[place].name.as_str(), Duration::from_millis(HOP_MS));
         }
-        self.later(synced_ms, FollowUp::MuteLeader(deposition));
+        // Four hops follow the sync: its acknowledgement, the heartbeat that asks which voters answer, their response, and
+        // the joint configuration. The last one must not arrive.
+        self.later(synced_ms + 4 * HOP_MS - 1, FollowUp::MuteLeader(deposition));
+    }
+
+    /// Gives a link a random latency of up to `latency`, also if it had a fixed one.
+    pub(super) fn set_latency_max(&self, a: &str, b: &str, latency: Duration) {
+        self.sim.set_link_latency(a, b, Duration::ZERO);
+        self.sim.set_link_max_message_latency(a, b, latency);
     }
 
     /// Cuts the links from the leader to the majority, and soon after those back.
     pub(super) fn mute_leader(&mut self, deposition: Deposition, now_ms: u64) {
+        self.set_latency_of(deposition.leader, Duration::from_millis(self.plan.tuning.latency_ms));
         let majority = self.hosts(&self.majority_of(&deposition));
         let revert = self.cut_links(product(&self.hosts(&[deposition.leader]), &majority));
         self.revert_at(now_ms + deposition.for_ms, revert);
@@ -153,7 +167,7 @@ impl Cluster<'_> {
 
     pub(super) fn slow_link(&mut self, a: Target, b: Target, ms: u64) -> Revert {
         let Some((a, b)) = self.link(a, b) else { return Revert::Nothing };
-        self.sim.set_link_max_message_latency(a.as_str(), b.as_str(), Duration::from_millis(ms));
+        self.set_latency_max(a.as_str(), b.as_str(), Duration::from_millis(ms));
         Revert::SlowLink(a, b)
     }
 
@@ -168,7 +182,7 @@ impl Cluster<'_> {
         let own = self.nodes[place].name.as_str();
         let others = self.nodes.iter().map(|node| node.name.as_str()).chain(self.callers.iter().map(String::as_str));
         for other in others.filter(|other| *other != own) {
-            self.sim.set_link_max_message_latency(own, other, latency);
+            self.set_latency_max(own, other, latency);
         }
     }
 

@@ -127,7 +127,7 @@ impl Cluster<'_> {
                 }
                 Revert::SlowLink(a, b) => {
                     let latency = Duration::from_millis(self.plan.tuning.latency_ms);
-                    self.sim.set_link_max_message_latency(a.as_str(), b.as_str(), latency);
+                    self.set_latency_max(a.as_str(), b.as_str(), latency);
                 }
                 Revert::Clocks(places, ns) => places.iter().for_each(|place| self.nodes[*place].clock.jump(ns)),
                 Revert::Drift(place) => self.nodes[place].clock.drift(0, now_ms * 1_000_000),
@@ -184,13 +184,13 @@ impl Cluster<'_> {
         for a in 0..self.nodes.len() {
             for b in 0..a {
                 let (a, b) = (self.nodes[a].name.as_str(), self.nodes[b].name.as_str());
-                self.sim.set_link_max_message_latency(a, b, latency);
+                self.set_latency_max(a, b, latency);
                 self.sim.set_link_fail_rate(a, b, 0.0);
             }
         }
         for node in &self.nodes {
             for caller in &self.callers {
-                self.sim.set_link_max_message_latency(node.name.as_str(), caller.as_str(), latency);
+                self.set_latency_max(node.name.as_str(), caller.as_str(), latency);
             }
         }
     }
