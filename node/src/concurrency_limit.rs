@@ -308,7 +308,8 @@ impl ConcurrencyLimit {
 
     /// Whether a new HTTP connection gets its handshake now.
     ///
-    /// The rate is limited by gRPC's rule, while HTTP calls wait for capacity, and while threads are short (`http_handshakes`).
+    /// The node's calls show an overload if it has a quorum, and either is far behind or has HTTP calls that wait for
+    /// capacity. `http_handshakes.rs` decides from that, and from how long tasks wait for a thread.
     pub fn admit_http_connection(&self, from: Option<IpAddr>) -> bool {
         let Some(mut state) = self.lock() else { return true };
         state.forget_gone();

@@ -3,8 +3,10 @@
 //! Over HTTP/1.1 each call in flight needs a connection, and a timeout closes it. So slow responses cause handshakes, which
 //! make responses slower. A single burst of handshakes can start that loop, before any call has shown an overload.
 //!
-//! The accept queue therefore works in rounds of 20 ms, and reports how long the end of each round has waited for a thread.
-//! After a late round, threads count as short for a while. A window limits the handshakes that begin in one round.
+//! The accept queue therefore works in rounds of 20 ms, each ended by a timer. If that timer fires late, tasks are
+//! waiting for a thread or a CPU. Threads then count as short for a while, and otherwise as free.
+//!
+//! The window is the number of handshakes that may begin in one round.
 //!
 //! | threads are | the next round's window    | the token bucket                       |
 //! |-------------|----------------------------|----------------------------------------|

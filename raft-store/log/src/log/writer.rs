@@ -66,7 +66,7 @@ pub(crate) struct Queue {
     durable: u64,
     /// Nothing before this position is needed once everything queued is durable.
     keep_from: u64,
-    /// The last committed entry, as the newest record that is synced, or will be, names it.
+    /// The last committed entry that a record names. Only records that are synced, or queued for a sync, count.
     committed: Option<LogId>,
 }
 
