@@ -56,13 +56,14 @@ planted() { # LANGUAGE FILE EXPRESSION SCRIPT
     echo "$4 finds it: $1, $3"
 }
 
-# Starts three nodes, unless they run, and pays with the `curl` lines that `jangbu dev start` prints.
+# Starts three nodes, unless they run, and reads with the `curl` line that `jangbu dev start` prints.
 start_cluster() {
     [ -z "${CLUSTER:-}" ] || return 0
     (
         cd "$work"
-        jangbu dev start --timeout 60s | sed -n 's/^  curl /curl -sS --fail --retry 5 /p' | sh -e >paid
-        grep -q '"amount":"50000"' paid || fail "the curl lines of jangbu dev start don't pay: $(cat paid)"
+        jangbu dev start --timeout 60s | sed -n 's/^  curl /curl -sS --fail --retry 5 /p' | sh -e >listed
+        grep -qF '[]' listed || fail "the curl line of jangbu dev start doesn't show an empty cluster: $(cat listed)"
+        for id in 1 2; do jangbu account create --id $id --ledger 700 --code 1 --timeout 60s >/dev/null; done
         jangbu token create shop --role writer --ledgers 700 --out token --timeout 60s >/dev/null
         jangbu token create contract --role writer --ledgers all --out token-of-all --timeout 60s >/dev/null
     )
@@ -103,7 +104,7 @@ scripts_python() {
 scripts_typescript() {
     conformance/node.py "${runner_typescript[@]}"
     # With the `fetch` of browsers, which don't tell whether and how often they have sent a request, and have certificates and connections of their own.
-    conformance/node.py --only '^(?!05|06|07|10|17|18|19|38|42|45|47|50|51|52|53|56|58)' node --conditions=browser typescript/test/vectors.js
+    conformance/node.py --only '^(?!05|06|07|10|17|18|19|38|42|45|47|50|51|52|53|56|58|62|63|66|67)' node --conditions=browser typescript/test/vectors.js
     node typescript/test/client.js >"$work/report" || { cat "$work/report"; exit 1; }
     planted typescript src/cluster.js 's/inDoubt ||= outcome/inDoubt = outcome/' 04
     planted typescript src/cluster.js 's/await pause(pauseMs, signal);/& path = `${path.slice(0, -1)}0`;/' 02
@@ -157,6 +158,7 @@ test_packages() {
     pip install --quiet --no-index --target "$work/site" "$work"/jangbu-*.whl
     PYTHONPATH=$work/site python3 python/examples/pay.py "${nodes[@]}"
     (eval "$(jangbu dev env --dir "$CLUSTER")" && PYTHONPATH=$work/site python3 python/tests/readme.py)
+    PYTHONPATH=$work/site:conformance python3 python/tests/preload.py
     PYTHONPATH=$work/site conformance/service.py python3 python/examples/service.py
 
     say "TypeScript: npm package, and its types"

@@ -25,7 +25,7 @@ install_packages() {
     has_apt || fail "these are missing (by their names in Debian): $*" "install them, and run this again"
     say "installing $*"
     as_root apt-get update -q || true # an old list of packages is often good enough
-    as_root env DEBIAN_FRONTEND=noninteractive apt-get install -q -y --no-install-recommends \
+    as_root env DEBIAN_FRONTEND=noninteractive apt-get install -q -y --no-install-recommends --no-upgrade \
         -o Acquire::Retries=5 -o DPkg::Lock::Timeout=120 "$@"
 }
 
@@ -86,6 +86,28 @@ download_postgresql() {
     local version
     version=$(apt-cache depends postgresql | grep -oP 'postgresql-\K\d+$') &&
         apt-get download -q "postgresql-$version" "postgresql-client-$version"
+}
+
+# Puts PgBouncer on the PATH. Its package is only unpacked, because installing it would leave a server running.
+install_pgbouncer() {
+    PATH="$PATH:/usr/sbin:$cache/pgbouncer"
+    ! pgbouncer --version >/dev/null 2>&1 || return 0
+    has_apt || install_packages pgbouncer
+    say "fetching PgBouncer"
+    local download
+    download=$(mktemp -d)
+    (
+        cd "$download"
+        apt-get download -q pgbouncer || { as_root apt-get update -q && apt-get download -q pgbouncer; }
+        dpkg-deb --fsys-tarfile pgbouncer_*.deb | tar -x ./usr/sbin/pgbouncer
+        if [[ $(ldd usr/sbin/pgbouncer) == *"not found"* ]]; then
+            # shellcheck disable=SC2046 # a word for each package
+            install_packages $(dpkg-deb --field pgbouncer_*.deb Depends | grep -oE '\blib[^ ,]+')
+        fi
+        mkdir -p "$cache/pgbouncer"
+        mv usr/sbin/pgbouncer "$cache/pgbouncer/"
+    )
+    rm -r "$download"
 }
 
 # From conda-forge where there is micromamba; building it takes minutes.

@@ -141,12 +141,14 @@ def check_other_calls(runner):
         {"call": "get_transfer", "id": str(hold.id)},
         {"call": "get_transfer", "id": str(void.id + 1)},
         {"call": "events", "cursor": held.cursor, "polls": 1},
-        {"call": "events", "cursor": "0-0", "filter": {"after": str(at), "ledger": 700}, "polls": 1},
+        {"call": "events", "cursor": "0-0", "filter": {"after": str(at - 1), "ledger": 700}, "polls": 1},
         {"call": "events", "cursor": lost, "polls": 1},
     )
-    pages = [[[[voided.cursor, str(voided.timestamp)]], voided.cursor, False]]
+    events = [[held.cursor, str(held.timestamp), True], [voided.cursor, str(voided.timestamp), False]]
+    rest = [[events[1:], voided.cursor, False]]
+    both = [[events, voided.cursor, False]]
     changed = {"error": "HistoryChanged", "last_common": held.cursor}
-    assert reports == [{"id": str(hold.id), "amount": "7", "state": "voided"}, "absent", pages, pages, changed], reports
+    assert reports == [{"id": str(hold.id), "amount": "7", "state": "voided"}, "absent", rest, both, changed], reports
 
     (report,) = runner.run(chain, nodes=[leader()["client"]], timeout_ms=1000)
     assert report["error"] in ("InvalidRequest", "Unavailable"), f"the gRPC port: {report}"

@@ -19,6 +19,7 @@ import tempfile
 import threading
 import time
 from copy import deepcopy
+from datetime import datetime
 from pathlib import Path
 from urllib.parse import parse_qsl, urlencode, urlsplit
 
@@ -35,9 +36,11 @@ class Request:
         query = parse_qsl(url.query, keep_blank_values=True)
         self.node, self.method, self.headers, self.body, self.at = node, method, headers, body, time.monotonic()
         # Time limits differ from run to run; all else must not.
-        rest = urlencode([pair for pair in query if pair[0] != "timeout"], safe=":")
+        rest = urlencode([(name, canonical(value)) for name, value in query if name != "timeout"], safe=":")
         self.path = url.path + (f"?{rest}" if rest else "")
         self.timeout = dict(query).get("timeout")
+        #: The fields with which a node's response names the id in the path.
+        self.named = {"id": id for id in re.findall(r"^/v1/\w+/(\d+)", url.path)}
         content = json.loads(body or "{}")
         self.ids, self.transfers = content.get("ids", []), content.get("transfers", [])
         #: What scripts call it: the method, the path, and the ids in the body, with `+` after those that are linked.
@@ -47,6 +50,13 @@ class Request:
 
     def __str__(self):
         return f"{self.node} {self.name}"
+
+
+def canonical(value):
+    """Returns a parameter's value. A time in UTC gets three decimals, however many the library has written."""
+    if not re.fullmatch(r"[\d-]{10}T[\d:.]+Z", value):
+        return value
+    return datetime.fromisoformat(value[:-1]).isoformat(timespec="milliseconds") + "Z"
 
 
 def marked_id(transfer):
@@ -63,7 +73,7 @@ def expanded(answer, request):
     if isinstance(answer, str):
         answer = {"result": answer}
     if "result" in answer:
-        body = {"status": answer["result"], "timestamp": "1766000000000000001", "log_index": "7"}
+        body = {**request.named, "status": answer["result"], "timestamp": "1766000000000000001", "log_index": "7"}
         body["amount"] = answer.get("amount", TRANSFER["amount"])
         return {**answer, "status": 201 if answer["result"] == "created" else 200, "json": body}
     if "statuses" in answer:
@@ -79,8 +89,8 @@ def expanded(answer, request):
         body = {"accounts": [accounts[id] for id in request.ids if id in accounts]}
         return {**answer, "status": 200, "json": body if request.ids else {"account": accounts.popitem()[1]}}
     if "reason" in answer:
-        problem = {"type": "about:blank", "title": answer["reason"], "detail": "so says the script", **answer}
-        return {**answer, "json": problem}
+        problem = {"type": "about:blank", "title": answer["reason"], "detail": "so says the script"}
+        return {**answer, "json": {**problem, **request.named, **answer}}
     return answer
 
 
@@ -128,6 +138,8 @@ class Node:
         self.listener = socket.create_server(("127.0.0.1", 0))
         self.address = "127.0.0.1:%d" % self.listener.getsockname()[1]
         self.connections, self.accepted_count = [], 0
+        #: The connections that serve no further request, each with what it does instead: `cut` or `hang`.
+        self.dead = {}
         threading.Thread(target=self.accept, daemon=True).start()
 
     def accept(self):
@@ -199,13 +211,19 @@ class Node:
         request = Request(self.index, line[0], line[1], headers, body)
         self.record(request)
         answers = self.answers.get(request.name) if isinstance(self.answers, dict) else self.answers
+        if connection in self.dead:
+            answers = [self.dead[connection]]
         answer = expanded(answers.pop(0), request) if answers else "cut"  # one too many; `faults` tells
         if answer == "cut":
             return False
         if answer == "hang":
             stream.read(1)  # until the client leaves
             return False
+        for status in answer.get("interim", []):
+            connection.sendall(f"HTTP/1.1 {status} .\r\nLink: </>\r\n\r\n".encode())
         time.sleep(answer.get("delay_ms", 0) / 1000)
+        if "all_then" in answer:
+            self.dead = dict.fromkeys(self.connections, answer["all_then"])
         status = answer["status"]
         content = answer.get("html", json.dumps(answer.get("json"), ensure_ascii=answer.get("ascii", False))).encode()
         kind = "text/html" if "html" in answer else "application/json" if status < 400 else "application/problem+json"

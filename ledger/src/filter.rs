@@ -232,6 +232,9 @@ impl Default for EventsStart {
 }
 
 /// Selects change events, oldest first.
+///
+/// The time range takes or leaves a linked chain as a whole, by the chain's first event. So continue a read at its
+/// cursor, and not at a timestamp.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ChangeEventsFilter {
     pub start: EventsStart,
@@ -240,7 +243,7 @@ pub struct ChangeEventsFilter {
     /// Inclusive; the time of the event, not of the transfer.
     pub timestamp_max: u64,
     pub ledger: u32,
-    /// 1 to `EVENTS_MAX`.
+    /// 1 to `EVENTS_MAX`. A page has more events only to complete its first chain.
     pub limit: u32,
 }
 

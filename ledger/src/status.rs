@@ -164,6 +164,7 @@ statuses! {
         TransferMustHaveTheSameLedgerAsAccounts = 24 "transfer_must_have_the_same_ledger_as_accounts",
         AccountsMustHaveTheSameLedger = 23 "accounts_must_have_the_same_ledger",
         AccountHasNoLimit = 1_004 "account_has_no_limit",
+        AccountNotFreezable = 1_012 "account_not_freezable",
         PendingTransferNotFound = 25 "pending_transfer_not_found",
         PendingTransferHasDifferentLedger = 29 "pending_transfer_has_different_ledger",
         PendingTransferNotPending = 26 "pending_transfer_not_pending",
@@ -241,7 +242,7 @@ mod tests {
     #[test]
     fn each_number_names_one_transfer_status_and_18_is_retired() {
         let all = CreateTransferStatus::ALL;
-        assert_eq!(all.len(), 67 + 9 + 1);
+        assert_eq!(all.len(), 67 + 10 + 1);
         for status in all {
             assert_eq!(CreateTransferStatus::from_code(status.code()), Some(*status));
         }

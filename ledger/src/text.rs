@@ -42,6 +42,12 @@ impl Text {
         Ok(Text(Some([length, reference, memo].concat().into())))
     }
 
+    /// Returns whether no text may have this character. These are the C0 and C1 controls; the line and paragraph separators; and the
+    /// bidirectional embeddings, overrides and isolates, which reorder what is printed after them.
+    pub fn refuses(character: char) -> bool {
+        matches!(character, '\0'..='\u{1f}' | '\u{7f}'..='\u{9f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+    }
+
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.0.is_none()
@@ -104,19 +110,13 @@ fn check(value: &str, field: &'static str, bytes_max: usize, too_long: &'static 
         return Err(Invalid { field, reason: too_long });
     }
     let is_printable_ascii = value.bytes().fold(true, |all, byte| all & matches!(byte, b' '..=b'~'));
-    if !is_printable_ascii && value.chars().any(is_control) {
+    if !is_printable_ascii && value.chars().any(Text::refuses) {
         return Err(Invalid {
             field,
             reason: "must not have control characters, line breaks or bidirectional controls",
         });
     }
     Ok(())
-}
-
-/// The C0 and C1 controls; the line and paragraph separators; and the bidirectional embeddings, overrides and isolates, which
-/// reorder what is printed after them.
-fn is_control(character: char) -> bool {
-    matches!(character, '\0'..='\u{1f}' | '\u{7f}'..='\u{9f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
 #[cfg(test)]

@@ -16,7 +16,7 @@ mod value;
 mod write;
 
 pub use read::{ACCOUNT_FIELDS, TRANSFER_FIELDS, read_account, read_accounts, read_ids, read_transfer, read_transfers};
-pub use value::{format_time, parse_id, parse_number, parse_time};
+pub use value::{format_time, parse_id, parse_number, parse_time, parse_time_bound};
 pub use write::{
     AccountView, BalanceAtView, BalanceView, ChangeEventView, PendingView, TransferView, difference, event_kind_name,
     pending_state_name,

@@ -478,9 +478,10 @@ async fn hold_ends(recorder: &Recorder, client: &Client) {
     };
     let [Outcome { status: CREATED, timestamp }] = results[..] else { return };
     let expired = timeout(HOLD_MAX, async {
-        let mut timestamp_min = timestamp + 1_000_000_000;
+        let timestamp_min = timestamp + 1_000_000_000;
+        let mut number_min = 0;
         loop {
-            let op = Op::ChangeEvents(EventsFilter { timestamp_min, limit: PAGE, ..EventsFilter::default() });
+            let op = Op::ChangeEvents(EventsFilter { number_min, timestamp_min, timestamp_max: 0, limit: PAGE });
             let answer = ask(recorder, client, 4_000, op, Level::Linearizable, true).await;
             let is_it = |event: &ChangeEvent| event.kind == EXPIRED && event.transfer.id == hold.id;
             if let Answer::Read { rows: Rows::Events(page), .. } = answer {
@@ -488,7 +489,7 @@ async fn hold_ends(recorder: &Recorder, client: &Client) {
                     return;
                 }
                 if let Some(last) = page.events.last().filter(|_| page.has_more) {
-                    timestamp_min = last.timestamp + 1;
+                    number_min = last.number + 1;
                     continue;
                 }
             }
@@ -642,8 +643,8 @@ async fn read_accounts(client: &Client) -> Result<Vec<Account>, String> {
 async fn read_events(client: &Client, events: &mut Vec<ChangeEvent>) -> Result<usize, String> {
     let before = events.len();
     loop {
-        let timestamp_min = events.last().map_or(0, |event| event.timestamp + 1);
-        let filter = EventsFilter { timestamp_min, limit: PAGE, ..EventsFilter::default() };
+        let number_min = events.last().map_or(0, |event| event.number + 1);
+        let filter = EventsFilter { number_min, limit: PAGE, ..EventsFilter::default() };
         match client_adapter::call(client, &Op::ChangeEvents(filter), Level::Linearizable).await {
             Answer::Read { rows: Rows::Events(page), .. } if page.events.is_empty() => return Ok(events.len() - before),
             Answer::Read { rows: Rows::Events(page), .. } => events.extend(page.events),

@@ -183,6 +183,7 @@ pub fn event_in(event: &jangbu_client::ChangeEvent) -> ChangeEvent {
         number: event.number,
         timestamp: event.timestamp,
         kind: event.kind as u8,
+        continues: event.continues,
         transfer: transfer_in(&event.transfer),
         debit_account: account_in(&event.debit_account),
         credit_account: account_in(&event.credit_account),
@@ -386,6 +387,7 @@ fn query_filter(filter: &QueryFilter) -> product::QueryFilter {
 
 fn events_filter(filter: &EventsFilter) -> product::ChangeEventsFilter {
     product::ChangeEventsFilter {
+        start: product::EventsStart::Number(filter.number_min),
         timestamp_min: filter.timestamp_min,
         timestamp_max: filter.timestamp_max,
         limit: filter.limit,

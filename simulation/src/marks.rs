@@ -216,11 +216,10 @@ fn found_by_reference(call: &Call) -> bool {
         && matches!(&call.answer, Answer::Read { rows, .. } if rows.count() > 0)
 }
 
-/// Whether a read of change events got fewer than it asked for, although there were more.
+/// Whether a read of change events ended within a chain, which only its text can cause.
 fn is_cut_by_text(call: &Call) -> bool {
-    let Op::ChangeEvents(filter) = &call.op else { return false };
     let Answer::Read { rows: Rows::Events(page), .. } = &call.answer else { return false };
-    page.has_more && page.events.len() < filter.limit as usize
+    page.events.last().is_some_and(|last| last.continues)
 }
 
 fn posts_close_to_expiry(books: &Books) -> u64 {

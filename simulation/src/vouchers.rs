@@ -146,7 +146,9 @@ impl Platform {
     fn service_with_clock_offset(&self, instance: u64, offset_ns: i64) -> Service {
         let (clock, entropy) = (SimClock::default(), self.config(instance, "ids").entropy);
         let clock = Arc::new(move || clock.wall_ns().saturating_add_signed(offset_ns));
+        // Faults move log time far ahead, and `note_expiry.rs` sells notes in the past.
         Vouchers::new(self.ledger(instance), self.bank.clone(), self.scheme.clone(), &self.secret, clock, entropy)
+            .without_clock_check()
     }
 
     fn ledger(&self, instance: u64) -> Recorded {

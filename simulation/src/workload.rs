@@ -635,7 +635,7 @@ impl Generator {
         match self.rng.below(8) {
             0 => Op::QueryAccounts(QueryFilter { code: if query.code == 0 { 0 } else { 10 }, ..query }),
             1 | 2 => Op::QueryTransfers(query),
-            3 => Op::ChangeEvents(EventsFilter { timestamp_min, timestamp_max, limit }),
+            3 => Op::ChangeEvents(EventsFilter { number_min: 0, timestamp_min, timestamp_max, limit }),
             4 => Op::AccountBalances(account),
             5 => Op::BalanceAt { account_id: account.account_id, at: told.saturating_sub(window).max(1) },
             _ => Op::AccountTransfers(account),

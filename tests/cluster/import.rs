@@ -20,7 +20,10 @@ async fn a_row_that_would_be_refused_stops_the_import_and_burns_no_id() {
     let wrong = format!("{HEADER}\n11,1,2,100,1,1\n12,2,1,500,1,1\n13,1,9,5,1,1\n");
     for options in ["--dry-run", ""] {
         let report = import(CONFLICT, &cluster, ACCOUNTS, &wrong, options);
-        let expected = [(3, "exceeds_credits (account 2)"), (4, "credit_account_not_found (account 9)")];
+        let expected = [
+            (3, "exceeds_credits (account 2)"),
+            (4, "credit_account_not_found (account 9); its other rows aren't listed"),
+        ];
         assert_eq!(problems(&report), expected, "{options}");
         assert_eq!(read(&cluster, "account list"), json!([]), "{options}");
     }

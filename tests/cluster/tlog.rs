@@ -132,6 +132,19 @@ async fn a_backdated_event_and_a_withheld_one_are_alarms() {
     assert!(!honest.directory.join("cosigned/checkpoint").exists());
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn an_event_that_is_dated_in_the_future_does_not_escape_the_merge_delay() {
+    const DAY_NS: u64 = 86_400 * 1_000_000_000;
+    let (cluster, honest) = start().await;
+    honest.run(WELL, &format!("{WRITE} log"));
+    pay(&cluster, 1).await;
+
+    let postdate: Lie = |reply| reply.events[0].timestamp += DAY_NS;
+    let deceived = honest.deceived(&cluster, postdate).await;
+    let (_, errors) = deceived.run(UNHEALTHY, &format!("{AUDIT} log --out cosigned --init"));
+    assert!(errors.contains("in the future"), "{errors}");
+}
+
 /// Where and with which environment `jangbu-tlog` runs.
 struct Tlog {
     directory: PathBuf,

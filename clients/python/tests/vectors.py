@@ -156,12 +156,17 @@ async def make(client, call):
         found = await done(client.get_balance_at(int(call["id"]), datetime.fromisoformat(call["at"])))
         return [str(found.at), str(found.debits_posted), str(found.balance)] if found else "absent"
     if name == "account_transfers":
-        rows = client.account_transfers(int(call["id"]), until=call["until"], limit=call["limit"], **call.get("filter", {}))
+        until = datetime.fromisoformat(call["until"]) if isinstance(call["until"], str) else call["until"]
+        rows = client.account_transfers(int(call["id"]), until=until, limit=call["limit"], **call.get("filter", {}))
         return [[str(row.id), str(row.balance_after)] for row in await listed(rows)]
     assert name == "events", name
     filters = {name: int(value) for name, value in call.get("filter", {}).items()}
     pages = await listed(client.events(call["cursor"], **filters), call["polls"])
-    return [[[[each.cursor, str(each.timestamp)] for each in page.events], page.cursor, page.has_more] for page in pages]
+    return [[[event(each) for each in page.events], page.cursor, page.has_more] for page in pages]
+
+
+def event(change):
+    return [change.cursor, str(change.timestamp), change.continues]
 
 
 def ids(call):

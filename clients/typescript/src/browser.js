@@ -17,8 +17,11 @@ export class Connections {
   async request(url, { takeBody, ...options }) {
     const response = await fetch(url, { ...options, body: takeBody(), redirect: "manual", cache: "no-store" });
     const [type] = (response.headers.get("content-type") ?? "").split(";");
-    return { status: response.status, type, text: await response.text() };
+    return { status: response.status, type, text: await response.text(), closeConnection() {} };
   }
+
+  // A page has no control over the connections.
+  closeIdle() {}
 
   close() {}
 }

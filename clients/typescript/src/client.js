@@ -6,7 +6,7 @@ import { Absent, Cluster } from "./cluster.js";
 import { AT_LIMIT, InvalidRequest, Refused } from "./errors.js";
 import { IdGenerator } from "./ids.js";
 import { Queue } from "./queue.js";
-import { ACCOUNT, ALL, REFUND, complete, refuseUnknown, toDecimal, toJson, toQuery } from "./records.js";
+import { ACCOUNT, ALL, REFUND, complete, refuseUnknown, toDecimal, toJson, toQuery, toTime } from "./records.js";
 
 // The most records of one request or response.
 const PAGE_MAX = 8189;
@@ -145,8 +145,8 @@ export class Client {
   }
 
   async getBalanceAt(id, at, options) {
-    const parse = ({ readAt, ...found }) => withId()(found);
-    const path = `/v1/accounts/${toDecimal("id", id)}/balance?at=${toDecimal("at", at)}&read=${this.#settings.read}`;
+    const parse = ({ readAt, ...found }) => checkedId(found, id);
+    const path = `/v1/accounts/${toDecimal("id", id)}/balance?at=${toTime("at", at)}&read=${this.#settings.read}`;
     return this.#find(path, parse, options);
   }
 
@@ -166,7 +166,8 @@ export class Client {
   }
 
   async *accountTransfers(id, filter, options) {
-    yield* this.#list(`/v1/accounts/${toDecimal("id", id)}/transfers`, "transfers", filter, options);
+    const belongs = (transfer) => transfer.debitAccountId === id || transfer.creditAccountId === id;
+    yield* this.#list(`/v1/accounts/${toDecimal("id", id)}/transfers`, "transfers", filter, options, belongs);
   }
 
   queryAccounts(filter, options) {
@@ -196,7 +197,7 @@ export class Client {
   async #get(name, id, options, batching) {
     const parse = (body) => {
       const details = Object.entries(body).filter(([key]) => ["pending", "refunded", "refunds"].includes(key));
-      return { ...withId(name)(body)[name], ...Object.fromEntries(details) };
+      return { ...checkedId(body[name], id), ...Object.fromEntries(details) };
     };
     return this.#find(`/v1/${name}s/${toDecimal("id", id)}?read=${this.#settings.read}`, parse, options, batching);
   }
@@ -211,7 +212,11 @@ export class Client {
   }
 
   #lookup(name, ids) {
-    const parse = (answer) => answer[name].map(withId());
+    const parse = (answer) => {
+      const asked = new Set(ids.map(BigInt));
+      if (!answer[name].every(({ id }) => asked.has(id))) throw new TypeError("the records are of another request");
+      return answer[name];
+    };
     return { method: "POST", path: `/v1/${name}/lookup?read=${this.#settings.read}`, body: { ids }, parse };
   }
 
@@ -220,9 +225,10 @@ export class Client {
     return { ...request, parse: (answer) => new Map(request.parse(answer).map((account) => [account.id, account])) };
   };
 
-  async *#list(path, name, filter = {}, options) {
+  async *#list(path, name, filter = {}, options, belongs = () => true) {
     const parse = (page) => {
       if (page.next && !page.next.startsWith(`${path}?`)) throw new TypeError("the next page is of another list");
+      if (!page[name].every(belongs)) throw new TypeError("the records are of another list");
       return { records: page[name].map(withId()), next: page.next };
     };
     const query = new URLSearchParams([...Object.entries(toQuery(filter)), ["read", this.#settings.read]]);
@@ -277,8 +283,8 @@ function isAtLimit(results) {
 function createOne(name, { id: idText, ...body }) {
   const id = BigInt(idText);
   const parse = (answer) => {
-    const created = { id, ...answer };
-    if (created.id !== id || !stands(created)) throw new TypeError(`the status is ${created.status}`);
+    const created = checkedId(answer, id);
+    if (!stands(created)) throw new TypeError(`the status is ${created.status}`);
     return created;
   };
   return { request: { method: "PUT", path: `/v1/${name}/${idText}`, body, parse }, ids: [id] };
@@ -297,6 +303,12 @@ function createMany(name, events) {
 }
 
 const transferBatch = (events) => createMany("transfers", events);
+
+/** Returns a record of a response. Throws unless it has the id that the request named. */
+function checkedId(record, id) {
+  if (record.id !== id) throw new TypeError(`the response is about the id ${record.id}`);
+  return record;
+}
 
 /** Throws if the record, or the one in its field `name`, has no id: then the response isn't one. */
 const withId = (name) => (body) => {

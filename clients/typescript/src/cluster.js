@@ -29,6 +29,8 @@ const PAUSE_MAX_MS = 500;
 const AVOIDED_FOR_MS = 5_000;
 // What a request names until the client knows its cluster. Every node refuses it, and reports its own cluster's id.
 const UNKNOWN_CLUSTER = "unknown";
+const TOO_LARGE_FOR_PROXY =
+  "is too large for a proxy (HTTP 413): send smaller requests with the same ids, or raise the proxy's limit";
 
 const isClusterId = (value) => typeof value === "string" && /^[0-9a-f]{32}$/.test(value);
 
@@ -58,8 +60,6 @@ export class Cluster {
   // It is set once: by the application, or else by the first node that reports one.
   #clusterId;
   #settings;
-  #connections;
-  #pollConnections;
 
   constructor(nodes, { token: tokenText, clusterId, ...tls }, settings) {
     this.#settings = settings;
@@ -69,19 +69,24 @@ export class Cluster {
     this.#clusterId = clusterId ?? UNKNOWN_CLUSTER;
     const token = tokenText?.trim(); // its file ends with a newline
     if (token && /[^!-~]/.test(token)) throw new InvalidRequest("token", "has characters that no token has");
-    this.#nodes = [nodes].flat().map((address) => ({ url: urlOf(address), avoidedUntil: 0 }));
+    this.#nodes = [nodes].flat().map((address) => ({
+      url: urlOf(address),
+      avoidedUntil: 0,
+      connections: new Connections(tls, settings.connectionsMax),
+      pollConnections: new Connections(tls, Infinity),
+    }));
     if (this.#nodes.length === 0) throw new InvalidRequest("nodes", "is empty");
     if (token && this.#nodes.some(({ url }) => url.protocol === "http:")) {
       throw new InvalidRequest("token", "would be sent in plain text: use https");
     }
     if (token) this.#headers.Authorization = `Bearer ${token}`;
-    this.#connections = new Connections(tls, settings.connectionsMax);
-    this.#pollConnections = new Connections(tls, Infinity);
   }
 
   close() {
-    this.#connections.close();
-    this.#pollConnections.close();
+    for (const node of this.#nodes) {
+      node.connections.close();
+      node.pollConnections.close();
+    }
   }
 
   /**
@@ -98,7 +103,7 @@ export class Cluster {
     while (true) {
       const limitMs = Math.min(this.#settings.attemptTimeoutMs + waitMs, endsAt - performance.now());
       tries.set(node, tries.get(node) + 1);
-      const outcome = await this.#attempt(node, { method, path, waitMs, payload }, limitMs, signal);
+      const outcome = await this.#attempt(node, { method, path, waitMs, timeoutMs, payload }, limitMs, signal);
       if (!(outcome instanceof Failed)) return { ...outcome, inDoubt };
       const { error, reached, atFault } = outcome;
       attempts += Number(reached);
@@ -157,7 +162,7 @@ export class Cluster {
   }
 
   /** Sends the request once. Returns what `#attempt` does, or `WrongCluster`. */
-  async #exchange(node, { method, path, waitMs, payload }, clusterId, limitMs, signal) {
+  async #exchange(node, { method, path, waitMs, timeoutMs, payload }, clusterId, limitMs, signal) {
     const headers = { ...this.#headers, "jangbu-cluster-id": clusterId };
     const takeBody = () => payload.seal();
     const url = new URL(path, node.url);
@@ -166,7 +171,7 @@ export class Cluster {
     const abort = new AbortController();
     const stop = () => abort.abort();
     const [timer, startedAt] = [setTimeout(stop, limitMs), performance.now()];
-    const connections = waitMs ? this.#pollConnections : this.#connections;
+    const connections = waitMs ? node.pollConnections : node.connections;
     signal.addEventListener("abort", stop);
     let answer;
     try {
@@ -175,8 +180,13 @@ export class Cluster {
       const why = abort.signal.aborted ? "no response in time" : `no response: ${cause.message || cause.code}`;
       const error = new Unavailable(`${node.url.host}: ${why}`, { cause });
       // An attempt that was cancelled early, or had little time left after the queue, says nothing about the node.
-      const fairMs = waitMs + Math.min(this.#settings.attemptTimeoutMs, this.#settings.timeoutMs) / 2;
+      const fairMs = waitMs + Math.min(this.#settings.attemptTimeoutMs, timeoutMs) / 2;
       const atFault = !abort.signal.aborted || performance.now() - startedAt >= fairMs;
+      if (atFault && !cause.notSent) {
+        // What has ended one connection, such as a NAT's failover, has probably ended the idle ones too.
+        node.connections.closeIdle();
+        node.pollConnections.closeIdle();
+      }
       return new Failed(error, { inDoubt: !cause.notSent, reached: !cause.notSent, atFault });
     } finally {
       clearTimeout(timer);
@@ -187,10 +197,13 @@ export class Cluster {
       const body = JSON.parse(answer.text);
       // 422 with results: every event was refused.
       const isResult = answer.status === 200 || answer.status === 201 || (answer.status === 422 && "results" in body);
-      outcome = isResult ? payload.request.parse(fromJson(body)) : errorOf(node, answer, body);
+      outcome = isResult ? payload.request.parse(fromJson(body)) : errorOf(node, path, answer, body);
     } catch (cause) {
-      const message = `${node.url.host}: HTTP ${answer.status} ${answer.type}, which is no response of a node`;
-      return new Failed(new Unavailable(message, { cause }), { inDoubt: true });
+      // The response to this request may still come, and the next request would take it for its own.
+      answer.closeConnection();
+      if (answer.status === 413) return { error: new InvalidRequest("body", TOO_LARGE_FOR_PROXY), status: 413 };
+      const why = `HTTP ${answer.status} ${answer.type}, which is no node's response to this request`;
+      return new Failed(new Unavailable(`${node.url.host}: ${why}`, { cause }), { inDoubt: true });
     }
     if (outcome instanceof Failed || outcome instanceof WrongCluster) return outcome;
     node.avoidedUntil = 0;
@@ -199,9 +212,11 @@ export class Cluster {
 }
 
 /** The error that a node reports: final, `Failed` or `WrongCluster`. */
-function errorOf(node, { status, type }, problem) {
+function errorOf(node, path, { status, type }, problem) {
   const { reason, done, limit, field = "" } = problem;
   if (type !== "application/problem+json" || !reason || !done) throw new TypeError("not a problem of ours");
+  const idInPath = /^\/v1\/\w+\/(\d+)/.exec(path)?.[1];
+  if (problem.id !== idInPath) throw new TypeError("the error is of another request");
   const message = problem.detail ?? problem.title ?? reason;
   if (done === "not_by_this_call") return refusal(reason, message);
   const unavailable = new Unavailable(`${node.url.host}: ${message} (${reason})`);

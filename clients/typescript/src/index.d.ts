@@ -146,6 +146,8 @@ export interface ChangeEvent {
   transfer: Transfer;
   debitAccount: Omit<Account, "limit">;
   creditAccount: Omit<Account, "limit">;
+  /** Whether the next event that this client may see belongs to the same linked chain. */
+  continues: boolean;
 }
 
 export interface Events {

@@ -10,6 +10,7 @@ const ignore = () => {};
 /** Whether the bytes begin with a SETTINGS or GOAWAY frame of HTTP/2: length, type, flags and stream 0. */
 const isHttp2 = (bytes) => /^00....0[47]0000000000/.test(bytes?.toString("hex", 0, 9));
 
+/** The connections to one node. */
 export class Connections {
   static mayResend = false;
   #agents;
@@ -38,10 +39,12 @@ export class Connections {
       const { request } = url.protocol === "https:" ? https : http;
       const attempt = request(url, { method, headers, agent: this.#agents[url.protocol], signal }, (response) => {
         hasResponse = true;
+        const { socket } = response;
+        const closeConnection = () => socket.destroy();
         const chunks = [];
         response.on("data", (chunk) => chunks.push(chunk)).on("error", fail).on("end", () => {
           const [type] = (response.headers["content-type"] ?? "").split(";");
-          resolve({ status: response.statusCode, type, text: Buffer.concat(chunks).toString() });
+          resolve({ status: response.statusCode, type, text: Buffer.concat(chunks).toString(), closeConnection });
           // A node has refused it before it read the body. The rest would keep the connection busy.
           if (!attempt.writableFinished) attempt.destroy();
         });
@@ -61,6 +64,12 @@ export class Connections {
       attempt.on("close", () => hasResponse || fail(new Error("the connection was closed")));
       signal.addEventListener("abort", () => fail(new Error("aborted")));
     });
+  }
+
+  closeIdle() {
+    for (const agent of Object.values(this.#agents)) {
+      for (const socket of Object.values(agent.freeSockets).flat()) socket.destroy();
+    }
   }
 
   close() {

@@ -12,6 +12,8 @@ const WIDE = new Set([
 
 // What may be given as a Date.
 const TIMES = new Set(["after", "since", "until", "at", "timestamp"]);
+// This time is later than every timestamp, and RFC 3339 can still express it.
+const LATEST_MS = Date.UTC(9999, 0, 1);
 
 // The fields that a request may have.
 const COMMON = ["id", "ledger", "code", "flags", "user_data_128", "user_data_64", "user_data_32", "reference", "memo"];
@@ -84,6 +86,7 @@ export function toQuery(filter) {
   }
   return toFields(filter, (name, value) => {
     if (TEXTS.has(name)) return toText(name, value);
+    if (TIMES.has(name)) return toTime(name, value);
     return WIDE.has(name) && name !== "limit" ? toDecimal(name, value) : value;
   });
 }
@@ -138,6 +141,13 @@ function keysOf(record) {
     }
   }
   return new Set([...Object.keys(record), ...keys]);
+}
+
+/** Returns a time for a URL. A Date is sent in RFC 3339, because the number 0 would mean that there is no bound. */
+export function toTime(name, value) {
+  const isValidDate = value instanceof Date && !Number.isNaN(value.getTime());
+  if (!isValidDate) return toDecimal(name, value);
+  return new Date(Math.min(Math.max(value.getTime(), 0), LATEST_MS)).toISOString();
 }
 
 /** A value of 64 or 128 bits, for a body or a URL. */

@@ -25,7 +25,8 @@ async function start(t, settings) {
     const [request, response] = await once(node, "request");
     const body = request.method === "GET" ? undefined : await json(request);
     const results = body?.transfers?.map(({ id }) => ({ id, status: "created" }));
-    const respond = (answer) => response.end(JSON.stringify(answer));
+    const id = /^\/v1\/\w+\/(\d+)/.exec(request.url)?.[1];
+    const respond = (answer) => response.end(JSON.stringify({ id, ...answer }));
     const create = () => respond(results ? { results } : { status: "created" });
     const overload = (problem) => {
       response.writeHead(429, { "Content-Type": "application/problem+json" });

@@ -59,7 +59,8 @@ const calls = {
   },
   async account_transfers(client, { id, until, limit, filter }) {
     const rows = [];
-    for await (const row of client.accountTransfers(BigInt(id), { until: BigInt(until), ...filter, limit })) {
+    const end = typeof until === "string" ? new Date(until) : BigInt(until);
+    for await (const row of client.accountTransfers(BigInt(id), { until: end, ...filter, limit })) {
       rows.push([row.id, row.balanceAfter]);
     }
     return rows;
@@ -67,7 +68,8 @@ const calls = {
   async events(client, { cursor, filter = {}, polls }) {
     const pages = [];
     for await (const page of client.events(cursor, fromJson(filter))) {
-      pages.push([page.events.map((each) => [each.cursor, wide(each.timestamp)]), page.cursor, page.hasMore]);
+      const events = page.events.map((each) => [each.cursor, wide(each.timestamp), each.continues]);
+      pages.push([events, page.cursor, page.hasMore]);
       if (pages.length === polls) return pages;
     }
   },

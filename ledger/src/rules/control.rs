@@ -3,6 +3,7 @@
 //! Invariants
 //! * It moves no money: a client that may send only control transfers can change no balance.
 //! * Its accounts may be closed. Any writer can close an account and reopen it, and must not escape a freeze that way.
+//! * A freeze stops debits. So an account that spends by being credited can't be frozen: it would only look safe.
 //! * A limit is never set below what is drawn, so no account exceeds its limit.
 
 use super::create_transfer::{Named, check_fields, find_accounts};
@@ -20,6 +21,8 @@ pub(super) fn control(books: &mut Books, event: &Transfer, named: Named, time: E
     let account = books.record_at(debit);
     let limit = event.new_limit();
     refuse_if!(limit.is_some() && !account.flags.intersects(AccountFlags::LIMITED), Status::AccountHasNoLimit);
+    let spends_by_credits = account.flags.contains(AccountFlags::CREDITS_MUST_NOT_EXCEED_DEBITS);
+    refuse_if!(event.flags.contains(TransferFlags::FREEZING) && spends_by_credits, Status::AccountNotFreezable);
     if event.flags.contains(TransferFlags::IMPORTED) {
         imported::check_transfer(books, event, debit, credit, time.recorded)?;
     }

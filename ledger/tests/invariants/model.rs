@@ -328,6 +328,7 @@ impl Model {
             (![debit.ledger, credit.ledger].contains(&event.ledger), "transfer_must_have_the_same_ledger_as_accounts"),
             (debit.ledger != credit.ledger, "accounts_must_have_the_same_ledger"),
             (sets_limit && debit.flags.0 & (DEBITS_LIMITED | CREDITS_LIMITED) == 0, "account_has_no_limit"),
+            (flags & FREEZING != 0 && debit.flags.0 & CREDITS_LIMITED != 0, "account_not_freezable"),
             (imported && self.regresses(recorded), "imported_event_timestamp_must_not_regress"),
             (imported && recorded <= debit.timestamp, "imported_event_timestamp_must_postdate_debit_account"),
             (imported && recorded <= credit.timestamp, "imported_event_timestamp_must_postdate_credit_account"),

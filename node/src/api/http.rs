@@ -7,6 +7,7 @@
 //! Invariants
 //! * The body of a request that is refused by its headers, or for a full queue, is neither kept nor parsed.
 //! * Each error that a node sends has a `reason`, and says whether anything was done.
+//! * If a request's path has an id, its error names that id.
 //!
 //! Not here: connections and their limits (`transport`), what the operations do (`service.rs`), what a caller may do
 //! (`authorization.rs`).
@@ -59,7 +60,18 @@ struct Accepted {
 
 impl Handler for HttpApi {
     fn answer(self: Arc<Self>, request: Request<RequestBody>) -> BoxFuture<'static, Response<Bytes>> {
-        async move { self.respond(request).await.unwrap_or_else(Problem::into_response) }.boxed()
+        async move {
+            let (head, body) = request.into_parts();
+            let problem = match self.respond(&head, body).await {
+                Ok(response) => return response,
+                Err(problem) => problem,
+            };
+            match id_in_path(&head) {
+                Some(id) => problem.about(id).into_response(),
+                None => problem.into_response(),
+            }
+        }
+        .boxed()
     }
 
     fn connection_gate(&self) -> Option<Arc<dyn ConnectionGate>> {
@@ -70,9 +82,8 @@ impl Handler for HttpApi {
 }
 
 impl HttpApi {
-    async fn respond(&self, request: Request<RequestBody>) -> Result<Response<Bytes>, Problem> {
-        let (head, body) = request.into_parts();
-        let Accepted { route, caller, id, parameters, deadline } = match self.accept(&head) {
+    async fn respond(&self, head: &Parts, body: RequestBody) -> Result<Response<Bytes>, Problem> {
+        let Accepted { route, caller, id, parameters, deadline } = match self.accept(head) {
             Ok(accepted) => accepted,
             Err(refusal) => {
                 body.discard().await;
@@ -136,6 +147,12 @@ impl HttpApi {
         check_cluster(headers, self.process.identity.cluster_id())?;
         Ok(caller)
     }
+}
+
+/// Returns the id in a request's path, if the request has a route and the id is valid.
+fn id_in_path(head: &Parts) -> Option<u128> {
+    let (_, id) = routes::find(head.method.as_str(), head.uri.path()).ok()?;
+    parse_id(id?).ok()
 }
 
 /// A browser sends JSON to another site only if that site allows it, and this one doesn't: so no page can use the

@@ -99,6 +99,27 @@ async fn a_payment_by_put_is_made_once_and_distinguished_from_another_one() {
     let absent = cluster.http(1, "GET", "/v1/transfers/9", None).await;
     assert_eq!((absent.status, &absent.body["reason"]), (404, &json!("NOT_FOUND")));
     assert!(absent.body["read_at"]["log_index"].is_string(), "{absent:?}");
+
+    let malformed = cluster.http(1, "PUT", "/v1/transfers/0xa?timeout=2", Some(&payment)).await;
+    let ids = [made, again, another, too_much, burnt, absent, malformed].map(|answer| answer.body["id"].clone());
+    assert_eq!(json!(ids), json!(["7", "7", "7", "8", "8", "9", "10"]), "each response names its id, in decimal");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_period_may_start_and_end_outside_the_range_of_timestamps() {
+    let cluster = Cluster::of(1).await;
+    cluster.open_two_accounts().await;
+    assert_eq!(cluster.http(1, "PUT", "/v1/transfers/1", Some(&transfer(1, 2, 50))).await.status, 201);
+    for (list, period, count) in [
+        ("transfers", "since=0001-01-01T00:00:00Z&until=9999-12-31T23:59:59Z", 1),
+        ("transfers", "since=9999-12-31T23:59:59Z", 0),
+        ("transfers", "until=0001-01-01T00:00:00Z", 0),
+        ("events", "after=0001-01-01T00:00:00Z&until=9999-12-31T23:59:59Z", 1),
+        ("events", "after=9999-12-31T23:59:59Z", 0),
+    ] {
+        let page = cluster.http(1, "GET", &format!("/v1/{list}?{period}"), None).await;
+        assert_eq!(page.body[list].as_array().map(Vec::len), Some(count), "{period}: {page:?}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

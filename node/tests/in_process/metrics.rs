@@ -11,9 +11,9 @@ use tokio::time::{Instant, sleep};
 
 use crate::harness::{Cluster, PATIENCE};
 
-/// Whether a metric is of `jangbu-publish` or `jangbu-fraud`, whose own tests compare it with what they export.
+/// Whether a metric is of a service, whose own tests compare it with what the service exports.
 fn is_of_a_service(name: &str) -> bool {
-    ["jangbu_publish_", "jangbu_fraud_"].iter().any(|prefix| name.starts_with(prefix))
+    ["jangbu_publish_", "jangbu_tlog_", "jangbu_fraud_"].iter().any(|prefix| name.starts_with(prefix))
 }
 
 /// Name and type, as told by any of the nodes.

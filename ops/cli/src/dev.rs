@@ -260,7 +260,7 @@ pub struct Started {
     pub endpoints: Vec<String>,
     pub nodes: Vec<Node>,
     pub ready_after_ms: u64,
-    /// Commands that pay over HTTP.
+    /// A command that reads over HTTP.
     #[serde(skip)]
     curl: String,
 }
@@ -311,7 +311,7 @@ fn variables(cluster: &LocalCluster) -> BTreeMap<&'static str, String> {
     files.into_iter().filter_map(|(name, file)| Some((name, file?.display().to_string()))).chain(addresses).collect()
 }
 
-/// Commands that open two accounts and pay over the HTTP API. A repeated payment has the same id, and so is made once.
+/// Returns a command that shows how to reach the HTTP API. It only reads, because tutorials and imports need an empty cluster.
 fn curl(cluster: &LocalCluster) -> String {
     let Some(api) = cluster.nodes.iter().find_map(|node| node.api.as_ref()) else { return String::new() };
     let Credentials { ca, cert, key, .. } = cluster.credentials();
@@ -320,14 +320,8 @@ fn curl(cluster: &LocalCluster) -> String {
     let option =
         |(name, file): (&str, Option<PathBuf>)| Some(format!(" {name} {}", output::shell_word(file?.display())));
     let options: String = named.into_iter().filter_map(option).collect();
-    let curl = format!("curl{options} -H 'content-type: application/json'");
-    let account = |id| format!(r#"{{"id": "{id}", "ledger": 700, "code": 1}}"#);
-    let accounts = format!(r#"{{"accounts": [{}, {}]}}"#, account(1), account(2));
-    let payment = r#"{"debit_account_id": "1", "credit_account_id": "2", "amount": "50000", "ledger": 700, "code": 1}"#;
-    let id = jangbu_client::id();
     format!(
-        "\n\nover HTTP, open two accounts and pay (docs/reference/http.md):\n  {curl} {scheme}://{api}/v1/accounts -d '{accounts}'\n  \
-         {curl} {scheme}://{api}/v1/transfers/{id} -X PUT -d '{payment}'"
+        "\n\nto list the accounts over HTTP (docs/reference/http.md):\n  curl{options} {scheme}://{api}/v1/accounts"
     )
 }
 

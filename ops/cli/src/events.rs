@@ -31,7 +31,7 @@ pub struct Arguments {
     /// Continue after this cursor: that of an event in JSON, or the one printed at the end. Default: from the first event.
     #[arg(long, value_name = "CURSOR", default_value = "0-0", hide_default_value = true)]
     cursor: Cursor,
-    /// Skip the events before this time (RFC 3339, or nanoseconds since 1970).
+    /// Skip the events, and the linked chains, that begin before this time (RFC 3339, or nanoseconds since 1970).
     #[arg(long, value_name = "TIME", value_parser = text::timestamp, default_value = "0", hide_default_value = true)]
     since: u64,
     /// Only the events of this ledger. Default: of all that are granted.

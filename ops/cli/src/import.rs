@@ -30,10 +30,11 @@ use std::{
 
 use clap::{Args, ValueEnum};
 use jangbu_archive::import::{
-    amount::Notation,
+    amount::{Notation, Scale},
     csv, date,
     extract::{Extract, Origin},
 };
+use jangbu_ledger::{Account, AccountFlags, AccountId, Amount, Balances, Transfer, TransferFlags};
 
 use self::{
     plan::{Plan, Target},
@@ -53,7 +54,7 @@ pub const PATIENCE: Duration = Duration::from_secs(60);
 
 CSV columns of transfers: id debit_account_id credit_account_id amount ledger code
   optional:               pending_id user_data_128 user_data_64 user_data_32 timeout flags reference memo
-                          timestamp debit_balance_after credit_balance_after
+                          timestamp debit_balance_after credit_balance_after journal
 CSV columns of accounts:  id ledger code
   optional:               user_data_128 user_data_64 user_data_32 flags balance reference memo
 Text is UTF-8; cells are separated by commas, semicolons, tabs or |.
@@ -127,7 +128,7 @@ pub struct ReadingOptions {
     #[arg(long, value_name = "SIGN")]
     currency: Option<String>,
     /// Decimal places between the file's unit and the ledger's; at 2, 12.50 is 1250.
-    #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u32).range(0..=18))]
+    #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u32).range(0..=i64::from(Scale::PLACES_MAX)))]
     scale: u32,
     /// A value of a direction column whose rows move money from the debit to the credit account. May be repeated.
     #[arg(long, value_name = "COLUMN=VALUE", value_parser = pair, requires = "reverse_if")]
@@ -172,7 +173,7 @@ impl ReadingOptions {
             text_ids: options.text_ids,
             notation: options.amounts,
             currency: options.currency,
-            scale: options.scale,
+            scale: Scale::All(options.scale),
             forward_if: options.forward_if,
             reverse_if: options.reverse_if,
             dates: options.dates,
@@ -227,6 +228,25 @@ pub fn read_files(
 pub fn ledgers(extract: &Extract) -> BTreeSet<u32> {
     let of_transfers = extract.control_totals().ledgers.into_iter().map(|total| total.ledger);
     extract.accounts.iter().map(|row| row.account.ledger).chain(of_transfers).collect()
+}
+
+/// Returns the accounts that a transfer closes.
+pub fn closed_by(transfer: &Transfer) -> impl Iterator<Item = AccountId> {
+    let debit = transfer.flags.contains(TransferFlags::CLOSING_DEBIT).then_some(transfer.debit_account_id);
+    let credit = transfer.flags.contains(TransferFlags::CLOSING_CREDIT).then_some(transfer.credit_account_id);
+    debit.into_iter().chain(credit)
+}
+
+/// Returns an account without what transfers have changed: its balances, its limit, a freeze, and the flag `closed` if it is among
+/// `closed_later`.
+pub fn as_created(account: &Account, closed_later: &BTreeSet<AccountId>) -> Account {
+    let mut flags = account.flags.without(AccountFlags::FROZEN);
+    if closed_later.contains(&account.id) {
+        flags = flags.without(AccountFlags::CLOSED);
+    }
+    let mut created = Account { flags, limit: Amount::ZERO, ..account.clone() };
+    created.set_balances(Balances::default());
+    created
 }
 
 impl Arguments {

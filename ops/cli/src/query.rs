@@ -49,7 +49,7 @@ impl ReadConsistency {
 /// Application data of a record: set when it is created, and filtered by in lists.
 #[derive(Clone, Copy, Debug, Args)]
 pub struct UserData {
-    /// 128 bits of application data, indexed. 0: none.
+    /// 128 bits of application data. 0: none. A search by it scans; only the reference has an index.
     #[arg(long, value_parser = text::id, default_value = "0", hide_default_value = true)]
     pub user_data_128: u128,
     /// 64 bits of application data.

@@ -408,6 +408,9 @@ fn advice(status: CreateTransferStatus) -> &'static str {
     match status {
         Status::ExistsWithDifferentText => DIFFERENT_TEXT,
         Status::AmountMustBeZero => "a control transfer moves no money: send the amount in a transfer of its own",
+        Status::AccountNotFreezable => {
+            "a freeze stops debits, and an account with --credits-must-not-exceed-debits spends by credits: close it instead"
+        }
         Status::AccountHasNoLimit => {
             "only an account with --debits-must-not-exceed-credits or --credits-must-not-exceed-debits has a limit"
         }

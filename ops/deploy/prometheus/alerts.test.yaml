@@ -686,6 +686,26 @@ tests:
               runbook_url: docs/operating/runbook/JangbuPublisherBehind.md
       - { alertname: JangbuNoLeader, eval_time: 4m, exp_alerts: [] }
 
+  - name: a transparency log's writer that stays behind fires, as does an auditor that has exited
+    interval: 30s
+    input_series:
+      - { series: 'jangbu_tlog_lag_seconds{job="tlog-write",instance="stuck"}', values: '0+30x8' }
+      - { series: 'jangbu_tlog_lag_seconds{job="tlog-write",instance="recovers"}', values: '0 0 30 60 90 0 0 0 0' }
+      - { series: 'up{job="tlog-audit",instance="exited"}', values: '1 1 1 0 0 0 0 0 0' }
+    alert_rule_test:
+      - { alertname: JangbuTlogBehind, eval_time: 2m, exp_alerts: [] }
+      - alertname: JangbuTlogBehind
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: tlog-write, instance: stuck }
+            exp_annotations:
+              summary: "jangbu-tlog on stuck of tlog-write is more than a minute behind, or down"
+              runbook_url: docs/operating/runbook/JangbuTlogBehind.md
+          - exp_labels: { severity: warning, job: tlog-audit, instance: exited }
+            exp_annotations:
+              summary: "jangbu-tlog on exited of tlog-audit is more than a minute behind, or down"
+              runbook_url: docs/operating/runbook/JangbuTlogBehind.md
+
   - name: fraud detection that stays behind or is down fires, and a short replay does not
     interval: 1m
     input_series:

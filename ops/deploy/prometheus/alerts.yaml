@@ -5,7 +5,8 @@
 #
 # Each alert links to its runbook page. The rules treat each `job` as one
 # cluster: scrape two clusters as two jobs. Thresholds fit nodes in one metropolis; for a continent raise the two latencies.
-# The names of clusters' jobs begin with `jangbu`, those of publishers' jobs with `publish`, those of fraud detection with `fraud`.
+# The names of clusters' jobs begin with `jangbu`, those of publishers' jobs with `publish`, those of fraud detection
+# with `fraud`, and those of a transparency log's writers and auditors with `tlog`.
 #
 #   promtool check rules alerts.yaml && promtool test rules alerts.test.yaml
 groups:
@@ -149,6 +150,15 @@ groups:
         annotations:
           summary: "the publisher {{ $labels.instance }} of {{ $labels.job }} is more than a minute behind, or down"
           runbook_url: docs/operating/runbook/JangbuPublisherBehind.md
+
+      - alert: JangbuTlogBehind
+        # A writer or an auditor that has exited, as after an alarm, exports no lag.
+        expr: jangbu_tlog_lag_seconds > 60 or up{job=~"tlog.*"} == 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "jangbu-tlog on {{ $labels.instance }} of {{ $labels.job }} is more than a minute behind, or down"
+          runbook_url: docs/operating/runbook/JangbuTlogBehind.md
 
       - alert: JangbuFraudBehind
         # The timestamp is 0 during the replay at a start.

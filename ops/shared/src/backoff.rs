@@ -9,30 +9,31 @@ use tracing::{info, warn};
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 
-/// Between two log lines about failures. The counter has them all.
+/// The least time between two log lines about one outage, and between two about a recovery.
 const LOG_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Counts and logs the failures of one dependency, and pauses after each.
+///
+/// The first failure after a logged recovery is always logged, so the log never ends with a recovery that didn't last.
 pub struct Backoff {
     dependency: &'static str,
     failures: Counter,
     pause: Duration,
-    logged_at: Option<Instant>,
-    /// Whether the last log line reported a failure.
-    is_reported: bool,
+    /// When the last line was logged, if that line reported a failure.
+    failure_logged_at: Option<Instant>,
+    recovery_logged_at: Option<Instant>,
 }
 
 impl Backoff {
     pub fn new(dependency: &'static str, failures: Counter) -> Backoff {
-        Backoff { dependency, failures, pause: PAUSE_MIN, logged_at: None, is_reported: false }
+        Backoff { dependency, failures, pause: PAUSE_MIN, failure_logged_at: None, recovery_logged_at: None }
     }
 
     pub async fn failed(&mut self, cause: &str) {
         self.failures.inc();
-        if self.logged_at.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
+        if is_due(self.failure_logged_at) {
             warn!(cause, "the {} failed; retrying", self.dependency);
-            self.logged_at = Some(Instant::now());
-            self.is_reported = true;
+            self.failure_logged_at = Some(Instant::now());
         }
         tokio::time::sleep(self.pause.mul_f64(0.5 + rand::random::<f64>() / 2.0)).await;
         self.pause = (self.pause * 2).min(PAUSE_MAX);
@@ -40,8 +41,14 @@ impl Backoff {
 
     pub fn succeeded(&mut self) {
         self.pause = PAUSE_MIN;
-        if std::mem::take(&mut self.is_reported) {
+        if self.failure_logged_at.is_some() && is_due(self.recovery_logged_at) {
             info!("the {} is available again", self.dependency);
+            self.failure_logged_at = None;
+            self.recovery_logged_at = Some(Instant::now());
         }
     }
+}
+
+fn is_due(logged_at: Option<Instant>) -> bool {
+    logged_at.is_none_or(|at| at.elapsed() >= LOG_INTERVAL)
 }

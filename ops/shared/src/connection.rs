@@ -16,13 +16,13 @@ use crate::{
 #[command(next_help_heading = "Cluster")]
 pub struct Cluster {
     /// Client addresses of the nodes, host:port, separated by commas. The first is preferred.
-    #[arg(long, value_name = "ADDRESSES", value_delimiter = ',', env = "JANGBU_ENDPOINTS", required = true)]
+    #[arg(long, global = true, value_name = "ADDRESSES", value_delimiter = ',', env = "JANGBU_ENDPOINTS")]
     pub endpoints: Vec<String>,
     /// Use only nodes of the cluster with this id, which `jangbu cluster status -o json` shows.
-    #[arg(long, value_name = "ID", env = "JANGBU_CLUSTER_ID")]
+    #[arg(long, global = true, value_name = "ID", env = "JANGBU_CLUSTER_ID")]
     pub cluster_id: Option<ClusterId>,
     /// Deadline of a call, as 500ms, 5s or 1m.
-    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = text::duration)]
+    #[arg(long, global = true, value_name = "DURATION", default_value = "10s", value_parser = text::duration)]
     pub timeout: Duration,
     #[command(flatten)]
     pub credentials: Credentials,
@@ -35,6 +35,10 @@ impl Cluster {
 
     /// Uses TLS with these credentials; without any, plain text.
     pub fn config(&self) -> Result<ClientConfig, Failure> {
+        // clap can't require a global option.
+        if self.endpoints.is_empty() {
+            return Err(Failure::usage("no cluster is named").advise("give --endpoints, or set JANGBU_ENDPOINTS"));
+        }
         let transport = self.credentials.transport()?.unwrap_or_else(credentials::plain_text);
         Ok(ClientConfig { cluster_id: self.cluster_id, deadline: self.timeout, transport, ..ClientConfig::default() })
     }

@@ -4,19 +4,18 @@
 
 use std::{
     io,
-    path::Path,
     sync::Arc,
     task::{Context, Poll},
     time::Duration,
 };
 
 use futures_util::future::BoxFuture;
-use http::Uri;
+use http::{HeaderValue, Uri};
 use http_body::Body;
 use hyper_util::{
     client::legacy::{
         Client,
-        connect::{Connected, Connection},
+        connect::{Connected, Connection, proxy::Tunnel},
     },
     rt::{TokioExecutor, TokioIo},
 };
@@ -27,34 +26,16 @@ use tokio::{
 };
 use tokio_rustls::{
     TlsConnector,
-    rustls::{
-        ClientConfig, RootCertStore,
-        crypto::ring,
-        pki_types::{CertificateDer, ServerName},
-        version::TLS13,
-    },
+    rustls::{ClientConfig, RootCertStore, crypto::ring, pki_types::ServerName, version::TLS13},
 };
 
 const CONNECT_LIMIT: Duration = Duration::from_secs(10);
 
 /// TLS 1.3, trusting the system's certificate authorities, or those that SSL_CERT_FILE names.
 pub fn tls() -> io::Result<ClientConfig> {
-    tls_trusting(rustls_native_certs::load_native_certs().certs)
-}
-
-/// TLS 1.3, trusting only the certificate authorities of a PEM file.
-pub fn tls_with_ca(path: &Path) -> io::Result<ClientConfig> {
-    let loaded = rustls_native_certs::load_certs_from_paths(Some(path), None);
-    match loaded.errors.into_iter().next() {
-        Some(error) => Err(io::Error::other(error)),
-        None => tls_trusting(loaded.certs),
-    }
-}
-
-fn tls_trusting(authorities: Vec<CertificateDer<'static>>) -> io::Result<ClientConfig> {
     let mut roots = RootCertStore::empty();
     // A certificate that can't be parsed is not trusted.
-    roots.add_parsable_certificates(authorities);
+    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
     #[expect(deprecated, reason = "ring has no post-quantum key exchange; see \"Not defended\" in docs/security.md")]
     let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()));
     let builder = builder.with_protocol_versions(&[&TLS13]).map_err(io::Error::other)?;
@@ -66,6 +47,16 @@ fn tls_trusting(authorities: Vec<CertificateDer<'static>>) -> io::Result<ClientC
 pub struct Dialer {
     tls: TlsConnector,
     plain_text_advice: Option<&'static str>,
+    proxy: Option<Proxy>,
+}
+
+/// An HTTP proxy that opens tunnels with `CONNECT`.
+#[derive(Clone)]
+pub struct Proxy {
+    /// The proxy's URL has no credentials, so errors may name it.
+    pub url: Uri,
+    /// The value of the header `Proxy-Authorization`.
+    pub authorization: Option<HeaderValue>,
 }
 
 impl tower::Service<Uri> for Dialer {
@@ -89,7 +80,12 @@ impl tower::Service<Uri> for Dialer {
 impl Dialer {
     /// With `plain_text_advice`, `http` is refused, and the error says how to allow it.
     pub fn new(plain_text_advice: Option<&'static str>) -> io::Result<Dialer> {
-        Ok(Dialer { tls: Arc::new(tls()?).into(), plain_text_advice })
+        Ok(Dialer { tls: Arc::new(tls()?).into(), plain_text_advice, proxy: None })
+    }
+
+    /// Sets the proxy of all connections. TLS still ends at the destination.
+    pub fn with_proxy(self, proxy: Option<Proxy>) -> Dialer {
+        Dialer { proxy, ..self }
     }
 
     /// An HTTP/1.1 client that keeps its connections, and follows no redirects.
@@ -106,13 +102,30 @@ impl Dialer {
             )));
         }
         let port = uri.port_u16().unwrap_or(if is_tls { 443 } else { 80 });
-        let stream = TcpStream::connect((host.as_str(), port)).await?;
-        stream.set_nodelay(true)?;
+        let stream: Stream = match &self.proxy {
+            Some(proxy) => self.open_tunnel(proxy, uri).await?,
+            None => {
+                let stream = TcpStream::connect((host.as_str(), port)).await?;
+                stream.set_nodelay(true)?;
+                Box::new(stream)
+            }
+        };
         if !is_tls {
-            return Ok(Box::new(stream));
+            return Ok(stream);
         }
         let name = ServerName::try_from(host).map_err(io::Error::other)?;
         Ok(Box::new(self.tls.connect(name, stream).await?))
+    }
+
+    async fn open_tunnel(&self, proxy: &Proxy, destination: &Uri) -> io::Result<Stream> {
+        let mut tunnel = Tunnel::new(proxy.url.clone(), self.clone().with_proxy(None));
+        if let Some(authorization) = &proxy.authorization {
+            tunnel = tunnel.with_auth(authorization.clone());
+        }
+        match tower::Service::call(&mut tunnel, destination.clone()).await {
+            Ok(stream) => Ok(stream.into_inner()),
+            Err(error) => Err(io::Error::other(format!("proxy {}: {}", proxy.url, root_cause(&error)))),
+        }
     }
 }
 

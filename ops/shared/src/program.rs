@@ -36,7 +36,8 @@ pub fn service<C: Parser, F: Future<Output = Result<(), Failure>>>(
     interruption::progress("the command is unfinished");
     interruption::advise("run it again to continue");
     let output = Arg::new("output").short('o').long("output").value_name("OUTPUT").help("Output format").global(true);
-    let definition = C::command().arg(output.value_parser(value_parser!(Output)).default_value("table"));
+    let definition = C::command().next_help_heading(None::<&str>);
+    let definition = definition.arg(output.value_parser(value_parser!(Output)).default_value("table"));
     let examples = definition.get_after_help().map(|examples| format!("{examples}\n\n")).unwrap_or_default();
     execute(definition.after_help(examples + EXIT_CODES), runtime, run)
 }

@@ -9,13 +9,17 @@ use crate::Failure;
 /// Enough for a policy, a checkpoint or a receipt with hundreds of cosigners.
 pub const BYTES_MAX: u64 = 64 << 10;
 
+/// Some editors put this character at the start of each file that they save.
+pub const BYTE_ORDER_MARK: char = '\u{feff}';
+
+/// Returns the text of a file, without a byte order mark.
 pub fn read(path: &Path) -> Result<String, Failure> {
     let mut text = String::new();
     let read = File::open(path).and_then(|file| file.take(BYTES_MAX + 1).read_to_string(&mut text));
     if read.map_err(|error| Failure::unreadable(path, &error))? as u64 > BYTES_MAX {
         return Err(Failure::usage(format!("{} has more than {BYTES_MAX} bytes", path.display())));
     }
-    Ok(text)
+    Ok(text.trim_start_matches(BYTE_ORDER_MARK).to_owned())
 }
 
 /// Parses a secret, without the ASCII white space around it. The error of `parse` is printed, so it must not quote the text.

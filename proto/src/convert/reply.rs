@@ -48,6 +48,9 @@ pub struct ChangeEvent {
     /// When it happened; unique and increasing over all events.
     pub timestamp: u64,
     pub kind: EventKind,
+    /// Whether the reader's next event belongs to the same linked chain. Events of ledgers that the reader doesn't get
+    /// are not counted. A consumer that must never show half a chain commits only after an event where this is false.
+    pub continues: bool,
     /// For an expiry, the pending transfer that expired.
     pub transfer: Transfer,
     pub debit_account: Account,
@@ -62,6 +65,9 @@ impl ChangeEvent {
 }
 
 /// A page of change events, oldest first.
+///
+/// A page ends between two linked chains, and exceeds the filter's `limit` if its first chain needs that. Only a chain
+/// with more than 1 MiB of text is cut; the page's last event then has `continues`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ChangeEvents {
     /// May be empty before the end, if only events of other ledgers were examined.
@@ -273,6 +279,7 @@ fn change_event_to_wire(event: &ChangeEvent) -> v1::ChangeEvent {
         number: event.number,
         timestamp: event.timestamp,
         r#type: event.kind.code().into(),
+        continues: event.continues,
         transfer: Some(transfer_to_wire(&event.transfer)),
         debit_account: Some(account_to_wire(&event.debit_account)),
         credit_account: Some(account_to_wire(&event.credit_account)),
@@ -364,6 +371,7 @@ fn read_change_event(wire: &v1::ChangeEvent) -> Result<ChangeEvent, Malformed> {
         number: wire.number,
         timestamp: wire.timestamp,
         kind,
+        continues: wire.continues,
         transfer: read_part("transfer", &wire.transfer, transfer_from_wire)?,
         debit_account: read_part("debit_account", &wire.debit_account, account_from_wire)?,
         credit_account: read_part("credit_account", &wire.credit_account, account_from_wire)?,

@@ -77,11 +77,12 @@ fn transfer() -> impl Strategy<Value = Transfer> {
 }
 
 fn change_event() -> impl Strategy<Value = ChangeEvent> {
-    (any::<(u64, u64)>(), 0u8..5, transfer(), account(), account()).prop_map(
-        |((number, timestamp), kind, transfer, debit_account, credit_account)| ChangeEvent {
+    (any::<(u64, u64, bool)>(), 0u8..5, transfer(), account(), account()).prop_map(
+        |((number, timestamp, continues), kind, transfer, debit_account, credit_account)| ChangeEvent {
             number,
             timestamp,
             kind: EventKind::from_code(kind).expect("it is one of the five"),
+            continues,
             transfer,
             debit_account,
             credit_account,
@@ -286,6 +287,7 @@ fn the_largest_messages_stay_within_their_bounds() {
     let request = accounts_to_wire(&vec![account.clone(); EVENTS_MAX]);
     assert!(request.encoded_len() < CLIENT_MESSAGE_BYTES_MAX, "{}", request.encoded_len());
     let event = ChangeEvent {
+        continues: false,
         number: u64::MAX,
         timestamp: u64::MAX,
         kind: EventKind::Expired,

@@ -163,11 +163,27 @@ pub fn parse_time(text: &str) -> Result<u64, String> {
     if let Ok(time_ns) = parse_number(text) {
         return Ok(time_ns);
     }
+    let time_ns = i64::try_from(parse_rfc_3339(text)?).ok().and_then(|time_ns| u64::try_from(time_ns).ok());
+    time_ns.ok_or_else(|| "must be within the years 1970 to 2261".to_owned())
+}
+
+/// Parses the start or the end of a period. Unlike [`parse_time`], it takes a date outside the range of timestamps for
+/// the nearest time inside, because programs write the years 1 and 9999 for "always".
+pub fn parse_time_bound(text: &str) -> Result<u64, String> {
+    // One timestamp is left above it, so that "after this time" is a valid filter too.
+    const LATEST_NS: i128 = jangbu_ledger::TIMESTAMP_MAX as i128 - 1;
+    if let Ok(time_ns) = parse_number(text) {
+        return Ok(time_ns);
+    }
+    Ok(parse_rfc_3339(text)?.clamp(0, LATEST_NS) as u64)
+}
+
+/// Returns the nanoseconds since 1970, which are negative for an earlier time.
+fn parse_rfc_3339(text: &str) -> Result<i128, String> {
     let moment = OffsetDateTime::parse(text, &Rfc3339).map_err(
         |_| "must be an RFC 3339 time with its offset, such as 2026-02-01T00:00:00+09:00, or nanoseconds since 1970",
     )?;
-    let time_ns = i64::try_from(moment.unix_timestamp_nanos()).ok().and_then(|time_ns| u64::try_from(time_ns).ok());
-    time_ns.ok_or_else(|| "must be within the years 1970 to 2261".to_owned())
+    Ok(moment.unix_timestamp_nanos())
 }
 
 /// Nanoseconds since 1970 in RFC 3339, in UTC.

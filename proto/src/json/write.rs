@@ -172,6 +172,7 @@ pub struct ChangeEventView {
     pub timestamp: String,
     #[serde(rename = "type")]
     pub kind: &'static str,
+    pub continues: bool,
     pub transfer: TransferView,
     pub debit_account: AccountView,
     pub credit_account: AccountView,
@@ -183,6 +184,7 @@ impl From<&ChangeEvent> for ChangeEventView {
             cursor: event.cursor().to_string(),
             timestamp: event.timestamp.to_string(),
             kind: event_kind_name(event.kind),
+            continues: event.continues,
             transfer: TransferView::from(&event.transfer),
             debit_account: AccountView { limit: None, ..AccountView::from(&event.debit_account) },
             credit_account: AccountView { limit: None, ..AccountView::from(&event.credit_account) },
@@ -222,6 +224,7 @@ mod tests {
             number: 0,
             timestamp: 1,
             kind: EventKind::SinglePhase,
+            continues: false,
             transfer,
             debit_account,
             credit_account,

@@ -31,7 +31,8 @@ use crate::{
 
 const MAGIC: u32 = u32::from_le_bytes(*b"JBID");
 /// The format of the whole directory: raised with that of the log or the state, so that an older directory is refused before they are read.
-const FORMAT_VERSION: u32 = 5;
+/// It is also raised when a rule changes, because an older log would be replayed with other results.
+const FORMAT_VERSION: u32 = 6;
 const BYTES: usize = 60;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,7 +1,11 @@
 //! Scans the journal for transfers and change events that match a filter.
+//!
+//! Invariants
+//! * A page of change events ends between two linked chains, unless its first chain has more text than a page holds.
 
 use jangbu_ledger::{
     Amount, ChangeEventsFilter, Cursor, EventNumber, EventsStart, JournalEvent, QueryFilter, Side, Transfer,
+    TransferFlags,
 };
 use jangbu_proto::convert::{ChangeEvent, ChangeEvents};
 use jangbu_raft_log::error::StoreError;
@@ -14,7 +18,7 @@ use crate::{
     state::ReplicaState,
 };
 
-/// Events that one query examines at most: about 0.1 s of work.
+/// Events that one query examines at most: about 0.1 s of work. A read of change events also completes its last chain.
 pub const EXAMINED_MAX: usize = 65_536;
 
 /// Events that a scan examines each time it takes the lock: some tens of microseconds.
@@ -57,6 +61,8 @@ impl StateReader {
     }
 
     /// The change events that match, oldest first. A transfer of a ledger that isn't granted is no start.
+    ///
+    /// The time range takes or leaves a chain as a whole, by the chain's first event.
     pub async fn change_events(
         &self,
         filter: ChangeEventsFilter,
@@ -79,13 +85,16 @@ impl StateReader {
             return Ok(Read { at, value: Err(missing) });
         }
         let (min, max) = (filter.timestamp_min, filter.timestamp_max);
-        let first = if min == 0 { start } else { self.first_event_at(min, end).await?.max(start) };
-        let last = if max == 0 { end } else { self.first_event_at(max + 1, end).await? };
+        let first = if min == 0 { start } else { self.first_chain_at(min, end).await?.max(start) };
+        let last = if max == 0 { end } else { self.first_chain_at(max + 1, end).await? };
         let matches = move |event: &JournalEvent| {
             is_granted(event.transfer.ledger) && (filter.ledger == 0 || filter.ledger == event.transfer.ledger)
         };
-        let scan = self.run_scan(first, last, false, filter.limit as usize, matches).await?;
-        let (events, cut_at) = with_accounts(&self.loaded_state(), scan.items, self.page_text_bytes_max);
+        let limit = filter.limit as usize;
+        let scan = self.run_scan(first, last, Order::ByChains, limit, matches).await?;
+        let mut events = with_accounts(&self.loaded_state(), &scan.items, self.page_text_bytes_max);
+        events.truncate(page_length(&events, limit));
+        let cut_at = scan.items.get(events.len()).map(|left_out| left_out.number);
         let next = cut_at.unwrap_or(scan.first);
         let cursor = self.cursor_before(next).await?;
         Ok(Read { at, value: Ok(ChangeEvents { events, cursor, has_more: next < last }) })
@@ -132,21 +141,23 @@ impl StateReader {
         limit: usize,
         matches: impl Fn(&JournalEvent) -> bool + Clone + Send + 'static,
     ) -> Result<Page<JournalEvent>, StoreError> {
-        let scan = self.run_scan(first, end, reversed, limit, matches).await?;
+        let order = if reversed { Order::NewestFirst } else { Order::OldestFirst };
+        let scan = self.run_scan(first, end, order, limit, matches).await?;
         let scanned_to = if scan.has_stopped_early() { scan.last_timestamp } else { 0 };
         assert_eq!(scanned_to != 0, scan.has_stopped_early(), "a scan begins at a transfer");
-        Ok(Page { items: scan.items.into_iter().map(|(_, event)| event).collect(), scanned_to })
+        Ok(Page { items: scan.items.into_iter().map(|found| found.event).collect(), scanned_to })
     }
 
     async fn run_scan(
         &self,
         first: EventNumber,
         end: EventNumber,
-        reversed: bool,
+        order: Order,
         limit: usize,
         matches: impl Fn(&JournalEvent) -> bool + Clone + Send + 'static,
     ) -> Result<Scan, StoreError> {
-        let mut scan = Scan { first, end, reversed, limit, examined: 0, items: Vec::new(), last_timestamp: 0 };
+        let mut scan =
+            Scan { first, end, order, limit, examined: 0, items: Vec::new(), last_timestamp: 0, open_chain: None };
         while !scan.is_done() {
             let flushed = {
                 let state = self.loaded_state();
@@ -165,6 +176,17 @@ impl StateReader {
             }
         }
         Ok(scan)
+    }
+
+    /// Returns the first event at or after a log time that doesn't belong to an earlier event's chain; at most `end`.
+    async fn first_chain_at(&self, timestamp: u64, end: EventNumber) -> Result<EventNumber, StoreError> {
+        let first = self.first_event_at(timestamp, end).await?;
+        if first.0 == 0 || first == end {
+            return Ok(first);
+        }
+        let previous = EventNumber(first.0 - 1);
+        let to_chain_end = self.run_scan(previous, end, Order::OldestFirst, 1, |event| !is_linked(event)).await?;
+        Ok(to_chain_end.first)
     }
 
     /// The first event at or after a log time, below `end`.
@@ -237,16 +259,40 @@ fn first_where(first: EventNumber, end: EventNumber, is_it: impl Fn(EventNumber)
     EventNumber(low)
 }
 
+/// Returns whether the journal's next event belongs to the same chain. An expiry only repeats the flags of its hold.
+fn is_linked(event: &JournalEvent) -> bool {
+    event.kind.records_transfer() && event.transfer.flags.contains(TransferFlags::LINKED)
+}
+
+/// The order in which a scan examines events.
+#[derive(Clone, Copy, PartialEq)]
+enum Order {
+    OldestFirst,
+    NewestFirst,
+    /// Oldest first, and beyond the scan's limits to the end of a chain. A chain has at most 8,189 events.
+    ByChains,
+}
+
+/// An event that a scan has found.
+struct Found {
+    number: EventNumber,
+    event: JournalEvent,
+    /// Whether the next event that was found belongs to the same chain. Only a scan by chains sets it.
+    continues: bool,
+}
+
 /// A scan in progress: [first, end) is left to examine.
 struct Scan {
     first: EventNumber,
     end: EventNumber,
-    reversed: bool,
+    order: Order,
     limit: usize,
     examined: usize,
-    items: Vec<(EventNumber, JournalEvent)>,
+    items: Vec<Found>,
     /// Of the last transfer that was examined.
     last_timestamp: u64,
+    /// Where the scan entered the chain that the next event belongs to; `None` between chains.
+    open_chain: Option<EventNumber>,
 }
 
 impl Scan {
@@ -256,24 +302,37 @@ impl Scan {
     }
 
     fn is_done(&self) -> bool {
-        self.first >= self.end || self.items.len() >= self.limit || self.examined >= EXAMINED_MAX
+        let is_at_limit = self.items.len() >= self.limit || self.examined >= EXAMINED_MAX;
+        self.first >= self.end || (is_at_limit && self.open_chain.is_none())
+    }
+
+    fn is_reversed(&self) -> bool {
+        self.order == Order::NewestFirst
     }
 
     /// The next event.
     fn next(&self) -> EventNumber {
-        if self.reversed { EventNumber(self.end.0 - 1) } else { self.first }
+        if self.is_reversed() { EventNumber(self.end.0 - 1) } else { self.first }
     }
 
     fn look(&mut self, event: &JournalEvent, matches: &impl Fn(&JournalEvent) -> bool) {
+        let number = self.next();
+        let chain_first = self.open_chain.unwrap_or(number);
         if matches(event) {
-            self.items.push((self.next(), event.clone()));
+            if let Some(previous) = self.items.last_mut() {
+                previous.continues = self.open_chain.is_some() && previous.number >= chain_first;
+            }
+            self.items.push(Found { number, event: event.clone(), continues: false });
+        }
+        if self.order == Order::ByChains {
+            self.open_chain = is_linked(event).then_some(chain_first);
         }
         // An expiry's transfer is older, and its timestamp says nothing about how far the scan got.
         if event.kind.records_transfer() {
             self.last_timestamp = event.transfer.timestamp;
         }
         self.examined += 1;
-        if self.reversed { self.end.0 -= 1 } else { self.first.0 += 1 }
+        if self.is_reversed() { self.end.0 -= 1 } else { self.first.0 += 1 }
     }
 
     fn step_in_memory(&mut self, state: &ReplicaState, matches: &impl Fn(&JournalEvent) -> bool) {
@@ -295,9 +354,9 @@ impl Scan {
         while !self.is_done() && self.examined < turn_ends && self.next() < flushed.header.head.next_event {
             let next = self.next();
             let page_first = journal::first_of_page(journal::place(next).0);
-            let from = if self.reversed { page_first } else { next };
+            let from = if self.is_reversed() { page_first } else { next };
             let mut events = flushed.events_from(from)?;
-            if self.reversed {
+            if self.is_reversed() {
                 events.truncate((next.0 - from.0 + 1) as usize);
                 events.reverse();
             }
@@ -312,26 +371,34 @@ impl Scan {
     }
 }
 
-/// Returns the change events, and the number of the first one that is left out because of the page's text.
-fn with_accounts(
-    state: &ReplicaState,
-    found: Vec<(EventNumber, JournalEvent)>,
-    text_bytes_max: usize,
-) -> (Vec<ChangeEvent>, Option<EventNumber>) {
-    let (mut events, mut text_bytes) = (Vec::with_capacity(found.len()), 0);
-    for (number, event) in found {
+/// Returns the change events, up to the event with which they have `text_bytes_max` of text.
+fn with_accounts(state: &ReplicaState, found: &[Found], text_bytes_max: usize) -> Vec<ChangeEvent> {
+    let mut events = Vec::with_capacity(found.len());
+    let mut text_bytes = 0;
+    for found in found {
         if text_bytes >= text_bytes_max {
-            return (events, Some(number));
+            break;
         }
-        let event = change_event(state, number, event);
+        let event = change_event(state, found);
         let texts = [&event.transfer.text, &event.debit_account.text, &event.credit_account.text];
         text_bytes += texts.iter().map(|text| text.reference().len() + text.memo().len()).sum::<usize>();
         events.push(event);
     }
-    (events, None)
+    events
 }
 
-fn change_event(state: &ReplicaState, number: EventNumber, event: JournalEvent) -> ChangeEvent {
+/// Returns how many of these events make a page: the whole chains within `limit`, or else what there is of the first chain.
+fn page_length(events: &[ChangeEvent], limit: usize) -> usize {
+    let ends_chain = |event: &ChangeEvent| !event.continues;
+    let last_within_limit = events.iter().take(limit).rposition(ends_chain);
+    match last_within_limit.or_else(|| events.iter().position(ends_chain)) {
+        Some(last) => last + 1,
+        None => events.len(),
+    }
+}
+
+fn change_event(state: &ReplicaState, found: &Found) -> ChangeEvent {
+    let Found { number, event, continues } = found;
     let account_after = |side: &Side| {
         let mut account = *state.books.record_at(side.slot);
         account.set_side(side);
@@ -342,7 +409,8 @@ fn change_event(state: &ReplicaState, number: EventNumber, event: JournalEvent) 
         number: number.0,
         timestamp: event.timestamp,
         kind: event.kind,
-        transfer: event.transfer,
+        continues: *continues,
+        transfer: event.transfer.clone(),
         debit_account: account_after(&event.debit),
         credit_account: account_after(&event.credit),
     }

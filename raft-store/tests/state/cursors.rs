@@ -240,3 +240,41 @@ fn a_page_of_change_events_with_much_text_ends_early_at_a_cursor() {
     let second = page(first.cursor);
     assert_eq!((first.events.len(), first.has_more, second.events.len(), second.has_more), (1_096, true, 904, false));
 }
+
+/// Returns the length of each page of all change events, and whether its last chain continues.
+fn pages(replica: &mut Replica, limit: u32) -> Vec<(usize, bool)> {
+    let reader = replica.store().reader.clone();
+    let mut cursor = Cursor::START;
+    let mut pages = Vec::new();
+    loop {
+        let filter = ChangeEventsFilter { limit, ..ChangeEventsFilter::after(cursor) };
+        let page = now(reader.change_events(filter, |_| true)).unwrap().value.unwrap();
+        pages.push((page.events.len(), page.events.last().unwrap().continues));
+        if !page.has_more {
+            return pages;
+        }
+        cursor = page.cursor;
+    }
+}
+
+fn linked_if(is_linked: bool, id: u128) -> Transfer {
+    let flags = if is_linked { TransferFlags::LINKED } else { TransferFlags::NONE };
+    Transfer { flags, ..transfer(id, 1, 2, 1) }
+}
+
+#[test]
+fn a_page_of_change_events_ends_between_chains_and_exceeds_its_limit_only_for_the_first() {
+    let replica = &mut replica(&[1, 2].map(account));
+    create(replica, 2 * SECOND, 1..1_201, |id| linked_if(id % 3 != 0, id));
+    assert_eq!(pages(replica, 500), [(498, false), (498, false), (204, false)]);
+    assert_eq!(pages(replica, 1), [(3, false); 400]);
+}
+
+#[test]
+fn only_a_chain_with_more_text_than_a_page_holds_is_cut() {
+    let long = text(&"r".repeat(64), &"m".repeat(255));
+    let replica = &mut replica(&[1, 2].map(account));
+    create(replica, 2 * SECOND, 9_000..9_001, wanted);
+    create(replica, 3 * SECOND, 1..8_190, |id| Transfer { text: long.clone(), ..linked_if(id < 8_189, id) });
+    assert_eq!(pages(replica, 8_189), [(1, false), (3_288, true), (3_288, true), (1_613, false)]);
+}

@@ -1,4 +1,4 @@
-//! Data of format 5 opens: an unintended change of the format shows here.
+//! Data of format 6 opens: an unintended change of the format shows here.
 //!
 //! To make one for a new format: `UPDATE_FIXTURES=1 cargo test -p jangbu-raft-store --test state a_fixture`, then state its digest below.
 
@@ -12,7 +12,7 @@ use crate::harness::*;
 const DIGEST: &str = "c1c2a8be43f443a965b0ced8ae999141";
 
 fn fixture() -> PathBuf {
-    PathBuf::from("tests/fixtures/format-5")
+    PathBuf::from("tests/fixtures/format-6")
 }
 
 fn write_fixture() {
@@ -47,7 +47,7 @@ fn copy(from: &Path, to: &Path) {
 }
 
 #[test]
-fn a_fixture_of_format_4_opens_and_holds_what_was_put_into_it() {
+fn a_fixture_of_this_format_opens_and_holds_what_was_put_into_it() {
     if std::env::var_os("UPDATE_FIXTURES").is_some() {
         write_fixture();
     }

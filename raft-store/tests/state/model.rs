@@ -523,13 +523,16 @@ impl Trial {
         compare_missing_starts(&reader, &events, &mut dice);
         let page = now(reader.change_events(filter, |_| true)).unwrap().value.unwrap();
 
-        let first = events.partition_point(|event| event.timestamp < timestamp_min).max(start_at);
-        let end = events.partition_point(|event| timestamp_max == 0 || event.timestamp <= timestamp_max);
-        let matches = |number: &usize| ledger == 0 || events[*number].transfer.ledger == ledger;
-        let numbers: Vec<usize> = (first..end).filter(matches).take(limit).collect();
-        let next = numbers.get(limit - 1).map_or(first.max(end), |last| last + 1);
-        assert_eq!(page.events.iter().map(|event| event.number as usize).collect::<Vec<_>>(), numbers, "{filter:?}");
-        assert_eq!((page.cursor, page.has_more), (cursor_before(&events, next), next < end), "{filter:?}");
+        let (expected, is_complete) = expected_page(&events, start_at, &filter);
+        let actual: Vec<_> = page.events.iter().map(|event| (event.number as usize, event.continues)).collect();
+        assert_eq!(actual, expected, "{filter:?}");
+        let next = page.cursor.next_number() as usize;
+        assert_eq!(page.cursor, cursor_before(&events, next));
+        assert!(page.has_more || is_complete, "{filter:?}");
+        assert!(!page.has_more || next > start_at, "a read makes progress: {filter:?}");
+        let unlimited = ChangeEventsFilter { limit: u32::MAX, ..filter };
+        let behind_cursor = expected_page(&events, next, &unlimited).0;
+        assert_eq!([actual, behind_cursor].concat(), expected_page(&events, start_at, &unlimited).0, "{filter:?}");
         for event in &page.events {
             let expected = events[event.number as usize];
             assert_eq!(
@@ -544,6 +547,27 @@ impl Trial {
             assert_eq!(event.debit_account.limit, Amount::ZERO);
         }
     }
+}
+
+/// Returns the number and `continues` of each event of a page, and whether no further event matches.
+fn expected_page(events: &[&JournalEvent], start_at: usize, filter: &ChangeEventsFilter) -> (Vec<(usize, bool)>, bool) {
+    let timestamp_max = if filter.timestamp_max == 0 { u64::MAX } else { filter.timestamp_max };
+    let is_linked =
+        |event: &JournalEvent| event.kind.records_transfer() && event.transfer.flags.contains(TransferFlags::LINKED);
+    let matches = |number: &usize| *number >= start_at && [0, events[*number].transfer.ledger].contains(&filter.ledger);
+    let numbers: Vec<usize> = (0..events.len()).collect();
+    let mut page = Vec::new();
+    for chain in numbers.split_inclusive(|number| !is_linked(events[*number])) {
+        let visible: Vec<usize> = chain.iter().copied().filter(matches).collect();
+        if visible.is_empty() || !(filter.timestamp_min..=timestamp_max).contains(&events[chain[0]].timestamp) {
+            continue;
+        }
+        if !page.is_empty() && page.len() + visible.len() > filter.limit as usize {
+            return (page, false);
+        }
+        page.extend(visible.iter().map(|number| (*number, Some(number) != visible.last())));
+    }
+    (page, true)
 }
 
 fn cursor_before(events: &[&JournalEvent], next: usize) -> Cursor {

@@ -33,6 +33,12 @@ pub(crate) struct Config {
     pub(crate) payments: Vec<u16>,
     #[serde(default)]
     pub(crate) fundings: Vec<u16>,
+    /// Transfers with these codes give a whole payment back to its payer.
+    #[serde(default)]
+    pub(crate) cancels: Vec<u16>,
+    /// Payments below this amount are ignored.
+    #[serde(default)]
+    pub(crate) payment_min: u64,
     /// Codes of accounts. All others are the scheme's own.
     customers: Vec<u16>,
     #[serde(default)]
@@ -60,6 +66,8 @@ pub(crate) struct Freeze {
     #[serde(deserialize_with = "account")]
     pub(crate) against: Option<AccountId>,
     pub(crate) transfer_code: u16,
+    /// A freeze needs this net amount at risk. It has no default, as it depends on the ledger's unit.
+    pub(crate) at_risk_min: Option<u64>,
     pub(crate) per_hour: u16,
     #[serde(deserialize_with = "duration")]
     pub(crate) duration: Duration,
@@ -70,7 +78,15 @@ pub(crate) struct Freeze {
 impl Default for Freeze {
     fn default() -> Freeze {
         let (duration, overdue_after) = (Duration::from_secs(7 * DAY), Duration::from_secs(600));
-        Freeze { codes: Vec::new(), against: None, transfer_code: 900, per_hour: 20, duration, overdue_after }
+        Freeze {
+            codes: Vec::new(),
+            against: None,
+            transfer_code: 900,
+            at_risk_min: None,
+            per_hour: 20,
+            duration,
+            overdue_after,
+        }
     }
 }
 
@@ -106,6 +122,8 @@ pub(crate) struct Rule {
     pub(crate) name: String,
     /// Of the alerts for its failed evaluations.
     pub(crate) error_name: String,
+    /// The rule's alerts have this name while too little is at risk for the freeze that it asks for.
+    pub(crate) small_name: String,
     pub(crate) when: Condition,
     pub(crate) on: Side,
     pub(crate) action: Action,
@@ -171,7 +189,8 @@ impl Config {
             }
             let when = Condition::parse(when.get_ref(), &config.features).map_err(|error| at(&when, error))?;
             let error_name = format!("{}:error", name.get_ref());
-            config.rules.push(Rule { name: name.into_inner(), error_name, when, on, action });
+            let small_name = format!("{}:small", name.get_ref());
+            config.rules.push(Rule { name: name.into_inner(), error_name, small_name, when, on, action });
         }
         Ok(config)
     }
@@ -184,6 +203,10 @@ impl Config {
         require(
             freeze.codes.iter().all(|code| self.customers.contains(code)),
             "freeze.codes: must be among customers",
+        )?;
+        require(
+            !self.cancels.iter().any(|code| self.payments.contains(code) || self.fundings.contains(code)),
+            "cancels: must have no code of payments or fundings",
         )?;
         let freezes = self.rule.iter().any(|rule| rule.action == Action::Freeze);
         require(!freezes || !freeze.codes.is_empty(), "freeze.codes: a rule freezes, so it must name a code")?;
@@ -243,9 +266,9 @@ mod tests {
     }
 
     #[test]
-    fn the_shipped_rules_are_valid() {
+    fn the_shipped_rules_are_valid_and_only_alert() {
         let config = Config::parse(include_str!("../rules.toml")).expect("they are valid");
-        assert_eq!(config.rules.iter().filter(|rule| rule.action == Action::Freeze).count(), 5);
+        assert!(config.rules.iter().all(|rule| rule.action == Action::Alert));
     }
 
     #[test]

@@ -3,7 +3,7 @@
 //! Invariants
 //! * A rule raises one alert for an account and a local day, at the first payment for which it holds.
 //! * The same transfers and verdicts give the same alerts, wherever before `Detector::history_start` the replay began.
-//! * Only a rule asks for a freeze, and only of an account with a listed code.
+//! * Only a rule asks for a freeze, and only of an account with a listed code and at least `freeze.at_risk_min` at risk.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::{
-    config::{Action, Config, MODEL, Side},
+    config::{Action, Config, MODEL, Rule, Side},
     features::{Event, HISTORY, Verdicts, Windows},
     model::Model,
     window::{DAY, Time},
@@ -33,7 +33,7 @@ pub(crate) struct Alert {
     pub(crate) on: Side,
     /// What the rule asks for. Whether it was done is in the alert's case.
     pub(crate) action: Action,
-    /// What the account has paid, or was paid, in 7 days.
+    /// What the account has paid, or was paid, in 7 days, less cancels and refunds.
     #[serde(with = "decimal")]
     pub(crate) at_risk: u128,
     /// The payment that raised it, and its time.
@@ -87,6 +87,11 @@ impl<'a> Detector<'a> {
             let (mut name, mut action, mut error) = (&rule.name, rule.action, None);
             match rule.when.holds(&features) {
                 Ok(false) => continue,
+                // Under the rule's own name, a small amount would spend the day's alert, and so prevent a freeze.
+                Ok(true) if self.is_too_small_to_freeze(rule, &features) => {
+                    name = &rule.small_name;
+                    action = Action::Alert;
+                }
                 Ok(true) => {}
                 // A rule that fails must not pass for one that has found nothing, nor spend its alert of the day.
                 Err(why) => {
@@ -105,6 +110,17 @@ impl<'a> Detector<'a> {
         Some(Finding { features, score, alerts })
     }
 
+    fn is_too_small_to_freeze(&self, rule: &Rule, features: &[f64]) -> bool {
+        let at_risk_min = u128::from(self.config.freeze.at_risk_min.unwrap_or(0));
+        rule.action == Action::Freeze && self.at_risk(rule.on, features) < at_risk_min
+    }
+
+    fn at_risk(&self, on: Side, features: &[f64]) -> u128 {
+        let sum = if on == Side::Payer { "payer.sum_7d" } else { "payee.sum_7d" };
+        let index = self.config.features.iter().position(|name| name == sum).expect("it is a built-in feature");
+        features[index] as u128
+    }
+
     fn raise(
         &mut self,
         rule: &'a str,
@@ -115,8 +131,7 @@ impl<'a> Detector<'a> {
         reasons: impl FnOnce() -> BTreeMap<String, Value>,
     ) -> Option<Alert> {
         let (config, timestamp) = (self.config, event.transfer.timestamp);
-        let (account, sum) =
-            if on == Side::Payer { (event.payer, "payer.sum_7d") } else { (event.payee, "payee.sum_7d") };
+        let account = if on == Side::Payer { event.payer } else { event.payee };
         (config.is_customer(account) && self.raised.insert((rule, account.id))).then(|| Alert {
             rule: rule.into(),
             account: account.id.0,
@@ -124,7 +139,7 @@ impl<'a> Detector<'a> {
             day: config.day(timestamp),
             on,
             action: if config.freeze.codes.contains(&account.code) { action } else { Action::Alert },
-            at_risk: config.features.iter().position(|name| name == sum).map_or(0, |index| features[index] as u128),
+            at_risk: self.at_risk(on, features),
             transfer: event.transfer.id.0,
             at: text::timestamp_text(timestamp),
             reasons: reasons(),

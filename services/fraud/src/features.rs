@@ -4,23 +4,24 @@
 //! * A feature depends only on the transfers up to this one, of the last `HISTORY`, and on verdicts that were known by then. The clock
 //!   is never read.
 //! * Memory for an account is bounded, and is freed after 30 days without a payment.
+//! * A payment below `payment_min` is in no window, and a payment that is taken back leaves all windows.
+//! * A payer counts once in a payee's signal, and with one payment a day in a trade's baseline.
 //!
 //! Their meanings: docs/reference/fraud.md.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::HashMap;
 
 use jangbu_client::{Account, AccountId, Transfer, TransferFlags};
 
 use crate::{
     config::Config,
-    window::{self, DAY, HOUR, Series, Time, Totals, WINDOWS},
+    recent::{Payment, Recent, Trade},
+    window::{self, DAY, HOUR, SIGNALS_MAX, Series, SignalTimes, Time, Totals, WINDOWS},
 };
 
 /// Signals are counted over 7 days, and read windows of 30.
 pub(crate) const HISTORY: Time = 38 * DAY;
 
-/// The earlier payments of a payer that the features of a pair see.
-const RECENT_MAX: usize = 16;
 /// Ages are cut off, so that a model can't learn the date from them.
 const DAYS_MAX: f64 = 365.0;
 
@@ -38,10 +39,10 @@ pub(crate) struct Event<'a> {
 #[derive(Default)]
 pub(crate) struct Windows {
     payers: HashMap<AccountId, Payer>,
-    payees: HashMap<AccountId, Series>,
-    /// By the payees' code and `user_data_32`.
-    trades: HashMap<(u16, u32), Series>,
-    /// By the payees' code.
+    payees: HashMap<AccountId, Payee>,
+    /// The baseline of each trade.
+    trades: HashMap<Trade, Series>,
+    /// The baseline of all payees with the same code.
     kinds: HashMap<u16, Series>,
     today: Time,
 }
@@ -51,58 +52,155 @@ struct Payer {
     payments: Series,
     fundings: Series,
     funded_at: Time,
-    /// Newest first: time, payee and amount.
-    recent: VecDeque<(Time, AccountId, u64)>,
+    recent: Recent,
+}
+
+#[derive(Default)]
+struct Payee {
+    payments: Series,
+    /// These are the payee's payments that count in the baselines.
+    in_baseline: Series,
+}
+
+impl Event<'_> {
+    fn amount(&self) -> u64 {
+        u64::try_from(self.transfer.amount.0).unwrap_or(u64::MAX)
+    }
+
+    /// Returns whether this refund or cancel can be that of a payment which its credit account has made.
+    fn takes_back(&self, config: &Config, payment: &Payment) -> bool {
+        if self.transfer.flags.contains(TransferFlags::REFUND) {
+            return payment.id == self.transfer.pending_id;
+        }
+        // The scheme may advance the money for the payee.
+        let is_for_payee = self.payer.id == payment.payee || !config.is_customer(self.payer);
+        is_for_payee && payment.amount == self.amount()
+    }
 }
 
 impl Windows {
     /// Adds a transfer. If it is a payment, returns its features in the order of `names`.
     pub(crate) fn observe(&mut self, config: &Config, verdicts: &Verdicts, event: Event<'_>) -> Option<Vec<f64>> {
-        let Event { transfer, payer, payee } = event;
+        let transfer = event.transfer;
         // A hold counts when it is posted.
-        let others = [TransferFlags::PENDING, TransferFlags::VOID_PENDING_TRANSFER, TransferFlags::REFUND];
-        if transfer.amount.is_zero() || transfer.flags.intersects(others.into_iter().collect()) {
+        let unposted = TransferFlags::PENDING.with(TransferFlags::VOID_PENDING_TRANSFER);
+        if transfer.amount.is_zero() || transfer.flags.intersects(unposted) {
             return None;
         }
-        let (now, amount) = (config.time(transfer.timestamp), u64::try_from(transfer.amount.0).unwrap_or(u64::MAX));
+        let now = config.time(transfer.timestamp);
         self.forget_idle(now);
-        if config.fundings.contains(&transfer.code) && config.is_customer(payee) {
-            let funded = self.payers.entry(payee.id).or_default();
-            funded.fundings.add(now, amount);
+        if transfer.flags.contains(TransferFlags::REFUND) || config.cancels.contains(&transfer.code) {
+            self.take_back(config, event, now);
+            return None;
+        }
+        if config.fundings.contains(&transfer.code) && config.is_customer(event.payee) {
+            let funded = self.payers.entry(event.payee.id).or_default();
+            funded.fundings.add(now, event.amount());
             funded.funded_at = now;
         }
-        if !config.payments.contains(&transfer.code) {
+        if !config.payments.contains(&transfer.code) || event.amount() < config.payment_min {
             return None;
         }
-        // An account of the scheme itself has no windows: as a payer it stands for many.
-        let (mut no_payer, mut no_payee, mut no_trade, mut no_kind) = Default::default();
-        let (mut of_payer, mut of_payee, mut of_trade, mut of_kind) =
-            (&mut no_payer, &mut no_payee, &mut no_trade, &mut no_kind);
-        if config.is_customer(payer) {
-            of_payer = self.payers.entry(payer.id).or_default();
-            of_payer.payments.add(now, amount);
-            of_payer.recent.truncate(RECENT_MAX);
-            of_payer.recent.reserve_exact(1);
-            of_payer.recent.push_front((now, payee.id, amount));
+        self.add_payment(config, event, now);
+        let mut values = self.describe(config, verdicts, event);
+        let mut signals = [false; SIGNALS_MAX];
+        for (is_marked, signal) in signals.iter_mut().zip(&config.signals) {
+            // A signal that can't be evaluated counts as shown, which a reviewer will notice.
+            *is_marked = signal.holds(&values).unwrap_or(true);
         }
-        if config.is_customer(payee) {
-            of_payee = self.payees.entry(payee.id).or_default();
-            of_trade = self.trades.entry((payee.code, payee.user_data_32)).or_default();
-            of_kind = self.kinds.entry(payee.code).or_default();
-            [&mut *of_payee, of_trade, of_kind].into_iter().for_each(|series: &mut Series| series.add(now, amount));
-        }
-        let mut values = Vec::with_capacity(config.features.len());
-        let view = View { config, verdicts, event, payer: of_payer, payee: of_payee, trade: of_trade, all: of_kind };
-        view.describe(&mut |_, value| values.push(value));
-        // A signal that can't be evaluated counts as shown, which a reviewer will notice.
-        for (index, signal) in config.signals.iter().enumerate() {
-            if signal.holds(&values).unwrap_or(true) {
-                of_payee.mark(index);
-            }
-        }
-        let [_, day, week, _] = of_payee.totals(now);
+        let [_, day, week, _] = self.mark(event, signals, now);
         values.extend((0..config.signals.len()).flat_map(|index| [day.signals[index], week.signals[index]]));
         Some(values)
+    }
+
+    /// Adds a payment to the windows. An account of the scheme itself has none: as a payer it stands for many.
+    fn add_payment(&mut self, config: &Config, event: Event<'_>, now: Time) {
+        let mut payment = Payment {
+            id: event.transfer.id,
+            at: now,
+            payee: event.payee.id,
+            trade: Trade::of(event.payee),
+            amount: event.amount(),
+            is_in_baseline: true,
+            signals: [false; SIGNALS_MAX],
+        };
+        if config.is_customer(event.payer) {
+            let payer = self.payers.entry(event.payer.id).or_default();
+            payment.is_in_baseline = !payer.recent.is_in_baseline_today(payment.trade, now);
+            payer.payments.add(now, payment.amount);
+            payer.recent.push(payment);
+        }
+        if config.is_customer(event.payee) {
+            self.update_sales(&payment, |series| series.add(now, payment.amount));
+        }
+    }
+
+    /// Subtracts a refund or a cancel from the windows, at the time of its payment.
+    fn take_back(&mut self, config: &Config, event: Event<'_>, now: Time) {
+        let Some(payer) = self.payers.get_mut(&event.payee.id) else { return };
+        let [.., month] = window::starts(now);
+        let found = payer.recent.since(month).enumerate().find(|(_, payment)| event.takes_back(config, payment));
+        let Some((index, &payment)) = found else { return };
+
+        let mut rest = payment.amount.saturating_sub(event.amount());
+        if rest < config.payment_min {
+            rest = 0;
+        }
+        let removed_count = u32::from(rest == 0);
+        let subtract = |series: &mut Series| series.subtract(payment.at, removed_count, payment.amount - rest);
+        let counted_at = payer.recent.signal_times(payment.payee, now);
+        payer.recent.reduce(index, rest);
+        subtract(&mut payer.payments);
+        if let Some(payee) = self.payees.get_mut(&payment.payee) {
+            payee.payments.move_signals(counted_at, payer.recent.signal_times(payment.payee, now));
+            self.update_sales(&payment, subtract);
+        }
+    }
+
+    /// Updates each series in which a payment counts on its payee's side.
+    fn update_sales(&mut self, payment: &Payment, update: impl Fn(&mut Series)) {
+        let payee = self.payees.entry(payment.payee).or_default();
+        update(&mut payee.payments);
+        if payment.is_in_baseline {
+            update(&mut payee.in_baseline);
+            update(self.trades.entry(payment.trade).or_default());
+            update(self.kinds.entry(payment.trade.code).or_default());
+        }
+    }
+
+    /// Returns the features of the payment that was just added, without those of signals.
+    fn describe(&self, config: &Config, verdicts: &Verdicts, event: Event<'_>) -> Vec<f64> {
+        let no_payer = Payer::default();
+        let no_payee = Payee::default();
+        let no_baseline = Series::default();
+        let view = View {
+            config,
+            verdicts,
+            event,
+            payer: self.payers.get(&event.payer.id).unwrap_or(&no_payer),
+            payee: self.payees.get(&event.payee.id).unwrap_or(&no_payee),
+            trade: self.trades.get(&Trade::of(event.payee)).unwrap_or(&no_baseline),
+            all: self.kinds.get(&event.payee.code).unwrap_or(&no_baseline),
+        };
+        let mut values = Vec::with_capacity(config.features.len());
+        view.describe(&mut |_, value| values.push(value));
+        values
+    }
+
+    /// Counts the signals of the payment that was just added, and returns its payee's totals.
+    ///
+    /// A payer is counted only at its last marked payment, so each window has the number of distinct payers.
+    fn mark(&mut self, event: Event<'_>, signals: [bool; SIGNALS_MAX], now: Time) -> [Totals; 4] {
+        let Some(payee) = self.payees.get_mut(&event.payee.id) else { return Default::default() };
+        if let Some(payer) = self.payers.get_mut(&event.payer.id) {
+            let counted_at = payer.recent.signal_times(event.payee.id, now);
+            payer.recent.mark_newest(signals);
+            payee.payments.move_signals(counted_at, payer.recent.signal_times(event.payee.id, now));
+        } else {
+            // Each payment from an account of the scheme stands for another payer.
+            payee.payments.move_signals(SignalTimes::default(), signals.map(|is_marked| is_marked.then_some(now)));
+        }
+        payee.payments.totals(now)
     }
 
     /// The accounts that have windows; one that pays and is paid counts twice.
@@ -113,7 +211,7 @@ impl Windows {
     fn forget_idle(&mut self, now: Time) {
         if std::mem::replace(&mut self.today, now / DAY) != now / DAY {
             self.payers.retain(|_, payer| !payer.payments.is_idle(now) || !payer.fundings.is_idle(now));
-            self.payees.retain(|_, series| !series.is_idle(now));
+            self.payees.retain(|_, payee| !payee.payments.is_idle(now));
             self.trades.retain(|_, series| !series.is_idle(now));
         }
     }
@@ -125,7 +223,7 @@ pub(crate) fn names() -> Vec<String> {
         (Transfer::default(), Account::default(), Series::default(), Vec::new());
     let (config, verdicts, payer) = (&Config::default(), &Verdicts::new(), &Payer::default());
     let event = Event { transfer: &transfer, payer: &account, payee: &account };
-    View { config, verdicts, event, payer, payee: &series, trade: &series, all: &series }
+    View { config, verdicts, event, payer, payee: &Payee::default(), trade: &series, all: &series }
         .describe(&mut |name, _| names.push(name.concat()));
     names
 }
@@ -140,7 +238,7 @@ struct View<'a> {
     verdicts: &'a Verdicts,
     event: Event<'a>,
     payer: &'a Payer,
-    payee: &'a Series,
+    payee: &'a Payee,
     trade: &'a Series,
     all: &'a Series,
 }
@@ -154,13 +252,15 @@ impl View<'_> {
         put(&["code"], transfer.code.into());
         put(&["hour"], (now % DAY / HOUR) as f64);
 
-        let (payer, payee) = (self.payer.payments.totals(now), self.payee.totals(now));
+        let payer = self.payer.payments.totals(now);
+        let payee = self.payee.payments.totals(now);
+        let own = self.payee.in_baseline.totals(now);
         // Without the payee, which could otherwise make itself the norm.
         let [trade, all] = [self.trade, self.all].map(|series| {
             let totals = series.totals(now);
             std::array::from_fn(|index| Totals {
-                count: totals[index].count - payee[index].count,
-                sum: (totals[index].sum - payee[index].sum).max(0.0),
+                count: totals[index].count - own[index].count,
+                sum: (totals[index].sum - own[index].sum).max(0.0),
                 ..Totals::default()
             })
         });
@@ -198,19 +298,28 @@ impl View<'_> {
         }
 
         let minutes_since = |at: Time| if at < month { 30 * DAY / 60 } else { (now - at) / 60 } as f64;
-        let previous = self.payer.recent.get(1).filter(|it| it.0 >= month);
-        put(&["payer.minutes_since_payment"], minutes_since(previous.map_or(0, |it| it.0)));
-        put(&["payer.previous_amount"], previous.map_or(0.0, |it| it.2 as f64));
+        let previous = self.payer.recent.since(month).nth(1);
+        put(&["payer.minutes_since_payment"], minutes_since(previous.map_or(0, |it| it.at)));
+        put(&["payer.previous_amount"], previous.map_or(0.0, |it| it.amount as f64));
         put(&["payer.minutes_since_funding"], minutes_since(self.payer.funded_at));
         put(&["payer.funding_1d"], self.payer.fundings.totals(now)[1].sum);
 
-        let pair =
-            |start: Time| self.payer.recent.iter().filter(move |it| it.0 >= start && it.1 == self.event.payee.id);
-        for (window, start) in [("10m", now.saturating_sub(600)), ("1d", day), ("7d", week)] {
-            put(&["pair.count_", window], pair(start).count() as f64);
-            put(&["pair.sum_", window], pair(start).fold(0.0, |sum, it| sum + it.2 as f64));
+        let pair = [now.saturating_sub(600), day, week].map(|start| self.pair_totals(start));
+        for (window, totals) in ["10m", "1d", "7d"].into_iter().zip(pair) {
+            put(&["pair.count_", window], totals.count);
+            put(&["pair.sum_", window], totals.sum);
         }
-        put(&["pair.share_7d"], ratio(pair(week).fold(0.0, |sum, it| sum + it.2 as f64), payee[2].sum));
+        put(&["pair.share_7d"], ratio(pair[2].sum, payee[2].sum));
+    }
+
+    /// Sums what the payer has paid the payee from a time on.
+    fn pair_totals(&self, start: Time) -> Totals {
+        let mut totals = Totals::default();
+        for payment in self.payer.recent.since(start).filter(|payment| payment.payee == self.event.payee.id) {
+            totals.count += 1.0;
+            totals.sum += payment.amount as f64;
+        }
+        totals
     }
 }
 
@@ -232,10 +341,11 @@ mod tests {
     use super::*;
 
     const RULES: &str = "ledger = 1\nalerts_ledger = 2\npayments = [3]\nfundings = [1]\ncustomers = [1, 2]\n\
-                         [[signal]]\nname = 'large'\nwhen = 'amount >= 300'";
+                         cancels = [8]\n[[signal]]\nname = 'large'\nwhen = 'amount >= 300'";
     /// The codes of transfers.
     const FUNDING: u16 = 1;
     const PAYMENT: u16 = 3;
+    const CANCEL: u16 = 8;
     /// The tens of an account's id are its code.
     const WALLET: u16 = 10;
     const SHOP: u16 = 20;
@@ -305,6 +415,38 @@ mod tests {
              trade.count_1h=0 trade.sum_30d=50 trade.amount_ratio=6 all.growth_1d=2
              pair.count_10m=2 pair.sum_7d=400 pair.share_7d=0.5",
         );
+    }
+
+    #[test]
+    fn a_payer_counts_once_in_a_signal_and_once_a_day_in_a_baseline() {
+        let mut ledger = Ledger::new();
+        for time in [0, 1, 2, 2 * DAY] {
+            check(&ledger.pay(time, [WALLET, SHOP], 300), "payee.large_1d=1 payee.large_7d=1");
+            ledger.pay(time, [WALLET, SHOP + 1], 1);
+        }
+        check(&ledger.pay(2 * DAY, [WALLET + 1, SHOP + 2], 1), "trade.count_30d=2 trade.sum_30d=600");
+    }
+
+    #[test]
+    fn cancelled_payments_and_those_below_the_floor_change_no_feature() {
+        for cancelled_by in [SHOP, OWN] {
+            let mut plain = Ledger::new();
+            plain.pay(0, [WALLET, SHOP], 300);
+            let mut steered = Ledger::new();
+            steered.config.payment_min = 10;
+            steered.pay(0, [WALLET, SHOP], 300);
+            for wallet in [WALLET, WALLET + 1] {
+                assert!(steered.pay(2 * DAY, [wallet, SHOP], 9).is_empty());
+                steered.pay(2 * DAY, [wallet, SHOP], 500);
+            }
+            let now = 2 * DAY + 3 * HOUR;
+            for wallet in [WALLET, WALLET + 1] {
+                steered.observe(now, [cancelled_by, wallet], 500, CANCEL, TransferFlags::default());
+            }
+            for shop in [SHOP, SHOP + 1] {
+                assert_eq!(steered.pay(now, [WALLET, shop], 10), plain.pay(now, [WALLET, shop], 10));
+            }
+        }
     }
 
     #[test]

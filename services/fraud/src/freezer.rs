@@ -119,13 +119,14 @@ impl<'a> Freezer<'a> {
         }
     }
 
-    /// Returns whether the first id is used. Otherwise it is burnt.
+    /// Returns whether the first id is used. Otherwise it is burnt, or its transfer can never succeed.
     async fn send(&self, chain: Vec<Transfer>) -> Result<bool, Failure> {
         match create_chain(&self.client, chain).await? {
             status if is_there(status) => Ok(true),
             Status::DebitAccountFrozen
             | Status::DebitAccountNotFrozen
             | Status::DebitAccountNotFound
+            | Status::AccountNotFreezable
             | Status::IdAlreadyFailed => Ok(false),
             status => {
                 Err(Failure::new(Kind::Conflict, format!("the watched ledger refuses a control transfer: {status}")))

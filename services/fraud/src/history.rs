@@ -8,8 +8,8 @@ use std::{
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 use jangbu_client::{
-    Account, AccountId, Amount, ChangeEvent, ChangeEventsFilter, Client, Cursor, Follower, Transfer, TransferId,
-    system_clock,
+    Account, AccountId, Amount, ChangeEvent, ChangeEventsFilter, Client, Cursor, Follower, Transfer, TransferFlags,
+    TransferId, system_clock,
 };
 use jangbu_shared::{Failure, connection, interruption, text};
 
@@ -152,6 +152,7 @@ impl History {
                     amount: Amount(row.get("amount", text::number)?),
                     code: row.get("code", small)?,
                     flags: row.optional("flags", text::transfer_flags)?.unwrap_or_default(),
+                    pending_id: TransferId(row.optional("pending_id", text::id)?.unwrap_or_default()),
                     timestamp,
                     ..Transfer::default()
                 };
@@ -160,6 +161,9 @@ impl History {
                 }
                 if transfer.code == 0 {
                     return Err(row.invalid("code", "must not be 0: a post has the code of its hold"));
+                }
+                if transfer.flags.contains(TransferFlags::REFUND) && transfer.pending_id.0 == 0 {
+                    return Err(row.invalid("pending_id", "a refund needs the id of its payment"));
                 }
                 if transfer.amount.0 == u128::MAX {
                     return Err(row.invalid("amount", "write the amount that was posted, not the one that means all"));

@@ -18,6 +18,7 @@ mod features;
 mod freezer;
 mod history;
 mod model;
+mod recent;
 mod review;
 mod watch;
 mod window;

@@ -100,6 +100,9 @@ impl Watch {
         if since > system_clock()() {
             return Err(Failure::usage("--since: is in the future, so no payment would be judged until then"));
         }
+        if self.enforce {
+            check_enforceable(config)?;
+        }
         let detector = Detector::new(config, model.as_ref(), since);
         let (client, metrics) = (self.access.cluster.client()?, Metrics::default());
         let served = metrics.clone();
@@ -137,6 +140,17 @@ impl Watch {
             }
         }
     }
+}
+
+/// Checks the rules for `--enforce`. Without a rule that freezes, the option still serves to end earlier freezes.
+fn check_enforceable(config: &Config) -> Result<(), Failure> {
+    if config.rules.iter().all(|rule| rule.action == Action::Alert) {
+        warn!("--enforce will freeze no further account: no rule has the action freeze");
+    } else if config.freeze.at_risk_min.is_none() {
+        return Err(Failure::usage("freeze.at_risk_min: is missing, so tiny payments could freeze an account")
+            .advise("set it in the rules, to the least amount that is worth a freeze"));
+    }
+    Ok(())
 }
 
 /// Fails if a credential can move money in the watched ledger. The id 0 is refused after the check of the credential.

@@ -25,6 +25,9 @@ pub(crate) const WINDOWS: [&str; 4] = ["1h", "1d", "7d", "30d"];
 /// Each takes two bytes in every bucket.
 pub(crate) const SIGNALS_MAX: usize = 4;
 
+/// For each signal, the time at which a payer is counted in a payee's windows, if it is.
+pub(crate) type SignalTimes = [Option<Time>; SIGNALS_MAX];
+
 /// Where the windows begin, in the order of `WINDOWS`.
 pub(crate) fn starts(now: Time) -> [Time; 4] {
     [(STEP, 11), (HOUR, 23), (DAY, 6), (DAY, 29)].map(|(unit, count)| (now / unit).saturating_sub(count) * unit)
@@ -78,11 +81,30 @@ impl Series {
         });
     }
 
-    /// Counts the last payment as one that shows a signal.
-    pub(crate) fn mark(&mut self, signal: usize) {
-        if let Some(last) = self.0.last_mut() {
-            last.signals[signal] = last.signals[signal].saturating_add(1);
+    /// Takes back payments, or a part of a payment's amount, that were added at an earlier time.
+    pub(crate) fn subtract(&mut self, at: Time, count: u32, amount: u64) {
+        if let Some(bucket) = self.bucket(at) {
+            bucket.count = bucket.count.saturating_sub(count);
+            bucket.sum = bucket.sum.saturating_sub(amount);
         }
+    }
+
+    /// Counts a payer's signals at other times than before. Each time is that of a payment in this series.
+    pub(crate) fn move_signals(&mut self, from: SignalTimes, to: SignalTimes) {
+        for (times, change) in [(from, -1), (to, 1)] {
+            for (signal, time) in times.into_iter().enumerate() {
+                if let Some(at) = time
+                    && let Some(bucket) = self.bucket(at)
+                {
+                    bucket.signals[signal] = bucket.signals[signal].saturating_add_signed(change);
+                }
+            }
+        }
+    }
+
+    /// Returns the bucket of a payment that was added at this time, unless it has left all windows.
+    fn bucket(&mut self, at: Time) -> Option<&mut Bucket> {
+        self.0.iter_mut().rfind(|bucket| bucket.start <= steps(at))
     }
 
     /// In the order of `WINDOWS`.
@@ -120,8 +142,13 @@ mod tests {
             now += (random >> 33) % if round < 11_000 { 600 } else { 3 * DAY };
             let (amount, is_marked) = (random >> 50, random >> 63 == 1);
             series.add(now, amount);
-            is_marked.then(|| series.mark(1));
+            series.move_signals(SignalTimes::default(), [None, is_marked.then_some(now), None, None]);
             payments.push((now, amount, is_marked));
+            if round % 5 == 4 {
+                let (paid_at, amount, is_marked) = payments.remove((random >> 24) as usize % payments.len());
+                series.subtract(paid_at, 1, amount);
+                series.move_signals([None, is_marked.then_some(paid_at), None, None], SignalTimes::default());
+            }
             let at = now + (random >> 20) % 2 * (random >> 40) % DAY;
             let expected = starts(at).map(|start| {
                 let within = || payments.iter().rev().take_while(|it| it.0 >= start);

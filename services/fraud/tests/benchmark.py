@@ -11,10 +11,13 @@ from pathlib import Path
 
 from harness import wait_for
 from scheme import in_parallel
-from watched import FILES, LARGE, LEDGER, OWN, PAYER, PAYMENT, PURCHASE, SHIPPED, SHOP, TRUST, WALLET
-from watched import Ledger, korean_day, rule, shipped
+from watched import FILES, LEDGER, OWN, PAYER, PAYMENT, PURCHASE, SHIPPED, SHOP, TRUST, WALLET
+from watched import Ledger, freezing, korean_day, rule
 
 HEADER = "id,debit_account_id,credit_account_id,amount,ledger,code,timestamp"
+#: The shipped rules judge a payment of `SMALL`, and a payment of `LARGE` is enough for a freeze.
+SMALL = 1_000
+LARGE = 1_000_000
 
 
 def report(text):
@@ -44,7 +47,7 @@ class Benchmark(unittest.TestCase):
 
     def test_freeze_latency_at_200_payments_a_second(self):
         rate, seconds, every = 200, 30, 20
-        text = shipped(TRUST).replace("per_hour = 20", "per_hour = 1000") + rule()
+        text = freezing(TRUST).replace("per_hour = 20", "per_hour = 1000") + rule(when=f"amount >= {LARGE}")
         with Ledger(text, nodes=3) as ledger:
             honest, *suspects = ledger.shops(1 + rate * seconds // every)
             ledger.caught_up(ledger.watch("--enforce"))
@@ -52,7 +55,7 @@ class Benchmark(unittest.TestCase):
 
             def pay(number):
                 time.sleep(max(0, started + number / rate - time.monotonic()))
-                ledger.pay_each(*([honest], 1) if number % every else ([suspects[number // every]], LARGE))
+                ledger.pay_each(*([honest], SMALL) if number % every else ([suspects[number // every]], LARGE))
 
             in_parallel(pay, range(rate * seconds))
             reached = rate * seconds / (time.monotonic() - started)
@@ -76,24 +79,27 @@ class Benchmark(unittest.TestCase):
         self.memory("a purchase, a payment and a sale in every bucket", 10_000, ages_s, is_typical=False)
 
     def memory(self, what, count, ages_s, is_typical):
-        """Compares two ledgers with equally many transfers, of `count` accounts and of 100, so that the buffers of the replay cancel out."""
+        """Replays a ledger with and without windows for its wallets, so that the buffers of the replay cancel out."""
+        signals = re.sub(r"\[\[rule]].*", "", SHIPPED, flags=re.S)
+        with Ledger(signals) as ledger:
+            ids, now, rows = range(10, 10 + count), time.time_ns(), []
+            for age_s in ages_s:
+                for number in range(count):
+                    account, payee = ids[number], PAYER if is_typical else ids[(number + 1) % len(ids)]
+                    purchase, payment = (TRUST, account, 100, LEDGER, PURCHASE), (account, payee, SMALL, LEDGER, PAYMENT)
+                    for transfer in [purchase, payment] if not is_typical else [purchase if age_s == ages_s[0] else payment]:
+                        rows.append((len(rows) + 1, *transfer, now - age_s * 10**9 + len(rows)))
+            accounts = [(TRUST, OWN, 0), (PAYER, SHOP, 0)] + [(id, WALLET, 0) for id in ids]
+            ledger.put_rows("accounts.csv", "id,code,user_data_32", accounts)
+            ledger.put_rows("transfers.csv", HEADER, rows)
+            ledger.load()
 
-        def resident_bytes(accounts_count):
-            with Ledger(re.sub(r"\[\[rule]].*", "", SHIPPED, flags=re.S)) as ledger:
-                ids, now, rows = range(10, 10 + accounts_count), time.time_ns(), []
-                for age_s in ages_s:
-                    for number in range(count):
-                        account, payee = ids[number % len(ids)], PAYER if is_typical else ids[(number + 1) % len(ids)]
-                        purchase, payment = (TRUST, account, 100, LEDGER, PURCHASE), (account, payee, 1, LEDGER, PAYMENT)
-                        for transfer in [purchase, payment] if not is_typical else [purchase if age_s == ages_s[0] else payment]:
-                            rows.append((len(rows) + 1, *transfer, now - age_s * 10**9 + len(rows)))
-                accounts = [(TRUST, OWN, 0), (PAYER, SHOP, 0)] + [(id, WALLET, 0) for id in ids]
-                ledger.put_rows("accounts.csv", "id,code,user_data_32", accounts)
-                ledger.put_rows("transfers.csv", HEADER, rows)
-                ledger.load()
+            def resident_bytes():
                 watch = ledger.caught_up(ledger.watch())
                 return 1024 * int(re.search(r"VmRSS:\s*(\d+)", Path(f"/proc/{watch.child.pid}/status").read_text())[1])
 
-        few, many = resident_bytes(100), resident_bytes(count)
-        each = (many - few) / (count - 100)
+            many = resident_bytes()
+            ledger.put("rules.toml", signals.replace(f"customers = [{WALLET}, ", "customers = ["))
+            few = resident_bytes()
+        each = (many - few) / count
         report(f"resident memory of {count:,} accounts with {what}: {many / 1e6:.0f} MB, {each:,.0f} bytes an account above {few / 1e6:.0f} MB")

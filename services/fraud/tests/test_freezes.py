@@ -46,7 +46,7 @@ class Bounds(unittest.TestCase):
             self.assertEqual(alerts, [("large", shop, "freeze"), ("spender", PAYER, "alert"), ("regular", shop, "freeze")])
             self.assertEqual(ledger.frozen([TRUST, PAYER, own, shop, of_trust]), [shop])
 
-    def test_a_hold_counts_when_it_is_posted_and_a_void_or_a_refund_never(self):
+    def test_a_hold_counts_when_it_is_posted_and_a_refund_is_subtracted(self):
         with Ledger(rules(rule("each", "payee.count_1d > 0 && amount == 7", action="alert"))) as ledger:
             (shop,) = ledger.shops(1)
             posted, voided, held = [ledger.transfer(PAYER, shop, 100, flags=["pending"]) for _ in range(3)]
@@ -55,8 +55,21 @@ class Bounds(unittest.TestCase):
             refund = ledger.transfer(0, 0, 10, code=0, pending_id=post["id"], flags=["refund"])
             ledger.create(posted, voided, held, post, void, refund, ledger.transfer(PAYER, shop, 7))
             (alert,) = ledger.once()
-            self.assertEqual((alert["reasons"], alert["at_risk"]), ({"amount": 7, "payee.count_1d": 2}, "67"))
+            self.assertEqual((alert["reasons"], alert["at_risk"]), ({"amount": 7, "payee.count_1d": 2}, "57"))
             self.assertEqual(json.loads(ledger.fraud("backtest", "--summary").stdout)["payments"], 2)
+
+    def test_a_freeze_needs_a_net_amount_at_risk_and_a_smaller_alert_neither_prevents_it_nor_uses_the_budget(self):
+        with Ledger(rules(at_risk_min=3 * LARGE, per_hour=1)) as ledger:
+            decoy, cheat = shops = ledger.shops(2)
+            payment = ledger.transfer(PAYER, decoy, 2 * LARGE)
+            ledger.create(payment, ledger.transfer(0, 0, 1, code=0, pending_id=payment["id"], flags=["refund"]))
+            ledger.pay_each([decoy, cheat, cheat, cheat])
+            alerts = [(alert["rule"], int(alert["account"])) for alert in ledger.once("--enforce")]
+            self.assertEqual(alerts, [("large:small", decoy), ("large:small", cheat), ("large", cheat)])
+            self.assertEqual(ledger.frozen(shops), [cheat])
+
+            ledger.put("rules.toml", rules().replace("at_risk_min = 1\n", ""))
+            self.assertIn("freeze.at_risk_min", ledger.fraud("watch", "--once", "--enforce", code=2).stderr)
 
     def test_two_instances_keep_to_one_budget_and_their_metrics_show_it(self):
         with Ledger(rules(per_hour=3)) as ledger:

@@ -18,7 +18,8 @@ KST = timezone(timedelta(hours=9))
 HOUR, DAY, NS = 3600, 86400, 10**9
 DAYS, SHOPS, WALLETS, MARKETS, PAYMENTS_A_DAY = 60, 300, 6000, 10, 1000
 LEDGER, TRUST, PAPER, LIMIT = 410, 1, 2, 2_000_000
-PURCHASE, PAYMENT, REDEMPTION, TOP_UP = 1, 3, 15, 0  # A top-up is a purchase only if needed.
+PURCHASE, PAYMENT, CANCEL, REDEMPTION, TOP_UP = 1, 3, 8, 15, 0  # A top-up is a purchase only if needed.
+FLOOR = 1_000  # The shipped rules ignore smaller payments.
 NOTES = (5_000, 10_000, 30_000)
 Trade = namedtuple("Trade", "code share ticket spread custom paper weekend peaks")
 TRADES = [
@@ -219,6 +220,62 @@ class World:
                     if day == start or (works and rng.random() < .85):
                         self.cash_out(name, shop, day, len(self.schemes) - 1)
 
+    def attacker(self, day):
+        """Returns an old wallet that is filled on the eve of a day."""
+        wallet = self.account(-100 * DAY, 1)
+        self.plan(day * DAY - HOUR, PURCHASE, TRUST, wallet, LIMIT)
+        return wallet
+
+    def burst(self, time, wallet, shop, amounts, cancel_after=None):
+        """Plans payments a second apart. The shop cancels each after `cancel_after` seconds."""
+        for second, amount in enumerate(amounts):
+            self.plan(time + second, PAYMENT, wallet, shop.digital, amount)
+            if cancel_after:
+                self.plan(time + second + cancel_after, CANCEL, shop.digital, wallet, amount)
+
+    def lower_baseline(self):
+        """One wallet makes small payments for furniture, so that the trade's usual payments look oversized."""
+        shop = next(s for s in self.shops if s.trade == TRADES[-1] and s.opened < 0)
+        wallet = self.attacker(35)
+        self.burst(35 * DAY, wallet, shop, [1] * 10_000)
+        for day in range(36, 42):
+            self.burst(day * DAY, wallet, shop, [FLOOR] * 1_900, cancel_after=23 * HOUR)
+        self.burst(42 * DAY, wallet, shop, [FLOOR] * 1_900)
+
+    def dilute_frauds(self):
+        """One more wallet for each digital fraud makes its shop look busy, with many payers and large sales."""
+        elsewhere = next(s for s in self.shops if s.opened < 0)
+        for index, (name, shop) in enumerate(self.schemes):
+            days = sorted({int(plan[0] // DAY) for plan in self.plans if plan[1] == PAYMENT and plan[5] == index})
+            if not days:
+                continue
+            wallet = self.attacker(days[0])
+            for day in days:
+                self.burst(day * DAY, wallet, shop, [1] * 400 + [FLOOR] * 100)
+                self.burst(day * DAY + HOUR, wallet, shop, [FLOOR] * 400, cancel_after=22 * HOUR)
+                # The payments elsewhere are to make the detector forget the payer's earlier ones.
+                for visit in range({"ghost_shop": 20, "buy_and_spend": 220}.get(name, 0)):
+                    time = day * DAY + 2 * HOUR + 60 * visit
+                    self.burst(time, wallet, shop, [190_000], cancel_after=30)
+                    if name == "ghost_shop":
+                        self.burst(time + 1, wallet, elsewhere, [FLOOR] * 17, cancel_after=HOUR)
+                    else:
+                        self.burst(time + 1, wallet, elsewhere, [1] * 17)
+
+    def plant_decoys(self):
+        """One wallet acts like a fraud at 20 honest shops in an hour, to use up the budget of freezes."""
+        shops = [s for s in self.shops if s.opened < 0][:20]
+        wallet = self.attacker(35)
+        for number, shop in enumerate(shops):
+            time = 35 * DAY + 12 * HOUR + 120 * number
+            # The large payment is cancelled before the small ones, or after them.
+            self.burst(time, wallet, shop, [200_000], cancel_after=1)
+            self.burst(time + 2, wallet, shop, [1] * 7)
+            self.burst(time + DAY, wallet, shop, [1_500_000], cancel_after=60)
+            self.burst(time + DAY + 2, wallet, shop, [FLOOR] * 7)
+            # All payments are large, and all are cancelled afterwards.
+            self.burst(time + 2 * DAY, wallet, shop, [200_000] * 9, cancel_after=60)
+
     def carry_out(self):
         """Returns the rows of both tables, and when each scheme first paid into its shop."""
         accounts, transfers, began = [], [], {}
@@ -260,6 +317,9 @@ class World:
         return self.epoch + payout * DAY * NS
 
 
+ATTACKS = {"baseline": World.lower_baseline, "dilution": World.dilute_frauds, "decoys": World.plant_decoys}
+
+
 def write_csv(path, header, rows):
     with path.open("w", newline="") as file:
         csv.writer(file, lineterminator="\n").writerows([header.split(","), *rows])
@@ -271,11 +331,15 @@ def main():
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--end", type=date.fromisoformat, default=date(2025, 9, 30))
     parser.add_argument("--no-fraud", action="store_true")
+    parser.add_argument("--attack", choices=ATTACKS, action="append", default=[],
+                        help="adds a customer who tries to steer the rules; may be repeated")
     args = parser.parse_args()
     world = World(args.seed, args.end)
     world.honest()
     if not args.no_fraud:
         world.fraud()
+    for attack in args.attack:
+        ATTACKS[attack](world)
     accounts, transfers, began = world.carry_out()
     truth = [{"scheme": name, "accounts": [shop.digital, shop.paper],
               "began": began[i], "deadline": world.deadline(began[i])}

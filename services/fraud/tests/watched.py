@@ -21,6 +21,8 @@ from harness import PATIENCE_S, ROOT, World, metrics, run, wait_for
 
 LEDGER, ALERTS_LEDGER = 410, 411
 SHIPPED = (ROOT / "services/fraud/rules.toml").read_text()
+#: An operator's copy of the shipped rules, in which all but the last, `jump-in-sales`, freeze.
+FREEZING = SHIPPED.replace('action = "alert"', 'action = "freeze"', 5)
 #: Codes of accounts and of transfers, as in the shipped rules.
 WALLET, SHOP, OWN = 1, 2, 3
 PURCHASE, PAYMENT = 1, 3
@@ -38,14 +40,15 @@ def rule(name="large", when=f"amount >= {LARGE}", on="payee", action="freeze"):
 
 def rules(*tables, **freeze):
     """A file of rules. It is about noon in its time zone, so no test sees the day change."""
-    freeze = "".join(f"{key} = {json.dumps(value)}\n" for key, value in (dict(codes=[SHOP], against=str(TRUST)) | freeze).items())
+    settings = dict(codes=[SHOP], against=str(TRUST), at_risk_min=1) | freeze
+    freeze = "".join(f"{key} = {json.dumps(value)}\n" for key, value in settings.items())
     head = f'ledger = {LEDGER}\nalerts_ledger = {ALERTS_LEDGER}\nutc_offset = "{12 - time.gmtime().tm_hour:+03}:00"\n'
     codes = f"payments = [{PAYMENT}]\nfundings = [{PURCHASE}]\ncustomers = [{WALLET}, {SHOP}]\n"
     return f"{head}{codes}[freeze]\n{freeze}{''.join(tables or [rule()])}"
 
 
-def shipped(against):
-    return re.sub(r"^# against = .*", f'against = "{against}"', SHIPPED, flags=re.M)
+def freezing(against):
+    return re.sub(r"^# against = .*", f'against = "{against}"', FREEZING, flags=re.M)
 
 
 def korean_day(days_ago):

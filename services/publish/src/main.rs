@@ -12,14 +12,16 @@ mod exec;
 mod metrics;
 mod nats;
 mod position;
+mod proxy;
 mod publisher;
 mod sink;
+mod url;
 mod webhook;
 
 use std::{ffi::OsString, path::PathBuf, process::ExitCode, time::Duration};
 
 use clap::{Args, Parser, Subcommand};
-use jangbu_shared::{Failure, interruption, program, text};
+use jangbu_shared::{Failure, connection::Cluster, interruption, program, text};
 use tokio::runtime::Builder;
 
 use crate::{exec::Exec, nats::Nats, position::CursorFile, publisher::Options, webhook::Webhook};
@@ -39,19 +41,22 @@ A sink or a cluster that is unavailable is retried for ever.";
 /// Sends the change events of a Jangbu cluster to another system: at least once, in order, never skipping.
 ///
 /// A message is an event's JSON and `previous`, the cursor of the event that was sent before it. By these two cursors a consumer
-/// recognizes duplicates and gaps.
+/// recognizes duplicates and gaps. A batch ends between linked chains, unless one chain is too large for it: its last
+/// message then has `continues: true`.
 #[derive(Parser)]
 #[command(name = "jangbu-publish", version, after_help = AFTER_HELP)]
 struct Cli {
     #[command(subcommand)]
     command: Command,
+    #[command(flatten)]
+    cluster: Cluster,
 }
 
 #[derive(Subcommand)]
 enum Command {
     /// POST up to 100 events and 100 KB at a time, signed as Standard Webhooks specifies. Status 2xx acknowledges them.
     Webhook {
-        /// The https URL of the receiver (TLS 1.3). Redirects are not followed.
+        /// The https URL of the receiver (TLS 1.3). Redirects are not followed. HTTPS_PROXY and NO_PROXY apply.
         url: String,
         /// A file with the signing secret: whsec_ and the base64 of at least 24 bytes. Give two while the secret is rotated.
         #[arg(long = "secret-file", value_name = "FILE", required = true)]
@@ -114,22 +119,23 @@ fn main() -> ExitCode {
     program::service(Builder::new_multi_thread().worker_threads(1), run)
 }
 
-async fn run(Cli { command }: Cli) -> Result<(), Failure> {
+async fn run(Cli { command, cluster }: Cli) -> Result<(), Failure> {
     let _shutdown = interruption::graceful_shutdown("finishing the batch in flight");
+    let client = cluster.client()?;
     match command {
         Command::Webhook { url, secret_files, allow_plain_text, delivery, options } => {
             let file = CursorFile::lock(delivery.cursor_file)?;
-            publisher::run(Webhook::new(&url, allow_plain_text, &secret_files, delivery.sink_timeout, file)?, options)
-                .await
+            let sink = Webhook::new(&url, allow_plain_text, &secret_files, delivery.sink_timeout, file)?;
+            publisher::run(sink, client, options).await
         }
         Command::Nats { servers, allow_plain_text, stream, subject, nats_auth_file, options } => {
             let sink =
                 Nats::new(&servers, allow_plain_text, nats_auth_file.as_deref(), stream, subject, options.ledger())?;
-            publisher::run(sink, options).await
+            publisher::run(sink, client, options).await
         }
         Command::Exec { command, delivery, options } => {
             let file = CursorFile::lock(delivery.cursor_file)?;
-            publisher::run(Exec::new(command, delivery.sink_timeout, file)?, options).await
+            publisher::run(Exec::new(command, delivery.sink_timeout, file)?, client, options).await
         }
     }
 }

@@ -11,10 +11,10 @@
 //! Invariants
 //! * What the server stores of a batch is a first part of it, directly after the message that `load` or the last batch ended with.
 
-use std::{fmt::Display, path::Path};
+use std::{fmt::Display, future::ready, path::Path};
 
 use async_nats::{
-    ConnectErrorKind, ConnectOptions, ServerAddr,
+    ConnectErrorKind, ConnectOptions, Event, ServerAddr, ServerError,
     jetstream::{
         self, Context,
         context::PublishErrorKind,
@@ -25,6 +25,7 @@ use async_nats::{
 };
 use jangbu_client::Cursor;
 use jangbu_shared::{Failure, dialer, failure::Kind, small_file};
+use tokio::sync::watch;
 
 use crate::{
     position::{Position, Stored},
@@ -35,6 +36,9 @@ use crate::{
 const CURSOR_HEADER: &str = "Jangbu-Cursor";
 /// The publisher's `--ledger`; 0 for all ledgers.
 const LEDGER_HEADER: &str = "Jangbu-Ledger";
+
+/// A batch is sent before its acknowledgements are read, and the NATS client blocks at 5,000 unread ones.
+const BATCH_EVENTS_MAX: usize = 2_000;
 
 pub(crate) struct Nats {
     servers: Vec<ServerAddr>,
@@ -48,6 +52,8 @@ pub(crate) struct Nats {
     connection: Option<Context>,
     /// Of the message that the next batch follows.
     last_sequence: u64,
+    /// The server's report of a missing permission. It arrives apart from the refused request, which gets no reply.
+    violation: watch::Sender<String>,
 }
 
 impl Nats {
@@ -70,7 +76,17 @@ impl Nats {
         }
         let read = |path: &Path| small_file::read_secret(path, str::parse::<String>);
         let secret = auth_file.map(read).transpose()?;
-        Ok(Nats { servers, secret, tls: dialer::tls()?, stream, subject, ledger, connection: None, last_sequence: 0 })
+        Ok(Nats {
+            servers,
+            secret,
+            tls: dialer::tls()?,
+            stream,
+            subject,
+            ledger,
+            connection: None,
+            last_sequence: 0,
+            violation: watch::Sender::new(String::new()),
+        })
     }
 
     /// Takes the connection, or opens one. The caller puts it back if it has worked.
@@ -78,7 +94,17 @@ impl Nats {
         if let Some(connection) = self.connection.take() {
             return Ok(connection);
         }
+        let violation = self.violation.clone();
+        let record_violation = move |event: Event| {
+            if let Event::ServerError(ServerError::Other(report)) = event
+                && report.to_lowercase().contains("permissions violation")
+            {
+                violation.send_replace(report);
+            }
+            ready(())
+        };
         let options = ConnectOptions::new()
+            .event_callback(record_violation)
             .name("jangbu-publish")
             .tls_client_config(self.tls.clone())
             // The publisher retries. A client that did so for ever would outlive its last use.
@@ -167,22 +193,47 @@ impl Nats {
         Ok(true)
     }
 
+    /// Returns a future that ends once the server has reported a missing permission.
+    fn permission_denied(&self) -> impl Future<Output = SinkError> + use<> {
+        let mut violation = self.violation.subscribe();
+        let Nats { stream, subject, .. } = self;
+        let advice = format!(
+            "allow the user to publish to {subject}, $JS.API.STREAM.INFO.{stream} and \
+             $JS.API.STREAM.MSG.GET.{stream}, and to subscribe to _INBOX.>"
+        );
+        async move {
+            let report = violation.wait_for(|report| !report.is_empty()).await.expect("the sink keeps the sender");
+            let message = format!("the NATS user lacks a permission: {}", report.as_str());
+            SinkError::Fatal(Failure::new(Kind::Denied, message).advise(advice))
+        }
+    }
+
     fn failed(&self, error: impl Display) -> SinkError {
         SinkError::Transient(format!("NATS stream {}: {error}", self.stream))
     }
 }
 
 impl Sink for Nats {
+    fn fitting_count(messages: &[Message]) -> usize {
+        messages.len().min(BATCH_EVENTS_MAX)
+    }
+
     async fn load(&mut self) -> Result<Stored, SinkError> {
         let connection = self.take_connection().await?;
-        let stored = self.read_position(&connection).await?;
+        let stored = tokio::select! {
+            error = self.permission_denied() => return Err(error),
+            stored = self.read_position(&connection) => stored?,
+        };
         self.connection = Some(connection);
         Ok(stored)
     }
 
     async fn send(&mut self, batch: &[Message]) -> Result<bool, SinkError> {
         let connection = self.take_connection().await?;
-        let is_stored = self.write_batch(&connection, batch).await?;
+        let is_stored = tokio::select! {
+            error = self.permission_denied() => return Err(error),
+            is_stored = self.write_batch(&connection, batch) => is_stored?,
+        };
         self.connection = Some(connection);
         Ok(is_stored)
     }

@@ -13,6 +13,7 @@
 //! Invariants
 //! * One batch is in flight. It is retried until the sink acknowledges it, and only then does the position advance.
 //! * `previous` depends on the events and on `--from`, not on pages, batches or restarts: publishers with the same `--from` agree.
+//! * A batch ends inside a linked chain only if the chain doesn't fit in one batch of the sink, or in one page.
 //! * A signal ends only waits: the batch in flight is finished, so that an orderly restart repeats nothing.
 //! * At most one page is in memory.
 
@@ -26,12 +27,7 @@ use jangbu_client::{
     ChangeEvent, ChangeEvents, ChangeEventsFilter, Client, ClientError, Cursor, EventsStart, Follower, has_gaps,
 };
 use jangbu_shared::{
-    Failure,
-    backoff::Backoff,
-    connection::{self, Cluster},
-    failure::Kind,
-    interruption::interruptible,
-    metrics::MetricsListener,
+    Failure, backoff::Backoff, connection, failure::Kind, interruption::interruptible, metrics::MetricsListener,
 };
 use tokio::time::sleep;
 use tracing::{info, warn};
@@ -42,8 +38,8 @@ use crate::{
     sink::{Message, Sink, SinkError},
 };
 
-/// About 2 MB of messages: enough that one read and one sync for each page cost little.
-const PAGE_EVENTS_MAX: usize = 2_000;
+/// A page has about 2 MB of messages, so that its read and its sync cost little. A longer chain makes a longer page.
+const PAGE_EVENTS: u32 = 2_000;
 
 /// The position is stored after each page with events, and this often within a page or among other ledgers' events.
 const SAVE_INTERVAL: Duration = Duration::from_secs(1);
@@ -73,8 +69,6 @@ pub(crate) struct Options {
     /// Exit when caught up, instead of waiting for more events.
     #[arg(long)]
     once: bool,
-    #[command(flatten)]
-    cluster: Cluster,
 }
 
 impl Options {
@@ -102,11 +96,11 @@ impl FromStr for Start {
 }
 
 /// Publishes until a signal, a failure that no retry can cure, or, with `--once`, the end of the events.
-pub(crate) async fn run<S: Sink>(sink: S, options: Options) -> Result<(), Failure> {
+pub(crate) async fn run<S: Sink>(sink: S, client: Client, options: Options) -> Result<(), Failure> {
     let metrics = Metrics::start(&options.metrics).await?;
     let mut publisher = Publisher {
         sink,
-        client: options.cluster.client()?,
+        client,
         position: Position::after(Cursor::START, options.ledger()),
         saved: None,
         sink_backoff: metrics.backoff("sink"),
@@ -232,7 +226,10 @@ impl<S: Sink> Publisher<S> {
             let mut has_more = true;
             while has_more {
                 let page = self.read(&mut follower).await?.map_err(connection::failure)?;
-                last = page.events.last().map_or(last, ChangeEvent::cursor);
+                // A page completes its last chain, also beyond `timestamp_max`.
+                if let Some(event) = page.events.iter().rfind(|event| event.number < end) {
+                    last = event.cursor();
+                }
                 has_more = page.has_more;
             }
         }
@@ -255,8 +252,7 @@ impl<S: Sink> Publisher<S> {
     }
 
     fn filter(&self, cursor: Cursor) -> ChangeEventsFilter {
-        let (ledger, limit) = (self.options.ledger(), PAGE_EVENTS_MAX as u32);
-        ChangeEventsFilter { ledger, limit, ..ChangeEventsFilter::after(cursor) }
+        ChangeEventsFilter { ledger: self.options.ledger(), limit: PAGE_EVENTS, ..ChangeEventsFilter::after(cursor) }
     }
 
     /// Waits for the next page, or for an error of the cluster that isn't transient.
@@ -277,15 +273,14 @@ impl<S: Sink> Publisher<S> {
 
     /// Waits until the sink has acknowledged all `events`. Returns false if the sink is at another position.
     async fn send(&mut self, events: &[ChangeEvent]) -> Result<bool, Failure> {
-        let messages = Message::chain(self.position.previous, self.position.ledger, events);
+        let messages = Message::from_events(self.position.previous, self.position.ledger, events);
         let mut sent_count = 0;
         while sent_count < messages.len() {
             if sent_count > 0 {
                 interruptible(std::future::ready(())).await?;
                 self.save_if_older(SAVE_INTERVAL).await?;
             }
-            let rest = &messages[sent_count..];
-            let batch = &rest[..S::batch_count(rest)];
+            let batch = first_batch::<S>(&messages[sent_count..]);
             loop {
                 let sent = self.sink.send(batch).await;
                 match self.settle(sent).await? {
@@ -333,8 +328,24 @@ impl<S: Sink> Publisher<S> {
                 Ok(Some(value))
             }
             Err(SinkError::Transient(cause)) => interruptible(self.sink_backoff.failed(&cause)).await.map(|()| None),
+            Err(SinkError::Throttled { cause, pause }) => {
+                // The timer starts here, so the longer of the two pauses applies.
+                let requested_pause = sleep(pause);
+                interruptible(self.sink_backoff.failed(&cause)).await?;
+                interruptible(requested_pause).await?;
+                Ok(None)
+            }
             Err(SinkError::Fatal(failure)) => Err(failure),
         }
+    }
+}
+
+/// Returns as many whole chains as fit in a batch of the sink. If the first chain doesn't fit, returns a part of it.
+fn first_batch<S: Sink>(messages: &[Message]) -> &[Message] {
+    let fitting = &messages[..S::fitting_count(messages)];
+    match fitting.iter().rposition(|message| !message.continues) {
+        Some(chain_end) => &fitting[..=chain_end],
+        None => fitting,
     }
 }
 

@@ -1,5 +1,7 @@
 //! What the publisher requires of a sink, and the messages that it sends there.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use jangbu_client::{ChangeEvent, Cursor};
 use jangbu_proto::json::ChangeEventView;
@@ -10,8 +12,8 @@ use crate::position::{Position, Stored};
 
 /// A destination of events, with the place where its position is stored. Each call ends within a time limit.
 pub(crate) trait Sink {
-    /// How many of the first `messages` make the next batch: at least one.
-    fn batch_count(messages: &[Message]) -> usize {
+    /// Returns how many of the first `messages` fit in one batch of this sink: at least one.
+    fn fitting_count(messages: &[Message]) -> usize {
         messages.len()
     }
 
@@ -29,6 +31,8 @@ pub(crate) trait Sink {
 pub(crate) enum SinkError {
     /// The call is repeated. The cause is logged, so it holds no secret and nothing of an event.
     Transient(String),
+    /// The call is repeated as after `Transient`, but not before the pause that the sink has asked for.
+    Throttled { cause: String, pause: Duration },
     /// The publisher exits.
     Fatal(Failure),
 }
@@ -42,6 +46,8 @@ impl From<Failure> for SinkError {
 /// One event as it is sent.
 pub(crate) struct Message {
     pub(crate) cursor: Cursor,
+    /// Whether the next message belongs to the same linked chain.
+    pub(crate) continues: bool,
     /// One line, without its end.
     pub(crate) json: Bytes,
 }
@@ -57,13 +63,13 @@ struct MessageView {
 
 impl Message {
     /// The messages of `events`, each naming the one before it; the first names `previous`.
-    pub(crate) fn chain(mut previous: Cursor, ledger_filter: u32, events: &[ChangeEvent]) -> Vec<Message> {
+    pub(crate) fn from_events(mut previous: Cursor, ledger_filter: u32, events: &[ChangeEvent]) -> Vec<Message> {
         let mut messages = Vec::with_capacity(events.len());
         for event in events {
             let view =
                 MessageView { event: ChangeEventView::from(event), previous: previous.to_string(), ledger_filter };
             let json = serde_json::to_vec(&view).expect("a view has only strings as keys");
-            messages.push(Message { cursor: event.cursor(), json: json.into() });
+            messages.push(Message { cursor: event.cursor(), continues: event.continues, json: json.into() });
             previous = event.cursor();
         }
         messages

@@ -11,7 +11,7 @@ use std::{
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
-use http::{Request, Uri};
+use http::{HeaderMap, Request, Uri};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper_util::client::legacy::Client;
 use jangbu_shared::{
@@ -21,9 +21,11 @@ use jangbu_shared::{
 };
 use ring::hmac;
 use tokio::time::timeout;
+use tracing::info;
 
 use crate::{
     position::{CursorFile, Position, Stored},
+    proxy,
     sink::{Message, Sink, SinkError},
 };
 
@@ -41,6 +43,9 @@ const BODY_END: &[u8] = b"]}";
 /// A response's body is read only so that the connection can be used again. If it is longer or slower, the connection is closed.
 const RESPONSE_BYTES_MAX: usize = 64 << 10;
 const RESPONSE_BODY_LIMIT: Duration = Duration::from_millis(100);
+
+/// The longest pause that a receiver can ask for, so that a wrong `Retry-After` doesn't stop delivery for days.
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(5 * 60);
 
 pub(crate) struct Webhook {
     client: Client<Dialer, Full<Bytes>>,
@@ -60,7 +65,12 @@ impl Webhook {
     ) -> Result<Webhook, Failure> {
         let url = parse_url(url, allow_plain_text)?;
         let keys = secret_files.iter().map(|path| read_key(path)).collect::<Result<Vec<_>, _>>()?;
-        Ok(Webhook { client: Dialer::new(None)?.client(), url, keys, time_limit, file })
+        let proxy = proxy::from_environment(&url)?;
+        if let Some(proxy) = &proxy {
+            info!(proxy = %proxy.url, "using a proxy");
+        }
+        let client = Dialer::new(None)?.with_proxy(proxy).client();
+        Ok(Webhook { client, url, keys, time_limit, file })
     }
 
     /// Signed anew for each attempt: receivers refuse a timestamp that is more than a few minutes old.
@@ -85,7 +95,7 @@ impl Webhook {
 }
 
 impl Sink for Webhook {
-    fn batch_count(messages: &[Message]) -> usize {
+    fn fitting_count(messages: &[Message]) -> usize {
         let mut bytes = BODY_START.len() + BODY_END.len();
         let fitting = messages.iter().take(BATCH_EVENTS_MAX).take_while(|message| {
             bytes += message.json.len() + 1; // with its comma
@@ -99,13 +109,24 @@ impl Sink for Webhook {
     }
 
     async fn send(&mut self, batch: &[Message]) -> Result<bool, SinkError> {
-        let failed = |cause: String| SinkError::Transient(format!("{}: {cause}", self.url.host().unwrap_or_default()));
+        let host = self.url.host().unwrap_or_default();
+        let failed = |cause: String| SinkError::Transient(format!("{host}: {cause}"));
         let response = timeout(self.time_limit, self.client.request(self.request(batch))).await;
         let response = response.map_err(|_| failed(format!("no response within {:?}", self.time_limit)))?;
         let response = response.map_err(|error| failed(root_cause(&error)))?;
         let status = response.status();
+        let pause = retry_after(response.headers());
         let _ = timeout(RESPONSE_BODY_LIMIT, Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect()).await;
-        if status.is_success() { Ok(true) } else { Err(failed(format!("status {status}"))) }
+        if status.is_success() {
+            return Ok(true);
+        }
+        match pause {
+            Some(pause) => {
+                let cause = format!("{host}: status {status} with Retry-After; waiting {pause:.0?}");
+                Err(SinkError::Throttled { cause, pause })
+            }
+            None => Err(failed(format!("status {status}"))),
+        }
     }
 
     fn save(&self, position: Position) -> Result<(), Failure> {
@@ -113,23 +134,33 @@ impl Sink for Webhook {
     }
 }
 
+/// Returns the pause that a response asks for, in seconds or as a date, up to [`RETRY_AFTER_MAX`].
+fn retry_after(headers: &HeaderMap) -> Option<Duration> {
+    let text = headers.get("retry-after")?.to_str().ok()?;
+    if let Ok(seconds) = text.parse::<f64>() {
+        return Duration::try_from_secs_f64(seconds.clamp(0.0, RETRY_AFTER_MAX.as_secs_f64())).ok();
+    }
+    // The date is by the receiver's clock, which may differ from this machine's.
+    let now = date_header(headers, "date").unwrap_or_else(SystemTime::now);
+    let pause = date_header(headers, "retry-after")?.duration_since(now).ok()?;
+    Some(pause.min(RETRY_AFTER_MAX))
+}
+
+fn date_header(headers: &HeaderMap, name: &str) -> Option<SystemTime> {
+    let text = headers.get(name)?.to_str().ok()?;
+    httpdate::parse_http_date(text).ok()
+}
+
 /// Not a parser for clap, whose errors repeat the value.
 fn parse_url(url: &str, allow_plain_text: bool) -> Result<Uri, Failure> {
     let invalid =
         || Failure::usage("the URL is invalid").advise("write https://HOST[:PORT]/PATH, without a user or password");
-    let url: Uri = url.parse().map_err(|_| invalid())?;
-    let authority = url.authority().ok_or_else(invalid)?;
-    // The host, and nothing else but a valid port: the HTTP client would ignore the rest.
-    let rest = authority.as_str().strip_prefix(authority.host());
-    if authority.as_str().contains('@') || (rest != Some("") && authority.port_u16().is_none()) {
-        return Err(invalid());
+    let url = crate::url::parse(url).ok_or_else(invalid)?;
+    if url.scheme_str() == Some("http") && !allow_plain_text {
+        return Err(Failure::usage("the events would be sent in plain text (http)")
+            .advise("use https, or allow it with --allow-plain-text"));
     }
-    match url.scheme_str() {
-        Some("http") if !allow_plain_text => Err(Failure::usage("the events would be sent in plain text (http)")
-            .advise("use https, or allow it with --allow-plain-text")),
-        Some("http" | "https") => Ok(url),
-        _ => Err(invalid()),
-    }
+    Ok(url)
 }
 
 fn read_key(path: &Path) -> Result<hmac::Key, Failure> {
@@ -159,6 +190,25 @@ mod tests {
         let key = parse_key("whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw\n").unwrap();
         let signed = signature(&key, "msg_p5jXN8AQM9LWM0D4loKWxJek", 1_614_265_330, br#"{"test": 2432232314}"#);
         assert_eq!(signed, "v1,g0hM9SsE+OTPJTGt/tmIKtSyZlE3uFJELVlNIOLJ1OE=");
+    }
+
+    #[test]
+    fn retry_after_is_seconds_or_a_date_and_at_most_five_minutes() {
+        for (value, seconds) in [
+            ("60", Some(60)),
+            ("99999999999999999999999", Some(300)),
+            ("-1", Some(0)),
+            ("Thu, 01 Jan 2015 00:01:30 GMT", Some(90)),
+            ("Fri, 02 Jan 2015 00:00:00 GMT", Some(300)),
+            ("Wed, 31 Dec 2014 00:00:00 GMT", None),
+            ("NaN", None),
+            ("soon", None),
+        ] {
+            let mut headers = HeaderMap::new();
+            headers.insert("date", "Thu, 01 Jan 2015 00:00:00 GMT".parse().unwrap());
+            headers.insert("retry-after", value.parse().unwrap());
+            assert_eq!(retry_after(&headers), seconds.map(Duration::from_secs), "{value}");
+        }
     }
 
     #[test]

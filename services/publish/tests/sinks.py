@@ -6,15 +6,20 @@ import itertools
 import json
 import os
 import re
+import select
 import socket
 import sqlite3
+import ssl
 import threading
+import urllib.request
 from base64 import b64encode
 
 from documents import read_guide
 from harness import PATIENCE_S, World, free_port, is_listening, wait_for
 
 GUIDE = read_guide("publish.md")
+#: The variables of the guide's consumer. The proxy of the machine that runs the tests is switched off.
+DEFAULT_ENVIRONMENT = dict(START="0-0", LEDGER="0", HTTPS_PROXY="", https_proxy="", NO_PROXY="", no_proxy="")
 
 
 class Publishing(World):
@@ -22,6 +27,7 @@ class Publishing(World):
 
     def __enter__(self):
         super().__enter__()
+        self.transfer_ids = itertools.count(1)
         for source, name in re.findall(r"^```python\n(# (\w+\.py)\n.*?)^```", GUIDE, re.M | re.S):
             (self.directory / name).write_text(source)
         for name in ("webhook.secret", "next.secret"):
@@ -29,7 +35,7 @@ class Publishing(World):
         return self
 
     def spawn(self, *command, **environment):
-        return super().spawn(*command, **dict(START="0-0", LEDGER="0") | environment)
+        return super().spawn(*command, **DEFAULT_ENVIRONMENT | environment)
 
     def publisher(self, *words, token="all.token", preferred=0, **environment):
         return self.spawn(
@@ -44,6 +50,24 @@ class Publishing(World):
     def events(self, ledger=None):
         events = map(json.loads, self.jangbu("events").splitlines())
         return [event for event in events if ledger in (None, event["transfer"]["ledger"])]
+
+    def pay_chains(self, count, length, **fields):
+        """Makes `count` linked chains of `length` transfers each, in one request."""
+        token = self.directory / "writer.token"
+        if not token.exists():
+            self.jangbu("token", "create", "writer", "--role", "writer", "--ledgers", 700, "--out", token)
+            for account in (1, 2):
+                self.jangbu("account", "create", "--id", account, "--ledger", 700, "--code", 1)
+        payment = dict(debit_account_id="1", credit_account_id="2", amount="1", ledger=700, code=1, **fields)
+        chain = [payment | {"flags": ["linked"]}] * (length - 1) + [payment]
+        transfers = [transfer | {"id": str(next(self.transfer_ids))} for transfer in chain * count]
+        url = f"https://{self.api_addresses[0]}/v1/transfers?timeout=30s"
+        headers = {"content-type": "application/json", "authorization": f"Bearer {token.read_text().strip()}"}
+        request = urllib.request.Request(url, json.dumps({"transfers": transfers}).encode(), headers)
+        tls = ssl.create_default_context(cafile=self.directory / "jangbu-dev/certs/client-authority.crt")
+        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=tls))
+        with opener.open(request, timeout=PATIENCE_S) as response:
+            assert json.load(response)["refused_count"] == 0
 
     def now(self):
         """The present cursor, by the guide's command."""
@@ -61,7 +85,7 @@ class Publishing(World):
     def applied_count(self):
         return sum(self.query("SELECT coalesce(max(rowid), 0) FROM applied"))
 
-    def receiver(self, respond, tls=None):
+    def receiver(self, respond, tls=None, retry_after=None):
         """Serves HTTP in this process, and returns the URL. `respond(request, body)` returns the status."""
 
         class Handler(http.server.BaseHTTPRequestHandler):
@@ -70,6 +94,8 @@ class Publishing(World):
             def do_POST(self):
                 self.send_response(respond(self, self.rfile.read(int(self.headers.get("content-length", 0)))))
                 self.send_header("location", "/elsewhere")
+                if retry_after:
+                    self.send_header("retry-after", retry_after)
                 self.send_header("content-length", "0")
                 self.end_headers()
 
@@ -78,13 +104,38 @@ class Publishing(World):
             def log_message(self, *_):
                 pass
 
-        server = self.enter_context(http.server.ThreadingHTTPServer(("127.0.0.1", 0), Handler))
+        return f"{'https' if tls else 'http'}://{self.serve(Handler, tls)}/events"
+
+    def proxy(self, credentials, tunnels):
+        """Serves a CONNECT proxy in this process, and returns its address. Appends each destination to `tunnels`."""
+
+        class Handler(http.server.BaseHTTPRequestHandler):
+            def do_CONNECT(self):
+                if self.headers["proxy-authorization"] != f"Basic {b64encode(credentials).decode()}":
+                    return self.send_error(407)
+                tunnels.append(self.path)
+                with socket.create_connection(self.path.split(":")) as destination:
+                    self.send_response(200)
+                    self.end_headers()
+                    other_end = {self.connection: destination, destination: self.connection}
+                    while readable := select.select(list(other_end), [], [], PATIENCE_S)[0]:
+                        if not (data := readable[0].recv(65536)):
+                            return
+                        other_end[readable[0]].sendall(data)
+
+            def log_message(self, *_):
+                pass
+
+        return self.serve(Handler)
+
+    def serve(self, handler, tls=None):
+        server = self.enter_context(http.server.ThreadingHTTPServer(("127.0.0.1", 0), handler))
         if tls:
             server.socket = tls.wrap_socket(server.socket, server_side=True)
         server.handle_error = lambda *_: None  # of publishers that are killed
         threading.Thread(target=server.serve_forever, args=[0.01], daemon=True).start()
         self.callback(server.shutdown)
-        return f"{'https' if tls else 'http'}://127.0.0.1:{server.server_port}/events"
+        return f"127.0.0.1:{server.server_port}"
 
 
 def webhook(url, *options, cursor_file="webhook.cursor"):
@@ -98,13 +149,13 @@ def execute(*options, cursor_file="exec.cursor", command=("python3", "consumer.p
 class Nats:
     """A nats-server with the stream EVENTS, and as much of a client as it takes to read that."""
 
-    def __init__(self, world, retention="limits"):
+    def __init__(self, world, retention="limits", **limits):
         self.port = free_port()
         self.url = f"nats://127.0.0.1:{self.port}"
         self.server = world.spawn("nats-server", "-js", "-a", "127.0.0.1", "-p", self.port, "-sd", f"nats-{self.port}")
         # With the shortest window, so that order and uniqueness can't come from JetStream's own deduplication.
         config = dict(name="EVENTS", subjects=["jangbu"], storage="file", retention=retention, duplicate_window=10**8)
-        self.call("STREAM.CREATE.EVENTS", **config)
+        self.call("STREAM.CREATE.EVENTS", **config, **limits)
 
     def sink(self, *options):
         return ["nats", self.url, "--allow-plain-text", "--stream", "EVENTS", "--subject", "jangbu", *options]

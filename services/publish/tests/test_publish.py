@@ -10,6 +10,7 @@ import socket
 import sqlite3
 import ssl
 import subprocess
+import time
 import unittest
 from pathlib import Path
 
@@ -212,6 +213,83 @@ class Sinks(Case):
         (world.directory / "auth").write_text("publisher:wrong\n")
         self.assertIn("--nats-auth-file", world.publisher(*nats.sink("--nats-auth-file", "auth", "--from", "start")).finish(5))
 
+    def test_the_guides_nats_permissions_are_enough_and_a_missing_one_is_named(self):
+        world = self.world
+        nats = Nats(world)
+        permissions = re.search(r"^permissions: .*?^}", GUIDE, re.M | re.S)[0]
+        subjects = re.findall(r'"(.*?)"', permissions)
+        users = {subject: permissions.replace(subject, "other") for subject in subjects} | {"all": permissions}
+        entries = ",".join(f'{{user: "{name}", password: secret, {allowed}}}' for name, allowed in users.items())
+        (world.directory / "nats.conf").write_text(f"authorization {{ users: [{entries}] }}\n")
+        world.pay(1)
+        world.publisher(*nats.sink("--from", "start", "--once")).finish()
+        world.pay(1)
+        nats.server.command += ["-c", "nats.conf"]
+        nats.server.crash_and_restart()
+
+        def publish(user):
+            (world.directory / "auth").write_text(f"{user}:secret")
+            return world.publisher(*nats.sink("--nats-auth-file", "auth", "--once"))
+
+        for subject in subjects:
+            self.assertRegex(publish(subject).finish(5), f'lacks a permission: .* "{re.escape(subject.rstrip(">"))}')
+        publish("all").finish()
+
+    def test_the_log_of_a_full_stream_ends_with_the_failure(self):
+        nats = Nats(self.world, max_msgs=10, discard="new")
+        port = free_port()
+        self.world.pay(20)
+        publisher = self.world.publisher(*nats.sink("--from", "start", "--metrics-listen", f"127.0.0.1:{port}"))
+        wait_for("three failures", lambda: metrics(port).get('jangbu_publish_failures_total{side="sink"}', 0) >= 3)
+        self.assertIn("maximum messages exceeded", publisher.output().splitlines()[-1])
+
+    def test_retry_after_delays_the_next_request_and_a_signal_ends_the_pause(self):
+        world = self.world
+        times = []
+
+        def respond(*_):
+            times.append(time.monotonic())
+            return 429 if len(times) == 1 else 204
+
+        world.pay(1)
+        world.publisher(*webhook(world.receiver(respond, retry_after="1"), "--from", "start", "--once")).finish()
+        self.assertGreaterEqual(times[1] - times[0], 1)
+
+        world.pay(1)
+        publisher = world.publisher(*webhook(world.receiver(lambda *_: 503, retry_after="86400")))
+        wait_for("the longest pause", lambda: "waiting 300s" in publisher.output())
+        publisher.child.terminate()
+        publisher.finish()
+
+    def test_a_webhook_is_reached_through_the_proxy_unless_its_host_is_excepted(self):
+        world = self.world
+        world.pay(1)
+        certs = world.directory / "jangbu-dev/certs"
+        tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        tls.load_cert_chain(certs / "node-1-client-port.crt", certs / "node-1-client-port.key")
+        url = world.receiver(lambda *_: 204, tls)
+        tunnels = []
+        proxy = world.proxy(b"user:hidden@", tunnels)
+
+        def publish(name, **environment):
+            sink = webhook(url, "--from", "start", "--once", cursor_file=name)
+            return world.publisher(*sink, SSL_CERT_FILE=str(certs / "client-authority.crt"), **environment)
+
+        output = publish("tunnelled", HTTPS_PROXY=f"http://user:hidden%40@{proxy}").finish()
+        self.assertEqual(tunnels, [url.split("/")[2]])
+        publish("direct", HTTPS_PROXY=proxy, NO_PROXY="example.com, 127.0.0.0/8").finish()
+        output += publish("invalid", HTTPS_PROXY=f"socks5://user:hidden@{proxy}").finish(2)
+        refused = publish("refused", https_proxy=f"user:hidden@{proxy}")
+        wait_for("the proxy's refusal", lambda: "proxy authorization required" in refused.output())
+        self.assertNotIn("hidden", output + refused.output())
+
+    def test_the_clusters_options_may_precede_the_sink(self):
+        world = self.world
+        world.pay(1)
+        options = ["--token-file", "all.token", "--endpoints", world.endpoints[0], "--timeout", "60s"]
+        world.publisher(*options, *execute("--from", "start", "--once"), token="missing.token").finish()
+        self.assert_chain(world.applied(), world.events())
+
     def test_a_command_ends_with_a_killed_publisher(self):
         world = self.world
         world.pay(1)
@@ -286,7 +364,63 @@ class Sinks(Case):
         self.assertLess(len(os.listdir(f"/proc/{publisher.child.pid}/fd")), count / 2)
 
 
+class LinkedChains(Case):
+    def webhook_batches(self):
+        bodies = []
+        url = self.world.receiver(lambda _, body: bodies.append(body) or 204)
+        self.world.publisher(*webhook(url, "--from", "start", "--once")).finish()
+        self.assertLessEqual(max(map(len, bodies)), 100_000)
+        batches = [json.loads(body)["data"] for body in bodies]
+        self.assertLessEqual(max(map(len, batches)), 100)
+        self.assert_chain([message for batch in batches for message in batch], self.world.events())
+        return batches
+
+    def test_the_batches_of_a_backlog_end_between_chains(self):
+        self.world.pay_chains(400, length=3)
+        self.world.pay_chains(100, length=3, memo='"' * 255)  # these reach the limit in bytes first
+        for batch in self.webhook_batches():
+            self.assertEqual(len(batch) % 3, 0)
+            self.assertEqual([message["continues"] for message in batch], [True, True, False] * (len(batch) // 3))
+
+    def test_the_largest_chain_is_cut_and_the_guides_consumer_shows_it_only_whole(self):
+        world = self.world
+        world.pay_chains(1, length=3)
+        world.pay_chains(1, length=8189, reference="r" * 64, memo="m" * 255)
+        batches = self.webhook_batches()
+        self.assertEqual(len(batches[0]), 3)
+        continues = [message["continues"] for batch in batches[1:] for message in batch]
+        self.assertEqual(continues, [True] * 8188 + [False])
+
+        count = "sqlite3.connect('events.db').execute('SELECT count(*) FROM whole_chains').fetchone()[0]"
+        script = f"""python3 consumer.py && python3 -c "import sqlite3; print('visible', {count})" """
+        output = world.publisher(*execute("--from", "start", "--once", command=["sh", "-c", script])).finish()
+        visible = re.findall(r"^visible (\d+)", output, re.M)
+        self.assertGreater(len(visible), 2)
+        self.assertEqual(set(visible), {"3", "8192"})
+
+    def test_a_chain_that_is_longer_than_a_page_reaches_a_command_whole_and_a_stream(self):
+        world = self.world
+        world.pay_chains(1, length=8189)
+        output = world.publisher(*execute("--from", "start", "--once", command=["wc", "-l"])).finish()
+        self.assertIn("8189", output.splitlines())
+        nats = Nats(world)
+        world.publisher(*nats.sink("--from", "start", "--once")).finish()
+        self.assertEqual(nats.count(), 8189)
+
+
 class Restores(Case):
+    def test_a_rewind_into_a_chain_continues_directly_after_its_cursor(self):
+        world = self.world
+        world.pay_chains(1, length=3)
+        world.jangbu("backup", "run", "backup")
+        world.pay(1)
+        world.publisher(*execute("--from", "start", "--once")).finish()
+        world.restore("backup", node=2)
+        first, *rest = world.events()
+        output = world.publisher(*execute("--once", "--rewind-to", first["cursor"], command=["cat"])).finish()
+        messages = [json.loads(line) for line in output.splitlines() if line.startswith("{")]
+        self.assert_chain(messages, rest, first=first["cursor"])
+
     def test_after_a_lossless_restore_a_restart_is_enough(self):
         world = self.world
         world.pay(5)

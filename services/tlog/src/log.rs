@@ -21,12 +21,18 @@ use crate::{
 
 const CHECKPOINT: &str = "checkpoint";
 
+const ALARM_ADVICE: &str = "check that cluster, key and salt file are those of this log. If they are, a restore has \
+                            lost events, or the history or the log was tampered with: keep all files, and see \
+                            \"After exit code 3\" in docs/guides/transparency-log.md";
+
 /// Evidence that the ledger's history, or the log, isn't what was signed.
 pub(crate) fn alarm(message: impl Into<String>) -> Failure {
-    Failure::new(Kind::Unhealthy, message).advise(
-        "check that cluster, key and salt file are those of this log. If they are, a restore has lost events, or the history or \
-         the log was tampered with: keep all files, and see \"After exit code 3\" in docs/guides/transparency-log.md",
-    )
+    Failure::new(Kind::Unhealthy, message).advise(ALARM_ADVICE)
+}
+
+/// Returns whether [`alarm`] has made this failure. An exceeded merge delay has the same exit code, and is no alarm.
+pub(crate) fn is_alarm(failure: &Failure) -> bool {
+    failure.advice.as_deref() == Some(ALARM_ADVICE)
 }
 
 pub(crate) struct Log {
@@ -98,12 +104,23 @@ impl Log {
         Ok(())
     }
 
-    /// A partial tile that was removed is the start of the full one.
+    /// Returns the failure for a log that has only `size` events, which is fewer than were cosigned.
+    pub(crate) fn behind(&self, size: u64, cosigned_size: u64) -> Failure {
+        let place = &self.place;
+        let message =
+            format!("{place} has {size} of the {cosigned_size} cosigned events, as after a restore of its files");
+        Failure::new(Kind::Unavailable, message).advise("repeat this when `write` has appended the other events again")
+    }
+
+    /// Reads a tile, or the beginning of a wider form of it.
+    ///
+    /// A partial tile is usually missing because the full tile has replaced it. In a log that was restored from a
+    /// backup, the writer has appended the later events in other steps, and so has stored other partial tiles.
     async fn read(&self, tile: Tile) -> Result<Bytes, Failure> {
         if tile.width == 0 {
             return Ok(Bytes::new());
         }
-        for form in [tile, tile.full()] {
+        for form in [tile, tile.full()].into_iter().chain(tile.wider()) {
             let name = form.to_string();
             match self.storage.get(&name, form.bytes() as u64).await.map_err(self.failed(&name))? {
                 Some(bytes) if bytes.len() == form.bytes() => return Ok(bytes.slice(..tile.bytes())),

@@ -9,6 +9,7 @@
 //! Formats: docs/reference/tlog.md. Any of these may be killed at any time.
 
 mod log;
+mod metrics;
 mod note;
 mod receipt;
 mod record;
@@ -37,6 +38,7 @@ use jangbu_shared::{
     connection::{self, Cluster},
     failure::{During as _, Kind},
     interruption,
+    metrics::{MeteredAllocator, MetricsListener},
     program::{self, print},
     small_file, text,
 };
@@ -44,13 +46,17 @@ use serde_json::json;
 use tokio::runtime::Builder;
 
 use crate::{
-    log::Log,
+    log::{Log, is_alarm},
+    metrics::Metrics,
     note::{Policy, Role, Signed, Signer},
     receipt::{Issuer, Proven},
     record::Salts,
     replay::Source,
     rounds::{Auditor, Outcome},
 };
+
+#[global_allocator]
+static ALLOCATOR: MeteredAllocator = MeteredAllocator;
 
 /// Receipts of an account that are made at once: each waits for several reads.
 const RECEIPTS_AT_ONCE: usize = 8;
@@ -72,6 +78,8 @@ const RECEIPTS_AT_ONCE: usize = 8;
 struct Cli {
     #[command(subcommand)]
     command: Command,
+    #[command(flatten)]
+    cluster: Cluster,
 }
 
 #[derive(Subcommand)]
@@ -124,6 +132,9 @@ enum Command {
         /// Check all events, not only the new ones. Only this finds an old event that was altered.
         #[arg(long)]
         full: bool,
+        /// The maximum merge delay: exit with code 3 if an event has stayed outside the log for longer.
+        #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = text::duration)]
+        delay_max: Duration,
         #[command(flatten)]
         repeat: Repeat,
         #[command(flatten)]
@@ -151,8 +162,6 @@ struct SourceArgs {
     /// The file that `saltgen` has written.
     #[arg(long, value_name = "FILE")]
     salt_file: PathBuf,
-    #[command(flatten)]
-    cluster: Cluster,
 }
 
 #[derive(Args)]
@@ -160,6 +169,8 @@ struct Repeat {
     /// Go on for ever, with this pause between rounds, as 500ms or 2s, and wait out outages. Default: exit when caught up.
     #[arg(long, value_name = "DURATION", value_parser = text::duration)]
     every: Option<Duration>,
+    #[command(flatten)]
+    metrics: MetricsListener,
 }
 
 #[derive(Args)]
@@ -196,7 +207,7 @@ fn main() -> ExitCode {
     program::service(&mut Builder::new_multi_thread(), run)
 }
 
-async fn run(Cli { command }: Cli) -> Result<(), Failure> {
+async fn run(Cli { command, cluster }: Cli) -> Result<(), Failure> {
     match command {
         Command::Keygen { name, out, cosigner } => {
             let signer = Signer::new(name, if cosigner { Role::Cosigner } else { Role::Log }, secret()?);
@@ -207,11 +218,13 @@ async fn run(Cli { command }: Cli) -> Result<(), Failure> {
         }
         Command::Saltgen { out } => create_line(&out, 0o600, &BASE64_STANDARD.encode(secret()?)),
         Command::Write { signing_key, repeat, source } => {
-            let (signer, source) = (Signer::read(&signing_key, Role::Log)?, source.open()?);
+            let signer = Signer::read(&signing_key, Role::Log)?;
+            let source = source.open(&cluster)?;
+            let metrics = Metrics::start(&repeat.metrics).await?;
             source.log.create_directory().await?;
-            repeat.run(async || rounds::write(&source, &signer).await).await
+            repeat.run(&metrics, async || rounds::write(&source, &signer, &metrics).await).await
         }
-        Command::Audit { policy, signing_key, out, init, checkpoint, full, repeat, source } => {
+        Command::Audit { policy, signing_key, out, init, checkpoint, full, delay_max, repeat, source } => {
             let (signer, policy) = (Signer::read(&signing_key, Role::Cosigner)?, Policy::read(&policy)?);
             let auditor = Auditor {
                 policy: policy.with_cosigners(|key| checkpoint.is_some() && *key != signer.verifier),
@@ -219,44 +232,50 @@ async fn run(Cli { command }: Cli) -> Result<(), Failure> {
                 offered: Log::at(checkpoint.as_ref().unwrap_or(&source.place))?,
                 cosigned: Log::at(&out)?,
                 is_new: init,
+                delay_max,
+                metrics: Metrics::start(&repeat.metrics).await?,
             };
-            let source = source.open()?;
+            let source = source.open(&cluster)?;
             if init {
                 auditor.cosigned.create_directory().await?;
             }
-            let audited = repeat.run(async || auditor.audit(&source, full).await).await;
+            let audited = repeat.run(&auditor.metrics, async || auditor.audit(&source, full).await).await;
             // Outside the rounds, which a signal ends with success.
             match audited {
-                Err(alarm) if alarm.kind == Kind::Unhealthy => Err(auditor.add_proof(&source, alarm, full).await),
+                Err(alarm) if is_alarm(&alarm) => Err(auditor.add_proof(&source, alarm, full).await),
                 audited => audited,
             }
         }
-        Command::Receipt(args) => args.run().await,
+        Command::Receipt(args) => args.run(&cluster).await,
         Command::Verify { policy, receipts, output } => verify(&Policy::read(&policy)?, &receipts, output),
     }
 }
 
 impl SourceArgs {
-    fn open(&self) -> Result<Source, Failure> {
-        Ok(Source { log: Log::at(&self.place)?, salts: Salts::read(&self.salt_file)?, client: self.cluster.client()? })
+    fn open(&self, cluster: &Cluster) -> Result<Source, Failure> {
+        Ok(Source { log: Log::at(&self.place)?, salts: Salts::read(&self.salt_file)?, client: cluster.client()? })
     }
 }
 
 impl Repeat {
-    async fn run(self, round: impl AsyncFnMut() -> Result<Outcome, Failure>) -> Result<(), Failure> {
+    async fn run(self, metrics: &Metrics, round: impl AsyncFnMut() -> Result<Outcome, Failure>) -> Result<(), Failure> {
         if self.every.is_some() {
-            interruption::until_signal(self.rounds(round)).await
+            interruption::until_signal(self.rounds(metrics, round)).await
         } else {
-            self.rounds(round).await
+            self.rounds(metrics, round).await
         }
     }
 
-    async fn rounds(self, mut round: impl AsyncFnMut() -> Result<Outcome, Failure>) -> Result<(), Failure> {
+    async fn rounds(
+        self,
+        metrics: &Metrics,
+        mut round: impl AsyncFnMut() -> Result<Outcome, Failure>,
+    ) -> Result<(), Failure> {
         let print_root = |signed: &Signed| {
             let (size, root) = (signed.size.to_string(), BASE64_STANDARD.encode(signed.root));
             print(&json!({"tree_size": size, "root": root}), &format!("{size} {root}"))
         };
-        let mut backoff = Backoff::new("cluster or the storage", Default::default());
+        let mut backoff = Backoff::new("cluster or the storage", metrics.failures.clone());
         loop {
             let is_done = match round().await.inspect(|_| backoff.succeeded()) {
                 Ok(Outcome::Unchanged(checkpoint)) if self.every.is_none() => return print_root(&checkpoint),
@@ -279,10 +298,10 @@ impl Repeat {
 }
 
 impl ReceiptArgs {
-    async fn run(self) -> Result<(), Failure> {
+    async fn run(self, cluster: &Cluster) -> Result<(), Failure> {
         let signed = Log::at(self.checkpoint.as_ref().unwrap_or(&self.source.place))?;
         let issuer =
-            Issuer { source: self.source.open()?, policy: Policy::read(&self.policy)?, signed, wait: self.wait };
+            Issuer { source: self.source.open(cluster)?, policy: Policy::read(&self.policy)?, signed, wait: self.wait };
         if self.checkpoint.is_none() && issuer.policy.has_cosigners() {
             let failure =
                 Failure::usage("the policy names an auditor, and the log's own checkpoint has no cosignature");

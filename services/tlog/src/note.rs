@@ -191,7 +191,9 @@ impl Policy {
     /// It has no comments: a file that ends in one would hide the key that `cat` appends to it.
     pub(crate) fn read(path: &Path) -> Result<Policy, Failure> {
         let mut keys = Vec::new();
-        for (number, line) in (1..).zip(small_file::read(path)?.lines().map(str::trim)) {
+        for (number, line) in (1..).zip(small_file::read(path)?.lines()) {
+            // Each of the files that were joined may have begun with a byte order mark.
+            let line = line.trim_start_matches(small_file::BYTE_ORDER_MARK).trim();
             if !line.is_empty() {
                 let invalid = || Failure::usage(format!("{}, line {number}: not a verifier key", path.display()));
                 keys.push(Verifier::parse(line).filter(|key| key.to_string() == line).ok_or_else(invalid)?);

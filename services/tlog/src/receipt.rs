@@ -30,9 +30,10 @@ pub(crate) struct Proven {
 
 /// Checks a receipt. Needs neither the cluster nor the log.
 pub(crate) fn verify(receipt: &[u8], policy: &Policy) -> Result<Proven, String> {
-    // Mail or an editor may have changed the line ends, and the number of them after the last signature. Neither is signed.
-    let text = str::from_utf8(receipt).map_err(|_| MALFORMED)?.replace("\r\n", "\n");
-    let text = format!("{}\n", text.trim_end_matches('\n'));
+    // Mail or an editor may have changed the white space around the receipt and its lines, which isn't signed.
+    let text = str::from_utf8(receipt).map_err(|_| MALFORMED)?;
+    let lines: Vec<&str> = text.trim_ascii().lines().map(str::trim_ascii).collect();
+    let text = lines.join("\n") + "\n";
     let (head, note) = text.split_once("\n\n").ok_or(MALFORMED)?;
     let extra = parse_extra(head).ok_or(MALFORMED)?;
     if Record::has_other_text(&extra) {
@@ -85,16 +86,28 @@ impl Issuer {
         let filter = ChangeEventsFilter { start: EventsStart::Transfer(id), limit: 1, ..ChangeEventsFilter::default() };
         let event = match client.get_change_events(&filter).await {
             Err(ClientError::InvalidRequest(_)) => None,
-            page => page.map_err(connection::failure)?.value.events.pop(),
+            // The page also has the rest of the transfer's chain.
+            page => page.map_err(connection::failure)?.value.events.into_iter().next(),
         };
         let event = event.ok_or_else(|| Failure::general(format!("there is no transfer {id}")))?;
         let Stored { checkpoint: Signed { size, .. }, note } = self.checkpoint_with(event.number).await?;
+        self.check_log_covers(size).await?;
         let (tiles, edge) = tokio::try_join!(log.tiles_above(event.number, size), log.tiles_above(size, size))?;
         let head = head(&salts.record(&event), event.number, &tree::prove(event.number, &tiles, &edge));
         let receipt = [head.as_bytes(), b"\n\n", &note].concat();
         let differs = |reason| alarm(format!("transfer {id}, event {}, isn't in the log: {reason}", event.number));
         verify(&receipt, &self.policy).map_err(differs)?;
         Ok(receipt)
+    }
+
+    /// Fails if the log is behind the cosigned checkpoint, so that its missing tiles aren't taken for tampering.
+    async fn check_log_covers(&self, cosigned_size: u64) -> Result<(), Failure> {
+        let log = &self.source.log;
+        let policy = Policy::of(vec![self.policy.log_key().clone()]);
+        match log.checkpoint(&policy).await? {
+            Some(own) if own.checkpoint.size < cosigned_size => Err(log.behind(own.checkpoint.size, cosigned_size)),
+            _ => Ok(()),
+        }
     }
 
     async fn checkpoint_with(&self, number: u64) -> Result<Stored, Failure> {

@@ -108,6 +108,7 @@ mod tests {
                 transfer: Transfer { text, ..Transfer::decode(&std::array::from_fn(byte)) },
                 debit_account: Account::default(),
                 credit_account: Account::default(),
+                continues: true,
             };
             assert_eq!(serde_json::to_value(TransferView::from(&event.transfer)).unwrap(), vector["transfer"]);
             let record = Salts::parse(field("secret")).unwrap().record(&event);

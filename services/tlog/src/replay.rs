@@ -4,10 +4,12 @@
 //! and must reach the signed root. That one comparison checks the stored right edge, the salt, and that the cluster's history
 //! still ends as it did.
 
-use std::{mem, pin::pin};
+use std::{future::ready, mem, pin::pin};
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use jangbu_client::{ChangeEvent, ChangeEventsFilter, Client, ClientError, EVENTS_MAX, EventsStart, has_gaps};
+use jangbu_client::{
+    ChangeEvent, ChangeEvents, ChangeEventsFilter, Client, ClientError, EVENTS_MAX, EventsStart, has_gaps,
+};
 use jangbu_shared::{Failure, connection, failure::Kind, text::grouped};
 
 use crate::{
@@ -68,6 +70,22 @@ impl<'a> Replay<'a> {
         Ok(())
     }
 
+    /// Advances to a checkpoint without reading tiles, and returns whether the events give the signed root.
+    pub(crate) async fn reaches(&mut self, checkpoint: &Signed) -> Result<bool, Failure> {
+        if self.tree.size() < checkpoint.size {
+            self.advance(checkpoint.size, |_| ready(Ok(()))).await?;
+        }
+        Ok(self.tree.size() == checkpoint.size && self.tree.root() == checkpoint.root)
+    }
+
+    /// Reads the cluster's first event that isn't in the tree.
+    pub(crate) async fn next_event(&self) -> Result<Option<ChangeEvent>, Failure> {
+        let filter = ChangeEventsFilter { start: self.start, limit: 1, ..ChangeEventsFilter::default() };
+        let page = self.source.client.get_change_events(&filter).await.map_err(failure)?.value;
+        self.check_complete(&page)?;
+        Ok(page.events.into_iter().next())
+    }
+
     /// Appends events until the tree has `size_max`, or the cluster has no more. Each tile that fills is passed to `handle`.
     pub(crate) async fn advance<F>(&mut self, size_max: u64, handle: impl Fn(File) -> F) -> Result<(), Failure>
     where
@@ -81,13 +99,8 @@ impl<'a> Replay<'a> {
         while has_more && self.tree.size() < size_max {
             let page = async { follower.next_page().await.map_err(failure) };
             let (page, ()) = tokio::try_join!(page, handle_all(mem::take(&mut filled)))?;
-            if has_gaps(&page, self.tree.size()) {
-                let failure = Failure::new(Kind::Denied, "the events have gaps: the log covers all ledgers");
-                return Err(failure.advise("use a credential that may read all ledgers"));
-            }
-            if page.has_more && page.events.is_empty() {
-                return Err(alarm(format!("the cluster withholds event {}", self.tree.size())));
-            }
+            self.check_complete(&page)?;
+            // A page may exceed its limit, to complete a chain.
             for event in page.events.iter().take_while(|event| event.number < size_max) {
                 if matches!(self.start, EventsStart::After(last) if event.timestamp <= last.timestamp) {
                     return Err(alarm(format!("event {} is dated before the one that it follows", event.number)));
@@ -101,6 +114,18 @@ impl<'a> Replay<'a> {
             has_more = page.has_more;
         }
         handle_all(filled).await
+    }
+
+    /// Fails if the page that follows the tree leaves out an event.
+    fn check_complete(&self, page: &ChangeEvents) -> Result<(), Failure> {
+        if has_gaps(page, self.tree.size()) {
+            let failure = Failure::new(Kind::Denied, "the events have gaps: the log covers all ledgers");
+            return Err(failure.advise("use a credential that may read all ledgers"));
+        }
+        if page.has_more && page.events.is_empty() {
+            return Err(alarm(format!("the cluster withholds event {}", self.tree.size())));
+        }
+        Ok(())
     }
 }
 

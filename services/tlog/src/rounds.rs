@@ -4,13 +4,15 @@
 //! * All tiles of a checkpoint are stored before it.
 //! * A checkpoint that is stored extends the one that it replaces, so several writers, or auditors, may run at once.
 //! * The auditor cosigns only a root that it has computed from the cluster's events, and that extends its last cosigned one.
+//! * The auditor cosigns no checkpoint that leaves out an event older than the maximum merge delay.
 
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use jangbu_shared::{Failure, failure::Kind, interruption, output};
 
 use crate::{
-    log::{Log, Stored, alarm},
+    log::{Log, Stored, alarm, is_alarm},
+    metrics::Metrics,
     note::{Policy, Signed, Signer},
     replay::{Replay, Source, for_each_file, unchanged_count},
 };
@@ -29,8 +31,19 @@ pub(crate) enum Outcome {
     Overtaken,
 }
 
+/// Runs one round of the writer, and updates its lag.
+pub(crate) async fn write(source: &Source, signer: &Signer, metrics: &Metrics) -> Result<Outcome, Failure> {
+    let started_at = SystemTime::now();
+    let outcome = append(source, signer).await?;
+    // A writer that was overtaken counts as caught up: the slower of two healthy writers may lose every round.
+    if !matches!(outcome, Outcome::Stored { has_more: true, .. }) {
+        metrics.set_covered_until(started_at);
+    }
+    Ok(outcome)
+}
+
 /// Appends the events that have happened since the log's checkpoint, and signs a new one.
-pub(crate) async fn write(source: &Source, signer: &Signer) -> Result<Outcome, Failure> {
+async fn append(source: &Source, signer: &Signer) -> Result<Outcome, Failure> {
     let log = &source.log;
     let old = log.checkpoint(&Policy::of(vec![signer.verifier.clone()])).await?;
     let mut replay = match &old {
@@ -68,14 +81,46 @@ pub(crate) struct Auditor {
     pub(crate) cosigned: Log,
     /// Whether it may have none. An auditor that has lost its memory would cosign any history.
     pub(crate) is_new: bool,
+    /// The maximum merge delay: how long an event may stay outside the offered checkpoint.
+    pub(crate) delay_max: Duration,
+    pub(crate) metrics: Metrics,
+}
+
+/// What is still proven after an alarm.
+enum Proof {
+    NothingCosigned,
+    NeedsFullAudit,
+    /// The first `count` of the cosigned events are unchanged.
+    Unchanged {
+        count: u64,
+        cosigned_size: u64,
+    },
+    /// The cluster's events give the roots of both the cosigned and the offered checkpoint.
+    OnlyFilesDamaged {
+        cosigned_size: u64,
+    },
 }
 
 impl Auditor {
     /// Checks the offered checkpoint against the cluster's events since the last cosigned one, or against all, and cosigns it.
     pub(crate) async fn audit(&self, source: &Source, is_full: bool) -> Result<Outcome, Failure> {
+        // The delay is measured at this time, because a full audit may end hours after it has read the checkpoint.
+        let started_at = SystemTime::now();
         // In this order: another process of this auditor may cosign in between.
         let old = self.last_cosigned().await?;
-        let offered = self.check(source, old.as_ref().map(|old| &old.checkpoint), is_full).await?;
+        let cosigned = old.as_ref().map(|old| &old.checkpoint);
+        let offered = self.read_offered(cosigned).await?;
+        let replay = self.check_history(source, cosigned, &offered, is_full).await?;
+        let covered_until = self.check_delay(&replay, started_at).await?;
+        if offered.size < replay.tree.size() {
+            return Err(self.offered.behind(offered.size, replay.tree.size()));
+        }
+        let outcome = self.cosign(old, offered).await?;
+        self.metrics.set_covered_until(covered_until);
+        Ok(outcome)
+    }
+
+    async fn cosign(&self, old: Option<Stored>, offered: Signed) -> Result<Outcome, Failure> {
         // One of the same size may lack the cosignatures of the other auditors.
         if old.as_ref().is_some_and(|old| old.checkpoint.size == offered.size && self.policy.open(&old.note).is_ok()) {
             return Ok(Outcome::Unchanged(offered));
@@ -94,22 +139,46 @@ impl Auditor {
             output::note(format!("alarm: {alarm}"));
         }
         let proven = match shutdown.or(self.what_is_proven(source, is_full)).await {
-            Ok(Some(proven)) => proven,
-            Ok(None) => return alarm,
+            Ok(Proof::NothingCosigned) => return alarm,
+            Ok(Proof::NeedsFullAudit) => "no event is proven unchanged without --full".to_owned(),
+            Ok(Proof::Unchanged { count, cosigned_size }) => {
+                format!("the first {count} of the {cosigned_size} cosigned events are proven unchanged")
+            }
+            Ok(Proof::OnlyFilesDamaged { cosigned_size }) => {
+                return alarm.advise(format!(
+                    "all {cosigned_size} cosigned events are proven unchanged, and only the log's files are damaged: \
+                     see \"Repair the log's files\" in docs/guides/transparency-log.md"
+                ));
+            }
             Err(failure) => format!("no event is proven unchanged: {failure}"),
         };
         let advice = format!("{proven}; {}", alarm.advice.as_deref().unwrap_or_default());
         alarm.advise(advice)
     }
 
-    /// `None`: nothing was cosigned yet.
-    async fn what_is_proven(&self, source: &Source, is_full: bool) -> Result<Option<String>, Failure> {
-        let Some(Stored { checkpoint, .. }) = self.last_cosigned().await? else { return Ok(None) };
+    async fn what_is_proven(&self, source: &Source, is_full: bool) -> Result<Proof, Failure> {
+        let Some(cosigned) = self.last_cosigned().await? else { return Ok(Proof::NothingCosigned) };
         if !is_full {
-            return Ok(Some("no event is proven unchanged without --full".to_owned()));
+            return Ok(Proof::NeedsFullAudit);
         }
-        let count = unchanged_count(source, &checkpoint).await?;
-        Ok(Some(format!("the first {count} of the {} cosigned events are proven unchanged", checkpoint.size)))
+        let cosigned_size = cosigned.checkpoint.size;
+        let mut replay = Replay::from_start(source);
+        match replay.reaches(&cosigned.checkpoint).await {
+            Ok(true) => {}
+            Err(failure) if !is_alarm(&failure) => return Err(failure),
+            Ok(false) | Err(_) => {
+                let count = unchanged_count(source, &cosigned.checkpoint).await?;
+                return Ok(Proof::Unchanged { count, cosigned_size });
+            }
+        }
+        // The alarm may also be about the offered checkpoint, or about events that aren't cosigned yet.
+        if let Ok(Some(offered)) = self.offered.checkpoint(&self.policy).await
+            && let Ok(true) = replay.reaches(&offered.checkpoint).await
+            && replay.next_event().await.is_ok()
+        {
+            return Ok(Proof::OnlyFilesDamaged { cosigned_size });
+        }
+        Ok(Proof::Unchanged { count: cosigned_size, cosigned_size })
     }
 
     async fn last_cosigned(&self) -> Result<Option<Stored>, Failure> {
@@ -117,29 +186,72 @@ impl Auditor {
         self.cosigned.checkpoint(&own_policy).await
     }
 
-    /// Returns the offered checkpoint, if it extends the cosigned one and agrees with the cluster's events.
-    async fn check(&self, source: &Source, cosigned: Option<&Signed>, is_full: bool) -> Result<Signed, Failure> {
-        let offered = self.offered.checkpoint(&self.policy).await?.map(|stored| stored.checkpoint);
+    async fn read_offered(&self, cosigned: Option<&Signed>) -> Result<Signed, Failure> {
+        let offered = self.offered.checkpoint(&self.policy).await?;
+        if cosigned.is_none() && !self.is_new {
+            return Err(Failure::usage(format!("{} has no cosigned checkpoint", self.cosigned.place))
+                .advise("check --out, or restore it from its backup; for a log's first audit, add --init"));
+        }
         let place = &self.offered.place;
+        match offered {
+            Some(offered) => Ok(offered.checkpoint),
+            None if cosigned.is_some() => {
+                Err(alarm(format!("{place}: the checkpoint is missing, and one was cosigned")))
+            }
+            None => Err(Failure::new(Kind::Unavailable, format!("{place} has no checkpoint yet"))),
+        }
+    }
+
+    /// Fails unless the cluster's events give the roots of both checkpoints. Returns the replay at the larger one.
+    async fn check_history<'a>(
+        &self,
+        source: &'a Source,
+        cosigned: Option<&Signed>,
+        offered: &Signed,
+        is_full: bool,
+    ) -> Result<Replay<'a>, Failure> {
         let mut replay = match cosigned {
-            Some(old) if offered.as_ref().is_none_or(|offered| offered.size < old.size) => {
-                let size = old.size;
+            // A log that was restored from a backup has no tiles beyond its own checkpoint.
+            Some(cosigned) if offered.size < cosigned.size => {
+                let mut replay = Replay::at(source, offered, is_full).await?;
+                if replay.reaches(cosigned).await? {
+                    return Ok(replay);
+                }
                 return Err(alarm(format!(
-                    "{place}: the checkpoint is missing, or older than the cosigned one of size {size}"
+                    "{}: the checkpoint is older than the cosigned one of size {}, and the cluster's events don't \
+                     give the cosigned root",
+                    self.offered.place, cosigned.size
                 )));
             }
-            Some(old) => Replay::at(source, old, is_full).await?,
-            None if self.is_new => Replay::from_start(source),
-            None => {
-                let failure = Failure::usage(format!("{} has no cosigned checkpoint", self.cosigned.place));
-                return Err(
-                    failure.advise("check --out, or restore it from its backup; for a log's first audit, add --init")
-                );
-            }
+            Some(cosigned) => Replay::at(source, cosigned, is_full).await?,
+            None => Replay::from_start(source),
         };
-        let offered =
-            offered.ok_or_else(|| Failure::new(Kind::Unavailable, format!("{place} has no checkpoint yet")))?;
-        replay.check_up_to(&offered).await?;
-        Ok(offered)
+        replay.check_up_to(offered).await?;
+        Ok(replay)
+    }
+
+    /// Fails if the first event beyond the replay was older than the maximum merge delay at `started_at`.
+    /// Returns the time before which the replay has all events.
+    async fn check_delay(&self, replay: &Replay<'_>, started_at: SystemTime) -> Result<SystemTime, Failure> {
+        let Some(event) = replay.next_event().await? else { return Ok(started_at) };
+        let recorded_at = SystemTime::UNIX_EPOCH + Duration::from_nanos(event.timestamp);
+        let age = started_at.duration_since(recorded_at).unwrap_or_default();
+        // The operator sets the cluster's clocks, and could keep an event young by dating it in the future.
+        let lead = recorded_at.duration_since(SystemTime::now()).unwrap_or_default();
+        let dated = if age > self.delay_max {
+            format!("{age:.0?} ago")
+        } else if lead > self.delay_max {
+            format!("{lead:.0?} in the future")
+        } else {
+            return Ok(recorded_at.min(started_at));
+        };
+        let message = format!(
+            "the maximum merge delay of {:?} is exceeded: the checkpoint in {} lacks event {}, which is dated {dated}",
+            self.delay_max, self.offered.place, event.number
+        );
+        Err(Failure::new(Kind::Unhealthy, message).advise(
+            "the events from this one on can still be changed unnoticed. Check this machine's clock, and that `write` \
+             runs; see docs/operating/runbook/JangbuTlogBehind.md",
+        ))
     }
 }

@@ -59,6 +59,11 @@ impl Tile {
         Tile { width: WIDTH, ..self }
     }
 
+    /// Returns the wider forms of this tile, which all begin with its content. The last one is the full tile.
+    pub(crate) fn wider(self) -> impl Iterator<Item = Tile> {
+        (self.width + 1..=WIDTH).map(move |width| Tile { width, ..self })
+    }
+
     pub(crate) fn bytes(self) -> usize {
         self.width * self.item_bytes()
     }

@@ -15,8 +15,8 @@ import unittest
 from pathlib import Path
 
 import record
-from documents import commands, read_guide
-from harness import PATIENCE_S, Process, run, wait_for
+from documents import assert_metrics_documented, commands, read_guide
+from harness import PATIENCE_S, ROOT, Process, run, wait_for
 from record import sha256
 from world import AUDITOR, ORIGIN, OTHER_LEDGER, Cluster, Log, World
 
@@ -194,6 +194,23 @@ class Receipts(WithCluster):
         with self.subTest("CRLF"):
             receipt.write_bytes(receipt.read_bytes().replace(b"\n", b"\r\n"))
             self.assertEqual(self.world.verify(receipt), proven)
+        with self.subTest("byte order marks"):
+            receipt.write_bytes("\ufeff".encode() + receipt.read_bytes())
+            keys = f"\ufeff{self.world.log_key}\r\n\ufeff{self.world.auditor_key}\r\n"
+            (self.world.path / "policy").write_bytes(keys.encode())
+            self.assertEqual(self.world.verify(receipt), proven)
+        with self.subTest("pasted with an indent"):
+            receipt.write_text("\n" + receipt.read_text("utf-8-sig").replace("\n", " \n    "), "utf-8")
+            self.assertEqual(self.world.verify(receipt), proven)
+
+    def test_each_transfer_of_a_chain_across_tiles_has_its_own_receipt(self):
+        ids = self.cluster.pay_chain(300)
+        self.log.publish()
+        self.cluster.pay_chain(3)
+        self.assertEqual(self.log.publish(), f"303 {roots(self.cluster.records())(303)}")
+        for id in [ids[0], ids[150], ids[-1]]:
+            [proven] = self.world.verify(*self.log.receipts("--transfer", id))
+            self.assertEqual(proven["transfer"]["id"], id)
 
     def test_a_second_auditor_adds_its_cosignature(self):
         id = self.cluster.pay(3)
@@ -336,7 +353,7 @@ class Tampering(WithCluster):
         self.cluster.pay(5)
         self.log.publish()
         other = Cluster(self.world)
-        for count in [5, 300]:
+        for count in [3, 2, 300]:  # the fork is shorter than the log, as long, and longer
             other.pay(count, amount="999")
             Log(other, "fork").run("write")
             # Whichever cluster the auditor is made to read.
@@ -351,7 +368,7 @@ class Tampering(WithCluster):
         shutil.copytree(self.world.path / "log", self.world.path / "earlier")
         self.cluster.pay(5)
         self.log.publish()
-        self.assert_refuses(Log(self.cluster, "earlier"), "audit")
+        self.assert_refuses(Log(self.cluster, "earlier"), "audit", code=UNAVAILABLE)
 
         self.cluster.pay(5)
         self.world.tlog("keygen", ORIGIN, "--out", "other.key")
@@ -371,7 +388,9 @@ class Tampering(WithCluster):
                 with self.subTest(name):
                     damage()
                     self.assert_refuses(Log(self.cluster, cosigned="new-auditor"), "audit")
-                    self.assert_refuses(self.log, "audit", "--full")
+                    errors = self.assert_refuses(self.log, "audit", "--full")
+                    self.assertIn("all 600 cosigned events are proven unchanged, and only the log's files are", errors)
+                    self.assertNotIn("tampered", errors)
             path.write_bytes(original)
         self.log.run("audit", "--full")
 
@@ -418,6 +437,63 @@ class Tampering(WithCluster):
             self.assert_refuses(tenant, "write", code=DENIED)
             self.log.run("write")
             self.assert_refuses(tenant, "audit", code=DENIED)
+
+
+class Operations(WithCluster):
+    def test_a_log_that_is_restored_or_written_again_raises_no_alarm(self):
+        place = self.world.path / "log"
+        self.cluster.pay(2)
+        self.log.publish()
+        backup = shutil.copytree(place, self.world.path / "backup")
+        id = self.cluster.pay(300)
+        self.log.publish()
+        shutil.rmtree(place)
+        shutil.copytree(backup, place)
+        with self.subTest("before the writer has caught up"):
+            for command in [["audit"], ["audit", "--full"], ["receipt", "--transfer", id]]:
+                errors = self.assert_refuses(self.log, *command, code=UNAVAILABLE)
+                self.assertIn("has 2 of the 302 cosigned events", errors)
+        for _ in ["from the backup", "from nothing"]:
+            self.cluster.pay(300)
+            self.log.run("write")
+            self.assertEqual(len(self.world.verify(*self.log.receipts("--transfer", id))), 1)
+            self.log.run("audit")
+            self.log.run("audit", "--full")
+            shutil.rmtree(place)
+
+    def test_a_log_that_grows_but_is_kept_behind_exceeds_the_merge_delay(self):
+        self.cluster.pay()
+        self.log.publish()
+        self.cluster.pay()
+        self.log.run("write")
+        self.cluster.pay(5)
+        for words in [[], ["--full"], ["--every", "1s"]]:
+            errors = self.assert_refuses(self.log, "audit", "--delay-max", "0s", *words)
+            self.assertRegex(errors, "maximum merge delay .* lacks event 2,")
+            self.assertNotRegex(errors, "tampered|proven")
+        self.log.run("audit")  # within the default delay
+        self.log.run("write")
+        self.log.run("audit", "--delay-max", "0s")  # an idle log is never late
+
+    def test_the_lag_grows_while_an_event_is_outside_the_log_or_the_cluster_is_down(self):
+        lag = "jangbu_tlog_lag_seconds"
+        self.log.publish()
+        self.cluster.pay()
+        auditor = self.log.serve("audit")
+        wait_for("the auditor's lag", lambda: auditor()[lag] >= 1)
+        writer = self.log.serve("write")
+        wait_for("the auditor to catch up", lambda: auditor()[lag] == 0)
+        self.cluster.dev.jangbu("dev", "kill", 1)
+        wait_for("the lag of both", lambda: writer()[lag] >= 1 and auditor()[lag] >= 1)
+        self.cluster.dev.jangbu("dev", "restart")
+        wait_for("both to catch up", lambda: writer()[lag] == 0 and auditor()[lag] == 0)
+        assert_metrics_documented(self, writer(), "jangbu_tlog_", [ROOT / "docs/operating/runbook/JangbuTlogBehind.md"])
+
+    def test_the_clusters_options_may_precede_the_command(self):
+        write = self.log.commands["write"]
+        options = ["--ca", self.log.env["JANGBU_CA"], "--token-file", self.cluster.dev.directory / "all.token"]
+        self.world.tlog(*options, "--endpoints", self.log.env["JANGBU_ENDPOINTS"], *write)
+        self.assertIn("--endpoints", self.world.tlog(*options, *write, code=USAGE).stderr)
 
 
 class Crashes(WithCluster):

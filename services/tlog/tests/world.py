@@ -16,6 +16,7 @@ from record import record
 
 LEDGER, OTHER_LEDGER = 700, 701
 ORIGIN, AUDITOR = "ledger.example/1", "auditor.example"
+PAYMENT = {"debit_account_id": "1", "credit_account_id": "2", "amount": "100", "ledger": LEDGER, "code": 1}
 #: The roles and ledgers of each client certificate.
 CLIENTS = {
     "shop": ("writer", f"{LEDGER},{OTHER_LEDGER}"),
@@ -90,12 +91,18 @@ class Cluster:
 
     def pay(self, count=1, **fields):
         """Makes transfers from account 1 to 2, unless `fields` say otherwise. Returns the id of the last."""
-        plain = {"debit_account_id": "1", "credit_account_id": "2", "amount": "100", "ledger": LEDGER, "code": 1}
         ids = range(self.last_id + 1, self.last_id + 1 + count)
         for first in range(0, count, 8000):
-            self.post("transfers", [plain | {"id": str(id)} | fields for id in ids[first : first + 8000]])
+            self.post("transfers", [PAYMENT | {"id": str(id)} | fields for id in ids[first : first + 8000]])
         self.last_id += count
         return fields.get("id", str(self.last_id))
+
+    def pay_chain(self, length):
+        """Makes one linked chain of transfers from account 1 to 2, and returns their ids."""
+        ids = [str(self.last_id + 1 + index) for index in range(length)]
+        self.post("transfers", [PAYMENT | {"id": id, "flags": [] if id == ids[-1] else ["linked"]} for id in ids])
+        self.last_id += length
+        return ids
 
     def pay_in_every_way(self):
         """Makes 8 events of account 3: with text and user data, holds, a post, a void, an expiry, a refund."""
@@ -142,6 +149,14 @@ class Log:
 
     def follow(self, command, every, output=subprocess.DEVNULL):
         return self.world.start("jangbu-tlog", *self.commands[command], "--every", every, env=self.env, output=output)
+
+    def serve(self, command):
+        """Starts the command as a service. Returns a function that reads its metrics."""
+        port = harness.free_port()
+        options = ["--every", "100ms", "--metrics-listen", f"127.0.0.1:{port}"]
+        process = harness.Process(self.world.path, ["jangbu-tlog", *self.commands[command], *options], self.env)
+        self.world.callback(process.stop)
+        return lambda: harness.metrics(port)
 
     def publish(self):
         """Writes and audits up to now. Returns the line `SIZE ROOT`."""

@@ -110,9 +110,13 @@ impl Api {
         let outcome = match &result {
             Ok(_) => Outcome::Worked,
             Err(Failure::Ledger(ClientError::InvalidRequest(_))) => Outcome::Refused,
-            Err(Failure::Ledger(_) | Failure::Bank(_) | Failure::PartlyDone(_) | Failure::Unexpected(_)) => {
-                Outcome::Failed
-            }
+            Err(
+                Failure::Ledger(_)
+                | Failure::Bank(_)
+                | Failure::PartlyDone(_)
+                | Failure::Unexpected(_)
+                | Failure::WrongClock,
+            ) => Outcome::Failed,
             Err(_) => Outcome::Refused,
         };
         self.status.record(function, outcome);
@@ -285,6 +289,7 @@ async fn terms(State(Listener { api, .. }): State<Listener>) -> Response {
         "valid_until": api.valid_until(Form::Digital, today),
         "full_refund_days": terms.full_refund_days,
         "refund_used_percent": terms.refund_used_percent,
+        "payment_minimum": scheme.payment_minimum.to_string(),
         "offline_cap": scheme.offline_cap.to_string(),
         "paper_keys": scheme.paper_keys.iter().map(ToString::to_string).collect::<Vec<_>>(),
     });

@@ -100,6 +100,7 @@ impl From<Failure> for Problem {
             Failure::Declined(_) => new(StatusCode::UNPROCESSABLE_ENTITY, "declined", "not_by_this_call"),
             Failure::TooManyAttempts => new(StatusCode::TOO_MANY_REQUESTS, "TOO_MANY_ATTEMPTS", "no"),
             Failure::Contended => unavailable("CONTENDED"),
+            Failure::WrongClock => unavailable("WRONG_CLOCK"),
             Failure::Bank(_) | Failure::PartlyDone(_) => unknown(),
             Failure::Unexpected(_) | Failure::WrongSecret | Failure::NotSetUp => {
                 // The detail names ids of the ledger, which no caller may learn.

@@ -94,6 +94,8 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
     async fn finish_all(&self, marks: &[Transfer], recovered: &mut Recovered) -> Result<Vec<Transfer>, Failure> {
         let mut waiting = Vec::new();
         for marks in self.unfinished(marks).await?.chunks(AT_ONCE) {
+            // A clock that is ahead would give up the purchases that other instances have in progress.
+            self.check_clock().await?;
             for (mark, finished) in marks.iter().zip(join_all(marks.iter().map(|mark| self.finish_one(mark))).await) {
                 match finished {
                     Ok(()) if mark.code != code::REFUND => recovered.given_up += 1,

@@ -17,6 +17,7 @@
 //!
 //! Here is what they share; the operations are in `service/`. Not here: HTTP (`api.rs`).
 
+mod clock;
 mod credits;
 mod imports;
 mod merchants;
@@ -47,7 +48,7 @@ use crate::{
     ledger::Ledger,
     rules::{Credits, Refusal, Wallet},
     secret::Secret,
-    terms::{Day, Scheme},
+    terms::Scheme,
 };
 
 /// Purchases and refunds that an instance should have in progress at once: their reads aren't batched.
@@ -94,6 +95,9 @@ pub enum Failure {
     /// Many change this wallet at once, and this call did nothing.
     #[error("too many changes of this wallet at once")]
     Contended,
+    /// The operation depends on the day, which this instance doesn't know. This call did nothing.
+    #[error("the clocks of this instance and of the ledger differ by more than a minute: correct the wrong one")]
+    WrongClock,
     /// The ledger hasn't answered; whether it has done something, the error knows.
     #[error(transparent)]
     Ledger(#[from] ClientError),
@@ -150,6 +154,7 @@ pub struct Vouchers<L, B> {
     pub scheme: Scheme,
     pub chart: Chart,
     pub(crate) clock: Clock,
+    clock_check: clock::ClockCheck,
     nonces: IdGenerator,
     wrong_codes: paper::WrongCodes,
     /// Locked for a whole pass of recovery.
@@ -175,22 +180,11 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
             scheme,
             chart,
             clock,
+            clock_check: Default::default(),
             nonces,
             wrong_codes: Default::default(),
             backlog: Default::default(),
         }
-    }
-
-    pub fn today(&self) -> Day {
-        Day::at((self.clock)())
-    }
-
-    /// Today by the cluster's clock, for what can't be undone: a command may run on a machine whose clock is wrong.
-    async fn ledger_today(&self) -> Result<Day, Failure> {
-        // A write brings the log time to the present.
-        let tick = self.chart.transfer(self.new_id(), self.chart.claims, self.chart.marks, 0, code::CHECK);
-        self.record(tick.clone()).await?;
-        Ok(Day::at(self.look_up(slice::from_ref(&tick)).await?.require(&tick)?.timestamp))
     }
 
     /// Reads what decisions about a wallet need; opens the wallet if it is new.

@@ -30,6 +30,9 @@ pub struct Scheme {
     pub paper_keys: Vec<PublicKey>,
     /// The most that a merchant's page queues without a confirmation, in won.
     pub offline_cap: u64,
+    /// A smaller payment is refused, in won. The minimum has no date, so that payments don't depend on a clock.
+    #[serde(default)]
+    pub payment_minimum: u64,
     pub budgets: Vec<Budget>,
     /// In the order of their dates.
     pub terms: Vec<Terms>,

@@ -491,6 +491,8 @@ impl Model {
         let before = ((debit_index, debit), (credit_index, credit));
         let sets_limit = event.flags & tf::SETTING_LIMIT != 0;
         refuse_if(sets_limit && debit.flags & LIMITED == 0, tc::ACCOUNT_HAS_NO_LIMIT)?;
+        let spends_by_credits = debit.flags & af::CREDITS_MUST_NOT_EXCEED_DEBITS != 0;
+        refuse_if(event.flags & tf::FREEZING != 0 && spends_by_credits, tc::ACCOUNT_NOT_FREEZABLE)?;
         let timestamp = self.import_stamp(now, event, &debit, &credit)?;
         let frozen = debit.flags & af::FROZEN != 0;
         refuse_if(event.flags & tf::FREEZING != 0 && frozen, tc::DEBIT_ACCOUNT_FROZEN)?;
@@ -763,7 +765,19 @@ impl Model {
     pub fn event(&self, index: usize) -> ChangeEvent {
         let Entry { timestamp, kind, transfer, debit, credit } = self.entries[index];
         let [debit_account, credit_account] = [debit, credit].map(|account| Account { limit: 0, ..account });
-        ChangeEvent { number: index as u64, timestamp, kind, transfer, debit_account, credit_account }
+        let continues = !self.begins_chain(index + 1);
+        ChangeEvent { number: index as u64, timestamp, kind, continues, transfer, debit_account, credit_account }
+    }
+
+    /// Returns whether no chain reaches from an earlier event to the event at `index`, which may be the next to come.
+    fn begins_chain(&self, index: usize) -> bool {
+        self.entries[..index]
+            .last()
+            .is_none_or(|before| before.kind == EXPIRED || before.transfer.flags & tf::LINKED == 0)
+    }
+
+    fn next_chain_from(&self, index: usize) -> usize {
+        (index..).find(|&index| self.begins_chain(index)).expect("the last event ends its chain")
     }
 
     /// The rows of a complete response. `scanned_to`: how far the response says that it looked; 0: all the way.
@@ -798,8 +812,15 @@ impl Model {
     fn events_page(&self, filter: &EventsFilter) -> EventsPage {
         let max = if filter.timestamp_max == 0 { u64::MAX } else { filter.timestamp_max };
         let first = self.entries.partition_point(|entry| entry.timestamp < filter.timestamp_min);
-        let end = self.entries.partition_point(|entry| entry.timestamp <= max);
-        let next = self.end_by_text(first, end.min(first + filter.limit as usize));
+        let first = self.next_chain_from(first).max(filter.number_min as usize).min(self.entries.len());
+        let end = self.next_chain_from(self.entries.partition_point(|entry| entry.timestamp <= max));
+        let mut next = first;
+        if first < end {
+            let first_chain_end = self.next_chain_from(first + 1);
+            let end_by_limit = end.min(first + filter.limit as usize).max(first_chain_end);
+            let end_by_text = self.end_by_text(first, end_by_limit);
+            next = (first_chain_end..=end_by_text).rfind(|&index| self.begins_chain(index)).unwrap_or(end_by_text);
+        }
         EventsPage {
             events: (first..next).map(|index| self.event(index)).collect(),
             cursor: next.checked_sub(1).map_or((0, 0), |last| (last as u64, self.entries[last].timestamp)),

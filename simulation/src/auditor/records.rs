@@ -124,6 +124,8 @@ pub struct ChangeEvent {
     pub number: u64,
     pub timestamp: u64,
     pub kind: u8,
+    /// Whether the reader's next event belongs to the same chain.
+    pub continues: bool,
     pub transfer: Transfer,
     /// Right after the event, without its limit.
     pub debit_account: Account,
@@ -172,6 +174,8 @@ pub struct QueryFilter {
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct EventsFilter {
+    /// The number of the first event to examine.
+    pub number_min: u64,
     pub timestamp_min: u64,
     pub timestamp_max: u64,
     pub limit: u32,

@@ -1,4 +1,5 @@
 //! A consumer that continues from its cursor receives each change event that matches its filter: once, in order, with its number.
+//! Each event says whether the consumer's next event belongs to the same chain.
 //!
 //! The reference is the final state, whose events the auditor compares with those of its own ledger, numbers included.
 //!
@@ -10,7 +11,8 @@ pub const NAME: &str = "each_event_arrives_once";
 
 /// Returns what is wrong, if anything is. `ledger`: the consumer's filter; 0 is all ledgers.
 pub fn check(ledger: u32, received: &[ChangeEvent], all: &[ChangeEvent]) -> Option<String> {
-    let mut expected = all.iter().filter(|event| ledger == 0 || event.transfer.ledger == ledger);
+    let expected = events_of_ledger(ledger, all);
+    let mut expected = expected.iter();
     // The consumer reads last, and pending transfers may have expired by then.
     let end = received.iter().rposition(|event| event.number < all.len() as u64).map_or(0, |last| last + 1);
     let mut received = received[..end].iter();
@@ -21,6 +23,18 @@ pub fn check(ledger: u32, received: &[ChangeEvent], all: &[ChangeEvent]) -> Opti
             (actual, due) => return Some(format!("the consumer of ledger {ledger} got {actual:?} instead of {due:?}")),
         }
     }
+}
+
+/// Returns the events as a consumer of one ledger gets them: a chain ends with its last event of that ledger.
+fn events_of_ledger(ledger: u32, all: &[ChangeEvent]) -> Vec<ChangeEvent> {
+    let mut events: Vec<ChangeEvent> = Vec::new();
+    for chain in all.split_inclusive(|event| !event.continues) {
+        events.extend(chain.iter().filter(|event| ledger == 0 || event.transfer.ledger == ledger));
+        if let Some(last) = events.last_mut() {
+            last.continues = false;
+        }
+    }
+    events
 }
 
 #[cfg(test)]
@@ -34,6 +48,7 @@ mod tests {
             number,
             timestamp: number + 1,
             kind: 0,
+            continues: false,
             transfer: Transfer { ledger: 1 + number as u32 % 2, ..Transfer::default() },
             debit_account: Account::default(),
             credit_account: Account::default(),

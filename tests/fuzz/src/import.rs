@@ -1,6 +1,7 @@
 //! Files that people import.
 
 use jangbu_archive::import::{
+    amount::Scale,
     csv::Reading,
     date,
     extract::{Extract, Origin},
@@ -13,7 +14,7 @@ pub fn import_csv(bytes: &[u8]) {
     let (transfers, accounts) = (tables.next().unwrap_or_default(), tables.next());
     let reading = Reading {
         notation: (options >= 128).then(|| "1.234,56".parse().expect("it is one")),
-        scale: u32::from(options % 19),
+        scale: Scale::All(u32::from(options % 19)),
         text_ids: options & 64 != 0,
         newest_first: options & 32 != 0,
         dates: date::Order::Dmy,

@@ -60,19 +60,20 @@ class BaseClient:
         _check_count("queue_max", queue_max, 0)
         _check_seconds("timeout", timeout)
         _check_seconds("attempt_timeout", attempt_timeout)
-        tls = ssl.create_default_context(cafile=ca)
-        tls.set_alpn_protocols(["http/1.1"])  # which the gRPC port refuses
-        if certificate:
-            tls.load_cert_chain(certificate, key)
+        first_tls = _tls_context(ca, certificate, key)
         addresses = [nodes] if isinstance(nodes, str) else list(nodes)
         shared_cluster_id = ClusterId(cluster_id)  # a child process keeps the cluster that its parent has learned
 
         def new_dispatcher() -> Dispatcher:
+            # gevent's patch replaces the class, and breaks older contexts. Only then are the files read again, because
+            # a child process may have lost the right to read them.
+            is_usable = type(first_tls) is ssl.SSLContext
+            tls = first_tls if is_usable else _tls_context(ca, certificate, key)
             cluster = Cluster(addresses, tls, token, shared_cluster_id, attempt_timeout)
             return Dispatcher(cluster, read, batching, batches_max, connections_max, queue_max)
 
         self._new_dispatcher = new_dispatcher
-        self._dispatchers = {os.getpid(): self._new_dispatcher()}
+        self._dispatchers = {_runtime(): self._new_dispatcher()}
         self._timeout, self._read, self._ids = timeout, read, IdGenerator()
 
     def with_timeout(self: Self, timeout: float) -> Self:
@@ -88,8 +89,21 @@ class BaseClient:
 
     def _dispatcher(self) -> Dispatcher:
         """After a fork, the child must not use the parent's connections, send its calls, or wait for its threads."""
-        process = os.getpid()
-        return self._dispatchers.get(process) or self._dispatchers.setdefault(process, self._new_dispatcher())
+        runtime = _runtime()
+        return self._dispatchers.get(runtime) or self._dispatchers.setdefault(runtime, self._new_dispatcher())
+
+
+def _runtime() -> tuple[int, type]:
+    """Returns a value that changes with a fork, and with gevent's patch. Older locks and sockets are useless then."""
+    return os.getpid(), ssl.SSLContext
+
+
+def _tls_context(ca: str | None, certificate: str | None, key: str | None) -> ssl.SSLContext:
+    tls = ssl.create_default_context(cafile=ca)
+    tls.set_alpn_protocols(["http/1.1"])  # which the gRPC port refuses
+    if certificate:
+        tls.load_cert_chain(certificate, key)
+    return tls
 
 
 def _check_count(name: str, value: int, least: int) -> None:

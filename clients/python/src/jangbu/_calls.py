@@ -24,7 +24,7 @@ from ._records import (
     checked_flags,
     checked_int,
     checked_text,
-    nanoseconds,
+    checked_time,
 )
 
 T = TypeVar("T")
@@ -67,6 +67,11 @@ class Call(Generic[T]):
     def __init__(self, method: str, path: str, parse: Callable[[Body], T | Error], body: Body | None = None):
         self.method, self.path, self.parse, self.body = method, path, parse, body
 
+    def id_in_path(self) -> str | None:
+        """Returns the id in the path, which each error of a node names."""
+        found = re.match(r"/v1/\w+/(\d+)", self.path)
+        return found[1] if found else None
+
 
 def batch(calls: Sequence[Call[Any]], read: str) -> Call[list[Any]]:
     """One request for calls of one kind. Its result is the list of their outcomes, or `SEND_ALONE` for some."""
@@ -78,7 +83,7 @@ def batch(calls: Sequence[Call[Any]], read: str) -> Call[list[Any]]:
         return [SEND_ALONE if _is_not_admitted(own) else call.share(own) for call, own in zip(calls, parts)]
 
     def split_accounts(body: Body) -> list[Any]:
-        found = {each["id"]: each for each in body["accounts"]}
+        found = {each["id"]: each for each in _asked_for(body["accounts"], events)}
         return [call.share([Account.from_json(found[id]) for id in call.events if id in found]) for call in calls]
 
     if calls[0].kind == TRANSFERS:
@@ -88,8 +93,8 @@ def batch(calls: Sequence[Call[Any]], read: str) -> Call[list[Any]]:
 
 def create(name: str, record: Account | Transfer) -> Call[Created]:
     def parse(body: Body) -> Created:
-        created = Created.from_json({"id": record.id, **body})
-        if created.id != record.id or not created.stands:
+        created = Created.from_json(_with_id(body, record.id))
+        if not created.stands:
             raise ValueError(f"{created}")
         return created
 
@@ -180,6 +185,20 @@ def _results(body: Body, ids: Sequence[int]) -> list[Created]:
     return results
 
 
+def _with_id(record: Body, id: int) -> Body:
+    """Returns a record of a response. Raises unless it has the id that the request named."""
+    if int(record["id"]) != id:
+        raise ValueError(f"it is about the id {record['id']}")
+    return record
+
+
+def _asked_for(records: Sequence[Body], ids: Sequence[str]) -> Sequence[Body]:
+    """Returns the records of a lookup. Raises if the request didn't name one of them."""
+    if not {record["id"] for record in records}.issubset(ids):
+        raise ValueError("the records are of another request")
+    return records
+
+
 def _is_not_admitted(results: Sequence[Created]) -> bool:
     """Whether a limit kept out all of a call. Its neighbours may have taken room that they didn't use."""
     statuses = [result.status for result in results if result.status != "linked_event_failed"]
@@ -208,7 +227,7 @@ def chain(transfers: Iterable[Transfer]) -> list[Transfer]:
 def get(name: str, record: type[R], id: int, read: str) -> Call[R | None]:
     def parse(body: Body) -> R:
         details = {key: body[key] for key in ("pending", "refunded", "refunds") if key in body}
-        return record.from_json({**body[name], **details})
+        return record.from_json({**_with_id(body[name], id), **details})
 
     id = checked_int("id", id)
     call: Call[R | None] = Call("GET", f"/v1/{name}s/{id}?read={read}", parse)
@@ -220,9 +239,9 @@ def get(name: str, record: type[R], id: int, read: str) -> Call[R | None]:
 
 def lookup(name: str, record: type[R], ids: Iterable[int], read: str) -> Call[list[R]]:
     def parse(body: Body) -> list[R]:
-        return [record.from_json(each) for each in body[name]]
+        return [record.from_json(each) for each in _asked_for(body[name], events)]
 
-    events = [str(checked_int("ids", id)) for id in _counted("ids", ids)]
+    events: list[str] = [str(checked_int("ids", id)) for id in _counted("ids", ids)]
     call = Call("POST", f"/v1/{name}/lookup?read={read}", parse, {"ids": events})
     if record is Account and len(events) <= _BATCHED_MAX:
         call.kind, call.events, call.share = LOOKUPS, events, list
@@ -230,17 +249,27 @@ def lookup(name: str, record: type[R], ids: Iterable[int], read: str) -> Call[li
 
 
 def balance_at(id: int, at: datetime | int, read: str) -> Call[BalanceAt | None]:
-    path = f"/v1/accounts/{checked_int('id', id)}/balance?at={nanoseconds('at', at)}&read={read}"
-    call: Call[BalanceAt | None] = Call("GET", path, BalanceAt.from_json)
+    path = f"/v1/accounts/{checked_int('id', id)}/balance?at={checked_time('at', at)}&read={read}"
+    call: Call[BalanceAt | None] = Call("GET", path, lambda body: BalanceAt.from_json(_with_id(body, id)))
     call.is_optional = True
     return call
 
 
 def statement(id: int, limit: int | None, filters: Mapping[str, Filter], read: str) -> Call[Any] | None:
-    return pages(f"/v1/accounts/{checked_int('id', id)}/transfers", Transfer, limit, filters, read)
+    def belongs(transfer: Transfer) -> bool:
+        return id in (transfer.debit_account_id, transfer.credit_account_id)
+
+    return pages(f"/v1/accounts/{checked_int('id', id)}/transfers", Transfer, limit, filters, read, belongs)
 
 
-def pages(path: str, record: type[R], limit: int | None, filters: Mapping[str, Filter], read: str) -> Call[Any] | None:
+def pages(
+    path: str,
+    record: type[R],
+    limit: int | None,
+    filters: Mapping[str, Filter],
+    read: str,
+    belongs: Callable[[R], bool] = lambda _: True,
+) -> Call[Any] | None:
     """The call for the first page of a list. Its result is the records, and the call for the next page or `None`."""
     query: dict[str, Any] = {}
     for key, value in filters.items():
@@ -249,7 +278,7 @@ def pages(path: str, record: type[R], limit: int | None, filters: Mapping[str, F
         elif key in ("reversed", "control") and isinstance(value, bool):
             query[key] = str(value).lower()
         elif key in ("since", "until"):
-            query[key] = nanoseconds(key, value)
+            query[key] = checked_time(key, value)
         elif key in ("ledger", "code", "user_data_128", "user_data_64", "user_data_32"):
             query[key] = checked_int(key, value)
         else:
@@ -262,6 +291,8 @@ def pages(path: str, record: type[R], limit: int | None, filters: Mapping[str, F
             if body.get("next") and not re.fullmatch(rf"{path}\?[!-~]*", body["next"]):
                 raise ValueError("the next page is of another list")
             records = [record.from_json(each) for each in body[path.rpartition("/")[2]][:left]]
+            if not all(map(belongs, records)):
+                raise ValueError("the records are of another list")
             return records, page(body.get("next"), left and left - len(records))
 
         return Call("GET", url, parse) if url and left != 0 else None
@@ -272,7 +303,7 @@ def pages(path: str, record: type[R], limit: int | None, filters: Mapping[str, F
 def poll(cursor: str, after: int | datetime | None, ledger: int | None, wait: float, read: str) -> Call[Events]:
     query: dict[str, Any] = {"cursor": checked_text("cursor", cursor)}
     if after is not None:
-        query["after"] = nanoseconds("after", after)
+        query["after"] = checked_time("after", after)
     if ledger is not None:
         query["ledger"] = checked_int("ledger", ledger, 32)
     if type(wait) not in (int, float) or not 0 <= wait <= 60:

@@ -26,7 +26,7 @@ import time
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
-from ._calls import milliseconds
+from ._calls import Call, milliseconds
 from ._cluster_id import UNKNOWN, ClusterId, is_cluster_id
 from ._connection import NotSent
 from ._errors import Error, HistoryChanged, InvalidRequest, NotAllowed, Overloaded, Unavailable, refusal
@@ -62,6 +62,10 @@ class _Failed(Exception):
         self.reached = reached
         #: Whether other requests should avoid the node.
         self.at_fault = at_fault
+
+
+class _NoResponse(_Failed):
+    """An attempt whose connection was cut, or stayed silent."""
 
 
 class _WrongCluster(Exception):
@@ -133,6 +137,9 @@ class Cluster:
                     had_time = limit >= min(self._attempt_timeout, request.timeout) / 2
                     if failed.at_fault and had_time and not request.is_cancelled():
                         node.avoided_until = time.monotonic() + _AVOIDED_FOR * (0.5 + random.random())
+                        if isinstance(failed, _NoResponse):
+                            # What has ended one connection, such as a NAT's failover, has probably ended these too.
+                            node.close_idle()
                     node, pause = self._pick(tries), _pause(sum(tries.values()) - len(self.nodes))
                 failed.error.__cause__ = failed.__cause__
                 if request.attempts >= _ATTEMPTS_MAX or time.monotonic() + pause >= request.retries_end_at():
@@ -187,29 +194,49 @@ class Cluster:
                 data = b"" if call.body is None else _encode(call.body).encode()
                 status, content_type, answer = connection.exchange(head, data, ends_at)
                 node.responded_at = time.monotonic()
+                try:
+                    outcome = _outcome(node, call, status, content_type, answer)
+                except (ValueError, TypeError, LookupError, AttributeError) as invalid:
+                    # The response to this request may still come, and the next request would take it for its own.
+                    connection.will_close = True
+                    outcome = _foreign_response(node, status, content_type, invalid)
         except NotSent as error:
             # An overloaded node refuses new connections, and goes on serving those that it has.
             is_responding = time.monotonic() - node.responded_at < self._attempt_timeout
             raise _Failed(Unavailable(f"{node.address}: {error}"), reached=False, at_fault=not is_responding) from error
         except (OSError, http.client.HTTPException) as error:
             message = f"{node.address}: no response: {str(error) or type(error).__name__}"
-            raise _Failed(Unavailable(message), in_doubt=True) from error
-        try:
-            body = json.loads(answer)
-            # 422 with results: every event was refused.
-            if status in (200, 201) or (status == 422 and "results" in body):
-                outcome = call.parse(body)
-            else:
-                outcome = _error(node, status, content_type, body)
-        except (ValueError, TypeError, LookupError, AttributeError) as invalid:
-            message = f"{node.address}: HTTP {status} {content_type}, which is no response of a node: {invalid}"
-            raise _Failed(Unavailable(message), in_doubt=True) from invalid
+            raise _NoResponse(Unavailable(message), in_doubt=True) from error
+        if isinstance(outcome, (_Failed, _WrongCluster)):
+            raise outcome
         node.avoided_until, request.status = 0.0, status
         return outcome
 
 
-def _error(node: Node, status: int, content_type: str, problem: Mapping[str, Any]) -> Error:
-    """The error that a node reports, if it is final. Otherwise raises `_Failed` or `_WrongCluster`."""
+def _outcome(node: Node, call: Call[Any], status: int, content_type: str, answer: bytes) -> Any:
+    """Returns the call's result, or what `_error` returns. Raises if the response is no node's response to the call."""
+    body = json.loads(answer)
+    # 422 with results: every event was refused.
+    if status in (200, 201) or (status == 422 and "results" in body):
+        return call.parse(body)
+    if body.get("id") != call.id_in_path():
+        raise ValueError("the error is of another request")
+    return _error(node, status, content_type, body)
+
+
+def _foreign_response(node: Node, status: int, content_type: str, invalid: Exception) -> Error | _Failed:
+    """Returns what follows from a proxy's own response, or from the response to another request."""
+    if status == 413:
+        advice = "send smaller requests with the same ids, or raise the proxy's limit"
+        return InvalidRequest("body", f"is too large for a proxy (HTTP 413): {advice}")
+    message = f"{node.address}: HTTP {status} {content_type}, which is no node's response to this request: {invalid}"
+    failed = _Failed(Unavailable(message), in_doubt=True)
+    failed.__cause__ = invalid
+    return failed
+
+
+def _error(node: Node, status: int, content_type: str, problem: Mapping[str, Any]) -> Error | _Failed | _WrongCluster:
+    """Returns the error that a node reports. Only an `Error` is final."""
     reason, done = problem["reason"], problem["done"]
     if content_type != "application/problem+json":
         raise ValueError("the content type")
@@ -217,19 +244,19 @@ def _error(node: Node, status: int, content_type: str, problem: Mapping[str, Any
     if done == "not_by_this_call":
         return refusal(reason, message)
     if done != "no":
-        raise _Failed(Unavailable(f"{node.address}: {message}"), in_doubt=True, at_fault=reason != "OUTCOME_UNKNOWN")
+        return _Failed(Unavailable(f"{node.address}: {message}"), in_doubt=True, at_fault=reason != "OUTCOME_UNKNOWN")
     if reason == "OVERLOADED":
         failed = _Failed(Overloaded(problem.get("retry_after_ms", 500) / 1000, message), at_fault=False)
         failed.limit = problem.get("limit")
-        raise failed
+        return failed
     if reason == "WRONG_CLUSTER":
         if not is_cluster_id(problem["cluster_id"]):
             raise ValueError("the cluster id")
-        raise _WrongCluster(problem["cluster_id"], message)
+        return _WrongCluster(problem["cluster_id"], message)
     if reason == "HISTORY_CHANGED":
         return HistoryChanged(problem["last_common"], message)
     if status >= 500 or status in (408, 429):
-        raise _Failed(Unavailable(f"{node.address}: {message} ({reason})"))
+        return _Failed(Unavailable(f"{node.address}: {message} ({reason})"))
     if status in (401, 403):
         return NotAllowed(reason, message)
     if status == 404 and "read_at" in problem:

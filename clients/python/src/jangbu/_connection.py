@@ -41,7 +41,7 @@ class Connection:
         """Blocks while it connects, and during the TLS handshake. Raises `NotSent`."""
         self.ends_at = connect_ends_at
         self.is_cancelled: Callable[[], bool] = bool
-        #: Whether the last response was the connection's last one.
+        #: Whether the connection must be closed after the last response.
         self.will_close = False
         self._is_new = True
         try:
@@ -71,6 +71,10 @@ class Connection:
                 self._socket.sendall(f"{head}Content-Length: {len(body)}\r\n\r\n".encode() + body)
             response = http.client.HTTPResponse(self)  # type: ignore[arg-type]
             response.begin()
+            # `http.client` skips no interim response but 100. Without headers, `begin` reads the next response.
+            while 102 <= response.status < 200:
+                response.headers = None  # type: ignore[assignment]
+                response.begin()
             self.will_close = response.will_close
             return response.status, response.headers.get_content_type(), response.read()
         except ssl.SSLError as error:

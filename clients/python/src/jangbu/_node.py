@@ -49,7 +49,12 @@ class Node:
         else:
             pool.put(connection)
 
+    def close_idle(self) -> None:
+        """Closes the idle connections."""
+        self._pool.close_idle()
+        self._poll_pool.close_idle()
+
     def close(self) -> None:
         """Closes the idle connections, and ends the waits for a connection."""
         self._pool.close()
-        self._poll_pool.close()
+        self._poll_pool.close_idle()

@@ -87,6 +87,11 @@ class Pool:
             else:
                 self._offer(connection)
 
+    def close_idle(self) -> None:
+        """Closes the idle connections."""
+        with self._lock:
+            _close_idle(self._idle)
+
     def close(self) -> None:
         """Closes the idle connections, and fails the waiting requests. Other connections are closed when they arrive."""
         with self._lock:
@@ -172,7 +177,7 @@ class PollPool:
         """Takes back a connection after its response."""
         self._idle.append(connection)
 
-    def close(self) -> None:
+    def close_idle(self) -> None:
         """Closes the idle connections."""
         _close_idle(self._idle)
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, fields
-from datetime import datetime, timedelta, timezone
+from datetime import datetime, timezone
 from functools import cache
 from typing import Any, Callable, TypeVar
 
@@ -21,6 +21,9 @@ _TEXTS = {"reference": 64, "memo": 255}
 _CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069]")
 #: The numbers of less than 128 bits. Those of up to 32 are numbers in JSON, all others strings.
 _BITS = {"code": 16, "ledger": 32, "user_data_32": 32, "timeout": 32, "user_data_64": 64, "timestamp": 64}
+#: All timestamps lie between these times. A `datetime` beyond them may overflow when it is converted to UTC.
+_EARLIEST = datetime(1970, 1, 1, tzinfo=timezone.utc)
+_LATEST = datetime(9999, 1, 1, tzinfo=timezone.utc)
 
 
 class _Record:
@@ -101,8 +104,8 @@ def checked_text(name: str, value: object) -> str:
     return value
 
 
-def nanoseconds(name: str, value: object) -> int:
-    """A time for a URL: a `datetime`, or nanoseconds since 1970."""
+def checked_time(name: str, value: object) -> str:
+    """Returns a time for a URL. A `datetime` is sent in RFC 3339, because the number 0 would mean no bound."""
     if not isinstance(value, datetime):
         expected = "must be a datetime with a time zone, or an int of nanoseconds since 1970"
         if not isinstance(value, int) or isinstance(value, bool):
@@ -110,10 +113,11 @@ def nanoseconds(name: str, value: object) -> int:
         # A node refuses these too, but advises RFC 3339.
         if unit := {10: "seconds", 13: "milliseconds", 16: "microseconds"}.get(len(str(checked_int(name, value)))):
             raise InvalidRequest(name, f"{expected}, and looks like {unit}")
-        return int(value)
+        return str(int(value))
     if value.utcoffset() is None:
         raise InvalidRequest(name, "must have a time zone")
-    return (value - datetime(1970, 1, 1, tzinfo=timezone.utc)) // timedelta(microseconds=1) * 1000
+    clamped = min(max(value, _EARLIEST), _LATEST)
+    return clamped.astimezone(timezone.utc).isoformat().replace("+00:00", "Z")
 
 
 @dataclass(frozen=True)
@@ -267,6 +271,8 @@ class ChangeEvent(_Record):
     transfer: Transfer
     debit_account: Account
     credit_account: Account
+    #: Whether the next event that this client may see belongs to the same linked chain.
+    continues: bool
 
 
 @dataclass(frozen=True)
@@ -291,6 +297,7 @@ _DECODERS: dict[str, Callable[[Any], object]] = {
     **dict.fromkeys(("status", "state", "type", *_TEXTS), str),
     "cursor": _cursor,
     "has_more": bool,
+    "continues": bool,
     "flags": tuple,
     "pending": Hold.from_json,
     "transfer": Transfer.from_json,

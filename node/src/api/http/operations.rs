@@ -3,6 +3,7 @@
 //!
 //! Invariants
 //! * 200 and 201 to a PUT mean that the account or transfer stands in the ledger.
+//! * Each result and each refusal names its id.
 //!
 //! Not here: what the operations do (`service.rs`), the records' JSON (`proto::json`).
 
@@ -59,7 +60,7 @@ pub async fn answer(service: &LedgerService, call: Call) -> Answer {
                 Operation::CreateAccount => json::read_account(&body, id)?,
                 _ => json::read_transfer(&body, id)?,
             };
-            create_one(service, &context, request).await
+            create_one(service, &context, id, request).await
         }
         Operation::CreateAccounts | Operation::CreateTransfers => {
             parameters.end()?;
@@ -157,6 +158,7 @@ impl From<ReadAt> for ReadAtView {
 
 #[derive(Serialize)]
 struct CreatedOne {
+    id: String,
     status: &'static str,
     timestamp: String,
     log_index: String,
@@ -165,7 +167,7 @@ struct CreatedOne {
     amount: Option<String>,
 }
 
-async fn create_one(service: &LedgerService, call: &CallContext, request: PackedRequest) -> Answer {
+async fn create_one(service: &LedgerService, call: &CallContext, id: u128, request: PackedRequest) -> Answer {
     let transfer = match request.operation {
         Creation::CreateAccounts => None,
         Creation::CreateTransfers => request.packed.transfers().next(),
@@ -174,7 +176,7 @@ async fn create_one(service: &LedgerService, call: &CallContext, request: Packed
     let outcomes = created.outcomes();
     let outcome = outcomes.first().expect("one event, one outcome");
     if !outcome.stands() {
-        return Ok(Problem::refused(outcome).into_response());
+        return Ok(Problem::refused(outcome).about(id).into_response());
     }
     let amount = match transfer {
         Some(transfer) => moved(service, call, &transfer).await,
@@ -182,6 +184,7 @@ async fn create_one(service: &LedgerService, call: &CallContext, request: Packed
     };
     let status = if outcome.status == "created" { StatusCode::CREATED } else { StatusCode::OK };
     let created = CreatedOne {
+        id: id.to_string(),
         status: outcome.status,
         timestamp: outcome.timestamp.to_string(),
         log_index: created.log_index.to_string(),
@@ -401,7 +404,8 @@ async fn get_balance_at(service: &LedgerService, call: &CallContext, mut paramet
         balance: BalanceAtView,
         read_at: ReadAtView,
     }
-    let (consistency, time) = (parameters.consistency()?, parameters.time("at")?);
+    let consistency = parameters.consistency()?;
+    let time = parameters.end_time("at")?;
     parameters.end()?;
     let (at, posted) = service.get_balance_at(call, consistency, AccountId(id), time).await?;
     Ok(match posted {
@@ -471,11 +475,11 @@ async fn get_change_events(service: &LedgerService, call: CallContext, mut param
     let consistency = parameters.consistency()?;
     let filter = ChangeEventsFilter {
         start: parameters.events_start()?,
-        timestamp_min: match parameters.time("after")? {
+        timestamp_min: match parameters.start_time("after")? {
             0 => 0,
             after => after.saturating_add(1),
         },
-        timestamp_max: parameters.time("until")?,
+        timestamp_max: parameters.end_time("until")?,
         ledger: parameters.number("ledger")?,
         limit: parameters.limit()?,
     };

@@ -8,7 +8,7 @@ use jangbu_ledger::{AccountFilterFlags, EventsStart, TransferId};
 use jangbu_proto::{
     Malformed,
     convert::{Consistency, STALENESS_MAX},
-    json::{format_time, parse_id, parse_number, parse_time},
+    json::{format_time, parse_id, parse_number, parse_time_bound},
 };
 use percent_encoding::percent_decode_str;
 
@@ -81,9 +81,18 @@ impl Parameters {
         Ok(self.parse(name, parse_id)?.unwrap_or_default())
     }
 
-    /// In nanoseconds since 1970; 0 if it isn't given.
-    pub fn time(&mut self, name: &'static str) -> Result<u64, Malformed> {
-        let Some(time_ns) = self.parse(name, bound)? else { return Ok(0) };
+    /// Returns the start of a period in nanoseconds since 1970, or 0 if it isn't given.
+    pub fn start_time(&mut self, name: &'static str) -> Result<u64, Malformed> {
+        self.time(name, bound)
+    }
+
+    /// Returns the end of a period in nanoseconds since 1970, or 0 if it isn't given.
+    pub fn end_time(&mut self, name: &'static str) -> Result<u64, Malformed> {
+        self.time(name, upper_bound)
+    }
+
+    fn time(&mut self, name: &'static str, parse: fn(&str) -> Result<u64, String>) -> Result<u64, Malformed> {
+        let Some(time_ns) = self.parse(name, parse)? else { return Ok(0) };
         // For `next`.
         self.read.last_mut().expect("it was just read").1 = bound_text(time_ns);
         Ok(time_ns)
@@ -141,7 +150,8 @@ impl Parameters {
 
     pub fn window(&mut self) -> Result<Window, Malformed> {
         let reversed = self.flag("reversed")?;
-        let (since, until) = (self.time("since")?, self.time("until")?);
+        let since = self.start_time("since")?;
+        let until = self.end_time("until")?;
         Ok(Window { since, until, limit: self.limit()?, reversed })
     }
 
@@ -228,6 +238,11 @@ fn bound(text: &str) -> Result<u64, String> {
     }
 }
 
+/// Parses the end of a period. Only the number 0 means that there is no end; the start of 1970 doesn't.
+fn upper_bound(text: &str) -> Result<u64, String> {
+    if text == "0" { Ok(0) } else { Ok(bound(text)?.max(1)) }
+}
+
 /// A time as [`bound`] accepts it: imported records may have any timestamp.
 fn bound_text(time_ns: u64) -> String {
     if mistaken_unit(time_ns).is_some() { format_time(time_ns) } else { time_ns.to_string() }
@@ -240,8 +255,7 @@ fn nanoseconds(text: &str) -> Result<u64, String> {
         Some((local, offset)) if offset.len() == "09:00".len() => format!("{local}+{offset}"),
         _ => text.to_owned(),
     };
-    // Only the number 0 means that there is no bound.
-    parse_time(&text).map(|time_ns| time_ns.max(u64::from(text != "0")))
+    parse_time_bound(&text)
 }
 
 /// A whole number of up to nine digits with its unit: `500ms`, `2s`, `1m`.
@@ -308,8 +322,8 @@ mod tests {
             assert_eq!(window.until, 86_400_500_000_000, "{text}");
             assert_eq!(parameters.next(&window, 9), "/v1/transfers?until=86400500000000&since=9");
         }
-        assert_eq!(nanoseconds("1970-01-01T00:00:00Z"), Ok(1), "a bound, unlike 0");
-        for text in ["", "-1", "2026-01-01T00:00:00", "1969-12-31T23:59:59Z", "2300-01-01T00:00:00Z"] {
+        assert_eq!(upper_bound("1970-01-01T00:00:00Z"), Ok(1), "a bound, unlike 0");
+        for text in ["", "-1", "2026-01-01T00:00:00"] {
             assert!(nanoseconds(text).is_err(), "{text}");
         }
     }
@@ -318,7 +332,10 @@ mod tests {
     fn a_time_in_another_unit_is_refused_but_never_that_of_a_next_page() {
         for number in [1_766_000_000_u64, 1_766_000_000_000, 1_766_000_000_000_000] {
             assert_eq!(parameters(&format!("/v1/transfers?until={number}")).window().unwrap_err().field, "until");
-            assert_eq!(parameters(&format!("/v1/events?after={number}")).time("after").unwrap_err().field, "after");
+            assert_eq!(
+                parameters(&format!("/v1/events?after={number}")).start_time("after").unwrap_err().field,
+                "after"
+            );
             let mut first = parameters("/v1/transfers");
             let window = first.window().unwrap();
             assert_eq!(parameters(&first.next(&window, number)).window().unwrap().since, number);

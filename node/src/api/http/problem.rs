@@ -46,6 +46,9 @@ pub struct Problem {
     status: StatusCode,
     detail: String,
     reason: &'static str,
+    /// The id in the request's path.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    id: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     field: Option<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -73,6 +76,9 @@ fn explanation(status: &str) -> &'static str {
     match status {
         "amount_must_be_zero" => "; a control transfer moves no money, and a limit is given as `user_data_128`",
         "account_has_no_limit" => "; only an account with a flag `…_must_not_exceed_…` can have an overdraft limit",
+        "account_not_freezable" => {
+            "; a freeze stops debits, and an account with `credits_must_not_exceed_debits` spends by credits: close it instead"
+        }
         "original_not_found" => "; `pending_id` names no transfer",
         "original_differs" => "; a refund has its original's ledger, and its accounts swapped",
         "original_not_refundable" => "; name a single-phase transfer, or the post of a pending one",
@@ -93,6 +99,7 @@ impl Problem {
             status,
             detail: detail.into(),
             reason,
+            id: None,
             field: None,
             ids: Vec::new(),
             retry_after_ms: None,
@@ -110,7 +117,7 @@ impl Problem {
     }
 
     pub fn not_found(what: &str, id: u128) -> Self {
-        Self::new(StatusCode::NOT_FOUND, NOT_FOUND, format!("there is no {what} {id}"), Done::No)
+        Self::new(StatusCode::NOT_FOUND, NOT_FOUND, format!("there is no {what} {id}"), Done::No).about(id)
     }
 
     /// What the rules of the ledger refuse.
@@ -137,6 +144,11 @@ impl Problem {
     pub fn all_refused(cause: &EventOutcome) -> Self {
         let detail = format!("the rules of the ledger refuse all of it: {}{}", cause.status, explanation(cause.status));
         Self::new(StatusCode::UNPROCESSABLE_ENTITY, cause.status, detail, Done::NotByThisCall)
+    }
+
+    /// Names the id in the request's path, so that a client can tell this error from that of another request.
+    pub fn about(self, id: u128) -> Self {
+        Self { id: Some(id.to_string()), ..self }
     }
 
     /// Adds what the response would have held otherwise.

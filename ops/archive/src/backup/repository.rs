@@ -25,7 +25,7 @@ use super::encryption::{self, Key, OVERHEAD_BYTES};
 use crate::failure::{Failure, Kind};
 
 const MARKER: &str = "jangbu-backup";
-const FORMAT: u32 = 5;
+const FORMAT: u32 = 6;
 
 /// A short outage of the storage must not end a backup of hours. (The S3 client also retries within each attempt.)
 const ATTEMPTS: u32 = 4;

@@ -4,7 +4,7 @@
 //! * Unless the notation is named, only `1234` and `1234.56` are read, and no more decimal places than the scale has.
 //! * Separators are never skipped: `12,50` is not 1250.
 
-use std::{fmt, str::FromStr};
+use std::{collections::BTreeMap, fmt, str::FromStr};
 
 use crate::text;
 
@@ -82,6 +82,42 @@ fn common(text: &str) -> String {
         other => other,
     };
     text.chars().map(common).collect()
+}
+
+/// The decimal places between a source's unit and the ledger's: with 2, the source's 12.50 is 1250.
+#[derive(Clone, Debug)]
+pub enum Scale {
+    All(u32),
+    /// The places of each ledger. The rows of any other ledger are invalid.
+    ByLedger(BTreeMap<u32, u32>),
+}
+
+impl Scale {
+    /// The most decimal places, which are those of the finest currencies in use.
+    pub const PLACES_MAX: u32 = 18;
+
+    /// Returns the decimal places of a ledger; `None` if it isn't listed.
+    pub fn of(&self, ledger: u32) -> Option<u32> {
+        match self {
+            Scale::All(places) => Some(*places),
+            Scale::ByLedger(places) => places.get(&ledger).copied(),
+        }
+    }
+}
+
+impl Default for Scale {
+    fn default() -> Scale {
+        Scale::All(0)
+    }
+}
+
+impl fmt::Display for Scale {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Scale::All(places) => write!(f, "{places}"),
+            Scale::ByLedger(places) => write!(f, "{places:?}"),
+        }
+    }
 }
 
 /// An exact amount, in units of 10^-scale.

@@ -2,7 +2,7 @@
 //!
 //! | table | required columns | optional columns |
 //! |---|---|---|
-//! | transfers | `id` `debit_account_id` `credit_account_id` `amount` `ledger` `code` | `pending_id` `user_data_128` `user_data_64` `user_data_32` `timeout` `flags` `reference` `memo` `timestamp` `position` `debit_balance_after` `credit_balance_after` |
+//! | transfers | `id` `debit_account_id` `credit_account_id` `amount` `ledger` `code` | `pending_id` `user_data_128` `user_data_64` `user_data_32` `timeout` `flags` `reference` `memo` `timestamp` `position` `journal` `debit_balance_after` `credit_balance_after` |
 //! | accounts | `id` `ledger` `code` | `user_data_128` `user_data_64` `user_data_32` `flags` `balance` `reference` `memo` |
 //!
 //! Ids are numbers from 1 to 2^128 - 2, in decimal or after `0x`, or UUIDs. Amounts are described in `amount.rs`, timestamps in
@@ -33,7 +33,7 @@ use self::{
     row::Row,
 };
 use super::{
-    amount::Notation,
+    amount::{Notation, Scale},
     date,
     problem::{Problem, Record},
 };
@@ -50,8 +50,7 @@ pub struct Reading {
     /// The columns, or fields of `set`, that ids are derived from; empty if the file has ids.
     pub id_from: Vec<String>,
     pub notation: Option<Notation>,
-    /// Decimal places between the file's unit and the ledger's.
-    pub scale: u32,
+    pub scale: Scale,
     /// Whether a quoted cell may span lines.
     pub multiline: bool,
     /// Whether an id is hashed unless it is a decimal number without zeros in front, or a UUID in lower case.
@@ -110,7 +109,7 @@ pub enum Origin {
 }
 
 impl Origin {
-    fn choose<T>(self, of_file: T, of_query: T) -> T {
+    pub(super) fn choose<T>(self, of_file: T, of_query: T) -> T {
         if self == Origin::File { of_file } else { of_query }
     }
 }
@@ -135,6 +134,7 @@ const FIELDS: &[&str] = &[
     "memo",
     "timestamp",
     "position",
+    "journal",
     "debit_balance_after",
     "credit_balance_after",
     "balance",
@@ -178,6 +178,7 @@ enum Field {
     Memo,
     Timestamp,
     Position,
+    Journal,
     DebitBalanceAfter,
     CreditBalanceAfter,
     Balance,
@@ -247,8 +248,9 @@ impl Table<'_> {
         let mut problems = Vec::new();
         while records.read(&mut cells)? {
             let row = Row { cells: &cells, columns: &columns, table: self };
-            let taken = match (&cells.defect, cells.count()) {
-                (Some(defect), _) => Err(defect.clone()),
+            let defect = cells.defect.clone().or_else(|| row.encoding_defect());
+            let taken = match (defect, cells.count()) {
+                (Some(defect), _) => Err(defect),
                 // Spreadsheets leave such rows at the end.
                 (None, count) if self.origin == Origin::File && (0..count).all(|at| cells.get(at).is_empty()) => Ok(()),
                 (None, count) if count == columns.count => take(&row),
@@ -287,6 +289,12 @@ impl Table<'_> {
     }
 
     fn records<R: Read>(self, source: R, separator: u8) -> Records<R> {
-        Records::new(source, separator, self.reading.multiline || self.origin == Origin::Query, self.reading.skip_lines)
+        Records::new(
+            source,
+            self.origin,
+            separator,
+            self.reading.multiline || self.origin == Origin::Query,
+            self.reading.skip_lines,
+        )
     }
 }

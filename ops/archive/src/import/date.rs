@@ -7,6 +7,7 @@ use std::{fmt, str::FromStr};
 
 use time::{Date, Month};
 
+use super::csv::Origin;
 use crate::text;
 
 const SECOND_NS: i128 = 1_000_000_000;
@@ -67,8 +68,8 @@ impl FromStr for Offset {
 }
 
 /// Reads a date with an optional time and offset, or an integer of nanoseconds. The result is not 0. `offset` is that of values
-/// without one, or the advice to give for them.
-pub(super) fn read(text: &str, order: Order, offset: Result<Offset, &str>) -> Result<u64, String> {
+/// without one. `origin` selects the advice in an error.
+pub(super) fn read(text: &str, order: Order, offset: Option<Offset>, origin: Origin) -> Result<u64, String> {
     let is_compact_time = || date(&text[..8], order).is_some_and(|day| (1970..2262).contains(&day.year()));
     let nanoseconds = match digits(text).filter(|integer: &i128| *integer >= INTEGER_NS_MIN && !is_compact_time()) {
         Some(integer) => integer,
@@ -76,11 +77,15 @@ pub(super) fn read(text: &str, order: Order, offset: Result<Offset, &str>) -> Re
             let (day, rest) = text.split_once(['T', ' ']).unwrap_or((text, "0:00"));
             let (clock, zone) = rest.split_at(rest.find(['+', '-', 'Z', 'U']).unwrap_or(rest.len()));
             let day = date(day, order).ok_or_else(|| {
-                format!("`{text}` is no date in the order {order} with a year of four digits; --dates names the order")
+                origin.choose(
+                    format!("`{text}` is no date in the order {order} with a year of four digits; --dates names the order"),
+                    format!("`{text}` is no time in the years 1970 to 2261: give the row a timestamptz, with CASE if need be"),
+                )
             })?;
             let clock = clock_ns(clock.trim()).ok_or_else(|| format!("`{text}` has no time such as 23:59:59"))?;
+            let advice = origin.choose("name it with --utc-offset", "add AT TIME ZONE 'ZONE' to the column");
             let offset: Offset = match zone {
-                "" => offset.map_err(|advice| format!("`{text}` has no offset from UTC: {advice}"))?,
+                "" => offset.ok_or_else(|| format!("`{text}` has no offset from UTC: {advice}"))?,
                 zone => zone.parse().map_err(|reason| format!("`{text}`: {reason}"))?,
             };
             (i128::from(day.midnight().assume_utc().unix_timestamp()) - i128::from(offset.0)) * SECOND_NS + clock
@@ -126,7 +131,7 @@ mod tests {
     use super::*;
 
     fn in_seoul(text: &str, order: &str) -> Result<u64, String> {
-        read(text, order.parse().unwrap(), Ok("+09:00".parse().unwrap()))
+        read(text, order.parse().unwrap(), Some("+09:00".parse().unwrap()), Origin::File)
     }
 
     #[test]
@@ -169,7 +174,7 @@ mod tests {
         ] {
             assert!(in_seoul(written, order).is_err(), "{written}");
         }
-        let local = read("2026-12-24", Order::Ymd, Err("name it"));
-        assert_eq!(local, Err("`2026-12-24` has no offset from UTC: name it".into()));
+        let local = read("2026-12-24", Order::Ymd, None, Origin::File);
+        assert_eq!(local, Err("`2026-12-24` has no offset from UTC: name it with --utc-offset".into()));
     }
 }

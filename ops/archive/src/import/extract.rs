@@ -7,6 +7,8 @@
 //!
 //! Not here: the ledger's rules (`ops/cli/src/import/plan.rs`).
 
+mod journals;
+
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap, HashSet},
     fs::File,
@@ -17,12 +19,19 @@ use std::{
 use jangbu_ledger::{Account, AccountFlags, AccountId, Sum, Text, Transfer, TransferFlags, TransferId};
 use serde::Serialize;
 
-use super::csv::{
-    Reading, Table,
-    row::{Parsed, Row, repeated_id},
+use self::journals::Journals;
+use super::{
+    amount::Scale,
+    csv::{
+        Reading, Table,
+        row::{Parsed, Row, repeated_id},
+    },
 };
 pub use super::{
-    csv::{Origin, row::text_id},
+    csv::{
+        Origin,
+        row::{NOT_NFC, text_id},
+    },
     problem::{Problem, ProblemKind, Record},
 };
 use crate::{
@@ -43,8 +52,12 @@ pub struct Extract {
     pub originals: HashSet<TransferId>,
     /// The invalid rows, ordered by record and line. Of two rows with one id, the later one.
     pub problems: Vec<Problem>,
-    /// The rows whose recorded balance doesn't follow from the account's previous one.
+    /// The rows whose recorded balance doesn't follow from the account's previous one, or whose journal doesn't balance.
     pub unbalanced: Vec<Problem>,
+    /// A warning of the first row whose id or reference isn't in Unicode's normal form. The row is valid.
+    pub first_not_normalized: Option<Problem>,
+    /// Whether any transfer has the flag `refund`.
+    pub has_refunds: bool,
     /// The balance that an account's last row records, if it does.
     pub closing_balances: BTreeMap<AccountId, i128>,
     /// The fields that have a column or a value for all rows, and a derived id.
@@ -52,8 +65,9 @@ pub struct Extract {
     pub transfer_fields: BTreeSet<&'static str>,
     /// Columns of the transfers that aren't loaded.
     pub unused_columns: Vec<String>,
-    /// Decimal places between the source's unit and the ledger's.
-    pub scale: u32,
+    scale: Scale,
+    /// The ledger of the first row that names each account.
+    account_ledgers: HashMap<AccountId, u32>,
     /// The transfers, as `encode` writes them.
     file: File,
     /// Oldest first.
@@ -138,7 +152,7 @@ pub fn posted(transfer: &Transfer) -> u128 {
 }
 
 impl Extract {
-    /// Reads each table once, so it can be a pipe. Blocks on the disk. Fails at an I/O error, at text that isn't UTF-8, and at an
+    /// Reads each table once, so it can be a pipe. Blocks on the disk. Fails at an I/O error, at a file that isn't UTF-8, and at an
     /// incomplete direction column.
     ///
     /// With `is_whole_history`, an account's balance before its first row is 0; otherwise that row's balance isn't checked.
@@ -157,11 +171,14 @@ impl Extract {
             originals: HashSet::new(),
             problems: Vec::new(),
             unbalanced: Vec::new(),
+            first_not_normalized: None,
+            has_refunds: false,
             closing_balances: BTreeMap::new(),
             account_fields: BTreeSet::new(),
             transfer_fields: BTreeSet::new(),
             unused_columns: Vec::new(),
-            scale: reading.scale,
+            scale: reading.scale.clone(),
+            account_ledgers: HashMap::new(),
             file: tempfile::tempfile().during(temporary_file)?,
             entries: Vec::new(),
             by_id: Vec::new(),
@@ -216,6 +233,16 @@ impl Extract {
         self.entries[index].date
     }
 
+    /// Returns the decimal places between the source's unit and a ledger's. It is 0 for a ledger that can have no valid row.
+    pub fn scale_of_ledger(&self, ledger: u32) -> u32 {
+        self.scale.of(ledger).unwrap_or_default()
+    }
+
+    /// Returns the decimal places of an account that a row names.
+    pub fn scale_of_account(&self, id: AccountId) -> u32 {
+        self.scale_of_ledger(self.account_ledgers.get(&id).copied().unwrap_or_default())
+    }
+
     pub fn control_totals(&self) -> ControlTotals {
         let total = |(ledger, (transfers, amount)): (&u32, &(u64, Sum))| LedgerTotal {
             ledger: *ledger,
@@ -230,7 +257,8 @@ impl Extract {
         let mut lines: HashMap<AccountId, u64> = HashMap::new();
         let summary = table.each_row(source, |row| {
             let (account, [balance, debits_pending]) = row.account()?;
-            self.name_account(account.id, row.key())?;
+            self.name_account(account.id, account.ledger, row.key())?;
+            self.note_form(row);
             if let Some(first) = lines.get(&account.id) {
                 return Err(duplicate(row.key(), *first));
             }
@@ -252,10 +280,13 @@ impl Extract {
     fn read_transfers(&mut self, source: impl io::Read, table: Table) -> Result<(), Failure> {
         let mut out = BufWriter::new(self.file.try_clone().during(temporary_file)?);
         let (mut encoded, mut offset, mut written) = (Vec::new(), 0, io::Result::Ok(()));
+        let mut journals = Journals::default();
         let summary = table.each_row(source, |row| {
-            let parsed = row.transfer()?;
-            self.name_account(parsed.transfer.debit_account_id, parsed.account_keys[0])?;
-            self.name_account(parsed.transfer.credit_account_id, parsed.account_keys[1])?;
+            let parsed = row.transfer().inspect_err(|_| journals.add_invalid(row))?;
+            journals.add(row, &parsed);
+            self.note_form(row);
+            self.name_account(parsed.transfer.debit_account_id, parsed.transfer.ledger, parsed.account_keys[0])?;
+            self.name_account(parsed.transfer.credit_account_id, parsed.transfer.ledger, parsed.account_keys[1])?;
             encode(row, &parsed, &mut encoded);
             if written.is_ok() {
                 written = out.write_all(&encoded);
@@ -266,12 +297,20 @@ impl Extract {
             Ok(())
         })?;
         self.problems.extend(summary.problems);
+        self.unbalanced.extend(journals.unbalanced(&self.scale));
         (self.transfer_fields, self.unused_columns) = (summary.fields, summary.unused_columns);
         written.and_then(|()| out.flush()).during(temporary_file)
     }
 
+    fn note_form(&mut self, row: &Row) {
+        if self.first_not_normalized.is_none() {
+            self.first_not_normalized = row.not_normalized();
+        }
+    }
+
     /// Refuses an account's id that is a number here and a UUID there: the source may mean two accounts.
-    fn name_account(&mut self, id: AccountId, key: &str) -> Result<(), String> {
+    fn name_account(&mut self, id: AccountId, ledger: u32, key: &str) -> Result<(), String> {
+        self.account_ledgers.entry(id).or_insert(ledger);
         let first = self.account_keys.entry(id).or_insert_with(|| key.to_string()).as_str();
         if first != key {
             return Err(format!("`{key}` and `{first}` are the same number, so one account: write it in one way"));
@@ -324,6 +363,7 @@ impl Extract {
             let (count, sum) = self.ledgers.entry(transfer.ledger).or_default();
             *count += 1;
             sum.add(transfer.amount);
+            self.has_refunds |= transfer.flags.contains(TransferFlags::REFUND);
             if transfer.pending_id != TransferId::ZERO {
                 self.originals.insert(transfer.pending_id);
             }
@@ -343,7 +383,8 @@ impl Extract {
                 };
                 self.closing_balances.insert(account, recorded);
                 if let Some(expected) = expected.filter(|expected| *expected != recorded) {
-                    let [recorded, expected] = [recorded, expected].map(|value| text::decimal_text(value, self.scale));
+                    let scale = self.scale_of_ledger(transfer.ledger);
+                    let [recorded, expected] = [recorded, expected].map(|value| text::decimal_text(value, scale));
                     let key = &self.account_keys[&account];
                     let reason =
                         format!("the balance of account {key} is recorded as {recorded}, but the rows give {expected}");

@@ -35,6 +35,10 @@ pub enum ProblemKind {
     Taken,
     /// The balance that it records isn't the previous one plus its amount.
     BalanceAfter,
+    /// The row is the last line of a journal entry whose lines don't add up to zero.
+    Journal,
+    /// The row's position is in the future.
+    Position,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]

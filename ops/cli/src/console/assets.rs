@@ -65,7 +65,7 @@ const RUNBOOK: &[(&str, &str, &[u8])] = runbook! {
     "JangbuNoLeader" "JangbuNodeDown" "JangbuNodeNotReady" "JangbuPaymentsSlow" "JangbuPaymentsStalled"
     "JangbuLimitReached" "JangbuMemoryShort" "JangbuQuorumMarginZero" "JangbuQuotaFilling"
     "JangbuReplicaBehind" "JangbuReplicasDiffer" "JangbuRestarts" "JangbuSheddingOthers" "JangbuSheddingPayments"
-    "JangbuIdFiltersFilling" "JangbuPublisherBehind" "JangbuSnapshotRefused" "JangbuUnknownOutcomes"
+    "JangbuIdFiltersFilling" "JangbuPublisherBehind" "JangbuSnapshotRefused" "JangbuTlogBehind" "JangbuUnknownOutcomes"
     "JangbuFraudBehind" "JangbuFraudBudgetUsedUp" "JangbuFraudFreezeOverdue"
 };
 

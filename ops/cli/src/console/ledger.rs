@@ -12,7 +12,8 @@ use std::collections::BTreeSet;
 use jangbu_client::{Client, ClientError, PendingOutcome, ReadAt, Refusal};
 use jangbu_ledger::{
     Account, AccountFilter, AccountFilterFlags, AccountFlags, AccountId, Balances, ChangeEventsFilter,
-    CreateTransferStatus, Cursor, EVENTS_MAX, QueryFilter, QueryFilterFlags, Transfer, TransferFlags, TransferId,
+    CreateTransferStatus, Cursor, EVENTS_MAX, EventsStart, QueryFilter, QueryFilterFlags, Transfer, TransferFlags,
+    TransferId,
 };
 use jangbu_proto::json::{AccountView, ChangeEventView, TransferView, difference, pending_state_name};
 use serde::Serialize;
@@ -520,7 +521,9 @@ pub async fn events(client: &Client, cursor: Option<Cursor>, wanted: EventFilter
     let mut filter =
         ChangeEventsFilter { limit: EVENTS_READ_MAX, ..ChangeEventsFilter::after(cursor.unwrap_or_default()) };
     if cursor.is_none() {
-        filter.timestamp_min = before_the_latest(client).await? + 1;
+        const LATEST_COUNT: u64 = 20;
+        let end = client.latest_cursor().await?.next_number();
+        filter.start = EventsStart::Number(end.saturating_sub(LATEST_COUNT));
     }
     let read = client.get_change_events(&filter).await?;
     let (events, mut cursor) = (read.value.events, read.value.cursor);
@@ -534,17 +537,6 @@ pub async fn events(client: &Client, cursor: Option<Cursor>, wanted: EventFilter
         skipped,
         read_at: read.at.into(),
     })
-}
-
-async fn before_the_latest(client: &Client) -> Result<u64, ClientError> {
-    const LATEST: u32 = 20;
-    let filter = QueryFilter { limit: LATEST, flags: QueryFilterFlags::REVERSED, ..QueryFilter::default() };
-    match client.query_transfers(&filter).await {
-        Ok(latest) => Ok(latest.value.items.last().map_or(0, |transfer| transfer.timestamp.saturating_sub(1))),
-        // A viewer of some ledgers can't query all: it starts from now, which any read tells.
-        Err(ClientError::NotAllowed { .. }) => Ok(client.lookup_accounts(&[AccountId(1)]).await?.at.timestamp),
-        Err(error) => Err(error),
-    }
 }
 
 /// The most transfers of one page of a statement.

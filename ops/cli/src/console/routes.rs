@@ -375,7 +375,9 @@ async fn may_see_cluster(global: &Global) -> Result<bool, Failure> {
 }
 
 fn bearer_token(headers: &HeaderMap) -> Option<&str> {
-    headers.get(AUTHORIZATION)?.to_str().ok()?.strip_prefix("Bearer ")
+    let (scheme, token) = headers.get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
+    // The name of a scheme is case-insensitive, and several spaces may follow it (RFC 9110, 11.1 and 11.4).
+    scheme.eq_ignore_ascii_case("bearer").then_some(token.trim_start())
 }
 
 /// Whether `host`, with or without a port, names this machine and nothing else ever.

@@ -25,12 +25,16 @@ pub fn accounts(extract: &Extract, row: &Account, found: &Account) -> Vec<Field>
     let ignored = AccountFlags::LINKED.with(AccountFlags::IMPORTED).with(AccountFlags::FROZEN);
     let ignored = ignored.with(AccountFlags::CLOSED.without(row.flags));
     let plain = |account: &Account| Account { flags: account.flags.without(ignored), ..account.clone() };
-    fields(extract, &plain(row), &plain(found), &extract.account_fields, &[])
+    fields(extract, row.ledger, &plain(row), &plain(found), &extract.account_fields, &[])
 }
 
 pub fn transfers(extract: &Extract, row: &Transfer, found: &Transfer) -> Vec<Field> {
     let balancing = TransferFlags::BALANCING_DEBIT.with(TransferFlags::BALANCING_CREDIT);
-    let ignored = balancing.with(TransferFlags::LINKED).with(TransferFlags::IMPORTED).with(TransferFlags::REFUND);
+    let mut ignored = balancing.with(TransferFlags::LINKED).with(TransferFlags::IMPORTED);
+    // A source that can't name an original books a refund as a payment in the other direction.
+    if !extract.transfer_fields.contains("pending_id") {
+        ignored = ignored.with(TransferFlags::REFUND);
+    }
     let plain = |transfer: &Transfer| Transfer { flags: transfer.flags.without(ignored), ..transfer.clone() };
     // The ledger knows which amounts and user data a row leaves to it.
     if row.status_of_repetition(&Transfer { flags: row.flags, ..found.clone() }, || found)
@@ -39,15 +43,22 @@ pub fn transfers(extract: &Extract, row: &Transfer, found: &Transfer) -> Vec<Fie
     {
         return Vec::new();
     }
-    fields(extract, &plain(row), &plain(found), &extract.transfer_fields, &["amount", "flags"])
+    fields(extract, row.ledger, &plain(row), &plain(found), &extract.transfer_fields, &["amount", "flags"])
 }
 
-fn fields<R: Record>(extract: &Extract, row: &R, found: &R, stated: &BTreeSet<&str>, implied: &[&str]) -> Vec<Field> {
+fn fields<R: Record>(
+    extract: &Extract,
+    ledger: u32,
+    row: &R,
+    found: &R,
+    stated: &BTreeSet<&str>,
+    implied: &[&str],
+) -> Vec<Field> {
     let is_stated = |name: &str| {
         !matches!(name, "timestamp" | "debits_pending") && (stated.contains(name) || implied.contains(&name))
     };
     let show = |column: &Column<R>, record: &R| match (column.kind, (column.get)(record)) {
-        (Kind::Amount, amount) => money(i128::try_from(amount).ok(), extract.scale),
+        (Kind::Amount, amount) => money(i128::try_from(amount).ok(), extract.scale_of_ledger(ledger)),
         (Kind::Flags(names), flags) => (names.to_text)(flags),
         (_, id) if column.name.ends_with("account_id") => account_key(extract, AccountId(id)),
         (_, number) => number.to_string(),

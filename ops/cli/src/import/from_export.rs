@@ -29,8 +29,8 @@ use jangbu_archive::export::{
 };
 use jangbu_client::Client;
 use jangbu_ledger::{
-    Account, AccountFlags, AccountId, Amount, Balances, CreateAccountStatus, CreateTransferStatus, EVENTS_MAX,
-    QueryFilter, Transfer, TransferFlags, TransferId,
+    Account, AccountFlags, AccountId, Amount, CreateAccountStatus, CreateTransferStatus, EVENTS_MAX, QueryFilter,
+    QueryFilterFlags, Transfer, TransferFlags, TransferId,
 };
 use serde::Serialize;
 use xxhash_rust::xxh3::xxh3_64;
@@ -159,12 +159,7 @@ fn check_files(directory: &Path, manifest: &Manifest) -> Result<(BTreeSet<Accoun
         let transfer = transfer?;
         tally.transfer(&transfer);
         controls.note(&transfer);
-        if transfer.flags.contains(TransferFlags::CLOSING_DEBIT) {
-            closed_later.insert(transfer.debit_account_id);
-        }
-        if transfer.flags.contains(TransferFlags::CLOSING_CREDIT) {
-            closed_later.insert(transfer.credit_account_id);
-        }
+        closed_later.extend(super::closed_by(&transfer));
     }
     for expiry in csv::Reader::<Expiry>::open(directory)? {
         tally.expiry(&expiry?);
@@ -200,11 +195,33 @@ struct Import<'a> {
     closed_later: &'a BTreeSet<AccountId>,
 }
 
-/// Events that were created now, and that existed already.
-#[derive(Default)]
+/// Counts the records that this command has created, and those that existed before it.
+///
+/// A status can't tell them apart, because the command's own retry gets `exists` too. A timestamp can: records are created in the
+/// order of their timestamps.
 struct Counts {
+    /// The timestamp of the newest record before this command; 0 if there was none.
+    newest_before: u64,
     created: u64,
     exists: u64,
+}
+
+impl Counts {
+    fn after(newest_before: Option<u64>) -> Counts {
+        Counts { newest_before: newest_before.unwrap_or(0), created: 0, exists: 0 }
+    }
+
+    fn add(&mut self, timestamp: u64) {
+        if timestamp > self.newest_before {
+            self.created += 1;
+        } else {
+            self.exists += 1;
+        }
+    }
+}
+
+fn newest_record() -> QueryFilter {
+    QueryFilter { limit: 1, flags: QueryFilterFlags::REVERSED, ..QueryFilter::default() }
 }
 
 impl Import<'_> {
@@ -231,21 +248,24 @@ impl Import<'_> {
     async fn accounts(&self) -> Result<Counts, Failure> {
         let bar = progress::bar("accounts", self.manifest.sums.accounts_count);
         record_progress(&bar);
-        let mut counts = Counts::default();
+        let filter = newest_record();
+        let newest = retry(self.options.patience, || self.client.query_accounts(&filter)).await?.value;
+        let mut counts = Counts::after(newest.first().map(|account| account.timestamp));
         let is_linked = |account: &Account| account.flags.contains(AccountFlags::LINKED);
         // One that is closed was closed by its transfer, in an interrupted import. `compare` checks all fields of every account.
         let exists = |account: &Account, status| match status {
             CreateAccountStatus::ExistsWithDifferentFlags => self.closed_later.contains(&account.id),
             status => status == CreateAccountStatus::Exists,
         };
-        let rows = self.rows::<Account>()?.map(|account| account.map(|account| self.as_created(account)));
+        let rows = self.rows::<Account>()?.map(|account| account.map(|account| self.as_created(&account)));
         let mut requests = Requests::new(rows, self.options.batch);
         while let Some(accounts) = requests.next(is_linked)? {
             let created = retry(self.options.patience, || self.client.create_accounts(&accounts)).await?;
             for (account, result) in accounts.iter().zip(&created.results) {
                 match result.status {
-                    CreateAccountStatus::Created => counts.created += 1,
-                    status if exists(account, status) => counts.exists += 1,
+                    status if status == CreateAccountStatus::Created || exists(account, status) => {
+                        counts.add(account.timestamp)
+                    }
                     status => return Err(refused("account", account.id.0, status.name())),
                 }
             }
@@ -259,7 +279,9 @@ impl Import<'_> {
     async fn transfers(&self) -> Result<Counts, Failure> {
         let sums = &self.manifest.sums;
         let bar = progress::bar("transfers", sums.transfers_count + sums.expiries_count);
-        let mut counts = Counts::default();
+        let filter = newest_record();
+        let newest = retry(self.options.patience, || self.client.query_transfers(&filter)).await?.value.items;
+        let mut counts = Counts::after(newest.first().map(|transfer| transfer.timestamp));
         let is_linked = |transfer: &Transfer| transfer.flags.contains(TransferFlags::LINKED);
         let mut requests =
             Requests::new(history(self.rows()?, self.rows()?, salt_of(self.manifest)), self.options.batch);
@@ -267,8 +289,7 @@ impl Import<'_> {
             let target = Target { client: self.client, patience: self.options.patience };
             for (transfer, result) in transfers.iter().zip(create_transfers(target, &transfers).await?) {
                 match result.status {
-                    CreateTransferStatus::Created => counts.created += 1,
-                    CreateTransferStatus::Exists => counts.exists += 1,
+                    CreateTransferStatus::Created | CreateTransferStatus::Exists => counts.add(transfer.timestamp),
                     status => return Err(refused("transfer", transfer.id.0, status.name())),
                 }
             }
@@ -300,14 +321,9 @@ impl Import<'_> {
     }
 
     /// The event that creates an account: without balances, limit and freeze, and open if a transfer closes it later.
-    fn as_created(&self, account: Account) -> Account {
-        let mut flags = account.flags.with(AccountFlags::IMPORTED).without(AccountFlags::FROZEN);
-        if self.closed_later.contains(&account.id) {
-            flags = flags.without(AccountFlags::CLOSED);
-        }
-        let mut created = Account { flags, limit: Amount::ZERO, ..account };
-        created.set_balances(Balances::default());
-        created
+    fn as_created(&self, account: &Account) -> Account {
+        let created = super::as_created(account, self.closed_later);
+        Account { flags: created.flags.with(AccountFlags::IMPORTED), ..created }
     }
 }
 

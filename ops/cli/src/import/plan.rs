@@ -9,17 +9,17 @@
 //!
 //! Invariants
 //! * Planning only reads.
-//! * The ledger accepts every row of a plan, unless another client has written to its accounts since; with dates, to the cluster.
+//! * The ledger accepts every row of a plan without problems, unless another client has written to its accounts since; with dates, to the cluster.
 //!   That needs a credential for all ledgers. A killed run's last request counts as such a write: balances are read before ids.
 
 use std::{
-    collections::{HashMap, HashSet, VecDeque},
+    collections::{HashMap, HashSet, VecDeque, hash_map::Entry},
     io,
     ops::Range,
     time::Duration,
 };
 
-use jangbu_archive::import::extract::{Extract, Origin, Problem, ProblemKind, TransferRow, posted};
+use jangbu_archive::import::extract::{Extract, Origin, Problem, ProblemKind, Record, TransferRow, posted, text_id};
 use jangbu_client::Client;
 use jangbu_ledger::{
     Account, AccountFlags, AccountId, CreateTransferStatus as Status, EVENTS_MAX, QueryFilter, QueryFilterFlags,
@@ -42,7 +42,7 @@ const SECOND: u64 = 1_000_000_000;
 
 /// How far dates may be from the source's order, or ahead of this machine's clock. A row's date is often the start of its
 /// transaction, and its place in the order the end.
-const DATES_SLACK: u64 = 60 * SECOND;
+pub const DATES_SLACK: u64 = 60 * SECOND;
 
 /// A cluster, and how long to wait while it is unavailable.
 #[derive(Clone, Copy)]
@@ -131,7 +131,7 @@ pub struct Plan {
     pub newest_there: u64,
     /// Rows that are created later than the source has them.
     pub held_back: u64,
-    /// Rows that the ledger would refuse, or has with other fields. They aren't in the plan.
+    /// Rows that the ledger would refuse, or has with other fields. A plan with a refused row must not be run.
     pub problems: Vec<Problem>,
     pub controls: Controls,
     longest_chain: usize,
@@ -140,6 +140,8 @@ pub struct Plan {
     rehearsal: Rehearsal,
     /// What the refused rows would have posted.
     refused: HashMap<AccountId, Sums>,
+    /// The accounts that refuse all their rows, and that a problem names already.
+    bad_accounts: HashSet<AccountId>,
 }
 
 /// Rows that are linked; most are one row.
@@ -170,6 +172,7 @@ impl Plan {
             plan.rehearsal.accounts = target.accounts(extract.account_keys.keys().copied()).await?;
         }
         plan.add_accounts(extract);
+        plan.note_bad_accounts(extract);
         let mut chains = plan.new_chains(extract, target).await?;
         plan.longest_chain = chains.iter().map(Chain::len).fold(plan.longest_chain, usize::max);
         let mut latest = 0;
@@ -231,6 +234,15 @@ impl Plan {
                 Err((index, status)) => self.problems.push(rows[index].problem(ProblemKind::Refused, status.name())),
             }
         }
+    }
+
+    /// Notes the accounts whose own rows are invalid or refused.
+    fn note_bad_accounts(&mut self, extract: &Extract) {
+        let is_bad_account = |problem: &&Problem| {
+            problem.record == Record::Account && matches!(problem.kind, ProblemKind::Invalid | ProblemKind::Refused)
+        };
+        let problems = extract.problems.iter().chain(&self.problems).filter(is_bad_account);
+        self.bad_accounts = problems.map(|problem| AccountId(text_id(&problem.key))).collect();
     }
 
     /// Returns the chains that aren't in the cluster, and loads the transfers there that they name.
@@ -353,6 +365,7 @@ impl Plan {
     ) -> io::Result<Option<Need>> {
         let rows = read(extract, chain.clone())?;
         let transfers: Vec<Transfer> = rows.iter().map(|row| row.transfer.clone()).collect();
+        self.substitute_missing_accounts(extract, &rows);
         let Err((index, status)) = self.rehearsal.create_transfers(&transfers, &extract.originals) else {
             self.transfers.extend(chain.clone());
             supplied.extend(transfers.iter().flat_map(|it| {
@@ -361,6 +374,11 @@ impl Plan {
             return Ok(None);
         };
         let refused = &transfers[index];
+        if let Some(account) = self.unusable_account(refused, status) {
+            self.report_once(extract, account, &rows[index], status);
+            transfers.iter().for_each(|transfer| self.note_refused(transfer));
+            return Ok(None);
+        }
         let (debit, credit) = (refused.debit_account_id, refused.credit_account_id);
         let (need, account) = match status {
             Status::ExceedsCredits => (Some(Need::Balance(debit)), Some(debit)),
@@ -382,6 +400,44 @@ impl Plan {
             .push(rows[index].problem(ProblemKind::Refused, format!("{status}{}", account.unwrap_or_default())));
         transfers.iter().for_each(|transfer| self.note_refused(transfer));
         Ok(None)
+    }
+
+    /// Reports each missing account of these rows, and rehearses with an account without limits in its place. Otherwise all its
+    /// rows would be refused, and then the rows that need their money.
+    fn substitute_missing_accounts(&mut self, extract: &Extract, rows: &[TransferRow]) {
+        for row in rows {
+            let Transfer { debit_account_id, credit_account_id, ledger, code, .. } = row.transfer;
+            let sides =
+                [(debit_account_id, Status::DebitAccountNotFound), (credit_account_id, Status::CreditAccountNotFound)];
+            for (id, status) in sides {
+                if let Entry::Vacant(place) = self.rehearsal.accounts.entry(id) {
+                    place.insert(Account { id, ledger, code, ..Account::default() });
+                    self.report_once(extract, id, row, status);
+                }
+            }
+        }
+    }
+
+    /// Returns the account that has caused a refusal, if it would refuse any such transfer: it is closed, or in another ledger.
+    fn unusable_account(&self, refused: &Transfer, status: Status) -> Option<AccountId> {
+        let is_elsewhere = |id: &AccountId| self.rehearsal.accounts[id].ledger != refused.ledger;
+        match status {
+            Status::DebitAccountAlreadyClosed => Some(refused.debit_account_id),
+            Status::CreditAccountAlreadyClosed => Some(refused.credit_account_id),
+            Status::AccountsMustHaveTheSameLedger => {
+                [refused.debit_account_id, refused.credit_account_id].into_iter().find(is_elsewhere)
+            }
+            _ => None,
+        }
+    }
+
+    /// Reports a row that a bad account refuses, unless a problem names that account already.
+    fn report_once(&mut self, extract: &Extract, account: AccountId, row: &TransferRow, status: Status) {
+        if self.bad_accounts.insert(account) {
+            let key = compare::account_key(extract, account);
+            let reason = format!("{status} (account {key}); its other rows aren't listed");
+            self.problems.push(row.problem(ProblemKind::Refused, reason));
+        }
     }
 
     fn note_refused(&mut self, transfer: &Transfer) {
@@ -561,10 +617,10 @@ mod tests {
         let (_, plan) = plan(&["1,2,1,900,,", "2,2,1,5,,", "3,1,2,5,,", "4,1,9,5,,", "5,1,1,5,,"]).await;
         let expected = [
             ("1", "exceeds_credits (account 2)"),
-            ("4", "credit_account_not_found (account 9)"),
+            ("4", "credit_account_not_found (account 9); its other rows aren't listed"),
             ("5", "accounts_must_be_different"),
         ];
-        assert_eq!((refused(&plan), &plan.transfers[..]), (expected.to_vec(), &[2, 1][..]));
+        assert_eq!((refused(&plan), &plan.transfers[..]), (expected.to_vec(), &[2, 3, 1][..]));
         assert_eq!(plan.balance(AccountId(2)), Some(-900), "the sum of its rows");
         assert_eq!(plan.held_back, 1, "a refused row isn't also counted as held back");
     }

@@ -61,7 +61,7 @@ impl Report {
             control_totals: extract.control_totals(),
             problems: extract.problems.iter().chain(&extract.unbalanced).cloned().collect(),
             unused_columns: extract.unused_columns.clone(),
-            warnings: Vec::new(),
+            warnings: extract.first_not_normalized.iter().map(Problem::to_string).collect(),
             held_back: 0,
             dates: None,
             dates_moved: 0,
@@ -192,6 +192,12 @@ pub fn check(problems: &[Problem]) -> Result<(), Failure> {
             "don't add up to their balance",
             "check the direction and --newest-first; to load them all the same, leave the balance column out",
         ),
+        (
+            ProblemKind::Journal,
+            Kind::Unhealthy,
+            "end journals that don't balance",
+            "correct their lines, or leave the column `journal` out",
+        ),
         (ProblemKind::Taken, Kind::Conflict, "have ids that another ledger has", "give them other ids"),
         (
             ProblemKind::Different,
@@ -234,11 +240,12 @@ fn recorded(extract: &Extract) -> impl Iterator<Item = (AccountId, i128)> {
 }
 
 fn differs(extract: &Extract, id: AccountId, recorded: i128, balance: Option<i128>) -> Option<EndBalance> {
+    let scale = extract.scale_of_account(id);
     (Some(recorded) != balance).then(|| EndBalance {
         account_id: id.to_string(),
         key: account_key(extract, id),
-        recorded: money(Some(recorded), extract.scale),
-        balance: money(balance, extract.scale),
-        difference: money(balance.and_then(|balance| recorded.checked_sub(balance)), extract.scale),
+        recorded: money(Some(recorded), scale),
+        balance: money(balance, scale),
+        difference: money(balance.and_then(|balance| recorded.checked_sub(balance)), scale),
     })
 }

@@ -29,6 +29,9 @@ use crate::{
 };
 
 /// What was created.
+///
+/// A record was already there if the plan found it. Any other counts as created, also when its status is `exists`: that is the
+/// answer to this command's own retry.
 #[derive(Debug, Default, Serialize)]
 pub struct Loaded {
     pub seconds: f64,
@@ -43,6 +46,10 @@ pub struct Loaded {
 
 /// Blocks on a quorum. `batch`: events per request.
 pub async fn run(extract: &Extract, plan: &Plan, target: Target<'_>, batch: usize) -> Result<Loaded, Failure> {
+    assert!(
+        extract.problems.is_empty() && plan.problems.is_empty(),
+        "a plan with problems may have rows that burn their ids"
+    );
     let began = Instant::now();
     let mut loaded = Loaded {
         accounts_already_there: plan.accounts_there,
@@ -65,8 +72,7 @@ pub async fn run(extract: &Extract, plan: &Plan, target: Target<'_>, batch: usiz
         stop_at_limit(results.iter().map(|result| result.status.code()))?;
         for result in results {
             match result.status {
-                CreateAccountStatus::Created => loaded.accounts_created += 1,
-                CreateAccountStatus::Exists => loaded.accounts_already_there += 1,
+                CreateAccountStatus::Created | CreateAccountStatus::Exists => loaded.accounts_created += 1,
                 CreateAccountStatus::LinkedEventFailed => {}
                 status => {
                     let row = &extract.accounts[plan.accounts[bar.position() as usize]];
@@ -98,8 +104,7 @@ pub async fn run(extract: &Extract, plan: &Plan, target: Target<'_>, batch: usiz
         {
             for result in create_transfers(target, transfers).await? {
                 match result.status {
-                    CreateTransferStatus::Created => loaded.transfers_created += 1,
-                    CreateTransferStatus::Exists => loaded.transfers_already_there += 1,
+                    CreateTransferStatus::Created | CreateTransferStatus::Exists => loaded.transfers_created += 1,
                     CreateTransferStatus::LinkedEventFailed => {}
                     status => {
                         let row = extract.row(plan.transfers[bar.position() as usize])?;

@@ -3,18 +3,19 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use jangbu_archive::import::extract::Extract;
+use jangbu_archive::import::extract::{Extract, Problem, ProblemKind, Record};
 use tokio_postgres::types::Type;
 
 use super::{
     config::{Migration, Source},
-    postgres::{self, Connection, literal},
+    fence,
+    postgres::{self, Connection, PositionType, literal},
 };
 use crate::{
     connection::Global,
     error::{Failure, Kind},
     import::{
-        plan::{Plan, Target},
+        plan::{DATES_SLACK, Plan, Target},
         report::Report,
     },
     output, progress,
@@ -26,9 +27,9 @@ use crate::{
   jangbu migrate assess migrate.toml
   jangbu migrate assess migrate.toml -o json > assessment.json
 
-Names each row that is invalid, has a duplicate id, would be refused or doesn't add up to its balance, and
-each account whose recorded balance isn't the sum of its rows; then the exit code is 3. It needs no cluster;
-if one is named, it also says whether dates can be kept there.")]
+Names each row that is invalid, has a duplicate id, is in the future, would be refused or doesn't add up to
+its balance; each journal that doesn't balance; and each account whose recorded balance isn't the sum of its
+rows. Then the exit code is 3. It needs no cluster; if one is named, it also says whether dates can be kept there.")]
 pub struct Arguments {
     /// The migration's file.
     config: PathBuf,
@@ -41,9 +42,13 @@ impl Arguments {
         let spinner = progress::spinner("trying the rows");
         let mut plan = Plan::of(&extract, None).await?;
         let mut report = Report::of(&extract, self.config.display().to_string(), true);
-        report.warnings = warnings_of_columns(&extract);
+        report.warnings.extend(warnings_of_columns(&extract));
         if let Source::Postgres(postgres) = &migration.source {
-            report.warnings.extend(warnings_of_database(&postgres.connect().await?).await?);
+            let source = postgres.connect().await?;
+            fence::check_names(&source, &migration.fence).await?;
+            report.problems.extend(source.future_positions().await?.into_iter().map(in_future));
+            report.warnings.extend(warning_of_order(&extract)?);
+            report.warnings.extend(warnings_of_database(&source).await?);
         }
         let client = global.has_cluster()?.then(|| global.client()).transpose()?;
         let target = client.as_ref().map(|client| Target { client, patience: global.timeout });
@@ -70,6 +75,26 @@ impl Arguments {
     }
 }
 
+fn in_future((key, position): (String, String)) -> Problem {
+    let reason =
+        format!("position: {position} is in the future, so this row is ordered after rows that are yet to come");
+    Problem { kind: ProblemKind::Position, record: Record::Transfer, line: 0, key, reason }
+}
+
+/// Warns if the dates show that rows were added below the highest position, as with a random number or with one outlier.
+fn warning_of_order(extract: &Extract) -> Result<Option<String>, Failure> {
+    let Some(newest) = (0..extract.len()).max_by_key(|index| extract.date(*index)) else { return Ok(None) };
+    let newest = extract.row(newest)?;
+    let highest = extract.row(extract.len() - 1)?;
+    if newest.date <= highest.date + DATES_SLACK {
+        return Ok(None);
+    }
+    Ok(Some(format!(
+        "transfers: row {} has the highest `position`, but row {} is dated later. If new rows get lower positions, `run` misses them",
+        highest.key, newest.key
+    )))
+}
+
 fn warnings_of_columns(extract: &Extract) -> Vec<String> {
     let mut warnings = Vec::new();
     for (table, fields) in [("accounts", &extract.account_fields), ("transfers", &extract.transfer_fields)] {
@@ -86,6 +111,13 @@ fn warnings_of_columns(extract: &Extract) -> Vec<String> {
     if extract.transfer_fields.contains("pending_id") && !extract.account_fields.contains("debits_pending") {
         warnings.push("accounts: without `debits_pending`, the cut-over doesn't compare what holds reserve".into());
     }
+    if !extract.has_refunds && !extract.is_empty() {
+        warnings.push(
+            "transfers: no row is a refund, so Jangbu can refund a payment that the source has refunded already: give the \
+             source's refunds the flag `refund`, and their payment as `pending_id`"
+                .into(),
+        );
+    }
     warnings
 }
 
@@ -100,13 +132,12 @@ async fn warnings_of_database(source: &Connection<'_>) -> Result<Vec<String>, Fa
             warnings.push("transfers: `position` has no index, so each poll reads all rows: create one".into());
         }
     }
-    let query =
-        source.client.prepare(&source.transfers("source.id, source.position", "")).await.map_err(postgres::failure)?;
+    let query = source.client.prepare(&source.transfers("source.id", "")).await.map_err(postgres::failure)?;
     if [Type::INT4, Type::INT8].contains(query.columns()[0].type_()) {
         let advice = "for `back`, make the id columns numeric(39), or choose ids that fit in the new application";
         warnings.push(format!("transfers: `id` is too narrow for Jangbu's generated ids of 128 bits: {advice}"));
     }
-    if [Type::TIMESTAMP, Type::DATE].contains(query.columns()[1].type_()) {
+    if source.position_type().await? == PositionType::LocalTime {
         warnings.push(
             "transfers: `position` has no time zone, so `run` can miss rows: use a sequence or a timestamptz".into(),
         );

@@ -5,7 +5,8 @@
 //!   A transfer that `--accept` lists as extra is left out.
 //! * A statement commits only if the query of transfers then returns the payment.
 //! * `--finish` succeeds only if the ledger had no change that the source lacks when the fence was gone.
-//! * A change without a statement for its kind stops the command. Nothing after it is applied.
+//! * A change without a statement for its kind stops the command. Neither its chain nor anything after it is applied.
+//! * A linked chain is applied in one transaction, so the source never shows a part of it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,8 +16,10 @@ use std::{
 
 use clap::Args;
 use jangbu_archive::import::extract::{Extract, posted};
-use jangbu_client::{ChangeEvent, Follower};
-use jangbu_ledger::{Account, AccountId, ChangeEventsFilter, EventKind, Transfer, TransferFlags, TransferId};
+use jangbu_client::{ChangeEvent, ChangeEvents, Follower};
+use jangbu_ledger::{
+    Account, AccountFlags, AccountId, ChangeEventsFilter, EventKind, Transfer, TransferFlags, TransferId,
+};
 use jangbu_proto::json::{AccountView, ChangeEventView};
 use serde::Serialize;
 use tokio_postgres::{Statement, types::Type};
@@ -40,7 +43,7 @@ use crate::{
     text,
 };
 
-/// Events per transaction, which holds the locks of their rows.
+/// How many events a transaction applies, unless one chain has more. The transaction holds the locks of their rows.
 const PAGE: u32 = 500;
 
 const BOOK_BY_HAND: &str = "revoke the application's credential, and book in the source what `jangbu reconcile` names as extra, or a hold's expiry";
@@ -203,7 +206,7 @@ impl<'a> Back<'a> {
         output: Output,
     ) -> Result<Option<Back<'a>>, Failure> {
         let postgres = migration.postgres()?;
-        let reader = postgres.connect().await?;
+        let reader = postgres.connect_to_primary().await?;
         fence::require_no_creation(&reader).await?;
         let Some(position) = fence::standing(&reader, &migration.fence).await? else { return Ok(None) };
         let writer = postgres.connect_to_write().await?;
@@ -237,40 +240,85 @@ impl<'a> Back<'a> {
         }))
     }
 
+    /// Reads the next change events, up to the end of a chain. Waits a moment if there are none.
+    async fn read_whole_chains(&mut self) -> Result<ChangeEvents, Failure> {
+        let mut events: Vec<ChangeEvent> = Vec::new();
+        loop {
+            let page =
+                self.events.next_page().await.map_err(connection::failure).map_err(|failure| match failure.kind {
+                    Kind::Conflict => {
+                        failure.advise("the source has payments that this cluster lacks: `jangbu reconcile` names them")
+                    }
+                    _ => failure,
+                })?;
+            events.extend(page.events);
+            if events.last().is_none_or(|last| !last.continues) {
+                return Ok(ChangeEvents { events, ..page });
+            }
+        }
+    }
+
+    /// Returns whether an event is to be applied: it is of one of the source's ledgers, and `--accept` doesn't list it.
+    fn comes_back(&self, event: &ChangeEvent) -> bool {
+        let transfer = &event.transfer;
+        self.ledgers.contains(&transfer.ledger) && !self.accepted.contains(&source::extra(&self.extract, transfer))
+    }
+
+    /// Ends a page before the first chain that needs a statement which `[back]` lacks. Returns the error for that chain.
+    fn end_before_missing_statement(&self, page: &mut ChangeEvents) -> Option<Failure> {
+        let lacks_statement = |event| self.comes_back(event) && !self.statements.contains_key(&change_of(event));
+        let index = page.events.iter().position(lacks_statement)?;
+        let failure = no_statement(change_of(&page.events[index]), page.events[index].transfer.id.0);
+        let last_chain_end = page.events[..index].iter().rposition(|event| !event.continues);
+        page.events.truncate(last_chain_end.map_or(0, |last| last + 1));
+        page.cursor = page.events.last().map_or(self.position.cursor, ChangeEvent::cursor);
+        Some(failure)
+    }
+
+    /// Returns the accounts up to a log time that the source lacks, as they were created. Blocks on a quorum.
+    async fn new_accounts(&self, events: &[ChangeEvent], log_time: u64) -> Result<Vec<Account>, Failure> {
+        let mut created = Vec::new();
+        let timestamps = self.position.log_time + 1..=log_time;
+        source::each_account(self.target, &self.ledgers, timestamps, |account| created.push(account)).await?;
+        // An imported account can be dated before the position; then its first event shows it.
+        let named = events.iter().flat_map(|event| [&event.debit_account, &event.credit_account]);
+
+        let mut seen = BTreeSet::new();
+        let mut accounts = Vec::new();
+        for account in created.iter().chain(named) {
+            let is_new = !self.extract.account_keys.contains_key(&account.id) && seen.insert(account.id);
+            if is_new && !self.accepted.contains(&source::of_account("extra", &self.extract, account.id)) {
+                accounts.push(account);
+            }
+        }
+
+        let mut closed_later = BTreeSet::new();
+        if accounts.iter().any(|account| account.flags.contains(AccountFlags::CLOSED)) {
+            let note_closing = |event: &ChangeEvent| {
+                closed_later.extend(import::closed_by(&event.transfer));
+                Ok(())
+            };
+            source::each_event(self.target, &self.ledgers, self.position.cursor, note_closing).await?;
+        }
+        Ok(accounts.into_iter().map(|account| import::as_created(account, &closed_later)).collect())
+    }
+
     /// Applies the next change events, and the accounts created before them. Waits a moment if there are none.
     /// Returns whether there are more.
     async fn apply_page(&mut self) -> Result<bool, Failure> {
-        let mut page =
-            self.events.next_page().await.map_err(connection::failure).map_err(|failure| match failure.kind {
-                Kind::Conflict => {
-                    failure.advise("the source has payments that this cluster lacks: `jangbu reconcile` names them")
-                }
-                _ => failure,
-            })?;
-        page.events.retain(|ChangeEvent { transfer, .. }| {
-            self.ledgers.contains(&transfer.ledger) && !self.accepted.contains(&source::extra(&self.extract, transfer))
-        });
-        let (mut accounts, log_time) = (Vec::new(), source::now(self.target).await?.0.log_time);
-        source::each_account(self.target, &self.ledgers, self.position.log_time + 1..=log_time, |it| accounts.push(it))
-            .await?;
+        let mut page = self.read_whole_chains().await?;
+        let missing_statement = self.end_before_missing_statement(&mut page);
+        page.events.retain(|event| self.comes_back(event));
+        let events = &page.events;
+        let log_time = source::now(self.target).await?.0.log_time;
+        let accounts = self.new_accounts(events, log_time).await?;
 
-        let mut next = Position { cursor: page.cursor, log_time };
-        let unknown = page.events.iter().position(|event| !self.statements.contains_key(&change_of(event)));
-        let events = &page.events[..unknown.unwrap_or(page.events.len())];
-        if unknown.is_some() {
-            next.cursor = events.last().map_or(self.position.cursor, ChangeEvent::cursor);
-        }
+        let next = Position { cursor: page.cursor, log_time };
         self.begin(next, events.is_empty() && accounts.is_empty()).await?;
-        // An imported account can be dated before the position; then its first event shows it.
-        let named = events.iter().flat_map(|event| [&event.debit_account, &event.credit_account]);
-        for account in accounts.iter().chain(named) {
-            if !self.extract.account_keys.contains_key(&account.id)
-                && !self.accepted.contains(&source::of_account("extra", &self.extract, account.id))
-            {
-                self.apply_account(account).await?;
-                let key = self.account_key(account.id);
-                self.extract.account_keys.insert(account.id, key);
-            }
+        for account in &accounts {
+            self.apply_account(account).await?;
+            let key = self.account_key(account.id);
+            self.extract.account_keys.insert(account.id, key);
         }
         // What the source has already was missing at the cut-over, and was booked in the ledger by hand.
         for event in
@@ -295,8 +343,8 @@ impl<'a> Back<'a> {
                 ))?;
             }
         }
-        match unknown.map(|index| &page.events[index]) {
-            Some(event) => Err(no_statement(change_of(event), event.transfer.id.0)),
+        match missing_statement {
+            Some(failure) => Err(failure),
             None => Ok(page.has_more),
         }
     }
@@ -401,10 +449,7 @@ impl<'a> Back<'a> {
     }
 
     async fn apply_account(&self, account: &Account) -> Result<(), Failure> {
-        // Its balances are the sums of transfers that are applied after it.
-        let [debits_pending, debits_posted, credits_pending, credits_posted] = Default::default();
-        let opened = Account { debits_pending, debits_posted, credits_pending, credits_posted, ..account.clone() };
-        let json = self.json(&AccountView::from(&opened))?;
+        let json = self.json(&AccountView::from(account))?;
         self.execute(Change::Account, account.id.0, &[Some(self.account_key(account.id)), Some(json)]).await
     }
 
@@ -419,7 +464,7 @@ impl<'a> Back<'a> {
             Some(self.transfer_key(transfer.id)?),
             Some(self.account_key(transfer.debit_account_id)),
             Some(self.account_key(transfer.credit_account_id)),
-            Some(text::decimal_text(amount, self.extract.scale)),
+            Some(text::decimal_text(amount, self.extract.scale_of_ledger(transfer.ledger))),
             (transfer.pending_id != TransferId::ZERO).then(|| self.transfer_key(transfer.pending_id)).transpose()?,
             Some(self.json(&ChangeEventView::from(event))?),
         ];

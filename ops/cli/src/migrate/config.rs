@@ -12,7 +12,7 @@ use clap::{
     Parser,
     error::{ContextKind, ErrorKind},
 };
-use jangbu_archive::import::{csv::Reading, extract::Extract};
+use jangbu_archive::import::{amount::Scale, csv::Reading, extract::Extract};
 use serde::Deserialize;
 
 use super::postgres::{Postgres, Scope};
@@ -32,7 +32,8 @@ struct File {
     transfers_file: Option<PathBuf>,
     #[serde(default)]
     import_options: Vec<String>,
-    scale: Option<u32>,
+    /// One number, or a table with a number for each ledger.
+    scale: Option<toml::Value>,
     #[serde(default)]
     text_ids: bool,
     #[serde(default)]
@@ -101,16 +102,25 @@ impl Migration {
                 );
             }
         }
-        let options = file.import_options.iter().cloned().chain(file.scale.map(|scale| format!("--scale={scale}")));
+        let options = file.import_options.iter().cloned();
         let options = ImportOptions::try_parse_from(options.chain(file.text_ids.then(|| "--text-ids".into())));
         let options = options.map_err(|error| {
             // A known option is named by its definition, an unknown one by its text.
             let option = error.get(ContextKind::InvalidArg).filter(|_| error.kind() != ErrorKind::UnknownArgument);
             let option = option.map(|option| format!(": {option}")).unwrap_or_default();
-            invalid(&format!("import_options or scale: {}{option}", error.kind()))
-                .advise("`jangbu import --help` describes the options; `scale` is 0 to 18")
+            invalid(&format!("import_options: {}{option}", error.kind()))
+                .advise("`jangbu import --help` describes the options")
         })?;
-        let reading = options.reading.reading()?;
+        let mut reading = options.reading.reading()?;
+        if let Some(value) = &file.scale {
+            if file.import_options.iter().any(|option| option.starts_with("--scale")) {
+                return Err(invalid("scale: import_options has --scale too").advise("keep one of them"));
+            }
+            reading.scale = scale(value).ok_or_else(|| {
+                invalid(&format!("scale: expected 0 to {} decimal places", Scale::PLACES_MAX))
+                    .advise("write `scale = 2`, or the places of each ledger: `scale = { 978 = 2, 392 = 0 }`")
+            })?;
+        }
         let beside = |name: PathBuf| path.parent().unwrap_or(path).join(name);
         let source = match (file.source, file.accounts, file.transfers, file.accounts_file, file.transfers_file) {
             (Some(_), ..) if !file.import_options.is_empty() => {
@@ -156,6 +166,21 @@ impl Migration {
     }
 }
 
+/// Reads the setting `scale`; `None` if it is invalid.
+fn scale(value: &toml::Value) -> Option<Scale> {
+    let places =
+        |value: &toml::Value| u32::try_from(value.as_integer()?).ok().filter(|places| *places <= Scale::PLACES_MAX);
+    let Some(table) = value.as_table() else { return places(value).map(Scale::All) };
+    let mut by_ledger = BTreeMap::new();
+    for (ledger, value) in table {
+        // `036` and `36` are two keys for one ledger.
+        if by_ledger.insert(ledger.parse().ok()?, places(value)?).is_some() {
+            return None;
+        }
+    }
+    Some(Scale::ByLedger(by_ledger))
+}
+
 /// The line, column, key and cause of an error, without the value that the parser's message quotes.
 fn toml_reason(text: &str, mut error: toml::de::Error) -> String {
     let span = error.span().unwrap_or_default();
@@ -184,7 +209,11 @@ mod tests {
     fn an_error_names_the_place_and_quotes_no_value() {
         let file = tempfile::NamedTempFile::new().unwrap();
         for (text, expected) in [
-            ("\nscale = 'URL'", "line 2, column 9: scale: invalid type, expected u32"),
+            ("\ntext_ids = 'URL'", "line 2, column 12: text_ids: invalid type, expected a boolean"),
+            ("scale = 'URL'", "scale: expected 0 to 18"),
+            ("scale = { 'URL' = 2 }", "scale: expected 0 to 18"),
+            ("scale = { 978 = 19 }", "scale: expected 0 to 18"),
+            ("scale = { 36 = 2, 036 = 0 }", "scale: expected 0 to 18"),
             ("fence = 'URL'", "fence: invalid type"),
             ("url = 'URL'", "line 1, column 1: url: unknown field, expected one of `source`"),
             ("'URL' = 1", "line 1, column 1: unknown field"),

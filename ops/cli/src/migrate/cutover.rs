@@ -224,7 +224,8 @@ async fn compare_accounts(
             None => differences.push(source::of_account("missing", extract, row.account.id)),
         }
         let account = found.get(&row.account.id).cloned().unwrap_or_default();
-        let posted = Balances { recorded: row.balance, rows: None, ledger: Sums::of(&account).balance() };
+        let scale = extract.scale_of_ledger(row.account.ledger);
+        let posted = Balances { scale, recorded: row.balance, rows: None, ledger: Sums::of(&account).balance() };
         differences.extend(posted.difference(extract, row.account.id));
         differences.extend(source::of_held(extract, row, &account));
     }

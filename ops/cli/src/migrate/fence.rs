@@ -7,7 +7,7 @@
 //! * From the first lock that blocks an INSERT, UPDATE or DELETE, PostgreSQL itself ends the transaction after `pause_max`,
 //!   whatever happens to this process. Only a commit that waits for a synchronous standby takes longer.
 
-use std::{fmt::Write as _, time::Duration};
+use std::time::Duration;
 
 use jangbu_ledger::{ChangeEventsFilter, Cursor};
 
@@ -108,17 +108,21 @@ async fn unless_dropped<T>(source: &Connection<'_>, read: Result<T, Failure>) ->
 
 async fn check_matches(source: &Connection<'_>, fence: &[String]) -> Result<(), Failure> {
     let tables = tables(source, fence).await?;
-    if let Some(table) = tables.iter().find(|table| !table.is_fenced) {
-        let message = format!("the database has a fence, but table {} takes writes", table.name);
-        return Err(Failure::new(Kind::Conflict, message).advise(
-            "a database has one migration at a time; if this is its file, a trigger was dropped, or is no longer ENABLE ALWAYS: run `jangbu reconcile`",
-        ));
-    }
     let mapping = source.source.mapping();
     if source.value::<String>("SELECT mapping FROM jangbu_migration.state").await? != mapping {
         return Err(Failure::new(Kind::Conflict, "the database has a fence for other queries than this file's").advise(format!(
             "a database has one migration at a time, so map all its ledgers in one file. If this is that file, and you have \
              edited a query that still returns the same rows: UPDATE jangbu_migration.state SET mapping = '{mapping}'"
+        )));
+    }
+    let open: Vec<&Table> = tables.iter().filter(|table| table.trigger != Trigger::Always).collect();
+    if let Some(table) = open.first() {
+        let message = format!("the database has a fence, but table {} takes writes", table.name);
+        let repair: String = open.iter().map(|table| table.repair_triggers()).collect();
+        return Err(Failure::new(Kind::Conflict, message).advise(format!(
+            "the table is new, or its trigger was changed. Run this as its owner, then `jangbu reconcile` to see what was \
+             written meanwhile, and then this command again:\n{}",
+            repair.trim_end()
         )));
     }
     Ok(())
@@ -148,7 +152,60 @@ struct Table {
     name: String,
     /// A partition, which gets its row triggers from its parent.
     inherits_triggers: bool,
-    is_fenced: bool,
+    trigger: Trigger,
+}
+
+/// The state of a table's trigger `jangbu_fence`.
+#[derive(PartialEq)]
+enum Trigger {
+    Absent,
+    /// The trigger is disabled, at least for logical replication.
+    Disabled,
+    Always,
+}
+
+impl Table {
+    /// Returns the statements that fence the table, each on an indented line.
+    fn create_triggers(&self) -> String {
+        let name = &self.name;
+        let create = |trigger: &str, events: &str, unit: &str| {
+            // With ALWAYS, a trigger fires for logical replication too.
+            format!(
+                "  CREATE TRIGGER {trigger} {events} ON {name} FOR EACH {unit} EXECUTE FUNCTION jangbu_migration.fence();
+  ALTER TABLE {name} ENABLE ALWAYS TRIGGER {trigger};\n"
+            )
+        };
+        let for_truncate = create("jangbu_fence_truncate", "BEFORE TRUNCATE", "STATEMENT");
+        if self.inherits_triggers {
+            return for_truncate;
+        }
+        create("jangbu_fence", "AFTER INSERT OR UPDATE OR DELETE", "ROW") + &for_truncate
+    }
+
+    /// Returns the statements that add the table to a fence that stands.
+    fn repair_triggers(&self) -> String {
+        let name = &self.name;
+        if self.trigger == Trigger::Absent {
+            return format!("  DROP TRIGGER IF EXISTS jangbu_fence_truncate ON {name};\n{}", self.create_triggers());
+        }
+        format!("  ALTER TABLE {name} ENABLE ALWAYS TRIGGER jangbu_fence;\n")
+    }
+}
+
+/// Fails if a name of the setting `fence` is that of no table.
+pub async fn check_names(source: &Connection<'_>, fence: &[String]) -> Result<(), Failure> {
+    for name in fence {
+        if let Err(failure) = source.rows("SELECT $1::text::regclass::oid", &[name]).await {
+            let failure = within("fence")(failure);
+            if failure.kind != Kind::Usage {
+                return Err(failure);
+            }
+            return Err(failure.advise(
+                r#"write each name as in SQL, where capitals and signs need double quotes: fence = ['"Pay-Svc"."Wallet"']"#,
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// The tables of the setting `fence`, each followed by its partitions and children.
@@ -157,10 +214,11 @@ async fn tables(source: &Connection<'_>, fence: &[String]) -> Result<Vec<Table>,
         return Err(Failure::usage("fence: no table is named")
             .advise(r#"name those that hold money: fence = ["wallets", "payments"]"#));
     }
+    check_names(source, fence).await?;
     let query = "WITH RECURSIVE tree (oid, is_child) AS (
             SELECT $1::text::regclass::oid, false UNION SELECT inhrelid, true FROM pg_inherits, tree WHERE inhparent = tree.oid)
         SELECT oid::regclass::text, is_child AND relispartition,
-            EXISTS (SELECT FROM pg_trigger WHERE tgrelid = tree.oid AND tgname = 'jangbu_fence' AND tgenabled = 'A')
+            (SELECT tgenabled = 'A' FROM pg_trigger WHERE tgrelid = tree.oid AND tgname = 'jangbu_fence')
         FROM tree JOIN pg_class USING (oid) ORDER BY is_child";
     let mut tables = Vec::new();
     for name in fence {
@@ -168,7 +226,11 @@ async fn tables(source: &Connection<'_>, fence: &[String]) -> Result<Vec<Table>,
         tables.extend(rows.iter().map(|row| Table {
             name: row.get(0),
             inherits_triggers: row.get(1),
-            is_fenced: row.get(2),
+            trigger: match row.get(2) {
+                None => Trigger::Absent,
+                Some(false) => Trigger::Disabled,
+                Some(true) => Trigger::Always,
+            },
         }));
     }
     Ok(tables)
@@ -217,18 +279,7 @@ CREATE FUNCTION jangbu_migration.fence() RETURNS trigger LANGUAGE plpgsql SET se
 END $fence$;"
         );
         let mut raise = "DO $fence$ BEGIN\n".to_owned();
-        for Table { name, inherits_triggers, .. } in &tables {
-            let row = ("jangbu_fence", "AFTER INSERT OR UPDATE OR DELETE", "ROW");
-            let truncate = ("jangbu_fence_truncate", "BEFORE TRUNCATE", "STATEMENT");
-            for (trigger, events, unit) in [row, truncate].into_iter().skip(usize::from(*inherits_triggers)) {
-                // Writing to a String can't fail. ALWAYS: also for logical replication.
-                let _ = writeln!(
-                    raise,
-                    "  CREATE TRIGGER {trigger} {events} ON {name} FOR EACH {unit} EXECUTE FUNCTION jangbu_migration.fence();
-  ALTER TABLE {name} ENABLE ALWAYS TRIGGER {trigger};"
-                );
-            }
-        }
+        raise.extend(tables.iter().map(Table::create_triggers));
         raise += &format!(
             "  SET LOCAL search_path = pg_catalog, pg_temp;
   PERFORM set_config('idle_in_transaction_session_timeout',

@@ -317,11 +317,7 @@ struct Stored {
 
 impl<'a> Follower<'a> {
     pub async fn connect(migration: &'a Migration) -> Result<Follower<'a>, Failure> {
-        let source = migration.postgres()?.connect().await?;
-        if source.value("SELECT pg_is_in_recovery()").await? {
-            return Err(Failure::usage("source: it is a standby, which doesn't show open transactions")
-                .advise("name the primary"));
-        }
+        let source = migration.postgres()?.connect_to_primary().await?;
         let path = migration.path.with_added_extension("state");
         Ok(Follower { source, path, watermark: None, barrier: None, accounts_count: None })
     }
@@ -392,7 +388,7 @@ impl<'a> Follower<'a> {
         Ok(read)
     }
 
-    /// `None` while the source has no transfer.
+    /// Returns `None` while the source has no transfer whose position can be a watermark.
     async fn note_barrier(&self) -> Result<Option<Barrier>, Failure> {
         let Some(position) = self.source.highest_position(self.watermark.as_deref()).await? else { return Ok(None) };
         Ok(Some(Barrier { position, open: self.open_transactions().await? }))

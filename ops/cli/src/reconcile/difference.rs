@@ -7,7 +7,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use jangbu_archive::import::extract::Problem;
+use jangbu_archive::import::extract::{NOT_NFC, Problem};
 use serde::Serialize;
 
 use crate::{
@@ -45,7 +45,7 @@ const COLUMNS: [&str; 11] =
     ["kind", "record", "key", "id", "line", "field", "source", "ledger", "recorded", "difference", "reason"];
 
 impl Difference {
-    /// A row whose recorded balance doesn't follow from the account's previous one.
+    /// A row whose recorded balance doesn't follow from the account's previous one, or whose journal doesn't balance.
     pub fn unbalanced(problem: &Problem) -> Difference {
         Difference {
             kind: "balance",
@@ -78,7 +78,15 @@ impl fmt::Display for Difference {
             values.iter().filter(|(_, value)| !value.is_empty()).map(|(name, value)| format!("{name} {value}"));
         let parts: Vec<String> =
             Some(self.field.clone()).filter(|field| !field.is_empty()).into_iter().chain(values).collect();
-        if parts.is_empty() { Ok(()) } else { write!(f, ": {}", parts.join(", ")) }
+        if !parts.is_empty() {
+            write!(f, ": {}", parts.join(", "))?;
+        }
+        for (name, text) in [("key", &self.key), ("source's text", &self.source), ("ledger's text", &self.ledger)] {
+            if !unicode_normalization::is_nfc(text) {
+                write!(f, "; the {name} {NOT_NFC}")?;
+            }
+        }
+        Ok(())
     }
 }
 

@@ -19,9 +19,7 @@ use std::{
 
 use jangbu_archive::import::extract::{AccountRow, ControlTotals, Extract, Record, posted};
 use jangbu_client::ChangeEvent;
-use jangbu_ledger::{
-    Account, AccountFlags, AccountId, ChangeEventsFilter, Cursor, EVENTS_MAX, QueryFilter, Transfer, TransferFlags,
-};
+use jangbu_ledger::{Account, AccountFlags, AccountId, ChangeEventsFilter, Cursor, EVENTS_MAX, QueryFilter, Transfer};
 use serde::Serialize;
 use tokio::time::sleep;
 use xxhash_rust::xxh3::Xxh3;
@@ -30,7 +28,7 @@ use super::difference::Difference;
 use crate::{
     error::Failure,
     import::{
-        self,
+        self, closed_by,
         compare::{self, Field, Sums, account_key, money},
         plan::Target,
     },
@@ -260,6 +258,8 @@ struct Comparison<'a> {
 
 #[derive(Clone, Copy, Default)]
 struct AccountSums {
+    /// The decimal places of the account's ledger.
+    scale: u32,
     rows: Sums,
     /// The account's own, after the last change event that was read.
     ledger: Sums,
@@ -269,13 +269,14 @@ struct AccountSums {
 
 impl<'a> Comparison<'a> {
     fn new(extract: &'a Extract, earlier_count: u64) -> Comparison<'a> {
+        let no_sums = |id| AccountSums { scale: extract.scale_of_account(id), ..AccountSums::default() };
         Comparison {
             extract,
             earlier_count,
             seen: vec![false; extract.len()],
             unseen_count: extract.len(),
             unseen_accounts: (0..extract.accounts.len()).collect(),
-            sums: extract.account_keys.keys().map(|id| (*id, AccountSums::default())).collect(),
+            sums: extract.account_keys.keys().map(|id| (*id, no_sums(*id))).collect(),
             closed_by_transfer: BTreeSet::new(),
             differences: Vec::new(),
         }
@@ -283,7 +284,9 @@ impl<'a> Comparison<'a> {
 
     fn event(&mut self, event: &ChangeEvent) -> Result<(), Failure> {
         for account in [&event.debit_account, &event.credit_account] {
-            self.sums.entry(account.id).or_default().ledger = Sums::of(account);
+            let sums = self.sums.entry(account.id).or_default();
+            sums.scale = self.extract.scale_of_ledger(account.ledger);
+            sums.ledger = Sums::of(account);
         }
         self.closed_by_transfer.extend(closed_by(&event.transfer));
         match event.kind.records_transfer() {
@@ -338,12 +341,11 @@ impl<'a> Comparison<'a> {
         for (index, _) in std::mem::take(&mut self.seen).into_iter().enumerate().filter(|(_, is_seen)| !is_seen) {
             let row = extract.row(index)?;
             self.post(&row.transfer, |sums| &mut sums.rows);
-            let (field, source) = ("amount".into(), money(i128::try_from(row.transfer.amount.0).ok(), extract.scale));
             self.differences.push(Difference {
                 key: row.key,
                 line: row.line,
-                field,
-                source,
+                field: "amount".into(),
+                source: amount_text(extract, &row.transfer),
                 ..of_transfer("missing", &row.transfer)
             });
         }
@@ -374,17 +376,17 @@ impl<'a> Comparison<'a> {
         let (mut ids, mut digest): (Vec<AccountId>, _) = (self.sums.keys().copied().collect(), Xxh3::new());
         ids.sort_unstable();
         for id in ids {
-            let AccountSums { rows, ledger, later } = self.sums[&id];
+            let AccountSums { scale, rows, ledger, later } = self.sums[&id];
             let ledger = Sums {
                 debits: ledger.debits.saturating_sub(later.debits),
                 credits: ledger.credits.saturating_sub(later.credits),
             };
             let recorded = listed.get(&id).map_or_else(|| unlisted(id), |row| row.balance);
             let recorded = recorded.or(extract.closing_balances.get(&id).copied());
-            let balances = Balances { recorded, rows: Some(rows), ledger: ledger.balance() };
+            let balances = Balances { scale, recorded, rows: Some(rows), ledger: ledger.balance() };
             self.differences.extend(balances.difference(extract, id));
             if extract.account_keys.contains_key(&id) {
-                digest.update(format!("{id} {}\n", money(ledger.balance(), extract.scale)).as_bytes());
+                digest.update(format!("{id} {}\n", money(ledger.balance(), scale)).as_bytes());
             }
         }
         Ok((self.differences, format!("{:032x}", digest.digest128())))
@@ -393,6 +395,8 @@ impl<'a> Comparison<'a> {
 
 /// The three balances of an account. Which of them agree shows whose error a difference is.
 pub struct Balances {
+    /// The decimal places of the account's ledger.
+    pub scale: u32,
     pub recorded: Option<i128>,
     /// The sums of the source's rows; `None` if they weren't read.
     pub rows: Option<Sums>,
@@ -402,7 +406,7 @@ pub struct Balances {
 
 impl Balances {
     pub fn difference(&self, extract: &Extract, id: AccountId) -> Option<Difference> {
-        let (rows, money) = (self.rows.map(Sums::balance), |amount| money(amount, extract.scale));
+        let (rows, money) = (self.rows.map(Sums::balance), |amount| money(amount, self.scale));
         let differs =
             rows.is_some_and(|rows| rows != self.ledger) || self.recorded.is_some_and(|it| Some(it) != self.ledger);
         differs.then(|| Difference {
@@ -421,19 +425,15 @@ pub fn has_holds(account: &Account) -> bool {
     !account.debits_pending.is_zero() || !account.credits_pending.is_zero()
 }
 
-fn closed_by(transfer: &Transfer) -> impl Iterator<Item = AccountId> {
-    let debit = transfer.flags.contains(TransferFlags::CLOSING_DEBIT).then_some(transfer.debit_account_id);
-    let credit = transfer.flags.contains(TransferFlags::CLOSING_CREDIT).then_some(transfer.credit_account_id);
-    debit.into_iter().chain(credit)
-}
-
 pub fn rows_by_id(extract: &Extract) -> HashMap<AccountId, &AccountRow> {
     extract.accounts.iter().map(|row| (row.account.id, row)).collect()
 }
 
 /// The difference in `debits_pending`, if the row records them. It means something only while neither side is written to.
 pub fn of_held(extract: &Extract, row: &AccountRow, found: &Account) -> Option<Difference> {
-    let held = Balances { recorded: row.debits_pending, rows: None, ledger: found.debits_pending.0.try_into().ok() };
+    let scale = extract.scale_of_ledger(row.account.ledger);
+    let held =
+        Balances { scale, recorded: row.debits_pending, rows: None, ledger: found.debits_pending.0.try_into().ok() };
     held.difference(extract, row.account.id).map(|it| Difference { kind: "held", field: "debits_pending".into(), ..it })
 }
 
@@ -445,8 +445,12 @@ pub fn of_fields(extract: &Extract, row: &AccountRow, found: &Account) -> Vec<Di
 
 /// A transfer that only the ledger has.
 pub fn extra(extract: &Extract, transfer: &Transfer) -> Difference {
-    let ledger = money(i128::try_from(transfer.amount.0).ok(), extract.scale);
-    Difference { field: "amount".into(), ledger, ..of_transfer("extra", transfer) }
+    Difference { field: "amount".into(), ledger: amount_text(extract, transfer), ..of_transfer("extra", transfer) }
+}
+
+/// Returns a transfer's amount in the source's unit.
+fn amount_text(extract: &Extract, transfer: &Transfer) -> String {
+    money(i128::try_from(transfer.amount.0).ok(), extract.scale_of_ledger(transfer.ledger))
 }
 
 pub fn of_account(kind: &'static str, extract: &Extract, id: AccountId) -> Difference {

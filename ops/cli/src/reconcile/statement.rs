@@ -106,11 +106,12 @@ pub async fn compare(
     client: &Client,
 ) -> Result<Compared, Failure> {
     let account = AccountId(options.account.ok_or_else(|| Failure::usage("a statement needs --account"))?);
-    let (period, scale) = (Period::of(options, &reading)?, reading.scale);
+    let period = Period::of(options, &reading)?;
     let by_id = reading.map.contains_key("id") || !reading.id_from.is_empty();
     let by_reference = reading.map.contains_key("reference");
     add_defaults(&mut reading, account, by_id);
     let extract = read(file, reading).await?;
+    let scale = extract.scale_of_account(account);
     if !extract.transfer_fields.contains("timestamp") && (period.end - period.start > DAY_NS || period.grace > 0) {
         return Err(Failure::usage("a grace or several days need the rows' dates").advise("--map timestamp=COLUMN"));
     }

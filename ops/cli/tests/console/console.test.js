@@ -338,6 +338,19 @@ test("a day without movements has its balances, in the file too", async () => {
   await end();
 });
 
+test("a date that doesn't exist is named, and isn't taken for another day", async () => {
+  const { words, visit, see, end } = await open(await serve("--port", "0"));
+  for (const [address, date] of [
+    [`accounts/${MERCHANT}?from=`, "2026-02-30"],
+    [`accounts/${MERCHANT}?to=`, "9999-12-31"],
+    ["trial-balance?day=", "2025-13-01"],
+  ]) {
+    await visit(address + date);
+    await see(words["period.invalid"].replace("{text}", date));
+  }
+  await end();
+});
+
 test("a day begins when its date is first shown, also where the clocks change at midnight", async () => {
   const { page, words, visit, see, end } = await open(await serve("--port", "0"));
   await visit("find/");
@@ -612,6 +625,9 @@ test("a token decides what a team's browser sees", async () => {
     return readFileSync(file, "utf8").trim();
   };
   assert.equal((await fetch(`${address}api/status`)).status, 401);
+  const clerkToken = token("clerk", "reader", "410");
+  const lowercase = await fetch(`${address}api/session`, { headers: { authorization: `bearer ${clerkToken}` } });
+  assert.equal(lowercase.status, 200, await lowercase.text());
 
   const clerk = await open(address);
   const enter = async ({ page, words }, text) => {
@@ -623,7 +639,7 @@ test("a token decides what a team's browser sees", async () => {
   await inspect(clerk.page, "token");
   await enter(clerk, `jangbu.nobody.${"0".repeat(64)}`);
   await clerk.see(clerk.words["token.refused"]);
-  await enter(clerk, token("clerk", "reader", "410"));
+  await enter(clerk, clerkToken);
   await clerk.see(clerk.words.closing);
   assert.equal(await fact(clerk.page, clerk.words.closing), await balanceOf(cluster, wallet(0)));
   assert.equal(await clerk.page.locator("nav a").count(), 3, "its ledger, but neither nodes nor verification");

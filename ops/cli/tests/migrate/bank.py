@@ -31,6 +31,7 @@ BACK = dict(
     transfer="SELECT apply_payment($1::key, $2::key, $3::key, $4::numeric)",
     account="INSERT INTO wallets (id) VALUES ($1::key)",
 )
+NO_REFUNDS = "no row is a refund"
 NUMBERS = itertools.count(1)
 
 
@@ -38,9 +39,10 @@ class Postgres:
     """A server on loopback, until this process ends.
 
     The role `owner` owns the databases, `reader` may only read, and `remote` may only read over TLS.
+    With `standby_of`, the server begins as a copy of that server, and replicates it.
     """
 
-    def __init__(self):
+    def __init__(self, standby_of=None):
         self.directory, self.port = Path(tempfile.mkdtemp()), free_port()
         atexit.register(shutil.rmtree, self.directory, ignore_errors=True)
         for name in ("server", "other"):
@@ -51,7 +53,7 @@ class Postgres:
             issuer = ["-CA", f"{name}-ca.crt", "-CAkey", f"{name}-ca.key"]
             request(f"{name}.key", "-subj", "/CN=postgres", "-out", f"{name}.crt", *leaf, *issuer)
         (self.directory / "hba.conf").write_text(
-            "local all all trust\nhostnossl all remote all reject\nhost all all 127.0.0.1/32 scram-sha-256\n"
+            "local all,replication all trust\nhostnossl all remote all reject\nhost all all 127.0.0.1/32 scram-sha-256\n"
         )
         binaries, setpriv = Path(shutil.which("postgres")).parent, ["setpriv", "--pdeathsig", "QUIT"]
         if os.getuid() == 0:  # PostgreSQL refuses to run as root
@@ -61,8 +63,12 @@ class Postgres:
                 usr = binaries.parents[3]
                 binaries = shutil.copytree(usr, self.directory / "usr", symlinks=True) / binaries.relative_to(usr)
             run("chown", "-R", user.pw_uid, self.directory)
-        initdb = [binaries / "initdb", "--no-sync", "--no-locale", "-E", "UTF8", "-U", "postgres", "data"]
-        run(*setpriv, *initdb, cwd=self.directory)
+        if standby_of:
+            primary = standby_of.address("postgres", "postgres")
+            create = [binaries / "pg_basebackup", "--write-recovery-conf", "--checkpoint=fast", "-d", primary]
+        else:
+            create = [binaries / "initdb", "--no-locale", "-E", "UTF8", "-U", "postgres"]
+        run(*setpriv, *create, "--no-sync", "-D", "data", cwd=self.directory)
         settings = dict(
             port=self.port,
             listen_addresses="127.0.0.1",
@@ -76,11 +82,23 @@ class Postgres:
             jit="off",
         )
         options = [f"--{name}={value}" for name, value in settings.items()]
-        server = Process(self.directory, [*setpriv, binaries / "postgres", "-D", "data", *options], os.environ)
-        atexit.register(lambda: server.child.send_signal(signal.SIGQUIT) or server.child.wait())
+        self.command = [*setpriv, binaries / "postgres", "-D", "data", *options]
+        atexit.register(self.stop)
+        self.start()
+        if not standby_of:
+            self.administer(*(f"CREATE USER {role} PASSWORD '{PASSWORD}'" for role in ("owner", "reader", "remote")))
+
+    def start(self):
+        self.process = Process(self.directory, self.command, os.environ)
         is_ready = ["pg_isready", "-q", "-d", self.address("postgres", "postgres")]
-        wait_for("PostgreSQL", lambda: server.check_running() or subprocess.run(is_ready).returncode == 0)
-        self.administer(*(f"CREATE USER {role} PASSWORD '{PASSWORD}'" for role in ("owner", "reader", "remote")))
+        wait_for("PostgreSQL", lambda: self.process.check_running() or subprocess.run(is_ready).returncode == 0)
+
+    def stop(self):
+        self.process.child.send_signal(signal.SIGQUIT)
+        self.process.child.wait()
+
+    def promote(self):
+        self.administer("SELECT pg_promote()")
 
     def address(self, database, role="owner"):
         return f"host={self.directory} port={self.port} user={role} dbname={database}"
@@ -154,7 +172,9 @@ class Bank(World):
         return self.migrate("run", "--once", *options, **others)
 
     def assess(self, **others):
-        return json.loads(self.migrate("assess", **others).stdout)
+        """Returns the report, without the warning that this bank has no refunds."""
+        report = json.loads(self.migrate("assess", **others).stdout)
+        return report | dict(warnings=[warning for warning in report["warnings"] if NO_REFUNDS not in warning])
 
     def reconcile(self, *options, code=0, launcher=()):
         """Returns the report. The credential may only read."""
@@ -184,10 +204,10 @@ class Bank(World):
         fields = ["--id", id, "--from", payer, "--to", payee, "--amount", cents, "--ledger", LEDGER, "--code", 1]
         self.jangbu("transfer", "create", *fields, *options)
 
-    def create(self, rows):
-        """Creates transfers in Jangbu alone. A row is `id,payer,payee,cents`."""
+    def create(self, rows, columns=""):
+        """Creates transfers in Jangbu alone. A row is `id,payer,payee,cents`, and then has `columns`, such as `,flags`."""
         lines = "".join(f"{row},{LEDGER},1\n" for row in rows)
-        (self.directory / "new.csv").write_text(f"id,debit_account_id,credit_account_id,amount,ledger,code\n{lines}")
+        (self.directory / "new.csv").write_text(f"id,debit_account_id,credit_account_id,amount{columns},ledger,code\n{lines}")
         self.jangbu("import", "new.csv", "--format", "csv")
 
     def export(self):
@@ -254,10 +274,11 @@ class Load:
 
 
 class Proxy(contextlib.ExitStack):
-    """Forwards TCP to PostgreSQL until it is cut. Then it drops all bytes and closes nothing, like a dead link."""
+    """Forwards TCP, by default to PostgreSQL. Once it is cut, it drops all bytes and closes nothing, like a dead link."""
 
-    def __init__(self):
+    def __init__(self, server_port=None):
         super().__init__()
+        self.server_port = server_port or postgres().port
         self.is_cut, self.trap = False, None
         self.listener = self.keep(socket.create_server(("127.0.0.1", 0)))
         self.port = self.listener.getsockname()[1]
@@ -283,7 +304,7 @@ class Proxy(contextlib.ExitStack):
         with contextlib.suppress(OSError):
             while True:
                 client, requests = self.keep(self.listener.accept()[0]), bytearray()
-                server = self.keep(socket.create_connection(("127.0.0.1", postgres().port)))
+                server = self.keep(socket.create_connection(("127.0.0.1", self.server_port)))
                 for direction in (("request", client, server), ("response", server, client)):
                     threading.Thread(target=self.forward, args=[*direction, requests], daemon=True).start()
 

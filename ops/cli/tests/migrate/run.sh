@@ -10,6 +10,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")"
 . ../../../../tests/prepare.sh
 need python3 openssl setpriv:util-linux
 install_postgresql
+install_pgbouncer
 use_binaries jangbu jangbud
 
 unset "${!PG@}" # never another database than this test's

@@ -9,12 +9,13 @@ import signal
 import tempfile
 import threading
 import time
+import unicodedata
 import unittest
 import uuid
 from pathlib import Path
 
-from bank import ACCOUNTS, BACK, LEDGER, TRANSFERS, Bank, Load, Proxy, Session, balance, postgres, reads
-from harness import run, wait_for
+from bank import ACCOUNTS, BACK, LEDGER, NO_REFUNDS, TRANSFERS, Bank, Load, Proxy, Session, balance, postgres, reads
+from harness import ROOT, run, wait_for
 
 #: Beyond 64 bits and a double's precision, like the ids of Jangbu's libraries.
 LARGE_ID = 2**127 + 1
@@ -252,9 +253,115 @@ class Assess(Case):
 
     def test_a_position_without_a_time_zone_is_warned_of(self):
         bank = self.bank()
-        for type, is_warned in [("timestamptz", False), ("timestamp", True), ("date", True)]:
+        for type, is_warned in [("timestamptz", False), ("timestamp", True)]:
             bank.configure(transfers=TRANSFERS.replace("seq AS", f"created_at::{type} AS"))
             self.assertEqual("time zone" in "".join(bank.assess()["warnings"]), is_warned, type)
+
+    def test_a_position_that_cannot_order_rows_is_refused(self):
+        bank = self.bank()
+        for position in ("md5(seq::text)::uuid", "seq::text", "created_at::date", "created_at::time", "seq::real"):
+            bank.configure(transfers=TRANSFERS.replace("seq AS", f"{position} AS"))
+            for command in (bank.migrate("assess", code=2), bank.copy(code=2)):
+                self.assertIn("can't tell new rows from old ones", command.stderr, position)
+        self.assert_empty(bank)
+        bank.configure()
+        bank.sql("UPDATE payments SET seq = 999999 WHERE id = 20")
+        self.assertIn("row 20 has the highest `position`", "".join(bank.assess()["warnings"]))
+
+    def test_a_position_in_the_future_is_named_and_hides_no_later_row(self):
+        bank = self.bank()
+        undated = TRANSFERS.replace("created_at AS timestamp, ", "")
+        cases = [("created_at", "now() + interval '30 years'"), ("created_at", "'infinity'"), ("seq::numeric", "'NaN'")]
+        for id, (column, future) in enumerate(cases, start=101):
+            bank.configure(transfers=undated.replace("seq AS", f"CASE id WHEN 50 THEN {future} ELSE {column} END AS"))
+            self.assertEqual(self.problems(bank.assess(code=3)), [("position", "transfer", "50")])
+            bank.copy()
+            bank.sql(f"SELECT apply_payment({id}, 2, 3, 1)")
+            bank.copy()
+            self.assertTrue(bank.has_transfer(id), future)
+
+    def test_a_bad_account_is_named_once(self):
+        bank = self.bank()
+        bank.sql("DELETE FROM wallets WHERE id = 9")
+        # Wallet 1 has funded all the others.
+        accounts = f"""SELECT id, code, balance + CASE id WHEN 1 THEN 0.001 ELSE 0 END AS balance,
+            CASE id WHEN 5 THEN 'closed' ELSE flags END AS flags, CASE id WHEN 7 THEN 1 ELSE ledger END AS ledger
+            FROM ({ACCOUNTS}) AS wallets"""
+        bank.configure(accounts=accounts)
+        invalid, *refused = bank.assess(code=3)["problems"]
+        self.assertEqual((invalid["record"], invalid["key"]), ("account", "1"))
+        self.assertEqual(
+            [problem["reason"].split(";")[0] for problem in refused],
+            [
+                "credit_account_already_closed (account 5)",
+                "accounts_must_have_the_same_ledger (account 7)",
+                "credit_account_not_found (account 9)",
+            ],
+        )
+        bank.copy(code=2)
+        self.assert_empty(bank)
+
+    def test_a_refund_that_is_copied_as_a_payment_is_warned_of_and_differs_from_a_refund(self):
+        bank = self.bank()
+        bank.sql("SELECT apply_payment(101, 2, 3, 1); SELECT apply_payment(102, 3, 2, 1)")
+        self.assertIn(NO_REFUNDS, bank.migrate("assess").stdout)
+        original = ", CASE id WHEN 102 THEN 101 END AS pending_id"
+        bank.configure(transfers=TRANSFERS.replace(" FROM", f"{original}, CASE id WHEN 102 THEN 'refund' END AS flags FROM"))
+        self.assertNotIn(NO_REFUNDS, bank.migrate("assess").stdout)
+        bank.copy()
+        bank.configure(transfers=TRANSFERS.replace(" FROM", f"{original} FROM"))
+        self.assertEqual([(it["key"], it["field"]) for it in bank.reconcile(code=3)["differences"]], [("102", "flags")])
+
+    def test_a_mapping_that_cannot_be_read_gets_advice_for_a_query(self):
+        bank = self.bank()
+        for settings, advice in [
+            (dict(transfers=TRANSFERS.replace("created_at AS", "'infinity'::timestamptz AS")), "give the row a timestamptz"),
+            (dict(transfers=TRANSFERS.replace(" amount,", " amount::money,")), "`::numeric`"),
+            (dict(transfers=TRANSFERS.replace(" amount,", " 1234567.89::real AS amount,")), "a cast would lose more"),
+            (dict(transfers=TRANSFERS.replace(" FROM", ", id AS journal FROM")), "`journal` needs `signed_amount`"),
+            ({"scale": None, "scale.978": 2}, "`scale` doesn't list ledger 410"),
+        ]:
+            bank.configure(**settings)
+            self.assertIn(advice, bank.assess(code=3)["problems"][0]["reason"])
+        bank.configure(fence=["Pay-Svc.Wallet"])
+        self.assertIn("double quotes", bank.migrate("assess", code=2).stderr)
+
+    def test_a_refused_character_is_named_and_the_documented_expression_cures_every_memo(self):
+        bank = self.bank()
+        bank.sql("ALTER TABLE payments ADD note text")
+        bank.sql("UPDATE payments SET note = chr((ARRAY[8232, 8235, 8296, 10, 133])[id::int]) WHERE id <= 5")
+        bank.sql("UPDATE payments SET note = repeat(chr(128512), 100) WHERE id = 6")
+        bank.configure(transfers=TRANSFERS.replace(" FROM", ", note AS memo FROM"))
+        named = [problem["reason"].split()[-1] for problem in bank.assess(code=3)["problems"] if problem["kind"] == "invalid"]
+        self.assertEqual(named, ["U+2028", "U+202B", "U+2068", "U+000A", "U+0085", "400"])
+        cure = re.search(r"```sql\n([^`]* AS memo)\n```", (ROOT / "docs/reference/migration.md").read_text("utf-8"))[1]
+        bank.configure(transfers=TRANSFERS.replace(" FROM", f", {cure} FROM"))
+        bank.assess()
+
+    def test_bytes_that_are_not_utf8_are_named_by_row_and_column_with_a_cure(self):
+        bank = self.bank(encoding="SQL_ASCII")
+        bank.sql(r"ALTER TABLE payments ADD note text; UPDATE payments SET note = E'caf\xe9' WHERE id = 70")
+        bank.configure(transfers=TRANSFERS.replace(" FROM", ", note AS memo FROM"))
+        (problem,) = bank.assess(code=3)["problems"]
+        self.assertEqual((problem["key"], problem["reason"].split(";")[0]), ("70", "memo: isn't UTF-8"))
+        cure = problem["reason"].split("as in ")[1].replace("COLUMN", "note")
+        bank.configure(transfers=TRANSFERS.replace(" FROM", f", {cure} AS memo FROM"))
+        bank.copy()
+        self.assertIn("café", bank.jangbu("transfer", "show", 70))
+
+    def test_text_in_another_unicode_form_is_pointed_out_and_makes_no_id_in_a_file(self):
+        composed, decomposed = (unicodedata.normalize(form, "주문-17") for form in ("NFC", "NFD"))
+        bank = self.bank()
+        bank.configure(transfers=TRANSFERS.replace(" FROM", f", '{decomposed}' AS reference FROM"))
+        self.assertIn("NFC", "".join(bank.assess()["warnings"]))
+        bank.copy()
+        bank.configure("owner", transfers=TRANSFERS.replace(" FROM", f", '{composed}' AS reference FROM"))
+        self.assertIn("the ledger's text isn't in Unicode's normal form", bank.migrate("cutover", code=3).stderr)
+        header = "Text,debit_account_id,credit_account_id,amount,ledger,code"
+        for options in (["--id-from", "Text"], ["--map", "id=Text", "--text-ids"]):
+            for text, code in ((composed, 0), (decomposed, 2)):
+                (bank.directory / "rows.csv").write_text(f"{header}\n{text},2,3,1,{LEDGER},1\n", "utf-8")
+                bank.command("jangbu", "import", "rows.csv", "--format", "csv", *options, code=code)
 
     def test_ids_that_are_too_narrow_for_the_way_back_are_warned_of(self):
         (warning,) = self.bank(key="bigint").assess()["warnings"]
@@ -339,6 +446,34 @@ class Source(Case):
         report = bank.reconcile("--wait", "100ms", code=3)
         self.assertEqual(named(report), [("balance", 2, ""), ("balance", 3, ""), ("missing", 101, "")])
         self.assertEqual([line["line"] for line in report["differences"] if line["kind"] == "missing"], [102])
+
+
+class Import(Case):
+    def import_losing_a_response(self, bank, *arguments):
+        """Imports through a connection that breaks after the transfers were created. Returns the report."""
+
+        def break_connection():
+            wait_for("the transfers", lambda: bank.has_transfer(100))
+            raise OSError
+
+        proxy = bank.enter_context(Proxy(int(bank.endpoints[0].split(":")[1])))
+        proxy.before("response", rb"\A.{30000}", break_connection)  # only the request of transfers is that large
+        bank.jangbu("token", "create", "importer", "--role", "writer", "--ledgers", "all", "--out", "importer.token")
+        cluster = ["--endpoints", f"127.0.0.1:{proxy.port}", "--ca", "jangbu-dev/certs/client-authority.crt"]
+        report = json.loads(bank.jangbu("import", *arguments, *cluster, "--token-file", "importer.token"))
+        self.assertIsNone(proxy.trap)
+        return report
+
+    def test_its_own_retries_count_as_created(self):
+        bank = self.bank()
+        rows = "".join(f"{id},1,2,1,{LEDGER},1,{'m' * 255}\n" for id in range(1, 101))
+        (bank.directory / "rows.csv").write_text(f"id,debit_account_id,credit_account_id,amount,ledger,code,memo\n{rows}")
+        (bank.directory / "accounts.csv").write_text(f"id,ledger,code\n1,{LEDGER},1\n2,{LEDGER},1\n")
+        of_csv = self.import_losing_a_response(bank, "rows.csv", "--format", "csv", "--accounts", "accounts.csv")["loaded"]
+        bank.export()
+        of_export = self.import_losing_a_response(self.bank(), bank.directory / "export", "--format", "export")
+        counts = [(report["transfers_created"], report["transfers_already_there"]) for report in (of_csv, of_export)]
+        self.assertEqual(counts, [(100, 0), (100, 0)])
 
 
 class Run(Case):
@@ -1033,6 +1168,54 @@ class Back(Case):
         bank.assert_equal()
         bank.sql("SELECT apply_payment(101, 2, 3, 1)")
 
+    def test_each_chain_comes_back_in_one_transaction(self):
+        bank = self.fenced_bank()
+        # Wallet 1 is the clearing account of each journal: at each commit, its new debits must equal its new credits.
+        (before,) = bank.sql("SELECT balance FROM wallets WHERE id = 1")
+        bank.sql(f"""CREATE FUNCTION check_journal() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+                IF (SELECT balance FROM wallets WHERE id = 1) <> {before} THEN RAISE 'a journal does not balance'; END IF;
+                RETURN NULL;
+            END $$;
+            CREATE CONSTRAINT TRIGGER balances AFTER INSERT ON payments INITIALLY DEFERRED
+                FOR EACH ROW EXECUTE FUNCTION check_journal()""")
+        short_chains = ["2,1,100,linked,,", "1,3,80,linked,,", "1,4,20,,,"] * 400
+        text = f"{'r' * 64},{'m' * 255}"
+        middle = [f"{2 + n % 19},{2 + (n + 1) % 19},1,linked,{text}" for n in range(8_187)]
+        long_chain = [f"2,1,100,linked,{text}", *middle, f"1,3,100,,{text}"]
+        bank.create((f"{id},{row}" for id, row in enumerate(short_chains + long_chain, start=101)), ",flags,reference,memo")
+        bank.migrate("back", "--finish")
+        transactions = bank.sql("SELECT count(*) FROM payments WHERE id > 100 GROUP BY xmin::text ORDER BY min(seq)")
+        self.assertEqual(transactions, ["498", "498", "204", "8189"])
+
+    def test_no_part_of_a_chain_comes_back_if_it_lacks_a_statement(self):
+        bank = self.fenced_bank()
+        bank.create(["101,2,3,100,", "102,2,3,100,linked", "103,2,3,100,pending"], ",flags")
+        bank.migrate("back", code=7)
+        self.assertEqual(bank.sql("SELECT id FROM payments WHERE id > 100"), ["101"])
+
+    def test_a_new_child_table_is_fenced_by_the_statements_in_the_error(self):
+        bank = self.fenced_bank()
+        bank.sql("CREATE TABLE payments_b () INHERITS (payments); ALTER TABLE wallets DISABLE TRIGGER jangbu_fence")
+        bank.transfer(101, 2, 3, 100)
+        error = bank.migrate("back", code=7).stderr
+        bank.sql("".join(re.findall(r"(?:DROP|CREATE|ALTER) .*?;", error)))
+        self.assertIn("is fenced", run("psql", "-Xc", "INSERT INTO payments_b VALUES (0, 2, 3, 1)", bank.address, code=1).stderr)
+        bank.migrate("back", "--finish")
+        bank.assert_equal()
+
+    def test_a_new_account_comes_back_as_it_was_created(self):
+        bank = self.fenced_bank()
+        bank.sql("CREATE TABLE received (account json)")
+        account = f"WITH noted AS (INSERT INTO received VALUES ($2::json)) {BACK['account']}"
+        bank.configure("owner", back=BACK | dict(account=account))
+        bank.jangbu("account", "create", "--id", 50, "--ledger", LEDGER, "--code", 1, "--debits-must-not-exceed-credits")
+        bank.jangbu("account", "set-limit", 50, "--limit", 900, "--against", 1)
+        bank.transfer(101, 50, 1, 0, "--pending", "--closing-debit")
+        bank.jangbu("account", "freeze", 50, "--against", 1)
+        bank.migrate("back", code=7)  # at the first control transfer, which has no statement
+        received = json.loads(bank.sql("TABLE received")[0])
+        self.assertEqual((received["flags"], received["limit"]), (["debits_must_not_exceed_credits"], "0"))
+
     def test_a_missing_row_that_is_booked_by_hand_does_not_come_back(self):
         bank = self.copied_bank()
         bank.sql("SELECT apply_payment(101, 2, 3, 1, 5)")  # below the watermark
@@ -1096,7 +1279,7 @@ class Back(Case):
             pending=book("pending", 0),
             post=book("post_pending_transfer", "$4::numeric"),
             void=book("void_pending_transfer", 0),
-            refund=book("", "$4::numeric"),
+            refund=book("refund", "$4::numeric"),
         )
         bank.configure("owner", transfers=TRANSFERS.replace(" FROM", ", pending_id, flags FROM"), back=back)
         bank.copy()
@@ -1114,7 +1297,7 @@ class Back(Case):
                 "102,2,3,7.00,,pending",
                 "103,2,3,4.00,101,post_pending_transfer",
                 "104,2,3,7.00,102,void_pending_transfer",
-                "105,3,2,1.50,103,",
+                "105,3,2,1.50,103,refund",
             ],
         )
         bank.assert_equal()

@@ -25,6 +25,7 @@ const why = (reason) => ({
   holding_cap: t('보유 한도를 넘습니다', 'You would hold more than is allowed'),
   purchase_limit: t('이번 달 구매 한도를 넘습니다', 'You would buy more than is allowed this month'),
   purchase_minimum: t('최소 구매 금액보다 적습니다', 'The amount is below the smallest purchase'),
+  payment_minimum: t('최소 결제 금액보다 적습니다', 'The amount is below the smallest payment'),
   budget_used_up: t('할인 예산이 모두 소진되었습니다', 'The budget for discounts is used up'),
   bank_refused: t('은행에서 출금되지 않았습니다', 'Your bank hasn’t paid'),
   cancelled: t('결제가 취소되었습니다', 'The payment was cancelled'),

@@ -31,6 +31,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
     ) -> Result<Vec<(u128, Refusal)>, Failure> {
         authorize(actor == Actor::Operator, "only the operator pays compensations")?;
         check_amount(amount)?;
+        self.check_clock().await?;
         self.claim_campaign(id, wallets, amount).await?;
         let paid = stream::iter(wallets.iter().copied()).map(async |wallet| {
             let claim = self.chart.claim(self.chart.compensation_id(self.chart.wallet(wallet), id), id);

@@ -101,6 +101,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
     ) -> Result<(Made, Purchase), Failure> {
         authorize(actor == Actor::Operator, "only the operator's counters sell paper")?;
         let asked = self.paper_sale(id, wallet, serials)?;
+        self.check_clock().await?;
         let issues: Vec<TransferId> = serials.iter().map(|serial| self.chart.issue_id(*serial)).collect();
         for _ in 0..ATTEMPTS_MAX {
             // Spares the buyer a withdrawal and its reversal. The ids decide a race.
@@ -167,6 +168,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
     pub async fn redeem(&self, actor: Actor, id: u128, merchant: u128, code: &Code) -> Result<(Made, Note), Failure> {
         authorize(actor == Actor::Merchant(merchant), "only a merchant redeems a note, for itself")?;
         let serial = self.verify(actor, code)?;
+        self.check_clock().await?;
         let to = Kind::MerchantPaper.beside(self.chart.merchant(merchant));
         let end = Transfer { user_data_128: id, ..self.chart.note_end(serial, to, code::REDEMPTION) };
         let (made, note) = self.end_note(serial, NoteState::Valid, &end).await?;

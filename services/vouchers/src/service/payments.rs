@@ -26,6 +26,8 @@ use crate::{
 const CARD_TIMEOUT: u32 = 7 * 24 * 3_600;
 
 const NO_MONEY: Refusal = Refusal { reason: "insufficient_balance", detail: "the wallet holds less than that" };
+const PAYMENT_MINIMUM: Refusal =
+    Refusal { reason: "payment_minimum", detail: "the amount is below the smallest payment" };
 const IN_DEBT: Refusal = Refusal {
     reason: "merchant_balance",
     detail: "a merchant with a debt can't cancel a sale that was due: ask the operator",
@@ -91,6 +93,12 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         authorize(actor == Actor::Person(payment.wallet), "only the holder of a wallet pays from it")?;
         check_amount(payment.amount)?;
         let [claim, money] = self.payment_transfers(payment.key(), payment.amount);
+        // If the id was used before, perhaps under a lower minimum, the chain below makes nothing and reports that use.
+        if payment.amount < u128::from(self.scheme.payment_minimum)
+            && let Burnt::Now = self.burn(money.id).await?
+        {
+            return Err(PAYMENT_MINIMUM.into());
+        }
         let (money, state) = match payment.is_by_card {
             true => (Transfer { flags: TransferFlags::PENDING, timeout: CARD_TIMEOUT, ..money }, PaymentState::Held),
             false => (money, PaymentState::Paid),
@@ -199,11 +207,17 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
             }
             // Its new sales would go to a friend, and never repay the debt.
             let is_in_debt = account.id == ids[1] && account.debits_posted > account.credits_posted;
-            if is_in_debt && self.scheme.payout_day(self.day_of_sale(money).await?) <= self.today() {
+            if is_in_debt && self.was_due(money).await? {
                 return Err(IN_DEBT.into());
             }
         }
         Ok(())
+    }
+
+    /// Returns whether the payout day of a paid payment has come. May block on a quorum.
+    async fn was_due(&self, money: &Transfer) -> Result<bool, Failure> {
+        self.check_clock().await?;
+        Ok(self.scheme.payout_day(self.day_of_sale(money).await?) <= self.today())
     }
 
     /// The day from which a paid payment counts for settlement: for a card payment that of its capture. May block on a quorum.

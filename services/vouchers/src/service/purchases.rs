@@ -69,6 +69,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         if self.scheme.terms.iter().all(|terms| amount < terms.purchase_minimum.into()) {
             return Err(PURCHASE_MINIMUM.into());
         }
+        self.check_clock().await?;
         let asked = self.chart.purchase(self.chart.wallet(wallet), id, amount);
         let mut stale = self.read_stale(asked.credit_account_id, CREDITS_PAGE).await?;
         for _ in 0..ATTEMPTS_MAX {
@@ -193,6 +194,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         let Actor::Person(wallet) = actor else {
             return Err(Failure::Forbidden("only the person who made a purchase has it refunded"));
         };
+        self.check_clock().await?;
         let account = self.chart.wallet(wallet);
         let (purchase, refund) = (self.chart.purchase(account, id, 0), self.chart.refund(account, id, 0));
         let paid_out = self.chart.pay_out(&refund, 0);

@@ -92,8 +92,8 @@ class Scheme(World):
         """Returns the report of an audit without breaches."""
         return json.loads(self.vouchers("audit", "--bank", self.bank, role="reader").stdout)
 
-    def start(self, words, listeners):
-        process = self.spawn("jangbu-vouchers", *words)
+    def start(self, words, listeners, **environment):
+        process = self.spawn("jangbu-vouchers", *words, **environment)
 
         def is_listening():
             process.check_running()
@@ -103,10 +103,11 @@ class Scheme(World):
         wait_for(f"the listeners of {words[0]}", is_listening)
         return process
 
-    def serve(self):
+    def serve(self, **environment):
         public = ["--listen", "127.0.0.1:0", "--gateway-token-file", "gateway"]
         operator = ["--operator-listen", "127.0.0.1:0", "--operator-token-file", "operator"]
-        return self.start(["serve", *self.options(), *public, *operator, "--bank", self.bank, "--notice-file", "notice.toml"], 2)
+        words = ["serve", *self.options(), *public, *operator, "--bank", self.bank, "--notice-file", "notice.toml"]
+        return self.start(words, 2, **environment)
 
     def request(self, address, route, body=None, headers={}):
         """Makes one attempt, on this thread's connection. Returns the HTTP status and the body."""

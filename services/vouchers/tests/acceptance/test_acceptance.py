@@ -168,7 +168,7 @@ class Settlement(unittest.TestCase):
     def test_sales_are_paid_two_business_days_later_by_one_file_however_the_run_is_interrupted(self):
         count, wallets, capped, frozen, indebted = size(600, 10_000), 32, 1, 2, 3
         merchants = range(1, count + 1)
-        with Scheme(nodes=3, merchants=count, day=FRIDAY, paper_payout_cap=15_000) as scheme:
+        with Scheme(nodes=3, merchants=count, day=FRIDAY, paper_payout_cap=15_000, payment_minimum=500) as scheme:
 
             def parties(merchant):
                 return dict(wallet=str(merchant % wallets + 1), merchant=str(merchant))
@@ -397,10 +397,10 @@ class Commands(unittest.TestCase):
                 scheme.write("shops", line)
                 self.assertIn(cause, scheme.vouchers("setup", "--merchants", "shops", code=code).stderr)
 
-    def test_the_audit_reports_a_frozen_debt_account(self):
+    def test_the_audit_reports_a_limit_on_a_debt_account(self):
         with Scheme(nodes=1) as scheme:
             sales, _, debt = scheme.accounts(1)
-            scheme.jangbu("account", "freeze", debt, "--against", sales)
+            scheme.jangbu("account", "set-limit", debt, "--limit", 5_000, "--against", sales)
             self.assertIn("a control transfer acts on", scheme.vouchers("audit", role="reader", code=3).stdout)
 
     def test_the_demo_serves_its_sample_data_and_leaves_nothing_behind(self):

@@ -225,22 +225,22 @@ test("a card hold is shown as not paid until the shop captures it", { timeout },
   await shows("history li:first-child", /^Payment.*\+₩6,100/);
 
   // The hold is cancelled while the capture is on its way.
-  await hold(3, "900");
+  await hold(3, "1900");
   await page.route("**/capture", (route) => expect(200, "operator", "POST /v1/payments/3/cancel", parties).then(() => route.continue()));
   await comeBack();
   await tap("history", "Capture");
-  await shows("outcome .bad", /Not captured: ₩900.*cancelled/);
+  await shows("outcome .bad", /Not captured: ₩1,900.*cancelled/);
   await end();
 });
 
 test("a hold and a payment behind twenty newer lines can be captured and cancelled", { timeout }, async () => {
   const pay = (id, amount, method) => expect(201, "person:902", `PUT /v1/payments/${id}`, { wallet: "902", merchant: "13", amount, method });
-  await expect(201, "person:902", "PUT /v1/purchases/1", { wallet: "902", amount: "50000" });
+  await expect(201, "person:902", "PUT /v1/purchases/1", { wallet: "902", amount: "70000" });
   await pay(1, "3300", "code");
   await pay(2, "40000", "card");
-  for (let id = 3; id < 23; id++) await pay(id, "1", "card");
+  for (let id = 3; id < 23; id++) await pay(id, "1000", "card");
   const { page, tap, confirm, shows, end } = await signedIn("en-US", "merchant:13");
-  await shows("figures", "Card holds to capture₩40,020");
+  await shows("figures", "Card holds to capture₩60,000");
   await tap("history", "Earlier");
   await shows("history", /newest.*Capture.*₩40,000/);
   await inspect(page, "merchant-earlier");

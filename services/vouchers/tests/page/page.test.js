@@ -243,8 +243,8 @@ test("a purchase reads past a hundred payments", { timeout: 5 * DEADLINE_MS }, a
   const times = [];
   for (let number = 100; number < 120; number++) {
     const wallet = String(number);
-    await put("purchases", { wallet, amount: "50000" });
-    for (let count = 0; count < 100; count++) await put("payments", { wallet, merchant: "12", amount: "100" });
+    await put("purchases", { wallet, amount: "500000" });
+    for (let count = 0; count < 100; count++) await put("payments", { wallet, merchant: "12", amount: "1000" });
     times.push(await put("purchases", { wallet, amount: "50000" }));
   }
   times.sort((one, other) => one - other);

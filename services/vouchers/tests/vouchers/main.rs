@@ -14,6 +14,7 @@
 //! Tests end with an audit of all that happened, and a comparison with the bank's own books.
 
 mod audit;
+mod clock;
 mod hostile;
 mod interruptions;
 mod opening;

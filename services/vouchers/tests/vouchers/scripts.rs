@@ -1,4 +1,5 @@
 //! Runs the golden scripts in `tests/scripts/`: each shows one rule of the scheme, as `terms.toml` has it.
+//! Only the minimum payment is lowered, to 1 won.
 //!
 //! A script is a list of commands, and the expected output below `---`. It begins on 1 March 2025; `Script::command` describes the
 //! commands. `UPDATE_GOLDENFILES=1 cargo test -p jangbu-vouchers` writes the output into the scripts. Check it against the

@@ -89,6 +89,8 @@ impl World {
         let (clock, entropy) = (self.clone(), self.clone());
         let mut scheme = Scheme::parse(include_str!("../../terms.toml")).expect("the terms are right");
         scheme.paper_keys.push(printer().public_key());
+        // Tests find the edges of other rules with payments of 1 won.
+        scheme.payment_minimum = 1;
         let clock = Arc::new(move || clock.now());
         let entropy = Arc::new(move || entropy.random(0..u64::MAX));
         Vouchers::new(self.clone(), self.clone(), scheme, secret, clock, entropy)

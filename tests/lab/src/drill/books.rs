@@ -102,7 +102,15 @@ mod tests {
         let transfer = Transfer { user_data_128: payment.id, amount, ..Transfer::default() };
         let account = |code, number: u64| Account { code, user_data_128: number.into(), ..Account::default() };
         let (debit_account, credit_account) = (account(1, payment.wallet), account(MERCHANT_CODE, payment.merchant));
-        ChangeEvent { number: 0, timestamp: 1, kind: EventKind::SinglePhase, transfer, debit_account, credit_account }
+        ChangeEvent {
+            number: 0,
+            timestamp: 1,
+            kind: EventKind::SinglePhase,
+            continues: false,
+            transfer,
+            debit_account,
+            credit_account,
+        }
     }
 
     #[test]

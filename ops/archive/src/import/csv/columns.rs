@@ -7,8 +7,8 @@ use crate::import::problem::Record;
 
 /// In a file that wasn't made for import, these are read only by `--map`. A bank's text may be personal data, which can't be erased
 /// from the ledger, and a column called `Timestamp` or `Position` can mean anything.
-const ONLY_BY_MAP: [&str; 6] =
-    ["reference", "memo", "timestamp", "position", "debit_balance_after", "credit_balance_after"];
+const ONLY_BY_MAP: [&str; 7] =
+    ["reference", "memo", "timestamp", "position", "journal", "debit_balance_after", "credit_balance_after"];
 
 /// In such a file these are neither guessed nor ignored: a bank's `Flags` would make a payment a hold, and without the column a
 /// hold would become a payment.
@@ -97,6 +97,13 @@ impl Columns {
         }
         if !missing.is_empty() {
             return Err(missing_columns(table, &missing, header));
+        }
+        let has_both_directions =
+            present.contains("signed_amount") || present.contains("reverse_amount") || direction.is_some();
+        if present.contains("journal") && !has_both_directions {
+            return Err(
+                "`journal` needs `signed_amount`: the signed amounts of a journal's lines must add up to zero".into()
+            );
         }
         let used: BTreeSet<usize> =
             fields.values().chain(id_from.iter().flatten()).chain(&direction).copied().collect();

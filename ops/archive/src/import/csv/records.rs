@@ -8,6 +8,8 @@ use std::{
     mem,
 };
 
+use super::Origin;
+
 /// Far more than a row of a ledger has. An unclosed quote takes no more memory.
 pub(super) const RECORD_BYTES_MAX: usize = 1 << 20;
 
@@ -20,6 +22,8 @@ pub(super) struct Cells {
     /// Its first line, from 1.
     pub(super) line: u64,
     pub(super) defect: Option<String>,
+    /// The first column of a query's row that isn't UTF-8. The row then has `?` for each byte that isn't ASCII.
+    pub(super) not_utf8: Option<usize>,
 }
 
 impl Cells {
@@ -40,6 +44,7 @@ impl Cells {
 
 pub(super) struct Records<R> {
     bytes: io::Bytes<BufReader<R>>,
+    origin: Origin,
     separator: u8,
     /// Whether a quoted cell may span lines.
     multiline: bool,
@@ -62,16 +67,17 @@ enum Cell {
 }
 
 impl<R: Read> Records<R> {
-    pub(super) fn new(source: R, separator: u8, multiline: bool, skip_lines: u64) -> Records<R> {
+    pub(super) fn new(source: R, origin: Origin, separator: u8, multiline: bool, skip_lines: u64) -> Records<R> {
         let bytes = BufReader::new(source).bytes();
-        Records { bytes, separator, multiline, skip_lines, line: 1, previous: 0, is_abandoned: false }
+        Records { bytes, origin, separator, multiline, skip_lines, line: 1, previous: 0, is_abandoned: false }
     }
 
-    /// Reads the next record into `cells`; `false` at the end. Text that isn't UTF-8 is `InvalidData`.
+    /// Reads the next record into `cells`; `false` at the end. A file that isn't UTF-8 is `InvalidData`.
     pub(super) fn read(&mut self, cells: &mut Cells) -> io::Result<bool> {
         let mut text = mem::take(&mut cells.text).into_bytes();
         text.clear();
         cells.ends.clear();
+        cells.not_utf8 = None;
         let (mut cell, mut first, mut last, mut has_text_after_quote) = (Cell::Start, 0, 0, false);
         while !self.is_abandoned {
             let Some(byte) = self.bytes.next().transpose()? else { break };
@@ -119,6 +125,12 @@ impl<R: Read> Records<R> {
             cells.ends.clear();
         } else {
             cells.ends.push(text.len());
+            if self.origin == Origin::Query
+                && let Err(error) = str::from_utf8(&text)
+            {
+                cells.not_utf8 = Some(cells.ends.partition_point(|end| *end <= error.valid_up_to()));
+                text = text.iter().map(|byte| if byte.is_ascii() { *byte } else { b'?' }).collect();
+            }
             cells.text = String::from_utf8(text)
                 .map_err(|_| io::Error::new(io::ErrorKind::InvalidData, format!("line {first} isn't UTF-8")))?;
         }

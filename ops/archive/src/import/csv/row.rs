@@ -1,17 +1,21 @@
 //! Parses the cells of one row into an account or a transfer.
 
-use jangbu_ledger::{Account, AccountFlags, AccountId, Amount, Text, Transfer, TransferFlags, TransferId};
+use jangbu_ledger::{Account, AccountFlags, AccountId, Amount, Invalid, Text, Transfer, TransferFlags, TransferId};
 use ring::digest::{Context, SHA256};
+use unicode_normalization::is_nfc;
 
 use super::{
-    AMOUNTS, Field, Origin, Table,
+    AMOUNTS, FIELDS, Field, Origin, Table,
     columns::{Columns, Place},
     records::Cells,
 };
 use crate::{
-    import::{amount, date},
+    import::{amount, date, problem::Problem},
     text,
 };
+
+/// What is wrong with text whose letters aren't composed, as the end of a sentence.
+pub const NOT_NFC: &str = "isn't in Unicode's normal form NFC, so it differs from text that looks the same";
 
 pub(crate) struct Row<'a> {
     pub(super) cells: &'a Cells,
@@ -22,6 +26,8 @@ pub(crate) struct Row<'a> {
 /// A transfer, and what else its row has. The pairs are of the transfer's debit and credit account.
 pub(crate) struct Parsed<'a> {
     pub(crate) transfer: Transfer,
+    /// The amount, which is negative if it moves from the row's credit account to its debit account.
+    pub(crate) signed_amount: i128,
     pub(crate) date: u64,
     pub(crate) account_keys: [&'a str; 2],
     pub(crate) balances_after: [Option<i128>; 2],
@@ -37,8 +43,30 @@ impl Row<'_> {
         if self.columns.id_from.is_empty() { self.text(Field::Id) } else { "" }
     }
 
-    /// The account, and its recorded balance.
-    /// With its recorded balance and pending debits.
+    /// Returns the journal entry that the row is a line of.
+    pub(crate) fn journal(&self) -> Option<&str> {
+        Some(self.text(Field::Journal)).filter(|journal| !journal.is_empty())
+    }
+
+    /// Returns a warning if a text by which the record is found isn't normalized.
+    pub(crate) fn not_normalized(&self) -> Option<Problem> {
+        let field = [Field::Id, Field::Reference].into_iter().find(|field| !is_nfc(self.text(*field)))?;
+        let reason = format!("{}: `{}` {NOT_NFC}; other such rows aren't listed", field.name(), self.text(field));
+        Some(Problem::invalid(self.table.record, self.line(), self.key(), reason))
+    }
+
+    /// Returns what is wrong with a query's row that isn't UTF-8.
+    pub(super) fn encoding_defect(&self) -> Option<String> {
+        let column = self.cells.not_utf8?;
+        let field = self.columns.places.iter().position(|place| matches!(place, Place::Column(at) if *at == column));
+        Some(format!(
+            "{}: isn't UTF-8; convert this row's text from its encoding, as in \
+             convert_from(convert(convert_to(COLUMN, 'SQL_ASCII'), 'LATIN1', 'UTF8'), 'SQL_ASCII')",
+            field.map_or("a column", |field| FIELDS[field])
+        ))
+    }
+
+    /// Returns the account, with its recorded balance and pending debits.
     pub(crate) fn account(&self) -> Result<(Account, [Option<i128>; 2]), String> {
         let account = Account {
             id: AccountId(self.id(Field::Id)?),
@@ -61,7 +89,9 @@ impl Row<'_> {
         let (amount, is_reverse) = self.amount()?;
         let mut sides =
             [(Field::DebitAccountId, Field::DebitBalanceAfter), (Field::CreditAccountId, Field::CreditBalanceAfter)];
+        let mut signed_amount = amount.0.cast_signed();
         if self.is_reverse(is_reverse)? {
+            signed_amount = -signed_amount;
             sides.reverse();
         }
         let [(debit, debit_balance), (credit, credit_balance)] = sides;
@@ -97,11 +127,11 @@ impl Row<'_> {
             return Err(format!("{}: this row has none", field.name()));
         }
         let reading = self.table.reading;
-        let advice = self.table.origin.choose("name it with --utc-offset", "add AT TIME ZONE 'ZONE' to the column");
-        let date =
-            self.parsed(Field::Timestamp, |text| date::read(text, reading.dates, reading.utc_offset.ok_or(advice)))?;
+        let date = self
+            .parsed(Field::Timestamp, |text| date::read(text, reading.dates, reading.utc_offset, self.table.origin))?;
         Ok(Parsed {
             transfer,
+            signed_amount,
             date: date.unwrap_or_default(),
             account_keys: [self.text(debit), self.text(credit)],
             balances_after: [self.money(debit_balance)?, self.money(credit_balance)?],
@@ -158,7 +188,7 @@ impl Row<'_> {
             None if text != text.trim() => Err(format!(
                 "`{text}` has white space at an end: `::text` drops the padding of char(n); else map it to another key"
             )),
-            None if self.table.reading.text_ids => Ok(text_id(text)),
+            None if self.table.reading.text_ids => self.check_hashed(text).map(|()| text_id(text)),
             // No record has these: `id` refuses them with the bounds.
             None => text::id(text).ok().filter(|id| [0, u128::MAX].contains(id)).ok_or_else(|| {
                 let option = self.table.origin.choose("--text-ids", "`text_ids = true`");
@@ -186,6 +216,9 @@ impl Row<'_> {
         if parts.is_empty() {
             return self.id(Field::Id);
         }
+        for (place, _) in parts {
+            self.check_hashed(self.text_at(place))?;
+        }
         // A row of totals has no time or balance. One of two amounts is always empty.
         match parts.iter().position(|(place, is_amount)| !is_amount && self.text_at(place).is_empty()) {
             Some(empty) => Err(format!("`{}` is empty, and --id-from needs it", self.table.reading.id_from[empty])),
@@ -193,15 +226,27 @@ impl Row<'_> {
         }
     }
 
+    /// Refuses a file's text that is to be hashed to an id, unless it is normalized. Programs change the form of text when they
+    /// save a file, and its rows would then be booked again under other ids. A database keeps its keys as they are.
+    fn check_hashed(&self, text: &str) -> Result<(), String> {
+        if self.table.origin == Origin::File && !is_nfc(text) {
+            return Err(format!("`{text}` {NOT_NFC}, and would get another id: convert the file with `uconv -x nfc`"));
+        }
+        Ok(())
+    }
+
     fn money(&self, field: Field) -> Result<Option<i128>, String> {
         let reading = self.table.reading;
+        let ledger = self.number(Field::Ledger)?;
+        let scale = reading.scale.of(ledger).ok_or_else(|| format!("ledger: `scale` doesn't list ledger {ledger}"))?;
         self.parsed(field, |text| match (self.table.origin, &reading.currency) {
             // PostgreSQL writes numbers in one notation, with as many zeros as their type has places.
-            (Origin::Query, _) => text::decimal(text, reading.scale)
-                .map_err(|reason| format!("{reason}; an amount is a number with at most `scale = N` decimal places")),
-            (Origin::File, None) => amount::read(text, reading.notation, reading.scale),
+            (Origin::Query, _) => {
+                text::decimal(text, scale).map_err(|reason| format!("{reason}; {}", advice_for_amount(text)))
+            }
+            (Origin::File, None) => amount::read(text, reading.notation, scale),
             (Origin::File, Some(currency)) => {
-                amount::read(&amount::without_currency(text, currency), reading.notation, reading.scale)
+                amount::read(&amount::without_currency(text, currency), reading.notation, scale)
             }
         })
     }
@@ -246,7 +291,24 @@ impl Row<'_> {
 
     fn reference_and_memo(&self) -> Result<Text, String> {
         let text = Text::new(self.text(Field::Reference), self.text(Field::Memo));
-        text.map_err(|invalid| format!("{}: {}", invalid.field, invalid.reason))
+        text.map_err(|Invalid { field, reason }| {
+            let value = self.text(if field == Field::Memo.name() { Field::Memo } else { Field::Reference });
+            match value.chars().find(|character| Text::refuses(*character)) {
+                Some(character) => format!("{field}: {reason}, and has U+{:04X}", u32::from(character)),
+                None => format!("{field}: {reason}, and has {}", value.len()),
+            }
+        })
+    }
+}
+
+/// Returns the advice for a query's amount that can't be read. The text shows the column's type.
+fn advice_for_amount(text: &str) -> &'static str {
+    match text.parse::<f64>() {
+        Err(_) => "if the column has the type money, cast it with `::numeric`",
+        Ok(_) if text.contains('e') => {
+            "a floating-point column may have lost digits, and a cast would lose more: map an exact column"
+        }
+        Ok(_) => "an amount is a number with at most `scale = N` decimal places",
     }
 }
 

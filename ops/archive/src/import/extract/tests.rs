@@ -105,7 +105,7 @@ fn text_is_read_by_name_but_from_a_statement_only_by_a_map() {
     let file = HEADER.replace("code", "code,reference,memo") + "1,2,3,4,1,1,A-17,\"a, b\"\n";
     assert_eq!(text(&file, Reading::default()), Text::new("A-17", "a, b").unwrap());
     let long = from_files(&file.replace("A-17", &"r".repeat(65)), None, &Reading::default());
-    assert_eq!(reasons(&long), [(2, "reference: must not be longer than 64 bytes of UTF-8")]);
+    assert_eq!(reasons(&long), [(2, "reference: must not be longer than 64 bytes of UTF-8, and has 65")]);
     let (statement, mut reading) = (STATEMENT.replace("적요", "Memo"), statement_reading());
     assert_eq!(text(&statement, reading.clone()), Text::NONE);
     reading.map.insert("memo".into(), "Memo".into());
@@ -164,7 +164,7 @@ fn a_signed_amount_moves_in_both_directions() {
     let reading = Reading {
         map: of(&[("signed_amount", "Amount")]),
         set: of(&[("debit_account_id", "9000"), ("credit_account_id", "41"), ("ledger", "1"), ("code", "1")]),
-        scale: 2,
+        scale: Scale::All(2),
         ..Reading::default()
     };
     let extract = from_files("ID\tAmount\n1\t10.00\n2\t-2.50\n", None, &reading);
@@ -244,7 +244,7 @@ fn transfers_and_accounts_are_read_by_the_names_of_their_columns() {
         "code,ledger,amount,credit_account_id,debit_account_id,id,flags,pending_id,user_data_128,user_data_64,user_data_32,\
          timeout,timestamp,position\n9,1,2.50,20,10,31,pending,3,4,5,6,7,1970-01-01 00:00:08Z,x\n",
         Some("id,ledger,code,flags,balance\n10,1,3,history,-2.50\n20,1,3,,\n"),
-        &Reading { scale: 2, ..Reading::default() },
+        &Reading { scale: Scale::All(2), ..Reading::default() },
     );
     assert_eq!(reasons(&extract), []);
     let accounts: Vec<_> = extract.accounts.iter().map(|row| (row.account.flags, row.balance)).collect();
@@ -343,7 +343,10 @@ fn equal_rows_are_all_loaded_and_keep_their_ids_in_a_longer_statement() {
 
 #[test]
 fn a_wrong_balance_is_named_and_the_check_continues_from_it() {
-    let reading = Reading { scale: 2, ..reading_of(&[("credit_balance_after", "Rest"), ("signed_amount", "Amount")]) };
+    let reading = Reading {
+        scale: Scale::All(2),
+        ..reading_of(&[("credit_balance_after", "Rest"), ("signed_amount", "Amount")])
+    };
     let reading = Reading { id_from: vec!["Amount".into()], ..reading };
     let read = |rows: &str, is_whole_history| {
         let file = format!("Amount,Rest\n{rows}");
@@ -386,7 +389,7 @@ fn a_statement_with_a_title_and_currency_signs_and_no_header_is_read() {
         skip_lines: 2,
         currency: Some("£".into()),
         notation: Some("1234,56".parse().unwrap()),
-        scale: 2,
+        scale: Scale::All(2),
         dates: "dmy".parse().unwrap(),
         ..reading_of(&[("timestamp", "1"), ("signed_amount", "2")])
     };
@@ -460,7 +463,7 @@ fn ids_that_differ_as_text_are_refused_or_stay_different() {
 
 #[test]
 fn the_rows_of_a_query_are_named_by_their_keys() {
-    let reading = Reading { scale: 3, ..Reading::default() };
+    let reading = Reading { scale: Scale::All(3), ..Reading::default() };
     let read = |csv: &str| Extract::read(csv.as_bytes(), None::<&[u8]>, &reading, Origin::Query, true).unwrap();
     assert_eq!(reasons(&read(HEADER)), []);
     assert_eq!(texts(&read(&format!("{HEADER},2,3,1,1,1\n")).problems), ["transfers: id: is NULL"]);

@@ -32,6 +32,7 @@ import {
   badges,
   facts,
   idFacts,
+  ignoredDates,
   problemText,
   reading,
   referenceAsName,
@@ -96,6 +97,7 @@ export function accountPage(page) {
           ${staleness(value.read_at, dateTime(value.read_at.at_ms))}
           ${openHolds(holds, value.account)}
           <h2>${t("statement")}</h2>
+          ${ignoredDates(page, "from", "to")}
           ${periods(from, to, choose)}
           ${summary(value, saving)}
           ${value.rows.length ? table(value) : html`<p class="quiet">${t("statement.empty")}</p>`}

@@ -160,6 +160,7 @@ export default {
   "statement": "Statement",
   "statement.empty": "No money moved in this time.",
   "period.all": "All",
+  "period.invalid": "“{text}” is ignored, because it is no date from 1970-01-03 to 2261-12-31. Choose a date below.",
   "period.today": "Today",
   "period.yesterday": "Yesterday",
   "period.month": "This month",

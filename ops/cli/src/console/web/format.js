@@ -240,7 +240,10 @@ export function addDays(date, days) {
   return new Date(Date.parse(date) + days * DAY_MS).toISOString().slice(0, 10);
 }
 
-/** A date from an address; empty if it is none, or before the ledger's time begins. */
+/** Returns a date from an address, or "" if the calendar lacks it or it is outside the range of timestamps. */
 export function validDate(text) {
-  return /^\d{4}-\d\d-\d\d$/.test(text ?? "") && Date.parse(text) > DAY_MS ? text : "";
+  if (!/^\d{4}-\d\d-\d\d$/.test(text ?? "")) return "";
+  const isInRange = Date.parse(text) > DAY_MS && text <= "2261-12-31";
+  // `Date.parse` takes 30 February for a day in March.
+  return isInRange && addDays(text, 0) === text ? text : "";
 }

@@ -160,6 +160,7 @@ export default {
   "statement": "거래 내역",
   "statement.empty": "이 기간에는 거래가 없습니다.",
   "period.all": "전체",
+  "period.invalid": "“{text}”은(는) 1970-01-03부터 2261-12-31 사이의 날짜가 아니어서 적용하지 않았습니다. 아래에서 날짜를 선택하세요.",
   "period.today": "오늘",
   "period.yesterday": "어제",
   "period.month": "이번 달",

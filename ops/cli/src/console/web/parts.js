@@ -1,7 +1,7 @@
 /** Parts that several pages share. */
 
 import { html, nothing } from "./lit-html.js";
-import { accountName, currency, ledgerName, money, namedLedgers, shortId, t, uuid } from "./format.js";
+import { accountName, currency, ledgerName, money, namedLedgers, shortId, t, uuid, validDate } from "./format.js";
 
 /** What a page reads: `value` once it is there, else `problem`. Keeps the last value while it reads again. */
 export function reading(page, read) {
@@ -38,6 +38,12 @@ export function problemText(problem) {
   // A role that sees less is no failure.
   const style = problem.kind === "denied" ? "note" : "note bad";
   return html`<p class=${style} role="status">${known ? rich(t(`why.${problem.kind}`)) : problem.message}</p>`;
+}
+
+/** Returns a note for each of the named dates in the page's address that isn't valid, and so has no effect. */
+export function ignoredDates(page, ...names) {
+  const ignored = names.map((name) => page.query.get(name)).filter((text) => text && !validDate(text));
+  return ignored.map((text) => html`<p class="note bad" role="status">${t("period.invalid", { text })}</p>`);
 }
 
 /** Text with `code` in it. */

@@ -17,7 +17,7 @@ import {
   validDate,
   zones,
 } from "./format.js";
-import { address, chosenLedger, ledgerChoice, reading, shown } from "./parts.js";
+import { address, chosenLedger, ignoredDates, ledgerChoice, reading, shown } from "./parts.js";
 
 export function trialBalancePage(page) {
   const ledger = chosenLedger(page);
@@ -34,6 +34,7 @@ export function trialBalancePage(page) {
     <h1>${t("trial")}</h1>
     <p>${t("trial.how")}</p>
     ${ledgerChoice(ledger, (chosen) => choose({ ledger: chosen }))}
+    ${ignoredDates(page, "day")}
     <div class="periods">
       ${ready.map(
         ([key, last]) => html`<button aria-pressed=${last === date} @click=${() => choose({ day: last })}>${t(key)}</button>`,

@@ -58,7 +58,7 @@ public final class AsyncClient {
     }
 
     public CompletableFuture<Optional<BalanceAt>> getBalanceAt(BigInteger id, long at) {
-        return getBalanceAt(id, Instant.EPOCH.plusNanos(at));
+        return start(() -> batcher.reads.getBalanceAt(id, at));
     }
 
     public CompletableFuture<Optional<Transfer>> getTransfer(BigInteger id) {

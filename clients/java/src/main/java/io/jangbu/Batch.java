@@ -103,9 +103,10 @@ final class Batch {
     private Request<? extends List<?>> joined(Reads reads) {
         List<Part> parts = carried.stream().map(call -> call.operation.part()).toList();
         String json = parts.stream().map(Part::json).collect(Collectors.joining(","));
+        List<BigInteger> ids = parts.stream().flatMap(part -> part.ids().stream()).toList();
         return kind() == Kind.TRANSFERS
-                ? Writes.post("transfers", parts.stream().flatMap(part -> part.ids().stream()).toList(), json)
-                : reads.lookup("accounts", Account.class, json);
+                ? Writes.post("transfers", ids, json)
+                : reads.lookup("accounts", Account.class, ids, json);
     }
 
     /**

@@ -140,13 +140,14 @@ final class Batcher {
                 : new Unavailable("no response in time", null));
     }
 
-    /** Ends all calls. */
+    /** Ends all calls, and closes the connections. */
     synchronized void close() {
         isClosed = true;
         for (Lane lane : List.of(transfers, lookups, alone, resent, polls)) {
             List.copyOf(lane.waiting).forEach(call -> leave(call, closed()));
             List.copyOf(lane.started).forEach(batch -> batch.calls().forEach(call -> leave(call, closed())));
         }
+        nodes.forEach(Node::close);
     }
 
     /** Starts requests while calls wait and the bounds allow it. */

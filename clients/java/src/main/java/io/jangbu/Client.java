@@ -4,7 +4,6 @@ import io.jangbu.JangbuException.InvalidRequest;
 import io.jangbu.JangbuException.Refused;
 import io.jangbu.JangbuException.Unavailable;
 import java.math.BigInteger;
-import java.net.http.HttpClient;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.time.Instant;
@@ -15,6 +14,7 @@ import java.util.Objects;
 import java.util.Optional;
 import java.util.concurrent.ExecutionException;
 import java.util.stream.Stream;
+import javax.net.ssl.SSLContext;
 
 /**
  * A client of one cluster, for all threads of an application. Retries each call on one node after another, and sends
@@ -24,13 +24,11 @@ import java.util.stream.Stream;
  * with the thread's interrupt status set. {@link #async} has the same calls as futures.
  */
 public final class Client implements AutoCloseable {
-    private final HttpClient http;
     private final Batcher batcher;
     private final IdGenerator ids;
     private final Duration timeout;
 
-    private Client(HttpClient http, Batcher batcher, IdGenerator ids, Duration timeout) {
-        this.http = http;
+    private Client(Batcher batcher, IdGenerator ids, Duration timeout) {
         this.batcher = batcher;
         this.ids = ids;
         this.timeout = timeout;
@@ -145,18 +143,12 @@ public final class Client implements AutoCloseable {
             if (nodes.isEmpty()) {
                 throw new InvalidRequest("nodes", "is empty");
             }
-            HttpClient http = HttpClient.newBuilder()
-                    // With HTTP/2, a connection that hangs would hold up all calls.
-                    .version(HttpClient.Version.HTTP_1_1)
-                    // A little earlier than the attempt, so that the JDK itself closes a connection that stalls.
-                    .connectTimeout(attemptTimeout.multipliedBy(9).dividedBy(10))
-                    .sslContext(Tls.context(ca, certificate, key))
-                    .build();
+            SSLContext tls = Tls.context(ca, certificate, key);
             ClusterId cluster = new ClusterId(clusterId);
             Batcher batcher = new Batcher(
-                    nodes.stream().map(address -> new Node(address, http, token, cluster)).toList(),
+                    nodes.stream().map(address -> new Node(address, tls, attemptTimeout, token, cluster)).toList(),
                     new Settings(attemptTimeout, read, batching, batchesMax, connectionsMax, queueMax));
-            return new Client(http, batcher, new IdGenerator(), timeout);
+            return new Client(batcher, new IdGenerator(), timeout);
         }
     }
 
@@ -167,23 +159,16 @@ public final class Client implements AutoCloseable {
 
     /** The same client, with another timeout of each call. Closing either closes both. */
     public Client withTimeout(Duration timeout) {
-        return new Client(http, batcher, ids, Settings.positive("timeout", timeout));
+        return new Client(batcher, ids, Settings.positive("timeout", timeout));
     }
 
     /**
      * Ends all calls: a write that was sent with {@code OutcomeUnknown}, the others with {@code Unavailable}. Closes
-     * the connections; before Java 21 they end when the garbage collector finds this client.
+     * the connections.
      */
     @Override
     public void close() {
         batcher.close();
-        if ((Object) http instanceof AutoCloseable closeable) {
-            try {
-                closeable.close();
-            } catch (Exception impossible) {
-                throw new AssertionError(impossible);
-            }
-        }
     }
 
     /** A new id for an account or a transfer, above all earlier ones of this client. Store it before you use it. */
@@ -226,7 +211,7 @@ public final class Client implements AutoCloseable {
 
     /** The same, for nanoseconds since 1970, such as a transfer's timestamp. */
     public Optional<BalanceAt> getBalanceAt(BigInteger id, long at) {
-        return getBalanceAt(id, Instant.EPOCH.plusNanos(at));
+        return call(batcher.reads.getBalanceAt(id, at));
     }
 
     /**

@@ -17,7 +17,9 @@ public record Events(List<ChangeEvent> events, String cursor, boolean hasMore) {
      * @param timestamp nanoseconds since 1970
      * @param type {@code single_phase}, or {@code two_phase_pending}, {@code _posted}, {@code _voided}, {@code
      * _expired}
+     * @param continues whether the next event that this client may see belongs to the same linked chain
      */
     public record ChangeEvent(
-            String cursor, long timestamp, String type, Transfer transfer, Account debitAccount, Account creditAccount) {}
+            String cursor, long timestamp, String type, Transfer transfer, Account debitAccount, Account creditAccount,
+            boolean continues) {}
 }

@@ -19,7 +19,9 @@ final class Failed extends Exception {
         UNKNOWN,
         /** The time limit ended the attempt after the request was sent. */
         SILENT,
-        /** The connection was cut, the node has a fault, or the response is no node's. */
+        /** The connection was cut, or has delivered a response that may belong to another request. */
+        BAD_CONNECTION,
+        /** The node has a fault, or a proxy reports an error. */
         BROKEN
     }
 
@@ -45,6 +47,6 @@ final class Failed extends Exception {
 
     /** Whether the request may have been carried out. */
     boolean inDoubt() {
-        return why == Why.UNKNOWN || why == Why.SILENT || why == Why.BROKEN;
+        return why == Why.UNKNOWN || why == Why.SILENT || why == Why.BAD_CONNECTION || why == Why.BROKEN;
     }
 }

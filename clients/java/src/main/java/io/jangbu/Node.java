@@ -2,6 +2,7 @@ package io.jangbu;
 
 import static io.jangbu.Request.check;
 
+import io.jangbu.Connections.Pool;
 import io.jangbu.Failed.Why;
 import io.jangbu.JangbuException.HistoryChanged;
 import io.jangbu.JangbuException.InvalidRequest;
@@ -25,25 +26,33 @@ import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Future;
 import java.util.concurrent.FutureTask;
 import java.util.stream.Stream;
+import javax.net.ssl.SSLContext;
 import javax.net.ssl.SSLException;
 
 /** A node's address. Makes one attempt of a request there, and classifies the response. */
 final class Node {
+    private static final String TOO_LARGE_FOR_PROXY =
+            "is too large for a proxy (HTTP 413): send smaller requests with the same ids, or raise the proxy's limit";
+
     private final URI uri;
-    private final HttpClient http;
+    private final Connections connections;
     private final String token;
     private final ClusterId clusterId;
     /** Other nodes are preferred until then, by {@link Threads#now}. */
     volatile double avoidedUntil;
 
-    Node(String address, HttpClient http, String token, ClusterId clusterId) {
+    Node(String address, SSLContext tls, Duration attemptTimeout, String token, ClusterId clusterId) {
         uri = parse(address);
-        this.http = http;
         this.token = token;
         this.clusterId = clusterId;
         if (token != null && uri.getScheme().equals("http")) {
             throw new InvalidRequest("token", "would be sent in plain text: use https");
         }
+        connections = new Connections(tls, attemptTimeout);
+    }
+
+    void close() {
+        connections.close();
     }
 
     private static URI parse(String address) {
@@ -63,13 +72,23 @@ final class Node {
     /**
      * Sends the batch: twice if the first response tells the client its cluster. {@code request} gives the method and
      * the path. Blocks until the response, for {@code limit} milliseconds, or until {@code abandoned} completes.
+     * A silence of less than {@code fairLimit} milliseconds says nothing about the connections.
      */
-    List<?> attempt(Request<?> request, Batch batch, double limit, CompletableFuture<?> abandoned) throws Failed {
+    List<?> attempt(Request<?> request, Batch batch, double limit, double fairLimit, CompletableFuture<?> abandoned)
+            throws Failed {
         double endsAt = Threads.now() + limit;
+        double overdueAt = Threads.now() + request.poll().toMillis() + fairLimit;
         while (true) {
             String named = clusterId.get();
+            Pool pool = connections.acquire();
             try {
-                return exchange(request, batch, named, endsAt - Threads.now(), abandoned);
+                return exchange(pool.http, request, batch, named, endsAt - Threads.now(), abandoned);
+            } catch (Failed failed) {
+                // What has ended one connection, such as a NAT's failover, has probably ended the idle ones too.
+                if (failed.why == Why.BAD_CONNECTION || (failed.why == Why.SILENT && Threads.now() >= overdueAt)) {
+                    connections.discard(pool);
+                }
+                throw failed;
             } catch (WrongCluster refused) {
                 batch.unseal();
                 clusterId.learn(refused.clusterId);
@@ -79,13 +98,16 @@ final class Node {
                     batch.noteWrongCluster(uri.getAuthority() + ": " + refused.getMessage());
                     throw unavailable(Why.NOT_DONE, refused.getMessage(), null);
                 }
+            } finally {
+                connections.release(pool);
             }
         }
     }
 
     /** Sends the batch once, and names the cluster {@code named}. */
-    private List<?> exchange(Request<?> request, Batch batch, String named, double limit, CompletableFuture<?> abandoned)
-            throws Failed, WrongCluster {
+    private List<?> exchange(
+            HttpClient http, Request<?> request, Batch batch, String named, double limit,
+            CompletableFuture<?> abandoned) throws Failed, WrongCluster {
         String path = request.path();
         if (request.poll().isZero()) {
             // The node ends a little earlier, so that its response arrives: it knows whether anything was done.
@@ -100,7 +122,7 @@ final class Node {
         if (token != null) {
             builder.header("Authorization", "Bearer " + token);
         }
-        HttpResponse<String> response = send(builder.build(), body, limit, abandoned);
+        HttpResponse<String> response = send(http, builder.build(), body, limit, abandoned);
         Request<? extends List<?>> sent = body.close();
         if (sent == null) {
             throw unavailable(Why.NO_CONNECTION, "it has responded before the request was sent", null);
@@ -114,6 +136,7 @@ final class Node {
             if (status == 200 || status == 201 || (status == 422 && answer.containsKey("results"))) {
                 return sent.parse().apply(answer);
             }
+            check(Objects.equals(answer.get("id"), sent.idInPath()), "the error is of another request");
             Failed failed = failure(status, type, answer);
             // The node has read its state, and the record isn't there. Any other 404 may be a proxy's.
             if (status == 404 && answer.containsKey("read_at") && sent.absent() != null) {
@@ -121,7 +144,13 @@ final class Node {
             }
             throw failed;
         } catch (IllegalArgumentException | ClassCastException | NullPointerException cause) {
-            throw unavailable(Why.BROKEN, "HTTP " + status + " " + type + ", which is no response of a node", cause);
+            if (status == 413) {
+                throw new Failed(Why.CONTENT, new InvalidRequest("body", TOO_LARGE_FOR_PROXY));
+            }
+            // A proxy's own error page leaves its connection in order, and isn't worth all the other connections.
+            boolean isProxyError = status >= 400 && !type.equals("application/problem+json");
+            String message = "HTTP " + status + " " + type + ", which is no node's response to this request";
+            throw unavailable(isProxyError ? Why.BROKEN : Why.BAD_CONNECTION, message, cause);
         }
     }
 
@@ -129,7 +158,8 @@ final class Node {
      * The whole response within {@code limit}; a request's own timeout would end with its first bytes. Not
      * {@code sendAsync}, which responds through the common pool.
      */
-    private HttpResponse<String> send(HttpRequest request, Body body, double limit, CompletableFuture<?> abandoned)
+    private HttpResponse<String> send(
+            HttpClient http, HttpRequest request, Body body, double limit, CompletableFuture<?> abandoned)
             throws Failed {
         FutureTask<HttpResponse<String>> exchange = new FutureTask<>(() -> http.send(request, BodyHandlers.ofString()));
         Future<?> timer = Threads.after(limit, () -> exchange.cancel(true));
@@ -158,7 +188,7 @@ final class Node {
             // With this property the JDK resends a write by itself, and reports only the last failure.
             boolean mayResend = System.getProperty("jdk.httpclient.enableAllMethodRetry") != null;
             boolean isNotSent = !mayResend && causes.stream().anyMatch(Node::showsRefusedCertificate);
-            throw unavailable(isNotSent ? Why.NO_CONNECTION : Why.BROKEN, "no response: " + cause, cause);
+            throw unavailable(isNotSent ? Why.NO_CONNECTION : Why.BAD_CONNECTION, "no response: " + cause, cause);
         }
     }
 

@@ -11,18 +11,23 @@ import java.nio.charset.StandardCharsets;
 import java.time.Duration;
 import java.time.Instant;
 import java.util.HashMap;
+import java.util.HashSet;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
+import java.util.Set;
 import java.util.TreeSet;
 import java.util.function.Function;
+import java.util.function.Predicate;
 import java.util.stream.Collectors;
 
 /** The operations that read, with one consistency. */
 record Reads(String consistency) {
     /** How long a node waits for change events: below the idle timeouts of proxies. */
     private static final Duration POLL = Duration.ofSeconds(10);
+    /** This time is later than every timestamp, and RFC 3339 can still express it. */
+    private static final Instant LATEST = Instant.parse("9999-01-01T00:00:00Z");
 
     Operation<Account, Optional<Account>> getAccount(BigInteger id) {
         Request<List<Account>> request = record("account", Account.class, id);
@@ -33,13 +38,12 @@ record Reads(String consistency) {
         return new Operation<>(record("transfer", Transfer.class, id), Reads::first, null);
     }
 
-    Operation<BalanceAt, Optional<BalanceAt>> getBalanceAt(BigInteger id, Instant at) {
-        BigInteger nanoseconds = BigInteger.valueOf(at.getEpochSecond())
-                .multiply(BigInteger.TEN.pow(9))
-                .add(BigInteger.valueOf(at.getNano()));
-        String path = "/v1/accounts/" + Records.checkId("id", id) + "/balance?at=" + nanoseconds
+    /** {@code at} is an {@link Instant}, or nanoseconds since 1970. */
+    Operation<BalanceAt, Optional<BalanceAt>> getBalanceAt(BigInteger id, Object at) {
+        String path = "/v1/accounts/" + Records.checkId("id", id) + "/balance?at=" + encoded(at)
                 + "&read=" + consistency;
         return new Operation<>(getIfPresent(path, answer -> {
+            check(idOf(answer).equals(id), "the balance is of another account");
             check(answer.get("balance") != null, "the balance is missing");
             return Records.fromJson(BalanceAt.class, answer);
         }), Reads::first, null);
@@ -48,23 +52,25 @@ record Reads(String consistency) {
     Operation<Account, List<Account>> lookupAccounts(List<BigInteger> ids) {
         String json = elements(ids);
         Part part = Batcher.isSmall(ids) ? new Part(Kind.ACCOUNT_LOOKUPS, List.copyOf(ids), json) : null;
-        return new Operation<>(lookup("accounts", Account.class, json), Function.identity(), part);
+        return new Operation<>(lookup("accounts", Account.class, ids, json), Function.identity(), part);
     }
 
     Operation<Transfer, List<Transfer>> lookupTransfers(List<BigInteger> ids) {
-        return new Operation<>(lookup("transfers", Transfer.class, elements(ids)), Function.identity(), null);
+        return new Operation<>(lookup("transfers", Transfer.class, ids, elements(ids)), Function.identity(), null);
     }
 
     Operation<?, Page<Transfer>> accountTransfers(BigInteger id, Map<String, ?> filter) {
-        return list("/v1/accounts/" + Records.checkId("id", id) + "/transfers", "transfers", Transfer.class, filter);
+        String path = "/v1/accounts/" + Records.checkId("id", id) + "/transfers";
+        Predicate<Transfer> belongs = each -> id.equals(each.debitAccountId()) || id.equals(each.creditAccountId());
+        return list(path, "transfers", Transfer.class, filter, belongs);
     }
 
     Operation<?, Page<Account>> queryAccounts(Map<String, ?> filter) {
-        return list("/v1/accounts", "accounts", Account.class, filter);
+        return list("/v1/accounts", "accounts", Account.class, filter, each -> true);
     }
 
     Operation<?, Page<Transfer>> queryTransfers(Map<String, ?> filter) {
-        return list("/v1/transfers", "transfers", Transfer.class, filter);
+        return list("/v1/transfers", "transfers", Transfer.class, filter, each -> true);
     }
 
     Operation<?, Events> events(String cursor, Map<String, ?> filter) {
@@ -86,10 +92,20 @@ record Reads(String consistency) {
         });
     }
 
-    <R extends Record> Request<List<R>> lookup(String name, Class<R> type, String elements) {
+    <R extends Record> Request<List<R>> lookup(String name, Class<R> type, List<BigInteger> ids, String elements) {
         String path = "/v1/" + name + "/lookup?read=" + consistency;
-        return new Request<>("POST", path, "{\"ids\":[" + elements + "]}", List.of(),
-                answer -> Records.listFromJson(type, answer.get(name)));
+        Set<BigInteger> asked = new HashSet<>(ids);
+        return new Request<>("POST", path, "{\"ids\":[" + elements + "]}", List.of(), answer -> {
+            for (Object record : (List<?>) answer.get(name)) {
+                check(asked.contains(idOf(record)), "the records are of another request");
+            }
+            return Records.listFromJson(type, answer.get(name));
+        });
+    }
+
+    /** Returns the id of a record in a response. Throws if the record has none. */
+    private static BigInteger idOf(Object record) {
+        return new BigInteger((String) ((Map<?, ?>) record).get("id"));
     }
 
     private static String elements(List<BigInteger> ids) {
@@ -99,7 +115,7 @@ record Reads(String consistency) {
 
     private <R extends Record> Request<List<R>> record(String name, Class<R> type, BigInteger id) {
         return getIfPresent("/v1/" + name + "s/" + Records.checkId("id", id) + "?read=" + consistency, answer -> {
-            check(answer.get(name) instanceof Map<?, ?> fields && fields.containsKey("id"), "the id is missing");
+            check(idOf(answer.get(name)).equals(id), "the record is of another request");
             Map<Object, Object> record = new HashMap<>((Map<?, ?>) answer.get(name));
             List.of("pending", "refunded", "refunds").forEach(key -> record.computeIfAbsent(key, answer::get));
             return Records.fromJson(type, record);
@@ -107,7 +123,7 @@ record Reads(String consistency) {
     }
 
     private <R extends Record> Operation<?, Page<R>> list(
-            String path, String name, Class<R> type, Map<String, ?> filter) {
+            String path, String name, Class<R> type, Map<String, ?> filter, Predicate<R> belongs) {
         Map<String, Object> query = new LinkedHashMap<>(filter);
         if (filter.containsKey("reference")) {
             Records.checkText("reference", filter.get("reference"));
@@ -126,15 +142,17 @@ record Reads(String consistency) {
         String url = query.entrySet().stream()
                 .map(entry -> encoded(entry.getKey()) + "=" + encoded(entry.getValue()))
                 .collect(Collectors.joining("&", path + "?", ""));
-        return page(path, url, name, type);
+        return page(path, url, name, type, belongs);
     }
 
-    private static <R extends Record> Operation<?, Page<R>> page(String path, String url, String name, Class<R> type) {
+    private static <R extends Record> Operation<?, Page<R>> page(
+            String path, String url, String name, Class<R> type, Predicate<R> belongs) {
         return get(url, Duration.ZERO, answer -> {
             String next = (String) answer.get("next");
             check(next == null || next.startsWith(path + "?"), "the next page is of another list");
             List<R> records = Records.listFromJson(type, answer.get(name));
-            return new Page<>(records, next == null ? null : page(path, next, name, type));
+            check(records.stream().allMatch(belongs), "the records are of another list");
+            return new Page<>(records, next == null ? null : page(path, next, name, type, belongs));
         });
     }
 
@@ -156,6 +174,14 @@ record Reads(String consistency) {
     }
 
     private static String encoded(Object value) {
-        return URLEncoder.encode("" + value, StandardCharsets.UTF_8);
+        Object sent = value instanceof Instant time ? clamped(time) : value;
+        return URLEncoder.encode("" + sent, StandardCharsets.UTF_8);
+    }
+
+    private static Instant clamped(Instant time) {
+        if (time.isBefore(Instant.EPOCH)) {
+            return Instant.EPOCH;
+        }
+        return time.isAfter(LATEST) ? LATEST : time;
     }
 }

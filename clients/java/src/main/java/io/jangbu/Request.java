@@ -5,6 +5,8 @@ import java.time.Duration;
 import java.util.List;
 import java.util.Map;
 import java.util.function.Function;
+import java.util.regex.Matcher;
+import java.util.regex.Pattern;
 
 /**
  * An HTTP request, the same in each attempt.
@@ -18,12 +20,19 @@ import java.util.function.Function;
 record Request<R>(
         String method, String path, String body, List<BigInteger> ids, Duration poll,
         Function<Map<String, Object>, R> parse, R absent) {
+    private static final Pattern ID_IN_PATH = Pattern.compile("/v1/\\w+/(\\d+)");
 
     Request(String method, String path, String body, List<BigInteger> ids, Function<Map<String, Object>, R> parse) {
         this(method, path, body, ids, Duration.ZERO, parse, null);
     }
 
-    /** Throws if a response isn't one of a node. */
+    /** Returns the id in the path, which each error of a node names, or {@code null} if the path has none. */
+    String idInPath() {
+        Matcher matcher = ID_IN_PATH.matcher(path);
+        return matcher.lookingAt() ? matcher.group(1) : null;
+    }
+
+    /** Throws if a response isn't a node's response to this request. */
     static void check(boolean isResponse, String otherwise) {
         if (!isResponse) {
             throw new IllegalArgumentException(otherwise);

@@ -77,7 +77,7 @@ final class Retries {
                 node.avoidedUntil = Math.max(node.avoidedUntil, now() + AVOIDED_FOR_MS);
             }
             try {
-                List<?> value = node.attempt(request, batch, limit, abandoned);
+                List<?> value = node.attempt(request, batch, limit, fairLimit, abandoned);
                 node.avoidedUntil = 0;
                 return value;
             } catch (Failed failed) {

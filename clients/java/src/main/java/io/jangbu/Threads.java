@@ -15,6 +15,8 @@ import java.util.concurrent.atomic.AtomicBoolean;
  */
 final class Threads {
     static final Executor POOL = Executors.newCachedThreadPool(Threads::daemon);
+    /** Runs the tasks of the JDK's HTTP clients, so that a discarded client leaves no idle threads of its own. */
+    static final Executor HTTP = Executors.newCachedThreadPool(Threads::daemon);
 
     /** The pause after a thread failed to start: short beside a call's timeout. */
     private static final double START_PAUSE_MS = 50;

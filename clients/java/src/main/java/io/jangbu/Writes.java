@@ -81,9 +81,9 @@ final class Writes {
     private static Request<List<Created>> put(String name, BigInteger id, Map<String, Object> fields) {
         fields.remove("id");
         return new Request<>("PUT", "/v1/" + name + "/" + id, Json.write(fields), List.of(id), answer -> {
-            answer.putIfAbsent("id", id);
             Created created = Records.fromJson(Created.class, answer);
-            check(created.id().equals(id) && created.stands(), "the status is " + created.status());
+            check(id.equals(created.id()), "the result is of another request");
+            check(created.stands(), "the status is " + created.status());
             return List.of(created);
         });
     }

@@ -14,6 +14,7 @@ import java.net.ServerSocket;
 import java.net.Socket;
 import java.time.Duration;
 import java.util.ArrayList;
+import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.BlockingQueue;
@@ -369,10 +370,20 @@ final class ClientTest {
         if (body.get("transfers") instanceof List<?> transfers) {
             transfers.forEach(each -> results.add(Map.of("id", ((Map<?, ?>) each).get("id"), "status", "created")));
         }
-        byte[] response = Json.write(Map.of("status", "created", "results", results)).getBytes();
+        byte[] response = withId(request, Map.of("status", "created", "results", results));
         request.sendResponseHeaders(200, response.length);
         request.getResponseBody().write(response);
         request.close();
+    }
+
+    /** Returns the body of a response, which names the id in the request's path. */
+    private static byte[] withId(HttpExchange request, Map<String, ?> fields) {
+        Map<String, Object> body = new HashMap<>(fields);
+        String[] parts = request.getRequestURI().getPath().split("/");
+        if (parts.length > 3 && !parts[3].equals("lookup")) {
+            body.put("id", parts[3]);
+        }
+        return Json.write(body).getBytes();
     }
 
     private static void overload(HttpExchange request, int retryAfterMs) throws IOException {
@@ -381,7 +392,7 @@ final class ClientTest {
 
     private static void refuse(HttpExchange request, int status, Map<String, ?> fields) throws IOException {
         request.getRequestBody().readAllBytes();
-        byte[] problem = Json.write(fields).getBytes();
+        byte[] problem = withId(request, fields);
         request.getResponseHeaders().set("Content-Type", "application/problem+json");
         request.sendResponseHeaders(status, problem.length);
         request.getResponseBody().write(problem);

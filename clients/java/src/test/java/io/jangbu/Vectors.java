@@ -150,7 +150,7 @@ final class Vectors {
             }
             case "account_transfers" -> {
                 Map<String, Object> filter = new LinkedHashMap<>();
-                filter.put("until", call.get("until"));
+                filter.put("until", call.get("until") instanceof String text ? Instant.parse(text) : call.get("until"));
                 filter.putAll(filter(call));
                 filter.put("limit", call.get("limit"));
                 return client.accountTransfers(id(call), filter)
@@ -254,7 +254,9 @@ final class Vectors {
     }
 
     private static Object page(Events page) {
-        Object events = page.events().stream().map(event -> List.of(event.cursor(), "" + event.timestamp())).toList();
+        Object events = page.events().stream()
+                .map(event -> List.<Object>of(event.cursor(), "" + event.timestamp(), event.continues()))
+                .toList();
         return List.of(events, page.cursor(), page.hasMore());
     }
 

@@ -1,0 +1,110 @@
+package io.jangbu;
+
+import java.net.http.HttpClient;
+import java.time.Duration;
+import java.util.concurrent.Executor;
+import javax.net.ssl.SSLContext;
+
+/**
+ * The connections to one node.
+ *
+ * <p>The JDK can't close single connections of an {@link HttpClient}. So {@link #discard} replaces the whole client,
+ * and the old client is shut down when its last request has ended.
+ */
+final class Connections {
+    private final SSLContext tls;
+    private final Duration attemptTimeout;
+    /** The pool for new requests, or {@code null} if it was discarded and no request has come since. */
+    private Pool current;
+    private boolean isClosed;
+
+    Connections(SSLContext tls, Duration attemptTimeout) {
+        this.tls = tls;
+        this.attemptTimeout = attemptTimeout;
+        current = new Pool(tls, attemptTimeout);
+    }
+
+    /** Returns the pool for one request. The caller must {@link #release} it. */
+    synchronized Pool acquire() {
+        if (current == null) {
+            current = new Pool(tls, attemptTimeout);
+        }
+        current.requestCount++;
+        return current;
+    }
+
+    /** Ends a request's use of the pool. */
+    synchronized void release(Pool pool) {
+        if (isClosed) {
+            discard(pool);
+        }
+        pool.requestCount--;
+        if (pool != current && pool.requestCount == 0) {
+            pool.shutDown();
+        }
+    }
+
+    /** Keeps all later requests off the connections of a pool that the caller has acquired. */
+    synchronized void discard(Pool pool) {
+        if (pool == current) {
+            current = null;
+        }
+    }
+
+    /** Closes the connections, as soon as no request uses them. */
+    synchronized void close() {
+        isClosed = true;
+        if (current != null && current.requestCount == 0) {
+            current.shutDown();
+        }
+        current = null;
+    }
+
+    /** An HTTP client of the JDK, with its connections. */
+    static final class Pool {
+        final HttpClient http;
+        private int requestCount;
+        private final SelectorTracker selector = new SelectorTracker();
+
+        private Pool(SSLContext tls, Duration attemptTimeout) {
+            http = HttpClient.newBuilder()
+                    // With HTTP/2, a connection that hangs would hold up all calls.
+                    .version(HttpClient.Version.HTTP_1_1)
+                    // A little earlier than the attempt, so that the JDK itself closes a connection that stalls.
+                    .connectTimeout(attemptTimeout.multipliedBy(9).dividedBy(10))
+                    .sslContext(tls)
+                    .executor(selector)
+                    .build();
+        }
+
+        private void shutDown() {
+            try {
+                HttpClient.class.getMethod("shutdownNow").invoke(http);
+            } catch (ReflectiveOperationException beforeJava21) {
+                selector.interrupt();
+            }
+        }
+    }
+
+    /**
+     * The executor of an HTTP client, which remembers the client's selector thread. Before Java 21, only an interrupt
+     * of that thread closes the connections sooner than the garbage collector does.
+     */
+    private static final class SelectorTracker implements Executor {
+        private volatile Thread thread;
+
+        @Override
+        public void execute(Runnable task) {
+            if (thread == null && Thread.currentThread().getName().endsWith("-SelectorManager")) {
+                thread = Thread.currentThread();
+            }
+            Threads.HTTP.execute(task);
+        }
+
+        void interrupt() {
+            if (thread != null) {
+                thread.interrupt();
+            }
+        }
+    }
+}
