@@ -107,7 +107,7 @@ marks! {
     COPY_REFUSED = "a copy of a redeemed note was refused" within 30;
     CANCEL_AFTER_PAYOUT = "a merchant couldn't give back a payment that was paid out" within 60;
     STRIPES_RESTORED = "a node restarted with accounts of several stripes" within 100;
-    PAGE_CUT = "a page of change events was cut by its text" within 100;
+    PAGE_CUT = "a page of change events ended early, for its text or a chain" within 100;
     QUOTA_REFUSED = "a quota refused a new account" within 100;
     QUOTA_REFUSED_PART = "a quota refused one account of a request, and not the other" within 100;
     FORGERY_SEARCHED = "recovery searched a segment that held a forged record" within 600;
@@ -193,7 +193,7 @@ pub fn look_back(history: &[Call], books: &Books, leaders: &[u64]) -> Vec<(&'sta
         (&REFUND_UNDONE, history.iter().filter(|call| has_refund_in_failed_chain(call)).count() as u64),
         (&TEXT_DIFFERED, status(codes::transfer::EXISTS_WITH_DIFFERENT_TEXT)),
         (&REFERENCE_FOUND, history.iter().filter(|call| found_by_reference(call)).count() as u64),
-        (&PAGE_CUT, history.iter().filter(|call| is_cut_by_text(call)).count() as u64),
+        (&PAGE_CUT, history.iter().filter(|call| is_short_page(call)).count() as u64),
         (&CHAIN_UNDONE, status(codes::transfer::LINKED_EVENT_FAILED)),
         (&EXPIRY_LATE, status(codes::transfer::PENDING_TRANSFER_EXPIRED)),
         (&EXPIRY_CLOSE, posts_close_to_expiry(books)),
@@ -216,10 +216,11 @@ fn found_by_reference(call: &Call) -> bool {
         && matches!(&call.answer, Answer::Read { rows, .. } if rows.count() > 0)
 }
 
-/// Whether a read of change events ended within a chain, which only its text can cause.
-fn is_cut_by_text(call: &Call) -> bool {
+/// Whether a read of change events got fewer than it asked for, although there were more.
+fn is_short_page(call: &Call) -> bool {
+    let Op::ChangeEvents(filter) = &call.op else { return false };
     let Answer::Read { rows: Rows::Events(page), .. } = &call.answer else { return false };
-    page.events.last().is_some_and(|last| last.continues)
+    page.has_more && page.events.len() < filter.limit as usize
 }
 
 fn posts_close_to_expiry(books: &Books) -> u64 {

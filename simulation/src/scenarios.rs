@@ -552,6 +552,7 @@ const STORIES: &[Story] = &[
         plan: |seed| {
             let mut plan = Plan::quiet(seed, 3, 5_000).reaching(&marks::PAGE_CUT);
             plan.tuning.page_text_bytes_max = Some(100);
+            plan.clients[1].habits = vec![Habit::Chain];
             plan.clients[2].habits = vec![Habit::Query];
             plan.clients[2].think_ms = 5;
             plan.with(2_500, 500, Kind::Kill { node: Target::Leader })

@@ -720,6 +720,10 @@ mod tests {
         }
         // Of the 77 that there are.
         assert!(statuses.len() >= 62, "{} statuses were seen: {statuses:?}", statuses.len());
-        assert_eq!(statuses.range(1_000..CREATED).count(), 9, "all of freezes, limits, refunds and text: {statuses:?}");
+        assert_eq!(
+            statuses.range(1_000..CREATED).count(),
+            10,
+            "all of freezes, limits, refunds and text: {statuses:?}"
+        );
     }
 }

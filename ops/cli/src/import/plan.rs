@@ -376,7 +376,7 @@ impl Plan {
         let refused = &transfers[index];
         if let Some(account) = self.unusable_account(refused, status) {
             self.report_once(extract, account, &rows[index], status);
-            transfers.iter().for_each(|transfer| self.note_refused(transfer));
+            transfers.iter().for_each(|transfer| self.fund_despite_refusal(transfer, supplied));
             return Ok(None);
         }
         let (debit, credit) = (refused.debit_account_id, refused.credit_account_id);
@@ -437,6 +437,29 @@ impl Plan {
             let key = compare::account_key(extract, account);
             let reason = format!("{status} (account {key}); its other rows aren't listed");
             self.problems.push(row.problem(ProblemKind::Refused, reason));
+        }
+    }
+
+    /// Notes a refused transfer, but gives an account with a limit the money that it would have got. Otherwise that account's
+    /// later rows would be refused too.
+    fn fund_despite_refusal(&mut self, transfer: &Transfer, supplied: &mut Vec<Need>) {
+        for (id, sums) in Sums::postings(transfer, posted(transfer)) {
+            let account = self.rehearsal.accounts.get_mut(&id).expect("a missing account has a substitute");
+            let funded_flag = match sums.credits {
+                0 => AccountFlags::CREDITS_MUST_NOT_EXCEED_DEBITS,
+                _ => AccountFlags::DEBITS_MUST_NOT_EXCEED_CREDITS,
+            };
+            let after = Sums::of(account).plus(sums);
+            let fits = after.debits < u128::MAX - account.debits_pending.0
+                && after.credits < u128::MAX - account.credits_pending.0;
+            if account.flags.contains(funded_flag) && fits {
+                account.debits_posted.0 = after.debits;
+                account.credits_posted.0 = after.credits;
+                supplied.push(Need::Balance(id));
+            } else {
+                let refused = self.refused.entry(id).or_default();
+                *refused = refused.plus(sums);
+            }
         }
     }
 

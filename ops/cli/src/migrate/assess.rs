@@ -126,7 +126,7 @@ async fn warnings_of_database(source: &Connection<'_>) -> Result<Vec<String>, Fa
     if let Some(highest) = source.highest_position(None).await? {
         // The planner still scans the table if it has no other way.
         source.execute("SET enable_seqscan = off").await?;
-        let poll = source.transfers("1", &format!("WHERE source.position > {}", literal(&highest)));
+        let poll = source.transfers("1", &format!("WHERE source.position >= {}", literal(&highest)));
         let plan = source.column::<String>(&format!("EXPLAIN {poll}")).await?.concat();
         if plan.contains("Seq Scan") || !plan.contains("Index Cond") {
             warnings.push("transfers: `position` has no index, so each poll reads all rows: create one".into());
@@ -141,6 +141,11 @@ async fn warnings_of_database(source: &Connection<'_>) -> Result<Vec<String>, Fa
         warnings.push(
             "transfers: `position` has no time zone, so `run` can miss rows: use a sequence or a timestamptz".into(),
         );
+    }
+    if let Some(outlier) = source.outlying_position().await? {
+        warnings.push(format!(
+            "transfers: the `position` {outlier} is far above most others. If new rows get lower positions, `run` misses them"
+        ));
     }
     let open = "SELECT name::text FROM unnest(current_schemas(false)) AS name \
         WHERE has_schema_privilege('public'::name, name::text, 'CREATE')";

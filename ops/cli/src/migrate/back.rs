@@ -6,7 +6,7 @@
 //! * A statement commits only if the query of transfers then returns the payment.
 //! * `--finish` succeeds only if the ledger had no change that the source lacks when the fence was gone.
 //! * A change without a statement for its kind stops the command. Neither its chain nor anything after it is applied.
-//! * A linked chain is applied in one transaction, so the source never shows a part of it.
+//! * All that comes back of a linked chain is applied in one transaction.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -264,6 +264,24 @@ impl<'a> Back<'a> {
         self.ledgers.contains(&transfer.ledger) && !self.accepted.contains(&source::extra(&self.extract, transfer))
     }
 
+    /// Warns of each chain of which the source gets only a part.
+    fn warn_of_partial_chains(&self, events: &[ChangeEvent]) {
+        // The node has left out the rest of this event's chain.
+        let has_hidden_rest = |event: &ChangeEvent| {
+            !event.continues && event.kind.records_transfer() && event.transfer.flags.contains(TransferFlags::LINKED)
+        };
+        for chain in events.split_inclusive(|event| !event.continues) {
+            let Some(applied) = chain.iter().find(|event| self.comes_back(event)) else { continue };
+            if chain.iter().any(|event| !self.comes_back(event) || has_hidden_rest(event)) {
+                output::note(format!(
+                    "warning: only a part of the chain of transfer {} comes back: the rest is in a ledger that the source \
+                     lacks, or is listed by --accept",
+                    applied.transfer.id
+                ));
+            }
+        }
+    }
+
     /// Ends a page before the first chain that needs a statement which `[back]` lacks. Returns the error for that chain.
     fn end_before_missing_statement(&self, page: &mut ChangeEvents) -> Option<Failure> {
         let lacks_statement = |event| self.comes_back(event) && !self.statements.contains_key(&change_of(event));
@@ -308,6 +326,7 @@ impl<'a> Back<'a> {
     async fn apply_page(&mut self) -> Result<bool, Failure> {
         let mut page = self.read_whole_chains().await?;
         let missing_statement = self.end_before_missing_statement(&mut page);
+        self.warn_of_partial_chains(&page.events);
         page.events.retain(|event| self.comes_back(event));
         let events = &page.events;
         let log_time = source::now(self.target).await?.0.log_time;
@@ -351,7 +370,7 @@ impl<'a> Back<'a> {
 
     /// Adds the differences in `debits_pending`. Blocks on the source and on a quorum.
     async fn compare_holds(&self, differences: &mut Vec<Difference>) -> Result<(), Failure> {
-        let extract = self.writer.read(Scope { after: self.highest.as_deref(), ..Scope::ALL }).await?.extract;
+        let extract = self.writer.read(Scope { from: self.highest.as_deref(), ..Scope::ALL }).await?.extract;
         let rows = source::rows_by_id(&extract);
         source::each_account(self.target, &self.ledgers, 1..=self.position.log_time, |account| {
             differences.extend(rows.get(&account.id).and_then(|row| source::of_held(&extract, row, &account)));
@@ -423,13 +442,13 @@ impl<'a> Back<'a> {
         let mut unseen: Vec<&ChangeEvent> = moved.collect();
         let movement = |it: &Transfer| (it.debit_account_id, it.credit_account_id, posted(it));
         // The new rows are after the highest position, unless the statement chooses its own.
-        for after in [self.highest.as_deref(), None] {
+        for from in [self.highest.as_deref(), None] {
             if !unseen.is_empty() {
-                if after.is_none() {
+                if from.is_none() {
                     // The session is idle while the whole history is parsed.
                     self.writer.execute("SET LOCAL idle_in_transaction_session_timeout = '10min'").await?;
                 }
-                let rows = self.writer.read_transfers(after).await?;
+                let rows = self.writer.read_transfers(from).await?;
                 let row = |id| rows.find(id).and_then(|index| rows.row(index).ok());
                 unseen.retain(|it| {
                     row(it.transfer.id).is_none_or(|row| movement(&row.transfer) != movement(&it.transfer))

@@ -151,8 +151,7 @@ impl Arguments {
         let mut loader = Loader::reconciled(target);
         follower.pass(&mut loader, false).await?;
         follower.pass(&mut loader, false).await?;
-        let copied =
-            follower.source.read(Scope { after: reconciled.watermark.as_deref(), ..Scope::ALL }).await?.extract;
+        let copied = follower.source.read(Scope { from: reconciled.watermark.as_deref(), ..Scope::ALL }).await?.extract;
         loader.load(&copied, false).await?;
         let (checked, differences) = source::compare_since(&copied, target, reconciled.cursor).await?;
         accepted.require_all(differences)?;

@@ -1,4 +1,4 @@
-//! `jangbu migrate run`: copies the source, then polls it for the rows after a watermark.
+//! `jangbu migrate run`: copies the source, then polls it for the rows from a watermark on.
 //!
 //! A transaction draws its position before it commits, so a row can appear below the highest position that was read. The
 //! watermark therefore advances only behind a barrier:
@@ -10,7 +10,7 @@
 //! Meanwhile each pass reads from the old watermark, and leaves out the rows that the ledger has.
 //!
 //! Invariants
-//! * Every row up to the watermark is in the ledger, if positions come from an uncached sequence, or are a `timestamptz` from `now()`.
+//! * Every row below the watermark is in the ledger, if positions come from an uncached sequence, or are a `timestamptz` from `now()`.
 //! * A stored watermark counts only for the same source and query, and for a cluster whose history has its cursor.
 //! * Passes never overlap, also between processes: each holds `PASS_LOCK`.
 
@@ -357,24 +357,24 @@ impl<'a> Follower<'a> {
             // The source was restored, and draws these positions again.
             (self.watermark, self.barrier) = (None, None);
         }
-        let after = self.watermark.clone().filter(|_| !rescan);
+        let from = self.watermark.clone().filter(|_| !rescan);
         if self.barrier.is_none() {
             self.barrier = self.note_barrier().await?;
         }
         // Waiting a moment is cheaper than reading all rows twice.
-        let deadline = Instant::now() + if after.is_none() { Duration::from_secs(2) } else { Duration::ZERO };
+        let deadline = Instant::now() + if from.is_none() { Duration::from_secs(2) } else { Duration::ZERO };
         while !self.has_settled().await? && Instant::now() < deadline {
             sleep(Duration::from_millis(20)).await;
         }
         let settled = self.barrier.take_if(|barrier| barrier.open.is_empty());
         let read = loop {
-            let unless_accounts_count = self.accounts_count.filter(|_| after.is_some());
-            let snapshot = self.source.read(Scope { after: after.as_deref(), unless_accounts_count }).await?;
+            let unless_accounts_count = self.accounts_count.filter(|_| from.is_some());
+            let snapshot = self.source.read(Scope { from: from.as_deref(), unless_accounts_count }).await?;
             self.accounts_count = Some(snapshot.accounts_count);
             if self.barrier.is_none() {
                 self.barrier = self.note_barrier().await?;
             }
-            match loader.load(&snapshot.extract, after.is_none()).await {
+            match loader.load(&snapshot.extract, from.is_none()).await {
                 // One account may have come, and another gone.
                 Err(failure) if failure.kind == Kind::Conflict && unless_accounts_count == self.accounts_count => {
                     self.accounts_count = None;

@@ -35,7 +35,7 @@ pub use self::position::PositionType;
 use self::servers::{Role, Servers};
 use crate::error::{During as _, Failure, Kind};
 
-const READ_ONLY: &str = "-c default_transaction_read_only=on";
+const READ_ONLY: &str = "SET default_transaction_read_only = on";
 
 /// Begins the transaction of a read. A database in SQL_ASCII can hold any bytes. It sends them unchecked, because the parser names
 /// the row and the column that aren't UTF-8, which PostgreSQL's own error doesn't.
@@ -91,15 +91,16 @@ impl Postgres {
 
     /// Opens a session with the primary that may write, also to fenced tables.
     pub async fn connect_to_write(&self) -> Result<Connection<'_>, Failure> {
-        let writer = self.connect_with(Role::Primary, "-c jangbu.back=on").await?;
+        let writer = self.connect_with(Role::Primary, "SET jangbu.back = on").await?;
         // Not a startup option, which would also lower `remote_apply`.
         let level = "replace(current_setting('synchronous_commit'), 'off', 'on')";
         writer.execute(&format!("SELECT set_config('synchronous_commit', {level}, false)")).await?;
         Ok(writer)
     }
 
-    async fn connect_with(&self, role: Role, option: &str) -> Result<Connection<'_>, Failure> {
-        let client = self.servers.connect(role, option).await?;
+    async fn connect_with(&self, role: Role, setting: &str) -> Result<Connection<'_>, Failure> {
+        let client = self.servers.connect(role).await?;
+        client.batch_execute(setting).await.map_err(failure)?;
         Ok(Connection { client, source: self })
     }
 }
@@ -112,14 +113,14 @@ pub struct Connection<'a> {
 /// Which rows to read.
 #[derive(Clone, Copy)]
 pub struct Scope<'a> {
-    /// Transfers after this position; `None`: all.
-    pub after: Option<&'a str>,
+    /// The transfers from this position on; `None`: all. It is inclusive, because a later row can get the same position.
+    pub from: Option<&'a str>,
     /// The accounts are left out if there are this many.
     pub unless_accounts_count: Option<i64>,
 }
 
 impl Scope<'_> {
-    pub const ALL: Scope<'static> = Scope { after: None, unless_accounts_count: None };
+    pub const ALL: Scope<'static> = Scope { from: None, unless_accounts_count: None };
 }
 
 pub struct Snapshot {
@@ -165,19 +166,19 @@ impl Connection<'_> {
                 Some(self.copy(&format!("SELECT * FROM {}", self.source.accounts)).await.map_err(within("accounts"))?)
             }
         };
-        let transfers = self.copy_transfers(scope.after).await?;
+        let transfers = self.copy_transfers(scope.from).await?;
         self.execute("COMMIT").await?;
-        Ok(Snapshot { name, extract: self.extract(transfers, accounts, scope.after)?, accounts_count })
+        Ok(Snapshot { name, extract: self.extract(transfers, accounts, scope.from)?, accounts_count })
     }
 
-    /// Reads the transfers after a position, in the transaction that is open.
-    pub async fn read_transfers(&self, after: Option<&str>) -> Result<Extract, Failure> {
-        self.extract(self.copy_transfers(after).await?, None, after)
+    /// Reads the transfers from a position on, in the transaction that is open.
+    pub async fn read_transfers(&self, from: Option<&str>) -> Result<Extract, Failure> {
+        self.extract(self.copy_transfers(from).await?, None, from)
     }
 
-    fn extract(&self, transfers: File, accounts: Option<File>, after: Option<&str>) -> Result<Extract, Failure> {
+    fn extract(&self, transfers: File, accounts: Option<File>, from: Option<&str>) -> Result<Extract, Failure> {
         let mut extract = tokio::task::block_in_place(|| {
-            Extract::read(transfers, accounts, &self.source.reading, Origin::Query, after.is_none())
+            Extract::read(transfers, accounts, &self.source.reading, Origin::Query, from.is_none())
         })?;
         // NULL is what an outer join or an empty sum gives. Were it not compared, a lost balance would pass.
         let [balance, held] = ["balance", "debits_pending"].map(|it| extract.account_fields.contains(it).then_some(0));
@@ -187,10 +188,11 @@ impl Connection<'_> {
         Ok(extract)
     }
 
-    async fn copy_transfers(&self, after: Option<&str>) -> Result<File, Failure> {
+    async fn copy_transfers(&self, from: Option<&str>) -> Result<File, Failure> {
         // A row without a position is read, so that it is refused and not lost.
-        let after = after.map(|at| format!("WHERE source.position > {} OR source.position IS NULL", literal(at)));
-        let query = self.transfers("*", &format!("{} ORDER BY source.position, source.id", after.unwrap_or_default()));
+        let condition = from.map(|at| format!("WHERE source.position >= {} OR source.position IS NULL", literal(at)));
+        let query =
+            self.transfers("*", &format!("{} ORDER BY source.position, source.id", condition.unwrap_or_default()));
         self.copy(&query).await.map_err(within("transfers"))
     }
 

@@ -61,6 +61,18 @@ class Connections(unittest.TestCase):
         bank.migrate("cutover")
         follower.finish()
 
+    def test_a_former_primary_that_is_read_only_is_skipped(self):
+        bank = self.enterContext(Bank())
+        successor = Postgres(standby_of=postgres())
+        successor.promote()
+        postgres().administer(f"ALTER DATABASE {bank.name} SET default_transaction_read_only = on")
+        run("psql", "-Xc", "SELECT apply_payment(101, 2, 3, 1)", successor.address(bank.name))
+        bank.configure(source=f"postgres://reader@127.0.0.1:{postgres().port},127.0.0.1:{successor.port}/{bank.name}")
+        self.assertEqual(bank.assess()["control_totals"]["transfers"], 101)
+        for attributes, code in (("read-write", 4), ("primary", 0)):
+            bank.configure(parameters=f"?target_session_attrs={attributes}")
+            bank.copy(code=code)
+
     def test_a_host_that_hangs_is_skipped(self):
         bank = self.enterContext(Bank())
         silent_port = self.enterContext(socket.create_server(("127.0.0.1", 0))).getsockname()[1]
@@ -99,6 +111,11 @@ class Connections(unittest.TestCase):
         serve("no-extensions.crt")
         self.assertIn("subjectAltName", assess("other.crt", 5))
         assess("no-extensions.crt", 0)
+        leaf = "-addext subjectAltName=DNS:localhost -addext basicConstraints=CA:FALSE"
+        openssl(f"req -x509 -subj /CN=neighbour -key other.key {leaf} -out neighbour.crt")
+        openssl(f"req -x509 -subj /CN=forged -key server.key {leaf} -CA neighbour.crt -CAkey other.key -out forged.crt")
+        serve("forged.crt")
+        assess("neighbour.crt", 5)
         serve("expired.crt")
         expired_at = (bank.directory / "expired.crt").stat().st_mtime
         wait_for("the end of its last second", lambda: time.time() > expired_at + 2)

@@ -267,6 +267,21 @@ class Assess(Case):
         bank.configure()
         bank.sql("UPDATE payments SET seq = 999999 WHERE id = 20")
         self.assertIn("row 20 has the highest `position`", "".join(bank.assess()["warnings"]))
+        bank.configure(transfers=TRANSFERS.replace("created_at AS timestamp, ", ""))
+        self.assertIn("999999 is far above", "".join(bank.assess()["warnings"]))
+
+    def test_a_later_row_with_the_position_of_the_watermark_is_copied(self):
+        bank = self.copied_bank()
+        bank.sql("SELECT apply_payment(101, 2, 3, 1, max(seq)) FROM payments")
+        bank.copy()
+        bank.assert_equal()
+
+    def test_the_accounts_that_a_bad_account_has_funded_are_not_named(self):
+        bank = self.bank()
+        for accounts in (ACCOUNTS.replace("''", "'closed'"), ACCOUNTS.replace(f"{LEDGER} AS", f"{LEDGER} + may_overdraw::int AS")):
+            bank.configure(accounts=accounts)
+            report = bank.assess(code=3)
+            self.assertEqual((self.problems(report), report["end_balances_that_differ"]), ([("refused", "transfer", "1")], []))
 
     def test_a_position_in_the_future_is_named_and_hides_no_later_row(self):
         bank = self.bank()
@@ -1192,6 +1207,15 @@ class Back(Case):
         bank.create(["101,2,3,100,", "102,2,3,100,linked", "103,2,3,100,pending"], ",flags")
         bank.migrate("back", code=7)
         self.assertEqual(bank.sql("SELECT id FROM payments WHERE id > 100"), ["101"])
+
+    def test_a_chain_that_goes_on_in_another_ledger_is_warned_of(self):
+        bank = self.fenced_bank()
+        for id in (50, 51):
+            bank.jangbu("account", "create", "--id", id, "--ledger", 840, "--code", 1)
+        rows = f"101,2,3,100,{LEDGER},1,linked\n102,50,51,1,840,1,\n"
+        (bank.directory / "rows.csv").write_text(f"id,debit_account_id,credit_account_id,amount,ledger,code,flags\n{rows}")
+        bank.jangbu("import", "rows.csv", "--format", "csv")
+        self.assertIn("only a part of the chain of transfer 101", bank.migrate("back", "--finish").stderr)
 
     def test_a_new_child_table_is_fenced_by_the_statements_in_the_error(self):
         bank = self.fenced_bank()

@@ -12,11 +12,12 @@ use jangbu_shared::dialer;
 use tokio_rustls::rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
     client::{
-        WebPkiServerVerifier,
         danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
+        verify_server_cert_signed_by_trust_anchor, verify_server_name,
     },
-    crypto::{WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key},
+    crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature_with_raw_key},
     pki_types::{CertificateDer, ServerName, UnixTime, pem::PemObject as _},
+    server::ParsedCertificate,
 };
 use x509_parser::{certificate::X509Certificate, extensions::GeneralName};
 
@@ -24,23 +25,22 @@ use x509_parser::{certificate::X509Certificate, extensions::GeneralName};
 pub(super) fn tls_trusting(path: &Path) -> io::Result<ClientConfig> {
     let pem = std::fs::read(path)?;
     let trusted: Vec<_> = CertificateDer::pem_slice_iter(&pem).collect::<Result<_, _>>().map_err(io::Error::other)?;
+    if trusted.is_empty() {
+        return Err(io::Error::other("the file has no certificate in PEM"));
+    }
     let mut authorities = RootCertStore::empty();
-    authorities.add_parsable_certificates(trusted.iter().cloned());
+    authorities.add_parsable_certificates(trusted.iter().filter(|certificate| is_authority(certificate)).cloned());
 
     let mut config = dialer::tls()?;
-    let provider = config.crypto_provider().clone();
-    let algorithms = provider.signature_verification_algorithms;
-    let by_authority = WebPkiServerVerifier::builder_with_provider(Arc::new(authorities), provider)
-        .build()
-        .map_err(|_| io::Error::other("the file has no certificate in PEM"))?;
-    config.dangerous().set_certificate_verifier(Arc::new(Verifier { trusted, by_authority, algorithms }));
+    let algorithms = config.crypto_provider().signature_verification_algorithms;
+    config.dangerous().set_certificate_verifier(Arc::new(Verifier { trusted, authorities, algorithms }));
     Ok(config)
 }
 
 #[derive(Debug)]
 struct Verifier {
     trusted: Vec<CertificateDer<'static>>,
-    by_authority: Arc<WebPkiServerVerifier>,
+    authorities: RootCertStore,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
@@ -50,11 +50,20 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         host: &ServerName<'_>,
-        ocsp_response: &[u8],
+        _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         if !self.trusted.contains(certificate) {
-            return self.by_authority.verify_server_cert(certificate, intermediates, host, ocsp_response, now);
+            let parsed = ParsedCertificate::try_from(certificate)?;
+            verify_server_cert_signed_by_trust_anchor(
+                &parsed,
+                &self.authorities,
+                intermediates,
+                now,
+                self.algorithms.all,
+            )?;
+            verify_server_name(&parsed, host)?;
+            return Ok(ServerCertVerified::assertion());
         }
         let certificate = parse(certificate)?;
         let now = now.as_secs().cast_signed();
@@ -88,11 +97,21 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.by_authority.verify_tls12_signature(message, certificate, signature)
+        verify_tls12_signature(message, certificate, signature, &self.algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.algorithms.supported_schemes()
+    }
+}
+
+/// Returns whether a trusted certificate may vouch for others. An old root has no extension that says so, but is self-issued.
+fn is_authority(certificate: &CertificateDer<'_>) -> bool {
+    let Ok(certificate) = parse(certificate) else { return false };
+    match certificate.basic_constraints() {
+        Ok(Some(constraints)) => constraints.value.ca,
+        Ok(None) => certificate.subject() == certificate.issuer(),
+        Err(_) => false,
     }
 }
 

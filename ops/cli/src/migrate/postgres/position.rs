@@ -77,6 +77,22 @@ impl Connection<'_> {
         Ok(highest.map_err(within("transfers"))?.pop())
     }
 
+    /// Returns the highest position if it is a number far above most others, as a future time in milliseconds is.
+    pub async fn outlying_position(&self) -> Result<Option<String>, Failure> {
+        if matches!(self.position_type().await?, PositionType::Time | PositionType::LocalTime) {
+            return Ok(None);
+        }
+        let numbers = self.transfers("source.position::text::numeric AS number", "");
+        let query = format!(
+            "SELECT highest::text FROM (
+                SELECT min(number) AS lowest, max(number) AS highest,
+                    percentile_disc(0.5::float8) WITHIN GROUP (ORDER BY number) AS median
+                FROM ({numbers}) AS numbers) AS spread
+            WHERE median > lowest AND highest - median > 10.0 * (median - lowest)"
+        );
+        Ok(self.column(&query).await.map_err(within("transfers"))?.pop())
+    }
+
     /// Returns the id and the position of each transfer whose position is in the future, or is no finite number.
     pub async fn future_positions(&self) -> Result<Vec<(String, String)>, Failure> {
         let clause = format!("WHERE {} ORDER BY source.position", self.position_type().await?.is_in_future());

@@ -57,6 +57,16 @@ const POOLER_ADVICE: &str = "the address seems to be that of a connection pooler
 /// The servers that the setting `source` names: one, or a primary and its standbys.
 pub(super) struct Servers {
     config: Config,
+    /// Whether the address has `target_session_attrs=primary`.
+    asks_for_primary: bool,
+}
+
+/// What a server allows a new session.
+enum State {
+    Writable,
+    /// The server is no standby, but it, the database or the role has `default_transaction_read_only`.
+    ReadOnly,
+    Standby,
 }
 
 /// Which server a session needs.
@@ -70,10 +80,11 @@ pub(super) enum Role {
 impl Servers {
     /// Parses a URL, or `key=value` pairs. An error repeats no part of the text, which may have a password.
     pub(super) fn parse(address: &str) -> Result<Servers, &'static str> {
-        // The library has other names for these two. Its `require` verifies everything here.
+        // The library knows neither of these two values. Its `require` verifies everything here.
+        let asks_for_primary = address.contains("target_session_attrs=primary");
         let address = address
             .replace("sslmode=verify-full", "sslmode=require")
-            .replace("target_session_attrs=primary", "target_session_attrs=read-write");
+            .replace("target_session_attrs=primary", "target_session_attrs=any");
         let mut config: Config = address.parse().map_err(|_| ADDRESS_ADVICE)?;
         if has_misplaced_password(&config) || config.get_target_session_attrs() == TargetSessionAttrs::ReadOnly {
             return Err(ADDRESS_ADVICE);
@@ -92,7 +103,7 @@ impl Servers {
         if let (None, Ok(password)) = (config.get_password(), env::var("PGPASSWORD")) {
             config.password(password);
         }
-        Ok(Servers { config })
+        Ok(Servers { config, asks_for_primary })
     }
 
     /// Returns a text that changes with the tables that the address reaches. It has the options, which can choose the schema.
@@ -103,30 +114,45 @@ impl Servers {
         format!("{:?}", (config.get_hosts(), config.get_ports(), database, config.get_options()))
     }
 
-    /// Opens a session with the first server that answers and has the role. `option` is one more startup option.
+    /// Opens a session with the first server that answers and has the role. A server that takes writes is preferred, because
+    /// the former primary of a switchover may still answer, and only be read-only.
     ///
     /// Fails with `Kind::Unavailable` while there is no such server, as during a failover.
-    pub(super) async fn connect(&self, role: Role, option: &str) -> Result<Client, Failure> {
+    pub(super) async fn connect(&self, role: Role) -> Result<Client, Failure> {
         let count = hosts_count(&self.config);
-        let asks_for_primary = count > 1 || self.config.get_target_session_attrs() == TargetSessionAttrs::ReadWrite;
-        let role = if asks_for_primary { Role::Primary } else { role };
+        let needs_writes = self.config.get_target_session_attrs() == TargetSessionAttrs::ReadWrite;
+        let needs_primary = role == Role::Primary || self.asks_for_primary || needs_writes || count > 1;
         let limit = self.config.get_connect_timeout().copied().unwrap_or(CONNECT_LIMIT);
+        let mut first_read_only = None;
         let mut reasons = Vec::new();
         for index in 0..count {
-            let reason = match timeout(limit, open_session(&self.config_of(index, option), role)).await {
+            let reason = match timeout(limit, open_session(&self.config_of(index))).await {
+                Ok(Ok((client, State::Writable))) => return Ok(client),
+                Ok(Ok((_, State::Standby))) if needs_primary => {
+                    "PostgreSQL: the server is a standby, and the primary is needed".into()
+                }
+                Ok(Ok(_)) if needs_writes => {
+                    "PostgreSQL: the session is read-only, and target_session_attrs is read-write".into()
+                }
+                Ok(Ok((client, _))) => {
+                    first_read_only.get_or_insert(client);
+                    continue;
+                }
                 Ok(Err(failure)) if failure.kind == Kind::Unavailable => failure.message,
-                Ok(decided) => return decided,
+                Ok(Err(failure)) => return Err(failure),
                 Err(_) => "PostgreSQL: no response".into(),
             };
             reasons.push(if count == 1 { reason } else { format!("host {}: {reason}", index + 1) });
         }
-        Err(Failure::new(Kind::Unavailable, reasons.join("; "))
-            .advise("check that the primary runs, and that `source` names it"))
+        first_read_only.ok_or_else(|| {
+            Failure::new(Kind::Unavailable, reasons.join("; "))
+                .advise("check that the primary runs, and that `source` names it")
+        })
     }
 
     /// Returns the configuration for one of the hosts. The library's own search for a primary can't be used: it takes a
-    /// read-only session for a standby, and waits without end for a host that hangs.
-    fn config_of(&self, index: usize, option: &str) -> Config {
+    /// read-only role for a standby, and waits without end for a host that hangs.
+    fn config_of(&self, index: usize) -> Config {
         let all = &self.config;
         let mut config = Config::new();
         match all.get_hosts().get(index) {
@@ -151,7 +177,7 @@ impl Servers {
         // Of two values for one setting, the later one holds.
         let required = REQUIRED_SETTINGS.map(|(name, value)| format!("-c {name}={value}")).join(" ");
         config
-            .options(format!("{TIMEOUTS} {} {required} {option}", all.get_options().unwrap_or_default()))
+            .options(format!("{TIMEOUTS} {} {required}", all.get_options().unwrap_or_default()))
             .application_name("jangbu")
             .ssl_mode(all.get_ssl_mode())
             .ssl_negotiation(all.get_ssl_negotiation())
@@ -164,7 +190,7 @@ impl Servers {
     }
 }
 
-async fn open_session(config: &Config, role: Role) -> Result<Client, Failure> {
+async fn open_session(config: &Config) -> Result<(Client, State), Failure> {
     let tls = match env::var_os("PGSSLROOTCERT").filter(|path| path != "system") {
         Some(path) => certificate::tls_trusting(Path::new(&path)).during(|| "PGSSLROOTCERT".into())?,
         None => dialer::tls()?,
@@ -174,10 +200,14 @@ async fn open_session(config: &Config, role: Role) -> Result<Client, Failure> {
     tokio::spawn(connection);
     check_settings(&client).await?;
     client.batch_execute(DISABLE_NEWER_TIMEOUTS).await.map_err(failure)?;
-    if role == Role::Primary && first_column(&client, "SELECT pg_is_in_recovery()").await? != ["f"] {
-        return Err(Failure::new(Kind::Unavailable, "PostgreSQL: the server is a standby, and the primary is needed"));
-    }
-    Ok(client)
+    let state = if first_column(&client, "SELECT pg_is_in_recovery()").await? == ["t"] {
+        State::Standby
+    } else if first_column(&client, "SHOW transaction_read_only").await? == ["on"] {
+        State::ReadOnly
+    } else {
+        State::Writable
+    };
+    Ok((client, state))
 }
 
 /// Fails unless the server got each required setting at the start of this session. A pooler drops the settings, or replays them
