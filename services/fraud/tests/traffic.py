@@ -276,6 +276,44 @@ class World:
             # All payments are large, and all are cancelled afterwards.
             self.burst(time + 2 * DAY, wallet, shop, [200_000] * 9, cancel_after=60)
 
+    def leave_marks(self):
+        """Three wallets each make a large payment, which is cancelled, and small ones, which stay. Sales follow."""
+        for large in (198_000, 1_898_000):  # The first sum looks like repeats, and the second also like a drain.
+            shop = self.shop(TRADES[5], -400 * DAY)
+            for number in range(3):
+                time = 35 * DAY + 120 * number
+                wallet = self.attacker(35)
+                self.burst(time, wallet, shop, [large], cancel_after=60)
+                self.burst(time + 1, wallet, shop, [FLOOR] * 2)
+            for number in range(20):
+                self.burst(35 * DAY + 12 * HOUR + 600 * number, self.attacker(35), shop, [60_000])
+
+    def overpay_new_shops(self):
+        """One wallet pays 3,100,000 to a new shop. Up to two small customers pay before and after it."""
+        # A wallet can buy up to its limit again in a new month.
+        day = next(d for d in range(20, DAYS) if (self.first + timedelta(d)).day == 1)
+        for customers_count in range(3):
+            shop = self.shop(TRADES[customers_count], (day - 2) * DAY)
+            wallet = self.attacker(day)
+            self.burst(day * DAY + 10 * HOUR, wallet, shop, [LIMIT])
+            self.plan(day * DAY + 11 * HOUR, PURCHASE, TRUST, wallet, LIMIT)
+            self.burst(day * DAY + 12 * HOUR, wallet, shop, [1_100_000])
+            for _ in range(customers_count):
+                customer = self.attacker(day)
+                for hour in (9, 13):
+                    self.burst(day * DAY + hour * HOUR, customer, shop, [30_000])
+
+    def crowd_ghost_shops(self):
+        """Ten wallets pay the minimum at each ghost shop every day, so that it seems to have many payers."""
+        for name, shop in self.schemes:
+            if name != "ghost_shop":
+                continue
+            first_day = math.ceil(shop.opened / DAY)
+            for _ in range(10):
+                wallet = self.attacker(first_day)
+                for day in range(first_day, DAYS):
+                    self.burst(day * DAY, wallet, shop, [FLOOR])
+
     def carry_out(self):
         """Returns the rows of both tables, and when each scheme first paid into its shop."""
         accounts, transfers, began = [], [], {}
@@ -317,7 +355,14 @@ class World:
         return self.epoch + payout * DAY * NS
 
 
-ATTACKS = {"baseline": World.lower_baseline, "dilution": World.dilute_frauds, "decoys": World.plant_decoys}
+ATTACKS = {
+    "baseline": World.lower_baseline,
+    "dilution": World.dilute_frauds,
+    "decoys": World.plant_decoys,
+    "marks": World.leave_marks,
+    "new-shops": World.overpay_new_shops,
+    "crowd": World.crowd_ghost_shops,
+}
 
 
 def write_csv(path, header, rows):
@@ -332,7 +377,7 @@ def main():
     parser.add_argument("--end", type=date.fromisoformat, default=date(2025, 9, 30))
     parser.add_argument("--no-fraud", action="store_true")
     parser.add_argument("--attack", choices=ATTACKS, action="append", default=[],
-                        help="adds a customer who tries to steer the rules; may be repeated")
+                        help="adds customers who try to steer the rules; may be repeated")
     args = parser.parse_args()
     world = World(args.seed, args.end)
     world.honest()
