@@ -20,6 +20,7 @@ use crate::{
 };
 
 const CHECKPOINT: &str = "checkpoint";
+const SIGHTING: &str = "sighting";
 
 const ALARM_ADVICE: &str = "check that cluster, key and salt file are those of this log. If they are, a restore has \
                             lost events, or the history or the log was tampered with: keep all files, and see \
@@ -46,6 +47,25 @@ pub(crate) struct Stored {
     pub(crate) note: Bytes,
 }
 
+/// An auditor's note that the cluster had this many events at a time, when the log had fewer.
+#[derive(Clone, Copy)]
+pub(crate) struct Sighting {
+    pub(crate) events_count: u64,
+    /// The time is in nanoseconds since 1970, by the auditor's clock.
+    pub(crate) at_ns: u64,
+}
+
+impl Sighting {
+    fn encode(self) -> Bytes {
+        format!("{} {}\n", self.events_count, self.at_ns).into()
+    }
+
+    fn decode(bytes: &[u8]) -> Option<Sighting> {
+        let (events_count, at_ns) = str::from_utf8(bytes).ok()?.strip_suffix('\n')?.split_once(' ')?;
+        Some(Sighting { events_count: events_count.parse().ok()?, at_ns: at_ns.parse().ok()? })
+    }
+}
+
 impl Log {
     pub(crate) fn at(place: &str) -> Result<Log, Failure> {
         Ok(Log { place: place.to_owned(), storage: Storage::at(place)? })
@@ -65,6 +85,26 @@ impl Log {
     pub(crate) async fn replace_checkpoint(&self, old: Option<Stored>, new: &Signed) -> Result<bool, Failure> {
         let stored = self.storage.put_if(CHECKPOINT, old.map(|old| old.note), new.to_string().into());
         stored.await.map_err(self.failed(CHECKPOINT))
+    }
+
+    pub(crate) async fn sighting(&self) -> Result<Option<Sighting>, Failure> {
+        let bytes = self.storage.get(SIGHTING, small_file::BYTES_MAX).await.map_err(self.failed(SIGHTING))?;
+        let damaged = || Failure::usage(format!("{}/{SIGHTING} is damaged", self.place)).advise("delete this file");
+        bytes.map(|bytes| Sighting::decode(&bytes).ok_or_else(damaged)).transpose()
+    }
+
+    /// Stores a sighting, unless another process of the auditor has replaced `old` by its own.
+    pub(crate) async fn replace_sighting(&self, old: Option<Sighting>, new: Sighting) -> Result<(), Failure> {
+        let stored = self.storage.put_if(SIGHTING, old.map(Sighting::encode), new.encode()).await;
+        stored.map(drop).map_err(self.failed(SIGHTING))
+    }
+
+    /// Fails if the log is behind a cosigned checkpoint, so that its missing tiles aren't taken for tampering.
+    pub(crate) async fn check_covers(&self, policy: &Policy, cosigned_size: u64) -> Result<(), Failure> {
+        match self.checkpoint(&Policy::of(vec![policy.log_key().clone()])).await? {
+            Some(own) if own.checkpoint.size < cosigned_size => Err(self.behind(own.checkpoint.size, cosigned_size)),
+            _ => Ok(()),
+        }
     }
 
     /// The hashes of [`Tile::above`].

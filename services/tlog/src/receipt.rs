@@ -91,23 +91,13 @@ impl Issuer {
         };
         let event = event.ok_or_else(|| Failure::general(format!("there is no transfer {id}")))?;
         let Stored { checkpoint: Signed { size, .. }, note } = self.checkpoint_with(event.number).await?;
-        self.check_log_covers(size).await?;
+        log.check_covers(&self.policy, size).await?;
         let (tiles, edge) = tokio::try_join!(log.tiles_above(event.number, size), log.tiles_above(size, size))?;
         let head = head(&salts.record(&event), event.number, &tree::prove(event.number, &tiles, &edge));
         let receipt = [head.as_bytes(), b"\n\n", &note].concat();
         let differs = |reason| alarm(format!("transfer {id}, event {}, isn't in the log: {reason}", event.number));
         verify(&receipt, &self.policy).map_err(differs)?;
         Ok(receipt)
-    }
-
-    /// Fails if the log is behind the cosigned checkpoint, so that its missing tiles aren't taken for tampering.
-    async fn check_log_covers(&self, cosigned_size: u64) -> Result<(), Failure> {
-        let log = &self.source.log;
-        let policy = Policy::of(vec![self.policy.log_key().clone()]);
-        match log.checkpoint(&policy).await? {
-            Some(own) if own.checkpoint.size < cosigned_size => Err(log.behind(own.checkpoint.size, cosigned_size)),
-            _ => Ok(()),
-        }
     }
 
     async fn checkpoint_with(&self, number: u64) -> Result<Stored, Failure> {

@@ -8,10 +8,10 @@
 
 use std::time::{Duration, SystemTime};
 
-use jangbu_shared::{Failure, failure::Kind, interruption, output};
+use jangbu_shared::{Failure, connection, failure::Kind, interruption, output};
 
 use crate::{
-    log::{Log, Stored, alarm, is_alarm},
+    log::{Log, Sighting, Stored, alarm, is_alarm},
     metrics::Metrics,
     note::{Policy, Signed, Signer},
     replay::{Replay, Source, for_each_file, unchanged_count},
@@ -110,8 +110,10 @@ impl Auditor {
         let old = self.last_cosigned().await?;
         let cosigned = old.as_ref().map(|old| &old.checkpoint);
         let offered = self.read_offered(cosigned).await?;
+        // A second auditor is offered the first auditor's checkpoint.
+        source.log.check_covers(&self.policy, offered.size).await?;
         let replay = self.check_history(source, cosigned, &offered, is_full).await?;
-        let covered_until = self.check_delay(&replay, started_at).await?;
+        let covered_until = self.check_delay(source, &replay, started_at).await?;
         if offered.size < replay.tree.size() {
             return Err(self.offered.behind(offered.size, replay.tree.size()));
         }
@@ -232,26 +234,52 @@ impl Auditor {
 
     /// Fails if the first event beyond the replay was older than the maximum merge delay at `started_at`.
     /// Returns the time before which the replay has all events.
-    async fn check_delay(&self, replay: &Replay<'_>, started_at: SystemTime) -> Result<SystemTime, Failure> {
+    async fn check_delay(
+        &self,
+        source: &Source,
+        replay: &Replay<'_>,
+        started_at: SystemTime,
+    ) -> Result<SystemTime, Failure> {
         let Some(event) = replay.next_event().await? else { return Ok(started_at) };
         let recorded_at = SystemTime::UNIX_EPOCH + Duration::from_nanos(event.timestamp);
         let age = started_at.duration_since(recorded_at).unwrap_or_default();
         // The operator sets the cluster's clocks, and could keep an event young by dating it in the future.
         let lead = recorded_at.duration_since(SystemTime::now()).unwrap_or_default();
-        let dated = if age > self.delay_max {
-            format!("{age:.0?} ago")
+        // The operator can also book the event anew, with a later date. So the auditor's own memory counts too.
+        let seen_at = self.first_seen_at(source, event.number).await?;
+        let known_for = started_at.duration_since(seen_at).unwrap_or_default();
+        let evidence = if age > self.delay_max {
+            format!("is dated {age:.0?} ago")
         } else if lead > self.delay_max {
-            format!("{lead:.0?} in the future")
+            format!("is dated {lead:.0?} in the future")
+        } else if known_for > self.delay_max {
+            format!("the cluster already had {known_for:.0?} ago")
         } else {
-            return Ok(recorded_at.min(started_at));
+            return Ok(recorded_at.min(seen_at).min(started_at));
         };
         let message = format!(
-            "the maximum merge delay of {:?} is exceeded: the checkpoint in {} lacks event {}, which is dated {dated}",
+            "the maximum merge delay of {:?} is exceeded: the checkpoint in {} lacks event {}, which {evidence}",
             self.delay_max, self.offered.place, event.number
         );
         Err(Failure::new(Kind::Unhealthy, message).advise(
             "the events from this one on can still be changed unnoticed. Check this machine's clock, and that `write` \
              runs; see docs/operating/runbook/JangbuTlogBehind.md",
         ))
+    }
+
+    /// Returns when this auditor noted that the cluster has an event with this number. Notes it now, if it hasn't.
+    async fn first_seen_at(&self, source: &Source, number: u64) -> Result<SystemTime, Failure> {
+        let old = self.cosigned.sighting().await?;
+        if let Some(old) = old
+            && number < old.events_count
+        {
+            return Ok(SystemTime::UNIX_EPOCH + Duration::from_nanos(old.at_ns));
+        }
+        let end = source.client.latest_cursor().await.map_err(connection::failure)?;
+        let now = SystemTime::now();
+        let at_ns = now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_nanos() as u64;
+        let events_count = end.next_number().max(number + 1);
+        self.cosigned.replace_sighting(old, Sighting { events_count, at_ns }).await?;
+        Ok(now)
     }
 }

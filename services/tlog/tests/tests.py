@@ -450,7 +450,7 @@ class Operations(WithCluster):
         shutil.rmtree(place)
         shutil.copytree(backup, place)
         with self.subTest("before the writer has caught up"):
-            for command in [["audit"], ["audit", "--full"], ["receipt", "--transfer", id]]:
+            for command in [["audit"], ["audit", "--full"], ["audit", "--checkpoint", "cosigned"], ["receipt", "--transfer", id]]:
                 errors = self.assert_refuses(self.log, *command, code=UNAVAILABLE)
                 self.assertIn("has 2 of the 302 cosigned events", errors)
         for _ in ["from the backup", "from nothing"]:
@@ -474,6 +474,24 @@ class Operations(WithCluster):
         self.log.run("audit")  # within the default delay
         self.log.run("write")
         self.log.run("audit", "--delay-max", "0s")  # an idle log is never late
+
+    def test_an_event_that_is_booked_anew_does_not_start_the_merge_delay_again(self):
+        self.cluster.pay()
+        self.log.publish()
+        backup = self.world.path / "backup"
+        self.cluster.jangbu("operator", "backup", "run", backup)
+        self.cluster.pay()
+        self.log.run("audit")
+        # The auditor's note is dated back by a day, instead of waiting for the delay.
+        sighting = self.world.path / "cosigned/sighting"
+        count, at_ns = map(int, sighting.read_text().split())
+        sighting.write_text(f"{count} {at_ns - 86_400 * 10**9}\n")
+        self.cluster.restore(backup)
+        self.cluster.pay()
+        self.assertIn("lacks event 1, which the cluster already had", self.assert_refuses(self.log, "audit"))
+        self.log.run("write")
+        self.cluster.pay()
+        self.log.run("audit")
 
     def test_the_lag_grows_while_an_event_is_outside_the_log_or_the_cluster_is_down(self):
         lag = "jangbu_tlog_lag_seconds"
