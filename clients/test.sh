@@ -104,7 +104,7 @@ scripts_python() {
 scripts_typescript() {
     conformance/node.py "${runner_typescript[@]}"
     # With the `fetch` of browsers, which don't tell whether and how often they have sent a request, and have certificates and connections of their own.
-    conformance/node.py --only '^(?!05|06|07|10|17|18|19|38|42|45|47|50|51|52|53|56|58|62|63|66|67)' node --conditions=browser typescript/test/vectors.js
+    conformance/node.py --only '^(?!05|06|07|10|17|18|19|38|42|45|47|50|51|52|53|56|58|62|63|66|67|70)' node --conditions=browser typescript/test/vectors.js
     node typescript/test/client.js >"$work/report" || { cat "$work/report"; exit 1; }
     planted typescript src/cluster.js 's/inDoubt ||= outcome/inDoubt = outcome/' 04
     planted typescript src/cluster.js 's/await pause(pauseMs, signal);/& path = `${path.slice(0, -1)}0`;/' 02

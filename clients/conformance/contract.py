@@ -32,8 +32,8 @@ BEYOND_SCHEMAS = re.compile(
 )
 
 
-def call(method, path, body=None):
-    headers = {"authorization": AUTHORIZATION}
+def call(method, path, body=None, request_id=None):
+    headers = {"authorization": AUTHORIZATION, "jangbu-request-id": request_id}
     return requests.request(method, URL + path, json=body, headers=headers, verify=cluster.SETTINGS["ca"], timeout=60)
 
 
@@ -133,11 +133,18 @@ def check_unfiltered(route):
     check_fields(response.json(), ROUTES[route]["responses"]["200"]["content"]["application/json"]["schema"])
 
 
+def check_request_id():
+    for path in ["/v1/accounts", "/v1/nothing"]:
+        assert call("GET", path, request_id="r-1").headers.get("jangbu-request-id") == "r-1", path
+    assert call("GET", "/v1/accounts", request_id="r" * 65).status_code == 400
+
+
 def main():
     committed = Path(__file__).parent / "../../node/src/api/http/openapi.json"
     assert call("GET", "/v1/openapi.json").content == committed.read_bytes(), "jangbud is older than the document"
     seed()
     check_names()
+    check_request_id()
     options = ["--url", URL, "--tls-verify", cluster.SETTINGS["ca"], "--header", f"Authorization: {AUTHORIZATION}"]
     options += ["--phases", "examples,coverage,fuzzing", "--seed", "1", "--max-examples", "25"]
     options += ["--suppress-health-check", "all", "--request-timeout", "60"]

@@ -228,6 +228,9 @@ class Node:
         content = answer.get("html", json.dumps(answer.get("json"), ensure_ascii=answer.get("ascii", False))).encode()
         kind = "text/html" if "html" in answer else "application/json" if status < 400 else "application/problem+json"
         headers = [f"HTTP/1.1 {status} .", f"Content-Type: {kind}", f"Content-Length: {len(content)}"]
+        if "html" not in answer:
+            request_id = answer.get("request_id", request.headers.get("jangbu-request-id"))
+            headers.append(f"jangbu-request-id: {request_id}")
         if answer.get("then") == "close" or is_early:
             headers.append("Connection: close")
         reply = "\r\n".join([*headers, "", ""]).encode() + content

@@ -17,7 +17,8 @@ export class Connections {
   async request(url, { takeBody, ...options }) {
     const response = await fetch(url, { ...options, body: takeBody(), redirect: "manual", cache: "no-store" });
     const [type] = (response.headers.get("content-type") ?? "").split(";");
-    return { status: response.status, type, text: await response.text(), closeConnection() {} };
+    const requestId = response.headers.get("jangbu-request-id");
+    return { status: response.status, type, requestId, text: await response.text(), closeConnection() {} };
   }
 
   // A page has no control over the connections.

@@ -163,7 +163,8 @@ export class Cluster {
 
   /** Sends the request once. Returns what `#attempt` does, or `WrongCluster`. */
   async #exchange(node, { method, path, waitMs, timeoutMs, payload }, clusterId, limitMs, signal) {
-    const headers = { ...this.#headers, "jangbu-cluster-id": clusterId };
+    const requestId = Math.random().toString(36).slice(2);
+    const headers = { ...this.#headers, "jangbu-cluster-id": clusterId, "jangbu-request-id": requestId };
     const takeBody = () => payload.seal();
     const url = new URL(path, node.url);
     // The node ends a little earlier, so that its response arrives: it knows whether anything was done.
@@ -176,6 +177,10 @@ export class Cluster {
     let answer;
     try {
       answer = await connections.request(url, { method, headers, takeBody, signal: abort.signal });
+      if (answer.requestId && answer.requestId !== requestId) {
+        answer.closeConnection();
+        throw new Error("that of another request has arrived");
+      }
     } catch (cause) {
       const why = abort.signal.aborted ? "no response in time" : `no response: ${cause.message || cause.code}`;
       const error = new Unavailable(`${node.url.host}: ${why}`, { cause });

@@ -159,7 +159,7 @@ export interface Events {
 }
 
 export interface EventsOptions extends CallOptions {
-  /** Selects the events later than this time. */
+  /** Selects the events and chains that begin after this time. Continue a read by its cursor, never by a time. */
   after?: bigint | Date;
   ledger?: number;
   /** The longest wait for an event; 10,000 if left out. */

@@ -44,7 +44,9 @@ export class Connections {
         const chunks = [];
         response.on("data", (chunk) => chunks.push(chunk)).on("error", fail).on("end", () => {
           const [type] = (response.headers["content-type"] ?? "").split(";");
-          resolve({ status: response.statusCode, type, text: Buffer.concat(chunks).toString(), closeConnection });
+          const requestId = response.headers["jangbu-request-id"];
+          const text = Buffer.concat(chunks).toString();
+          resolve({ status: response.statusCode, type, requestId, text, closeConnection });
           // A node has refused it before it read the body. The rest would keep the connection busy.
           if (!attempt.writableFinished) attempt.destroy();
         });

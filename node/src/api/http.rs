@@ -8,6 +8,7 @@
 //! * The body of a request that is refused by its headers, or for a full queue, is neither kept nor parsed.
 //! * Each error that a node sends has a `reason`, and says whether anything was done.
 //! * If a request's path has an id, its error names that id.
+//! * A response repeats its request's header `jangbu-request-id`.
 //!
 //! Not here: connections and their limits (`transport`), what the operations do (`service.rs`), what a caller may do
 //! (`authorization.rs`).
@@ -23,7 +24,7 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use futures_util::{FutureExt, future::BoxFuture};
 use http::{
-    HeaderMap, Request, Response, StatusCode, Version,
+    HeaderMap, HeaderValue, Request, Response, StatusCode, Version,
     header::{CONTENT_ENCODING, CONTENT_TYPE},
     request::Parts,
 };
@@ -42,6 +43,11 @@ use crate::{
 
 /// When a client with too many unread responses may try again.
 const UNREAD_RETRY: Duration = Duration::from_millis(500);
+
+/// The header by which a client tells the response to its request from that to another.
+const REQUEST_ID: &str = "jangbu-request-id";
+/// The longest request id, which is enough for a UUID with a prefix.
+const REQUEST_ID_BYTES_MAX: usize = 64;
 
 pub struct HttpApi {
     pub process: Arc<Process>,
@@ -62,14 +68,19 @@ impl Handler for HttpApi {
     fn answer(self: Arc<Self>, request: Request<RequestBody>) -> BoxFuture<'static, Response<Bytes>> {
         async move {
             let (head, body) = request.into_parts();
-            let problem = match self.respond(&head, body).await {
-                Ok(response) => return response,
-                Err(problem) => problem,
+            let mut response = match self.respond(&head, body).await {
+                Ok(response) => response,
+                Err(problem) => match id_in_path(&head) {
+                    Some(id) => problem.about(id).into_response(),
+                    None => problem.into_response(),
+                },
             };
-            match id_in_path(&head) {
-                Some(id) => problem.about(id).into_response(),
-                None => problem.into_response(),
+            if let Ok(Some(id)) = request_id(&head.headers) {
+                // A clone would keep the request's buffer for as long as the response is unread.
+                let copy = HeaderValue::from_bytes(id.as_bytes()).expect("it is a header's value");
+                response.headers_mut().insert(REQUEST_ID, copy);
             }
+            response
         }
         .boxed()
     }
@@ -119,6 +130,7 @@ impl HttpApi {
         let client = head.extensions.get::<ConnectionInfo>().cloned().unwrap_or_default();
         let caller = self.authorize(&client, route, &head.headers).map_err(Problem::from)?;
         let id = id.map(parse_id).transpose().map_err(|reason| Problem::from(Malformed::new("id", reason)))?;
+        request_id(&head.headers).map_err(Problem::from)?;
         let mut parameters = Parameters::of(&head.uri).map_err(Problem::from)?;
         let timeout = parameters.duration("timeout").map_err(Problem::from)?;
         let deadline = deadline_within(arrived_at, timeout, &self.process.config.limits);
@@ -146,6 +158,15 @@ impl HttpApi {
         caller.count_call()?;
         check_cluster(headers, self.process.identity.cluster_id())?;
         Ok(caller)
+    }
+}
+
+fn request_id(headers: &HeaderMap) -> Result<Option<&HeaderValue>, Malformed> {
+    match headers.get(REQUEST_ID) {
+        Some(id) if id.len() > REQUEST_ID_BYTES_MAX => {
+            Err(Malformed::new(REQUEST_ID, format!("must not be longer than {REQUEST_ID_BYTES_MAX} bytes")))
+        }
+        id => Ok(id),
     }
 }
 

@@ -127,7 +127,8 @@ class Client(BaseClient):
         self, cursor: str = "0-0", *, after: int | datetime | None = None, ledger: int | None = None, wait: float = 10.0
     ) -> Iterator[Events]:
         """All changes of balances after `cursor` (by default from the start), in order and without gaps, and then new
-        ones as they happen. `after` selects those later than a time, and `ledger` those of one ledger.
+        ones as they happen. `after` selects the events and chains that begin after a time, and `ledger` those of one
+        ledger. Continue a read by its cursor, never by a time.
 
         Yields at least every `wait` seconds, perhaps without events. After an error, call it again with the last
         page's `cursor`, unless the error is `HistoryChanged`.

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import http.client
 import io
+import os
 import re
 import selectors
 import socket
@@ -64,6 +65,8 @@ class Connection:
         `HTTPException` after which the request may have been carried out.
         """
         self.ends_at = ends_at
+        request_id = os.urandom(8).hex()
+        head += f"jangbu-request-id: {request_id}\r\n"
         try:
             # A node that refuses a request before it has read the body closes the connection, but has responded.
             with suppress(ConnectionError, ssl.SSLEOFError, ssl.SSLZeroReturnError):
@@ -75,6 +78,8 @@ class Connection:
             while 102 <= response.status < 200:
                 response.headers = None  # type: ignore[assignment]
                 response.begin()
+            if response.getheader("jangbu-request-id", request_id) != request_id:
+                raise http.client.HTTPException("that of another request has arrived")
             self.will_close = response.will_close
             return response.status, response.headers.get_content_type(), response.read()
         except ssl.SSLError as error:

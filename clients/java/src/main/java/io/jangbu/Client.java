@@ -260,7 +260,8 @@ public final class Client implements AutoCloseable {
      * new ones as they happen. Returns a page at least every 10 seconds, perhaps without events. After an error, call it
      * again with the last page's {@code cursor}, unless the error is {@code HistoryChanged}.
      *
-     * @param filter {@code after} (an {@code Instant}, or nanoseconds since 1970) selects the events later than a time,
+     * @param filter {@code after} (an {@code Instant}, or nanoseconds since 1970) selects the events and chains that
+     *     begin after a time (continue a read by its cursor, never by a time),
      *     and {@code ledger} those of one ledger
      */
     public Iterable<Events> events(String cursor, Map<String, ?> filter) {

@@ -25,6 +25,7 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Future;
 import java.util.concurrent.FutureTask;
+import java.util.concurrent.ThreadLocalRandom;
 import java.util.stream.Stream;
 import javax.net.ssl.SSLContext;
 import javax.net.ssl.SSLException;
@@ -114,11 +115,13 @@ final class Node {
             path += (path.contains("?") ? "&" : "?") + "timeout=" + Math.max(1, (long) (limit * 0.9)) + "ms";
         }
         Body body = new Body(batch);
+        String requestId = Long.toHexString(ThreadLocalRandom.current().nextLong());
         HttpRequest.Builder builder = HttpRequest.newBuilder(uri.resolve(path))
                 .method(request.method(), body)
                 .header("Accept", "application/json")
                 .header("Content-Type", "application/json")
-                .header("jangbu-cluster-id", named);
+                .header("jangbu-cluster-id", named)
+                .header("jangbu-request-id", requestId);
         if (token != null) {
             builder.header("Authorization", "Bearer " + token);
         }
@@ -126,6 +129,9 @@ final class Node {
         Request<? extends List<?>> sent = body.close();
         if (sent == null) {
             throw unavailable(Why.NO_CONNECTION, "it has responded before the request was sent", null);
+        }
+        if (!response.headers().firstValue("jangbu-request-id").orElse(requestId).equals(requestId)) {
+            throw unavailable(Why.BAD_CONNECTION, "no response: that of another request has arrived", null);
         }
         String type = response.headers().firstValue("Content-Type").orElse("").split(";")[0];
         int status = response.statusCode();
