@@ -77,7 +77,7 @@ pub(crate) struct Auditor {
     pub(crate) policy: Policy,
     /// Has the checkpoint to check: the log, or another auditor's output.
     pub(crate) offered: Log,
-    /// Has the last checkpoint that was cosigned, which is all that the auditor remembers.
+    /// This place has all that the auditor remembers: its last cosigned checkpoint, and its last sighting.
     pub(crate) cosigned: Log,
     /// Whether it may have none. An auditor that has lost its memory would cosign any history.
     pub(crate) is_new: bool,

@@ -450,7 +450,8 @@ class Operations(WithCluster):
         shutil.rmtree(place)
         shutil.copytree(backup, place)
         with self.subTest("before the writer has caught up"):
-            for command in [["audit"], ["audit", "--full"], ["audit", "--checkpoint", "cosigned"], ["receipt", "--transfer", id]]:
+            as_second_auditor = ["audit", "--checkpoint", "cosigned"]
+            for command in [["audit"], ["audit", "--full"], as_second_auditor, ["receipt", "--transfer", id]]:
                 errors = self.assert_refuses(self.log, *command, code=UNAVAILABLE)
                 self.assertIn("has 2 of the 302 cosigned events", errors)
         for _ in ["from the backup", "from nothing"]:
