@@ -99,12 +99,10 @@ impl Log {
         stored.map(drop).map_err(self.failed(SIGHTING))
     }
 
-    /// Fails if the log is behind a cosigned checkpoint, so that its missing tiles aren't taken for tampering.
-    pub(crate) async fn check_covers(&self, policy: &Policy, cosigned_size: u64) -> Result<(), Failure> {
-        match self.checkpoint(&Policy::of(vec![policy.log_key().clone()])).await? {
-            Some(own) if own.checkpoint.size < cosigned_size => Err(self.behind(own.checkpoint.size, cosigned_size)),
-            _ => Ok(()),
-        }
+    /// Returns the log's own checkpoint, if it has fewer than `size` events. Tiles beyond it are missing without any tampering.
+    pub(crate) async fn checkpoint_below(&self, policy: &Policy, size: u64) -> Result<Option<Signed>, Failure> {
+        let own = self.checkpoint(&Policy::of(vec![policy.log_key().clone()])).await?;
+        Ok(own.map(|own| own.checkpoint).filter(|own| own.size < size))
     }
 
     /// The hashes of [`Tile::above`].

@@ -91,7 +91,9 @@ impl Issuer {
         };
         let event = event.ok_or_else(|| Failure::general(format!("there is no transfer {id}")))?;
         let Stored { checkpoint: Signed { size, .. }, note } = self.checkpoint_with(event.number).await?;
-        log.check_covers(&self.policy, size).await?;
+        if let Some(own) = log.checkpoint_below(&self.policy, size).await? {
+            return Err(log.behind(own.size, size));
+        }
         let (tiles, edge) = tokio::try_join!(log.tiles_above(event.number, size), log.tiles_above(size, size))?;
         let head = head(&salts.record(&event), event.number, &tree::prove(event.number, &tiles, &edge));
         let receipt = [head.as_bytes(), b"\n\n", &note].concat();

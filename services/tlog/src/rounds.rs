@@ -110,12 +110,14 @@ impl Auditor {
         let old = self.last_cosigned().await?;
         let cosigned = old.as_ref().map(|old| &old.checkpoint);
         let offered = self.read_offered(cosigned).await?;
-        // A second auditor is offered the first auditor's checkpoint.
-        source.log.check_covers(&self.policy, offered.size).await?;
-        let replay = self.check_history(source, cosigned, &offered, is_full).await?;
+        // A second auditor is offered the first auditor's checkpoint, which a restored log may not reach.
+        let short_log = source.log.checkpoint_below(&self.policy, offered.size).await?;
+        let available = short_log.as_ref().unwrap_or(&offered);
+        let replay = self.check_history(source, cosigned, &offered, available, is_full).await?;
         let covered_until = self.check_delay(source, &replay, started_at).await?;
-        if offered.size < replay.tree.size() {
-            return Err(self.offered.behind(offered.size, replay.tree.size()));
+        if available.size < replay.tree.size() {
+            let log = if short_log.is_some() { &source.log } else { &self.offered };
+            return Err(log.behind(available.size, replay.tree.size()));
         }
         let outcome = self.cosign(old, offered).await?;
         self.metrics.set_covered_until(covered_until);
@@ -204,27 +206,34 @@ impl Auditor {
         }
     }
 
-    /// Fails unless the cluster's events give the roots of both checkpoints. Returns the replay at the larger one.
+    /// Fails unless the cluster's events give the roots of all these checkpoints. Returns the replay at the largest.
+    ///
+    /// No tile beyond `available` is read, because a log that was restored from a backup has none.
     async fn check_history<'a>(
         &self,
         source: &'a Source,
         cosigned: Option<&Signed>,
         offered: &Signed,
+        available: &Signed,
         is_full: bool,
     ) -> Result<Replay<'a>, Failure> {
-        let mut replay = match cosigned {
-            // A log that was restored from a backup has no tiles beyond its own checkpoint.
-            Some(cosigned) if offered.size < cosigned.size => {
-                let mut replay = Replay::at(source, offered, is_full).await?;
-                if replay.reaches(cosigned).await? {
-                    return Ok(replay);
+        let mut checkpoints = vec![available, offered];
+        checkpoints.extend(cosigned);
+        checkpoints.sort_by_key(|checkpoint| checkpoint.size);
+        if checkpoints.iter().any(|checkpoint| checkpoint.size > available.size) {
+            let mut replay = Replay::at(source, checkpoints[0], is_full).await?;
+            for checkpoint in checkpoints {
+                if !replay.reaches(checkpoint).await? {
+                    return Err(alarm(format!(
+                        "the log's checkpoint is older than the cosigned one, and the cluster's events don't give the \
+                         root that was signed for size {}",
+                        checkpoint.size
+                    )));
                 }
-                return Err(alarm(format!(
-                    "{}: the checkpoint is older than the cosigned one of size {}, and the cluster's events don't \
-                     give the cosigned root",
-                    self.offered.place, cosigned.size
-                )));
             }
+            return Ok(replay);
+        }
+        let mut replay = match cosigned {
             Some(cosigned) => Replay::at(source, cosigned, is_full).await?,
             None => Replay::from_start(source),
         };

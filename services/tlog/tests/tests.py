@@ -462,6 +462,20 @@ class Operations(WithCluster):
             self.log.run("audit", "--full")
             shutil.rmtree(place)
 
+    def test_an_old_checkpoint_in_the_log_hides_no_change_from_a_second_auditor(self):
+        self.cluster.pay(2)
+        self.log.publish()
+        checkpoint = self.world.path / "log/checkpoint"
+        old_checkpoint = checkpoint.read_bytes()
+        backup = self.world.path / "backup"
+        self.cluster.jangbu("operator", "backup", "run", backup)
+        self.cluster.pay(5)
+        self.log.publish()
+        self.cluster.restore(backup)
+        self.cluster.pay(8)
+        checkpoint.write_bytes(old_checkpoint)
+        self.assert_refuses(self.log, "audit", "--checkpoint", "cosigned")
+
     def test_a_log_that_grows_but_is_kept_behind_exceeds_the_merge_delay(self):
         self.cluster.pay()
         self.log.publish()

@@ -57,6 +57,9 @@ const PASS_LOCK: i64 = 0x6a61_6e67_6275_0002;
 /// Between the lines of progress for people.
 const STATUS_INTERVAL: Duration = Duration::from_secs(5);
 
+/// How long the source may have no new transfer before `run` checks that it still follows the primary.
+const QUIET_MAX: Duration = Duration::from_secs(5);
+
 #[derive(Debug, Args)]
 #[group(id = "follow")]
 #[command(after_help = "Examples:
@@ -134,6 +137,7 @@ impl Arguments {
                 .advise("end it first; the session of one that was cut off ends within half a minute"));
         }
         let (mut began, mut shown, mut sum) = (Instant::now(), None, Status::default());
+        let mut quiet_since = Instant::now();
         loop {
             follower.lock().await?;
             let rescan = self.rescan && loader.first_load.is_some();
@@ -168,6 +172,12 @@ impl Arguments {
                 return Ok(());
             }
             interruption::progress("the ledger has the source's rows up to the last poll");
+            if loaded.transfers_created > 0 {
+                quiet_since = Instant::now();
+            } else if quiet_since.elapsed() >= QUIET_MAX {
+                follower.source.check_is_primary().await?;
+                quiet_since = Instant::now();
+            }
             sleep(self.interval).await;
         }
     }

@@ -99,15 +99,17 @@ impl Postgres {
     }
 
     async fn connect_with(&self, role: Role, setting: &str) -> Result<Connection<'_>, Failure> {
-        let client = self.servers.connect(role).await?;
+        let (host_index, client) = self.servers.connect(role).await?;
         client.batch_execute(setting).await.map_err(failure)?;
-        Ok(Connection { client, source: self })
+        Ok(Connection { client, source: self, host_index })
     }
 }
 
 pub struct Connection<'a> {
     pub client: Client,
     pub source: &'a Postgres,
+    /// Which host of the address the session is with.
+    host_index: usize,
 }
 
 /// Which rows to read.
@@ -131,6 +133,14 @@ pub struct Snapshot {
 }
 
 impl Connection<'_> {
+    /// Fails with `Kind::Unavailable` if a new session would choose another host. A switchover needn't end this session.
+    pub async fn check_is_primary(&self) -> Result<(), Failure> {
+        if self.source.servers.has_several() && self.source.connect_to_primary().await?.host_index != self.host_index {
+            return Err(Failure::new(Kind::Unavailable, "PostgreSQL: another host has become the primary"));
+        }
+        Ok(())
+    }
+
     pub async fn execute(&self, statements: &str) -> Result<(), Failure> {
         self.client.batch_execute(statements).await.map_err(failure)
     }

@@ -114,20 +114,24 @@ impl Servers {
         format!("{:?}", (config.get_hosts(), config.get_ports(), database, config.get_options()))
     }
 
+    pub(super) fn has_several(&self) -> bool {
+        hosts_count(&self.config) > 1
+    }
+
     /// Opens a session with the first server that answers and has the role. A server that takes writes is preferred, because
     /// the former primary of a switchover may still answer, and only be read-only.
     ///
-    /// Fails with `Kind::Unavailable` while there is no such server, as during a failover.
-    pub(super) async fn connect(&self, role: Role) -> Result<Client, Failure> {
+    /// Returns the host's index too. Fails with `Kind::Unavailable` while there is no such server, as during a failover.
+    pub(super) async fn connect(&self, role: Role) -> Result<(usize, Client), Failure> {
         let count = hosts_count(&self.config);
         let needs_writes = self.config.get_target_session_attrs() == TargetSessionAttrs::ReadWrite;
         let needs_primary = role == Role::Primary || self.asks_for_primary || needs_writes || count > 1;
         let limit = self.config.get_connect_timeout().copied().unwrap_or(CONNECT_LIMIT);
-        let mut first_read_only = None;
+        let mut read_only = Vec::new();
         let mut reasons = Vec::new();
         for index in 0..count {
             let reason = match timeout(limit, open_session(&self.config_of(index))).await {
-                Ok(Ok((client, State::Writable))) => return Ok(client),
+                Ok(Ok((client, State::Writable))) => return Ok((index, client)),
                 Ok(Ok((_, State::Standby))) if needs_primary => {
                     "PostgreSQL: the server is a standby, and the primary is needed".into()
                 }
@@ -135,7 +139,7 @@ impl Servers {
                     "PostgreSQL: the session is read-only, and target_session_attrs is read-write".into()
                 }
                 Ok(Ok((client, _))) => {
-                    first_read_only.get_or_insert(client);
+                    read_only.push((index, client));
                     continue;
                 }
                 Ok(Err(failure)) if failure.kind == Kind::Unavailable => failure.message,
@@ -144,7 +148,14 @@ impl Servers {
             };
             reasons.push(if count == 1 { reason } else { format!("host {}: {reason}", index + 1) });
         }
-        first_read_only.ok_or_else(|| {
+        if read_only.len() > 1 {
+            return Err(Failure::new(
+                Kind::Unavailable,
+                "PostgreSQL: several hosts are primaries, and all are read-only",
+            )
+            .advise("remove the former primary from `source`"));
+        }
+        read_only.pop().ok_or_else(|| {
             Failure::new(Kind::Unavailable, reasons.join("; "))
                 .advise("check that the primary runs, and that `source` names it")
         })
