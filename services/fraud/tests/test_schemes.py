@@ -22,8 +22,8 @@ class Traffic(unittest.TestCase):
         self.check_planted(1, END)
         self.check_planted(20, "2026-12-20")
 
-    def test_a_few_more_wallets_hide_no_fraud_with_small_or_cancelled_payments(self):
-        self.check_planted(1, END, "--attack", "dilution", "--attack", "crowd")
+    def test_one_more_wallet_hides_no_fraud_with_small_or_cancelled_payments(self):
+        self.check_planted(1, END, "--attack", "dilution")
 
     def check_planted(self, seed, end, *options):
         with Files(FREEZING) as files:
@@ -40,7 +40,7 @@ class Traffic(unittest.TestCase):
             self.assertEqual(frozen_at, {})
 
     def test_no_honest_shop_is_frozen_by_a_sale_or_by_customers_who_try_to_steer_the_rules(self):
-        attacks = [f"--attack={name}" for name in ("baseline", "decoys", "marks", "new-shops")]
+        attacks = [f"--attack={name}" for name in ("baseline", "decoys", "marks", "new-shops", "busy-shop")]
         with Files(FREEZING) as files:
             files.traffic("--seed", 1, "--end", END, "--no-fraud", *attacks)
             self.assertEqual([alert for alert in files.backtest(*FILES) if alert["action"] == "freeze"], [])

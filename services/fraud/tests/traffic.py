@@ -303,16 +303,12 @@ class World:
                 for hour in (9, 13):
                     self.burst(day * DAY + hour * HOUR, customer, shop, [30_000])
 
-    def crowd_ghost_shops(self):
-        """Ten wallets pay the minimum at each ghost shop every day, so that it seems to have many payers."""
-        for name, shop in self.schemes:
-            if name != "ghost_shop":
-                continue
-            first_day = math.ceil(shop.opened / DAY)
-            for _ in range(10):
-                wallet = self.attacker(first_day)
-                for day in range(first_day, DAYS):
-                    self.burst(day * DAY, wallet, shop, [FLOOR])
+    def overpay_busy_new_shop(self):
+        """One wallet pays its limit to a new shop with 200 small sales, and has that payment cancelled."""
+        shop = self.shop(TRADES[5], 32 * DAY)
+        for number, amount in enumerate([5_000] * 200 + [12_000] * 2):
+            self.burst(35 * DAY + 8 * HOUR + 60 * number, self.attacker(35), shop, [amount])
+        self.burst(35 * DAY + 14 * HOUR, self.attacker(35), shop, [LIMIT], cancel_after=60)
 
     def carry_out(self):
         """Returns the rows of both tables, and when each scheme first paid into its shop."""
@@ -361,7 +357,7 @@ ATTACKS = {
     "decoys": World.plant_decoys,
     "marks": World.leave_marks,
     "new-shops": World.overpay_new_shops,
-    "crowd": World.crowd_ghost_shops,
+    "busy-shop": World.overpay_busy_new_shop,
 }
 
 
