@@ -139,7 +139,11 @@ async fn an_event_that_is_dated_in_the_future_does_not_escape_the_merge_delay() 
     honest.run(WELL, &format!("{WRITE} log"));
     pay(&cluster, 1).await;
 
-    let postdate: Lie = |reply| reply.events[0].timestamp += DAY_NS;
+    let postdate: Lie = |reply| {
+        for event in &mut reply.events {
+            event.timestamp += DAY_NS;
+        }
+    };
     let deceived = honest.deceived(&cluster, postdate).await;
     let (_, errors) = deceived.run(UNHEALTHY, &format!("{AUDIT} log --out cosigned --init"));
     assert!(errors.contains("in the future"), "{errors}");

@@ -255,8 +255,7 @@ impl Auditor {
         // The operator sets the cluster's clocks, and could keep an event young by dating it in the future.
         let lead = recorded_at.duration_since(SystemTime::now()).unwrap_or_default();
         // The operator can also book the event anew, with a later date. So the auditor's own memory counts too.
-        let is_late_by_date = age.max(lead) > self.delay_max;
-        let seen_at = if is_late_by_date { started_at } else { self.first_seen_at(source, event.number).await? };
+        let seen_at = self.first_seen_at(source, event.number).await?;
         let known_for = started_at.duration_since(seen_at).unwrap_or_default();
         let evidence = if age > self.delay_max {
             format!("is dated {age:.0?} ago")
