@@ -74,7 +74,7 @@ start_cluster() {
 # The scripts mostly wait, so the languages run at the same time.
 test_scripts() {
     say "scripts, and planted bugs: the doubt is forgotten; a retry has a new id"
-    conformance/lists.py
+    python3 generate --check
     local language failed=
     local -A pids
     for language in python typescript java; do

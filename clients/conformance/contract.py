@@ -29,6 +29,8 @@ BEYOND_SCHEMAS = re.compile(
     r"`\d{20,}…?` is no|^(at|since|until|after): must|^id: must (not be|name)|within 1ms and 60m"
     r"|is not the id of the URL|is a fraction|bytes of UTF-8"
     r"|^cursor: (is no cursor|give only one)|^transfer_id: there is no such"
+    # The document says only in words which fields a flag rules out.
+    r"|\b(pending_id|original_id|user_data_128|limit): .*(refund|setting_limit)"
 )
 
 
@@ -64,6 +66,7 @@ def seed():
         {"id": 1006, "reference": "A-17", "memo": "3 apples"},
     ]:
         client.create_transfer(jangbu.Transfer(**fields, **more))
+    client.refund(1007, original_id=1006, ledger=700, amount=1000)
 
 
 def check_names():
@@ -81,7 +84,7 @@ def check_names():
             if "flags" in fields:
                 # A node knows this name, and its rules refuse it in a new account.
                 frozen = ["frozen"] if path.startswith("/v1/accounts") else []
-                check(fields["flags"]["items"]["enum"] + frozen, method, path, {"flags": ["unknown"]})
+                check(resolved(fields["flags"]["items"])["enum"] + frozen, method, path, {"flags": ["unknown"]})
 
 
 def check_fields(value, schema):

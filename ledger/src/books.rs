@@ -191,7 +191,7 @@ impl Books {
         for event in events {
             self.push_unresolved(event.id, out);
             if event.flags.intersects(TransferFlags::INHERITING) {
-                self.push_unresolved(event.pending_id, out);
+                self.push_unresolved(event.named_id(), out);
             }
         }
     }

@@ -103,7 +103,7 @@ impl AccountFilter {
         (debits || credits)
             && (!self.flags.contains(AccountFilterFlags::CONTROL) || transfer.flags.intersects(TransferFlags::CONTROL))
             && within(transfer.timestamp, self.timestamp_min, self.timestamp_max)
-            && unset_or_equal(self.user_data_128, transfer.user_data_128)
+            && unset_or_equal(self.user_data_128, transfer.shared_fields().user_data_128)
             && unset_or_equal(self.user_data_64, transfer.user_data_64)
             && unset_or_equal(self.user_data_32, transfer.user_data_32)
             && unset_or_equal(self.code, transfer.code)
@@ -146,7 +146,7 @@ impl QueryFilter {
 
     pub fn matches(&self, transfer: &Transfer) -> bool {
         within(transfer.timestamp, self.timestamp_min, self.timestamp_max)
-            && unset_or_equal(self.user_data_128, transfer.user_data_128)
+            && unset_or_equal(self.user_data_128, transfer.shared_fields().user_data_128)
             && unset_or_equal(self.user_data_64, transfer.user_data_64)
             && unset_or_equal(self.user_data_32, transfer.user_data_32)
             && unset_or_equal(self.ledger, transfer.ledger)
@@ -432,6 +432,14 @@ mod tests {
             assert!(of_account().matches(&other));
         }
         assert!(!AccountFilter { timestamp_min: 9, ..filter }.matches(&transfer));
+    }
+
+    #[test]
+    fn a_limit_is_not_taken_for_user_data() {
+        let limit = Transfer::setting_limit(TransferId(1), AccountId(1), AccountId(2), crate::Amount(3));
+        assert!(of_account().matches(&limit));
+        assert!(!AccountFilter { user_data_128: 3, ..of_account() }.matches(&limit));
+        assert!(!QueryFilter { user_data_128: 3, ..QueryFilter::default() }.matches(&limit));
     }
 
     #[test]

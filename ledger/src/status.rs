@@ -13,6 +13,10 @@
 
 use core::fmt;
 
+use self::Class::{Differs, Refused, RefusedFor, Same, Transient, TransientFor};
+use self::Party::{Credit, Debit};
+use crate::{AccountId, Transfer};
+
 /// The result of one event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CreateResult<S> {
@@ -21,9 +25,35 @@ pub struct CreateResult<S> {
     pub status: S,
 }
 
-/// Defines an enum of statuses: the numbers, the names and the order of precedence from one list.
+/// What a status says about its event. Each status must name its class, from which all predicates follow.
+#[derive(Clone, Copy)]
+enum Class {
+    /// The event took effect.
+    Created,
+    /// A record has the event's id, and the same fields.
+    Same,
+    /// A record has the event's id, and this is the first field that differs.
+    Differs(&'static str),
+    /// The event is refused, which doesn't burn its id.
+    Refused,
+    /// The transfer is refused because of one of its accounts, which doesn't burn its id.
+    RefusedFor(Party),
+    /// The transfer is refused, but could succeed later, so its id is burnt.
+    Transient,
+    /// The transfer is refused because of one of its accounts, but could succeed later, so its id is burnt.
+    TransientFor(Party),
+}
+
+/// One of the two accounts of a transfer.
+#[derive(Clone, Copy)]
+enum Party {
+    Debit,
+    Credit,
+}
+
+/// Defines an enum of statuses: the numbers, the names, the classes and the order of precedence from one list.
 macro_rules! statuses {
-    ($(#[$doc:meta])* $type:ident { $($status:ident = $code:literal $name:literal,)+ }) => {
+    ($(#[$doc:meta])* $type:ident { $($status:ident = $code:literal $name:literal $class:expr,)+ }) => {
         $(#[$doc])*
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
         pub enum $type {
@@ -71,6 +101,28 @@ macro_rules! statuses {
                     $type::Unknown(_) => "unknown_status",
                 }
             }
+
+            /// Returns whether a record has the event's id already, with the same fields or with others.
+            pub const fn is_id_taken(self) -> bool {
+                matches!(self.class(), Same | Differs(_))
+            }
+
+            /// Returns the first field in which the event differs from the record that has its id. The field `text`
+            /// stands for the reference and the memo.
+            pub const fn differing_field(self) -> Option<&'static str> {
+                match self.class() {
+                    Differs(field) => Some(field),
+                    _ => None,
+                }
+            }
+
+            const fn class(self) -> Class {
+                match self {
+                    $($type::$status => $class,)+
+                    $type::QuotaExceeded | $type::LowDiskSpace | $type::Unknown(_) => Refused,
+                    $type::Created => Class::Created,
+                }
+            }
         }
 
         impl fmt::Display for $type {
@@ -87,116 +139,123 @@ macro_rules! statuses {
 statuses! {
     /// The status of one event of `create_accounts`.
     CreateAccountStatus {
-        LinkedEventFailed = 1 "linked_event_failed",
-        LinkedEventChainOpen = 2 "linked_event_chain_open",
-        ImportedEventExpected = 22 "imported_event_expected",
-        ImportedEventNotExpected = 23 "imported_event_not_expected",
-        TimestampMustBeZero = 3 "timestamp_must_be_zero",
-        ImportedEventTimestampOutOfRange = 24 "imported_event_timestamp_out_of_range",
-        ImportedEventTimestampMustNotAdvance = 25 "imported_event_timestamp_must_not_advance",
-        ReservedField = 4 "reserved_field",
-        ReservedFlag = 5 "reserved_flag",
-        IdMustNotBeZero = 6 "id_must_not_be_zero",
-        IdMustNotBeIntMax = 7 "id_must_not_be_int_max",
-        ExistsWithDifferentLedger = 19 "exists_with_different_ledger",
-        ExistsWithDifferentFlags = 15 "exists_with_different_flags",
-        ExistsWithDifferentUserData128 = 16 "exists_with_different_user_data_128",
-        ExistsWithDifferentUserData64 = 17 "exists_with_different_user_data_64",
-        ExistsWithDifferentUserData32 = 18 "exists_with_different_user_data_32",
-        ExistsWithDifferentCode = 20 "exists_with_different_code",
-        ExistsWithDifferentText = 1_011 "exists_with_different_text",
-        Exists = 21 "exists",
-        FlagsAreMutuallyExclusive = 8 "flags_are_mutually_exclusive",
-        DebitsPendingMustBeZero = 9 "debits_pending_must_be_zero",
-        DebitsPostedMustBeZero = 10 "debits_posted_must_be_zero",
-        CreditsPendingMustBeZero = 11 "credits_pending_must_be_zero",
-        CreditsPostedMustBeZero = 12 "credits_posted_must_be_zero",
-        LedgerMustNotBeZero = 13 "ledger_must_not_be_zero",
-        CodeMustNotBeZero = 14 "code_must_not_be_zero",
-        ImportedEventTimestampMustNotRegress = 26 "imported_event_timestamp_must_not_regress",
+        LinkedEventFailed = 1 "linked_event_failed" Refused,
+        LinkedEventChainOpen = 2 "linked_event_chain_open" Refused,
+        ImportedEventExpected = 22 "imported_event_expected" Refused,
+        ImportedEventNotExpected = 23 "imported_event_not_expected" Refused,
+        TimestampMustBeZero = 3 "timestamp_must_be_zero" Refused,
+        ImportedEventTimestampOutOfRange = 24 "imported_event_timestamp_out_of_range" Refused,
+        ImportedEventTimestampMustNotAdvance = 25 "imported_event_timestamp_must_not_advance" Refused,
+        ReservedField = 4 "reserved_field" Refused,
+        ReservedFlag = 5 "reserved_flag" Refused,
+        IdMustNotBeZero = 6 "id_must_not_be_zero" Refused,
+        IdMustNotBeIntMax = 7 "id_must_not_be_int_max" Refused,
+        ExistsWithDifferentLedger = 19 "exists_with_different_ledger" Differs("ledger"),
+        ExistsWithDifferentFlags = 15 "exists_with_different_flags" Differs("flags"),
+        ExistsWithDifferentUserData128 = 16 "exists_with_different_user_data_128" Differs("user_data_128"),
+        ExistsWithDifferentUserData64 = 17 "exists_with_different_user_data_64" Differs("user_data_64"),
+        ExistsWithDifferentUserData32 = 18 "exists_with_different_user_data_32" Differs("user_data_32"),
+        ExistsWithDifferentCode = 20 "exists_with_different_code" Differs("code"),
+        ExistsWithDifferentText = 1_011 "exists_with_different_text" Differs("text"),
+        Exists = 21 "exists" Same,
+        FlagsAreMutuallyExclusive = 8 "flags_are_mutually_exclusive" Refused,
+        DebitsPendingMustBeZero = 9 "debits_pending_must_be_zero" Refused,
+        DebitsPostedMustBeZero = 10 "debits_posted_must_be_zero" Refused,
+        CreditsPendingMustBeZero = 11 "credits_pending_must_be_zero" Refused,
+        CreditsPostedMustBeZero = 12 "credits_posted_must_be_zero" Refused,
+        LedgerMustNotBeZero = 13 "ledger_must_not_be_zero" Refused,
+        CodeMustNotBeZero = 14 "code_must_not_be_zero" Refused,
+        ImportedEventTimestampMustNotRegress = 26 "imported_event_timestamp_must_not_regress" Refused,
     }
 }
 
 statuses! {
     /// The status of one event of `create_transfers`.
     CreateTransferStatus {
-        LinkedEventFailed = 1 "linked_event_failed",
-        LinkedEventChainOpen = 2 "linked_event_chain_open",
-        ImportedEventExpected = 56 "imported_event_expected",
-        ImportedEventNotExpected = 57 "imported_event_not_expected",
-        TimestampMustBeZero = 3 "timestamp_must_be_zero",
-        ImportedEventTimestampOutOfRange = 58 "imported_event_timestamp_out_of_range",
-        ImportedEventTimestampMustNotAdvance = 59 "imported_event_timestamp_must_not_advance",
-        ReservedFlag = 4 "reserved_flag",
-        IdMustNotBeZero = 5 "id_must_not_be_zero",
-        IdMustNotBeIntMax = 6 "id_must_not_be_int_max",
-        ExistsWithDifferentLedger = 67 "exists_with_different_ledger",
-        ExistsWithDifferentFlags = 36 "exists_with_different_flags",
-        ExistsWithDifferentPendingId = 40 "exists_with_different_pending_id",
-        ExistsWithDifferentTimeout = 44 "exists_with_different_timeout",
-        ExistsWithDifferentDebitAccountId = 37 "exists_with_different_debit_account_id",
-        ExistsWithDifferentCreditAccountId = 38 "exists_with_different_credit_account_id",
-        ExistsWithDifferentAmount = 39 "exists_with_different_amount",
-        ExistsWithDifferentUserData128 = 41 "exists_with_different_user_data_128",
-        ExistsWithDifferentUserData64 = 42 "exists_with_different_user_data_64",
-        ExistsWithDifferentUserData32 = 43 "exists_with_different_user_data_32",
-        ExistsWithDifferentCode = 45 "exists_with_different_code",
-        ExistsWithDifferentText = 1_011 "exists_with_different_text",
-        Exists = 46 "exists",
-        IdAlreadyFailed = 68 "id_already_failed",
-        FlagsAreMutuallyExclusive = 7 "flags_are_mutually_exclusive",
-        DebitAccountIdMustNotBeZero = 8 "debit_account_id_must_not_be_zero",
-        DebitAccountIdMustNotBeIntMax = 9 "debit_account_id_must_not_be_int_max",
-        CreditAccountIdMustNotBeZero = 10 "credit_account_id_must_not_be_zero",
-        CreditAccountIdMustNotBeIntMax = 11 "credit_account_id_must_not_be_int_max",
-        AccountsMustBeDifferent = 12 "accounts_must_be_different",
-        PendingIdMustBeZero = 13 "pending_id_must_be_zero",
-        PendingIdMustNotBeZero = 14 "pending_id_must_not_be_zero",
-        PendingIdMustNotBeIntMax = 15 "pending_id_must_not_be_int_max",
-        PendingIdMustBeDifferent = 16 "pending_id_must_be_different",
-        TimeoutReservedForPendingTransfer = 17 "timeout_reserved_for_pending_transfer",
-        ClosingTransferMustBePending = 64 "closing_transfer_must_be_pending",
-        LedgerMustNotBeZero = 19 "ledger_must_not_be_zero",
-        CodeMustNotBeZero = 20 "code_must_not_be_zero",
-        AmountMustBeZero = 1_002 "amount_must_be_zero",
-        DebitAccountNotFound = 21 "debit_account_not_found",
-        CreditAccountNotFound = 22 "credit_account_not_found",
-        TransferMustHaveTheSameLedgerAsAccounts = 24 "transfer_must_have_the_same_ledger_as_accounts",
-        AccountsMustHaveTheSameLedger = 23 "accounts_must_have_the_same_ledger",
-        AccountHasNoLimit = 1_004 "account_has_no_limit",
-        AccountNotFreezable = 1_012 "account_not_freezable",
-        PendingTransferNotFound = 25 "pending_transfer_not_found",
-        PendingTransferHasDifferentLedger = 29 "pending_transfer_has_different_ledger",
-        PendingTransferNotPending = 26 "pending_transfer_not_pending",
-        PendingTransferHasDifferentDebitAccountId = 27 "pending_transfer_has_different_debit_account_id",
-        PendingTransferHasDifferentCreditAccountId = 28 "pending_transfer_has_different_credit_account_id",
-        PendingTransferHasDifferentCode = 30 "pending_transfer_has_different_code",
-        ExceedsPendingTransferAmount = 31 "exceeds_pending_transfer_amount",
-        PendingTransferHasDifferentAmount = 32 "pending_transfer_has_different_amount",
-        PendingTransferAlreadyPosted = 33 "pending_transfer_already_posted",
-        PendingTransferAlreadyVoided = 34 "pending_transfer_already_voided",
-        PendingTransferExpired = 35 "pending_transfer_expired",
-        OriginalNotFound = 1_005 "original_not_found",
-        OriginalDiffers = 1_006 "original_differs",
-        OriginalNotRefundable = 1_007 "original_not_refundable",
-        ExceedsRefundableAmount = 1_008 "exceeds_refundable_amount",
-        ImportedEventTimestampMustNotRegress = 60 "imported_event_timestamp_must_not_regress",
-        ImportedEventTimestampMustPostdateDebitAccount = 61 "imported_event_timestamp_must_postdate_debit_account",
-        ImportedEventTimestampMustPostdateCreditAccount = 62 "imported_event_timestamp_must_postdate_credit_account",
-        ImportedEventTimeoutMustBeZero = 63 "imported_event_timeout_must_be_zero",
-        DebitAccountAlreadyClosed = 65 "debit_account_already_closed",
-        CreditAccountAlreadyClosed = 66 "credit_account_already_closed",
-        DebitAccountFrozen = 1_009 "debit_account_frozen",
-        DebitAccountNotFrozen = 1_010 "debit_account_not_frozen",
-        OverflowsDebitsPending = 47 "overflows_debits_pending",
-        OverflowsCreditsPending = 48 "overflows_credits_pending",
-        OverflowsDebitsPosted = 49 "overflows_debits_posted",
-        OverflowsCreditsPosted = 50 "overflows_credits_posted",
-        OverflowsDebits = 51 "overflows_debits",
-        OverflowsCredits = 52 "overflows_credits",
-        OverflowsTimeout = 53 "overflows_timeout",
-        ExceedsCredits = 54 "exceeds_credits",
-        ExceedsDebits = 55 "exceeds_debits",
+        LinkedEventFailed = 1 "linked_event_failed" Refused,
+        LinkedEventChainOpen = 2 "linked_event_chain_open" Refused,
+        ImportedEventExpected = 56 "imported_event_expected" Refused,
+        ImportedEventNotExpected = 57 "imported_event_not_expected" Refused,
+        TimestampMustBeZero = 3 "timestamp_must_be_zero" Refused,
+        ImportedEventTimestampOutOfRange = 58 "imported_event_timestamp_out_of_range" Refused,
+        ImportedEventTimestampMustNotAdvance = 59 "imported_event_timestamp_must_not_advance" Refused,
+        ReservedFlag = 4 "reserved_flag" Refused,
+        IdMustNotBeZero = 5 "id_must_not_be_zero" Refused,
+        IdMustNotBeIntMax = 6 "id_must_not_be_int_max" Refused,
+        ExistsWithDifferentLedger = 67 "exists_with_different_ledger" Differs("ledger"),
+        ExistsWithDifferentFlags = 36 "exists_with_different_flags" Differs("flags"),
+        ExistsWithDifferentPendingId = 40 "exists_with_different_pending_id" Differs("pending_id"),
+        ExistsWithDifferentOriginalId = 1_013 "exists_with_different_original_id" Differs("original_id"),
+        ExistsWithDifferentTimeout = 44 "exists_with_different_timeout" Differs("timeout"),
+        ExistsWithDifferentDebitAccountId = 37 "exists_with_different_debit_account_id" Differs("debit_account_id"),
+        ExistsWithDifferentCreditAccountId = 38 "exists_with_different_credit_account_id" Differs("credit_account_id"),
+        ExistsWithDifferentAmount = 39 "exists_with_different_amount" Differs("amount"),
+        ExistsWithDifferentLimit = 1_014 "exists_with_different_limit" Differs("limit"),
+        ExistsWithDifferentUserData128 = 41 "exists_with_different_user_data_128" Differs("user_data_128"),
+        ExistsWithDifferentUserData64 = 42 "exists_with_different_user_data_64" Differs("user_data_64"),
+        ExistsWithDifferentUserData32 = 43 "exists_with_different_user_data_32" Differs("user_data_32"),
+        ExistsWithDifferentCode = 45 "exists_with_different_code" Differs("code"),
+        ExistsWithDifferentText = 1_011 "exists_with_different_text" Differs("text"),
+        Exists = 46 "exists" Same,
+        IdAlreadyFailed = 68 "id_already_failed" Refused,
+        FlagsAreMutuallyExclusive = 7 "flags_are_mutually_exclusive" Refused,
+        DebitAccountIdMustNotBeZero = 8 "debit_account_id_must_not_be_zero" RefusedFor(Debit),
+        DebitAccountIdMustNotBeIntMax = 9 "debit_account_id_must_not_be_int_max" RefusedFor(Debit),
+        CreditAccountIdMustNotBeZero = 10 "credit_account_id_must_not_be_zero" RefusedFor(Credit),
+        CreditAccountIdMustNotBeIntMax = 11 "credit_account_id_must_not_be_int_max" RefusedFor(Credit),
+        AccountsMustBeDifferent = 12 "accounts_must_be_different" Refused,
+        PendingIdMustBeZero = 13 "pending_id_must_be_zero" Refused,
+        PendingIdMustNotBeZero = 14 "pending_id_must_not_be_zero" Refused,
+        PendingIdMustNotBeIntMax = 15 "pending_id_must_not_be_int_max" Refused,
+        PendingIdMustBeDifferent = 16 "pending_id_must_be_different" Refused,
+        OriginalIdMustNotBeZero = 1_015 "original_id_must_not_be_zero" Refused,
+        OriginalIdMustNotBeIntMax = 1_016 "original_id_must_not_be_int_max" Refused,
+        OriginalIdMustBeDifferent = 1_017 "original_id_must_be_different" Refused,
+        TimeoutReservedForPendingTransfer = 17 "timeout_reserved_for_pending_transfer" Refused,
+        ClosingTransferMustBePending = 64 "closing_transfer_must_be_pending" Refused,
+        LedgerMustNotBeZero = 19 "ledger_must_not_be_zero" Refused,
+        CodeMustNotBeZero = 20 "code_must_not_be_zero" Refused,
+        AmountMustBeZero = 1_002 "amount_must_be_zero" Refused,
+        DebitAccountNotFound = 21 "debit_account_not_found" TransientFor(Debit),
+        CreditAccountNotFound = 22 "credit_account_not_found" TransientFor(Credit),
+        TransferMustHaveTheSameLedgerAsAccounts = 24 "transfer_must_have_the_same_ledger_as_accounts" Refused,
+        AccountsMustHaveTheSameLedger = 23 "accounts_must_have_the_same_ledger" Refused,
+        AccountHasNoLimit = 1_004 "account_has_no_limit" Refused,
+        AccountNotFreezable = 1_012 "account_not_freezable" Refused,
+        PendingTransferNotFound = 25 "pending_transfer_not_found" Transient,
+        PendingTransferHasDifferentLedger = 29 "pending_transfer_has_different_ledger" Refused,
+        PendingTransferNotPending = 26 "pending_transfer_not_pending" Refused,
+        PendingTransferHasDifferentDebitAccountId = 27 "pending_transfer_has_different_debit_account_id" Refused,
+        PendingTransferHasDifferentCreditAccountId = 28 "pending_transfer_has_different_credit_account_id" Refused,
+        PendingTransferHasDifferentCode = 30 "pending_transfer_has_different_code" Refused,
+        ExceedsPendingTransferAmount = 31 "exceeds_pending_transfer_amount" Refused,
+        PendingTransferHasDifferentAmount = 32 "pending_transfer_has_different_amount" Refused,
+        PendingTransferAlreadyPosted = 33 "pending_transfer_already_posted" Refused,
+        PendingTransferAlreadyVoided = 34 "pending_transfer_already_voided" Refused,
+        PendingTransferExpired = 35 "pending_transfer_expired" Refused,
+        OriginalNotFound = 1_005 "original_not_found" Transient,
+        OriginalDiffers = 1_006 "original_differs" Refused,
+        OriginalNotRefundable = 1_007 "original_not_refundable" Refused,
+        ExceedsRefundableAmount = 1_008 "exceeds_refundable_amount" Refused,
+        ImportedEventTimestampMustNotRegress = 60 "imported_event_timestamp_must_not_regress" Refused,
+        ImportedEventTimestampMustPostdateDebitAccount = 61 "imported_event_timestamp_must_postdate_debit_account"
+            Refused,
+        ImportedEventTimestampMustPostdateCreditAccount = 62 "imported_event_timestamp_must_postdate_credit_account"
+            Refused,
+        ImportedEventTimeoutMustBeZero = 63 "imported_event_timeout_must_be_zero" Refused,
+        DebitAccountAlreadyClosed = 65 "debit_account_already_closed" TransientFor(Debit),
+        CreditAccountAlreadyClosed = 66 "credit_account_already_closed" TransientFor(Credit),
+        DebitAccountFrozen = 1_009 "debit_account_frozen" TransientFor(Debit),
+        DebitAccountNotFrozen = 1_010 "debit_account_not_frozen" TransientFor(Debit),
+        OverflowsDebitsPending = 47 "overflows_debits_pending" Refused,
+        OverflowsCreditsPending = 48 "overflows_credits_pending" Refused,
+        OverflowsDebitsPosted = 49 "overflows_debits_posted" Refused,
+        OverflowsCreditsPosted = 50 "overflows_credits_posted" Refused,
+        OverflowsDebits = 51 "overflows_debits" Refused,
+        OverflowsCredits = 52 "overflows_credits" Refused,
+        OverflowsTimeout = 53 "overflows_timeout" Refused,
+        ExceedsCredits = 54 "exceeds_credits" TransientFor(Debit),
+        ExceedsDebits = 55 "exceeds_debits" TransientFor(Credit),
     }
 }
 
@@ -204,19 +263,16 @@ impl CreateTransferStatus {
     /// Whether the same event could succeed later. Then its id is burnt, so that a delayed copy of the request can't move money
     /// after the client was told that none moved.
     pub const fn is_transient(self) -> bool {
-        matches!(
-            self,
-            CreateTransferStatus::DebitAccountNotFound
-                | CreateTransferStatus::CreditAccountNotFound
-                | CreateTransferStatus::PendingTransferNotFound
-                | CreateTransferStatus::OriginalNotFound
-                | CreateTransferStatus::DebitAccountAlreadyClosed
-                | CreateTransferStatus::CreditAccountAlreadyClosed
-                | CreateTransferStatus::DebitAccountFrozen
-                | CreateTransferStatus::DebitAccountNotFrozen
-                | CreateTransferStatus::ExceedsCredits
-                | CreateTransferStatus::ExceedsDebits
-        )
+        matches!(self.class(), Transient | TransientFor(_))
+    }
+
+    /// Returns the account because of which `transfer` was refused with this status, if the status blames one.
+    pub const fn account_at_fault(self, transfer: &Transfer) -> Option<AccountId> {
+        match self.class() {
+            RefusedFor(Debit) | TransientFor(Debit) => Some(transfer.debit_account_id),
+            RefusedFor(Credit) | TransientFor(Credit) => Some(transfer.credit_account_id),
+            Class::Created | Same | Differs(_) | Refused | Transient => None,
+        }
     }
 }
 
@@ -242,7 +298,7 @@ mod tests {
     #[test]
     fn each_number_names_one_transfer_status_and_18_is_retired() {
         let all = CreateTransferStatus::ALL;
-        assert_eq!(all.len(), 67 + 10 + 1);
+        assert_eq!(all.len(), 67 + 15 + 1);
         for status in all {
             assert_eq!(CreateTransferStatus::from_code(status.code()), Some(*status));
         }
@@ -258,6 +314,18 @@ mod tests {
         let transient = CreateTransferStatus::ALL.iter().filter(|status| status.is_transient());
         let codes: alloc::vec::Vec<u32> = transient.map(|status| status.code()).collect();
         assert_eq!(codes, [21, 22, 25, 1_005, 65, 66, 1_009, 1_010, 54, 55]);
+    }
+
+    #[test]
+    fn the_class_of_a_status_agrees_with_its_name() {
+        for status in CreateAccountStatus::ALL {
+            assert_eq!(status.is_id_taken(), status.name().starts_with("exists"), "{status}");
+            assert_eq!(status.differing_field(), status.name().strip_prefix("exists_with_different_"));
+        }
+        for status in CreateTransferStatus::ALL {
+            assert_eq!(status.is_id_taken(), status.name().starts_with("exists"), "{status}");
+            assert_eq!(status.differing_field(), status.name().strip_prefix("exists_with_different_"));
+        }
     }
 
     #[test]

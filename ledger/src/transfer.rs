@@ -4,7 +4,8 @@
 //! * `decode` and `encode` are inverses over all 128-byte strings. Text is stored beside them.
 //! * A recorded transfer never changes. The state of a pending one is stored beside it (`PendingState`).
 //!
-//! Not here: which combinations of flags are valid (`rules/create_transfer.rs`, `rules/post_or_void.rs`).
+//! Not here: which combinations of flags are valid (`rules/create_transfer.rs`, `rules/post_or_void.rs`), and the
+//! fields `original_id` and `limit` (`shared_fields.rs`).
 
 use core::fmt;
 
@@ -53,9 +54,9 @@ flags! {
         UNFREEZING = 11 "unfreezing",
         /// A control transfer that freezes the debit account: no new transfer can debit it.
         FREEZING = 12 "freezing",
-        /// A control transfer that sets the debit account's overdraft limit to `user_data_128`.
+        /// A control transfer that sets the debit account's overdraft limit to [`Transfer::limit`].
         SETTING_LIMIT = 13 "setting_limit",
-        /// Returns all or part of the transfer that `pending_id` names.
+        /// Returns all or part of the transfer that [`Transfer::original_id`] names.
         REFUND = 14 "refund",
     }
 }
@@ -67,7 +68,7 @@ impl TransferFlags {
     /// A transfer with one of these resolves a pending transfer.
     pub const RESOLVING: TransferFlags =
         TransferFlags::POST_PENDING_TRANSFER.with(TransferFlags::VOID_PENDING_TRANSFER);
-    /// A transfer with one of these names another in `pending_id`, and takes its zero fields from that one.
+    /// A transfer with one of these names another ([`Transfer::named_id`]), and takes its zero fields from that one.
     pub const INHERITING: TransferFlags = TransferFlags::RESOLVING.with(TransferFlags::REFUND);
 }
 
@@ -81,9 +82,11 @@ pub struct Transfer {
     /// In a post, zero (as in `Transfer::default()`) transfers nothing and releases all; [`Amount::MAX`] transfers all.
     /// In a refund, [`Amount::MAX`] is all that is not refunded yet.
     pub amount: Amount,
-    /// The pending transfer that this one posts or voids, or the transfer that it refunds; otherwise zero.
+    /// The pending transfer that this one posts or voids; otherwise zero.
+    /// A refund stores its original here: use [`Transfer::refund`] and [`Transfer::original_id`].
     pub pending_id: TransferId,
     /// For the client's use; the ledger only compares and filters them.
+    /// A transfer that sets a limit stores the limit here: use [`Transfer::setting_limit`] and [`Transfer::limit`].
     pub user_data_128: u128,
     pub user_data_64: u64,
     pub user_data_32: u32,
@@ -158,11 +161,6 @@ impl Transfer {
     pub fn is_refundable(&self) -> bool {
         let reserving = TransferFlags::PENDING.with(TransferFlags::VOID_PENDING_TRANSFER);
         !self.flags.intersects(reserving.with(TransferFlags::REFUND).with(TransferFlags::CONTROL))
-    }
-
-    /// Returns the overdraft limit that this transfer gives to its debit account, if it sets one.
-    pub fn new_limit(&self) -> Option<Amount> {
-        self.flags.contains(TransferFlags::SETTING_LIMIT).then_some(Amount(self.user_data_128))
     }
 
     /// Whether it takes memory for as long as it is open: the index of expiries holds it.

@@ -560,10 +560,17 @@ fn show_account(word: &str, account: &Account) -> String {
 fn show_transfer(word: &str, transfer: &Transfer) -> String {
     let (debit, credit) = (name(transfer.debit_account_id.0), name(transfer.credit_account_id.0));
     let mut line = format!("{word} {debit} to {credit} {}", amount_name(transfer.amount));
-    if transfer.pending_id != TransferId::ZERO {
-        line = format!("{line} pending_id={}", name(transfer.pending_id.0));
+    let shared = transfer.shared_fields();
+    if shared.pending_id != TransferId::ZERO {
+        line = format!("{line} pending_id={}", name(shared.pending_id.0));
     }
-    show_field(&mut line, "user_data_128", transfer.user_data_128);
+    if shared.original_id != TransferId::ZERO {
+        line = format!("{line} original_id={}", name(shared.original_id.0));
+    }
+    if let Some(limit) = shared.limit {
+        line = format!("{line} limit={}", amount_name(limit));
+    }
+    show_field(&mut line, "user_data_128", shared.user_data_128);
     show_field(&mut line, "user_data_64", transfer.user_data_64);
     show_field(&mut line, "user_data_32", transfer.user_data_32);
     show_field(&mut line, "timeout", transfer.timeout);

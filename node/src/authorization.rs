@@ -1,11 +1,11 @@
 //! Decides what each caller may do: the roles that an RPC requires, the ledgers that a caller was granted, its request rate.
 //!
 //! ```text
-//! certificate or token ─► credentials ─► Grant (name, roles, ledgers) ─► REQUIRED_ROLES ─► Authorization, beside the call
+//! certificate or token ─► credentials ─► Grant (name, roles, ledgers) ─► required_roles ─► Authorization, beside the call
 //! ```
 //!
 //! Invariants
-//! * Deny by default: an RPC that isn't in the table is refused to every caller.
+//! * Deny by default: an RPC that is neither in `operations.rs` nor in the table here is refused to every caller.
 //! * A call is refused before a byte of its message is read, and nothing was done. The roles and ledgers that the events of
 //!   a write need are checked once it is decoded; nothing was done then either.
 //! * Without TLS no caller can be authenticated, and each may do everything: see `tls.mode` in `config.rs`.
@@ -33,6 +33,7 @@ use tokio::time::Instant;
 use crate::{
     credentials::{Credentials, VerifiedCredential},
     error::CallError,
+    operations::OPERATIONS,
 };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,12 +45,6 @@ pub enum RequiredRoles {
     OfAllLedgers(Roles),
 }
 
-const READ: RequiredRoles =
-    RequiredRoles::AnyOf(Roles::of([Role::Reader, Role::Writer, Role::Freezer, Role::Controller, Role::Auditor]));
-const WRITE: RequiredRoles = RequiredRoles::AnyOf(Roles::of([Role::Writer]));
-/// Which of them a request needs depends on its events: see [`Authorization::check_roles`].
-const WRITE_OR_CONTROL: RequiredRoles =
-    RequiredRoles::AnyOf(Roles::of([Role::Writer, Role::Freezer, Role::Controller]));
 const INSPECT: RequiredRoles = RequiredRoles::AnyOf(Roles::of([Role::Operator, Role::Auditor, Role::Admin]));
 /// The audit trail names the tokens of all ledgers, and a hash chain with records left out can't be verified.
 const AUDIT: RequiredRoles = RequiredRoles::OfAllLedgers(Roles::of([Role::Operator, Role::Auditor, Role::Admin]));
@@ -57,7 +52,7 @@ const OPERATE: RequiredRoles = RequiredRoles::OfAllLedgers(Roles::of([Role::Oper
 const GRANT: RequiredRoles = RequiredRoles::AnyOf(Roles::of([Role::Admin]));
 const AUTHENTICATED: RequiredRoles = RequiredRoles::AnyOf(Roles::of(Role::ALL));
 
-/// Every RPC of the client port, in order of its path.
+/// The RPCs of the client port other than the ledger's [`OPERATIONS`], in order of their paths.
 const REQUIRED_ROLES: &[(&str, RequiredRoles)] = &[
     ("/cluster.v1.Operator/AddMember", OPERATE),
     ("/cluster.v1.Operator/Audit", AUDIT),
@@ -85,22 +80,13 @@ const REQUIRED_ROLES: &[(&str, RequiredRoles)] = &[
     ("/grpc.health.v1.Health/List", RequiredRoles::None),
     ("/grpc.health.v1.Health/Watch", RequiredRoles::None),
     ("/grpc.reflection.v1.ServerReflection/ServerReflectionInfo", AUTHENTICATED),
-    ("/jangbu.v1.Ledger/CreateAccounts", WRITE),
-    ("/jangbu.v1.Ledger/CreateTransfers", WRITE_OR_CONTROL),
-    ("/jangbu.v1.Ledger/GetAccountBalances", READ),
-    ("/jangbu.v1.Ledger/GetAccountTransfers", READ),
-    ("/jangbu.v1.Ledger/GetBalanceAt", READ),
-    ("/jangbu.v1.Ledger/GetChangeEvents", READ),
-    ("/jangbu.v1.Ledger/Histories", READ),
-    ("/jangbu.v1.Ledger/LookupAccounts", READ),
-    ("/jangbu.v1.Ledger/LookupTransfers", READ),
-    ("/jangbu.v1.Ledger/QueryAccounts", READ),
-    ("/jangbu.v1.Ledger/QueryTransfers", READ),
-    ("/jangbu.v1.Ledger/Submit", WRITE_OR_CONTROL),
 ];
 
-/// The roles of which a caller of this path needs one. No role is enough for a path that isn't in the table.
+/// The roles of which a caller of this path needs one. No role is enough for a path that is in neither table.
 pub fn required_roles(path: &str) -> RequiredRoles {
+    if let Some(operation) = OPERATIONS.iter().find(|operation| operation.grpc_path == path) {
+        return RequiredRoles::AnyOf(operation.roles);
+    }
     match REQUIRED_ROLES.binary_search_by(|(known, _)| (*known).cmp(path)) {
         Ok(at) => REQUIRED_ROLES[at].1,
         Err(_) => RequiredRoles::AnyOf(Roles::NONE),

@@ -30,6 +30,7 @@ pub mod log_time;
 pub mod metrics;
 pub mod monitoring;
 pub mod node;
+pub mod operations;
 pub mod peers;
 pub mod ports;
 pub mod process;

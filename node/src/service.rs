@@ -13,19 +13,20 @@
 //! Not here: what a caller may do (`authorization.rs`), what the accounting rules refuse, which is in the replies.
 
 mod change_events;
+mod event_status;
 mod repeated_chain;
+mod single_transfer;
 
 use std::sync::Arc;
 
-use futures_util::future::try_join_all;
 use jangbu_ledger::{
-    Account, AccountBalance, AccountFilter, AccountFilterFlags, AccountId, Balances, CreateAccountStatus,
-    CreateTransferStatus, PendingState, QueryFilter, TIMESTAMP_MAX, Transfer, TransferId,
+    Account, AccountBalance, AccountFilter, AccountFilterFlags, AccountFlags, AccountId, Balances, PendingState,
+    QueryFilter, TIMESTAMP_MAX, Transfer, TransferId,
 };
 use jangbu_proto::{
     Malformed,
     batch::{BatchBuilder, Operation, ReplyView},
-    convert::{Consistency, CreateStatus as _, PostedBalance, Refusal, TransferDetails},
+    convert::{Consistency, PostedBalance, Refusal, TransferDetails},
     identity::{Role, Roles},
     reason,
     request::{PackedRequest, Priority},
@@ -37,6 +38,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
+pub use self::{event_status::EventStatus, single_transfer::CreatedTransfer};
 use crate::{
     admission::Admission,
     authorization::Authorization,
@@ -58,9 +60,6 @@ use crate::{
 
 /// What a page of a query counts as, in records looked up: some ten rows, each read from the journal.
 pub const QUERY_ITEMS: usize = 16;
-
-/// Of one call, as many as threads read the disk, so that other calls get their turn in between.
-const QUERIES_AT_ONCE: usize = 4;
 
 /// Bloom filters fail to rule out some new ids: one in 1,000 for each run, and ten billion transfers have under 50. A tenant isn't charged for those.
 const EVENTS_PER_FREE_LOOKUP: usize = 16;
@@ -96,10 +95,10 @@ pub struct Created {
 impl Created {
     /// One per event, in the request's order.
     pub fn outcomes(&self) -> Vec<EventOutcome> {
-        let name = |code| status_name(self.operation, code);
+        let status = |code| EventStatus::from_code(self.operation, code);
         self.reply
             .results()
-            .map(|result| EventOutcome { status: name(result.status), timestamp: result.timestamp })
+            .map(|result| EventOutcome { status: status(result.status), timestamp: result.timestamp })
             .collect()
     }
 }
@@ -107,15 +106,14 @@ impl Created {
 /// The result of one event, whichever kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EventOutcome {
-    /// The name of its status.
-    pub status: &'static str,
+    pub status: EventStatus,
     pub timestamp: u64,
 }
 
 impl EventOutcome {
     /// Whether the event stands in the ledger, by this request or an earlier one.
     pub fn stands(&self) -> bool {
-        self.status == CreateTransferStatus::Created.name() || self.status == CreateTransferStatus::Exists.name()
+        self.status.is_created() || self.status.existed_already()
     }
 }
 
@@ -249,41 +247,25 @@ impl LedgerService {
         Ok((at, refusals))
     }
 
-    /// A page for each filter, with the state that it was read from.
+    /// Returns a page of an account's transfers, or `None` if there is no such account.
     pub async fn get_account_transfers(
         &self,
         call: &CallContext,
         consistency: Consistency,
-        filters: &[AccountFilter],
-    ) -> Result<Vec<(ReadAt, Page<Transfer>)>, CallError> {
-        let (_started, permit, _of_tenant) = self.start_read(call, consistency, QUERY_ITEMS * filters.len()).await?;
-        // A call takes one turn for all its queries, or each waiting call would hold the pages read so far.
-        let at_once = if call.caller.tenant().is_some() { 1 } else { QUERIES_AT_ONCE };
-        let reading = async {
-            let mut reads = Vec::with_capacity(filters.len());
-            for filters in filters.chunks(at_once) {
-                let queries = filters.iter().map(|filter| {
-                    let query = self.state.get_account_transfers(*filter);
-                    self.of_granted_account(&call.caller, filter.account_id, query)
-                });
-                reads.extend(try_join_all(queries).await?);
-            }
-            Ok::<_, StoreError>(reads)
-        };
-        let reads = timeout_at(call.deadline, self.tenant_reads.run(Some(queue_of(call)), reading))
-            .await
-            .map_err(|_| slow())??;
-        call.caller.check_credential()?;
-        reads.into_iter().map(|Read { at, value }| Ok((self.reader.read_at(&permit, &at)?, value))).collect()
+        filter: AccountFilter,
+    ) -> Result<(ReadAt, Option<Page<Transfer>>), CallError> {
+        let query = self.state.get_account_transfers(filter);
+        self.read(call, consistency, QUERY_ITEMS, self.of_granted_account(&call.caller, filter.account_id, query)).await
     }
 
-    /// The transfers of an account, each with the account's balances right after it.
-    pub async fn get_account_statement(
+    /// Returns a page of an account's transfers, each with the account's balances right after it, or `None` if there is
+    /// no such account.
+    pub async fn get_statement(
         &self,
         call: &CallContext,
         consistency: Consistency,
         filter: AccountFilter,
-    ) -> Result<(ReadAt, Page<(Transfer, Balances)>), CallError> {
+    ) -> Result<(ReadAt, Option<Page<(Transfer, Balances)>>), CallError> {
         let query = self.state.get_account_statement(filter);
         self.read(call, consistency, QUERY_ITEMS, self.of_granted_account(&call.caller, filter.account_id, query)).await
     }
@@ -353,14 +335,24 @@ impl LedgerService {
         Ok((at, found))
     }
 
+    /// Returns a page of an account's balances after each of its transfers, or `None` if there is no such account.
+    /// Refuses an account without the flag `history`.
     pub async fn get_account_balances(
         &self,
         call: &CallContext,
         consistency: Consistency,
         filter: AccountFilter,
-    ) -> Result<(ReadAt, Page<AccountBalance>), CallError> {
-        let query = self.state.get_account_balances(filter);
-        self.read(call, consistency, QUERY_ITEMS, self.of_granted_account(&call.caller, filter.account_id, query)).await
+    ) -> Result<(ReadAt, Option<Page<AccountBalance>>), CallError> {
+        let query = self.of_granted_account(&call.caller, filter.account_id, self.state.get_account_balances(filter));
+        let (at, page) = self.read(call, consistency, QUERY_ITEMS, query).await?;
+        if page.is_some() {
+            // The flag never changes, so it may be read from a later state than the page.
+            let account = self.granted_account(&call.caller, filter.account_id).await?.value;
+            if account.is_some_and(|account| !account.flags.contains(AccountFlags::HISTORY)) {
+                return Err(Malformed::new("filter.account_id", "must name an account with the flag `history`").into());
+            }
+        }
+        Ok((at, page))
     }
 
     pub async fn query_accounts(
@@ -396,20 +388,20 @@ impl LedgerService {
         Ok(Read { at, value: found.into_iter().find(|account| caller.includes(account.ledger)) })
     }
 
-    /// Runs a query of one account only if the caller was granted its ledger: even an empty page has a cursor.
+    /// Runs a query of one account, or returns `None` if the account doesn't exist in a ledger that the caller was
+    /// granted. The query doesn't run then, because even an empty page has a cursor that would reveal the account.
     async fn of_granted_account<T>(
         &self,
         caller: &Authorization,
         id: AccountId,
         query: impl Future<Output = Result<Read<Page<T>>, StoreError>>,
-    ) -> Result<Read<Page<T>>, StoreError> {
-        if caller.ledgers().is_some() {
-            let Read { at, value: found } = self.granted_account(caller, id).await?;
-            if found.is_none() {
-                return Ok(Read { at, value: Page { items: Vec::new(), scanned_to: 0 } });
-            }
+    ) -> Result<Read<Option<Page<T>>>, StoreError> {
+        let account = self.granted_account(caller, id).await?;
+        if account.value.is_none() {
+            return Ok(Read { at: account.at, value: None });
         }
-        query.await
+        let Read { at, value: page } = query.await?;
+        Ok(Read { at, value: Some(page) })
     }
 
     async fn start(&self, call: &CallContext, demand: Demand) -> Result<Permit, CallError> {
@@ -473,14 +465,6 @@ fn queue_of(call: &CallContext) -> u32 {
 /// Such a request is exempt from its tenant's limits of bytes and lookups, or a writer could keep out the freeze that stops it.
 fn is_one_control(request: &PackedRequest) -> bool {
     request.events_count == 1 && !request.roles.has_any_of(Roles::of([Role::Writer]))
-}
-
-/// A leader of a newer version may answer with a code that has no name here.
-fn status_name(operation: Operation, code: u32) -> &'static str {
-    match operation {
-        Operation::CreateAccounts => CreateAccountStatus::from_wire(code).name(),
-        Operation::CreateTransfers => CreateTransferStatus::from_wire(code).name(),
-    }
 }
 
 fn slow() -> CallError {

@@ -12,7 +12,7 @@ use std::{any::TypeId, marker::PhantomData};
 use bytes::Buf as _;
 use prost::{
     Message,
-    encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field},
+    encoding::{DecodeContext, WireType, decode_key, skip_field},
 };
 use tonic::{
     Status,
@@ -20,7 +20,7 @@ use tonic::{
 };
 use tonic_prost::{ProstDecoder, ProstEncoder};
 
-use crate::{Malformed, batch::EVENTS_MAX, convert::FILTERS_MAX, jangbu::v1, reason};
+use crate::{Malformed, batch::EVENTS_MAX, jangbu::v1, reason};
 
 /// Encodes `T` and decodes `U`. `build.rs` puts it into the generated clients and servers.
 pub(crate) struct CheckedCodec<T, U>(PhantomData<(T, U)>);
@@ -59,52 +59,43 @@ impl<U: Message + Default + 'static> Decoder for CheckedDecoder<U> {
     }
 }
 
-/// A repeated field of messages.
-struct List {
-    name: &'static str,
-    /// The numbers of the fields that lead to it, and its own.
-    path: &'static [u32],
-    count_max: usize,
-}
+/// The field number of the list in each request that has one.
+const LIST_FIELD: u32 = 1;
 
-fn list_of(message: TypeId) -> Option<List> {
-    let lists: [(TypeId, &str, &[u32], usize); 6] = [
-        (TypeId::of::<v1::CreateAccountsRequest>(), "accounts", &[1], EVENTS_MAX),
-        (TypeId::of::<v1::CreateTransfersRequest>(), "transfers", &[1], EVENTS_MAX),
-        (TypeId::of::<v1::LookupAccountsRequest>(), "ids", &[1], EVENTS_MAX),
-        (TypeId::of::<v1::LookupTransfersRequest>(), "ids", &[1], EVENTS_MAX),
-        (TypeId::of::<v1::GetAccountTransfersRequest>(), "further_filters", &[3], FILTERS_MAX - 1),
-        (TypeId::of::<v1::HistoriesRequest>(), "further_filters", &[1, 3], FILTERS_MAX - 1),
+/// Returns the name of a request's list, if it has one.
+fn list_of(message: TypeId) -> Option<&'static str> {
+    let lists = [
+        (TypeId::of::<v1::CreateAccountsRequest>(), "accounts"),
+        (TypeId::of::<v1::CreateTransfersRequest>(), "transfers"),
+        (TypeId::of::<v1::LookupAccountsRequest>(), "ids"),
+        (TypeId::of::<v1::LookupTransfersRequest>(), "ids"),
+        (TypeId::of::<v1::LookupRefusalsRequest>(), "ids"),
     ];
-    let (_, name, path, count_max) = lists.into_iter().find(|(known, ..)| *known == message)?;
-    Some(List { name, path, count_max })
+    let (_, name) = lists.into_iter().find(|(known, _)| *known == message)?;
+    Some(name)
 }
 
 fn check_lists<M: 'static>(message: &[u8]) -> Result<(), Malformed> {
-    let Some(List { name, path, count_max }) = list_of(TypeId::of::<M>()) else { return Ok(()) };
+    let Some(name) = list_of(TypeId::of::<M>()) else { return Ok(()) };
     // An element takes two bytes at least.
-    if message.len() > 2 * count_max && count(message, path) > count_max {
-        return Err(Malformed::new(name, format!("holds more than {count_max}")));
+    if message.len() > 2 * EVENTS_MAX && count_elements(message) > EVENTS_MAX {
+        return Err(Malformed::new(name, format!("holds more than {EVENTS_MAX}")));
     }
     Ok(())
 }
 
-/// Counts the elements at `path`, up to the first malformed field: prost stops there as well, and reports it.
-fn count(mut message: &[u8], path: &[u32]) -> usize {
-    let Some((number, rest)) = path.split_first() else { return 1 };
-    let mut elements = 0;
-    while let Ok((found, wire_type)) = decode_key(&mut message) {
-        if (found, wire_type) == (*number, WireType::LengthDelimited) {
-            let length = decode_varint(&mut message).ok().and_then(|length| usize::try_from(length).ok());
-            let Some((field, after)) = length.and_then(|length| message.split_at_checked(length)) else { break };
-            // A message field that occurs several times is merged: its lists add up.
-            elements += count(field, rest);
-            message = after;
-        } else if skip_field(wire_type, found, &mut message, DecodeContext::default()).is_err() {
+/// Counts the elements of a request's list, up to the first malformed field: prost stops there as well, and reports it.
+fn count_elements(mut message: &[u8]) -> usize {
+    let mut count = 0;
+    while let Ok((field, wire_type)) = decode_key(&mut message) {
+        if skip_field(wire_type, field, &mut message, DecodeContext::default()).is_err() {
             break;
         }
+        if field == LIST_FIELD && wire_type == WireType::LengthDelimited {
+            count += 1;
+        }
     }
-    elements
+    count
 }
 
 #[cfg(test)]
@@ -135,11 +126,10 @@ mod tests {
                 "CreateTransfers" => TypeId::of::<v1::CreateTransfersRequest>(),
                 "LookupAccounts" => TypeId::of::<v1::LookupAccountsRequest>(),
                 "LookupTransfers" => TypeId::of::<v1::LookupTransfersRequest>(),
-                "GetAccountTransfers" => TypeId::of::<v1::GetAccountTransfersRequest>(),
-                "Histories" => TypeId::of::<v1::HistoriesRequest>(),
+                "LookupRefusals" => TypeId::of::<v1::LookupRefusalsRequest>(),
                 _ => TypeId::of::<()>(),
             };
-            let counted = Vec::from_iter(list_of(request).map(|list| list.path.to_vec()));
+            let counted = Vec::from_iter(list_of(request).map(|_| vec![LIST_FIELD]));
             assert_eq!(lists_in(file, method.input_type()), counted, "{}", method.name());
         }
     }
@@ -155,12 +145,5 @@ mod tests {
             assert_eq!(check(&[&full[..], element].concat()).unwrap_err().field, "transfers");
             assert!(check(&[&full[..], element, &[0xff][..]].concat()).is_err(), "before a malformed end");
         }
-    }
-
-    #[test]
-    fn the_lists_of_merged_messages_add_up() {
-        let (check, query) = (check_lists::<v1::HistoriesRequest>, [0x0a, 2, 0x1a, 0]);
-        assert_eq!(check(&query.repeat(FILTERS_MAX - 1)), Ok(()));
-        assert_eq!(check(&query.repeat(FILTERS_MAX)).unwrap_err().field, "further_filters");
     }
 }

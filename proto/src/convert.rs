@@ -20,19 +20,21 @@ mod tests;
 pub use node::{bytes_16, node_from_wire, node_to_wire};
 pub use number::{u128_from_wire, u128_to_wire};
 pub use read::{
-    Consistency, FILTERS_MAX, STALENESS_MAX, account_filter, account_filter_to_wire, account_filters,
-    change_events_filter, change_events_filter_to_wire, consistency, consistency_to_wire, id_for_outcome, ids,
-    ids_to_wire, may_share_a_call, query_filter, query_filter_to_wire,
+    Consistency, STALENESS_MAX, account_filter, account_filter_to_wire, change_events_filter,
+    change_events_filter_to_wire, consistency, consistency_to_wire, ids, ids_to_wire, query_filter,
+    query_filter_to_wire,
 };
 pub use record::{account_from_wire, account_to_wire, transfer_from_wire, transfer_to_wire};
 pub use reply::{
     ChangeEvent, ChangeEvents, CreateStatus, PendingOutcome, PostedBalance, REFUNDS_LISTED_MAX, Refusal,
-    TransferDetails, accounts, accounts_reply, applied, applied_at, balance_at, balance_at_reply, balances,
-    balances_reply, change_events, change_events_reply, create_accounts_reply, create_transfers_reply, event_result,
-    outcome_reply, packed_transfers, refusals, refusals_reply, results, results_of, statement, statement_reply,
-    transfer_with_outcome, transfers, transfers_of_packed, transfers_reply, view_of_applied,
+    TransferDetails, account_transfers_reply, accounts, applied, applied_at, balance_at, balance_at_reply, balances,
+    balances_reply, change_events, change_events_reply, create_accounts_reply, create_transfer_reply,
+    create_transfers_reply, event_result, lookup_accounts_reply, lookup_transfers_reply, query_accounts_reply,
+    query_transfers_reply, refusals, refusals_reply, results, results_of, statement, statement_reply, transfer_details,
+    transfer_details_reply, transfers, view_of_applied,
 };
-pub(crate) use request::check_fields_set;
+pub(crate) use request::check_amount_set;
 pub use request::{
-    accounts_to_wire, check_no_limit, pack_accounts, pack_transfers, record_ids, submitted, transfers_to_wire,
+    accounts_to_wire, check_no_limit, pack_accounts, pack_transfer, pack_transfers, record_ids, submitted,
+    transfers_to_wire,
 };

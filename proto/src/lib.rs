@@ -25,6 +25,8 @@ pub mod audit_chain;
 pub mod batch;
 pub mod cluster_id;
 mod codec;
+#[cfg(test)]
+mod compatibility;
 pub mod convert;
 pub mod entry;
 pub mod identity;

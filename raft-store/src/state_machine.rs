@@ -391,8 +391,7 @@ impl DiskLookup {
             is_missing
         });
         if !lookup.ids.is_empty() {
-            let refunds = transfers.iter().filter(|transfer| transfer.flags.contains(TransferFlags::REFUND));
-            lookup.originals.extend(refunds.map(|refund| refund.pending_id));
+            lookup.originals.extend(transfers.iter().filter_map(|transfer| transfer.original_id()));
         }
         lookup.timestamps.retain(|timestamp| *timestamp <= state.flushed.header.head.last_transfer_timestamp);
         lookup

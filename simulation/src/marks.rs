@@ -90,7 +90,6 @@ marks! {
     CALLS_BATCHED = "calls of one client were batched" within 30;
     CALL_CANCELLED = "a caller of a shared client cancelled its call" within 30;
     CALL_NOT_SENT = "a shared client refused a call for overload" within 30;
-    CALL_MALFORMED = "a caller of a shared client made a malformed call" within 30;
     EXPIRY_LATE = "a post came after its expiry" within 60;
     OVERLOADED = "a call was refused for overload, by a node or the library" within NEVER;
     LIMITED = "a node shed load at its concurrency limit" within NEVER;

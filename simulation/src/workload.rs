@@ -224,8 +224,7 @@ impl Generator {
                 (Op::LookupAccounts((0..count).map(known_or_absent).collect()), level)
             }
             6..11 => {
-                // A node refuses the account 0, and with it the whole request.
-                let account_id = if self.rng.percent(8) { 0 } else { self.anyone() };
+                let account_id = self.anyone();
                 let both = AccountFilter { debits: true, credits: true, reversed: true, ..AccountFilter::default() };
                 (Op::AccountTransfers(AccountFilter { account_id, limit: self.rng.range(1, 4) as u32, ..both }), level)
             }

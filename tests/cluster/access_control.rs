@@ -41,11 +41,15 @@ const ROLES: [&str; 7] = ["reader", "writer", "freezer", "controller", "operator
 fn promised(call: &str) -> Option<&'static [&'static str]> {
     Some(match call {
         "jangbu.v1.Ledger/CreateAccounts" => &["writer"],
-        "jangbu.v1.Ledger/CreateTransfers" | "jangbu.v1.Ledger/Submit" => &["writer", "freezer", "controller"],
+        "jangbu.v1.Ledger/CreateTransfers" | "jangbu.v1.Ledger/CreateTransfer" | "jangbu.v1.Ledger/Submit" => {
+            &["writer", "freezer", "controller"]
+        }
         "jangbu.v1.Ledger/LookupAccounts"
         | "jangbu.v1.Ledger/LookupTransfers"
         | "jangbu.v1.Ledger/GetAccountTransfers"
-        | "jangbu.v1.Ledger/Histories"
+        | "jangbu.v1.Ledger/GetStatement"
+        | "jangbu.v1.Ledger/GetTransfer"
+        | "jangbu.v1.Ledger/LookupRefusals"
         | "jangbu.v1.Ledger/GetAccountBalances"
         | "jangbu.v1.Ledger/GetBalanceAt"
         | "jangbu.v1.Ledger/QueryAccounts"
@@ -163,8 +167,11 @@ async fn each_event_of_a_write_needs_its_role_over_every_protocol() {
         let called = client.create_transfers(&transfers, Duration::from_secs(5)).await.err();
         let streamed = submit(&client, wire::Operation::CreateTransfers, Packed::of_transfers(&transfers)).await;
         let event = |flags: &TransferFlags| {
-            let flags = Vec::from_iter(flags.names());
-            json!({"id": "1", "amount": "0", "user_data_128": "0", "flags": flags})
+            let mut event = json!({"id": "1", "amount": "0", "flags": Vec::from_iter(flags.names())});
+            if flags.contains(TransferFlags::SETTING_LIMIT) {
+                event["limit"] = json!("0");
+            }
+            event
         };
         let body = json!({"transfers": Vec::from_iter(flags.iter().map(event))}).to_string();
         let posted =
@@ -580,11 +587,11 @@ async fn a_client_granted_one_ledger_neither_changes_nor_sees_another() {
     };
     let request = wire::GetAccountTransfersRequest { filter: Some(filter), ..Default::default() };
     assert!(shop.ledger().get_account_transfers(request).await.unwrap().into_inner().transfers.is_empty());
-    let request = wire::GetAccountTransfersRequest { filter: Some(filter), with_balances: true, ..Default::default() };
-    assert!(shop.ledger().get_account_transfers(request).await.unwrap().into_inner().balances_after.is_empty());
-    let ids = vec![wire::Uint128 { high: 0, low: 77 }];
-    let request = wire::LookupTransfersRequest { ids, with_outcome: true, ..Default::default() };
-    assert!(shop.ledger().lookup_transfers(request).await.unwrap().into_inner().transfers.is_empty());
+    let request = wire::GetStatementRequest { filter: Some(filter), read: None };
+    let statement = shop.ledger().get_statement(request).await.unwrap().into_inner();
+    assert!(statement.lines.is_empty() && !statement.account_found);
+    let request = wire::GetTransferRequest { id: Some(wire::Uint128 { high: 0, low: 77 }), read: None };
+    assert_eq!(shop.ledger().get_transfer(request).await.unwrap().into_inner().transfer, None);
     let request = wire::GetAccountBalancesRequest { filter: Some(filter), read: None };
     assert!(shop.ledger().get_account_balances(request).await.unwrap().into_inner().balances.is_empty());
     let request = wire::GetBalanceAtRequest { account_id: filter.account_id, at: 1, read: None };

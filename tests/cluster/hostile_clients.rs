@@ -11,10 +11,7 @@ use futures_util::{future::join_all, stream};
 use h2::{SendStream, client::ResponseFuture};
 use jangbu_ledger::{Account, AccountId};
 use jangbu_proto::{
-    jangbu::v1::{
-        AccountFilter, GetAccountTransfersRequest, HistoriesRequest, QueryAccountsRequest, QueryFilter, SubmitRequest,
-        Uint128,
-    },
+    jangbu::v1::{QueryAccountsRequest, QueryFilter, SubmitRequest},
     reason,
 };
 use jangbu_tests::{
@@ -335,8 +332,7 @@ async fn lists_of_empty_elements_are_refused_before_they_are_decoded() {
         ("CreateTransfers", &[0x0a, 0]),
         ("LookupAccounts", &[0x0a, 0]),
         ("LookupTransfers", &[0x0a, 0]),
-        ("GetAccountTransfers", &[0x1a, 0]),
-        ("Histories", &[0x0a, 2, 0x1a, 0]),
+        ("LookupRefusals", &[0x0a, 0]),
     ] {
         let message = framed_bytes(&element.repeat(MESSAGE_BYTES_MAX / element.len()));
         let code = code_of(&cluster, call(&cluster, &format!("/jangbu.v1.Ledger/{method}")), message, true).await;
@@ -431,17 +427,14 @@ async fn one_identity_on_many_connections_takes_bounded_memory() {
     let half_sent = framed_bytes(&vec![0; MESSAGE_BYTES_MAX]).slice(..MESSAGE_BYTES_MAX);
     let announced = half_sent.slice(..6);
     let answered = framed(&SubmitRequest { records: vec![0; MESSAGE_BYTES_MAX - 100].into(), ..Default::default() });
-    let account_id = Some(Uint128 { high: 1, low: 1 });
-    let filter = Some(AccountFilter { account_id, limit: 1, flags: 3, ..Default::default() });
-    let query = Some(GetAccountTransfersRequest { filter, ..Default::default() });
-    let query = framed(&HistoriesRequest { query, deadline_ms: 0 });
+    let small = framed(&SubmitRequest { records: vec![0; 32].into(), ..Default::default() });
     // Its replies are never read, so its requests stay in HTTP/2's buffers.
-    let queued = Bytes::from(query.repeat(MESSAGE_BYTES_MAX / query.len()));
+    let queued = Bytes::from(small.repeat(MESSAGE_BYTES_MAX / small.len()));
     for (method, bytes, window) in [
         ("CreateAccounts", announced, 65_535),
         ("CreateTransfers", half_sent, 65_535),
         ("Submit", answered, 65_535),
-        ("Histories", queued, 0),
+        ("Submit", queued, 0),
     ] {
         // A node for each attack: the peak would include what the allocator has kept of the earlier ones.
         assert_harmless(cluster(&limits, false).await, async |cluster| {

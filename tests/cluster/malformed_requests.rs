@@ -97,17 +97,9 @@ async fn every_call_refuses_malformed_input_and_names_the_field() {
     refuses!(get_account_transfers, "filter.flags", of_account(Some(wire::AccountFilter { flags: 0, ..whole() })));
     refuses!(get_account_transfers, "filter.flags", of_account(Some(wire::AccountFilter { flags: 16 | 3, ..whole() })));
     refuses!(get_account_transfers, "filter.code", of_account(Some(wire::AccountFilter { code: 65_536, ..whole() })));
-    let further = |further_filters| wire::GetAccountTransfersRequest { further_filters, ..of_account(Some(whole())) };
-    refuses!(get_account_transfers, "further_filters", further(vec![whole(); 64]));
-    let second = |limit, flags, code| further(vec![wire::AccountFilter { limit, flags, code, ..whole() }]);
-    refuses!(get_account_transfers, "further_filters[0].limit", second(0, 7, 0));
-    for costly in [second(129, 7, 0), second(1, 3, 0), second(1, 7, 5)] {
-        refuses!(get_account_transfers, "further_filters[0]", costly);
-    }
-    let statements = wire::GetAccountTransfersRequest { with_balances: true, ..further(vec![whole()]) };
-    refuses!(get_account_transfers, "with_balances", statements);
-    let outcomes = wire::LookupTransfersRequest { ids: vec![id(); 2], with_outcome: true, ..Default::default() };
-    refuses!(lookup_transfers, "with_outcome", outcomes);
+    refuses!(get_statement, "filter", wire::GetStatementRequest::default());
+    refuses!(lookup_refusals, "ids", wire::LookupRefusalsRequest::default());
+    refuses!(create_transfer, "transfer", wire::CreateTransferRequest::default());
     let balances = |filter| wire::GetAccountBalancesRequest { filter, read: None };
     refuses!(get_account_balances, "filter", balances(None));
     refuses!(

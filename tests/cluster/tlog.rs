@@ -12,7 +12,7 @@ use std::{
 };
 
 use jangbu_ledger::Transfer;
-use jangbu_proto::jangbu::v1::{ChangeEventsReply, Cursor, GetChangeEventsRequest, Uint128};
+use jangbu_proto::jangbu::v1::{Cursor, GetChangeEventsReply, GetChangeEventsRequest, Uint128};
 use jangbu_tests::{Cluster, DEADLINE, NodeClient, Settings, damage, jangbu_tlog, open_accounts, payment, until_ok};
 use serde_json::Value;
 use tokio::net::TcpListener;
@@ -203,15 +203,15 @@ async fn pay(cluster: &Cluster, count: usize) -> Vec<Transfer> {
     transfers
 }
 
-type Lie = fn(&mut ChangeEventsReply);
+type Lie = fn(&mut GetChangeEventsReply);
 
 /// A proxy for a node's `GetChangeEvents`, in plain text, that changes each reply.
 #[derive(Clone)]
 struct Forger(NodeClient, Lie);
 
 impl UnaryService<GetChangeEventsRequest> for Forger {
-    type Response = ChangeEventsReply;
-    type Future = BoxFuture<Response<ChangeEventsReply>, Status>;
+    type Response = GetChangeEventsReply;
+    type Future = BoxFuture<Response<GetChangeEventsReply>, Status>;
 
     fn call(&mut self, request: Request<GetChangeEventsRequest>) -> Self::Future {
         let (mut node, lie) = (self.0.ledger(), self.1);
@@ -236,7 +236,7 @@ impl Service<http::Request<Body>> for Forger {
         assert_eq!(request.uri().path(), "/jangbu.v1.Ledger/GetChangeEvents");
         let forger = self.clone();
         Box::pin(async move {
-            let mut grpc = Grpc::new(ProstCodec::<ChangeEventsReply, GetChangeEventsRequest>::default());
+            let mut grpc = Grpc::new(ProstCodec::<GetChangeEventsReply, GetChangeEventsRequest>::default());
             Ok(grpc.unary(forger, request).await)
         })
     }

@@ -117,7 +117,7 @@ impl NodeClient {
     ) -> Result<(wire::ReadAt, Vec<Transfer>), Status> {
         let ids = convert::ids_to_wire(ids.iter().map(|id| id.0));
         let read = Some(convert::consistency_to_wire(consistency));
-        let request = with_deadline(wire::LookupTransfersRequest { ids, read, ..Default::default() }, PATIENCE);
+        let request = with_deadline(wire::LookupTransfersRequest { ids, read }, PATIENCE);
         let reply = answered(PATIENCE, self.ledger().lookup_transfers(request)).await?;
         let transfers = convert::transfers(&reply.transfers).expect("a node answers with what makes sense");
         Ok((reply.read_at.expect("a read says where it was read"), transfers))

@@ -10,7 +10,7 @@ from pathlib import Path
 from unittest import TestCase
 
 sys.path.insert(0, str(Path(__file__).parent.parent / "src"))
-import jangbu  # noqa: E402
+import jangbu
 
 client = jangbu.Client(["127.0.0.1:1"], timeout=0.05)
 for field, call in [
@@ -48,7 +48,11 @@ for field, call in [
     ("flags", lambda: client.create_transfer(jangbu.Transfer(7, amount=5, flags=["history"]))),
     ("flags", lambda: client.create_account(jangbu.Account(7, 700, 1, flags=["pending"]))),
     ("amount", lambda: client.refund(8, 7, 700, None)),
-    ("user_data_128", lambda: client.create_transfer(jangbu.Transfer(7, flags=["setting_limit"]))),
+    ("pending_id", lambda: client.refund(8, 7, 700, 5, pending_id=7)),
+    ("original_id", lambda: client.void(8, 7, 700, original_id=7)),
+    ("user_data_128", lambda: client.create_transfer(jangbu.Transfer(7, flags=["setting_limit"], user_data_128=5))),
+    ("limit", lambda: client.create_transfer(jangbu.Transfer(7, flags=["setting_limit"]))),
+    ("limit", lambda: client.void(8, 7, 700, limit=0)),
     ("memo", lambda: client.void(8, 7, 700, memo="\u202e")),
     (r"transfers\[0\].memo", lambda: client.chain([jangbu.Transfer(7, amount=5, memo="가" * 86)])),
     ("ids", lambda: client.lookup_accounts([])),

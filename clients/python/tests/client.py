@@ -16,9 +16,9 @@ from unittest.mock import patch
 
 clients = Path(__file__).parent.parent.parent
 sys.path[:0] = [str(clients / "python/src"), str(clients / "conformance")]
-from node import Node  # noqa: E402
+from node import Node
 
-import jangbu  # noqa: E402
+import jangbu
 
 
 def payment(id):
@@ -65,7 +65,8 @@ class Client(unittest.IsolatedAsyncioTestCase):
                     os._exit(0)
                 finally:
                     os._exit(1)
-        self.assertEqual(os.waitpid(child, 0)[1], 0)
+        _, exit_status = await asyncio.to_thread(os.waitpid, child, 0)
+        self.assertEqual(exit_status, 0)
         self.assertEqual(len(self.node.connections), 2)
         client.close()
         with self.assertRaises(jangbu.OutcomeUnknown):
@@ -109,7 +110,7 @@ class Client(unittest.IsolatedAsyncioTestCase):
         threads_max, calls = threading.active_count() + 10, []
         for id in range(1, 21):
             calls.append(asyncio.create_task(client.create_transfer(payment(id))))
-            await until(lambda: len(self.requests) > id == len(client._dispatcher()._paused))
+            await until(lambda id=id: len(self.requests) > id == len(client._dispatcher()._paused))
         self.assertLess(threading.active_count(), threads_max)
         with self.assertRaisesRegex(jangbu.Overloaded, "queue is full"):
             await client.create_transfer(payment(21))
@@ -178,7 +179,7 @@ class Client(unittest.IsolatedAsyncioTestCase):
         self.gate.set()
         for id in (1, 2):
             call = asyncio.create_task(client.create_transfer(payment(id)))
-            await until(lambda: any(request.tickets[0].call.ids[0] == id for request in client._dispatcher()._paused))
+            await until(lambda id=id: any(each.tickets[0].call.ids[0] == id for each in client._dispatcher()._paused))
             call.cancel()
             await asyncio.wait([call])
         await client.create_transfer(payment(3))

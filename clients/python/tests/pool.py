@@ -15,10 +15,10 @@ from unittest.mock import patch
 
 clients = Path(__file__).parent.parent.parent
 sys.path[:0] = [str(clients / "python/src"), str(clients / "conformance")]
-from client import payment, until  # noqa: E402
-from node import Credentials, Node  # noqa: E402
+from client import payment, until
+from node import Credentials, Node
 
-import jangbu  # noqa: E402
+import jangbu
 
 
 class GatedNode(Node):

@@ -10,9 +10,10 @@ from unittest import TestCase
 
 readme = Path(__file__).parent.parent / "README.md"
 text, program = readme.read_text("utf-8"), {}
-for block in re.finditer(r"^```python\n(.*?)^```", text, re.M | re.S):
+for block in re.finditer(r"^```python\n(.*?)^```", text, re.MULTILINE | re.DOTALL):
     # Blank lines in the place of the prose give a traceback the page's line numbers.
-    exec(compile("\n" * text.count("\n", 0, block.start(1)) + block[1], str(readme), "exec"), program)
+    source = "\n" * text.count("\n", 0, block.start(1)) + block[1]
+    exec(compile(source, str(readme), "exec"), program)  # noqa: S102 (running the page's code is the test)
 
 # A node's refusal has its status and its advice once.
 client, Refused = program["client"], program["jangbu"].Refused

@@ -18,7 +18,7 @@ from itertools import islice
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).parent.parent / "src"))
-import jangbu  # noqa: E402
+import jangbu
 
 
 async def main():

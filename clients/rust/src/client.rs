@@ -38,7 +38,6 @@ use crate::{
 use batching::Batcher;
 pub use follower::{Follower, has_gaps};
 pub use packed_stream::{PackedReply, PackedStream, PendingReply, StreamConfig};
-use streamed::ReceivedPage;
 
 /// The settings of a client, and its sources of connections, time and randomness.
 #[derive(Clone)]
@@ -93,7 +92,7 @@ impl Default for ClientConfig {
 /// second; after a long failure, within 16 seconds. If a node is silent for longer than usual (0.1 to 2 seconds), another
 /// is asked as well, with the same ids, and the first reply counts.
 ///
-/// Concurrent calls that create a few transfers, look up a few accounts or read an account's newest transfers are batched while a request is in
+/// Concurrent calls that create a few transfers or look up a few accounts are batched while a request is in
 /// flight; each still gets its own results and errors. So an application should have one client, and a clone for each task.
 #[derive(Clone)]
 pub struct Client {
@@ -109,8 +108,6 @@ struct Shared {
     other_transfers: Arc<Batcher<Transfer>>,
     lookups: Arc<Batcher<AccountId>>,
     stale_lookups: Arc<Batcher<AccountId>>,
-    histories: Arc<Batcher<AccountFilter>>,
-    stale_histories: Arc<Batcher<AccountFilter>>,
     ids: IdGenerator,
     attempts_max: u32,
     batching: bool,
@@ -160,8 +157,6 @@ impl Client {
             other_transfers: Batcher::new(Kind::Write),
             lookups: Batcher::new(Kind::Read),
             stale_lookups: Batcher::new(Kind::StaleRead),
-            histories: Batcher::new(Kind::Read),
-            stale_histories: Batcher::new(Kind::StaleRead),
             ids: IdGenerator::new(config.clock, config.entropy),
             attempts_max: config.attempts_max,
             batching: config.batching,
@@ -294,7 +289,7 @@ impl Client {
     pub async fn lookup_transfers(&self, ids: &[TransferId]) -> Result<Read<Vec<Transfer>>, ClientError> {
         let send = |node: Arc<Endpoint>, limit: TimeLimit, read| {
             let ids = convert::ids_to_wire(ids.iter().map(|id| id.0));
-            let request = limit.request(v1::LookupTransfersRequest { ids, read, ..Default::default() });
+            let request = limit.request(v1::LookupTransfersRequest { ids, read });
             async move { stub(&node).lookup_transfers(request).await }
         };
         self.read(send, |reply| (reply.read_at, convert::transfers(&reply.transfers))).await
@@ -303,43 +298,30 @@ impl Client {
     /// A transfer with its refunds and, if it is a pending one, its outcome. `None`: there is no such transfer.
     pub async fn get_transfer(&self, id: TransferId) -> Result<Read<Option<TransferDetails>>, ClientError> {
         let send = |node: Arc<Endpoint>, limit: TimeLimit, read| {
-            let ids = convert::ids_to_wire([id.0]);
-            let request = limit.request(v1::LookupTransfersRequest { ids, read, refused: false, with_outcome: true });
-            async move { stub(&node).lookup_transfers(request).await }
+            let request = limit.request(v1::GetTransferRequest { id: convert::u128_to_wire(id.0), read });
+            async move { stub(&node).get_transfer(request).await }
         };
-        self.read(send, |reply| (reply.read_at, convert::transfer_with_outcome(&reply))).await
+        self.read(send, |reply| (reply.read_at, convert::transfer_details(&reply))).await
     }
 
     /// Why transfers were refused, as far as the answering node remembers. For diagnosis: it resolves no unknown outcome.
     pub async fn lookup_refusals(&self, ids: &[TransferId]) -> Result<Read<Vec<convert::Refusal>>, ClientError> {
         let send = |node: Arc<Endpoint>, limit: TimeLimit, read| {
             let ids = convert::ids_to_wire(ids.iter().map(|id| id.0));
-            let request = limit.request(v1::LookupTransfersRequest { ids, read, refused: true, with_outcome: false });
-            async move { stub(&node).lookup_transfers(request).await }
+            let request = limit.request(v1::LookupRefusalsRequest { ids, read });
+            async move { stub(&node).lookup_refusals(request).await }
         };
         self.read(send, |reply| (reply.read_at, convert::refusals(&reply.refusals))).await
     }
 
-    /// The transfers of one account.
+    /// Returns the transfers of one account. The page is empty if there is no such account.
     pub async fn get_account_transfers(&self, filter: &AccountFilter) -> Result<Read<Page<Transfer>>, ClientError> {
-        let is_stale = Kind::of_read(self.consistency) == Kind::StaleRead;
-        let batcher = if is_stale { &self.shared.stale_histories } else { &self.shared.histories };
-        Ok(batcher.call(self, &[*filter]).await?.remove(0))
-    }
-
-    /// A page for each filter, with one request and its retries.
-    pub(crate) async fn get_account_transfers_now(
-        &self,
-        filters: &[AccountFilter],
-    ) -> Result<Vec<Read<Page<Transfer>>>, ClientError> {
-        let send = |node, limit, read| streamed::get_account_transfers(node, limit, read, filters);
-        // The first page is of the oldest state.
-        let decode = |pages: Vec<ReceivedPage>| (pages.first().and_then(|(at, _)| *at), Ok(pages));
-        let pages = self.read(send, decode).await?.value;
-        if pages.len() != filters.len() {
-            return Err(ClientError::InvalidReply(Malformed::new("pages", "must be one for each filter")));
-        }
-        pages.into_iter().map(|(at, page)| self.seen(at, page)).collect()
+        let filter = Some(convert::account_filter_to_wire(filter));
+        let send = |node: Arc<Endpoint>, limit: TimeLimit, read| {
+            let request = limit.request(v1::GetAccountTransfersRequest { filter, read });
+            async move { stub(&node).get_account_transfers(request).await }
+        };
+        self.read(send, |reply| (reply.read_at, transfers_page(&reply.transfers, reply.scanned_to))).await
     }
 
     /// The transfers of one account, each with the account's balances right after it, whatever its flags.
@@ -349,17 +331,17 @@ impl Client {
     ) -> Result<Read<Page<(Transfer, Balances)>>, ClientError> {
         let filter = Some(convert::account_filter_to_wire(filter));
         let send = |node: Arc<Endpoint>, limit: TimeLimit, read| {
-            let query = v1::GetAccountTransfersRequest { filter, read, with_balances: true, ..Default::default() };
-            let request = limit.request(query);
-            async move { stub(&node).get_account_transfers(request).await }
+            let request = limit.request(v1::GetStatementRequest { filter, read });
+            async move { stub(&node).get_statement(request).await }
         };
-        let page = |reply: v1::TransfersReply| {
+        let page = |reply: v1::GetStatementReply| {
             (reply.read_at, convert::statement(&reply).map(|items| Page { items, scanned_to: reply.scanned_to }))
         };
         self.read(send, page).await
     }
 
-    /// The balances of one account after each of its transfers; empty for accounts without the flag `history`.
+    /// Returns the balances of one account after each of its transfers. The page is empty if there is no such account.
+    /// An account without the flag `history` is [`ClientError::InvalidRequest`].
     pub async fn get_account_balances(
         &self,
         filter: &AccountFilter,
@@ -369,7 +351,7 @@ impl Client {
             let request = limit.request(v1::GetAccountBalancesRequest { filter, read });
             async move { stub(&node).get_account_balances(request).await }
         };
-        let page = |reply: v1::AccountBalancesReply| {
+        let page = |reply: v1::GetAccountBalancesReply| {
             (reply.read_at, Ok(Page { items: convert::balances(&reply.balances), scanned_to: reply.scanned_to }))
         };
         self.read(send, page).await
@@ -402,7 +384,7 @@ impl Client {
             let request = limit.request(v1::QueryTransfersRequest { filter: filter.clone(), read });
             async move { stub(&node).query_transfers(request).await }
         };
-        self.read(send, |reply| transfers_page(&reply)).await
+        self.read(send, |reply| (reply.read_at, transfers_page(&reply.transfers, reply.scanned_to))).await
     }
 
     /// All changes of balances in the ledgers that the client may access, gap-free and in the order in which they happened.
@@ -492,9 +474,8 @@ fn stub(node: &Endpoint) -> LedgerClient<InterceptedService<Channel, ClusterPin>
         .max_decoding_message_size(CLIENT_REPLY_BYTES_MAX)
 }
 
-fn transfers_page(reply: &v1::TransfersReply) -> ReceivedPage {
-    let page = |items| Page { items, scanned_to: reply.scanned_to };
-    (reply.read_at, convert::transfers(&reply.transfers).map(page))
+fn transfers_page(transfers: &[v1::Transfer], scanned_to: u64) -> Result<Page<Transfer>, Malformed> {
+    Ok(Page { items: convert::transfers(transfers)?, scanned_to })
 }
 
 fn missing(field: &str) -> ClientError {

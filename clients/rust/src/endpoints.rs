@@ -12,7 +12,7 @@ use std::{
 
 use jangbu_proto::{
     Malformed,
-    jangbu::v1::{HistoriesReply, HistoriesRequest, SubmitReply, SubmitRequest},
+    jangbu::v1::{SubmitReply, SubmitRequest},
 };
 use jangbu_transport::{CallStream, Channel, Http2Settings, Transport, channel};
 use tokio::time::Instant;
@@ -62,7 +62,6 @@ pub(crate) struct Endpoint {
     /// The same for all endpoints of a client.
     pub(crate) cluster: ClusterPin,
     pub(crate) submits: CallStream<SubmitRequest, SubmitReply>,
-    pub(crate) histories: CallStream<HistoriesRequest, HistoriesReply>,
 }
 
 impl Endpoints {
@@ -79,13 +78,9 @@ impl Endpoints {
             _ => Http2Settings { keepalive_interval: KEEPALIVE, keepalive_timeout: KEEPALIVE, ..Default::default() },
         });
         let endpoint = |(index, address): (usize, String)| match channel(transport.clone(), &address, http2) {
-            Ok(channel) => Ok(Arc::new(Endpoint {
-                address,
-                channel,
-                cluster: cluster.clone(),
-                submits: CallStream::default(),
-                histories: CallStream::default(),
-            })),
+            Ok(channel) => {
+                Ok(Arc::new(Endpoint { address, channel, cluster: cluster.clone(), submits: CallStream::default() }))
+            }
             Err(refusal) => Err(Malformed::new(format!("endpoints[{index}]"), refusal.reason)),
         };
         let endpoints = addresses.into_iter().enumerate().map(endpoint).collect::<Result<Vec<_>, _>>()?;

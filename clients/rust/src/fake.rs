@@ -151,7 +151,7 @@ struct NodeState {
     received: Vec<Received>,
     lookups_count: usize,
     /// The reply to each read of change events, instead of the true one.
-    events_reply: Option<v1::ChangeEventsReply>,
+    events_reply: Option<v1::GetChangeEventsReply>,
     /// It answers no more payments and lookups for now.
     is_silent: bool,
     /// Log indexes that this node is behind.
@@ -258,7 +258,7 @@ impl Node {
         self.lock().lookups_count
     }
 
-    pub(crate) fn set_events_reply(&self, reply: v1::ChangeEventsReply) {
+    pub(crate) fn set_events_reply(&self, reply: v1::GetChangeEventsReply) {
         self.lock().events_reply = Some(reply);
     }
 
@@ -410,72 +410,93 @@ impl Ledger for Node {
     async fn lookup_accounts(
         &self,
         request: Request<v1::LookupAccountsRequest>,
-    ) -> Result<Response<v1::AccountsReply>, Status> {
+    ) -> Result<Response<v1::LookupAccountsReply>, Status> {
         self.lock().lookups_count += 1;
         self.until_not_silent().await;
         let ids = convert::ids(&request.get_ref().ids).map_err(|refusal| reason::malformed(&refusal))?;
         let guard = self.books.lock().unwrap();
         let found: Vec<Account> = ids.iter().filter_map(|id| guard.books.account(AccountId(*id))).collect();
         drop(guard);
-        Ok(Response::new(convert::accounts_reply(self.read_at(), &found)))
+        Ok(Response::new(convert::lookup_accounts_reply(self.read_at(), &found)))
     }
 
     async fn lookup_transfers(
         &self,
         request: Request<v1::LookupTransfersRequest>,
-    ) -> Result<Response<v1::TransfersReply>, Status> {
+    ) -> Result<Response<v1::LookupTransfersReply>, Status> {
         let ids = convert::ids(&request.get_ref().ids).map_err(|refusal| reason::malformed(&refusal))?;
         let guard = self.books.lock().unwrap();
         let found: Vec<Transfer> = ids.iter().filter_map(|id| recorded(&guard.books, *id)).collect();
         drop(guard);
-        Ok(Response::new(convert::transfers_reply(self.read_at(), &found, 0)))
+        Ok(Response::new(convert::lookup_transfers_reply(self.read_at(), &found)))
     }
 
     async fn get_account_transfers(
         &self,
         request: Request<v1::GetAccountTransfersRequest>,
-    ) -> Result<Response<v1::TransfersReply>, Status> {
+    ) -> Result<Response<v1::GetAccountTransfersReply>, Status> {
         self.lock().lookups_count += 1;
-        let filters = convert::account_filters(request.get_ref()).map_err(|refusal| reason::malformed(&refusal))?;
-        // Each page shows which filter it is for.
-        let mut replies =
-            filters.iter().map(|filter| convert::transfers_reply(self.read_at(), &[], 77 + filter.timestamp_min));
-        let first = replies.next().unwrap();
-        Ok(Response::new(v1::TransfersReply { further_replies: replies.collect(), ..first }))
+        convert::account_filter(request.get_ref().filter.as_ref()).map_err(|refusal| reason::malformed(&refusal))?;
+        Ok(Response::new(convert::account_transfers_reply(self.read_at(), &[], 77)))
+    }
+
+    async fn create_transfer(
+        &self,
+        _: Request<v1::CreateTransferRequest>,
+    ) -> Result<Response<v1::CreateTransferReply>, Status> {
+        Err(Status::unimplemented("the client sends CreateTransfers"))
+    }
+
+    async fn lookup_refusals(
+        &self,
+        _: Request<v1::LookupRefusalsRequest>,
+    ) -> Result<Response<v1::LookupRefusalsReply>, Status> {
+        Ok(Response::new(convert::refusals_reply(self.read_at(), &[])))
+    }
+
+    async fn get_transfer(&self, _: Request<v1::GetTransferRequest>) -> Result<Response<v1::GetTransferReply>, Status> {
+        Ok(Response::new(convert::transfer_details_reply(self.read_at(), None)))
+    }
+
+    async fn get_statement(
+        &self,
+        _: Request<v1::GetStatementRequest>,
+    ) -> Result<Response<v1::GetStatementReply>, Status> {
+        Ok(Response::new(convert::statement_reply(self.read_at(), &[], 0)))
     }
 
     async fn get_account_balances(
         &self,
         _: Request<v1::GetAccountBalancesRequest>,
-    ) -> Result<Response<v1::AccountBalancesReply>, Status> {
+    ) -> Result<Response<v1::GetAccountBalancesReply>, Status> {
         Ok(Response::new(convert::balances_reply(self.read_at(), &[], 0)))
     }
 
     async fn get_balance_at(
         &self,
         _: Request<v1::GetBalanceAtRequest>,
-    ) -> Result<Response<v1::BalanceAtReply>, Status> {
+    ) -> Result<Response<v1::GetBalanceAtReply>, Status> {
         Ok(Response::new(convert::balance_at_reply(self.read_at(), None)))
     }
 
     async fn query_accounts(
         &self,
         _: Request<v1::QueryAccountsRequest>,
-    ) -> Result<Response<v1::AccountsReply>, Status> {
-        Ok(Response::new(convert::accounts_reply(self.read_at(), &[])))
+    ) -> Result<Response<v1::QueryAccountsReply>, Status> {
+        Ok(Response::new(convert::query_accounts_reply(self.read_at(), &[])))
     }
 
     async fn query_transfers(
         &self,
         _: Request<v1::QueryTransfersRequest>,
-    ) -> Result<Response<v1::TransfersReply>, Status> {
-        Ok(Response::new(convert::transfers_reply(self.read_at(), &[], 0)))
+    ) -> Result<Response<v1::QueryTransfersReply>, Status> {
+        Ok(Response::new(convert::query_transfers_reply(self.read_at(), &[], 0)))
     }
 
     async fn get_change_events(
         &self,
         request: Request<v1::GetChangeEventsRequest>,
-    ) -> Result<Response<v1::ChangeEventsReply>, Status> {
+    ) -> Result<Response<v1::GetChangeEventsReply>, Status> {
         self.lock().lookups_count += 1;
         let filter = convert::change_events_filter(request.get_ref().filter.as_ref()).unwrap();
         let EventsStart::After(cursor) = filter.start else { panic!("the tests start at a cursor") };
@@ -501,21 +522,6 @@ impl Ledger for Node {
         });
         // In flight side by side, answered in whatever order.
         Ok(Response::new(replies.buffer_unordered(64).boxed()))
-    }
-
-    type HistoriesStream = BoxStream<'static, Result<v1::HistoriesReply, Status>>;
-
-    async fn histories(
-        &self,
-        request: Request<Streaming<v1::HistoriesRequest>>,
-    ) -> Result<Response<Self::HistoriesStream>, Status> {
-        let at = self.read_at();
-        let replies = request.into_inner().map(move |request| -> Result<_, Status> {
-            let filters = convert::account_filters(&request?.query.unwrap()).unwrap();
-            let pages = filters.iter().map(|filter| convert::packed_transfers(at, &[], 77 + filter.timestamp_min));
-            Ok(v1::HistoriesReply { pages: pages.collect() })
-        });
-        Ok(Response::new(replies.boxed()))
     }
 }
 

@@ -54,7 +54,7 @@ pub use id_generator::{IdGenerator, id};
 pub use jangbu_ledger::{
     Account, AccountBalance, AccountFilter, AccountFilterFlags, AccountFlags, AccountId, Amount, Balances,
     ChangeEventsFilter, CreateAccountStatus, CreateResult, CreateTransferStatus, Cursor, EventKind, EventsStart,
-    Invalid, PendingState, QueryFilter, QueryFilterFlags, Text, Transfer, TransferFlags, TransferId,
+    Invalid, PendingState, QueryFilter, QueryFilterFlags, SharedFields, Text, Transfer, TransferFlags, TransferId,
 };
 pub use jangbu_proto::{
     Malformed, Secret,

@@ -3,10 +3,11 @@
 // Not here: batching and deadlines (queue.js), retries (cluster.js), the documentation of the calls (index.d.ts).
 
 import { Absent, Cluster } from "./cluster.js";
-import { AT_LIMIT, InvalidRequest, Refused } from "./errors.js";
+import { InvalidRequest, Refused } from "./errors.js";
 import { IdGenerator } from "./ids.js";
 import { Queue } from "./queue.js";
-import { ACCOUNT, ALL, REFUND, complete, refuseUnknown, toDecimal, toJson, toQuery, toTime } from "./records.js";
+import { ALL, REFUND, complete, refuseUnknown, toDecimal, toJson, toQuery, toTime } from "./records.js";
+import { ACCOUNT, AT_LIMIT, Status } from "./schema.js";
 
 // The most records of one request or response.
 const PAGE_MAX = 8189;
@@ -89,10 +90,10 @@ export class Client {
   }
 
   async refund(refund, options) {
-    const { original_id: originalId, ...event } = toJson(refund, REFUND);
-    if (!originalId) throw new InvalidRequest("original_id", "is missing");
+    const event = toJson(refund, REFUND);
+    if (!event.original_id) throw new InvalidRequest("original_id", "is missing");
     if (!event.amount) throw new InvalidRequest("amount", "is missing; to refund all that is left, pass ALL");
-    return this.#createTransfer(withFlag({ ...event, pending_id: originalId }, "refund"), options);
+    return this.#createTransfer(withFlag(event, "refund"), options);
   }
 
   async chain(transfers, options) {
@@ -126,7 +127,7 @@ export class Client {
     const refused = results.filter((result) => !stands(result));
     if (refused.length > 0) {
       // In a chain, only one event has a reason of its own.
-      const first = refused.find(({ status }) => status !== "linked_event_failed") ?? refused[0];
+      const first = refused.find(({ status }) => status !== Status.LINKED_EVENT_FAILED) ?? refused[0];
       const others = refused.length < results.length
         ? "the others are in the ledger and must not be made again under new ids; "
         : "";
@@ -195,10 +196,8 @@ export class Client {
   }
 
   async #get(name, id, options, batching) {
-    const parse = (body) => {
-      const details = Object.entries(body).filter(([key]) => ["pending", "refunded", "refunds"].includes(key));
-      return { ...checkedId(body[name], id), ...Object.fromEntries(details) };
-    };
+    // What became of a transfer is beside the record in the response.
+    const parse = ({ [name]: record, readAt, ...outcome }) => ({ ...outcome, ...checkedId(record, id) });
     return this.#find(`/v1/${name}s/${toDecimal("id", id)}?read=${this.#settings.read}`, parse, options, batching);
   }
 
@@ -246,7 +245,7 @@ export class Client {
 }
 
 const hasCursor = ({ cursor }) => typeof cursor === "string" && cursor !== "";
-const stands = ({ status }) => status === "created" || status === "exists";
+const stands = ({ status }) => status === Status.CREATED || status === Status.EXISTS;
 const has = (event, flag) => event.flags?.includes(flag);
 const withFlag = (event, flag) => (has(event, flag) ? event : { ...event, flags: [...(event.flags ?? []), flag] });
 const isSmall = (events) => events.length <= BATCHED_EVENTS_MAX;
@@ -276,7 +275,7 @@ function isAmountKnown(event) {
 
 /** Whether a limit alone refused all of a call. Its neighbours in the batch may have taken room and not used it. */
 function isAtLimit(results) {
-  const own = results.filter(({ status }) => status !== "linked_event_failed");
+  const own = results.filter(({ status }) => status !== Status.LINKED_EVENT_FAILED);
   return own.length > 0 && own.every(({ status }) => AT_LIMIT.includes(status));
 }
 

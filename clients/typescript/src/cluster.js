@@ -19,6 +19,7 @@ import { Connections } from "#platform";
 
 import { HistoryChanged, InvalidRequest, NotAllowed, Overloaded, Unavailable, refusal } from "./errors.js";
 import { fromJson } from "./records.js";
+import { Reason } from "./schema.js";
 
 // The most attempts of a call that reach a node: one for each of a small cluster.
 const ATTEMPTS_MAX = 3;
@@ -225,15 +226,15 @@ function errorOf(node, path, { status, type }, problem) {
   const message = problem.detail ?? problem.title ?? reason;
   if (done === "not_by_this_call") return refusal(reason, message);
   const unavailable = new Unavailable(`${node.url.host}: ${message} (${reason})`);
-  if (done !== "no") return new Failed(unavailable, { inDoubt: true, atFault: reason !== "OUTCOME_UNKNOWN" });
-  if (reason === "OVERLOADED") {
+  if (done !== "no") return new Failed(unavailable, { inDoubt: true, atFault: reason !== Reason.OUTCOME_UNKNOWN });
+  if (reason === Reason.OVERLOADED) {
     return new Failed(new Overloaded(problem.retry_after_ms ?? PAUSE_MAX_MS, message), { atFault: false, limit });
   }
-  if (reason === "WRONG_CLUSTER") {
+  if (reason === Reason.WRONG_CLUSTER) {
     if (!isClusterId(problem.cluster_id)) throw new TypeError("not a cluster id");
     return new WrongCluster(problem.cluster_id, message);
   }
-  if (reason === "HISTORY_CHANGED") return new HistoryChanged(problem.last_common, message);
+  if (reason === Reason.HISTORY_CHANGED) return new HistoryChanged(problem.last_common, message);
   if (status >= 500 || status === 429 || status === 408) return new Failed(unavailable);
   if (status === 401 || status === 403) return new NotAllowed(reason, message);
   return status === 404 && problem.read_at ? new Absent("id", message) : new InvalidRequest(field, message);

@@ -1,5 +1,7 @@
 // Errors of a call, divided by what the caller can do next.
 
+import { AT_LIMIT, BURNING, CONFLICTING, IMPORT_REFUSALS, Status } from "./schema.js";
+
 export class JangbuError extends Error {
   constructor(message, options) {
     super(message, options);
@@ -31,37 +33,28 @@ export class Refused extends JangbuError {
 
 /** The refusal that a node reports, without the parts of `detail` that `Refused` says itself. */
 export function refusal(status, detail) {
-  if (status.startsWith("exists_with_different_")) return new Refused(status, detail.split(":")[0]);
-  const isAdvised = ["id_already_failed", "exceeds_refundable_amount", "debit_account_frozen"].includes(status);
+  if (CONFLICTING.includes(status)) return new Refused(status, detail.split(":")[0]);
+  const advised = [Status.ID_ALREADY_FAILED, Status.EXCEEDS_REFUNDABLE_AMOUNT, Status.DEBIT_ACCOUNT_FROZEN];
+  const isAdvised = advised.includes(status);
   return new Refused(status, isAdvised ? "the rules of the ledger refuse it" : detail.replace(`: ${status}`, ""));
 }
 
-/** The statuses of events that a node didn't admit at a limit of the cluster. */
-export const AT_LIMIT = ["quota_exceeded", "low_disk_space"];
-
-/** The statuses that burn a transfer's id. */
-const BURNING = [
-  "debit_account_not_found", "credit_account_not_found", "pending_transfer_not_found", "original_not_found",
-  "debit_account_already_closed", "credit_account_already_closed", "debit_account_frozen",
-  "debit_account_not_frozen", "exceeds_credits", "exceeds_debits",
-];
-
 function advice(status) {
   if (AT_LIMIT.includes(status)) return "when an operator has made room, repeat it with the same id";
-  if (status === "id_already_failed") {
+  if (status === Status.ID_ALREADY_FAILED) {
     return "an earlier attempt with this id, perhaps the first one of this call, was refused and moved nothing: "
       + "to try again on purpose, use a new id";
   }
-  if (status === "exceeds_refundable_amount") {
+  if (status === Status.EXCEEDS_REFUNDABLE_AMOUNT) {
     return "less is left to refund: get the original for what is refunded already";
   }
-  if (status.startsWith("exists_with_different_")) {
+  if (CONFLICTING.includes(status)) {
     return "the id belongs to another record, which stands in the ledger: look it up before you choose a new id";
   }
-  if (status.startsWith("imported_event_")) {
+  if (IMPORT_REFUSALS.includes(status)) {
     return "see the rules for imports: docs/reference/ledger.md#importing-history";
   }
-  if (status === "exceeds_credits" || status === "exceeds_debits") {
+  if (status === Status.EXCEEDS_CREDITS || status === Status.EXCEEDS_DEBITS) {
     return "the available balance doesn't cover it, or a new limit is below what is drawn; "
       + "what was refused had no effect: to try again on purpose, use a new id";
   }

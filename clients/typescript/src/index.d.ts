@@ -1,84 +1,17 @@
-/** The records of the ledger. Numbers of 64 and 128 bits are bigint: a number would round them. */
+// The types of the client and its errors. Those of the records are generated, in types.d.ts.
+
+import type { Account, BalanceAt, Created, Events, NewAccount, NewTransfer, Transfer } from "./types.js";
+
+export * from "./types.js";
 
 /** The amount that posts or refunds all that is left: 2^128 - 1. */
 export const ALL: bigint;
 
-export interface NewAccount {
-  id: bigint;
-  /** Money never moves between ledgers. */
-  ledger: number;
-  /** Free for your use, above 0: the kind of account. */
-  code: number;
-  /** Without flags an account has no limit. */
-  flags?: readonly AccountFlag[];
-  userData128?: bigint;
-  userData64?: bigint;
-  userData32?: number;
-  /** Your name of the account, to find it by. Up to 64 bytes of UTF-8; not unique. */
-  reference?: string;
-  /** A description for people. Up to 255 bytes of UTF-8. */
-  memo?: string;
-  /** Only with the flag `imported`: when it happened. A bigint is nanoseconds since 1970. */
-  timestamp?: Date | bigint;
-}
-
-export type AccountFlag =
-  | "linked" | "debits_must_not_exceed_credits" | "credits_must_not_exceed_debits" | "history" | "imported" | "closed";
-
-export interface Account extends Required<Omit<NewAccount, "flags">> {
-  flags: readonly (AccountFlag | "frozen")[];
-  debitsPending: bigint;
-  debitsPosted: bigint;
-  creditsPending: bigint;
-  creditsPosted: bigint;
-  /** Posted credits less posted debits; may be negative. */
-  balance: bigint;
-  /** The overdraft limit, which a transfer with the flag `setting_limit` sets. */
-  limit: bigint;
-  /** Nanoseconds since 1970. */
-  timestamp: bigint;
-}
-
-/** An account's posted sums as of a time. */
-export interface BalanceAt {
-  id: bigint;
-  /** Nanoseconds since 1970. */
-  at: bigint;
-  debitsPosted: bigint;
-  creditsPosted: bigint;
-  /** Posted credits less posted debits; may be negative. */
-  balance: bigint;
-}
-
-export interface NewTransfer {
-  /** Your idempotency key: choose and store it before the first attempt (`Client.nextId`). */
-  id: bigint;
-  debitAccountId?: bigint;
-  creditAccountId?: bigint;
-  /** In the ledger's smallest unit. Required, except to void and in a control transfer. */
-  amount?: bigint;
-  ledger?: number;
-  /** Free for your use, above 0: the kind of transfer. */
-  code?: number;
-  flags?: readonly TransferFlag[];
-  /** The transfer to post, void or refund. */
-  pendingId?: bigint;
-  /** Seconds until a pending transfer expires; 0: never. */
-  timeout?: number;
-  /** With the flag `setting_limit`: the new limit, which is required and may be 0. */
-  userData128?: bigint;
-  userData64?: bigint;
-  userData32?: number;
-  /** Such as an order number, to find the transfer by. Up to 64 bytes of UTF-8; not unique, and not inherited. */
-  reference?: string;
-  /** A description for people. Up to 255 bytes of UTF-8. */
-  memo?: string;
-  /** Only with the flag `imported`: when it happened. A bigint is nanoseconds since 1970. */
-  timestamp?: Date | bigint;
-}
-
 /** What the calls below take of a transfer, beside their own fields. */
-type Details = Pick<NewTransfer, "id" | "code" | "flags" | "reference" | "memo" | `userData${128 | 64 | 32}`>;
+export type Details = Omit<
+  NewTransfer,
+  "debitAccountId" | "creditAccountId" | "amount" | "pendingId" | "originalId" | "limit" | "timeout" | "timestamp"
+>;
 
 export interface Hold extends Details {
   debitAccountId: bigint;
@@ -107,55 +40,6 @@ export interface Refund extends Details {
   ledger: number;
   /** `ALL`: what isn't refunded yet. */
   amount: bigint;
-}
-
-/** The last three make a control transfer, which acts on its debit account. */
-export type TransferFlag =
-  | "linked" | "pending" | "post_pending_transfer" | "void_pending_transfer" | "balancing_debit" | "balancing_credit"
-  | "closing_debit" | "closing_credit" | "imported" | "refund" | "freezing" | "unfreezing" | "setting_limit";
-
-export interface Transfer extends Required<NewTransfer> {
-  /** Nanoseconds since 1970. */
-  timestamp: bigint;
-  /** What became of a pending transfer, when it is looked up alone. */
-  pending?: { state: "open" | "posted" | "voided" | "expired"; by?: bigint; amount?: bigint; expiresAt?: bigint };
-  /** Of a refundable transfer, when it is looked up alone: the sum of all its refunds. */
-  refunded?: bigint;
-  /** With `refunded`: the newest 100 refunds, newest first. */
-  refunds?: Transfer[];
-  /** In an account's statement: its balance after this transfer. */
-  balanceAfter?: bigint;
-}
-
-/** The result of one account or transfer. */
-export interface Created {
-  id: bigint;
-  /** `created` or `exists`: it stands in the ledger. Any other status: it was refused. */
-  status: string;
-  timestamp: bigint;
-  /** Of a single transfer: what was moved or reserved. */
-  amount?: bigint;
-}
-
-/** A change of balances, with both accounts as it left them. */
-export interface ChangeEvent {
-  /** The position after this event. */
-  cursor: string;
-  timestamp: bigint;
-  type: "single_phase" | "two_phase_pending" | "two_phase_posted" | "two_phase_voided" | "two_phase_expired";
-  transfer: Transfer;
-  debitAccount: Omit<Account, "limit">;
-  creditAccount: Omit<Account, "limit">;
-  /** Whether the next event that this client may see belongs to the same linked chain. */
-  continues: boolean;
-}
-
-export interface Events {
-  events: ChangeEvent[];
-  /** The position after this page, an opaque string. Store it in one transaction with the effects of the events. */
-  cursor: string;
-  /** Whether the node has more events to examine. If not, the consumer has caught up. */
-  hasMore: boolean;
 }
 
 export interface EventsOptions extends CallOptions {

@@ -10,8 +10,9 @@
 // * A call ends by its own deadline or signal. If it ends while it waits, also for its first connection, it is not sent.
 // * A write in doubt never ends with an error that says that nothing was done.
 
-import { AT_LIMIT, NotAllowed, OutcomeUnknown, Overloaded, Refused, Unavailable } from "./errors.js";
+import { NotAllowed, OutcomeUnknown, Overloaded, Refused, Unavailable } from "./errors.js";
 import { Payload } from "./payload.js";
+import { AT_LIMIT, Reason } from "./schema.js";
 
 // The most events of a batch: with full text, its body stays far below a node's limit of 4 MiB.
 const BATCH_EVENTS_MAX = 1_000;
@@ -253,7 +254,7 @@ export class Queue {
     const { wrongCluster } = call;
     if (!inDoubt) {
       const isUnserved = error instanceof Unavailable || error instanceof Overloaded;
-      if (wrongCluster && isUnserved) error = new NotAllowed("WRONG_CLUSTER", wrongCluster);
+      if (wrongCluster && isUnserved) error = new NotAllowed(Reason.WRONG_CLUSTER, wrongCluster);
       return call.reject(signal?.aborted ? signal.reason : error);
     }
     // Without the errors whose message says that nothing was done.

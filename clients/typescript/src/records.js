@@ -1,42 +1,27 @@
 // The JSON of the ledger's records: snake_case, with 64 and 128 bits as decimal strings; here camelCase and bigint.
+//
+// Not here: the fields, their limits and their types, which are generated (schema.js, types.d.ts).
 
 import { InvalidRequest } from "./errors.js";
+import { BIGINT_FIELDS, BITS, TEXT_BYTES_MAX, TIMESTAMP_FIELDS, TRANSFER } from "./schema.js";
 
 export const ALL = 2n ** 128n - 1n;
 
-const WIDE = new Set([
-  "id", "debit_account_id", "credit_account_id", "amount", "pending_id", "user_data_128", "user_data_64",
-  "debits_pending", "debits_posted", "credits_pending", "credits_posted", "balance", "balance_after", "timestamp", "by",
-  "expires_at", "after", "since", "until", "at", "log_index", "limit", "refunded", "original_id",
-]);
-
-// What may be given as a Date.
-const TIMES = new Set(["after", "since", "until", "at", "timestamp"]);
+// The fields and the parameters that may be given as a Date.
+const TIMES = new Set([...TIMESTAMP_FIELDS, "after", "since", "until"]);
+// The fields and the parameters that are decimal strings in JSON.
+const WIDE = new Set([...BIGINT_FIELDS, ...TIMES, "log_index"]);
 // This time is later than every timestamp, and RFC 3339 can still express it.
 const LATEST_MS = Date.UTC(9999, 0, 1);
 
-// The fields that a request may have.
-const COMMON = ["id", "ledger", "code", "flags", "user_data_128", "user_data_64", "user_data_32", "reference", "memo"];
-const MOVEMENT = [...COMMON, "debit_account_id", "credit_account_id", "amount"];
-export const ACCOUNT = new Set([...COMMON, "timestamp"]);
-const TRANSFER = new Set([...MOVEMENT, "pending_id", "timeout", "timestamp"]);
-export const REFUND = new Set([...MOVEMENT, "original_id"]);
+const NOT_IN_REFUND = ["pending_id", "timeout", "timestamp", "limit"];
+/** The fields and the flags that `Client.refund` takes. */
+export const REFUND = { ...TRANSFER, fields: TRANSFER.fields.filter((name) => !NOT_IN_REFUND.includes(name)) };
 
-// The texts, and their most bytes of UTF-8.
-const TEXTS = new Map([["reference", 64], ["memo", 255]]);
 const CONTROL = /[\x00-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069]/;
-// The numbers of less than 128 bits.
-const BITS = { code: 16, ledger: 32, user_data_32: 32, timeout: 32, user_data_64: 64, timestamp: 64 };
-const ACCOUNT_FLAGS = [
-  "linked", "debits_must_not_exceed_credits", "credits_must_not_exceed_debits", "history", "imported", "closed",
-  "frozen",
-];
-const TRANSFER_FLAGS = [
-  "linked", "pending", "post_pending_transfer", "void_pending_transfer", "balancing_debit", "balancing_credit",
-  "closing_debit", "closing_credit", "imported", "unfreezing", "freezing", "setting_limit", "refund",
-];
 const WITHOUT_AMOUNT = ["void_pending_transfer", "freezing", "unfreezing", "setting_limit"];
 
+const isAboveZero = (decimal) => decimal !== undefined && decimal !== "0";
 const snakeCase = (name) => name.replace(/[A-Z]|\d+/g, (part) => `_${part.toLowerCase()}`);
 const camelCase = (name) => name.replace(/_([a-z0-9])/g, (_, letter) => letter.toUpperCase());
 
@@ -46,17 +31,17 @@ const camelCase = (name) => name.replace(/_([a-z0-9])/g, (_, letter) => letter.t
  */
 export function toJson(record, known = TRANSFER) {
   const fields = toFields(record, (name, value) => {
-    if (!known.has(name)) {
+    if (!known.fields.includes(name)) {
       const advice = name === "pending" ? '; to hold money, call hold, or pass flags: ["pending"]' : "";
       throw new InvalidRequest(name, `is no field of this request${advice}`);
     }
     if (WIDE.has(name)) return toDecimal(name, value);
-    if (TEXTS.has(name)) return toText(name, value);
-    if (name === "flags") return toFlags(value, known === ACCOUNT ? ACCOUNT_FLAGS : TRANSFER_FLAGS);
+    if (TEXT_BYTES_MAX.has(name)) return toText(name, value);
+    if (name === "flags") return toFlags(value, known.flags);
     if (Number.isSafeInteger(value) && value >= 0) return value;
     throw new InvalidRequest(name, "must be a whole number such as 5");
   });
-  for (const [name, bits] of Object.entries(BITS)) {
+  for (const [name, bits] of BITS) {
     const value = fields[name];
     if (value && BigInt(value) >> BigInt(bits)) throw new InvalidRequest(name, `must be from 0 to 2^${bits} - 1`);
   }
@@ -68,13 +53,29 @@ export function toJson(record, known = TRANSFER) {
   return fields;
 }
 
-/** Returns a transfer that has the fields that its flags require. */
+/** Returns the transfer, or throws if its fields don't fit its flags. */
 export function complete(event) {
   if (!event.amount && !event.flags?.some((flag) => WITHOUT_AMOUNT.includes(flag))) {
     throw new InvalidRequest("amount", "is not set; set it even if it is 0 (in a post or a refund, 2^128 - 1 means all)");
   }
-  if (!event.user_data_128 && event.flags?.includes("setting_limit")) {
-    throw new InvalidRequest("user_data_128", "is not set; with `setting_limit` it is the new limit, even if that is 0");
+
+  if (event.flags?.includes("refund")) {
+    if (isAboveZero(event.pending_id)) {
+      throw new InvalidRequest("pending_id", "must be 0 in a refund, which names its `original_id`");
+    }
+  } else if (isAboveZero(event.original_id)) {
+    throw new InvalidRequest("original_id", "needs the flag `refund`");
+  }
+
+  if (event.flags?.includes("setting_limit")) {
+    if (isAboveZero(event.user_data_128)) {
+      throw new InvalidRequest("user_data_128", "must be 0 with `setting_limit`; the new limit is `limit`");
+    }
+    if (event.limit === undefined) {
+      throw new InvalidRequest("limit", "is not set; with `setting_limit`, set it even if it is 0");
+    }
+  } else if (event.limit !== undefined) {
+    throw new InvalidRequest("limit", "needs the flag `setting_limit`");
   }
   return event;
 }
@@ -85,7 +86,7 @@ export function toQuery(filter) {
     throw new InvalidRequest("reference", "is undefined, and would match every record; leave it out to mean that");
   }
   return toFields(filter, (name, value) => {
-    if (TEXTS.has(name)) return toText(name, value);
+    if (TEXT_BYTES_MAX.has(name)) return toText(name, value);
     if (TIMES.has(name)) return toTime(name, value);
     return WIDE.has(name) && name !== "limit" ? toDecimal(name, value) : value;
   });
@@ -118,8 +119,8 @@ function toText(name, value) {
   if (typeof value !== "string") throw new InvalidRequest(name, "must be a string");
   // A URL would have U+FFFD in its place.
   if (/\p{Surrogate}/u.test(value)) throw new InvalidRequest(name, "has an unpaired surrogate, which UTF-8 can't encode");
-  if (new TextEncoder().encode(value).length > TEXTS.get(name)) {
-    throw new InvalidRequest(name, `must not be longer than ${TEXTS.get(name)} bytes of UTF-8`);
+  if (new TextEncoder().encode(value).length > TEXT_BYTES_MAX.get(name)) {
+    throw new InvalidRequest(name, `must not be longer than ${TEXT_BYTES_MAX.get(name)} bytes of UTF-8`);
   }
   if (CONTROL.test(value)) {
     throw new InvalidRequest(name, "must not have control characters, line breaks or bidirectional controls");

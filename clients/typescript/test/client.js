@@ -158,7 +158,7 @@ test("hold, post, void, refund and chain set their flags", async (t) => {
   assert.deepEqual(await sent(client.void({ id, pendingId: 7n, ledger })),
     { pending_id: "7", ledger, flags: ["void_pending_transfer"] });
   assert.deepEqual(await sent(client.refund({ id, originalId: 7n, ledger, amount: 2n, memo: "late" })),
-    { pending_id: "7", ledger, amount: "2", memo: "late", flags: ["refund"] });
+    { original_id: "7", ledger, amount: "2", memo: "late", flags: ["refund"] });
   const { transfers } = await sent(client.chain([payment(1n), payment(2n)]));
   assert.deepEqual(transfers.map(({ flags }) => flags), [["linked"], undefined]);
   await assert.rejects(client.post({ id, pendingId: 7n, ledger, amount: undefined }), { field: "amount" });
@@ -233,7 +233,9 @@ test("what a node would refuse is refused before it can join a batch", async () 
   for (const [field, fields] of [
     ["memo", { memo: "\u202e" }], ["flags", { flags: ["history"] }], ["flags", { flags: Array(1) }],
     ["code", { code: 2 ** 16 }], ["ledger", { ledger: 2 ** 32 }], ["user_data_64", { userData64: 2n ** 64n }],
-    ["amount", { amount: undefined }], ["user_data_128", { flags: ["setting_limit"] }],
+    ["amount", { amount: undefined }], ["limit", { flags: ["setting_limit"] }], ["limit", { limit: 0n }],
+    ["user_data_128", { flags: ["setting_limit"], userData128: 5n }],
+    ["pending_id", { flags: ["refund"], pendingId: 7n }], ["original_id", { originalId: 7n }],
     ["timestamp", { flags: ["imported"], timestamp: new Date(-1) }],
   ]) {
     await refused(field, client.createTransfer({ ...payment(7n), ...fields }));

@@ -19,7 +19,7 @@ pub(super) fn control(books: &mut Books, event: &Transfer, named: Named, time: E
     refuse_if!(!event.amount.is_zero(), Status::AmountMustBeZero);
     let (debit, credit) = find_accounts(books, event, named)?;
     let account = books.record_at(debit);
-    let limit = event.new_limit();
+    let limit = event.limit();
     refuse_if!(limit.is_some() && !account.flags.intersects(AccountFlags::LIMITED), Status::AccountHasNoLimit);
     let spends_by_credits = account.flags.contains(AccountFlags::CREDITS_MUST_NOT_EXCEED_DEBITS);
     refuse_if!(event.flags.contains(TransferFlags::FREEZING) && spends_by_credits, Status::AccountNotFreezable);

@@ -63,7 +63,7 @@ fn create(books: &mut Books, event: &Transfer, named: Named, time: EventTime) ->
     match books.find_hashed_id(event.id, named.id_hash) {
         Some(IdState::Event(number)) => {
             let existing = books.transfer_at(number);
-            let status = event.status_of_repetition(existing, || match books.find_transfer_id(existing.pending_id) {
+            let status = event.status_of_repetition(existing, || match books.find_transfer_id(existing.named_id()) {
                 Some(IdState::Event(pending)) => books.transfer_at(pending),
                 _ => panic!("what was posted, voided or refunded exists, and is loaded"),
             });
@@ -113,8 +113,10 @@ impl Transfer {
             Status::ExistsWithDifferentLedger
         } else if self.flags != existing.flags {
             Status::ExistsWithDifferentFlags
-        } else if self.pending_id != existing.pending_id {
+        } else if self.shared_fields().pending_id != existing.shared_fields().pending_id {
             Status::ExistsWithDifferentPendingId
+        } else if self.original_id() != existing.original_id() {
+            Status::ExistsWithDifferentOriginalId
         } else if self.timeout != existing.timeout {
             Status::ExistsWithDifferentTimeout
         } else if self.flags.intersects(TransferFlags::RESOLVING) {
@@ -134,6 +136,8 @@ fn compare_fields(event: &Transfer, existing: &Transfer) -> Status {
         Status::ExistsWithDifferentCreditAccountId
     } else if !could_have_moved(event, existing.amount) {
         Status::ExistsWithDifferentAmount
+    } else if event.limit() != existing.limit() {
+        Status::ExistsWithDifferentLimit
     } else if event.user_data_128 != existing.user_data_128 {
         Status::ExistsWithDifferentUserData128
     } else if event.user_data_64 != existing.user_data_64 {

@@ -63,11 +63,6 @@ fn is_closed(account: &AccountRecord) -> bool {
 fn check_fields(event: &Transfer) -> Result<(), Status> {
     let is_both = event.flags.contains(TransferFlags::RESOLVING);
     refuse_if!(is_both || event.flags.intersects(EXCLUDED), Status::FlagsAreMutuallyExclusive);
-    check_pending_id(event)
-}
-
-/// Checks the fields of a transfer that names another.
-pub(super) fn check_pending_id(event: &Transfer) -> Result<(), Status> {
     refuse_if!(event.pending_id == TransferId::ZERO, Status::PendingIdMustNotBeZero);
     refuse_if!(event.pending_id == TransferId::MAX, Status::PendingIdMustNotBeIntMax);
     refuse_if!(event.pending_id == event.id, Status::PendingIdMustBeDifferent);

@@ -7,13 +7,17 @@
 
 use super::create_transfer::book;
 use super::event::EventTime;
-use super::post_or_void::{check_pending_id, inherit_fields};
+use super::post_or_void::inherit_fields;
 use super::refuse_if;
-use crate::{Amount, Books, CreateTransferStatus as Status, IdHash, IdState, Transfer};
+use crate::{Amount, Books, CreateTransferStatus as Status, IdHash, IdState, Transfer, TransferId};
 
 pub(super) fn refund(books: &mut Books, event: &Transfer, id_hash: IdHash, time: EventTime) -> Result<(), Status> {
-    check_pending_id(event)?;
-    let Some(IdState::Event(number)) = books.find_transfer_id(event.pending_id) else {
+    let original_id = event.shared_fields().original_id;
+    refuse_if!(original_id == TransferId::ZERO, Status::OriginalIdMustNotBeZero);
+    refuse_if!(original_id == TransferId::MAX, Status::OriginalIdMustNotBeIntMax);
+    refuse_if!(original_id == event.id, Status::OriginalIdMustBeDifferent);
+    refuse_if!(event.timeout != 0, Status::TimeoutReservedForPendingTransfer);
+    let Some(IdState::Event(number)) = books.find_transfer_id(original_id) else {
         return Err(Status::OriginalNotFound);
     };
     let original = books.transfer_at(number);

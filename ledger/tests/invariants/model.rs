@@ -255,7 +255,11 @@ impl Model {
             return Some("exists_with_different_flags");
         }
         if event.pending_id != existing.pending_id {
-            return Some("exists_with_different_pending_id");
+            return Some(if refunds {
+                "exists_with_different_original_id"
+            } else {
+                "exists_with_different_pending_id"
+            });
         }
         if event.timeout != existing.timeout {
             return Some("exists_with_different_timeout");
@@ -284,6 +288,9 @@ impl Model {
         };
         if !amount_fits {
             return Some("exists_with_different_amount");
+        }
+        if event.flags.0 & SETTING_LIMIT != 0 && event.user_data_128 != existing.user_data_128 {
+            return Some("exists_with_different_limit");
         }
         if differs(event.user_data_128, existing.user_data_128, |pending| pending.user_data_128) {
             return Some("exists_with_different_user_data_128");
@@ -535,7 +542,11 @@ impl Model {
 
 /// Checks a post, void or refund by itself.
 fn check_naming(event: &Transfer) -> Result<(), &'static str> {
+    let refunds = event.flags.0 & REFUND != 0;
     first_of(&[
+        (refunds && event.pending_id.0 == 0, "original_id_must_not_be_zero"),
+        (refunds && event.pending_id.0 == u128::MAX, "original_id_must_not_be_int_max"),
+        (refunds && event.pending_id == event.id, "original_id_must_be_different"),
         (event.pending_id.0 == 0, "pending_id_must_not_be_zero"),
         (event.pending_id.0 == u128::MAX, "pending_id_must_not_be_int_max"),
         (event.pending_id == event.id, "pending_id_must_be_different"),

@@ -75,7 +75,7 @@ impl Disk {
             books.restore_account_text(slot, account.text.clone());
         }
         for event in &self.events {
-            if let Some(limit) = event.transfer.new_limit() {
+            if let Some(limit) = event.transfer.limit() {
                 books.restore_limit(event.debit.slot, limit);
             }
         }

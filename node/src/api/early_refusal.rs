@@ -7,7 +7,11 @@ use std::{
     time::Duration,
 };
 
-use jangbu_proto::{convert, jangbu::v1, request::Priority};
+use jangbu_proto::{
+    convert,
+    jangbu::v1,
+    request::{PackedRequest, Priority},
+};
 use jangbu_raft_store::panics::poisoned;
 use jangbu_transport::{ConnectionInfo, EarlyCall, EarlyRefusal, RefusalFrame, Verdict};
 use prost::Message as _;
@@ -15,16 +19,32 @@ use prost::Message as _;
 use super::status::to_status;
 use crate::{
     concurrency_limit::{ConcurrencyLimit, Demand, Refused},
-    metrics,
+    metrics, operations,
     service::QUERY_ITEMS,
 };
 
-const CREATE_TRANSFERS: &str = "/jangbu.v1.Ledger/CreateTransfers";
-const LOOKUP_ACCOUNTS: &str = "/jangbu.v1.Ledger/LookupAccounts";
-const LOOKUP_TRANSFERS: &str = "/jangbu.v1.Ledger/LookupTransfers";
-const ACCOUNT_TRANSFERS: &str = "/jangbu.v1.Ledger/GetAccountTransfers";
-const ACCOUNT_BALANCES: &str = "/jangbu.v1.Ledger/GetAccountBalances";
-const PATHS: [&str; 5] = [CREATE_TRANSFERS, LOOKUP_ACCOUNTS, LOOKUP_TRANSFERS, ACCOUNT_TRANSFERS, ACCOUNT_BALANCES];
+const CREATE_TRANSFERS: &str = operations::CREATE_TRANSFERS.grpc_path;
+const CREATE_TRANSFER: &str = operations::CREATE_TRANSFER.grpc_path;
+const LOOKUP_ACCOUNTS: &str = operations::LOOKUP_ACCOUNTS.grpc_path;
+const LOOKUP_TRANSFERS: &str = operations::LOOKUP_TRANSFERS.grpc_path;
+const LOOKUP_REFUSALS: &str = operations::LOOKUP_REFUSALS.grpc_path;
+const GET_TRANSFER: &str = operations::GET_TRANSFER.grpc_path;
+const GET_ACCOUNT_TRANSFERS: &str = operations::GET_ACCOUNT_TRANSFERS.grpc_path;
+const GET_STATEMENT: &str = operations::GET_STATEMENT.grpc_path;
+const GET_ACCOUNT_BALANCES: &str = operations::GET_ACCOUNT_BALANCES.grpc_path;
+
+/// The calls that may be refused early.
+const PATHS: [&str; 9] = [
+    CREATE_TRANSFERS,
+    CREATE_TRANSFER,
+    LOOKUP_ACCOUNTS,
+    LOOKUP_TRANSFERS,
+    LOOKUP_REFUSALS,
+    GET_TRANSFER,
+    GET_ACCOUNT_TRANSFERS,
+    GET_STATEMENT,
+    GET_ACCOUNT_BALANCES,
+];
 
 pub struct LedgerRefusal {
     limit: Arc<ConcurrencyLimit>,
@@ -52,7 +72,7 @@ impl EarlyRefusal for LedgerRefusal {
     }
 
     fn has_unique_messages(&self, path: usize) -> bool {
-        PATHS[path] == CREATE_TRANSFERS
+        is_write(path)
     }
 
     fn is_active(&self) -> bool {
@@ -74,8 +94,7 @@ impl EarlyRefusal for LedgerRefusal {
             Some(demand) => self.limit.reserve(demand),
             // HTTP/2 would soon refuse it, at a much higher cost, and close the connection if many such calls were cancelled.
             None if call.is_connection_full && call.is_message_missing && call.client.identity().is_some() => {
-                let is_write = PATHS[call.path] == CREATE_TRANSFERS;
-                Err(self.limit.refuse(if is_write { Priority::Start.name() } else { metrics::READS }))
+                Err(self.limit.refuse(if is_write(call.path) { Priority::Start.name() } else { metrics::READS }))
             }
             None => return Verdict::Pass,
         };
@@ -91,28 +110,49 @@ impl EarlyRefusal for LedgerRefusal {
 fn demand_of(call: &EarlyCall<'_>) -> Option<Demand> {
     call.client.identity()?;
     let message = call.message?;
-    // The two lookups begin with the same fields, and so do the two queries.
-    let (options, items_count) = match PATHS[call.path] {
+    match PATHS[call.path] {
         CREATE_TRANSFERS => {
             let request = v1::CreateTransfersRequest::decode(message).ok()?;
-            let demand = Demand::write(&convert::pack_transfers(&request).ok()?);
-            // The message's ledger isn't authorized yet, and may be another tenant's.
-            return Some(match call.client.tenant() {
-                0 => demand,
-                tenant => demand.of_ledger(tenant),
-            });
+            Some(write_demand(call.client, &convert::pack_transfers(&request).ok()?))
         }
-        LOOKUP_ACCOUNTS | LOOKUP_TRANSFERS => {
-            v1::LookupAccountsRequest::decode(message).map(|request| (request.read, request.ids.len())).ok()?
+        CREATE_TRANSFER => {
+            let request = v1::CreateTransferRequest::decode(message).ok()?;
+            Some(write_demand(call.client, &convert::pack_transfer(&request).ok()?))
         }
-        _ => {
+        // The requests of these three calls have the same fields.
+        LOOKUP_ACCOUNTS | LOOKUP_TRANSFERS | LOOKUP_REFUSALS => {
+            let request = v1::LookupAccountsRequest::decode(message).ok()?;
+            read_demand(call.client, request.read, request.ids.len())
+        }
+        GET_TRANSFER => {
+            let request = v1::GetTransferRequest::decode(message).ok()?;
+            read_demand(call.client, request.read, 1)
+        }
+        // The requests of these three calls have the same fields.
+        GET_ACCOUNT_TRANSFERS | GET_STATEMENT | GET_ACCOUNT_BALANCES => {
             let request = v1::GetAccountTransfersRequest::decode(message).ok()?;
-            let filters_count =
-                Some(1 + request.further_filters.len()).filter(|count| *count <= convert::FILTERS_MAX)?;
-            (request.read, QUERY_ITEMS * filters_count)
+            read_demand(call.client, request.read, QUERY_ITEMS)
         }
-    };
-    Some(Demand::read(convert::consistency(options.as_ref()).ok()?, call.client.tenant(), items_count))
+        _ => None,
+    }
+}
+
+fn write_demand(client: &ConnectionInfo, request: &PackedRequest) -> Demand {
+    let demand = Demand::write(request);
+    // The message's ledger isn't authorized yet, and may be another tenant's.
+    match client.tenant() {
+        0 => demand,
+        tenant => demand.of_ledger(tenant),
+    }
+}
+
+fn read_demand(client: &ConnectionInfo, options: Option<v1::ReadOptions>, items_count: usize) -> Option<Demand> {
+    let consistency = convert::consistency(options.as_ref()).ok()?;
+    Some(Demand::read(consistency, client.tenant(), items_count))
+}
+
+fn is_write(path: usize) -> bool {
+    matches!(PATHS[path], CREATE_TRANSFERS | CREATE_TRANSFER)
 }
 
 #[cfg(test)]
@@ -141,12 +181,13 @@ mod tests {
     }
 
     #[test]
-    fn anonymous_connections_and_overlong_lists_reserve_nothing() {
-        let further_filters = |count: usize| [0x1a_u8, 0].repeat(count);
-        let (most, too_many) = (further_filters(convert::FILTERS_MAX - 1), further_filters(convert::FILTERS_MAX));
-        assert!(demand(&connection(700), ACCOUNT_TRANSFERS, &most).is_some());
-        assert_eq!(demand(&connection(700), ACCOUNT_TRANSFERS, &too_many), None);
-        assert_eq!(demand(&ConnectionInfo::default(), ACCOUNT_TRANSFERS, &most), None);
+    fn each_call_reserves_capacity_unless_its_connection_is_anonymous() {
+        let one_transfer = convert::transfers_to_wire(&[Transfer::default()]).encode_to_vec();
+        for (index, path) in PATHS.into_iter().enumerate() {
+            let message: &[u8] = if is_write(index) { &one_transfer } else { &[] };
+            assert!(demand(&connection(700), path, message).is_some(), "{path}");
+            assert_eq!(demand(&ConnectionInfo::default(), path, message), None, "{path}");
+        }
     }
 
     #[test]

@@ -13,6 +13,8 @@
 //! Not here: connections and their limits (`transport`), what the operations do (`service.rs`), what a caller may do
 //! (`authorization.rs`).
 
+#[cfg(test)]
+mod document_tests;
 pub mod operations;
 mod overload;
 pub mod parameters;
@@ -32,11 +34,12 @@ use jangbu_proto::{Malformed, json::parse_id};
 use jangbu_transport::{ConnectionGate, ConnectionInfo, Handler, RequestBody};
 use tokio::time::Instant;
 
-use self::{operations::Call, overload::HandshakeGate, parameters::Parameters, problem::Problem, routes::Route};
+use self::{operations::Call, overload::HandshakeGate, parameters::Parameters, problem::Problem, routes::Matched};
 use super::{authentication::bearer_token, cluster_check::check_cluster, deadline_within, status::span_error};
 use crate::{
     authorization::{Authorization, ClientAuthorizer},
     error::CallError,
+    operations::{Endpoint, Operation},
     process::Process,
     service::{CallContext, LedgerService},
 };
@@ -57,7 +60,8 @@ pub struct HttpApi {
 
 /// A request whose URL and headers have passed all checks.
 struct Accepted {
-    route: &'static Route,
+    operation: &'static Operation,
+    endpoint: Endpoint,
     caller: Authorization,
     id: u128,
     parameters: Parameters,
@@ -94,14 +98,14 @@ impl Handler for HttpApi {
 
 impl HttpApi {
     async fn respond(&self, head: &Parts, body: RequestBody) -> Result<Response<Bytes>, Problem> {
-        let Accepted { route, caller, id, parameters, deadline } = match self.accept(head) {
+        let Accepted { operation, endpoint, caller, id, parameters, deadline } = match self.accept(head) {
             Ok(accepted) => accepted,
             Err(refusal) => {
                 body.discard().await;
                 return Err(*refusal);
             }
         };
-        let body = if route.operation.has_body() {
+        let body = if endpoint.has_body() {
             body.read(self.process.config.limits.message_bytes_max).await?
         } else {
             drop(body);
@@ -109,15 +113,15 @@ impl HttpApi {
         };
 
         let traces = &self.process.environment.traces;
-        let span = traces.call(route.name, &traces.parent(&head.headers));
-        let measured = self.process.metrics.call(route.name, span);
+        let span = traces.call(operation.metric, &traces.parent(&head.headers));
+        let measured = self.process.metrics.call(operation.metric, span);
         let context = CallContext {
             caller,
             deadline,
             trace: measured.trace(),
             waits_for_capacity: head.version < Version::HTTP_2,
         };
-        let call = Call { operation: route.operation, context, id, parameters, body };
+        let call = Call { endpoint, context, id, parameters, body };
         let answer = operations::answer(&self.service, call).await;
         measured.end(&answer, span_error);
         Ok(answer?)
@@ -126,35 +130,36 @@ impl HttpApi {
     /// The refusal is boxed for its size.
     fn accept(&self, head: &Parts) -> Result<Accepted, Box<Problem>> {
         let arrived_at = Instant::now();
-        let (route, id) = routes::find(head.method.as_str(), head.uri.path()).map_err(Problem::from)?;
+        let Matched { operation, endpoint, id } =
+            routes::find(head.method.as_str(), head.uri.path()).map_err(Problem::from)?;
         let client = head.extensions.get::<ConnectionInfo>().cloned().unwrap_or_default();
-        let caller = self.authorize(&client, route, &head.headers).map_err(Problem::from)?;
+        let caller = self.authorize(&client, operation, &head.headers).map_err(Problem::from)?;
         let id = id.map(parse_id).transpose().map_err(|reason| Problem::from(Malformed::new("id", reason)))?;
         request_id(&head.headers).map_err(Problem::from)?;
         let mut parameters = Parameters::of(&head.uri).map_err(Problem::from)?;
         let timeout = parameters.duration("timeout").map_err(Problem::from)?;
         let deadline = deadline_within(arrived_at, timeout, &self.process.config.limits);
-        if route.operation.has_body() {
+        if endpoint.has_body() {
             check_type(&head.headers)
                 .map_err(|refusal| Problem::malformed(StatusCode::UNSUPPORTED_MEDIA_TYPE, refusal))?;
         }
-        if route.operation.is_write() {
+        if endpoint.is_write() {
             self.service.check_capacity().map_err(Problem::from)?;
         }
-        Ok(Accepted { route, caller, id: id.unwrap_or_default(), parameters, deadline })
+        Ok(Accepted { operation, endpoint, caller, id: id.unwrap_or_default(), parameters, deadline })
     }
 
     fn authorize(
         &self,
         client: &ConnectionInfo,
-        route: &Route,
+        operation: &Operation,
         headers: &HeaderMap,
     ) -> Result<Authorization, CallError> {
         if client.has_too_many_unread_responses() {
             let what = "too many responses on this connection are unread: read them first";
             return Err(CallError::Overloaded { what, retry_after: UNREAD_RETRY });
         }
-        let caller = self.authorizer.authorize(client, route.rpc, || bearer_token(headers))?;
+        let caller = self.authorizer.authorize(client, operation.grpc_path, || bearer_token(headers))?;
         caller.count_call()?;
         check_cluster(headers, self.process.identity.cluster_id())?;
         Ok(caller)
@@ -172,8 +177,8 @@ fn request_id(headers: &HeaderMap) -> Result<Option<&HeaderValue>, Malformed> {
 
 /// Returns the id in a request's path, if the request has a route and the id is valid.
 fn id_in_path(head: &Parts) -> Option<u128> {
-    let (_, id) = routes::find(head.method.as_str(), head.uri.path()).ok()?;
-    parse_id(id?).ok()
+    let matched = routes::find(head.method.as_str(), head.uri.path()).ok()?;
+    parse_id(matched.id?).ok()
 }
 
 /// A browser sends JSON to another site only if that site allows it, and this one doesn't: so no page can use the

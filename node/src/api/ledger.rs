@@ -1,8 +1,7 @@
 //! gRPC's `jangbu.v1.Ledger`: decodes requests, calls the [`LedgerService`] and encodes its responses.
 //!
-//! Not here: what the operations do (`service.rs`), the packed streams (`ledger/`).
+//! Not here: what the operations do (`service.rs`), the packed stream (`ledger/submit.rs`).
 
-mod histories;
 mod submit;
 
 use std::{sync::Arc, time::Duration};
@@ -26,8 +25,9 @@ use crate::{
     authorization::Authorization,
     error::CallError,
     group::read_index::ReadAt,
+    operations::{self, Operation},
     process::Process,
-    service::{CallContext, Created, LedgerService},
+    service::{CallContext, Created, CreatedTransfer, LedgerService},
     traces::Parent,
 };
 
@@ -47,7 +47,6 @@ struct StreamCaller {
 #[tonic::async_trait]
 impl Ledger for LedgerApi {
     type SubmitStream = BoxStream<'static, Result<v1::SubmitReply, Status>>;
-    type HistoriesStream = BoxStream<'static, Result<v1::HistoriesReply, Status>>;
 
     async fn create_accounts(
         &self,
@@ -58,7 +57,7 @@ impl Ledger for LedgerApi {
             let created = self.service.create(&call, request).await?;
             Ok(convert::create_accounts_reply(applied_at(&created), &created.reply))
         };
-        self.answer("create_accounts", request, work).await
+        self.answer(&operations::CREATE_ACCOUNTS, request, work).await
     }
 
     async fn create_transfers(
@@ -70,126 +69,174 @@ impl Ledger for LedgerApi {
             let created = self.service.create(&call, request).await?;
             Ok(convert::create_transfers_reply(applied_at(&created), &created.reply))
         };
-        self.answer("create_transfers", request, work).await
+        self.answer(&operations::CREATE_TRANSFERS, request, work).await
+    }
+
+    async fn create_transfer(
+        &self,
+        request: Request<v1::CreateTransferRequest>,
+    ) -> Result<Response<v1::CreateTransferReply>, Status> {
+        let work = async |call: CallContext, asked: v1::CreateTransferRequest| {
+            let request = converted(asked, convert::pack_transfer)?;
+            let CreatedTransfer { created, amount } = self.service.create_transfer(&call, request).await?;
+            Ok(convert::create_transfer_reply(applied_at(&created), &created.reply, amount))
+        };
+        self.answer(&operations::CREATE_TRANSFER, request, work).await
     }
 
     async fn lookup_accounts(
         &self,
         request: Request<v1::LookupAccountsRequest>,
-    ) -> Result<Response<v1::AccountsReply>, Status> {
+    ) -> Result<Response<v1::LookupAccountsReply>, Status> {
         let work = async |call: CallContext, asked: v1::LookupAccountsRequest| {
             let ids = convert::ids(&asked.ids)?.into_iter().map(AccountId).collect();
             let (at, accounts) = self.service.lookup_accounts(&call, consistency(asked.read.as_ref())?, ids).await?;
-            Ok(convert::accounts_reply(at.into(), &accounts))
+            Ok(convert::lookup_accounts_reply(at.into(), &accounts))
         };
-        self.answer("lookup_accounts", request, work).await
+        self.answer(&operations::LOOKUP_ACCOUNTS, request, work).await
     }
 
     async fn lookup_transfers(
         &self,
         request: Request<v1::LookupTransfersRequest>,
-    ) -> Result<Response<v1::TransfersReply>, Status> {
+    ) -> Result<Response<v1::LookupTransfersReply>, Status> {
         let work = async |call: CallContext, asked: v1::LookupTransfersRequest| {
             let consistency = consistency(asked.read.as_ref())?;
-            if asked.with_outcome {
-                let id = convert::id_for_outcome(&asked)?;
-                let (at, found) = self.service.get_transfer(&call, consistency, id).await?;
-                return Ok(convert::outcome_reply(at.into(), found));
-            }
             let ids = convert::ids(&asked.ids)?.into_iter().map(TransferId).collect();
-            if asked.refused {
-                let (at, refusals) = self.service.lookup_refusals(&call, consistency, ids).await?;
-                return Ok(convert::refusals_reply(at.into(), &refusals));
-            }
             let (at, transfers) = self.service.lookup_transfers(&call, consistency, ids).await?;
-            Ok(convert::transfers_reply(at.into(), &transfers, 0))
+            Ok(convert::lookup_transfers_reply(at.into(), &transfers))
         };
-        self.answer("lookup_transfers", request, work).await
+        self.answer(&operations::LOOKUP_TRANSFERS, request, work).await
+    }
+
+    async fn lookup_refusals(
+        &self,
+        request: Request<v1::LookupRefusalsRequest>,
+    ) -> Result<Response<v1::LookupRefusalsReply>, Status> {
+        let work = async |call: CallContext, asked: v1::LookupRefusalsRequest| {
+            let consistency = consistency(asked.read.as_ref())?;
+            let ids = convert::ids(&asked.ids)?.into_iter().map(TransferId).collect();
+            let (at, refusals) = self.service.lookup_refusals(&call, consistency, ids).await?;
+            Ok(convert::refusals_reply(at.into(), &refusals))
+        };
+        self.answer(&operations::LOOKUP_REFUSALS, request, work).await
+    }
+
+    async fn get_transfer(
+        &self,
+        request: Request<v1::GetTransferRequest>,
+    ) -> Result<Response<v1::GetTransferReply>, Status> {
+        let work = async |call: CallContext, asked: v1::GetTransferRequest| {
+            let consistency = consistency(asked.read.as_ref())?;
+            let id = TransferId(convert::u128_from_wire(&asked.id));
+            let (at, found) = self.service.get_transfer(&call, consistency, id).await?;
+            Ok(convert::transfer_details_reply(at.into(), found))
+        };
+        self.answer(&operations::GET_TRANSFER, request, work).await
     }
 
     async fn get_account_transfers(
         &self,
         request: Request<v1::GetAccountTransfersRequest>,
-    ) -> Result<Response<v1::TransfersReply>, Status> {
+    ) -> Result<Response<v1::GetAccountTransfersReply>, Status> {
         let work = async |call: CallContext, asked: v1::GetAccountTransfersRequest| {
+            let filter = convert::account_filter(asked.filter.as_ref())?;
             let consistency = consistency(asked.read.as_ref())?;
-            if asked.with_balances && asked.further_filters.is_empty() {
-                let filter = convert::account_filter(asked.filter.as_ref())?;
-                let (at, page) = self.service.get_account_statement(&call, consistency, filter).await?;
-                return Ok(convert::statement_reply(at.into(), &page.items, page.scanned_to));
-            }
-            let filters = convert::account_filters(&asked)?;
-            let pages = self.service.get_account_transfers(&call, consistency, &filters).await?;
-            let mut replies =
-                pages.into_iter().map(|(at, page)| convert::transfers_reply(at.into(), &page.items, page.scanned_to));
-            let first = replies.next().expect("a request has a filter");
-            Ok(v1::TransfersReply { further_replies: replies.collect(), ..first })
+            let (at, page) = self.service.get_account_transfers(&call, consistency, filter).await?;
+            Ok(match page {
+                Some(page) => convert::account_transfers_reply(at.into(), &page.items, page.scanned_to),
+                None => v1::GetAccountTransfersReply {
+                    read_at: Some(at.into()),
+                    account_found: false,
+                    ..Default::default()
+                },
+            })
         };
-        self.answer("get_account_transfers", request, work).await
+        self.answer(&operations::GET_ACCOUNT_TRANSFERS, request, work).await
+    }
+
+    async fn get_statement(
+        &self,
+        request: Request<v1::GetStatementRequest>,
+    ) -> Result<Response<v1::GetStatementReply>, Status> {
+        let work = async |call: CallContext, asked: v1::GetStatementRequest| {
+            let filter = convert::account_filter(asked.filter.as_ref())?;
+            let consistency = consistency(asked.read.as_ref())?;
+            let (at, page) = self.service.get_statement(&call, consistency, filter).await?;
+            Ok(match page {
+                Some(page) => convert::statement_reply(at.into(), &page.items, page.scanned_to),
+                None => v1::GetStatementReply { read_at: Some(at.into()), account_found: false, ..Default::default() },
+            })
+        };
+        self.answer(&operations::GET_STATEMENT, request, work).await
     }
 
     async fn get_account_balances(
         &self,
         request: Request<v1::GetAccountBalancesRequest>,
-    ) -> Result<Response<v1::AccountBalancesReply>, Status> {
+    ) -> Result<Response<v1::GetAccountBalancesReply>, Status> {
         let work = async |call: CallContext, asked: v1::GetAccountBalancesRequest| {
             let filter = convert::account_filter(asked.filter.as_ref())?;
             let consistency = consistency(asked.read.as_ref())?;
             let (at, page) = self.service.get_account_balances(&call, consistency, filter).await?;
-            Ok(convert::balances_reply(at.into(), &page.items, page.scanned_to))
+            Ok(match page {
+                Some(page) => convert::balances_reply(at.into(), &page.items, page.scanned_to),
+                None => {
+                    v1::GetAccountBalancesReply { read_at: Some(at.into()), account_found: false, ..Default::default() }
+                }
+            })
         };
-        self.answer("get_account_balances", request, work).await
+        self.answer(&operations::GET_ACCOUNT_BALANCES, request, work).await
     }
 
     async fn get_balance_at(
         &self,
         request: Request<v1::GetBalanceAtRequest>,
-    ) -> Result<Response<v1::BalanceAtReply>, Status> {
+    ) -> Result<Response<v1::GetBalanceAtReply>, Status> {
         let work = async |call: CallContext, asked: v1::GetBalanceAtRequest| {
             let id = AccountId(convert::u128_from_wire(&asked.account_id));
             let consistency = consistency(asked.read.as_ref())?;
             let (at, balance) = self.service.get_balance_at(&call, consistency, id, asked.at).await?;
             Ok(convert::balance_at_reply(at.into(), balance))
         };
-        self.answer("get_balance_at", request, work).await
+        self.answer(&operations::GET_BALANCE_AT, request, work).await
     }
 
     async fn query_accounts(
         &self,
         request: Request<v1::QueryAccountsRequest>,
-    ) -> Result<Response<v1::AccountsReply>, Status> {
+    ) -> Result<Response<v1::QueryAccountsReply>, Status> {
         let work = async |call: CallContext, asked: v1::QueryAccountsRequest| {
             let filter = convert::query_filter(asked.filter.as_ref())?;
             let (at, accounts) = self.service.query_accounts(&call, consistency(asked.read.as_ref())?, filter).await?;
-            Ok(convert::accounts_reply(at.into(), &accounts))
+            Ok(convert::query_accounts_reply(at.into(), &accounts))
         };
-        self.answer("query_accounts", request, work).await
+        self.answer(&operations::QUERY_ACCOUNTS, request, work).await
     }
 
     async fn query_transfers(
         &self,
         request: Request<v1::QueryTransfersRequest>,
-    ) -> Result<Response<v1::TransfersReply>, Status> {
+    ) -> Result<Response<v1::QueryTransfersReply>, Status> {
         let work = async |call: CallContext, asked: v1::QueryTransfersRequest| {
             let filter = convert::query_filter(asked.filter.as_ref())?;
             let (at, page) = self.service.query_transfers(&call, consistency(asked.read.as_ref())?, filter).await?;
-            Ok(convert::transfers_reply(at.into(), &page.items, page.scanned_to))
+            Ok(convert::query_transfers_reply(at.into(), &page.items, page.scanned_to))
         };
-        self.answer("query_transfers", request, work).await
+        self.answer(&operations::QUERY_TRANSFERS, request, work).await
     }
 
     async fn get_change_events(
         &self,
         request: Request<v1::GetChangeEventsRequest>,
-    ) -> Result<Response<v1::ChangeEventsReply>, Status> {
+    ) -> Result<Response<v1::GetChangeEventsReply>, Status> {
         let work = async |call: CallContext, asked: v1::GetChangeEventsRequest| {
             let filter = convert::change_events_filter(asked.filter.as_ref())?;
             let (consistency, wait) = (consistency(asked.read.as_ref())?, Duration::from_millis(asked.wait_ms.into()));
             let (at, page) = self.service.get_change_events(call, consistency, filter, wait).await?;
             Ok(convert::change_events_reply(at.into(), &page))
         };
-        let method = if request.get_ref().wait_ms == 0 { "get_change_events" } else { "follow_change_events" };
-        self.answer(method, request, work).await
+        self.answer(&operations::GET_CHANGE_EVENTS, request, work).await
     }
 
     async fn submit(
@@ -197,13 +244,6 @@ impl Ledger for LedgerApi {
         request: Request<Streaming<v1::SubmitRequest>>,
     ) -> Result<Response<Self::SubmitStream>, Status> {
         Ok(Response::new(submit::serve(self.clone(), self.stream_caller(&request), request.into_inner())))
-    }
-
-    async fn histories(
-        &self,
-        request: Request<Streaming<v1::HistoriesRequest>>,
-    ) -> Result<Response<Self::HistoriesStream>, Status> {
-        Ok(Response::new(histories::serve(self.clone(), self.stream_caller(&request), request.into_inner())))
     }
 }
 
@@ -216,10 +256,11 @@ impl LedgerApi {
     /// Runs one unary call: measured, traced and answered in time.
     async fn answer<Q, A>(
         &self,
-        method: &'static str,
+        operation: &Operation,
         request: Request<Q>,
         work: impl AsyncFnOnce(CallContext, Q) -> Result<A, CallError>,
     ) -> Result<Response<A>, Status> {
+        let method = operation.metric;
         let traces = &self.process.environment.traces;
         let measured =
             self.process.metrics.call(method, traces.call(method, &traces.parent(request.metadata().as_ref())));
@@ -241,15 +282,15 @@ impl LedgerApi {
         StreamCaller { authorization: authorization_of(request), parent, connection }
     }
 
-    /// Runs one request of a stream as a call of its own, in the trace that the stream belongs to.
+    /// Runs one request of a `Submit` stream as a call of its own, in the trace that the stream belongs to.
     async fn answer_message<A>(
         &self,
-        method: &'static str,
         caller: &StreamCaller,
         deadline_ms: u32,
         work: impl AsyncFnOnce(CallContext) -> Result<A, CallError>,
     ) -> Result<A, CallError> {
         let Process { config, environment, metrics, .. } = &*self.process;
+        let method = operations::SUBMIT.metric;
         let measured = metrics.call(method, environment.traces.call(method, &caller.parent));
         let limit = match deadline_ms {
             0 => config.limits.deadline_default(),

@@ -21,7 +21,7 @@ use jangbu_proto::{
     convert::Consistency,
 };
 
-use super::{CallContext, LedgerService, status_name};
+use super::{CallContext, EventStatus, LedgerService};
 use crate::error::CallError;
 
 /// The same for accounts and transfers.
@@ -62,7 +62,7 @@ impl LedgerService {
             // The lookup reads a later state, which may have records that were created after this event.
             if let Some((status, timestamp)) = repetition.filter(|(_, timestamp)| *timestamp < timestamp_of(index)) {
                 results[index].status = status;
-                if status_name(operation, status) == "exists" {
+                if EventStatus::from_code(operation, status).existed_already() {
                     results[index].timestamp = timestamp;
                 }
             }
@@ -92,7 +92,7 @@ impl LedgerService {
         indexes: &[usize],
     ) -> Result<Vec<Option<Repetition>>, CallError> {
         let events: Vec<Transfer> = packed.transfers().collect();
-        let ids = indexes.iter().flat_map(|index| [events[*index].id, events[*index].pending_id]);
+        let ids = indexes.iter().flat_map(|index| [events[*index].id, events[*index].named_id()]);
         let ids: Vec<TransferId> = ids.filter(|id| *id != TransferId::ZERO).collect();
         let (_, found) = self.lookup_transfers(call, Consistency::Linearizable, ids).await?;
         let found: BTreeMap<TransferId, Transfer> = found.into_iter().map(|found| (found.id, found)).collect();
@@ -121,13 +121,13 @@ fn doubtful(operation: Operation, packed: &Packed, results: &[EventResult]) -> D
     };
     let (mut doubtful, mut chain_start, mut is_repeated) = (Doubtful::default(), 0, false);
     for (index, result) in results.iter().enumerate() {
-        let status = status_name(operation, result.status);
+        let status = EventStatus::from_code(operation, result.status);
         if is_repeated && result.status == LINKED_EVENT_FAILED {
             doubtful.unresolved.push(index);
-        } else if status.starts_with("exists") && ids[chain_start..index].contains(&ids[index]) {
+        } else if status.is_id_taken() && ids[chain_start..index].contains(&ids[index]) {
             doubtful.undone.push(index);
         }
-        is_repeated = linked[index] && (is_repeated || status.starts_with("exists"));
+        is_repeated = linked[index] && (is_repeated || status.is_id_taken());
         chain_start = if linked[index] { chain_start } else { index + 1 };
     }
     doubtful
@@ -144,8 +144,8 @@ fn compare_account(event: &Account, found: &BTreeMap<AccountId, Account>) -> Opt
 /// `found` also has the transfer that a post, void or refund names, from which that inherits its unset fields.
 fn compare_transfer(event: &Transfer, found: &BTreeMap<TransferId, Transfer>) -> Option<Repetition> {
     let existing = found.get(&event.id)?;
-    let has_pending = event.pending_id != TransferId::ZERO && event.pending_id == existing.pending_id;
-    let pending = if has_pending { found.get(&event.pending_id)? } else { existing };
+    let has_pending = event.named_id() != TransferId::ZERO && event.named_id() == existing.named_id();
+    let pending = if has_pending { found.get(&event.named_id())? } else { existing };
     let status = event.status_of_repetition(existing, || pending);
     Some((status.code(), existing.timestamp))
 }

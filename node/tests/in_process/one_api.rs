@@ -36,24 +36,30 @@ async fn grpc_and_http_give_the_same_responses() {
         assert!(by_http.as_object_mut().expect("an object").remove("read_at").is_some(), "{path}: {by_http}");
         assert_eq!(by_grpc, by_http, "{path}");
     };
-    let accounts = |reply: v1::AccountsReply| json!({"accounts": views::<_, AccountView>(&convert::accounts(&reply.accounts).expect("accounts"))});
-    let transfers = |reply: v1::TransfersReply| json!({"transfers": views::<_, TransferView>(&convert::transfers(&reply.transfers).expect("transfers"))});
+    let accounts = |wire: &[v1::Account]| {
+        let accounts = convert::accounts(wire).expect("accounts");
+        json!({"accounts": views::<_, AccountView>(&accounts)})
+    };
+    let transfers = |wire: &[v1::Transfer]| {
+        let transfers = convert::transfers(wire).expect("transfers");
+        json!({"transfers": views::<_, TransferView>(&transfers)})
+    };
     let mut grpc = cluster.ledger(1).await;
 
     let ids = [2, 1, 9, 99].map(number).to_vec();
     let reply = grpc.lookup_accounts(v1::LookupAccountsRequest { ids: ids.clone(), read: None }).await;
-    same("/v1/accounts/lookup", accounts(ok(reply))).await;
-    let lookup = v1::LookupTransfersRequest { ids, ..Default::default() };
-    same("/v1/transfers/lookup", transfers(ok(grpc.lookup_transfers(lookup.clone()).await))).await;
+    same("/v1/accounts/lookup", accounts(&ok(reply).accounts)).await;
+    let reply = grpc.lookup_transfers(v1::LookupTransfersRequest { ids: ids.clone(), read: None }).await;
+    same("/v1/transfers/lookup", transfers(&ok(reply).transfers)).await;
 
-    let reply = grpc.lookup_transfers(v1::LookupTransfersRequest { refused: true, ..lookup }).await;
+    let reply = grpc.lookup_refusals(v1::LookupRefusalsRequest { ids, read: None }).await;
     let refusal = convert::refusals(&ok(reply).refusals).expect("refusals").pop().expect("transfer 9 was refused");
     let mut refused = json!(TransferView::from(&refusal.transfer));
     refused["status"] = json!(refusal.status.name());
     same("/v1/transfers/lookup?refused=true", json!({"transfers": [refused]})).await;
 
-    let request = v1::LookupTransfersRequest { ids: vec![number(3)], with_outcome: true, ..Default::default() };
-    let found = convert::transfer_with_outcome(&ok(grpc.lookup_transfers(request).await)).expect("well-formed");
+    let request = v1::GetTransferRequest { id: uint(3), read: None };
+    let found = convert::transfer_details(&ok(grpc.get_transfer(request).await)).expect("well-formed");
     let convert::TransferDetails { transfer: hold, outcome, .. } = found.expect("it exists");
     let Some(convert::PendingOutcome { state, by: Some(by) }) = outcome else { panic!("it was posted") };
     let pending =
@@ -64,10 +70,9 @@ async fn grpc_and_http_give_the_same_responses() {
     let of_account =
         |id, flags| Some(v1::AccountFilter { account_id: uint(id), limit: 100, flags, ..Default::default() });
     for (flags, query, rows_count) in [(3, "", 4), (6, "?side=credit&reversed=true", 4), (1, "?side=debit", 0)] {
-        let request =
-            v1::GetAccountTransfersRequest { filter: of_account(2, flags), with_balances: true, ..Default::default() };
+        let request = v1::GetStatementRequest { filter: of_account(2, flags), read: None };
         let mut rows = Vec::new();
-        for (transfer, after) in convert::statement(&ok(grpc.get_account_transfers(request).await)).expect("rows") {
+        for (transfer, after) in convert::statement(&ok(grpc.get_statement(request).await)).expect("rows") {
             let mut row = json!(TransferView::from(&transfer));
             row["balance_after"] = json!(json::difference(after.credits_posted.0, after.debits_posted.0));
             rows.push(row);
@@ -102,9 +107,9 @@ async fn grpc_and_http_give_the_same_responses() {
 
     let filter = Some(v1::QueryFilter { ledger: 700, limit: 100, ..Default::default() });
     let reply = grpc.query_accounts(v1::QueryAccountsRequest { filter: filter.clone(), read: None }).await;
-    same("/v1/accounts?ledger=700", accounts(ok(reply))).await;
+    same("/v1/accounts?ledger=700", accounts(&ok(reply).accounts)).await;
     let reply = grpc.query_transfers(v1::QueryTransfersRequest { filter, read: None }).await;
-    same("/v1/transfers?ledger=700", transfers(ok(reply))).await;
+    same("/v1/transfers?ledger=700", transfers(&ok(reply).transfers)).await;
 
     let (held, end) = (Cursor { number: 2, timestamp: hold.timestamp }, Cursor { number: 3, timestamp: by.timestamp });
     let all = ChangeEventsFilter::after(Cursor::START);
@@ -133,6 +138,68 @@ async fn grpc_and_http_give_the_same_responses() {
         let by_grpc = json!({"events": events, "cursor": page.cursor.to_string(), "has_more": page.has_more});
         same(&format!("/v1/events?{query}"), by_grpc).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn both_protocols_tell_an_empty_page_from_an_absent_account_and_a_missing_flag() {
+    let cluster = with_two_accounts().await;
+    let mut grpc = cluster.ledger(1).await;
+    let filter_of = |id| Some(v1::AccountFilter { account_id: uint(id), limit: 1, flags: 3, ..Default::default() });
+
+    for (id, exists) in [(1, true), (9, false)] {
+        let filter = filter_of(id);
+        let transfers = ok(grpc.get_account_transfers(v1::GetAccountTransfersRequest { filter, read: None }).await);
+        let statement = ok(grpc.get_statement(v1::GetStatementRequest { filter, read: None }).await);
+        let balances = ok(grpc.get_account_balances(v1::GetAccountBalancesRequest { filter, read: None }).await);
+        assert_eq!([transfers.account_found, statement.account_found, balances.account_found], [exists; 3]);
+        for list in ["transfers", "balances"] {
+            let by_http = cluster.http(1, "GET", &format!("/v1/accounts/{id}/{list}"), None).await;
+            assert_eq!(by_http.status, if exists { 200 } else { 404 }, "{list} of {id}");
+        }
+    }
+
+    let request = v1::GetAccountBalancesRequest { filter: filter_of(2), read: None };
+    let status = grpc.get_account_balances(request).await.expect_err("account 2 has no flag `history`");
+    assert!(status.code() == tonic::Code::InvalidArgument && status.message().contains("`history`"), "{status}");
+    let by_http = cluster.http(1, "GET", "/v1/accounts/2/balances", None).await;
+    assert_eq!(by_http.status, 400);
+    assert_eq!(by_http.body["field"], "id");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn both_protocols_return_the_amount_that_a_single_transfer_moved() {
+    let cluster = with_two_accounts().await;
+    let mut grpc = cluster.ledger(1).await;
+    let transfer = |from: &str, to: &str, amount: &str, flags: &[&str]| {
+        json!({
+            "debit_account_id": from, "credit_account_id": to, "amount": amount,
+            "ledger": 700, "code": 1, "flags": flags,
+        })
+    };
+    for (id, body, moved) in [
+        (1, transfer("1", "2", "10", &[]), Some(10)),
+        (2, transfer("2", "1", "99", &["balancing_debit"]), Some(10)),
+        (3, transfer("2", "1", "99", &["balancing_debit"]), Some(0)),
+        (4, transfer("2", "1", "99", &[]), None),
+        (5, transfer("1", "2", "8", &["pending"]), Some(8)),
+        (6, json!({"pending_id": "5", "flags": ["void_pending_transfer"]}), Some(8)),
+    ] {
+        let request = json::read_transfer(body.to_string().as_bytes(), id).expect("a transfer");
+        let transfer = request.packed.transfers().next().as_ref().map(convert::transfer_to_wire);
+        let by_grpc = ok(grpc.create_transfer(v1::CreateTransferRequest { transfer }).await);
+        assert_eq!(by_grpc.amount, moved.map(number), "transfer {id}");
+        // This is a retry, which returns the same amount.
+        let by_http = cluster.http(1, "PUT", &format!("/v1/transfers/{id}"), Some(&body)).await;
+        assert_eq!(by_http.body["amount"], json!(moved.map(|amount| amount.to_string())), "transfer {id}");
+    }
+}
+
+/// Starts a node with account 1, which has the flag `history`, and account 2, which can't be overdrawn.
+async fn with_two_accounts() -> Cluster {
+    let cluster = Cluster::of(1).await;
+    let (path, accounts) = writes().remove(0);
+    write_by_grpc(&cluster, path, &accounts).await;
+    cluster
 }
 
 /// Two accounts; a refusal and its burnt id; a chain, repeated, then with another amount; a hold that is posted.

@@ -1,18 +1,13 @@
 use std::time::Duration;
 
-use futures_util::stream;
 use jangbu_proto::{
     cluster::v1::{AddMemberRequest, AuditRequest, ListQuotasRequest, ListTokensRequest, VerifyRequest},
-    convert,
-    jangbu::v1::{
-        AccountFilter, BoundedStaleness, GetAccountTransfersRequest, HistoriesRequest, LookupAccountsRequest,
-        ReadOptions, TransfersReply, read_options::Consistency,
-    },
+    jangbu::v1::{BoundedStaleness, LookupAccountsRequest, ReadOptions, read_options::Consistency},
 };
 use tokio::time::{Instant, timeout};
 use tonic::{Code, Request};
 
-use crate::harness::{Cluster, PATIENCE, local, long_leases, number, reason, uint};
+use crate::harness::{Cluster, PATIENCE, local, long_leases, number, reason};
 
 fn bounded(max_ms: u32) -> Option<Consistency> {
     Some(Consistency::BoundedStaleness(BoundedStaleness { max_ms }))
@@ -84,57 +79,6 @@ async fn a_follower_and_its_leader_are_no_quorum_of_four() {
     }
     let read = timeout(Duration::from_millis(500), cluster.paid(follower, None)).await;
     assert!(!matches!(read, Ok(Ok(_))), "{read:?}");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn one_call_reads_several_histories() {
-    let cluster = Cluster::with_accounts(1).await;
-    for id in 1..=3 {
-        cluster.pay(1, id, 10).await;
-    }
-    let filter = |id, limit| AccountFilter { account_id: uint(id), limit, flags: 7, ..AccountFilter::default() };
-    let further_filters = vec![filter(9, 5), filter(2, 5), filter(1, 1)];
-    let request = GetAccountTransfersRequest { filter: Some(filter(1, 2)), further_filters, ..Default::default() };
-    let reply = cluster.ledger(1).await.get_account_transfers(request).await.unwrap().into_inner();
-    let count = |reply: &TransfersReply| reply.transfers.len();
-    assert_eq!((count(&reply), reply.further_replies.iter().map(count).collect()), (2, vec![0, 3, 1]));
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn the_stream_of_histories_matches_unary_calls_and_ends_with_its_first_error() {
-    let cluster = Cluster::with_accounts(1).await;
-    for id in 1..=3 {
-        cluster.pay(1, id, 10).await;
-    }
-    let filter = |id, limit| AccountFilter { account_id: uint(id), limit, flags: 7, ..AccountFilter::default() };
-    let further_filters = vec![filter(9, 5), filter(2, 5)];
-    let query = GetAccountTransfersRequest { filter: Some(filter(1, 2)), further_filters, ..Default::default() };
-    let mut ledger = cluster.ledger(1).await;
-    let first = ledger.get_account_transfers(query.clone()).await.unwrap().into_inner();
-    let typed = [&first].into_iter().chain(&first.further_replies);
-    let expected: Vec<_> = typed.map(|reply| convert::transfers(&reply.transfers).unwrap()).collect();
-    assert_eq!(expected.iter().map(Vec::len).collect::<Vec<_>>(), [2, 0, 3]);
-
-    let requests = [Some(query.clone()), Some(query.clone()), None, Some(query)];
-    let requests = requests.map(|query| HistoriesRequest { query, deadline_ms: 0 });
-    let mut replies = ledger.histories(stream::iter(requests)).await.unwrap().into_inner();
-    for _ in 0..2 {
-        let pages = replies.message().await.unwrap().unwrap().pages;
-        assert_eq!(pages.iter().map(|page| convert::transfers_of_packed(page).unwrap()).collect::<Vec<_>>(), expected);
-    }
-    let error = replies.message().await.unwrap_err();
-    assert!(error.code() == Code::InvalidArgument && error.message().contains("filter"), "{error:?}");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn the_node_ends_a_stream_of_histories_when_it_is_old() {
-    let cluster = Cluster::of(1).await;
-    let mut ledger = cluster.ledger(1).await;
-    let began = Instant::now();
-    let mut replies = ledger.histories(stream::pending::<HistoriesRequest>()).await.unwrap().into_inner();
-    let end = timeout(PATIENCE, replies.message()).await.expect("the node ends it");
-    assert!(matches!(end, Ok(None)), "{end:?}");
-    assert!(began.elapsed() >= Duration::from_secs(5), "not before the age that the API promises");
 }
 
 /// The leader asks only one of them, which of the two isn't known here.

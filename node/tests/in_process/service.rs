@@ -108,10 +108,17 @@ async fn the_service_pays_holds_and_reads_without_a_server() {
     let flags = AccountFilterFlags::DEBITS;
     let of_account = AccountFilter { account_id: AccountId(1), limit: 10, flags, ..AccountFilter::default() };
     assert_eq!(
-        service.get_account_transfers(&call, bounded, &[of_account]).await.expect("bounded")[0].1.items.len(),
+        service
+            .get_account_transfers(&call, bounded, of_account)
+            .await
+            .expect("bounded")
+            .1
+            .expect("it exists")
+            .items
+            .len(),
         2
     );
-    service.get_account_balances(&call, fresh, of_account).await.expect("it is read");
+    service.get_account_balances(&call, fresh, of_account).await.expect_err("the account has no flag `history`");
     let of_ledger = QueryFilter { ledger: 700, limit: 10, ..QueryFilter::default() };
     assert_eq!(service.query_accounts(&call, fresh, of_ledger.clone()).await.expect("it is read").1.len(), 2);
     assert_eq!(service.query_transfers(&call, fresh, of_ledger).await.expect("it is read").1.items.len(), 2);

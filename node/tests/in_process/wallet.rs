@@ -6,7 +6,7 @@ use jangbu_proto::{
     batch::Packed,
     convert::pack_transfers,
     jangbu::v1::{
-        CreateTransfersRequest, LookupTransfersRequest, Operation, QueryFilter, QueryTransfersRequest, SubmitRequest,
+        CreateTransfersRequest, GetTransferRequest, Operation, QueryFilter, QueryTransfersRequest, SubmitRequest,
         Transfer, submit_reply::Outcome,
     },
 };
@@ -60,16 +60,17 @@ async fn a_repeated_chain_is_compared_with_its_text_and_with_the_originals_of_it
 
     let chain = |memo: &str| {
         let (flags, memo) = (TransferFlags::REFUND.0.into(), memo.to_owned());
-        let refund = Transfer { id: uint(3), pending_id: uint(1), amount: uint(4), flags, memo, ..Transfer::default() };
+        let refund =
+            Transfer { id: uint(3), original_id: uint(1), amount: uint(4), flags, memo, ..Transfer::default() };
         [Transfer { flags: TransferFlags::LINKED.0.into(), ..payment(2, 1) }, refund]
     };
     assert_eq!(cluster.transfers(1, &chain("bruised")).await.unwrap(), ["created", "created"]);
     assert_eq!(cluster.transfers(1, &chain("bruised")).await.unwrap(), ["exists", "exists"]);
     assert_eq!(cluster.transfers(1, &chain("late")).await.unwrap(), ["exists", "exists_with_different_text"]);
 
-    let request = LookupTransfersRequest { ids: vec![number(1)], with_outcome: true, ..Default::default() };
-    let found = ledger.lookup_transfers(request).await.unwrap().into_inner();
-    assert_eq!((found.transfers[0].memo.as_str(), found.refunds[0].memo.as_str()), ("apples", "bruised"));
+    let request = GetTransferRequest { id: Some(number(1)), read: None };
+    let found = ledger.get_transfer(request).await.unwrap().into_inner();
+    assert_eq!((found.transfer.unwrap().memo.as_str(), found.refunds[0].memo.as_str()), ("apples", "bruised"));
     assert_eq!(found.refunded, uint(4));
 }
 
@@ -83,7 +84,7 @@ async fn a_wallet_is_overdrawn_frozen_and_refunded_over_http() {
         (fields["ledger"], fields["code"]) = (json!(1), json!(1));
         fields
     };
-    let limit = debit(json!({"flags": ["setting_limit"], "user_data_128": "100"}));
+    let limit = debit(json!({"flags": ["setting_limit"], "limit": "100"}));
     assert_eq!(cluster.put_transfer(1, limit).await, "created");
     assert_eq!(cluster.put_transfer(2, debit(json!({"amount": "60"}))).await, "created");
     assert_eq!(cluster.put_transfer(3, debit(json!({"flags": ["freezing"], "memo": "case 9"}))).await, "created");
@@ -94,7 +95,7 @@ async fn a_wallet_is_overdrawn_frozen_and_refunded_over_http() {
     let controls = cluster.get_json("/v1/accounts/3/transfers?control=true&side=debit&reversed=true").await;
     assert_eq!([0, 1].map(|row| &controls["transfers"][row]["id"]), ["3", "1"], "{controls}");
 
-    let refund = |amount: u128| json!({"pending_id": "2", "amount": amount.to_string(), "flags": ["refund"]});
+    let refund = |amount: u128| json!({"original_id": "2", "amount": amount.to_string(), "flags": ["refund"]});
     assert_eq!(cluster.put_transfer(5, refund(20)).await, "created");
     assert_eq!(cluster.put_transfer(6, refund(41)).await, "exceeds_refundable_amount");
     let rest = cluster.http(1, "PUT", "/v1/transfers/7", Some(&refund(u128::MAX))).await;

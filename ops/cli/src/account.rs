@@ -3,8 +3,8 @@
 use clap::{Args, Subcommand};
 use jangbu_client::{Client, Page};
 use jangbu_ledger::{
-    Account, AccountFilter, AccountFilterFlags, AccountFlags, AccountId, Balances, CreateAccountStatus, EVENTS_MAX,
-    QueryFilter, QueryFilterFlags, Transfer, TransferFlags, TransferId,
+    Account, AccountFilter, AccountFilterFlags, AccountFlags, AccountId, Amount, Balances, CreateAccountStatus,
+    EVENTS_MAX, QueryFilter, QueryFilterFlags, SharedFields, Transfer, TransferFlags, TransferId,
 };
 use jangbu_proto::json::{AccountView, BalanceAtView, TransferView, difference};
 use serde::Serialize;
@@ -262,10 +262,10 @@ impl Command {
                 let accounts = args.window.collect(page).await?;
                 accounts.show(global.output, |_: &[AccountView]| accounts_text(&accounts.items))
             }
-            Command::Freeze(args) => create_control(args, TransferFlags::FREEZING, 0, global).await,
-            Command::Unfreeze(args) => create_control(args, TransferFlags::UNFREEZING, 0, global).await,
+            Command::Freeze(args) => create_control(args, TransferFlags::FREEZING, None, global).await,
+            Command::Unfreeze(args) => create_control(args, TransferFlags::UNFREEZING, None, global).await,
             Command::SetLimit { limit, control } => {
-                create_control(control, TransferFlags::SETTING_LIMIT, limit, global).await
+                create_control(control, TransferFlags::SETTING_LIMIT, Some(Amount(limit)), global).await
             }
         }
     }
@@ -370,7 +370,12 @@ async fn create(args: CreateArgs, global: &Global) -> Result<(), Failure> {
     }
 }
 
-async fn create_control(args: ControlArgs, flags: TransferFlags, limit: u128, global: &Global) -> Result<(), Failure> {
+async fn create_control(
+    args: ControlArgs,
+    flags: TransferFlags,
+    limit: Option<Amount>,
+    global: &Global,
+) -> Result<(), Failure> {
     let (text, client) = (args.text.checked()?, global.client()?);
     let ledger = match args.ledger {
         Some(ledger) => ledger,
@@ -380,17 +385,18 @@ async fn create_control(args: ControlArgs, flags: TransferFlags, limit: u128, gl
             accounts[0].ledger
         }
     };
-    let control = Transfer {
+    let mut control = Transfer {
         id: args.id.unwrap_or_else(|| TransferId(client.next_id())),
         debit_account_id: args.account,
         credit_account_id: args.against,
-        user_data_128: limit,
         ledger,
         code: args.code,
         flags,
         text,
         ..Transfer::default()
     };
+    let fields = SharedFields { limit, ..SharedFields::default() };
+    control.set_shared_fields(fields).expect("only `set-limit` passes a limit");
     transfer::create(&client, control, global).await
 }
 

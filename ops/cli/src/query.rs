@@ -248,8 +248,8 @@ pub fn statement_text<'a>(lines: impl Iterator<Item = (&'a TransferView, String)
             text::timestamp_text(transfer.timestamp.parse().unwrap_or(0)),
             balance,
             with("post_pending_transfer", &transfer.pending_id) + &with("void_pending_transfer", &transfer.pending_id),
-            with("refund", &transfer.pending_id),
-            with("setting_limit", &transfer.user_data_128),
+            with("refund", &transfer.original_id),
+            transfer.limit.clone().unwrap_or_default(),
             transfer.reference.clone(),
             transfer.memo.clone(),
         ]

@@ -222,9 +222,9 @@ impl Command {
             Command::Refund(args) => {
                 let client = global.client()?;
                 let amount = if args.all { Amount::MAX } else { Amount(args.amount.expect("required without --all")) };
-                let named = ResolveArgs { pending: args.original, id: args.id, text: args.text };
-                let refund = resolving(&client, named, amount, TransferFlags::REFUND)?;
-                create(&client, Transfer { code: args.code, ..refund }, global).await
+                let id = args.id.unwrap_or_else(|| TransferId(client.next_id()));
+                let refund = Transfer::refund(id, args.original, amount);
+                create(&client, Transfer { code: args.code, text: args.text.checked()?, ..refund }, global).await
             }
             Command::Show { ids, consistency } => show(&ids, &consistency.client(global)?, global).await,
             Command::List(args) => {
@@ -248,7 +248,7 @@ impl Command {
     }
 }
 
-/// Fields that are zero are taken from the pending transfer, or from a refund's original.
+/// Fields that are zero are taken from the pending transfer.
 fn resolving(client: &Client, args: ResolveArgs, amount: Amount, flags: TransferFlags) -> Result<Transfer, Failure> {
     let id = args.id.unwrap_or_else(|| TransferId(client.next_id()));
     Ok(Transfer { id, pending_id: args.pending, amount, flags, text: args.text.checked()?, ..Transfer::default() })
@@ -366,7 +366,7 @@ async fn warn_if_superseded(client: &Client, control: &Transfer) -> bool {
     };
     let Some(account) = found.first() else { return false };
     let is_frozen = account.flags.contains(AccountFlags::FROZEN);
-    let state = match control.new_limit() {
+    let state = match control.limit() {
         Some(limit) if limit != account.limit => format!("has the limit {}", account.limit),
         None if is_frozen && control.flags.contains(TransferFlags::UNFREEZING) => "is frozen".to_owned(),
         None if !is_frozen && control.flags.contains(TransferFlags::FREEZING) => "is not frozen".to_owned(),
@@ -378,7 +378,7 @@ async fn warn_if_superseded(client: &Client, control: &Transfer) -> bool {
 
 /// Warns if a repeated refund has left a part of its original, and returns that part.
 async fn warn_if_refundable(client: &Client, refund: &Transfer) -> Option<Amount> {
-    let id = refund.pending_id;
+    let id = refund.original_id()?;
     let original = match client.get_transfer(id).await {
         Ok(found) => found.value?,
         Err(error) => {
@@ -399,7 +399,7 @@ async fn ledger_of(client: &Client, transfer: &Transfer) -> Result<u32, Failure>
     if !transfer.flags.intersects(TransferFlags::INHERITING) {
         return Ok(transfer.ledger);
     }
-    let named = client.lookup_transfers(&[transfer.pending_id]).await.map_err(connection::failure)?.value;
+    let named = client.lookup_transfers(&[transfer.named_id()]).await.map_err(connection::failure)?.value;
     Ok(named.first().map_or(0, |named| named.ledger))
 }
 
@@ -434,7 +434,7 @@ fn advice(status: CreateTransferStatus) -> &'static str {
 /// The transfer as it was recorded, and the one that it resolves or refunds, if any. In a void, a post or refund of all
 /// and a balancing transfer the ledger finds the amount. Empty if it can't be read: the transfer is done nevertheless.
 async fn as_recorded(client: &Client, transfer: &Transfer) -> Vec<Transfer> {
-    match client.lookup_transfers(&[transfer.id, transfer.pending_id]).await {
+    match client.lookup_transfers(&[transfer.id, transfer.named_id()]).await {
         Ok(found) => found.value,
         Err(error) => {
             output::note(format!("the amount can't be read ({error}); see jangbu transfer show {}", transfer.id));
@@ -452,7 +452,7 @@ fn effect(recorded: &[Transfer]) -> String {
         [refund, _] if refund.flags.contains(TransferFlags::REFUND) => format!("  {} refunded", refund.amount),
         [control] if control.flags.intersects(TransferFlags::CONTROL) => {
             let account = control.debit_account_id;
-            match control.new_limit() {
+            match control.limit() {
                 Some(limit) => format!("  set the limit of account {account} to {limit}"),
                 None if control.flags.contains(TransferFlags::FREEZING) => format!("  froze account {account}"),
                 None => format!("  unfroze account {account}"),

@@ -151,7 +151,7 @@ fn a_limit_is_not_held_back_behind_a_later_one() {
     let accounts = Sample::new("limited.csv", "id,ledger,code,flags\n1,7,1,\n2,7,1,debits_must_not_exceed_credits\n");
     let file = Sample::new(
         "limits.csv",
-        "ledger,code,id,debit_account_id,credit_account_id,amount,flags,user_data_128\n\
+        "ledger,code,id,debit_account_id,credit_account_id,amount,flags,limit\n\
          7,1,1,2,1,0,setting_limit,100\n7,1,2,2,1,80,,\n7,1,3,2,1,0,setting_limit,0\n\
          7,1,4,2,1,0,setting_limit,500\n7,1,5,1,2,80,,\n",
     );

@@ -19,11 +19,6 @@ use crate::{
 /// The highest bound of a read with bounded staleness: an hour. Beyond it use [`Consistency::Local`].
 pub const STALENESS_MAX: Duration = Duration::from_secs(3_600);
 
-/// The most filters of one call for the transfers of accounts, …
-pub const FILTERS_MAX: usize = 64;
-/// … and the highest limit of all but the first: together they return no more than one query may.
-const FURTHER_FILTER_LIMIT_MAX: u32 = 128;
-
 /// The consistency level of a read.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Consistency {
@@ -72,47 +67,8 @@ pub fn ids(ids: &[v1::Uint128]) -> Result<Vec<u128>, Malformed> {
     Ok(ids.iter().map(|id| u128_from_wire(&Some(*id))).collect())
 }
 
-/// The id of a lookup with `with_outcome`. There is only one, as each may search thousands of events on disk.
-pub fn id_for_outcome(request: &v1::LookupTransfersRequest) -> Result<TransferId, Malformed> {
-    match ids(&request.ids)?[..] {
-        [id] if !request.refused => Ok(TransferId(id)),
-        _ => Err(Malformed::new("with_outcome", "needs exactly one id, and excludes `refused`")),
-    }
-}
-
 pub fn ids_to_wire(ids: impl IntoIterator<Item = u128>) -> Vec<v1::Uint128> {
     ids.into_iter().map(uint128).collect()
-}
-
-/// Whether a filter is simply for an account's newest transfers. Others may examine its whole history, and keep the rest waiting.
-pub fn may_share_a_call(filter: &AccountFilter) -> bool {
-    let conditions =
-        (filter.user_data_128, filter.user_data_64, filter.user_data_32, filter.code, filter.timestamp_max);
-    let flags = AccountFilterFlags::DEBITS.with(AccountFilterFlags::CREDITS).with(AccountFilterFlags::REVERSED);
-    filter.flags == flags && filter.limit <= FURTHER_FILTER_LIMIT_MAX && conditions == (0, 0, 0, 0, 0)
-}
-
-/// All filters of a request for transfers without balances: 1 to [`FILTERS_MAX`].
-pub fn account_filters(request: &v1::GetAccountTransfersRequest) -> Result<Vec<AccountFilter>, Malformed> {
-    if request.with_balances {
-        return Err(Malformed::new("with_balances", "needs a unary call without further filters"));
-    }
-    if request.further_filters.len() >= FILTERS_MAX {
-        return Err(Malformed::new("further_filters", format!("there are more than {}", FILTERS_MAX - 1)));
-    }
-    let further = request.further_filters.iter().enumerate().map(|(index, wire)| {
-        let filter = account_filter(Some(wire)).and_then(|filter| match may_share_a_call(&filter) {
-            true => Ok(filter),
-            false => Err(Malformed::new(
-                "filter",
-                format!("needs a call of its own: it isn't simply for the newest transfers, up to {FURTHER_FILTER_LIMIT_MAX}"),
-            )),
-        });
-        filter.map_err(|error| {
-            Malformed::new(error.field.replacen("filter", &format!("further_filters[{index}]"), 1), error.reason)
-        })
-    });
-    std::iter::once(account_filter(request.filter.as_ref())).chain(further).collect()
 }
 
 pub fn account_filter(filter: Option<&v1::AccountFilter>) -> Result<AccountFilter, Malformed> {

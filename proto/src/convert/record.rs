@@ -1,6 +1,8 @@
 //! Accounts and transfers.
 
-use jangbu_ledger::{Account, AccountFlags, AccountId, Amount, Text, Transfer, TransferFlags, TransferId};
+use jangbu_ledger::{
+    Account, AccountFlags, AccountId, Amount, SharedFields, Text, Transfer, TransferFlags, TransferId,
+};
 
 use super::number::{u16_from_wire, u128_from_wire, u128_to_wire, uint128};
 use crate::{Malformed, jangbu::v1};
@@ -49,13 +51,11 @@ pub fn account_to_wire(account: &Account) -> v1::Account {
 // Inlined, packing a request copies each field once: from the message to its record.
 #[inline(always)]
 pub fn transfer_from_wire(transfer: &v1::Transfer) -> Result<Transfer, Malformed> {
-    Ok(Transfer {
+    let mut record = Transfer {
         id: TransferId(u128_from_wire(&transfer.id)),
         debit_account_id: AccountId(u128_from_wire(&transfer.debit_account_id)),
         credit_account_id: AccountId(u128_from_wire(&transfer.credit_account_id)),
         amount: Amount(u128_from_wire(&transfer.amount)),
-        pending_id: TransferId(u128_from_wire(&transfer.pending_id)),
-        user_data_128: u128_from_wire(&transfer.user_data_128),
         user_data_64: transfer.user_data_64,
         user_data_32: transfer.user_data_32,
         timeout: transfer.timeout,
@@ -64,18 +64,29 @@ pub fn transfer_from_wire(transfer: &v1::Transfer) -> Result<Transfer, Malformed
         flags: TransferFlags(u16_from_wire("flags", transfer.flags)?),
         timestamp: transfer.timestamp,
         text: Text::new(&transfer.reference, &transfer.memo)?,
-    })
+        ..Transfer::default()
+    };
+    record.set_shared_fields(SharedFields {
+        pending_id: TransferId(u128_from_wire(&transfer.pending_id)),
+        original_id: TransferId(u128_from_wire(&transfer.original_id)),
+        limit: transfer.limit.map(|limit| Amount(u128_from_wire(&Some(limit)))),
+        user_data_128: u128_from_wire(&transfer.user_data_128),
+    })?;
+    Ok(record)
 }
 
 pub fn transfer_to_wire(transfer: &Transfer) -> v1::Transfer {
+    let shared = transfer.shared_fields();
     v1::Transfer {
         id: u128_to_wire(transfer.id.0),
         debit_account_id: u128_to_wire(transfer.debit_account_id.0),
         credit_account_id: u128_to_wire(transfer.credit_account_id.0),
         // A request in which it isn't set is refused.
         amount: Some(uint128(transfer.amount.0)),
-        pending_id: u128_to_wire(transfer.pending_id.0),
-        user_data_128: transfer.new_limit().map(|limit| uint128(limit.0)).or(u128_to_wire(transfer.user_data_128)),
+        pending_id: u128_to_wire(shared.pending_id.0),
+        original_id: u128_to_wire(shared.original_id.0),
+        limit: shared.limit.map(|limit| uint128(limit.0)),
+        user_data_128: u128_to_wire(shared.user_data_128),
         user_data_64: transfer.user_data_64,
         user_data_32: transfer.user_data_32,
         timeout: transfer.timeout,

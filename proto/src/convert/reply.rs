@@ -6,12 +6,12 @@ use jangbu_ledger::{
 };
 
 use super::{
-    number::{u128_from_wire, u128_to_wire},
+    number::{u128_from_wire, u128_to_wire, uint128},
     record::{account_from_wire, account_to_wire, transfer_from_wire, transfer_to_wire},
 };
 use crate::{
     Malformed,
-    batch::{EventResult, Packed, ReplyView},
+    batch::{EventResult, ReplyView},
     jangbu::v1,
 };
 
@@ -132,6 +132,19 @@ pub fn create_transfers_reply(applied_at: v1::AppliedAt, reply: &ReplyView) -> v
     v1::CreateTransfersReply { applied_at: Some(applied_at), results: results_to_wire(reply) }
 }
 
+/// Encodes the reply to a request of one transfer. An amount of 0 is sent, so that it differs from an unknown amount.
+pub fn create_transfer_reply(
+    applied_at: v1::AppliedAt,
+    reply: &ReplyView,
+    amount: Option<Amount>,
+) -> v1::CreateTransferReply {
+    v1::CreateTransferReply {
+        applied_at: Some(applied_at),
+        result: results_to_wire(reply).pop(),
+        amount: amount.map(|amount| uint128(amount.0)),
+    }
+}
+
 fn results_to_wire(reply: &ReplyView) -> Vec<v1::Result> {
     reply.results().map(|result| v1::Result { timestamp: result.timestamp, status: result.status }).collect()
 }
@@ -150,53 +163,79 @@ pub fn applied(applied_at: v1::AppliedAt, reply: &ReplyView) -> v1::Applied {
     }
 }
 
-pub fn accounts_reply(read_at: v1::ReadAt, accounts: &[Account]) -> v1::AccountsReply {
-    v1::AccountsReply { read_at: Some(read_at), accounts: accounts.iter().map(account_to_wire).collect() }
+pub fn lookup_accounts_reply(read_at: v1::ReadAt, accounts: &[Account]) -> v1::LookupAccountsReply {
+    v1::LookupAccountsReply { read_at: Some(read_at), accounts: accounts.iter().map(account_to_wire).collect() }
 }
 
-pub fn transfers_reply(read_at: v1::ReadAt, transfers: &[Transfer], scanned_to: u64) -> v1::TransfersReply {
-    v1::TransfersReply {
-        read_at: Some(read_at),
-        transfers: transfers.iter().map(transfer_to_wire).collect(),
-        scanned_to,
-        ..v1::TransfersReply::default()
-    }
+pub fn query_accounts_reply(read_at: v1::ReadAt, accounts: &[Account]) -> v1::QueryAccountsReply {
+    v1::QueryAccountsReply { read_at: Some(read_at), accounts: accounts.iter().map(account_to_wire).collect() }
 }
 
-pub fn statement_reply(read_at: v1::ReadAt, rows: &[(Transfer, Balances)], scanned_to: u64) -> v1::TransfersReply {
+pub fn lookup_transfers_reply(read_at: v1::ReadAt, transfers: &[Transfer]) -> v1::LookupTransfersReply {
+    v1::LookupTransfersReply { read_at: Some(read_at), transfers: transfers.iter().map(transfer_to_wire).collect() }
+}
+
+pub fn query_transfers_reply(read_at: v1::ReadAt, transfers: &[Transfer], scanned_to: u64) -> v1::QueryTransfersReply {
+    let transfers = transfers.iter().map(transfer_to_wire).collect();
+    v1::QueryTransfersReply { read_at: Some(read_at), transfers, scanned_to }
+}
+
+/// Encodes a page of the transfers of an account that exists.
+pub fn account_transfers_reply(
+    read_at: v1::ReadAt,
+    transfers: &[Transfer],
+    scanned_to: u64,
+) -> v1::GetAccountTransfersReply {
+    let transfers = transfers.iter().map(transfer_to_wire).collect();
+    v1::GetAccountTransfersReply { read_at: Some(read_at), transfers, scanned_to, account_found: true }
+}
+
+/// Encodes a page of the statement of an account that exists.
+pub fn statement_reply(read_at: v1::ReadAt, lines: &[(Transfer, Balances)], scanned_to: u64) -> v1::GetStatementReply {
     let to_wire = |(transfer, balances): &(Transfer, Balances)| {
         let balance = AccountBalance { balances: *balances, timestamp: transfer.timestamp };
-        (transfer_to_wire(transfer), balance_to_wire(&balance))
+        v1::StatementLine { transfer: Some(transfer_to_wire(transfer)), balance_after: Some(balance_to_wire(&balance)) }
     };
-    let (transfers, balances_after) = rows.iter().map(to_wire).unzip();
-    v1::TransfersReply { transfers, balances_after, ..transfers_reply(read_at, &[], scanned_to) }
+    let lines = lines.iter().map(to_wire).collect();
+    v1::GetStatementReply { read_at: Some(read_at), lines, scanned_to, account_found: true }
 }
 
-pub fn statement(reply: &v1::TransfersReply) -> Result<Vec<(Transfer, Balances)>, Malformed> {
-    if reply.balances_after.len() != reply.transfers.len() {
-        return Err(Malformed::new("balances_after", "must have one item for each transfer"));
-    }
-    let balances = reply.balances_after.iter().map(|wire| read_balance(wire).balances);
-    Ok(transfers(&reply.transfers)?.into_iter().zip(balances).collect())
+pub fn statement(reply: &v1::GetStatementReply) -> Result<Vec<(Transfer, Balances)>, Malformed> {
+    read_list("lines", &reply.lines, |line| {
+        let transfer = read_part("transfer", &line.transfer, transfer_from_wire)?;
+        let after = read_part("balance_after", &line.balance_after, |wire| Ok(read_balance(wire)))?;
+        Ok((transfer, after.balances))
+    })
 }
 
-pub fn outcome_reply(read_at: v1::ReadAt, found: Option<TransferDetails>) -> v1::TransfersReply {
+/// Encodes a transfer and what became of it, or that there is no such transfer.
+pub fn transfer_details_reply(read_at: v1::ReadAt, found: Option<TransferDetails>) -> v1::GetTransferReply {
     let Some(TransferDetails { transfer, outcome, refunded, refunds }) = found else {
-        return transfers_reply(read_at, &[], 0);
+        return v1::GetTransferReply { read_at: Some(read_at), ..Default::default() };
     };
     let outcome = outcome.map(|PendingOutcome { state, by }| v1::PendingOutcome {
         state: state.code().into(),
         by: by.as_ref().map(transfer_to_wire),
     });
-    let (refunded, refunds) = (u128_to_wire(refunded.0), refunds.iter().map(transfer_to_wire).collect());
-    v1::TransfersReply { outcome, refunded, refunds, ..transfers_reply(read_at, &[transfer], 0) }
+    v1::GetTransferReply {
+        read_at: Some(read_at),
+        transfer: Some(transfer_to_wire(&transfer)),
+        outcome,
+        refunded: if transfer.is_refundable() { Some(uint128(refunded.0)) } else { None },
+        refunds: refunds.iter().map(transfer_to_wire).collect(),
+    }
 }
 
-pub fn transfer_with_outcome(reply: &v1::TransfersReply) -> Result<Option<TransferDetails>, Malformed> {
-    let outcome = reply.outcome.as_ref().map(read_outcome).transpose()?;
-    let refunded = Amount(u128_from_wire(&reply.refunded));
-    let refunds = read_list("refunds", &reply.refunds, transfer_from_wire)?;
-    Ok(transfers(&reply.transfers)?.pop().map(|transfer| TransferDetails { transfer, outcome, refunded, refunds }))
+pub fn transfer_details(reply: &v1::GetTransferReply) -> Result<Option<TransferDetails>, Malformed> {
+    if reply.transfer.is_none() {
+        return Ok(None);
+    }
+    Ok(Some(TransferDetails {
+        transfer: read_part("transfer", &reply.transfer, transfer_from_wire)?,
+        outcome: reply.outcome.as_ref().map(read_outcome).transpose()?,
+        refunded: Amount(u128_from_wire(&reply.refunded)),
+        refunds: read_list("refunds", &reply.refunds, transfer_from_wire)?,
+    }))
 }
 
 fn read_outcome(wire: &v1::PendingOutcome) -> Result<PendingOutcome, Malformed> {
@@ -205,19 +244,8 @@ fn read_outcome(wire: &v1::PendingOutcome) -> Result<PendingOutcome, Malformed> 
     Ok(PendingOutcome { state, by: wire.by.as_ref().map(transfer_from_wire).transpose()? })
 }
 
-pub fn packed_transfers(read_at: v1::ReadAt, transfers: &[Transfer], scanned_to: u64) -> v1::PackedTransfers {
-    let Packed { records, texts } = Packed::of_transfers(transfers);
-    v1::PackedTransfers { read_at: Some(read_at), records, scanned_to, texts }
-}
-
-pub fn transfers_of_packed(page: &v1::PackedTransfers) -> Result<Vec<Transfer>, Malformed> {
-    let packed = Packed { records: page.records.clone(), texts: page.texts.clone() };
-    packed.check()?;
-    Ok(packed.transfers().collect())
-}
-
-pub fn refusals_reply(read_at: v1::ReadAt, refusals: &[Refusal]) -> v1::TransfersReply {
-    v1::TransfersReply { refusals: refusals.iter().map(refusal_to_wire).collect(), ..transfers_reply(read_at, &[], 0) }
+pub fn refusals_reply(read_at: v1::ReadAt, refusals: &[Refusal]) -> v1::LookupRefusalsReply {
+    v1::LookupRefusalsReply { read_at: Some(read_at), refusals: refusals.iter().map(refusal_to_wire).collect() }
 }
 
 fn refusal_to_wire(refusal: &Refusal) -> v1::Refusal {
@@ -236,12 +264,14 @@ pub fn refusals(wire: &[v1::Refusal]) -> Result<Vec<Refusal>, Malformed> {
     })
 }
 
-pub fn balances_reply(read_at: v1::ReadAt, balances: &[AccountBalance], scanned_to: u64) -> v1::AccountBalancesReply {
-    v1::AccountBalancesReply {
-        read_at: Some(read_at),
-        balances: balances.iter().map(balance_to_wire).collect(),
-        scanned_to,
-    }
+/// Encodes a page of the balances of an account that exists.
+pub fn balances_reply(
+    read_at: v1::ReadAt,
+    balances: &[AccountBalance],
+    scanned_to: u64,
+) -> v1::GetAccountBalancesReply {
+    let balances = balances.iter().map(balance_to_wire).collect();
+    v1::GetAccountBalancesReply { read_at: Some(read_at), balances, scanned_to, account_found: true }
 }
 
 /// The posted sums of an account as of a time. Pending sums aren't known: an account's history doesn't record expiries.
@@ -251,12 +281,12 @@ pub struct PostedBalance {
     pub credits_posted: Amount,
 }
 
-pub fn balance_at_reply(read_at: v1::ReadAt, balance: Option<PostedBalance>) -> v1::BalanceAtReply {
+pub fn balance_at_reply(read_at: v1::ReadAt, balance: Option<PostedBalance>) -> v1::GetBalanceAtReply {
     let balance = balance.map(|balance| v1::PostedBalance {
         debits_posted: u128_to_wire(balance.debits_posted.0),
         credits_posted: u128_to_wire(balance.credits_posted.0),
     });
-    v1::BalanceAtReply { read_at: Some(read_at), balance }
+    v1::GetBalanceAtReply { read_at: Some(read_at), balance }
 }
 
 fn balance_to_wire(balance: &AccountBalance) -> v1::AccountBalance {
@@ -269,9 +299,14 @@ fn balance_to_wire(balance: &AccountBalance) -> v1::AccountBalance {
     }
 }
 
-pub fn change_events_reply(read_at: v1::ReadAt, page: &ChangeEvents) -> v1::ChangeEventsReply {
+pub fn change_events_reply(read_at: v1::ReadAt, page: &ChangeEvents) -> v1::GetChangeEventsReply {
     let events = page.events.iter().map(change_event_to_wire).collect();
-    v1::ChangeEventsReply { read_at: Some(read_at), events, cursor: Some(page.cursor.into()), has_more: page.has_more }
+    v1::GetChangeEventsReply {
+        read_at: Some(read_at),
+        events,
+        cursor: Some(page.cursor.into()),
+        has_more: page.has_more,
+    }
 }
 
 fn change_event_to_wire(event: &ChangeEvent) -> v1::ChangeEvent {
@@ -329,14 +364,14 @@ pub fn balances(wire: &[v1::AccountBalance]) -> Vec<AccountBalance> {
     wire.iter().map(read_balance).collect()
 }
 
-pub fn balance_at(reply: &v1::BalanceAtReply) -> Option<PostedBalance> {
+pub fn balance_at(reply: &v1::GetBalanceAtReply) -> Option<PostedBalance> {
     reply.balance.as_ref().map(|wire| PostedBalance {
         debits_posted: Amount(u128_from_wire(&wire.debits_posted)),
         credits_posted: Amount(u128_from_wire(&wire.credits_posted)),
     })
 }
 
-pub fn change_events(reply: &v1::ChangeEventsReply) -> Result<ChangeEvents, Malformed> {
+pub fn change_events(reply: &v1::GetChangeEventsReply) -> Result<ChangeEvents, Malformed> {
     let cursor = reply.cursor.ok_or_else(|| Malformed::new("cursor", "is missing"))?.into();
     Ok(ChangeEvents {
         events: read_list("events", &reply.events, read_change_event)?,

@@ -24,12 +24,22 @@ pub fn pack_accounts(request: &v1::CreateAccountsRequest) -> Result<PackedReques
 
 /// Packs 1 to [`EVENTS_MAX`] transfers.
 pub fn pack_transfers(request: &v1::CreateTransfersRequest) -> Result<PackedRequest, Malformed> {
-    pack(Operation::CreateTransfers, "transfers", &request.transfers, |wire, packer| {
-        let transfer = transfer_from_wire(wire)?;
-        check_fields_set(transfer.flags, wire.amount.is_some(), wire.user_data_128.is_some())?;
-        transfer.encode(packer.push(&transfer.text));
-        Ok(())
-    })
+    pack(Operation::CreateTransfers, "transfers", &request.transfers, push_transfer)
+}
+
+/// Packs the request of a single transfer.
+pub fn pack_transfer(request: &v1::CreateTransferRequest) -> Result<PackedRequest, Malformed> {
+    let wire = request.transfer.as_ref().ok_or_else(|| Malformed::new("transfer", "is missing"))?;
+    let mut packer = Packer::with_capacity(1);
+    push_transfer(wire, &mut packer).map_err(|refusal| refusal.within("transfer"))?;
+    Ok(RequestView { operation: Operation::CreateTransfers, events_count: 1, packed: packer.finish() }.into())
+}
+
+fn push_transfer(wire: &v1::Transfer, packer: &mut Packer) -> Result<(), Malformed> {
+    let transfer = transfer_from_wire(wire)?;
+    check_amount_set(transfer.flags, wire.amount.is_some())?;
+    transfer.encode(packer.push(&transfer.text));
+    Ok(())
 }
 
 /// Refuses an account to be created with a limit, for which its record has no place.
@@ -40,23 +50,13 @@ pub fn check_no_limit(account: &Account) -> Result<(), Malformed> {
     }
 }
 
-/// Refuses a transfer that leaves out a field whose 0 would be a guess: a post without an amount could mean all, or nothing.
+/// Refuses a transfer without an amount where 0 would be a guess: in a post it could mean all, or nothing.
 #[inline]
-pub(crate) fn check_fields_set(
-    flags: TransferFlags,
-    has_amount: bool,
-    has_user_data_128: bool,
-) -> Result<(), Malformed> {
+pub(crate) fn check_amount_set(flags: TransferFlags, has_amount: bool) -> Result<(), Malformed> {
     if !has_amount && !flags.intersects(TransferFlags::VOID_PENDING_TRANSFER.with(TransferFlags::CONTROL)) {
         return Err(Malformed::new(
             "amount",
             "is not set; set it even if it is 0 (in a post or a refund, 2^128 - 1 means all)",
-        ));
-    }
-    if flags.contains(TransferFlags::SETTING_LIMIT) && !has_user_data_128 {
-        return Err(Malformed::new(
-            "user_data_128",
-            "is not set; with `setting_limit` it is the new limit, even if that is 0",
         ));
     }
     Ok(())

@@ -108,7 +108,7 @@ proptest! {
         prop_assert_eq!(packed.ids().collect::<Vec<_>>(), accounts.iter().map(|a| a.id.0).collect::<Vec<_>>());
         let accounts = Vec::from_iter(accounts.into_iter().map(|account| Account { limit: Amount::MAX, ..account }));
         prop_assert_eq!(refused(pack_accounts(&accounts_to_wire(&accounts))), "accounts[0].limit");
-        let reply = over_the_wire(accounts_reply(READ_AT, &accounts));
+        let reply = over_the_wire(lookup_accounts_reply(READ_AT, &accounts));
         prop_assert_eq!(super::accounts(&reply.accounts), Ok(accounts));
     }
 
@@ -118,21 +118,16 @@ proptest! {
         let packed = pack_transfers(&request).expect("any transfer can be packed").packed;
         prop_assert_eq!(packed.transfers().collect::<Vec<_>>(), transfers.clone());
         prop_assert_eq!(packed.ids().collect::<Vec<_>>(), transfers.iter().map(|t| t.id.0).collect::<Vec<_>>());
-        let reply = over_the_wire(transfers_reply(READ_AT, &transfers, scanned_to));
+        let reply = over_the_wire(query_transfers_reply(READ_AT, &transfers, scanned_to));
         prop_assert_eq!((reply.read_at, reply.scanned_to), (Some(READ_AT), scanned_to));
         prop_assert_eq!(super::transfers(&reply.transfers), Ok(transfers));
     }
 
     #[test]
-    fn a_packed_page_round_trips(transfers in vec(transfer(), 0..8)) {
-        let page = over_the_wire(packed_transfers(READ_AT, &transfers, 0));
-        prop_assert_eq!(transfers_of_packed(&page), Ok(transfers));
-    }
-
-    #[test]
     fn the_details_of_a_transfer_round_trip(transfer in transfer(), refunded in number(), refunds in vec(transfer(), 0..3)) {
+        let refunded = if transfer.is_refundable() { refunded } else { 0 };
         for found in [None, Some(TransferDetails { transfer, outcome: None, refunded: Amount(refunded), refunds })] {
-            prop_assert_eq!(transfer_with_outcome(&over_the_wire(outcome_reply(READ_AT, found.clone()))), Ok(found));
+            prop_assert_eq!(transfer_details(&over_the_wire(transfer_details_reply(READ_AT, found.clone()))), Ok(found));
         }
     }
 
@@ -357,8 +352,6 @@ fn invalid_text_is_refused_by_its_field() {
     assert_eq!(refused(pack_accounts(&v1::CreateAccountsRequest { accounts })), "accounts[0].memo");
     let filter = v1::QueryFilter { reference: "r".repeat(65), limit: 1, ..Default::default() };
     assert_eq!(refused(query_filter(Some(&filter))), "filter.reference");
-    let page = v1::PackedTransfers { texts: vec![0, 0, 1, 0, b'a'].into(), ..Default::default() };
-    assert_eq!(refused(transfers_of_packed(&page)), "texts");
 }
 
 #[test]
@@ -535,7 +528,7 @@ fn an_incomplete_change_event_is_refused() {
     };
     let check = |alter: fn(&mut v1::ChangeEvent)| {
         let (events, cursor) = (vec![whole.clone()], Some(v1::Cursor::default()));
-        let mut reply = v1::ChangeEventsReply { events, cursor, ..Default::default() };
+        let mut reply = v1::GetChangeEventsReply { events, cursor, ..Default::default() };
         assert!(change_events(&reply).is_ok());
         alter(&mut reply.events[0]);
         refused(change_events(&reply))

@@ -2,7 +2,9 @@
 
 use std::{cell::Cell, fmt, marker::PhantomData};
 
-use jangbu_ledger::{Account, AccountFlags, AccountId, Amount, Text, Transfer, TransferFlags, TransferId};
+use jangbu_ledger::{
+    Account, AccountFlags, AccountId, Amount, SharedFields, Text, Transfer, TransferFlags, TransferId,
+};
 use serde::{
     Deserialize, Deserializer,
     de::{self, DeserializeSeed, MapAccess, SeqAccess, Visitor},
@@ -12,7 +14,7 @@ use super::value::{Value, shortened};
 use crate::{
     Malformed,
     batch::{EVENTS_MAX, Operation, Packer},
-    convert::check_fields_set,
+    convert::check_amount_set,
     request::PackedRequest,
 };
 
@@ -37,6 +39,8 @@ pub const TRANSFER_FIELDS: &[&str] = &[
     "credit_account_id",
     "amount",
     "pending_id",
+    "original_id",
+    "limit",
     "user_data_128",
     "user_data_64",
     "user_data_32",
@@ -97,8 +101,8 @@ fn pack<R: Record>(operation: Operation, events: &[R]) -> Result<PackedRequest, 
 trait Record: Default {
     /// An unset field is zero.
     fn set(&mut self, field: &str, value: &Value<'_>) -> Result<(), String>;
-    /// Checks what can't be left out.
-    fn check(&self) -> Result<(), Malformed>;
+    /// Completes the event after its last field, and checks what depends on several fields.
+    fn finish(&mut self) -> Result<(), Malformed>;
     fn pack(&self, packer: &mut Packer);
 }
 
@@ -119,7 +123,7 @@ impl Record for Account {
         Ok(())
     }
 
-    fn check(&self) -> Result<(), Malformed> {
+    fn finish(&mut self) -> Result<(), Malformed> {
         Ok(())
     }
 
@@ -132,7 +136,8 @@ impl Record for Account {
 struct TransferEvent {
     transfer: Transfer,
     has_amount: bool,
-    has_user_data_128: bool,
+    /// These fields are stored last, because their places depend on the flags.
+    shared: SharedFields,
 }
 
 impl Record for TransferEvent {
@@ -143,8 +148,10 @@ impl Record for TransferEvent {
             "debit_account_id" => transfer.debit_account_id = AccountId(value.id()?),
             "credit_account_id" => transfer.credit_account_id = AccountId(value.id()?),
             "amount" => (transfer.amount, self.has_amount) = (Amount(value.wide()?), true),
-            "pending_id" => transfer.pending_id = TransferId(value.id()?),
-            "user_data_128" => (transfer.user_data_128, self.has_user_data_128) = (value.id()?, true),
+            "pending_id" => self.shared.pending_id = TransferId(value.id()?),
+            "original_id" => self.shared.original_id = TransferId(value.id()?),
+            "limit" => self.shared.limit = Some(Amount(value.wide()?)),
+            "user_data_128" => self.shared.user_data_128 = value.id()?,
             "user_data_64" => transfer.user_data_64 = value.wide()?,
             "user_data_32" => transfer.user_data_32 = value.narrow()?,
             "timeout" => transfer.timeout = value.narrow()?,
@@ -158,8 +165,9 @@ impl Record for TransferEvent {
         Ok(())
     }
 
-    fn check(&self) -> Result<(), Malformed> {
-        check_fields_set(self.transfer.flags, self.has_amount, self.has_user_data_128)
+    fn finish(&mut self) -> Result<(), Malformed> {
+        self.transfer.set_shared_fields(self.shared)?;
+        check_amount_set(self.transfer.flags, self.has_amount)
     }
 
     fn pack(&self, packer: &mut Packer) {
@@ -242,7 +250,7 @@ impl<'de, R: Record> Visitor<'de> for RecordVisitor<'_, R> {
             record.set(&field, &value).map_err(|reason| refuse(&field, reason))?;
             seen.push(field);
         }
-        record.check().map_err(|malformed| self.refusal.raise::<A::Error>(malformed))?;
+        record.finish().map_err(|malformed| self.refusal.raise::<A::Error>(malformed))?;
         Ok(record)
     }
 }
@@ -435,7 +443,11 @@ mod tests {
         assert_eq!(more(r#""flags": [["pending"]]"#), "flags");
         assert_eq!(more(r#""memo": "a\nb""#), "memo");
         assert_eq!(more(r#""reference": 17"#), "reference");
-        assert_eq!(more(r#""flags": ["setting_limit"]"#), "user_data_128");
+        assert_eq!(more(r#""flags": ["setting_limit"]"#), "limit");
+        assert_eq!(more(r#""user_data_128": "5", "flags": ["setting_limit"]"#), "user_data_128");
+        assert_eq!(more(r#""limit": "0""#), "limit");
+        assert_eq!(more(r#""pending_id": "1", "flags": ["refund"]"#), "pending_id");
+        assert_eq!(more(r#""original_id": "1""#), "original_id");
         assert_eq!(more(r#""timeout": "5""#), "timeout");
         assert_eq!(more(r#""timeout": 4294967296"#), "timeout");
         assert_eq!(more(r#""id": "8""#), "id", "another than that of the URL");
@@ -470,7 +482,7 @@ mod tests {
     fn only_a_void_or_a_control_transfer_may_leave_the_amount_out() {
         assert_eq!(refused(one(r#""pending_id": "1", "flags": ["post_pending_transfer"]"#)), "amount");
         assert!(one(r#""pending_id": "1", "flags": ["void_pending_transfer"]"#).is_ok());
-        assert_eq!(refused(one(r#""pending_id": "1", "flags": ["refund"]"#)), "amount");
+        assert_eq!(refused(one(r#""original_id": "1", "flags": ["refund"]"#)), "amount");
         assert!(one(r#""flags": ["freezing"]"#).is_ok());
     }
 

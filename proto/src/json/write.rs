@@ -106,6 +106,10 @@ pub struct TransferView {
     pub credit_account_id: String,
     pub amount: String,
     pub pending_id: String,
+    pub original_id: String,
+    /// The new overdraft limit, which only a transfer with `setting_limit` has.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub limit: Option<String>,
     pub user_data_128: String,
     pub user_data_64: String,
     pub user_data_32: u32,
@@ -120,13 +124,16 @@ pub struct TransferView {
 
 impl From<&Transfer> for TransferView {
     fn from(transfer: &Transfer) -> TransferView {
+        let shared = transfer.shared_fields();
         TransferView {
             id: transfer.id.to_string(),
             debit_account_id: transfer.debit_account_id.to_string(),
             credit_account_id: transfer.credit_account_id.to_string(),
             amount: transfer.amount.to_string(),
-            pending_id: transfer.pending_id.to_string(),
-            user_data_128: transfer.user_data_128.to_string(),
+            pending_id: shared.pending_id.to_string(),
+            original_id: shared.original_id.to_string(),
+            limit: shared.limit.map(|limit| limit.to_string()),
+            user_data_128: shared.user_data_128.to_string(),
             user_data_64: transfer.user_data_64.to_string(),
             user_data_32: transfer.user_data_32,
             timeout: transfer.timeout,

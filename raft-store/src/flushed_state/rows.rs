@@ -37,7 +37,7 @@ pub fn account_text_rows(books: &Books, mut slots: Range<u32>) -> Vec<(Slot, Vec
 /// Writes the limits that the frozen events set, of which an account's last wins, and the sums of their refunds.
 pub fn write_limits_and_refunds(frozen: &Frozen, batch: &mut WriteBatch) {
     for event in &frozen.events {
-        let Some(limit) = event.transfer.new_limit() else { continue };
+        let Some(limit) = event.transfer.limit() else { continue };
         let key = schema::limit_row(event.debit.slot);
         match limit {
             Amount::ZERO => batch.delete(Family::Rows, &key),

@@ -406,7 +406,7 @@ pub(crate) async fn create_chain(client: &Client, mut chain: Vec<Transfer>) -> R
 
 /// Whether a transfer has the id, now or from before.
 pub(crate) fn is_there(status: Status) -> bool {
-    status == Status::Created || status.name().starts_with(Status::Exists.name())
+    status == Status::Created || status.is_id_taken()
 }
 
 /// Visits all transfers of an account from a timestamp on, oldest first.

@@ -69,8 +69,8 @@ impl Event<'_> {
 
     /// Returns whether this refund or cancel can be that of a payment which its credit account has made.
     fn takes_back(&self, config: &Config, payment: &Payment) -> bool {
-        if self.transfer.flags.contains(TransferFlags::REFUND) {
-            return payment.id == self.transfer.pending_id;
+        if let Some(original_id) = self.transfer.original_id() {
+            return payment.id == original_id;
         }
         // The scheme may advance the money for the payee.
         let is_for_payee = self.payer.id == payment.payee || !config.is_customer(self.payer);

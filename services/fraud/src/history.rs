@@ -147,12 +147,11 @@ impl History {
                 if timestamp < std::mem::replace(&mut last, timestamp) {
                     return Err(row.invalid(time_column, "it is earlier than the row before"));
                 }
-                let transfer = &Transfer {
+                let transfer = &mut Transfer {
                     id: TransferId(row.get("id", text::id)?),
                     amount: Amount(row.get("amount", text::number)?),
                     code: row.get("code", small)?,
                     flags: row.optional("flags", text::transfer_flags)?.unwrap_or_default(),
-                    pending_id: TransferId(row.optional("pending_id", text::id)?.unwrap_or_default()),
                     timestamp,
                     ..Transfer::default()
                 };
@@ -162,8 +161,11 @@ impl History {
                 if transfer.code == 0 {
                     return Err(row.invalid("code", "must not be 0: a post has the code of its hold"));
                 }
-                if transfer.flags.contains(TransferFlags::REFUND) && transfer.pending_id.0 == 0 {
-                    return Err(row.invalid("pending_id", "a refund needs the id of its payment"));
+                let mut fields = transfer.shared_fields();
+                fields.original_id = TransferId(row.optional("original_id", text::id)?.unwrap_or_default());
+                transfer.set_shared_fields(fields).map_err(|invalid| row.invalid(invalid.field, invalid.reason))?;
+                if transfer.flags.contains(TransferFlags::REFUND) && fields.original_id == TransferId::ZERO {
+                    return Err(row.invalid("original_id", "a refund needs the id of its payment"));
                 }
                 if transfer.amount.0 == u128::MAX {
                     return Err(row.invalid("amount", "write the amount that was posted, not the one that means all"));

@@ -52,7 +52,7 @@ class Bounds(unittest.TestCase):
             posted, voided, held = [ledger.transfer(PAYER, shop, 100, flags=["pending"]) for _ in range(3)]
             post = ledger.transfer(0, 0, 60, code=0, pending_id=posted["id"], flags=["post_pending_transfer"])
             void = ledger.transfer(0, 0, 0, code=0, pending_id=voided["id"], flags=["void_pending_transfer"])
-            refund = ledger.transfer(0, 0, 10, code=0, pending_id=post["id"], flags=["refund"])
+            refund = ledger.transfer(0, 0, 10, code=0, original_id=post["id"], flags=["refund"])
             ledger.create(posted, voided, held, post, void, refund, ledger.transfer(PAYER, shop, 7))
             (alert,) = ledger.once()
             self.assertEqual((alert["reasons"], alert["at_risk"]), ({"amount": 7, "payee.count_1d": 2}, "57"))
@@ -62,7 +62,7 @@ class Bounds(unittest.TestCase):
         with Ledger(rules(at_risk_min=3 * LARGE, per_hour=1)) as ledger:
             decoy, cheat = shops = ledger.shops(2)
             payment = ledger.transfer(PAYER, decoy, 2 * LARGE)
-            ledger.create(payment, ledger.transfer(0, 0, 1, code=0, pending_id=payment["id"], flags=["refund"]))
+            ledger.create(payment, ledger.transfer(0, 0, 1, code=0, original_id=payment["id"], flags=["refund"]))
             ledger.pay_each([decoy, cheat, cheat, cheat])
             alerts = [(alert["rule"], int(alert["account"])) for alert in ledger.once("--enforce")]
             self.assertEqual(alerts, [("large:small", decoy), ("large:small", cheat), ("large", cheat)])

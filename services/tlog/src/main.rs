@@ -397,7 +397,7 @@ fn show(path: &Path, Proven { number, record, checkpoint }: &Proven) -> Result<(
         ("transfer", format!("{id}: {amount} from account {from} to account {to}, in ledger {ledger}, code {code}")),
         ("type", format!("{kind}: {}", meaning(record))),
         ("flags", transfer.flags.join(", ")),
-        ("refers to", Some(transfer.pending_id.clone()).filter(|id| id != "0").unwrap_or_default()),
+        ("refers to", Some(record.transfer.named_id().to_string()).filter(|id| id != "0").unwrap_or_default()),
         ("reference", transfer.reference.clone()),
         ("memo", transfer.memo.clone()),
         ("recorded", format!("{}, as event {number} of {}", text::timestamp_text(record.timestamp), checkpoint.origin)),

@@ -27,6 +27,10 @@ def little_endian(number, length):
 
 def transfer_record(transfer):
     fields = transfer | {"flags": sum(1 << FLAG_BITS[flag] for flag in transfer["flags"])}
+    if "refund" in transfer["flags"]:
+        fields["pending_id"] = transfer["original_id"]
+    if "setting_limit" in transfer["flags"]:
+        fields["user_data_128"] = transfer["limit"]
     return b"".join([little_endian(fields[name], length) for name, length in FIELD_BYTES.items()])
 
 
@@ -46,17 +50,22 @@ def vectors():
     plain = {
         "id": "77", "debit_account_id": "1001", "credit_account_id": "1002", "amount": "50000", "pending_id": "0",
         "user_data_128": "0", "user_data_64": "0", "user_data_32": 0, "timeout": 0, "ledger": 700, "code": 1, "flags": [],
-        "timestamp": "1800000000000000001", "reference": "", "memo": "",
+        "timestamp": "1800000000000000001", "reference": "", "memo": "", "original_id": "0",
     }
     korean = plain | {"id": "78", "timestamp": "1800000000000000002", "reference": "주문-17", "memo": "사과 3kg, 배 2개"}
     hold = plain | {"id": "79", "timestamp": "1800000000000000003", "timeout": 60, "flags": ["pending"]}
     resolution = plain | {"id": "80", "timestamp": "1800000000000000004", "pending_id": "79"}
+    refund = plain | {"id": "81", "timestamp": "1800000060000000004", "original_id": "77", "flags": ["refund"]}
+    refund |= {"debit_account_id": "1002", "credit_account_id": "1001"}
+    limit = plain | {"id": "82", "timestamp": "1800000060000000005", "flags": ["setting_limit"]}
+    limit |= {"amount": "0", "limit": "30000"}
     # The bytes of its record count up from 1, except for the flags. The ledger would refuse it.
     counting, distinct = iter(range(1, 129)), {}
     for name, length in FIELD_BYTES.items():
         number = int.from_bytes(bytes(next(counting) for _ in range(length)), "little")
         distinct[name] = str(number) if length >= 8 else number
     distinct |= {"flags": ["linked", "post_pending_transfer", "imported"], "reference": "r" * 64, "memo": "가" * 85}
+    distinct["original_id"] = "0"
 
     secret, other_secret = bytes(range(32)), bytes(range(255, 223, -1))
     for key, number, timestamp, kind, transfer in [
@@ -65,6 +74,8 @@ def vectors():
         (secret, 2, hold["timestamp"], "two_phase_pending", hold),
         (secret, 3, resolution["timestamp"], "two_phase_voided", resolution | {"flags": ["void_pending_transfer"]}),
         (secret, 3, "1800000060000000003", "two_phase_expired", hold),
+        (secret, 4, refund["timestamp"], "single_phase", refund),
+        (secret, 5, limit["timestamp"], "single_phase", limit),
         (other_secret, 0x0A0B0C0D0E0F1011, str(0x9192939495969798), "two_phase_posted", distinct),
     ]:
         event = {"timestamp": timestamp, "type": kind, "transfer": transfer}

@@ -111,7 +111,7 @@ class Cluster:
         paid = self.pay(**own, reference="주문-17", memo="사과 3kg", user_data_128=str(2**127 + 5), user_data_64="6", user_data_32=7)
         self.pay(**own, pending_id=self.pay(**own, flags=["pending"]), flags=["post_pending_transfer"], amount="60", memo="part")
         self.pay(**own, pending_id=self.pay(**own, flags=["pending"], reference="A-18"), flags=["void_pending_transfer"])
-        self.pay(debit_account_id="2", credit_account_id="3", pending_id=paid, flags=["refund"], amount="30")
+        self.pay(debit_account_id="2", credit_account_id="3", original_id=paid, flags=["refund"], amount="30")
         wait_for("the expiry of the hold", lambda: '"expired"' in self.jangbu("reader", "transfer", "show", expiring))
 
     def events(self):

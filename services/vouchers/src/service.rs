@@ -395,7 +395,7 @@ fn check_amount(amount: u128) -> Result<(), Failure> {
 
 /// Whether a transfer has the id already, with the same body or another.
 fn is_taken(status: Status) -> bool {
-    status.name().starts_with(Status::Exists.name())
+    status.is_id_taken()
 }
 
 fn is_closed(status: Status) -> bool {

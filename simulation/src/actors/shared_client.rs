@@ -6,16 +6,15 @@
 //! Invariants
 //! * A call ends by its own deadline, and isn't timed out by a much shorter one of another call.
 //! * An unknown outcome names the ids of its own call.
-//! * A call is refused as malformed only if it is refused alone, too.
 //! * A read with bounded staleness shows all that the client had seen before.
 
 use std::{cell::Cell, time::Duration};
 
 use futures_util::{FutureExt as _, future::join_all};
-use jangbu_client::{Client, ClientConfig, ClientError};
+use jangbu_client::{Client, ClientError};
 use tokio::time::{sleep, timeout};
 
-use super::{CallerConfig, ask, burst, small_payment};
+use super::{CallerConfig, burst, small_payment};
 use crate::{
     auditor::records::*,
     client_adapter, marks,
@@ -51,8 +50,6 @@ struct Callers {
     config: CallerConfig,
     workload: SharedWorkload,
     client: Client,
-    /// Sends each call by itself.
-    unbatched: Client,
     /// The highest log index in a response so far.
     seen: Cell<u64>,
     /// When the last write was answered, and its log index.
@@ -62,10 +59,9 @@ struct Callers {
 /// Runs `count` callers, numbered from `config.number`, until the load ends.
 pub async fn callers(recorder: Recorder, config: CallerConfig, count: u32, workload: SharedWorkload) {
     let client = config.connect(config.client_config());
-    let unbatched = config.connect(ClientConfig { batching: false, ..config.client_config() });
     let numbers = config.number..config.number + count;
     let (seen, last_written) = Default::default();
-    let callers = Callers { recorder, config, workload, client, unbatched, seen, last_written };
+    let callers = Callers { recorder, config, workload, client, seen, last_written };
     callers.recorder.data().callers_running += 1;
     join_all(numbers.map(|number| callers.run(number))).await;
     callers.recorder.data().callers_running -= 1;
@@ -134,11 +130,7 @@ impl Callers {
             let text = format!("{} read at log index {log_index}; its client had seen {seen}", op.name());
             self.recorder.violation("a_session_is_monotone", text);
         }
-        let is_malformed = matches!(answer, Answer::Malformed(_));
-        self.record(number, op.clone(), level, invoked_ns, answer);
-        if is_malformed {
-            self.check_malformed(number, op, level).await;
-        }
+        self.record(number, op, level, invoked_ns, answer);
     }
 
     fn check_error(&self, op: &Op, error: &ClientError, took: Duration, deadline: Duration) {
@@ -155,15 +147,6 @@ impl Callers {
             }
             ClientError::Overloaded { .. } => self.recorder.mark(&marks::CALL_NOT_SENT),
             _ => {}
-        }
-    }
-
-    async fn check_malformed(&self, number: u32, op: Op, level: Level) {
-        self.recorder.mark(&marks::CALL_MALFORMED);
-        let text = format!("{op:?} was refused as malformed, and is answered when it is sent alone");
-        let alone = ask(&self.recorder, &self.unbatched, number, op, level, self.config.attempts_max > 1).await;
-        if matches!(alone, Answer::Written { .. } | Answer::Read { .. }) {
-            self.recorder.violation("a_call_has_its_own_errors", text);
         }
     }
 

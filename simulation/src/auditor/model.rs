@@ -413,6 +413,9 @@ impl Model {
         if event.flags != existing.flags {
             return tc::EXISTS_WITH_DIFFERENT_FLAGS;
         }
+        if event.flags & tf::REFUND != 0 && event.pending_id != existing.pending_id {
+            return tc::EXISTS_WITH_DIFFERENT_ORIGINAL_ID;
+        }
         if event.pending_id != existing.pending_id {
             return tc::EXISTS_WITH_DIFFERENT_PENDING_ID;
         }
@@ -441,6 +444,9 @@ impl Model {
         };
         if !same_amount {
             return tc::EXISTS_WITH_DIFFERENT_AMOUNT;
+        }
+        if event.flags & tf::SETTING_LIMIT != 0 && event.user_data_128 != existing.user_data_128 {
+            return tc::EXISTS_WITH_DIFFERENT_LIMIT;
         }
         if or(event.user_data_128, held.user_data_128) != existing.user_data_128 {
             return tc::EXISTS_WITH_DIFFERENT_USER_DATA_128;
@@ -510,7 +516,10 @@ impl Model {
     }
 
     fn refund(&mut self, now: u64, event: &Transfer) -> Result<u64, u32> {
-        check_pending_id(event)?;
+        refuse_if(event.pending_id == 0, tc::ORIGINAL_ID_MUST_NOT_BE_ZERO)?;
+        refuse_if(event.pending_id == u128::MAX, tc::ORIGINAL_ID_MUST_NOT_BE_INT_MAX)?;
+        refuse_if(event.pending_id == event.id, tc::ORIGINAL_ID_MUST_BE_DIFFERENT)?;
+        refuse_if(event.timeout != 0, tc::TIMEOUT_RESERVED_FOR_PENDING_TRANSFER)?;
         let original = swapped(*self.transfer(event.pending_id).ok_or(tc::ORIGINAL_NOT_FOUND)?);
         let is_other = differs(event.debit_account_id, original.debit_account_id)
             || differs(event.credit_account_id, original.credit_account_id)
@@ -912,7 +921,7 @@ pub fn is_over_limit(account: &Account) -> bool {
         || account.flags & af::CREDITS_MUST_NOT_EXCEED_DEBITS != 0 && credits_drawn > account.limit
 }
 
-/// Checks the fields of a post, void or refund.
+/// Checks the fields of a post or void.
 fn check_pending_id(event: &Transfer) -> Result<(), u32> {
     refuse_if(event.pending_id == 0, tc::PENDING_ID_MUST_NOT_BE_ZERO)?;
     refuse_if(event.pending_id == u128::MAX, tc::PENDING_ID_MUST_NOT_BE_INT_MAX)?;
@@ -973,11 +982,16 @@ fn in_range(timestamp: u64, min: u64, max: u64) -> bool {
     timestamp >= min && (max == 0 || timestamp <= max)
 }
 
+/// Returns a transfer's user data. A limit is stored in the same place, but is no user data.
+fn user_data_128(transfer: &Transfer) -> u128 {
+    if transfer.flags & tf::SETTING_LIMIT != 0 { 0 } else { transfer.user_data_128 }
+}
+
 fn matches_account_filter(filter: &AccountFilter, transfer: &Transfer) -> bool {
     let side = filter.debits && transfer.debit_account_id == filter.account_id
         || filter.credits && transfer.credit_account_id == filter.account_id;
     side && (!filter.control || transfer.flags & tf::CONTROL != 0)
-        && (filter.user_data_128 == 0 || filter.user_data_128 == transfer.user_data_128)
+        && (filter.user_data_128 == 0 || filter.user_data_128 == user_data_128(transfer))
         && (filter.user_data_64 == 0 || filter.user_data_64 == transfer.user_data_64)
         && (filter.user_data_32 == 0 || filter.user_data_32 == transfer.user_data_32)
         && (filter.code == 0 || filter.code == transfer.code)
@@ -985,7 +999,7 @@ fn matches_account_filter(filter: &AccountFilter, transfer: &Transfer) -> bool {
 }
 
 fn matches_query(filter: &QueryFilter, transfer: &Transfer) -> bool {
-    (filter.user_data_128 == 0 || filter.user_data_128 == transfer.user_data_128)
+    (filter.user_data_128 == 0 || filter.user_data_128 == user_data_128(transfer))
         && (filter.user_data_64 == 0 || filter.user_data_64 == transfer.user_data_64)
         && (filter.user_data_32 == 0 || filter.user_data_32 == transfer.user_data_32)
         && (filter.ledger == 0 || filter.ledger == transfer.ledger)

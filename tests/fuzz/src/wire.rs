@@ -60,7 +60,7 @@ pub fn client_message(bytes: &[u8]) {
             assert_eq!(convert::change_events_filter(Some(&again)).as_ref(), Ok(&filter));
         }),
         // Replies, as clients decode them.
-        6 => decoded(bytes, |reply: v1::ChangeEventsReply| drop(convert::change_events(&reply))),
+        6 => decoded(bytes, |reply: v1::GetChangeEventsReply| drop(convert::change_events(&reply))),
         _ => decoded(bytes, |reply: v1::CreateTransfersReply| {
             let _ = convert::results::<CreateTransferStatus>(&reply.results, reply.results.len());
         }),

@@ -10,8 +10,9 @@ from typing import Any, TypeVar
 from . import _calls
 from ._base import BaseClient
 from ._calls import Call, Filter
+from ._codec import ALL
 from ._dispatcher import Ticket
-from ._records import ALL, Account, BalanceAt, Created, Events, Transfer
+from ._records import Account, BalanceAt, Created, Events, Transfer
 
 T = TypeVar("T")
 
@@ -51,15 +52,15 @@ class AsyncClient(BaseClient):
         return await self.create_transfer(_calls.hold(id, debit, credit, amount, ledger, code, timeout, details))
 
     async def post(self, id: int, pending_id: int, ledger: int, amount: int = ALL, **details: Any) -> Created:
-        transfer = _calls.sequel("post_pending_transfer", id, pending_id, ledger, amount, details)
+        transfer = _calls.post_or_void("post_pending_transfer", id, pending_id, ledger, amount, details)
         return await self.create_transfer(transfer)
 
     async def void(self, id: int, pending_id: int, ledger: int, **details: Any) -> Created:
-        transfer = _calls.sequel("void_pending_transfer", id, pending_id, ledger, None, details)
+        transfer = _calls.post_or_void("void_pending_transfer", id, pending_id, ledger, None, details)
         return await self.create_transfer(transfer)
 
     async def refund(self, id: int, original_id: int, ledger: int, amount: int, **details: Any) -> Created:
-        return await self.create_transfer(_calls.sequel("refund", id, original_id, ledger, amount, details))
+        return await self.create_transfer(_calls.refund(id, original_id, ledger, amount, details))
 
     async def chain(self, transfers: Sequence[Transfer]) -> list[Created]:
         return await self.create_transfers(_calls.chain(transfers))

@@ -13,19 +13,10 @@ from itertools import islice
 from typing import Any, Callable, Generic, TypeVar, Union
 from urllib.parse import urlencode
 
-from ._errors import AT_LIMIT, Error, InvalidRequest, Refused
-from ._records import (
-    ALL,
-    Account,
-    BalanceAt,
-    Created,
-    Events,
-    Transfer,
-    checked_flags,
-    checked_int,
-    checked_text,
-    checked_time,
-)
+from ._codec import ALL, checked_flags, checked_int, checked_text, checked_time
+from ._errors import Error, InvalidRequest, Refused
+from ._records import Account, BalanceAt, Created, Events, Transfer
+from ._schema import AT_LIMIT, Status
 
 T = TypeVar("T")
 R = TypeVar("R", Account, Transfer)
@@ -119,7 +110,7 @@ def create_all(name: str, records: Iterable[Account | Transfer]) -> Call[list[Cr
         if not refused:
             return results
         # In a chain, only one event has a reason of its own.
-        index, first = next((each for each in refused if each[1].status != "linked_event_failed"), refused[0])
+        index, first = next((each for each in refused if each[1].status != Status.LINKED_EVENT_FAILED), refused[0])
         message = f"{len(refused)} of {len(results)} {name} refused; this status is of {name}[{index}]"
         if len(refused) < len(results):
             message += "; those `created` or `exists` are in the ledger, and must not be made again under new ids"
@@ -201,7 +192,7 @@ def _asked_for(records: Sequence[Body], ids: Sequence[str]) -> Sequence[Body]:
 
 def _is_not_admitted(results: Sequence[Created]) -> bool:
     """Whether a limit kept out all of a call. Its neighbours may have taken room that they didn't use."""
-    statuses = [result.status for result in results if result.status != "linked_event_failed"]
+    statuses = [result.status for result in results if result.status != Status.LINKED_EVENT_FAILED]
     return bool(statuses) and all(status in AT_LIMIT for status in statuses)
 
 
@@ -211,9 +202,12 @@ def hold(
     return Transfer(id, debit, credit, amount, ledger, code, flags=["pending"], timeout=timeout, **details)
 
 
-def sequel(flag: str, id: int, pending_id: int, ledger: int, amount: int | None, details: Body) -> Transfer:
-    """A post, a void or a refund."""
+def post_or_void(flag: str, id: int, pending_id: int, ledger: int, amount: int | None, details: Body) -> Transfer:
     return Transfer(id, amount=amount, ledger=ledger, flags=[flag], pending_id=pending_id, **details)
+
+
+def refund(id: int, original_id: int, ledger: int, amount: int, details: Body) -> Transfer:
+    return Transfer(id, amount=amount, ledger=ledger, flags=["refund"], original_id=original_id, **details)
 
 
 def chain(transfers: Iterable[Transfer]) -> list[Transfer]:
@@ -226,8 +220,8 @@ def chain(transfers: Iterable[Transfer]) -> list[Transfer]:
 
 def get(name: str, record: type[R], id: int, read: str) -> Call[R | None]:
     def parse(body: Body) -> R:
-        details = {key: body[key] for key in ("pending", "refunded", "refunds") if key in body}
-        return record.from_json({**_with_id(body[name], id), **details})
+        # What became of a transfer is beside the record in the response.
+        return record.from_json({**body, **_with_id(body[name], id)})
 
     id = checked_int("id", id)
     call: Call[R | None] = Call("GET", f"/v1/{name}s/{id}?read={read}", parse)

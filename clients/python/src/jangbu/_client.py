@@ -11,8 +11,9 @@ from typing import Any, TypeVar
 from . import _calls
 from ._base import BaseClient
 from ._calls import Call, Filter
+from ._codec import ALL
 from ._dispatcher import Ticket
-from ._records import ALL, Account, BalanceAt, Created, Events, Transfer
+from ._records import Account, BalanceAt, Created, Events, Transfer
 
 T = TypeVar("T")
 
@@ -62,17 +63,17 @@ class Client(BaseClient):
 
     def post(self, id: int, pending_id: int, ledger: int, amount: int = ALL, **details: Any) -> Created:
         """Moves all or part of the hold `pending_id`, and releases the rest."""
-        transfer = _calls.sequel("post_pending_transfer", id, pending_id, ledger, amount, details)
+        transfer = _calls.post_or_void("post_pending_transfer", id, pending_id, ledger, amount, details)
         return self.create_transfer(transfer)
 
     def void(self, id: int, pending_id: int, ledger: int, **details: Any) -> Created:
         """Releases the hold `pending_id`."""
-        transfer = _calls.sequel("void_pending_transfer", id, pending_id, ledger, None, details)
+        transfer = _calls.post_or_void("void_pending_transfer", id, pending_id, ledger, None, details)
         return self.create_transfer(transfer)
 
     def refund(self, id: int, original_id: int, ledger: int, amount: int, **details: Any) -> Created:
         """Returns part of a single-phase transfer or of a post; with the amount `ALL`, all that is left."""
-        return self.create_transfer(_calls.sequel("refund", id, original_id, ledger, amount, details))
+        return self.create_transfer(_calls.refund(id, original_id, ledger, amount, details))
 
     def chain(self, transfers: Sequence[Transfer]) -> list[Created]:
         """Makes all of the transfers or none: sets the flag `linked` on all but the last."""

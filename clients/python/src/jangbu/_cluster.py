@@ -31,6 +31,7 @@ from ._cluster_id import UNKNOWN, ClusterId, is_cluster_id
 from ._connection import NotSent
 from ._errors import Error, HistoryChanged, InvalidRequest, NotAllowed, Overloaded, Unavailable, refusal
 from ._node import Node
+from ._schema import Reason
 
 if TYPE_CHECKING:
     from ._dispatcher import Request
@@ -244,16 +245,17 @@ def _error(node: Node, status: int, content_type: str, problem: Mapping[str, Any
     if done == "not_by_this_call":
         return refusal(reason, message)
     if done != "no":
-        return _Failed(Unavailable(f"{node.address}: {message}"), in_doubt=True, at_fault=reason != "OUTCOME_UNKNOWN")
-    if reason == "OVERLOADED":
+        at_fault = reason != Reason.OUTCOME_UNKNOWN
+        return _Failed(Unavailable(f"{node.address}: {message}"), in_doubt=True, at_fault=at_fault)
+    if reason == Reason.OVERLOADED:
         failed = _Failed(Overloaded(problem.get("retry_after_ms", 500) / 1000, message), at_fault=False)
         failed.limit = problem.get("limit")
         return failed
-    if reason == "WRONG_CLUSTER":
+    if reason == Reason.WRONG_CLUSTER:
         if not is_cluster_id(problem["cluster_id"]):
             raise ValueError("the cluster id")
         return _WrongCluster(problem["cluster_id"], message)
-    if reason == "HISTORY_CHANGED":
+    if reason == Reason.HISTORY_CHANGED:
         return HistoryChanged(problem["last_common"], message)
     if status >= 500 or status in (408, 429):
         return _Failed(Unavailable(f"{node.address}: {message} ({reason})"))

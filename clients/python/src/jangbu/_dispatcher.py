@@ -29,8 +29,9 @@ from typing import Any
 
 from ._calls import LOOKUPS, SEND_ALONE, TRANSFERS, Call, batch
 from ._cluster import Absent, Cluster
-from ._errors import AT_LIMIT, Error, NotAllowed, OutcomeUnknown, Overloaded, Refused, Unavailable
+from ._errors import Error, NotAllowed, OutcomeUnknown, Overloaded, Refused, Unavailable
 from ._node import Node
+from ._schema import AT_LIMIT, Reason
 
 #: The kind of the calls that are sent again singly after a batch. They may be thousands, and older than all others.
 _RESENT = "resent"
@@ -318,7 +319,7 @@ class Dispatcher:
         """Returns the requests that start in its place."""
         try:
             outcome = self._cluster.send(request)
-        except BaseException as error:  # such as KeyboardInterrupt, which a lone caller must get as it is
+        except BaseException as error:  # noqa: BLE001 (a lone caller must get even a KeyboardInterrupt as it is)
             request.in_doubt, request.resumes_at = True, 0.0
             outcome = error if len(request.tickets) == 1 else Unavailable(f"the client failed: {error!r}")
             if outcome is error:
@@ -397,7 +398,7 @@ def _truthful(ticket: Ticket, outcome: Any) -> Any:
         return None
     if not (isinstance(outcome, Error) and ticket.in_doubt and ticket.call.ids):
         if ticket.wrong_cluster and isinstance(outcome, (Unavailable, Overloaded)):
-            return NotAllowed("WRONG_CLUSTER", ticket.wrong_cluster)
+            return NotAllowed(Reason.WRONG_CLUSTER, ticket.wrong_cluster)
         return outcome
     if isinstance(outcome, Refused):
         # A limit burns no id, so an earlier attempt may still create what this one wasn't admitted for.

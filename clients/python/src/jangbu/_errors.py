@@ -5,11 +5,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
+from ._schema import AT_LIMIT, BURNING, CONFLICTING, IMPORT_REFUSALS, Status
+
 if TYPE_CHECKING:
     from ._records import Created
-
-#: The statuses of events that a node didn't admit at a limit of the cluster.
-AT_LIMIT = ("quota_exceeded", "low_disk_space")
 
 
 class Error(Exception):
@@ -53,48 +52,33 @@ class Refused(Error):
 
 def refusal(status: str, detail: str) -> Refused:
     """The refusal that a node reports, without the parts of `detail` that `Refused` says itself."""
-    if status.startswith("exists_with_different_"):
+    if status in CONFLICTING:
         detail = detail.partition(":")[0]
-    elif status in ("id_already_failed", "exceeds_refundable_amount", "debit_account_frozen"):
+    elif status in (Status.ID_ALREADY_FAILED, Status.EXCEEDS_REFUNDABLE_AMOUNT, Status.DEBIT_ACCOUNT_FROZEN):
         detail = "the rules of the ledger refuse it"
     return Refused(status, detail.replace(f": {status}", ""))
-
-
-# The statuses that burn a transfer's id.
-_BURNING = (
-    "debit_account_not_found",
-    "credit_account_not_found",
-    "pending_transfer_not_found",
-    "original_not_found",
-    "debit_account_already_closed",
-    "credit_account_already_closed",
-    "debit_account_frozen",
-    "debit_account_not_frozen",
-    "exceeds_credits",
-    "exceeds_debits",
-)
 
 
 def _advice(status: str) -> str:
     if status in AT_LIMIT:
         return "when an operator has made room, repeat it with the same id"
-    if status == "id_already_failed":
+    if status == Status.ID_ALREADY_FAILED:
         return (
             "an earlier attempt with this id, perhaps the first one of this call, was refused and moved nothing: "
             "to try again on purpose, use a new id"
         )
-    if status == "exceeds_refundable_amount":
+    if status == Status.EXCEEDS_REFUNDABLE_AMOUNT:
         return "less is left to refund: get the original for what is refunded already"
-    if status.startswith("exists_with_different_"):
+    if status in CONFLICTING:
         return "the id belongs to another record, which stands in the ledger: look it up before you choose a new id"
-    if status.startswith("imported_event_"):
+    if status in IMPORT_REFUSALS:
         return "see the rules for imports: docs/reference/ledger.md#importing-history"
-    if status in ("exceeds_credits", "exceeds_debits"):
+    if status in (Status.EXCEEDS_CREDITS, Status.EXCEEDS_DEBITS):
         return (
             "the available balance doesn't cover it, or a new limit is below what is drawn; "
             "what was refused had no effect: to try again on purpose, use a new id"
         )
-    if status in _BURNING:
+    if status in BURNING:
         return "what was refused had no effect: to try again on purpose, use a new id"
     return "what was refused had no effect"
 
@@ -102,7 +86,8 @@ def _advice(status: str) -> str:
 class HistoryChanged(Error):
     """The cursor's event isn't in the cluster's history, as after a restore that lost it; a retry is useless.
 
-    `last_common`: the cursor of the last common event, unless an abandoned history was restored: check that you have seen it.
+    `last_common`: the cursor of the last common event, unless an abandoned history was restored: check that you have
+    seen it.
     """
 
     def __init__(self, last_common: str, message: str):

@@ -1,308 +1,297 @@
-"""The records of the ledger, and their JSON: 64 and 128 bits are decimal strings there, and `int` here."""
+# Code generated from openapi.json by `python3 clients/generate`. DO NOT EDIT.
+"""The records of the ledger."""
 
 from __future__ import annotations
 
-import re
-from collections.abc import Collection, Mapping, Sequence
-from dataclasses import dataclass, fields
-from datetime import datetime, timezone
-from functools import cache
-from typing import Any, Callable, TypeVar
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import ClassVar
 
-from ._errors import InvalidRequest
-
-R = TypeVar("R", bound="_Record")
-
-#: As the amount of a post or a refund: all that is left. Of a balancing transfer: as much as there is.
-ALL = 2**128 - 1
-
-#: The texts, and their most bytes of UTF-8.
-_TEXTS = {"reference": 64, "memo": 255}
-_CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069]")
-#: The numbers of less than 128 bits. Those of up to 32 are numbers in JSON, all others strings.
-_BITS = {"code": 16, "ledger": 32, "user_data_32": 32, "timeout": 32, "user_data_64": 64, "timestamp": 64}
-#: All timestamps lie between these times. A `datetime` beyond them may overflow when it is converted to UTC.
-_EARLIEST = datetime(1970, 1, 1, tzinfo=timezone.utc)
-_LATEST = datetime(9999, 1, 1, tzinfo=timezone.utc)
-
-
-class _Record:
-    #: The fields that the ledger sets. A request with one of them is refused.
-    _ANSWERED: Sequence[str] = ()
-    _FLAGS: Sequence[str] = ()
-
-    def to_json(self) -> dict[str, Any]:
-        """The record as a request has it: without what isn't set. Refuses what a node would: that would refuse the
-        whole batch.
-        """
-        body: dict[str, Any] = {}
-        for name, default in _defaults(type(self)):  # type: ignore[arg-type]
-            value = getattr(self, name)
-            if value is default or (type(value) is type(default) and value == default):
-                continue
-            if name in self._ANSWERED:
-                advice = "; to hold money, call `hold`" if name == "pending" else ""
-                raise InvalidRequest(name, f"is set by the ledger, not in a request{advice}")
-            if name == "flags":
-                if flags := checked_flags(value, self._FLAGS):
-                    body[name] = flags
-            elif name in _TEXTS:
-                body[name] = checked_text(name, value)
-            else:
-                bits = _BITS.get(name, 128)
-                number = checked_int(name, value, bits)
-                body[name] = number if bits <= 32 else str(number)
-        if "timestamp" in body and "imported" not in body.get("flags", ()):
-            raise InvalidRequest("timestamp", "is set by the ledger, except with the flag `imported`")
-        return body
-
-    @classmethod
-    def from_json(cls: type[R], body: Mapping[str, Any]) -> R:
-        """The record in a response. Fields that this version doesn't know are ignored."""
-        decoders = _decoders(cls)  # type: ignore[arg-type]
-        return cls(**{name: decode(body[name]) for name, decode in decoders if name in body})
-
-
-@cache
-def _defaults(record: Any) -> list[tuple[str, object]]:
-    return [(field.name, field.default) for field in fields(record)]
-
-
-@cache
-def _decoders(record: Any) -> list[tuple[str, Callable[[Any], object]]]:
-    return [(field.name, _DECODERS.get(field.name, int)) for field in fields(record)]
-
-
-def checked_int(name: str, value: object, bits: int = 128) -> int:
-    """An unsigned number for a body or a URL."""
-    if not isinstance(value, int) or isinstance(value, bool):  # 0.1 + 0.2 is no amount, and neither is True
-        raise InvalidRequest(name, f"must be an int, and is {value!r}")
-    if value >> bits:
-        raise InvalidRequest(name, f"must be from 0 to 2**{bits} - 1")
-    return int(value)  # `str` of an enum may be its name
-
-
-def checked_flags(value: Any, known: Sequence[str]) -> list[str]:
-    if isinstance(value, (str, Mapping)) or not isinstance(value, Collection):
-        raise InvalidRequest("flags", 'must be a list of names, such as ["pending"]')
-    for flag in value:
-        if checked_text("flags", flag) not in known:
-            raise InvalidRequest("flags", f"`{flag:.60}` is no flag; the flags are {', '.join(known)}")
-    return list(dict.fromkeys(value))  # a node limits the length of the list
-
-
-def checked_text(name: str, value: object) -> str:
-    """A string for a body or a URL. The error doesn't repeat it, since errors are logged."""
-    if not isinstance(value, str):
-        raise InvalidRequest(name, "must be a str")
-    if not value.isascii() and re.search(r"[\ud800-\udfff]", value):
-        raise InvalidRequest(name, "has a surrogate, which UTF-8 can't encode")
-    if name in _TEXTS and len(value.encode()) > _TEXTS[name]:
-        raise InvalidRequest(name, f"must not be longer than {_TEXTS[name]} bytes of UTF-8")
-    if name in _TEXTS and _CONTROL.search(value):
-        raise InvalidRequest(name, "must not have control characters, line breaks or bidirectional controls")
-    return value
-
-
-def checked_time(name: str, value: object) -> str:
-    """Returns a time for a URL. A `datetime` is sent in RFC 3339, because the number 0 would mean no bound."""
-    if not isinstance(value, datetime):
-        expected = "must be a datetime with a time zone, or an int of nanoseconds since 1970"
-        if not isinstance(value, int) or isinstance(value, bool):
-            raise InvalidRequest(name, f"{expected}, and is {value!r}")
-        # A node refuses these too, but advises RFC 3339.
-        if unit := {10: "seconds", 13: "milliseconds", 16: "microseconds"}.get(len(str(checked_int(name, value)))):
-            raise InvalidRequest(name, f"{expected}, and looks like {unit}")
-        return str(int(value))
-    if value.utcoffset() is None:
-        raise InvalidRequest(name, "must have a time zone")
-    clamped = min(max(value, _EARLIEST), _LATEST)
-    return clamped.astimezone(timezone.utc).isoformat().replace("+00:00", "Z")
+from . import _codec
 
 
 @dataclass(frozen=True)
-class Account(_Record):
-    """An account. The fields from `debits_pending` to `limit` are the ledger's, and refused in a request."""
+class Account(_codec.Record):
+    """An account, with the sums of its transfers."""
 
+    #: The client chooses the id, which is unique for ever. It is neither 0 nor 2^128 - 1.
     id: int
-    #: Money never moves between ledgers.
+    #: The currency, asset or unit, as a number above 0. Money never moves between ledgers.
     ledger: int
-    #: Free for your use, above 0: the kind of account.
+    #: The kind of account, as a number above 0 that the client chooses.
     code: int
-    #: Such as `debits_must_not_exceed_credits`. Without flags an account has no limit. The ledger sets `frozen`.
+    #: The rules of the account, such as `debits_must_not_exceed_credits`. Without flags, its balance has no limit. Only
+    #: the ledger sets `frozen`.
     flags: Sequence[str] = ()
+    #: The client may use these 128 bits freely. 0 means none.
     user_data_128: int = 0
+    #: The client may use these 64 bits freely. 0 means none.
     user_data_64: int = 0
+    #: The client may use these 32 bits freely. 0 means none.
     user_data_32: int = 0
-    #: Your name of the account, to find it by. Up to 64 bytes of UTF-8; not unique.
+    #: The client's own name for the record, such as an order number, in up to 64 bytes of UTF-8. It is indexed, and
+    #: needn't be unique.
     reference: str = ""
-    #: A description for people. Up to 255 bytes of UTF-8.
+    #: A description for people, in up to 255 bytes of UTF-8. It can't be erased, so keep personal data out.
     memo: str = ""
+    #: The sum of the debits that pending transfers reserve.
     debits_pending: int = 0
+    #: The sum of the posted debits.
     debits_posted: int = 0
+    #: The sum of the credits that pending transfers reserve.
     credits_pending: int = 0
+    #: The sum of the posted credits.
     credits_posted: int = 0
-    #: Posted credits less posted debits; may be negative.
+    #: The posted credits less the posted debits, which may be negative.
     balance: int = 0
-    #: The overdraft limit, which a transfer with the flag `setting_limit` sets. `None` in change events.
+    #: The overdraft limit, which a transfer with the flag `setting_limit` sets. It is absent in change events.
     limit: int | None = None
-    #: Nanoseconds since 1970. In a request, only with the flag `imported`.
+    #: When the account was created, in nanoseconds since 1970. A request sets it only with the flag `imported`.
     timestamp: int = 0
 
-    _ANSWERED = ("debits_pending", "debits_posted", "credits_pending", "credits_posted", "balance", "limit")
+    _SET_BY_LEDGER = (
+        "debits_pending",
+        "debits_posted",
+        "credits_pending",
+        "credits_posted",
+        "balance",
+        "limit",
+    )
     _FLAGS = (
-        "linked", "debits_must_not_exceed_credits", "credits_must_not_exceed_debits", "history", "imported", "closed",
+        "linked",
+        "debits_must_not_exceed_credits",
+        "credits_must_not_exceed_debits",
+        "history",
+        "imported",
+        "closed",
         "frozen",
     )
+    _DECODERS: ClassVar[_codec.Decoders] = {
+        "id": int,
+        "ledger": int,
+        "code": int,
+        "flags": lambda values: tuple(map(str, values)),
+        "user_data_128": int,
+        "user_data_64": int,
+        "user_data_32": int,
+        "reference": str,
+        "memo": str,
+        "debits_pending": int,
+        "debits_posted": int,
+        "credits_pending": int,
+        "credits_posted": int,
+        "balance": int,
+        "limit": int,
+        "timestamp": int,
+    }
 
 
 @dataclass(frozen=True)
-class BalanceAt(_Record):
+class BalanceAt(_codec.Record):
     """An account's posted sums as of a time."""
 
+    #: The id of the account.
     id: int
-    #: Nanoseconds since 1970.
+    #: The time of the sums, in nanoseconds since 1970.
     at: int
+    #: The sum of the posted debits.
     debits_posted: int
+    #: The sum of the posted credits.
     credits_posted: int
-    #: Posted credits less posted debits; may be negative.
+    #: The posted credits less the posted debits, which may be negative.
     balance: int
 
+    _DECODERS: ClassVar[_codec.Decoders] = {
+        "id": int,
+        "at": int,
+        "debits_posted": int,
+        "credits_posted": int,
+        "balance": int,
+    }
+
 
 @dataclass(frozen=True)
-class Hold(_Record):
+class Hold(_codec.Record):
     """What became of a pending transfer."""
 
-    #: `open`, `posted`, `voided` or `expired`.
+    #: The state is `open`, `posted`, `voided` or `expired`.
     state: str
-    #: The transfer that posted or voided it.
+    #: The id of the post or the void. It is absent if more than 4,096 transfers of the account lie in between.
     by: int | None = None
-    #: What was posted.
+    #: The amount that was posted or released.
     amount: int | None = None
-    #: Nanoseconds since 1970.
+    #: When the transfer expires, in nanoseconds since 1970. It is absent if the transfer has no timeout.
     expires_at: int | None = None
 
+    _DECODERS: ClassVar[_codec.Decoders] = {
+        "state": str,
+        "by": int,
+        "amount": int,
+        "expires_at": int,
+    }
+
 
 @dataclass(frozen=True)
-class Transfer(_Record):
-    """A transfer of money from the debit account to the credit account. The fields from `pending` on are the
-    ledger's.
-    """
+class Transfer(_codec.TransferBase):
+    """A transfer of money from the debit account to the credit account."""
 
-    #: Your idempotency key: choose and store it before the first attempt (`Client.next_id`).
+    #: The idempotency key. The client chooses and stores it before the first attempt.
     id: int
+    #: The account that is debited, or that a control transfer acts on.
     debit_account_id: int = 0
+    #: The account that is credited.
     credit_account_id: int = 0
-    #: In the ledger's smallest unit. Required, except to void and in a control transfer. To post or refund all: `ALL`.
+    #: The amount in the ledger's smallest unit. It is required, except in a void or a control transfer. In a post or a
+    #: refund, 2^128 - 1 (`ALL` in the libraries) means all that is left.
     amount: int | None = None
+    #: The ledger of both accounts. A client that may access all ledgers can leave it out in a post, void or refund.
     ledger: int = 0
-    #: Free for your use, above 0: the kind of transfer.
+    #: The kind of transfer, as a number above 0 that the client chooses. A post, void or refund can leave it out.
     code: int = 0
-    #: Such as `pending`, `post_pending_transfer`, `void_pending_transfer`, `linked`, `refund`. A control transfer has
-    #: `freezing`, `unfreezing` or `setting_limit`, and acts on its debit account.
+    #: What the transfer does, such as `pending`, `post_pending_transfer`, `void_pending_transfer` or `refund`. A
+    #: control transfer has `freezing`, `unfreezing` or `setting_limit`.
     flags: Sequence[str] = ()
-    #: The transfer to post, void or refund.
+    #: The pending transfer that a post or a void resolves. It must be 0 in other transfers.
     pending_id: int = 0
-    #: Seconds until a pending transfer expires; 0: never.
+    #: The seconds until a pending transfer expires. 0 means never.
     timeout: int = 0
-    #: With the flag `setting_limit`: the new limit, which is required and may be 0.
-    user_data_128: int | None = None
+    #: The client may use these 128 bits freely. 0 means none. It must be 0 with the flag `setting_limit`.
+    user_data_128: int = 0
+    #: The client may use these 64 bits freely. 0 means none.
     user_data_64: int = 0
+    #: The client may use these 32 bits freely. 0 means none.
     user_data_32: int = 0
-    #: Such as an order number, to find the transfer by. Up to 64 bytes of UTF-8; not unique, and not inherited.
+    #: The client's own name for the record, such as an order number, in up to 64 bytes of UTF-8. It is indexed, and
+    #: needn't be unique. A post, void or refund doesn't inherit it.
     reference: str = ""
-    #: A description for people. Up to 255 bytes of UTF-8.
+    #: A description for people, in up to 255 bytes of UTF-8. It can't be erased, so keep personal data out.
     memo: str = ""
-    #: Nanoseconds since 1970. In a request, only with the flag `imported`.
+    #: When the transfer was created, in nanoseconds since 1970. A request sets it only with the flag `imported`.
     timestamp: int = 0
-    #: Of a pending transfer, when it is looked up alone.
+    #: The single-phase transfer or the post that a refund pays back. It must be 0 without the flag `refund`.
+    original_id: int = 0
+    #: The debit account's new overdraft limit, which may be 0. It is required with the flag `setting_limit`, and must
+    #: be absent without that flag.
+    limit: int | None = None
+    #: What became of a pending transfer. It is present only if the transfer is looked up alone.
     pending: Hold | None = None
-    #: Of a refundable transfer, when it is looked up alone: the sum of all its refunds.
+    #: The sum of all refunds of a refundable transfer. It is present only if the transfer is looked up alone.
     refunded: int | None = None
-    #: With `refunded`: the newest 100 refunds, newest first.
+    #: The newest 100 refunds, newest first. They come together with `refunded`.
     refunds: Sequence[Transfer] = ()
-    #: In an account's statement: its balance after this transfer.
+    #: The account's balance right after the transfer. It is present only in an account's statement.
     balance_after: int | None = None
 
-    _ANSWERED = ("pending", "refunded", "refunds", "balance_after")
-    _FLAGS = (
-        "linked", "pending", "post_pending_transfer", "void_pending_transfer", "balancing_debit", "balancing_credit",
-        "closing_debit", "closing_credit", "imported", "unfreezing", "freezing", "setting_limit", "refund",
+    _SET_BY_LEDGER = (
+        "pending",
+        "refunded",
+        "refunds",
+        "balance_after",
     )
-
-    def to_json(self) -> dict[str, Any]:
-        body = super().to_json()
-        flags = set(body.get("flags", ()))
-        if self.amount is None and not flags & {"void_pending_transfer", "freezing", "unfreezing", "setting_limit"}:
-            advice = "set it even if it is 0 (in a post or a refund, 2^128 - 1 means all)"
-            raise InvalidRequest("amount", f"is not set; {advice}")
-        if self.user_data_128 is None and "setting_limit" in flags:
-            advice = "with `setting_limit` it is the new limit, even if that is 0"
-            raise InvalidRequest("user_data_128", f"is not set; {advice}")
-        return body
+    _FLAGS = (
+        "linked",
+        "pending",
+        "post_pending_transfer",
+        "void_pending_transfer",
+        "balancing_debit",
+        "balancing_credit",
+        "closing_debit",
+        "closing_credit",
+        "imported",
+        "unfreezing",
+        "freezing",
+        "setting_limit",
+        "refund",
+    )
+    _DECODERS: ClassVar[_codec.Decoders] = {
+        "id": int,
+        "debit_account_id": int,
+        "credit_account_id": int,
+        "amount": int,
+        "ledger": int,
+        "code": int,
+        "flags": lambda values: tuple(map(str, values)),
+        "pending_id": int,
+        "timeout": int,
+        "user_data_128": int,
+        "user_data_64": int,
+        "user_data_32": int,
+        "reference": str,
+        "memo": str,
+        "timestamp": int,
+        "original_id": int,
+        "limit": int,
+        "pending": Hold.from_json,
+        "refunded": int,
+        "refunds": lambda values: tuple(map(Transfer.from_json, values)),
+        "balance_after": int,
+    }
 
 
 @dataclass(frozen=True)
-class Created(_Record):
+class Created(_codec.CreatedBase):
     """The result of one account or transfer."""
 
+    #: The id that the request named.
     id: int
-    #: `created` or `exists`: it stands in the ledger. Any other status: it was refused.
+    #: `created` and `exists` mean that the record is in the ledger. Any other status says why it was refused.
     status: str
+    #: When the record was created or refused, in nanoseconds since 1970.
     timestamp: int = 0
-    #: What was moved or reserved.
+    #: The amount that was moved, reserved, released or refunded. Only the result of a single transfer has it.
     amount: int | None = None
 
-    @property
-    def stands(self) -> bool:
-        """Whether it is in the ledger."""
-        return self.status in ("created", "exists")
+    _DECODERS: ClassVar[_codec.Decoders] = {
+        "id": int,
+        "status": str,
+        "timestamp": int,
+        "amount": int,
+    }
 
 
 @dataclass(frozen=True)
-class ChangeEvent(_Record):
+class ChangeEvent(_codec.Record):
     """A change of balances, with both accounts as it left them."""
 
     #: The position after this event.
     cursor: str
+    #: When the change happened, in nanoseconds since 1970.
     timestamp: int
-    #: `single_phase`, or `two_phase_pending`, `_posted`, `_voided`, `_expired`.
+    #: The type is `single_phase`, `two_phase_pending`, `two_phase_posted`, `two_phase_voided` or `two_phase_expired`.
     type: str
+    #: The transfer that was created, or that expired.
     transfer: Transfer
+    #: The debit account after the change.
     debit_account: Account
+    #: The credit account after the change.
     credit_account: Account
-    #: Whether the next event that this client may see belongs to the same linked chain.
+    #: Whether the next event that the caller may see belongs to the same linked chain.
     continues: bool
+
+    _DECODERS: ClassVar[_codec.Decoders] = {
+        "cursor": _codec.decode_cursor,
+        "timestamp": int,
+        "type": str,
+        "transfer": Transfer.from_json,
+        "debit_account": Account.from_json,
+        "credit_account": Account.from_json,
+        "continues": bool,
+    }
 
 
 @dataclass(frozen=True)
-class Events(_Record):
-    """Change events in their order, perhaps none."""
+class Events(_codec.Record):
+    """A page of change events."""
 
+    #: The events in their order, perhaps none.
     events: Sequence[ChangeEvent]
-    #: The position after this page, an opaque string. Store it in one transaction with the effects of the events.
+    #: The position after this page. Store it in one transaction with the effects of the events.
     cursor: str
     #: Whether the node has more events to examine. If not, the consumer has caught up.
     has_more: bool
 
-
-def _cursor(value: object) -> str:
-    if not (value and isinstance(value, str)):
-        raise ValueError("the cursor is missing")
-    return value
-
-
-#: The fields that aren't numbers.
-_DECODERS: dict[str, Callable[[Any], object]] = {
-    **dict.fromkeys(("status", "state", "type", *_TEXTS), str),
-    "cursor": _cursor,
-    "has_more": bool,
-    "continues": bool,
-    "flags": tuple,
-    "pending": Hold.from_json,
-    "transfer": Transfer.from_json,
-    "debit_account": Account.from_json,
-    "credit_account": Account.from_json,
-    "refunds": lambda refunds: tuple(map(Transfer.from_json, refunds)),
-    "events": lambda events: tuple(map(ChangeEvent.from_json, events)),
-}
+    _DECODERS: ClassVar[_codec.Decoders] = {
+        "events": lambda values: tuple(map(ChangeEvent.from_json, values)),
+        "cursor": _codec.decode_cursor,
+        "has_more": bool,
+    }

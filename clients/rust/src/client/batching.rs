@@ -31,12 +31,8 @@ use std::{
     time::Duration,
 };
 
-use jangbu_ledger::{Account, AccountFilter, AccountId, CreateTransferStatus, Transfer, TransferFlags};
-use jangbu_proto::{
-    batch::EVENTS_MAX,
-    convert::{FILTERS_MAX, may_share_a_call},
-    reason,
-};
+use jangbu_ledger::{Account, AccountId, CreateTransferStatus, Transfer, TransferFlags};
+use jangbu_proto::{batch::EVENTS_MAX, reason};
 use tokio::{
     sync::{Semaphore, oneshot},
     task::yield_now,
@@ -44,7 +40,7 @@ use tokio::{
 };
 
 use crate::{
-    Client, ClientError, Created, Page, Read,
+    Client, ClientError, Created, Read,
     attempts::Kind,
     retry::{Reply, overloaded},
 };
@@ -78,13 +74,10 @@ const TURNS_MAX: usize = 8;
 
 type Outcome<R> = Result<R, ClientError>;
 
-/// A transfer to create, the id of an account to look up, or a query for its transfers.
+/// A transfer to create, or the id of an account to look up.
 pub(crate) trait Item: Clone + Send + Sync + 'static {
     /// The reply to a request.
     type Reply: Send + 'static;
-
-    /// The most calls that fit into one request.
-    const CALLS_MAX: usize = CALLS_MAX;
 
     fn id(&self) -> u128;
 
@@ -153,28 +146,6 @@ impl Item for AccountId {
     }
 }
 
-impl Item for AccountFilter {
-    type Reply = Vec<Read<Page<Transfer>>>;
-
-    const CALLS_MAX: usize = FILTERS_MAX;
-
-    fn id(&self) -> u128 {
-        self.account_id.0
-    }
-
-    fn are_independent(filters: &[Self]) -> bool {
-        matches!(filters, [filter] if may_share_a_call(filter))
-    }
-
-    fn send(client: &Client, _: Kind, filters: &[Self]) -> impl Future<Output = Outcome<Self::Reply>> + Send {
-        client.get_account_transfers_now(filters)
-    }
-
-    fn split_off(reply: &mut Self::Reply, filters: &[Self]) -> Self::Reply {
-        reply.split_off(reply.len() - filters.len())
-    }
-}
-
 /// Sends the calls of one kind.
 pub(crate) struct Batcher<T: Item> {
     kind: Kind,
@@ -222,7 +193,7 @@ impl<T: Item> Batcher<T> {
     pub(crate) fn new(kind: Kind) -> Arc<Self> {
         let queue = Queue { calls: VecDeque::new(), is_attended: false, returning_count: 0 };
         let slots = Semaphore::new(SLOTS as usize);
-        let (is_late, calls_max) = (AtomicBool::new(false), AtomicUsize::new(T::CALLS_MAX));
+        let (is_late, calls_max) = (AtomicBool::new(false), AtomicUsize::new(CALLS_MAX));
         Arc::new(Self { kind, slots, is_late, has_excess: false.into(), calls_max, queue: Mutex::new(queue) })
     }
 
@@ -349,7 +320,7 @@ impl<T: Item> Batcher<T> {
     /// Lets the callers that were just answered run first. Many call again at once; without them, two batches of half the size would
     /// take turns.
     async fn let_callers_return(&self) {
-        let is_complete = |queue: &Queue<T>| queue.returning_count == 0 || queue.calls.len() >= T::CALLS_MAX;
+        let is_complete = |queue: &Queue<T>| queue.returning_count == 0 || queue.calls.len() >= CALLS_MAX;
         for _ in 0..TURNS_MAX {
             if is_complete(&self.lock()) || self.is_late.load(Ordering::Relaxed) {
                 return;
@@ -363,7 +334,7 @@ impl<T: Item> Batcher<T> {
         let in_time = (calls_count as f64 * limit.div_duration_f64(took)) as usize;
         // A small batch that is in time says nothing against a large one.
         let calls_max = if took > limit { in_time } else { in_time.max(self.calls_max.load(Ordering::Relaxed)) };
-        self.calls_max.store(calls_max.clamp(CALLS_MIN, T::CALLS_MAX), Ordering::Relaxed);
+        self.calls_max.store(calls_max.clamp(CALLS_MIN, CALLS_MAX), Ordering::Relaxed);
     }
 
     /// Takes the newest calls that can be sent together, in their order. Also returns whether any are left.

@@ -1,27 +1,24 @@
-//! Sends one attempt of a payment or a history: on an open stream if calls follow each other closely, else as a unary call.
+//! Sends one attempt of a payment: on an open stream if calls follow each other closely, else as a unary call.
 //!
 //! Invariants
 //! * Results and errors are the same either way.
 //!
 //! Not here: when a stream is open (`proto/transport/src/call_stream.rs`), retries (`retry`).
 
-use std::{iter, sync::Arc};
+use std::sync::Arc;
 
-use jangbu_ledger::{AccountFilter, Transfer};
+use jangbu_ledger::Transfer;
 use jangbu_proto::{
     Malformed,
     batch::EVENTS_MAX,
     convert,
-    jangbu::v1::{self, ReadAt, submit_reply::Outcome},
+    jangbu::v1::{self, submit_reply::Outcome},
     reason,
 };
 use tonic::{Response, Status};
 
-use super::{Page, stub, transfers_page};
+use super::stub;
 use crate::{Packed, attempts::TimeLimit, endpoints::Endpoint};
-
-/// A page as a node has sent it, and the state that it was read from.
-pub(super) type ReceivedPage = (Option<ReadAt>, Result<Page<Transfer>, Malformed>);
 
 pub(super) async fn create_transfers(
     node: Arc<Endpoint>,
@@ -55,42 +52,6 @@ fn created(reply: v1::SubmitReply, events_count: usize) -> Result<v1::CreateTran
     };
     let (at, reply) = applied.map_err(|malformed| Status::internal(malformed.to_string()))?;
     Ok(convert::create_transfers_reply(at, &reply))
-}
-
-/// Returns the pages in the order of `filters`.
-pub(super) async fn get_account_transfers(
-    node: Arc<Endpoint>,
-    limit: TimeLimit,
-    read: Option<v1::ReadOptions>,
-    filters: &[AccountFilter],
-) -> Result<Response<Vec<ReceivedPage>>, Status> {
-    let mut call = node.histories.begin(|requests| {
-        let mut stub = stub(&node);
-        async move { stub.histories(requests).await }
-    });
-    let mut on_wire = filters.iter().map(convert::account_filter_to_wire);
-    let query = v1::GetAccountTransfersRequest {
-        filter: on_wire.next(),
-        read,
-        further_filters: on_wire.collect(),
-        with_balances: false,
-    };
-    let pages: Vec<_> = match &mut call.stream {
-        Some(stream) => {
-            let request = v1::HistoriesRequest { query: Some(query), deadline_ms: limit.deadline_ms() };
-            stream.call(request).await?.pages.iter().map(unpacked_page).collect()
-        }
-        None => {
-            let first = Box::pin(stub(&node).get_account_transfers(limit.request(query))).await?.into_inner();
-            iter::once(&first).chain(&first.further_replies).map(transfers_page).collect()
-        }
-    };
-    call.succeeded();
-    Ok(Response::new(pages))
-}
-
-fn unpacked_page(page: &v1::PackedTransfers) -> ReceivedPage {
-    (page.read_at, convert::transfers_of_packed(page).map(|items| Page { items, scanned_to: page.scanned_to }))
 }
 
 #[cfg(test)]

@@ -637,7 +637,7 @@ async fn an_incomplete_reply_is_invalid() {
     let mut follower = cluster.client().follow(ChangeEventsFilter::after(Cursor::START));
     // A node without cursors would ignore the start, and send the first page again and again.
     for (read_at, field) in [(None, "read_at"), (Some(ReadAt::default()), "cursor")] {
-        cluster.nodes[0].set_events_reply(v1::ChangeEventsReply { read_at, ..Default::default() });
+        cluster.nodes[0].set_events_reply(v1::GetChangeEventsReply { read_at, ..Default::default() });
         let error = follower.next_page().await.unwrap_err();
         assert_eq!(error, ClientError::InvalidReply(Malformed::new(field, "is missing")));
     }

@@ -13,13 +13,12 @@ use http::{
     header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE},
 };
 use jangbu_ledger::{
-    AccountFilter, AccountFilterFlags, AccountFlags, AccountId, Amount, ChangeEventsFilter, Invalid, QueryFilter,
-    QueryFilterFlags, Transfer, TransferFlags, TransferId,
+    AccountFilter, AccountFilterFlags, AccountId, Amount, ChangeEventsFilter, Invalid, QueryFilter, QueryFilterFlags,
+    TransferId,
 };
 use jangbu_proto::{
     Malformed,
-    batch::Operation as Creation,
-    convert::{Consistency, Refusal, TransferDetails},
+    convert::{Refusal, TransferDetails},
     json::{self, AccountView, BalanceAtView, BalanceView, ChangeEventView, PendingView, TransferView, difference},
     request::PackedRequest,
 };
@@ -28,12 +27,12 @@ use serde::Serialize;
 use super::{
     parameters::{Parameters, Window},
     problem::Problem,
-    routes::Operation,
 };
 use crate::{
     error::CallError,
     group::read_index::ReadAt,
-    service::{CallContext, EventOutcome, LedgerService},
+    operations::Endpoint,
+    service::{CallContext, Created, CreatedTransfer, EventOutcome, LedgerService},
 };
 
 const DOCUMENT: &str = include_str!("openapi.json");
@@ -41,7 +40,7 @@ const PAGE: &str = include_str!("index.html");
 
 /// A request that is authorized, with its body.
 pub struct Call {
-    pub operation: Operation,
+    pub endpoint: Endpoint,
     pub context: CallContext,
     /// 0 where the path has none.
     pub id: u128,
@@ -52,35 +51,39 @@ pub struct Call {
 type Answer = Result<Response<Bytes>, CallError>;
 
 pub async fn answer(service: &LedgerService, call: Call) -> Answer {
-    let Call { operation, context, id, mut parameters, body } = call;
-    match operation {
-        Operation::CreateAccount | Operation::CreateTransfer => {
+    let Call { endpoint, context, id, mut parameters, body } = call;
+    match endpoint {
+        Endpoint::CreateAccount => {
             parameters.end()?;
-            let request = match operation {
-                Operation::CreateAccount => json::read_account(&body, id)?,
-                _ => json::read_transfer(&body, id)?,
-            };
-            create_one(service, &context, id, request).await
+            let request = json::read_account(&body, id)?;
+            let created = service.create(&context, request).await?;
+            Ok(created_one(id, &created, None))
         }
-        Operation::CreateAccounts | Operation::CreateTransfers => {
+        Endpoint::CreateTransfer => {
             parameters.end()?;
-            let request = match operation {
-                Operation::CreateAccounts => json::read_accounts(&body)?,
+            let request = json::read_transfer(&body, id)?;
+            let CreatedTransfer { created, amount } = service.create_transfer(&context, request).await?;
+            Ok(created_one(id, &created, amount))
+        }
+        Endpoint::CreateAccounts | Endpoint::CreateTransfers => {
+            parameters.end()?;
+            let request = match endpoint {
+                Endpoint::CreateAccounts => json::read_accounts(&body)?,
                 _ => json::read_transfers(&body)?,
             };
             // Before the call waits: it is larger than what admission counts.
             drop(body);
             create_many(service, &context, request).await
         }
-        Operation::GetAccount => get_account(service, &context, parameters, id).await,
-        Operation::GetTransfer => get_transfer(service, &context, parameters, id).await,
-        Operation::LookupAccounts | Operation::LookupTransfers => {
+        Endpoint::GetAccount => get_account(service, &context, parameters, id).await,
+        Endpoint::GetTransfer => get_transfer(service, &context, parameters, id).await,
+        Endpoint::LookupAccounts | Endpoint::LookupTransfers => {
             let consistency = parameters.consistency()?;
-            let refused = operation == Operation::LookupTransfers && parameters.flag("refused")?;
+            let refused = endpoint == Endpoint::LookupTransfers && parameters.flag("refused")?;
             parameters.end()?;
             let ids = json::read_ids(&body)?;
             drop(body);
-            if operation == Operation::LookupAccounts {
+            if endpoint == Endpoint::LookupAccounts {
                 let ids = ids.into_iter().map(AccountId).collect();
                 let (at, accounts) = service.lookup_accounts(&context, consistency, ids).await?;
                 return Ok(ok(&Accounts { accounts: views(&accounts), next: None, read_at: at.into() }));
@@ -97,17 +100,17 @@ pub async fn answer(service: &LedgerService, call: Call) -> Answer {
             let (at, transfers) = service.lookup_transfers(&context, consistency, ids).await?;
             Ok(ok(&Transfers::<TransferView> { transfers: views(&transfers), next: None, read_at: at.into() }))
         }
-        Operation::GetAccountTransfers => get_statement(service, &context, parameters, id).await,
-        Operation::GetAccountBalances => get_balances(service, &context, parameters, id).await,
-        Operation::GetBalanceAt => get_balance_at(service, &context, parameters, id).await,
-        Operation::QueryAccounts => query_accounts(service, &context, parameters).await,
-        Operation::QueryTransfers => query_transfers(service, &context, parameters).await,
-        Operation::GetChangeEvents => get_change_events(service, context, parameters).await,
-        Operation::Document => {
+        Endpoint::GetStatement => get_statement(service, &context, parameters, id).await,
+        Endpoint::GetAccountBalances => get_balances(service, &context, parameters, id).await,
+        Endpoint::GetBalanceAt => get_balance_at(service, &context, parameters, id).await,
+        Endpoint::QueryAccounts => query_accounts(service, &context, parameters).await,
+        Endpoint::QueryTransfers => query_transfers(service, &context, parameters).await,
+        Endpoint::GetChangeEvents => get_change_events(service, context, parameters).await,
+        Endpoint::Document => {
             parameters.end()?;
             Ok(response(StatusCode::OK, "application/json", DOCUMENT))
         }
-        Operation::Page => {
+        Endpoint::Page => {
             parameters.end()?;
             let mut page = response(StatusCode::OK, "text/html; charset=utf-8", PAGE);
             let own_only = HeaderValue::from_static("default-src 'self' 'unsafe-inline'; frame-ancestors 'none'");
@@ -167,45 +170,22 @@ struct CreatedOne {
     amount: Option<String>,
 }
 
-async fn create_one(service: &LedgerService, call: &CallContext, id: u128, request: PackedRequest) -> Answer {
-    let transfer = match request.operation {
-        Creation::CreateAccounts => None,
-        Creation::CreateTransfers => request.packed.transfers().next(),
-    };
-    let created = service.create(call, request).await?;
+/// Encodes the response to a PUT: the result of its only event, or a problem if the rules refused that event.
+fn created_one(id: u128, created: &Created, amount: Option<Amount>) -> Response<Bytes> {
     let outcomes = created.outcomes();
     let outcome = outcomes.first().expect("one event, one outcome");
     if !outcome.stands() {
-        return Ok(Problem::refused(outcome).about(id).into_response());
+        return Problem::refused(outcome).about(id).into_response();
     }
-    let amount = match transfer {
-        Some(transfer) => moved(service, call, &transfer).await,
-        None => None,
-    };
-    let status = if outcome.status == "created" { StatusCode::CREATED } else { StatusCode::OK };
+    let status = if outcome.status.is_created() { StatusCode::CREATED } else { StatusCode::OK };
     let created = CreatedOne {
         id: id.to_string(),
-        status: outcome.status,
+        status: outcome.status.name(),
         timestamp: outcome.timestamp.to_string(),
         log_index: created.log_index.to_string(),
         amount: amount.map(|amount| amount.to_string()),
     };
-    Ok(json_response(status, &created))
-}
-
-/// The amount of a transfer that stands. Where the ledger has found it, it is looked up; `None`: that fails, and the
-/// transfer stands nevertheless.
-async fn moved(service: &LedgerService, call: &CallContext, transfer: &Transfer) -> Option<Amount> {
-    let Transfer { flags, amount, .. } = transfer;
-    let is_found_by_ledger = flags.intersects(TransferFlags::BALANCING_DEBIT.with(TransferFlags::BALANCING_CREDIT))
-        || (flags.intersects(TransferFlags::POST_PENDING_TRANSFER.with(TransferFlags::REFUND))
-            && *amount == Amount::MAX)
-        || (flags.contains(TransferFlags::VOID_PENDING_TRANSFER) && amount.is_zero());
-    if !is_found_by_ledger {
-        return Some(*amount);
-    }
-    let found = service.lookup_transfers(call, Consistency::Linearizable, vec![transfer.id]).await;
-    found.ok()?.1.first().map(|transfer| transfer.amount)
+    json_response(status, &created)
 }
 
 #[derive(Serialize)]
@@ -228,7 +208,7 @@ async fn create_many(service: &LedgerService, call: &CallContext, request: Packe
     let outcomes = created.outcomes();
     let result = |(id, outcome): (u128, &EventOutcome)| ResultView {
         id: id.to_string(),
-        status: outcome.status,
+        status: outcome.status.name(),
         timestamp: outcome.timestamp.to_string(),
     };
     let created = CreatedMany {
@@ -240,7 +220,7 @@ async fn create_many(service: &LedgerService, call: &CallContext, request: Packe
         return Ok(ok(&created));
     }
     // Of a chain, the event that made it fail says why.
-    let cause = outcomes.iter().find(|outcome| outcome.status != "linked_event_failed").unwrap_or(&outcomes[0]);
+    let cause = outcomes.iter().find(|outcome| !outcome.status.failed_with_its_chain()).unwrap_or(&outcomes[0]);
     Ok(Problem::all_refused(cause).with(&created).into_response())
 }
 
@@ -355,13 +335,8 @@ fn account_filter(parameters: &mut Parameters, id: u128) -> Result<(Window, Acco
 async fn get_statement(service: &LedgerService, call: &CallContext, mut parameters: Parameters, id: u128) -> Answer {
     let consistency = parameters.consistency()?;
     let (window, filter) = account_filter(&mut parameters, id)?;
-    let (at, page) = service.get_account_statement(call, consistency, filter).await?;
-    if page.items.is_empty() && page.scanned_to == 0 {
-        let (at, accounts) = service.lookup_accounts(call, consistency, vec![AccountId(id)]).await?;
-        if accounts.is_empty() {
-            return Ok(absent("account", id, at));
-        }
-    }
+    let (at, page) = service.get_statement(call, consistency, filter).await?;
+    let Some(page) = page else { return Ok(absent("account", id, at)) };
     let last = page.items.last().map(|(transfer, _)| transfer.timestamp);
     let next = window.next(page.items.len(), last, page.scanned_to);
     let lines = page.items.iter().map(|(transfer, balances)| StatementLine {
@@ -382,19 +357,18 @@ async fn get_balances(service: &LedgerService, call: &CallContext, mut parameter
     }
     let consistency = parameters.consistency()?;
     let (window, filter) = account_filter(&mut parameters, id)?;
-    let (at, page) = service.get_account_balances(call, consistency, filter).await?;
-    if page.items.is_empty() {
-        let (at, accounts) = service.lookup_accounts(call, consistency, vec![AccountId(id)]).await?;
-        let Some(account) = accounts.first() else { return Ok(absent("account", id, at)) };
-        if !account.flags.contains(AccountFlags::HISTORY) {
-            let reason = "must name an account with the flag `history`; /transfers has any account's posted balances";
-            return Err(Malformed::new("id", reason).into());
-        }
-    }
+    let (at, page) = service.get_account_balances(call, consistency, filter).await.map_err(in_terms_of_url)?;
+    let Some(page) = page else { return Ok(absent("account", id, at)) };
     let last = page.items.last().map(|balance| balance.timestamp);
     let next = window.next(page.items.len(), last, page.scanned_to);
     let next = next.map(|timestamp| parameters.next(&window, timestamp));
     Ok(ok(&Balances { balances: views(&page.items), next, read_at: at.into() }))
+}
+
+/// Rewords the refusal of an account without the flag `history`: a URL calls the account `id`, and has another route.
+fn in_terms_of_url(error: CallError) -> CallError {
+    let CallError::Malformed(malformed) = error else { return error };
+    Malformed::new("id", format!("{}; /transfers has any account's posted balances", malformed.reason)).into()
 }
 
 async fn get_balance_at(service: &LedgerService, call: &CallContext, mut parameters: Parameters, id: u128) -> Answer {
@@ -499,11 +473,11 @@ async fn get_change_events(service: &LedgerService, call: CallContext, mut param
 mod tests {
     use std::collections::BTreeSet;
 
-    use jangbu_ledger::Account;
+    use jangbu_ledger::{Account, Transfer};
     use serde_json::Value;
 
     use super::*;
-    use crate::api::http::routes::ROUTES;
+    use crate::api::http::routes;
 
     fn document() -> Value {
         serde_json::from_str(DOCUMENT).expect("JSON")
@@ -525,7 +499,7 @@ mod tests {
                 methods.map(|method| format!("{} {path}", method.to_uppercase())).collect::<Vec<_>>()
             })
             .collect::<BTreeSet<_>>();
-        let routes = ROUTES.iter().map(|route| format!("{} {}", route.method, route.path)).collect();
+        let routes = routes::all().map(|(_, route)| format!("{} {}", route.method, route.path)).collect();
         assert_eq!(documented, routes);
     }
 
@@ -534,7 +508,8 @@ mod tests {
         let schemas = &document()["components"]["schemas"];
         let properties = |name: &str| fields(&schemas[name]["properties"]);
         let names = |known: &[&str]| known.iter().map(|name| (*name).to_owned()).collect::<BTreeSet<_>>();
-        let (account, transfer) = (AccountView::from(&Account::default()), TransferView::from(&Transfer::default()));
+        let account = AccountView::from(&Account::default());
+        let transfer = TransferView { limit: Some("0".into()), ..TransferView::from(&Transfer::default()) };
         assert_eq!(properties("NewAccount"), names(json::ACCOUNT_FIELDS));
         assert_eq!(properties("NewTransfer"), names(json::TRANSFER_FIELDS));
         assert_eq!(properties("Account"), fields(&serde_json::to_value(account).expect("JSON")));

@@ -10,6 +10,7 @@ use http::{
     HeaderValue, Response, StatusCode,
     header::{ALLOW, CACHE_CONTROL, CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE},
 };
+use jangbu_ledger::{CreateAccountStatus, CreateTransferStatus};
 use jangbu_proto::{
     Malformed,
     reason::{self, IDS_MAX},
@@ -19,10 +20,13 @@ use serde::Serialize;
 use serde_json::{Map, Value};
 
 use super::routes::NoRoute;
-use crate::{error::CallError, service::EventOutcome};
+use crate::{
+    error::CallError,
+    service::{EventOutcome, EventStatus},
+};
 
 /// There is no such account, transfer or route.
-const NOT_FOUND: &str = "NOT_FOUND";
+pub(super) const NOT_FOUND: &str = "NOT_FOUND";
 
 /// A client that finds no node ready may come back after this time.
 const UNAVAILABLE_RETRY: Duration = Duration::from_secs(1);
@@ -72,19 +76,25 @@ fn as_number<S: serde::Serializer>(status: &StatusCode, serializer: S) -> Result
 }
 
 /// What the name of a status leaves unsaid, to be appended to it.
-fn explanation(status: &str) -> &'static str {
+fn explanation(status: EventStatus) -> &'static str {
+    use CreateTransferStatus as Status;
+    use EventStatus::{Account, Transfer};
     match status {
-        "amount_must_be_zero" => "; a control transfer moves no money, and a limit is given as `user_data_128`",
-        "account_has_no_limit" => "; only an account with a flag `…_must_not_exceed_…` can have an overdraft limit",
-        "account_not_freezable" => {
-            "; a freeze stops debits, and an account with `credits_must_not_exceed_debits` spends by credits: close it instead"
+        Transfer(Status::AmountMustBeZero) => "; a control transfer moves no money, and a limit is given as `limit`",
+        Transfer(Status::AccountHasNoLimit) => {
+            "; only an account with a flag `…_must_not_exceed_…` can have an overdraft limit"
         }
-        "original_not_found" => "; `pending_id` names no transfer",
-        "original_differs" => "; a refund has its original's ledger, and its accounts swapped",
-        "original_not_refundable" => "; name a single-phase transfer, or the post of a pending one",
-        "exceeds_refundable_amount" => "; GET the original for what is `refunded` already",
-        "debit_account_frozen" => "; after it is unfrozen, try with a new id",
-        "imported_event_timestamp_must_not_regress" => {
+        Transfer(Status::AccountNotFreezable) => {
+            "; a freeze stops debits, and an account with `credits_must_not_exceed_debits` spends by credits: \
+             close it instead"
+        }
+        Transfer(Status::OriginalNotFound) => "; `original_id` names no transfer",
+        Transfer(Status::OriginalDiffers) => "; a refund has its original's ledger, and its accounts swapped",
+        Transfer(Status::OriginalNotRefundable) => "; name a single-phase transfer, or the post of a pending one",
+        Transfer(Status::ExceedsRefundableAmount) => "; GET the original for what is `refunded` already",
+        Transfer(Status::DebitAccountFrozen) => "; after it is unfrozen, try with a new id",
+        Account(CreateAccountStatus::ImportedEventTimestampMustNotRegress)
+        | Transfer(Status::ImportedEventTimestampMustNotRegress) => {
             "; an import must be later than all records of its kind in the cluster"
         }
         _ => "",
@@ -123,27 +133,28 @@ impl Problem {
     /// What the rules of the ledger refuse.
     pub fn refused(outcome: &EventOutcome) -> Self {
         let status = outcome.status;
-        let (code, detail) = if let Some(field) = status.strip_prefix("exists_with_different_") {
+        let (code, detail) = if let Some(field) = status.differing_field() {
             let field = if field == "text" { "reference` or `memo" } else { field };
             let detail = format!("the id exists with another `{field}`: for something new, choose a new id");
             (StatusCode::CONFLICT, detail)
-        } else if status == "id_already_failed" {
+        } else if status == EventStatus::Transfer(CreateTransferStatus::IdAlreadyFailed) {
             let detail =
                 "an earlier attempt with this id was refused, and the id can't be used again: try with a new one";
             (StatusCode::CONFLICT, detail.to_owned())
         } else {
             (
                 StatusCode::UNPROCESSABLE_ENTITY,
-                format!("the rules of the ledger refuse it: {status}{}", explanation(status)),
+                format!("the rules of the ledger refuse it: {}{}", status.name(), explanation(status)),
             )
         };
-        Self::new(code, status, detail, Done::NotByThisCall)
+        Self::new(code, status.name(), detail, Done::NotByThisCall)
     }
 
     /// The rules of the ledger refuse each event of a request, the first one for `cause`.
     pub fn all_refused(cause: &EventOutcome) -> Self {
-        let detail = format!("the rules of the ledger refuse all of it: {}{}", cause.status, explanation(cause.status));
-        Self::new(StatusCode::UNPROCESSABLE_ENTITY, cause.status, detail, Done::NotByThisCall)
+        let detail =
+            format!("the rules of the ledger refuse all of it: {}{}", cause.status.name(), explanation(cause.status));
+        Self::new(StatusCode::UNPROCESSABLE_ENTITY, cause.status.name(), detail, Done::NotByThisCall)
     }
 
     /// Names the id in the request's path, so that a client can tell this error from that of another request.
@@ -307,10 +318,12 @@ mod tests {
 
     #[test]
     fn a_refusal_by_the_rules_is_a_conflict_only_where_the_id_is_taken() {
-        let status = |status| Problem::refused(&EventOutcome { status, timestamp: 1 }).status.as_u16();
-        assert_eq!(status("exists_with_different_amount"), 409);
-        assert_eq!(status("id_already_failed"), 409);
-        assert_eq!(status("exceeds_credits"), 422);
-        assert_eq!(status("linked_event_chain_open"), 422);
+        let status = |status| {
+            Problem::refused(&EventOutcome { status: EventStatus::Transfer(status), timestamp: 1 }).status.as_u16()
+        };
+        assert_eq!(status(CreateTransferStatus::ExistsWithDifferentAmount), 409);
+        assert_eq!(status(CreateTransferStatus::IdAlreadyFailed), 409);
+        assert_eq!(status(CreateTransferStatus::ExceedsCredits), 422);
+        assert_eq!(status(CreateTransferStatus::LinkedEventChainOpen), 422);
     }
 }

@@ -69,7 +69,7 @@ async fn answer(api: &LedgerApi, caller: &StreamCaller, mut request: v1::SubmitR
     request.texts = Bytes::copy_from_slice(&request.texts);
     let (tag, deadline_ms) = (request.tag, request.deadline_ms);
     let work = async |call: CallContext| api.service.create(&call, convert::submitted(request)?).await;
-    let created = api.answer_message("submit", caller, deadline_ms, work).await;
+    let created = api.answer_message(caller, deadline_ms, work).await;
     let outcome = match created {
         Ok(created) => Outcome::Applied(convert::applied(applied_at(&created), &created.reply)),
         Err(error) => Outcome::Failure(reason::failure(&to_status(error))),

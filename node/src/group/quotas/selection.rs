@@ -71,7 +71,7 @@ impl Event {
         Event {
             id: transfer.id.0,
             pending_id: transfer.flags.intersects(TransferFlags::RESOLVING).then_some(transfer.pending_id.0),
-            original_id: transfer.flags.contains(TransferFlags::REFUND).then_some(transfer.pending_id.0),
+            original_id: transfer.original_id().map(|id| id.0),
             is_post: transfer.flags.contains(TransferFlags::POST_PENDING_TRANSFER),
             ledger: transfer.ledger,
             is_counted: transfer.is_pending_with_timeout(),

@@ -2,7 +2,9 @@
 //!
 //! Not here: how a file format writes them (`table/csv.rs`, `table/parquet.rs`).
 
-use jangbu_ledger::{Account, AccountFlags, AccountId, Amount, Text, Transfer, TransferFlags, TransferId};
+use jangbu_ledger::{
+    Account, AccountFlags, AccountId, Amount, Invalid, SharedFields, Text, Transfer, TransferFlags, TransferId,
+};
 
 use crate::text;
 
@@ -17,6 +19,19 @@ pub trait Record: Clone + Default + Send + Sync + 'static {
     fn texts(&self) -> [&str; 2];
     fn set_text(&mut self, text: Text);
 
+    /// Returns the record, without text, that has these numbers in the order of `COLUMNS`.
+    fn from_numbers(numbers: &[u128]) -> Result<Self, Invalid> {
+        let mut record = Self::default();
+        // The flags are set first, because they decide which other fields a transfer can have.
+        if let Some(place) = Self::COLUMNS.iter().position(|column| matches!(column.kind, Kind::Flags(_))) {
+            (Self::COLUMNS[place].set)(&mut record, numbers[place])?;
+        }
+        for (column, number) in Self::COLUMNS.iter().zip(numbers) {
+            (column.set)(&mut record, *number)?;
+        }
+        Ok(record)
+    }
+
     fn column_names() -> Vec<&'static str> {
         Self::COLUMNS.iter().map(|column| column.name).chain(Self::TEXT_COLUMNS.iter().copied()).collect()
     }
@@ -27,8 +42,8 @@ pub struct Column<R: 'static> {
     pub name: &'static str,
     pub kind: Kind,
     pub get: fn(&R) -> u128,
-    /// Expects a number of at most `kind.max()`.
-    pub set: fn(&mut R, u128),
+    /// Expects a number of at most `kind.max()`. Fails if the field doesn't fit the record's flags.
+    set: fn(&mut R, u128) -> Result<(), Invalid>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -87,7 +102,10 @@ macro_rules! column {
             name: stringify!($name),
             kind: $kind,
             get: |record| record.$name.0.into(),
-            set: |record, number| record.$name = $type(number as _),
+            set: |record, number| {
+                record.$name = $type(number as _);
+                Ok(())
+            },
         }
     };
     ($name:ident, $kind:expr) => {
@@ -95,7 +113,10 @@ macro_rules! column {
             name: stringify!($name),
             kind: $kind,
             get: |record| record.$name.into(),
-            set: |record, number| record.$name = number as _,
+            set: |record, number| {
+                record.$name = number as _;
+                Ok(())
+            },
         }
     };
 }
@@ -134,8 +155,18 @@ impl Record for Transfer {
         column!(debit_account_id, Kind::Id, AccountId),
         column!(credit_account_id, Kind::Id, AccountId),
         column!(amount, Kind::Amount, Amount),
-        column!(pending_id, Kind::Id, TransferId),
-        column!(user_data_128, Kind::Id),
+        Column {
+            name: "pending_id",
+            kind: Kind::Id,
+            get: |row| row.shared_fields().pending_id.0,
+            set: |row, id| row.set_shared_fields(SharedFields { pending_id: TransferId(id), ..row.shared_fields() }),
+        },
+        Column {
+            name: "user_data_128",
+            kind: Kind::Id,
+            get: |row| row.shared_fields().user_data_128,
+            set: |row, user_data_128| row.set_shared_fields(SharedFields { user_data_128, ..row.shared_fields() }),
+        },
         column!(user_data_64, Kind::Number(64)),
         column!(user_data_32, Kind::Number(32)),
         column!(timeout, Kind::Number(32)),
@@ -143,6 +174,21 @@ impl Record for Transfer {
         column!(code, Kind::Number(16)),
         column!(flags, TRANSFER_FLAGS, TransferFlags),
         column!(timestamp, Kind::Number(64)),
+        Column {
+            name: "original_id",
+            kind: Kind::Id,
+            get: |row| row.shared_fields().original_id.0,
+            set: |row, id| row.set_shared_fields(SharedFields { original_id: TransferId(id), ..row.shared_fields() }),
+        },
+        Column {
+            name: "limit",
+            kind: Kind::Amount,
+            get: |row| row.limit().unwrap_or(Amount::ZERO).0,
+            set: |row, cell| {
+                let limit = limit_in_cell(cell, row.flags);
+                row.set_shared_fields(SharedFields { limit, ..row.shared_fields() })
+            },
+        },
     ];
 
     fn texts(&self) -> [&str; 2] {
@@ -152,6 +198,11 @@ impl Record for Transfer {
     fn set_text(&mut self, text: Text) {
         self.text = text;
     }
+}
+
+/// Returns the limit that a number in the column `limit` stands for. A transfer that sets no limit has 0 there.
+pub(crate) fn limit_in_cell(cell: u128, flags: TransferFlags) -> Option<Amount> {
+    if cell == 0 && !flags.contains(TransferFlags::SETTING_LIMIT) { None } else { Some(Amount(cell)) }
 }
 
 impl Record for Expiry {
@@ -171,18 +222,23 @@ impl Record for Expiry {
 pub mod tests {
     use super::*;
 
-    /// A record in which every field has a value of its own, by its columns.
-    pub fn filled<R: Record>(seed: u128) -> R {
+    /// A record with the number of each column, except for the fields that its flags rule out.
+    pub fn record_of<R: Record>(number: impl Fn(u128, Kind) -> u128) -> R {
         let mut record = R::default();
         for (place, column) in R::COLUMNS.iter().enumerate() {
-            let number = match column.kind {
-                // At most 38 digits, for Parquet.
-                Kind::Amount => (seed + place as u128) * 0x0123_4567_89ab_cdef_0123_4567,
-                Kind::Flags(_) => (seed + 1) & 0b11_1111,
-                kind => (u128::MAX / (seed + place as u128 + 2)) & kind.max(),
-            };
-            (column.set)(&mut record, number);
+            let _ = (column.set)(&mut record, number(place as u128, column.kind));
         }
+        record
+    }
+
+    /// A record in which every field has a value of its own, by its columns.
+    pub fn filled<R: Record>(seed: u128) -> R {
+        let mut record: R = record_of(|place, kind| match kind {
+            // At most 38 digits, for Parquet.
+            Kind::Amount => (seed + place) * 0x0123_4567_89ab_cdef_0123_4567,
+            Kind::Flags(_) => (seed + 1) & 0b11_1111,
+            kind => (u128::MAX / (seed + place + 2)) & kind.max(),
+        });
         let memo = ["", " 사과; \"3\", =1 ", "'"][seed as usize % 3];
         record.set_text(Text::new(&format!("-{seed}"), memo).unwrap());
         record
@@ -199,7 +255,7 @@ pub mod tests {
             assert_eq!(R::COLUMNS.len(), fields_count);
         }
         covered::<Account>(13);
-        covered::<Transfer>(13);
+        covered::<Transfer>(15);
         covered::<Expiry>(2);
     }
 

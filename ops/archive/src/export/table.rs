@@ -155,10 +155,13 @@ mod tests {
         file::reader::{FileReader as _, SerializedFileReader},
         record::Field,
     };
-    use jangbu_ledger::{Account, Amount, Text, Transfer};
+    use jangbu_ledger::{Account, AccountId, Amount, Text, Transfer, TransferId};
 
     use super::*;
-    use crate::export::columns::{Expiry, Kind as ColumnKind, tests::filled};
+    use crate::export::columns::{
+        Expiry, Kind as ColumnKind,
+        tests::{filled, record_of},
+    };
 
     struct Directory(PathBuf);
 
@@ -194,7 +197,7 @@ mod tests {
         let file = SerializedFileReader::new(File::open(path).unwrap()).unwrap();
         let wide = |bytes: &[u8]| u128::from_be_bytes(bytes.try_into().unwrap());
         let read = |row: ::parquet::record::Row| {
-            let mut record = R::default();
+            let mut numbers = Vec::new();
             for (column, (name, field)) in R::COLUMNS.iter().zip(row.get_column_iter()) {
                 assert_eq!(column.name, name);
                 let number = match (column.kind, field) {
@@ -206,8 +209,9 @@ mod tests {
                     (ColumnKind::Flags(names), Field::Str(text)) => (names.from_text)(text).unwrap(),
                     (_, field) => panic!("{name}: {field:?}"),
                 };
-                (column.set)(&mut record, number);
+                numbers.push(number);
             }
+            let mut record = R::from_numbers(&numbers).unwrap();
             assert!(row.get_column_iter().map(|(name, _)| name.as_str()).eq(R::column_names()));
             let texts: Vec<&Field> = row.get_column_iter().skip(R::COLUMNS.len()).map(|(_, field)| field).collect();
             if let [Field::Str(reference), Field::Str(memo)] = texts[..] {
@@ -221,16 +225,12 @@ mod tests {
     /// More than a row group holds, with the least and the greatest of every column.
     fn rows<R: Record>() -> Vec<R> {
         let mut rows: Vec<R> = (0..140_000).map(filled).collect();
-        let mut greatest = R::default();
-        for column in R::COLUMNS {
-            let max = match column.kind {
-                ColumnKind::Amount => 10u128.pow(38) - 1,
-                // All that have names.
-                ColumnKind::Flags(_) => 0b11_1111,
-                kind => kind.max(),
-            };
-            (column.set)(&mut greatest, max);
-        }
+        let greatest = record_of(|_, kind| match kind {
+            ColumnKind::Amount => 10u128.pow(38) - 1,
+            // All that have names.
+            ColumnKind::Flags(_) => 0b11_1111,
+            kind => kind.max(),
+        });
         rows.extend([R::default(), greatest]);
         rows
     }
@@ -255,6 +255,22 @@ mod tests {
     }
 
     #[test]
+    fn an_original_and_a_limit_have_columns_of_their_own() {
+        let directory = Directory::new("shared");
+        let rows = [
+            Transfer::refund(TransferId(7), TransferId(6), Amount(5)),
+            Transfer::setting_limit(TransferId(8), AccountId(1), AccountId(2), Amount(9)),
+        ];
+        for format in Format::ALL {
+            write(format, &directory.0, &rows).unwrap();
+            assert_eq!(read::<Transfer>(format, &directory.0).unwrap(), rows);
+        }
+        let file = std::fs::read_to_string(directory.0.join("transfers.csv")).unwrap();
+        let lines = Vec::from_iter(file.lines().skip(1));
+        assert_eq!(lines, ["7,0,0,5,0,0,0,0,0,0,0,refund,0,6,0,,", "8,1,2,0,0,0,0,0,0,0,0,setting_limit,0,0,9,,"]);
+    }
+
+    #[test]
     fn an_amount_beyond_38_digits_needs_csv() {
         let directory = Directory::new("wide");
         let rows = [Transfer { amount: Amount::MAX, ..Transfer::default() }];
@@ -267,7 +283,7 @@ mod tests {
     #[test]
     fn a_row_that_cannot_be_read_is_named_with_its_field() {
         let directory = Directory::new("bad");
-        let good = "7,1,2,30,0,0,0,0,0,700,1,pending|linked,5,A-x,apples";
+        let good = "7,1,2,30,0,0,0,0,0,700,1,pending|linked,5,0,0,A-x,apples";
         write::<Transfer>(Format::Csv, &directory.0, &[]).unwrap();
         let path = directory.0.join("transfers.csv");
         let header = std::fs::read_to_string(&path).unwrap();
@@ -281,6 +297,9 @@ mod tests {
                 "id: `340282366920938463463374607431768211456`",
             ),
             (good.replace("apples", "a\tb"), "memo: must not have control characters"),
+            (good.replace("5,0,0", "5,9,0"), "original_id: needs the flag `refund`"),
+            (good.replace("5,0,0", "5,0,9"), "limit: needs the flag `setting_limit`"),
+            (good.replace("30,0", "30,9").replace("pending", "refund"), "pending_id: must be 0 in a refund"),
             ("7,1,2".into(), "line:"),
         ] {
             std::fs::write(&path, format!("{header}{good}\n{row}\n")).unwrap();

@@ -3,7 +3,7 @@
 //! Invariants
 //! * An extract depends on the source alone: the same ids in the same order. So an import can be repeated after an interruption.
 //! * Each row of the source is among the rows or among the problems, and no two rows have one id.
-//! * A transfer takes 44 bytes of memory, whatever its row holds; more only if it has a problem or a `pending_id`.
+//! * A transfer takes 44 bytes of memory, whatever its row holds; more only if it has a problem or names another.
 //!
 //! Not here: the ledger's rules (`ops/cli/src/import/plan.rs`).
 
@@ -48,7 +48,7 @@ pub struct Extract {
     pub accounts: Vec<AccountRow>,
     /// Every account that a row of either table names, as the source writes it.
     pub account_keys: HashMap<AccountId, String>,
-    /// Every `pending_id`.
+    /// Every `pending_id` and `original_id`.
     pub originals: HashSet<TransferId>,
     /// The invalid rows, ordered by record and line. Of two rows with one id, the later one.
     pub problems: Vec<Problem>,
@@ -364,8 +364,8 @@ impl Extract {
             *count += 1;
             sum.add(transfer.amount);
             self.has_refunds |= transfer.flags.contains(TransferFlags::REFUND);
-            if transfer.pending_id != TransferId::ZERO {
-                self.originals.insert(transfer.pending_id);
+            if transfer.named_id() != TransferId::ZERO {
+                self.originals.insert(transfer.named_id());
             }
             if !has_balances {
                 continue;

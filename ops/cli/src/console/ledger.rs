@@ -393,9 +393,9 @@ pub async fn transfer(client: &Client, id: TransferId) -> Result<Option<Transfer
     let found = client.get_transfer(id).await?;
     let Some(details) = &found.value else { return Ok(None) };
     let transfer = &details.transfer;
-    let named = match transfer.pending_id {
+    let named = match transfer.named_id() {
         TransferId::ZERO => None,
-        pending_id => client.lookup_transfers(&[pending_id]).await?.value.pop(),
+        named_id => client.lookup_transfers(&[named_id]).await?.value.pop(),
     };
     let (resolves, original) = match transfer.flags.contains(TransferFlags::REFUND) {
         true => (None, named),

@@ -9,7 +9,7 @@ use jangbu_archive::{
     export::columns::{Column, Kind, Record},
     import::extract::Extract,
 };
-use jangbu_ledger::{Account, AccountFlags, AccountId, Transfer, TransferFlags};
+use jangbu_ledger::{Account, AccountFlags, AccountId, Transfer, TransferFlags, TransferId};
 
 use crate::text;
 
@@ -30,12 +30,16 @@ pub fn accounts(extract: &Extract, row: &Account, found: &Account) -> Vec<Field>
 
 pub fn transfers(extract: &Extract, row: &Transfer, found: &Transfer) -> Vec<Field> {
     let balancing = TransferFlags::BALANCING_DEBIT.with(TransferFlags::BALANCING_CREDIT);
-    let mut ignored = balancing.with(TransferFlags::LINKED).with(TransferFlags::IMPORTED);
-    // A source that can't name an original books a refund as a payment in the other direction.
-    if !extract.transfer_fields.contains("pending_id") {
-        ignored = ignored.with(TransferFlags::REFUND);
-    }
-    let plain = |transfer: &Transfer| Transfer { flags: transfer.flags.without(ignored), ..transfer.clone() };
+    let ignored = balancing.with(TransferFlags::LINKED).with(TransferFlags::IMPORTED);
+    let plain = |transfer: &Transfer| {
+        let mut plain = Transfer { flags: transfer.flags.without(ignored), ..transfer.clone() };
+        // A source that can't name an original books a refund as a payment in the other direction.
+        if transfer.original_id().is_some() && !extract.transfer_fields.contains("original_id") {
+            plain.flags = plain.flags.without(TransferFlags::REFUND);
+            plain.pending_id = TransferId::ZERO;
+        }
+        plain
+    };
     // The ledger knows which amounts and user data a row leaves to it.
     if row.status_of_repetition(&Transfer { flags: row.flags, ..found.clone() }, || found)
         == jangbu_ledger::CreateTransferStatus::Exists

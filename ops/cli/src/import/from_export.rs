@@ -266,7 +266,10 @@ impl Import<'_> {
                     status if status == CreateAccountStatus::Created || exists(account, status) => {
                         counts.add(account.timestamp)
                     }
-                    status => return Err(refused("account", account.id.0, status.name())),
+                    status @ CreateAccountStatus::ImportedEventTimestampMustNotAdvance => {
+                        return Err(refused("account", account.id.0, status.name()).advise(CLOCK_IS_BEHIND));
+                    }
+                    status => return Err(refused("account", account.id.0, status.name()).advise(OTHER_WRITER)),
                 }
             }
             bar.inc(accounts.len() as u64);
@@ -290,7 +293,10 @@ impl Import<'_> {
             for (transfer, result) in transfers.iter().zip(create_transfers(target, &transfers).await?) {
                 match result.status {
                     CreateTransferStatus::Created | CreateTransferStatus::Exists => counts.add(transfer.timestamp),
-                    status => return Err(refused("transfer", transfer.id.0, status.name())),
+                    status @ CreateTransferStatus::ImportedEventTimestampMustNotAdvance => {
+                        return Err(refused("transfer", transfer.id.0, status.name()).advise(CLOCK_IS_BEHIND));
+                    }
+                    status => return Err(refused("transfer", transfer.id.0, status.name()).advise(OTHER_WRITER)),
                 }
             }
             bar.inc(transfers.len() as u64);
@@ -346,14 +352,12 @@ fn check_account(row: &Account, found: &Account) -> Result<(), Failure> {
 }
 
 fn refused(what: &str, id: u128, status: &str) -> Failure {
-    let advice = match status {
-        "imported_event_timestamp_must_not_advance" => {
-            "its timestamp is later than this cluster's time: compare the clocks, and repeat the import later"
-        }
-        _ => "was anything else written to this cluster? Start again with an empty one",
-    };
-    Failure::new(Kind::Conflict, format!("{what} {id} was refused: {status}")).advise(advice)
+    Failure::new(Kind::Conflict, format!("{what} {id} was refused: {status}"))
 }
+
+const CLOCK_IS_BEHIND: &str =
+    "its timestamp is later than this cluster's time: compare the clocks, and repeat the import later";
+const OTHER_WRITER: &str = "was anything else written to this cluster? Start again with an empty one";
 
 /// Transfers in the order of their timestamps, and between them the voids of those that expired.
 fn history(

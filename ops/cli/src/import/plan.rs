@@ -263,7 +263,7 @@ impl Plan {
                     }
                     None => {
                         self.controls.note(&row.transfer);
-                        originals.extend(Some(row.transfer.pending_id).filter(|id| *id != TransferId::ZERO));
+                        originals.extend(Some(row.transfer.named_id()).filter(|id| *id != TransferId::ZERO));
                         absent.push(row);
                     }
                 }
@@ -379,16 +379,11 @@ impl Plan {
             transfers.iter().for_each(|transfer| self.fund_despite_refusal(transfer, supplied));
             return Ok(None);
         }
-        let (debit, credit) = (refused.debit_account_id, refused.credit_account_id);
-        let (need, account) = match status {
-            Status::ExceedsCredits => (Some(Need::Balance(debit)), Some(debit)),
-            Status::ExceedsDebits => (Some(Need::Balance(credit)), Some(credit)),
-            Status::PendingTransferNotFound | Status::OriginalNotFound => {
-                (Some(Need::Original(refused.pending_id)), None)
-            }
-            _ if status.name().starts_with("debit_account") => (None, Some(debit)),
-            _ if status.name().starts_with("credit_account") => (None, Some(credit)),
-            _ => (None, None),
+        let account = status.account_at_fault(refused);
+        let need = match status {
+            Status::ExceedsCredits | Status::ExceedsDebits => account.map(Need::Balance),
+            Status::PendingTransferNotFound | Status::OriginalNotFound => Some(Need::Original(refused.named_id())),
+            _ => None,
         };
         // A limit that is held back would replace a later one.
         let has_control = transfers.iter().any(|it| it.flags.intersects(TransferFlags::CONTROL));
@@ -599,14 +594,17 @@ mod tests {
 
     use super::*;
 
-    /// Account 1 has no limit; 2 and 3 must not be overdrawn. A row is id, debit, credit, amount, flags, pending id, second.
+    /// Account 1 has no limit; 2 and 3 must not be overdrawn. A row is id, debit, credit, amount, flags, named id, second.
     async fn plan(rows: &[&str]) -> (Extract, Plan) {
         let accounts = "id,ledger,code,flags\n1,1,1,\n2,1,1,debits_must_not_exceed_credits\n3,1,1,debits_must_not_exceed_credits\n";
         let mut transfers =
-            "ledger,code,id,debit_account_id,credit_account_id,amount,flags,pending_id,timestamp\n".to_owned();
+            "ledger,code,id,debit_account_id,credit_account_id,amount,flags,pending_id,original_id,timestamp\n"
+                .to_owned();
         for row in rows {
             let (fields, time) = row.split_once('@').unwrap_or((row, "00:00"));
-            transfers += &format!("1,1,{fields},2020-01-01T00:{time}Z\n");
+            let (fields, named_id) = fields.rsplit_once(',').unwrap();
+            let ids = if fields.ends_with("refund") { format!(",{named_id}") } else { format!("{named_id},") };
+            transfers += &format!("1,1,{fields},{ids},2020-01-01T00:{time}Z\n");
         }
         let extract =
             Extract::read(transfers.as_bytes(), Some(accounts.as_bytes()), &Reading::default(), Origin::File, true);

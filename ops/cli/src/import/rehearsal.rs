@@ -66,7 +66,7 @@ impl Rehearsal {
         self.accounts.extend(books.accounts().map(|account| (account.id, account)));
         for event in (first..).map_while(|number| books.recent_event(EventNumber(number))) {
             let transfer = &event.transfer;
-            if let Some(original) = self.originals.get_mut(&transfer.pending_id) {
+            if let Some(original) = self.originals.get_mut(&transfer.named_id()) {
                 original.state = event.kind.resolves_to().or(original.state);
                 if transfer.flags.contains(TransferFlags::REFUND) {
                     original.refunded = original.refunded.saturating_add(transfer.amount);
@@ -82,7 +82,7 @@ impl Rehearsal {
     }
 
     fn books_for(&self, chain: &[Transfer]) -> Books {
-        let mut originals: Vec<&Original> = chain.iter().filter_map(|it| self.originals.get(&it.pending_id)).collect();
+        let mut originals: Vec<&Original> = chain.iter().filter_map(|it| self.originals.get(&it.named_id())).collect();
         originals.sort_by_key(|original| original.transfer.id);
         originals.dedup_by_key(|original| original.transfer.id);
         let transfers = chain.iter().chain(originals.iter().map(|original| &original.transfer));

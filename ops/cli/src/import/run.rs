@@ -76,7 +76,8 @@ pub async fn run(extract: &Extract, plan: &Plan, target: Target<'_>, batch: usiz
                 CreateAccountStatus::LinkedEventFailed => {}
                 status => {
                     let row = &extract.accounts[plan.accounts[bar.position() as usize]];
-                    return Err(refused(row.problem(ProblemKind::Refused, status.name())));
+                    let problem = row.problem(ProblemKind::Refused, status.name());
+                    return Err(refused(problem).advise(advice_for_account(status)));
                 }
             }
             bar.inc(1);
@@ -108,7 +109,8 @@ pub async fn run(extract: &Extract, plan: &Plan, target: Target<'_>, batch: usiz
                     CreateTransferStatus::LinkedEventFailed => {}
                     status => {
                         let row = extract.row(plan.transfers[bar.position() as usize])?;
-                        return Err(refused(row.problem(ProblemKind::Refused, status.name())));
+                        let problem = row.problem(ProblemKind::Refused, status.name());
+                        return Err(refused(problem).advise(advice_for_transfer(status)));
                     }
                 }
                 loaded.newest = loaded.newest.max(result.timestamp);
@@ -135,18 +137,31 @@ fn bar_for(what: &'static str, count: usize, batch: usize) -> ProgressBar {
 
 /// The plan had ruled this out, so something has changed since.
 fn refused(problem: Problem) -> Failure {
-    let advice = match problem.reason.as_str() {
-        "imported_event_timestamp_must_not_regress" => NO_DATES,
-        "imported_event_timestamp_must_not_advance" => "the cluster's clock is behind this machine's: compare them",
-        "pending_transfer_expired" => "its hold has timed out meanwhile; what was created stays",
-        "id_already_failed" => {
+    Failure::new(Kind::Conflict, format!("the ledger refused {problem}"))
+}
+
+const CLOCK_IS_BEHIND: &str = "the cluster's clock is behind this machine's: compare them";
+const OTHER_WRITER: &str =
+    "another client has written to these accounts or used this id; what was created stays: run the command again";
+
+fn advice_for_account(status: CreateAccountStatus) -> &'static str {
+    match status {
+        CreateAccountStatus::ImportedEventTimestampMustNotRegress => NO_DATES,
+        CreateAccountStatus::ImportedEventTimestampMustNotAdvance => CLOCK_IS_BEHIND,
+        _ => OTHER_WRITER,
+    }
+}
+
+fn advice_for_transfer(status: CreateTransferStatus) -> &'static str {
+    match status {
+        CreateTransferStatus::ImportedEventTimestampMustNotRegress => NO_DATES,
+        CreateTransferStatus::ImportedEventTimestampMustNotAdvance => CLOCK_IS_BEHIND,
+        CreateTransferStatus::PendingTransferExpired => "its hold has timed out meanwhile; what was created stays",
+        CreateTransferStatus::IdAlreadyFailed => {
             "the row needs another id; only a credential for all ledgers can see such ids beforehand"
         }
-        _ => {
-            "another client has written to these accounts or used this id; what was created stays: run the command again"
-        }
-    };
-    Failure::new(Kind::Conflict, format!("the ledger refused {problem}")).advise(advice)
+        _ => OTHER_WRITER,
+    }
 }
 
 fn is_linked(transfer: &Transfer) -> bool {
@@ -162,7 +177,7 @@ fn independent(transfers: &[Transfer], may_expire: impl Fn(TransferId) -> bool) 
     let (mut parts, mut start, mut end, mut uncertain) = (Vec::new(), 0, 0, HashSet::new());
     let mut follows_uncertain = false;
     for chain in transfers.split_inclusive(|transfer| !is_linked(transfer)) {
-        if follows_uncertain || chain.iter().any(|transfer| uncertain.contains(&transfer.pending_id)) {
+        if follows_uncertain || chain.iter().any(|transfer| uncertain.contains(&transfer.named_id())) {
             parts.push(&transfers[start..end]);
             start = end;
             uncertain.clear();

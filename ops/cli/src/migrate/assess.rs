@@ -114,7 +114,7 @@ fn warnings_of_columns(extract: &Extract) -> Vec<String> {
     if !extract.has_refunds && !extract.is_empty() {
         warnings.push(
             "transfers: no row is a refund, so Jangbu can refund a payment that the source has refunded already: give the \
-             source's refunds the flag `refund`, and their payment as `pending_id`"
+             source's refunds the flag `refund`, and their payment as `original_id`"
                 .into(),
         );
     }

@@ -484,7 +484,7 @@ impl<'a> Back<'a> {
             Some(self.account_key(transfer.debit_account_id)),
             Some(self.account_key(transfer.credit_account_id)),
             Some(text::decimal_text(amount, self.extract.scale_of_ledger(transfer.ledger))),
-            (transfer.pending_id != TransferId::ZERO).then(|| self.transfer_key(transfer.pending_id)).transpose()?,
+            (transfer.named_id() != TransferId::ZERO).then(|| self.transfer_key(transfer.named_id())).transpose()?,
             Some(self.json(&ChangeEventView::from(event))?),
         ];
         self.execute(change_of(event), transfer.id.0, &parameters).await

@@ -81,10 +81,10 @@ impl Replay {
             self.transfer(transfer, event.kind);
         }
         if self.from_the_start
-            && transfer.flags.contains(TransferFlags::REFUND)
-            && self.is_of_share(transfer.pending_id)
+            && let Some(original_id) = transfer.original_id()
+            && self.is_of_share(original_id)
         {
-            self.refund(transfer);
+            self.refund(transfer, original_id);
         }
         if self.share == 0 {
             self.events_count += 1;
@@ -126,8 +126,8 @@ impl Replay {
         }
     }
 
-    fn refund(&mut self, refund: &Transfer) {
-        match self.seen.get_mut(&refund.pending_id) {
+    fn refund(&mut self, refund: &Transfer, original_id: TransferId) {
+        match self.seen.get_mut(&original_id) {
             Some(rest) if *rest >= refund.amount.0 => *rest -= refund.amount.0,
             _ => self.over_refunded.push(refund.id),
         }
@@ -151,8 +151,8 @@ impl Replay {
     }
 
     fn limits(&mut self, event: &ChangeEvent) {
-        if event.transfer.flags.contains(TransferFlags::SETTING_LIMIT) {
-            self.limits.insert(event.debit_account.id, event.transfer.user_data_128);
+        if let Some(limit) = event.transfer.limit() {
+            self.limits.insert(event.debit_account.id, limit.0);
         }
         for account in [&event.debit_account, &event.credit_account] {
             let limit = self.limits.get(&account.id).copied().unwrap_or(0);

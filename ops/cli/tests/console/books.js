@@ -174,10 +174,10 @@ export async function fill(cluster) {
   const controller = api(cluster, "controller");
   const control = (id, transfer) => now(id, { debit_account_id: FROZEN, credit_account_id: CASH, ...transfer });
   const order = (id, transfer) => now(id, { debit_account_id: FROZEN, credit_account_id: SHOP, code: 3, ...transfer });
-  await create(controller, "transfers", [control(90, { flags: ["setting_limit"], user_data_128: "50000" })]);
+  await create(controller, "transfers", [control(90, { flags: ["setting_limit"], limit: "50000" })]);
   await create(call, "transfers", [
     order(91, { amount: "20000", reference: ORDER, memo: MARKUP }),
-    { id: "92", pending_id: "91", amount: "5000", flags: ["refund"], reference: ORDER, memo: FORMULA },
+    { id: "92", original_id: "91", amount: "5000", flags: ["refund"], reference: ORDER, memo: FORMULA },
     order(93, { amount: "1000", flags: ["pending"] }),
     order(94, { debit_account_id: SHOP, credit_account_id: CASH, amount: "1000", flags: ["pending"], reference: "4711" }),
   ]);

@@ -320,12 +320,12 @@ class Assess(Case):
         bank = self.bank()
         bank.sql("SELECT apply_payment(101, 2, 3, 1); SELECT apply_payment(102, 3, 2, 1)")
         self.assertIn(NO_REFUNDS, bank.migrate("assess").stdout)
-        original = ", CASE id WHEN 102 THEN 101 END AS pending_id"
+        original = ", CASE id WHEN 102 THEN 101 END AS original_id"
         bank.configure(transfers=TRANSFERS.replace(" FROM", f"{original}, CASE id WHEN 102 THEN 'refund' END AS flags FROM"))
         self.assertNotIn(NO_REFUNDS, bank.migrate("assess").stdout)
         bank.copy()
-        bank.configure(transfers=TRANSFERS.replace(" FROM", f"{original} FROM"))
-        self.assertEqual([(it["key"], it["field"]) for it in bank.reconcile(code=3)["differences"]], [("102", "flags")])
+        bank.configure(transfers=TRANSFERS.replace(" FROM", ", NULL::text AS original_id FROM"))
+        self.assertIn(("102", "flags"), [(it["key"], it["field"]) for it in bank.reconcile(code=3)["differences"]])
 
     def test_a_mapping_that_cannot_be_read_gets_advice_for_a_query(self):
         bank = self.bank()
@@ -1305,7 +1305,9 @@ class Back(Case):
             void=book("void_pending_transfer", 0),
             refund=book("refund", "$4::numeric"),
         )
-        bank.configure("owner", transfers=TRANSFERS.replace(" FROM", ", pending_id, flags FROM"), back=back)
+        hold = "CASE WHEN flags <> 'refund' THEN pending_id END AS pending_id"
+        original = "CASE WHEN flags = 'refund' THEN pending_id END AS original_id"
+        bank.configure("owner", transfers=TRANSFERS.replace(" FROM", f", {hold}, {original}, flags FROM"), back=back)
         bank.copy()
         bank.migrate("cutover")
         bank.transfer(101, 2, 3, 500, "--pending")

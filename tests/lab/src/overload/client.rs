@@ -21,7 +21,7 @@ use jangbu_ops::{
 };
 use jangbu_proto::{
     convert,
-    jangbu::v1::{AccountsReply, CreateTransfersReply, LookupAccountsRequest},
+    jangbu::v1::{CreateTransfersReply, LookupAccountsReply, LookupAccountsRequest},
     reason,
 };
 use serde::Serialize;
@@ -154,7 +154,7 @@ impl GrpcClient {
             Request::Lookup(ids) => {
                 let request =
                     LookupAccountsRequest { ids: convert::ids_to_wire(ids.iter().map(|id| id.0)), read: None };
-                connection.call::<AccountsReply>(&LOOKUP, &request, timeout).await.map(|_| Vec::new())
+                connection.call::<LookupAccountsReply>(&LOOKUP, &request, timeout).await.map(|_| Vec::new())
             }
             Request::Create(transfers) => {
                 let request = convert::transfers_to_wire(transfers);

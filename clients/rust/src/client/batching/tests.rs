@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::{future::join_all, poll};
-use jangbu_ledger::{AccountFilterFlags, Amount, Text, TransferId};
+use jangbu_ledger::{Amount, Text, TransferId};
 use jangbu_proto::{convert::Consistency, reason};
 use tokio::time::{sleep, timeout};
 
@@ -344,19 +344,6 @@ async fn linearizable_lookups_do_not_block_stale_ones() {
         sleep(Duration::from_millis(1)).await;
     }
     assert_eq!(cluster.nodes[0].lookups_count(), 2);
-}
-
-#[tokio::test(start_paused = true)]
-async fn histories_share_a_request() {
-    let cluster = Cluster::start(1).await;
-    let client = &cluster.client();
-    let pages = join_all((0..10).map(|timestamp_min| async move {
-        let flags = AccountFilterFlags::DEBITS.with(AccountFilterFlags::CREDITS).with(AccountFilterFlags::REVERSED);
-        let filter = AccountFilter { account_id: AccountId(1), limit: 10, flags, timestamp_min, ..Default::default() };
-        client.get_account_transfers(&filter).await.unwrap().value.scanned_to
-    }));
-    assert_eq!(pages.await, Vec::from_iter(77..87));
-    assert_eq!(cluster.nodes[0].lookups_count(), 1);
 }
 
 /// This runtime runs a task that was just spawned before those that were woken earlier.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use jangbu_ledger::{AccountFilterFlags, AccountId, Amount, CreateTransferStatus, Text};
+use jangbu_ledger::{AccountId, Amount, CreateTransferStatus, Text};
 use tokio::time::{sleep, timeout};
 
 use super::*;
@@ -108,17 +108,4 @@ async fn an_empty_request_of_a_busy_client_is_refused_by_its_field() {
     let cluster = Cluster::start(1).await;
     let outcome = busy_client(&cluster, 1).await.create_transfers(&[]).await;
     assert!(matches!(&outcome, Err(ClientError::InvalidRequest(it)) if it.field == "transfers"), "{outcome:?}");
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_busy_client_reads_the_same_pages_on_a_stream() {
-    let cluster = Cluster::start(1).await;
-    let client = busy_client(&cluster, 1).await;
-    let filter =
-        AccountFilter { account_id: AccountId(1), limit: 5, flags: AccountFilterFlags::DEBITS, ..Default::default() };
-    for _ in 0..10 {
-        assert_eq!(client.get_account_transfers(&filter).await.unwrap().value.scanned_to, 77);
-        sleep(MOMENT).await;
-    }
-    assert_eq!(cluster.nodes[0].lookups_count(), 2, "only unary calls count");
 }

@@ -10,7 +10,7 @@ use std::{
 };
 
 use csv::{ByteRecord, ReaderBuilder};
-use jangbu_ledger::Text;
+use jangbu_ledger::{Invalid, Text};
 
 use super::{Format, Output, Sink, Written, malformed};
 use crate::{
@@ -97,15 +97,17 @@ impl<R: Record> Reader<R> {
         if !read.map_err(|error| malformed(&self.path, self.row, "line", &error.to_string()))? {
             return Ok(None);
         }
-        let mut row = R::default();
+        let mut numbers = Vec::with_capacity(R::COLUMNS.len());
         for (column, field) in R::COLUMNS.iter().zip(&self.record) {
             let number = parse(column.kind, field).map_err(|why| malformed(&self.path, self.row, column.name, &why))?;
-            (column.set)(&mut row, number);
+            numbers.push(number);
         }
+        let refused = |invalid: Invalid| malformed(&self.path, self.row, invalid.field, invalid.reason);
+        let mut row = R::from_numbers(&numbers).map_err(refused)?;
         if let [reference, memo] = R::TEXT_COLUMNS {
             let (reference, memo) = (self.text(0, reference)?, self.text(1, memo)?);
             let text = Text::new(&reference, &memo);
-            row.set_text(text.map_err(|invalid| malformed(&self.path, self.row, invalid.field, invalid.reason))?);
+            row.set_text(text.map_err(refused)?);
         }
         Ok(Some(row))
     }

@@ -7,12 +7,12 @@ use crate::import::problem::Record;
 
 /// In a file that wasn't made for import, these are read only by `--map`. A bank's text may be personal data, which can't be erased
 /// from the ledger, and a column called `Timestamp` or `Position` can mean anything.
-const ONLY_BY_MAP: [&str; 7] =
-    ["reference", "memo", "timestamp", "position", "journal", "debit_balance_after", "credit_balance_after"];
+const ONLY_BY_MAP: [&str; 8] =
+    ["reference", "memo", "timestamp", "position", "journal", "limit", "debit_balance_after", "credit_balance_after"];
 
 /// In such a file these are neither guessed nor ignored: a bank's `Flags` would make a payment a hold, and without the column a
 /// hold would become a payment.
-const NEVER_GUESSED: [&str; 3] = ["flags", "timeout", "pending_id"];
+const NEVER_GUESSED: [&str; 4] = ["flags", "timeout", "pending_id", "original_id"];
 
 /// Where the rows have a value.
 pub(super) enum Place {

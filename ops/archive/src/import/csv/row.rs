@@ -1,6 +1,8 @@
 //! Parses the cells of one row into an account or a transfer.
 
-use jangbu_ledger::{Account, AccountFlags, AccountId, Amount, Invalid, Text, Transfer, TransferFlags, TransferId};
+use jangbu_ledger::{
+    Account, AccountFlags, AccountId, Amount, Invalid, SharedFields, Text, Transfer, TransferFlags, TransferId,
+};
 use ring::digest::{Context, SHA256};
 use unicode_normalization::is_nfc;
 
@@ -10,6 +12,7 @@ use super::{
     records::Cells,
 };
 use crate::{
+    export::columns::limit_in_cell,
     import::{amount, date, problem::Problem},
     text,
 };
@@ -103,25 +106,21 @@ impl Row<'_> {
         if flags.intersects(TransferFlags::BALANCING_DEBIT.with(TransferFlags::BALANCING_CREDIT)) {
             return Err("flags: a row can't be balancing: leave the flag out, and write the amount that moved".into());
         }
-        if flags.contains(TransferFlags::SETTING_LIMIT) && self.text(Field::UserData128).is_empty() {
-            return Err("user_data_128: `setting_limit` needs the new limit here, in the ledger's unit".into());
-        }
-        let transfer = Transfer {
+        let mut transfer = Transfer {
             id: TransferId(self.transfer_id()?),
             debit_account_id: AccountId(self.id(debit)?),
             credit_account_id: AccountId(self.id(credit)?),
             amount,
-            pending_id: TransferId(self.id_or_zero(Field::PendingId)?),
-            user_data_128: self.parsed(Field::UserData128, text::id)?.unwrap_or_default(),
             user_data_64: self.number(Field::UserData64)?,
             user_data_32: self.number(Field::UserData32)?,
             timeout: self.number(Field::Timeout)?,
             ledger: self.not_zero(Field::Ledger)?,
             code: self.not_zero(Field::Code)?,
             flags,
-            timestamp: 0,
             text: self.reference_and_memo()?,
+            ..Transfer::default()
         };
+        transfer.set_shared_fields(self.shared_fields(flags)?).map_err(|invalid| invalid.to_string())?;
         let is_empty = |field: &Field| self.has(*field) && self.text(*field).is_empty();
         if let Some(field) = [Field::Timestamp, Field::Position].into_iter().find(is_empty) {
             return Err(format!("{}: this row has none", field.name()));
@@ -135,6 +134,20 @@ impl Row<'_> {
             date: date.unwrap_or_default(),
             account_keys: [self.text(debit), self.text(credit)],
             balances_after: [self.money(debit_balance)?, self.money(credit_balance)?],
+        })
+    }
+
+    fn shared_fields(&self, flags: TransferFlags) -> Result<SharedFields, String> {
+        let limit = match self.money(Field::Limit)? {
+            Some(cell) if cell < 0 => return Err("limit: must not be negative".into()),
+            Some(cell) => limit_in_cell(cell.unsigned_abs(), flags),
+            None => None,
+        };
+        Ok(SharedFields {
+            pending_id: TransferId(self.id_or_zero(Field::PendingId)?),
+            original_id: TransferId(self.id_or_zero(Field::OriginalId)?),
+            limit,
+            user_data_128: self.parsed(Field::UserData128, text::id)?.unwrap_or_default(),
         })
     }
 
@@ -183,7 +196,7 @@ impl Row<'_> {
     fn id_or_zero(&self, field: Field) -> Result<u128, String> {
         let parse = |text: &str| match canonical_id(text) {
             Some(id) => Ok(id),
-            None if text == "0" && field == Field::PendingId => Ok(0),
+            None if text == "0" && matches!(field, Field::PendingId | Field::OriginalId) => Ok(0),
             // It may be part of the key, or padding that the application doesn't have.
             None if text != text.trim() => Err(format!(
                 "`{text}` has white space at an end: `::text` drops the padding of char(n); else map it to another key"

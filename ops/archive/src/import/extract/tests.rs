@@ -44,7 +44,7 @@ fn a_foreign_column_of_flags_is_refused_unless_it_is_mapped_or_set() {
         let file = format!("{},{column}\n1,10,20,5,1,1,2\n", HEADER.trim_end());
         from_files(&file, None, &Reading { map: of(map), set: of(set), ..Reading::default() })
     };
-    for field in ["flags", "timeout", "pending_id"] {
+    for field in ["flags", "timeout", "pending_id", "original_id"] {
         let refused = read(field, &[("id", "id")], &[]);
         let advice = format!("--map {field}={field}, or ignore it with --set {field}=");
         assert!(refused.problems[0].reason.ends_with(&advice), "{:?}", refused.problems);
@@ -119,7 +119,16 @@ fn a_freeze_or_a_limit_that_would_be_lost_is_refused() {
     assert!(refused(HEADER, Some("id,ledger,code,flags\n1,1,1,frozen\n")).contains("`freezing`"));
     assert!(refused(HEADER, Some("id,ledger,code,limit\n1,1,1,5\n")).contains("`limit` is unknown"));
     let unset = HEADER.replace("code", "code,flags") + "1,2,3,0,1,1,setting_limit\n";
-    assert!(refused(&unset, None).starts_with("user_data_128"));
+    assert!(refused(&unset, None).starts_with("limit: is not set"));
+    let without_flag = HEADER.replace("code", "code,limit") + "1,2,3,0,1,1,5\n";
+    assert!(refused(&without_flag, None).starts_with("limit: needs the flag"));
+}
+
+#[test]
+fn a_limit_has_the_scale_of_amounts_and_is_zero_in_other_rows() {
+    let file = HEADER.replace("code", "code,flags,limit") + "1,2,3,0,1,1,setting_limit,2.50\n2,2,3,1,1,1,,0\n";
+    let extract = from_files(&file, None, &Reading { scale: Scale::All(2), ..Reading::default() });
+    assert_eq!(Vec::from_iter(transfers(&extract).iter().map(Transfer::limit)), [Some(Amount(250)), None]);
 }
 
 #[test]

@@ -88,7 +88,7 @@ export function controlOf({ flags }) {
 /** What a transfer is: its kind, unless its flags say more. */
 export function purpose(transfer) {
   const control = controlOf(transfer);
-  if (control) return t(`control.${control}`, { limit: money(transfer.user_data_128, transfer.ledger) });
+  if (control) return t(`control.${control}`, { limit: money(transfer.limit ?? "0", transfer.ledger) });
   return transfer.flags.includes("refund") ? t("refund") : transferKind(transfer.code);
 }
 

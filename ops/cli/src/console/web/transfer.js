@@ -137,14 +137,20 @@ function chainCause({ transfer, refused, chain }) {
       : nothing}`;
 }
 
+/** Returns the id of the transfer that this one posts, voids or refunds, or "0". */
+function namedId(transfer) {
+  return transfer.flags.includes("refund") ? transfer.original_id : transfer.pending_id;
+}
+
 /** A post, void or refund may leave accounts, ledger and amount to the transfer that it names. */
 function hasOwnAmount(transfer) {
-  return transfer.pending_id === "0" && transfer.amount !== ALL && !controlOf(transfer);
+  return namedId(transfer) === "0" && transfer.amount !== ALL && !controlOf(transfer);
 }
 
 function refusal(details) {
   const { transfer, refused, is_final: isFinal, sides, chain, read_at: readAt } = details;
-  const { id, ledger, pending_id: hold } = transfer;
+  const { id, ledger } = transfer;
+  const named = namedId(transfer);
   const isKnown = refused !== "id_already_failed";
   const isWhole = isKnown && hasOwnAmount(transfer);
   return html`
@@ -164,7 +170,7 @@ function refusal(details) {
       [t("time"), isKnown ? dateTime(milliseconds(transfer.timestamp)) : ""],
       [t("kind"), transfer.code ? purpose(transfer) : ""],
       [t("ledger"), ledger ? ledgerName(ledger) : ""],
-      [t(transfer.flags.includes("refund") ? "refusal.original" : "refusal.hold"), hold === "0" ? "" : transferLink(hold)],
+      [t(transfer.flags.includes("refund") ? "refusal.original" : "refusal.hold"), named === "0" ? "" : transferLink(named)],
       [t("refusal.status"), html`<code>${refused}</code>`],
       ...idFacts(id),
     ])}`;
@@ -181,8 +187,8 @@ function resolution(transfer, { state, by }) {
 function together(id, chain, why) {
   // A transfer that was refused is as it was sent.
   const parties = (other) =>
-    other.refused && other.pending_id !== "0"
-      ? html`${t(other.flags.includes("refund") ? "refusal.original" : "refusal.hold")} ${transferLink(other.pending_id)}`
+    other.refused && namedId(other) !== "0"
+      ? html`${t(other.flags.includes("refund") ? "refusal.original" : "refusal.hold")} ${transferLink(namedId(other))}`
       : html`${accountLink(other.debit_account_id)} → ${accountLink(other.credit_account_id)}`;
   const hasAmount = (other) => other.ledger && other.amount !== ALL && !controlOf(other);
   const row = (other) => html`<tr aria-current=${other.id === id ? "true" : nothing}>

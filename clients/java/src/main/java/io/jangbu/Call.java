@@ -62,7 +62,7 @@ final class Call<R, T> {
     /** Whether a limit refused every event, itself or through its chain. */
     static boolean isNotAdmitted(List<?> records) {
         return statuses(records).anyMatch(Refused::isAtLimit) && statuses(records)
-                .allMatch(status -> Refused.isAtLimit(status) || status.equals("linked_event_failed"));
+                .allMatch(status -> Refused.isAtLimit(status) || status.equals(Status.LINKED_EVENT_FAILED));
     }
 
     private static Stream<String> statuses(List<?> records) {
@@ -86,7 +86,7 @@ final class Call<R, T> {
         }
         boolean isUnserved = error instanceof Unavailable || error instanceof Overloaded;
         if (wrongCluster != null && isUnserved) {
-            return new NotAllowed("WRONG_CLUSTER", wrongCluster);
+            return new NotAllowed(Reason.WRONG_CLUSTER, wrongCluster);
         }
         return error;
     }

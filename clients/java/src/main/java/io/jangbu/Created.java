@@ -1,17 +1,30 @@
+// Code generated from openapi.json by `python3 clients/generate`. DO NOT EDIT.
 package io.jangbu;
 
 import java.math.BigInteger;
 
 /**
- * The result of one account or transfer.
+ * The result of one account or transfer. An absent field is {@code null}, 0 or an empty list.
  *
- * @param status {@code created} or {@code exists}: it stands in the ledger. Any other: it was refused
- * @param timestamp nanoseconds since 1970
- * @param amount of a single transfer: what was moved or reserved
+ * @param id The id that the request named.
+ * @param status {@code created} and {@code exists} mean that the record is in the ledger. Any other status says why
+ *     it was refused.
+ * @param timestamp When the record was created or refused, in nanoseconds since 1970.
+ * @param amount The amount that was moved, reserved, released or refunded. Only the result of a single transfer has
+ *     it.
  */
-public record Created(BigInteger id, String status, long timestamp, BigInteger amount) {
-    /** Whether it is in the ledger. */
+public record Created(
+        BigInteger id,
+        String status,
+        long timestamp,
+        BigInteger amount) {
+
+    // These members are copied from clients/java/members/Created.java.in.
+
+    /** Returns whether the account or the transfer is in the ledger. */
     public boolean stands() {
-        return "created".equals(status) || "exists".equals(status);
+        return Status.CREATED.equals(status) || Status.EXISTS.equals(status);
     }
+
+    // The copied members end here.
 }

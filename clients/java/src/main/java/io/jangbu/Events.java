@@ -1,25 +1,38 @@
+// Code generated from openapi.json by `python3 clients/generate`. DO NOT EDIT.
 package io.jangbu;
 
 import java.util.List;
 
 /**
- * Change events in their order, perhaps none.
+ * A page of change events.
  *
- * @param cursor the position after this page, an opaque string. Store it in one transaction with the effects of the
- *     events
- * @param hasMore whether the node has more events to examine. If not, the consumer has caught up
+ * @param events The events in their order, perhaps none.
+ * @param cursor The position after this page. Store it in one transaction with the effects of the events.
+ * @param hasMore Whether the node has more events to examine. If not, the consumer has caught up.
  */
-public record Events(List<ChangeEvent> events, String cursor, boolean hasMore) {
+public record Events(
+        List<ChangeEvent> events,
+        String cursor,
+        boolean hasMore) {
+
     /**
      * A change of balances, with both accounts as it left them.
      *
-     * @param cursor the position after this event
-     * @param timestamp nanoseconds since 1970
-     * @param type {@code single_phase}, or {@code two_phase_pending}, {@code _posted}, {@code _voided}, {@code
-     * _expired}
-     * @param continues whether the next event that this client may see belongs to the same linked chain
+     * @param cursor The position after this event.
+     * @param timestamp When the change happened, in nanoseconds since 1970.
+     * @param type The type is {@code single_phase}, {@code two_phase_pending}, {@code two_phase_posted}, {@code
+     *     two_phase_voided} or {@code two_phase_expired}.
+     * @param transfer The transfer that was created, or that expired.
+     * @param debitAccount The debit account after the change.
+     * @param creditAccount The credit account after the change.
+     * @param continues Whether the next event that the caller may see belongs to the same linked chain.
      */
     public record ChangeEvent(
-            String cursor, long timestamp, String type, Transfer transfer, Account debitAccount, Account creditAccount,
+            String cursor,
+            long timestamp,
+            String type,
+            Transfer transfer,
+            Account debitAccount,
+            Account creditAccount,
             boolean continues) {}
 }

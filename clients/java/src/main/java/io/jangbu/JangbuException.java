@@ -78,9 +78,11 @@ public abstract sealed class JangbuException extends RuntimeException implements
 
         /** The refusal that a node reports, without the parts of {@code detail} that the constructor says itself. */
         static Refused reported(String status, String detail) {
-            if (status.startsWith("exists_with_different_")) {
+            List<String> advised =
+                    List.of(Status.ID_ALREADY_FAILED, Status.EXCEEDS_REFUNDABLE_AMOUNT, Status.DEBIT_ACCOUNT_FROZEN);
+            if (Schema.CONFLICTING.contains(status)) {
                 detail = detail.split(":", 2)[0];
-            } else if (List.of("id_already_failed", "exceeds_refundable_amount", "debit_account_frozen").contains(status)) {
+            } else if (advised.contains(status)) {
                 detail = "the rules of the ledger refuse it";
             }
             return new Refused(status, detail.replace(": " + status, ""), List.of());
@@ -100,38 +102,32 @@ public abstract sealed class JangbuException extends RuntimeException implements
 
         /** Whether a node didn't admit the event at a limit of the cluster. */
         static boolean isAtLimit(String status) {
-            return "quota_exceeded".equals(status) || "low_disk_space".equals(status);
+            return Schema.AT_LIMIT.contains(status);
         }
-
-        /** The statuses that burn a transfer's id. */
-        private static final List<String> BURNING = List.of(
-                "debit_account_not_found", "credit_account_not_found", "pending_transfer_not_found",
-                "original_not_found", "debit_account_already_closed", "credit_account_already_closed",
-                "debit_account_frozen", "debit_account_not_frozen", "exceeds_credits", "exceeds_debits");
 
         private static String advice(String status) {
             if (isAtLimit(status)) {
                 return "when an operator has made room, repeat it with the same id";
             }
-            if (status.equals("id_already_failed")) {
+            if (status.equals(Status.ID_ALREADY_FAILED)) {
                 return "an earlier attempt with this id, perhaps the first one of this call, was refused and moved "
                         + "nothing: to try again on purpose, use a new id";
             }
-            if (status.equals("exceeds_refundable_amount")) {
+            if (status.equals(Status.EXCEEDS_REFUNDABLE_AMOUNT)) {
                 return "less is left to refund: get the original for what is refunded already";
             }
-            if (status.startsWith("exists_with_different_")) {
+            if (Schema.CONFLICTING.contains(status)) {
                 return "the id belongs to another record, which stands in the ledger: look it up before you choose a "
                         + "new id";
             }
-            if (status.startsWith("imported_event_")) {
+            if (Schema.IMPORT_REFUSALS.contains(status)) {
                 return "see the rules for imports: docs/reference/ledger.md#importing-history";
             }
-            if (status.equals("exceeds_credits") || status.equals("exceeds_debits")) {
+            if (status.equals(Status.EXCEEDS_CREDITS) || status.equals(Status.EXCEEDS_DEBITS)) {
                 return "the available balance doesn't cover it, or a new limit is below what is drawn; "
                         + "what was refused had no effect: to try again on purpose, use a new id";
             }
-            if (BURNING.contains(status)) {
+            if (Schema.BURNING.contains(status)) {
                 return "what was refused had no effect: to try again on purpose, use a new id";
             }
             return "what was refused had no effect";

@@ -223,20 +223,20 @@ final class Node {
             return new Failed(Why.CONTENT, Refused.reported(reason, message));
         }
         if (!done.equals("no")) {
-            Why why = reason.equals("OUTCOME_UNKNOWN") ? Why.UNKNOWN : Why.BROKEN;
+            Why why = reason.equals(Reason.OUTCOME_UNKNOWN) ? Why.UNKNOWN : Why.BROKEN;
             return unavailable(why, message + " (" + reason + ")", null);
         }
-        if (reason.equals("OVERLOADED")) {
+        if (reason.equals(Reason.OVERLOADED)) {
             Number delay = (Number) problem.getOrDefault("retry_after_ms", Retries.PAUSE_MAX_MS);
             Why why = "tenant_lookups".equals(problem.get("limit")) ? Why.TENANT_LOOKUPS : Why.NOT_DONE;
             return new Failed(why, new Overloaded(Duration.ofMillis(delay.longValue()), message));
         }
-        if (reason.equals("WRONG_CLUSTER")) {
+        if (reason.equals(Reason.WRONG_CLUSTER)) {
             String reported = (String) problem.get("cluster_id");
             check(ClusterId.isValid(reported), "not a cluster id");
             throw new WrongCluster(reported, message);
         }
-        if (reason.equals("HISTORY_CHANGED")) {
+        if (reason.equals(Reason.HISTORY_CHANGED)) {
             return new Failed(Why.CALLER, new HistoryChanged((String) problem.get("last_common"), message));
         }
         if (status >= 500 || status == 429 || status == 408) {

@@ -116,8 +116,9 @@ record Reads(String consistency) {
     private <R extends Record> Request<List<R>> record(String name, Class<R> type, BigInteger id) {
         return getIfPresent("/v1/" + name + "s/" + Records.checkId("id", id) + "?read=" + consistency, answer -> {
             check(idOf(answer.get(name)).equals(id), "the record is of another request");
-            Map<Object, Object> record = new HashMap<>((Map<?, ?>) answer.get(name));
-            List.of("pending", "refunded", "refunds").forEach(key -> record.computeIfAbsent(key, answer::get));
+            // What became of a transfer is beside the record in the response.
+            Map<Object, Object> record = new HashMap<>(answer);
+            record.putAll((Map<?, ?>) answer.get(name));
             return Records.fromJson(type, record);
         });
     }

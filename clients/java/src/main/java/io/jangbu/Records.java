@@ -11,7 +11,6 @@ import java.util.Arrays;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
-import java.util.Set;
 import java.util.regex.Pattern;
 
 /** Converts records to and from the ledger's JSON: snake_case there, with 64 and 128 bits as decimal strings. */
@@ -19,27 +18,9 @@ final class Records {
     /** The most events of a request, and the most records of a response. */
     static final int COUNT_MAX = 8189;
 
-    /** The integers of fewer than 128 bits. Those of at most 32 are numbers in JSON. */
-    private static final Map<String, Integer> BITS =
-            Map.of("code", 16, "ledger", 32, "user_data_32", 32, "timeout", 32, "user_data_64", 64, "timestamp", 64);
-
-    private static final Map<Class<?>, List<String>> FLAGS = Map.of(
-            Account.class, List.of(
-                    "linked", "debits_must_not_exceed_credits", "credits_must_not_exceed_debits", "history",
-                    "imported", "closed", "frozen"),
-            Transfer.class, List.of(
-                    "linked", "pending", "post_pending_transfer", "void_pending_transfer", "balancing_debit",
-                    "balancing_credit", "closing_debit", "closing_credit", "imported", "unfreezing", "freezing",
-                    "setting_limit", "refund"));
-
     /** The characters that the ledger refuses in text (ledger/src/text.rs). */
     private static final Pattern CONTROL =
             Pattern.compile("[\\x00-\\x1f\\x7f-\\x9f\\x{2028}-\\x{202e}\\x{2066}-\\x{2069}]");
-
-    /** What the ledger sets. A request with one of them is refused. */
-    private static final Set<String> ANSWERED = Set.of(
-            "debits_pending", "debits_posted", "credits_pending", "credits_posted", "balance", "balance_after",
-            "limit", "pending", "refunded", "refunds");
 
     /** A record's components, with their names in JSON. */
     private record Shape(Constructor<?> constructor, RecordComponent[] components, List<String> names) {}
@@ -76,7 +57,7 @@ final class Records {
                 if (!(fields.get("flags") instanceof List<?> flags && flags.contains("imported"))) {
                     throw new InvalidRequest(name, "is set by the ledger, except with the flag imported");
                 }
-            } else if (isSet && ANSWERED.contains(name)) {
+            } else if (isSet && Schema.SET_BY_LEDGER.get(record.getClass()).contains(name)) {
                 throw new InvalidRequest(name, "is set by the ledger, not in a request");
             }
             if (name.equals("id")) {
@@ -86,10 +67,10 @@ final class Records {
                 checkText(name, value);
             }
             if (isSet && value instanceof List<?> flags) {
-                checkFlags(flags, FLAGS.get(record.getClass()));
+                checkFlags(flags, Schema.FLAGS.get(record.getClass()));
             }
             if (isSet && value instanceof Number number) {
-                int bits = BITS.getOrDefault(name, 128);
+                int bits = Schema.BITS.get(name);
                 checkWidth(name, number instanceof BigInteger big ? big : BigInteger.valueOf(number.longValue()), bits);
                 value = bits > 32 ? value.toString() : value;
             }
@@ -134,7 +115,7 @@ final class Records {
         if (!StandardCharsets.UTF_8.newEncoder().canEncode(text)) {
             throw new InvalidRequest(name, "has an unpaired surrogate, which UTF-8 can't encode");
         }
-        int bytesMax = name.equals("memo") ? 255 : 64;
+        int bytesMax = Schema.TEXT_BYTES_MAX.get(name);
         if (text.getBytes(StandardCharsets.UTF_8).length > bytesMax) {
             throw new InvalidRequest(name, "must not be longer than " + bytesMax + " bytes of UTF-8");
         }
@@ -153,8 +134,22 @@ final class Records {
         Object[] arguments = new Object[shape.components.length];
         Arrays.setAll(arguments,
                 index -> convert(shape.components[index].getGenericType(), fields.get(shape.names.get(index))));
+        return type.cast(construct(shape, arguments));
+    }
+
+    /** Returns a copy of a record with another value in one field, which is named as in JSON. */
+    @SuppressWarnings("unchecked")
+    static <R extends Record> R with(R record, String name, Object value) {
+        Shape shape = SHAPES.get(record.getClass());
+        Object[] arguments = new Object[shape.components.length];
+        Arrays.setAll(arguments, index -> read(shape.components[index], record));
+        arguments[shape.names.indexOf(name)] = value;
+        return (R) construct(shape, arguments);
+    }
+
+    private static Object construct(Shape shape, Object[] arguments) {
         try {
-            return type.cast(shape.constructor.newInstance(arguments));
+            return shape.constructor.newInstance(arguments);
         } catch (ReflectiveOperationException impossible) {
             throw new AssertionError(impossible);
         }

@@ -1,55 +1,91 @@
+// Code generated from openapi.json by `python3 clients/generate`. DO NOT EDIT.
 package io.jangbu;
 
 import java.math.BigInteger;
 import java.util.ArrayList;
 import java.util.LinkedHashSet;
 import java.util.List;
-import java.util.Set;
 
 /**
- * A transfer of money from the debit account to the credit account. What isn't set is {@code null} or 0. The fields
- * from {@code timestamp} on are the ledger's.
+ * A transfer of money from the debit account to the credit account. An absent field is {@code null}, 0 or an empty
+ * list.
  *
- * @param id your idempotency key: choose and store it before the first attempt ({@link Client#nextId})
- * @param amount in the ledger's smallest unit; required, except to void and in a control transfer. To post or refund
- *     all: {@link #ALL}
- * @param code free for your use, above 0: the kind of transfer
- * @param flags such as {@code pending}, {@code post_pending_transfer}, {@code void_pending_transfer}, {@code linked},
- *     {@code refund}. A control transfer has {@code freezing}, {@code unfreezing} or {@code setting_limit}, and acts on
- *     its debit account
- * @param pendingId the transfer to post, void or refund
- * @param timeout seconds until a pending transfer expires; 0: never
- * @param userData128 with the flag {@code setting_limit}: the new limit, which is required and may be 0
- * @param reference such as an order number, to find the transfer by; up to 64 bytes of UTF-8, not unique, not inherited
- * @param memo a description for people; up to 255 bytes of UTF-8
- * @param timestamp nanoseconds since 1970; yours to set only with the flag {@code imported}
- * @param pending what became of a pending transfer, when it is looked up alone
- * @param refunded of a refundable transfer, when it is looked up alone: the sum of all its refunds
- * @param refunds with {@code refunded}: the newest 100 refunds, newest first
- * @param balanceAfter in an account's statement: its balance after this transfer
+ * @param id The idempotency key. The client chooses and stores it before the first attempt.
+ * @param debitAccountId The account that is debited, or that a control transfer acts on.
+ * @param creditAccountId The account that is credited.
+ * @param amount The amount in the ledger's smallest unit. It is required, except in a void or a control transfer.
+ *     In a post or a refund, 2^128 - 1 ({@code ALL} in the libraries) means all that is left.
+ * @param ledger The ledger of both accounts. A client that may access all ledgers can leave it out in a post, void
+ *     or refund.
+ * @param code The kind of transfer, as a number above 0 that the client chooses. A post, void or refund can leave
+ *     it out.
+ * @param flags What the transfer does, such as {@code pending}, {@code post_pending_transfer}, {@code
+ *     void_pending_transfer} or {@code refund}. A control transfer has {@code freezing}, {@code unfreezing} or
+ *     {@code setting_limit}.
+ * @param pendingId The pending transfer that a post or a void resolves. It must be 0 in other transfers.
+ * @param timeout The seconds until a pending transfer expires. 0 means never.
+ * @param userData128 The client may use these 128 bits freely. 0 means none. It must be 0 with the flag {@code
+ *     setting_limit}.
+ * @param userData64 The client may use these 64 bits freely. 0 means none.
+ * @param userData32 The client may use these 32 bits freely. 0 means none.
+ * @param reference The client's own name for the record, such as an order number, in up to 64 bytes of UTF-8. It is
+ *     indexed, and needn't be unique. A post, void or refund doesn't inherit it.
+ * @param memo A description for people, in up to 255 bytes of UTF-8. It can't be erased, so keep personal data out.
+ * @param timestamp When the transfer was created, in nanoseconds since 1970. A request sets it only with the flag
+ *     {@code imported}.
+ * @param originalId The single-phase transfer or the post that a refund pays back. It must be 0 without the flag
+ *     {@code refund}.
+ * @param limit The debit account's new overdraft limit, which may be 0. It is required with the flag {@code
+ *     setting_limit}, and must be absent without that flag.
+ * @param pending What became of a pending transfer. It is present only if the transfer is looked up alone.
+ * @param refunded The sum of all refunds of a refundable transfer. It is present only if the transfer is looked up
+ *     alone.
+ * @param refunds The newest 100 refunds, newest first. They come together with {@code refunded}.
+ * @param balanceAfter The account's balance right after the transfer. It is present only in an account's statement.
  */
 public record Transfer(
-        BigInteger id, BigInteger debitAccountId, BigInteger creditAccountId, BigInteger amount, long ledger, int code,
-        List<String> flags, BigInteger pendingId, long timeout, BigInteger userData128, BigInteger userData64,
-        long userData32, String reference, String memo, long timestamp, Hold pending, BigInteger refunded,
-        List<Transfer> refunds, BigInteger balanceAfter) {
+        BigInteger id,
+        BigInteger debitAccountId,
+        BigInteger creditAccountId,
+        BigInteger amount,
+        long ledger,
+        int code,
+        List<String> flags,
+        BigInteger pendingId,
+        long timeout,
+        BigInteger userData128,
+        BigInteger userData64,
+        long userData32,
+        String reference,
+        String memo,
+        long timestamp,
+        BigInteger originalId,
+        BigInteger limit,
+        Hold pending,
+        BigInteger refunded,
+        List<Transfer> refunds,
+        BigInteger balanceAfter) {
+
+    /**
+     * What became of a pending transfer. An absent field is {@code null}, 0 or an empty list.
+     *
+     * @param state The state is {@code open}, {@code posted}, {@code voided} or {@code expired}.
+     * @param by The id of the post or the void. It is absent if more than 4,096 transfers of the account lie in
+     *     between.
+     * @param amount The amount that was posted or released.
+     * @param expiresAt When the transfer expires, in nanoseconds since 1970. It is absent if the transfer has no
+     *     timeout.
+     */
+    public record Hold(
+            String state,
+            BigInteger by,
+            BigInteger amount,
+            long expiresAt) {}
+
+    // These members are copied from clients/java/members/Transfer.java.in.
 
     /** As the amount of a post or a refund: all that is left. 2^128 - 1. */
     public static final BigInteger ALL = BigInteger.ONE.shiftLeft(128).subtract(BigInteger.ONE);
-
-    /**
-     * What became of a pending transfer.
-     *
-     * @param state {@code open}, {@code posted}, {@code voided} or {@code expired}
-     * @param by the transfer that posted or voided it
-     * @param amount what was posted
-     * @param expiresAt nanoseconds since 1970
-     */
-    public record Hold(String state, BigInteger by, BigInteger amount, long expiresAt) {}
-
-    public static Builder builder(BigInteger id) {
-        return new Builder().set("id", id);
-    }
 
     /** Reserves an amount until it is posted, voided, or {@code timeout} seconds have passed (0: never). */
     public static Builder hold(
@@ -76,7 +112,7 @@ public record Transfer(
 
     /** Refunds an amount of a transfer or a post, or {@link #ALL} that is left of it. */
     public static Builder refund(BigInteger id, BigInteger originalId, long ledger, BigInteger amount) {
-        return builder(id).pendingId(originalId).ledger(ledger).amount(amount).flags("refund");
+        return builder(id).originalId(originalId).ledger(ledger).amount(amount).flags("refund");
     }
 
     public static Builder refund(BigInteger id, BigInteger originalId, long ledger, long amount) {
@@ -97,29 +133,38 @@ public record Transfer(
     }
 
     private Transfer linked() {
-        Set<String> linked = new LinkedHashSet<>(flags == null ? List.of() : flags);
+        LinkedHashSet<String> linked = new LinkedHashSet<>(flags == null ? List.of() : flags);
         linked.add("linked");
-        return new Transfer(
-                id, debitAccountId, creditAccountId, amount, ledger, code, List.copyOf(linked), pendingId, timeout,
-                userData128, userData64, userData32, reference, memo, timestamp, pending, refunded, refunds,
-                balanceAfter);
+        return Records.with(this, "flags", List.copyOf(linked));
     }
 
     boolean has(String flag) {
         return flags != null && flags.contains(flag);
     }
 
+    // The copied members end here.
+
+    public static Builder builder(BigInteger id) {
+        return new Builder().set("id", id);
+    }
+
     public static final class Builder extends EventBuilder<Builder> {
         private Builder() {}
 
-        public Builder debitAccountId(BigInteger id) {
-            return set("debit_account_id", id);
+        /** The account that is debited, or that a control transfer acts on. */
+        public Builder debitAccountId(BigInteger debitAccountId) {
+            return set("debit_account_id", debitAccountId);
         }
 
-        public Builder creditAccountId(BigInteger id) {
-            return set("credit_account_id", id);
+        /** The account that is credited. */
+        public Builder creditAccountId(BigInteger creditAccountId) {
+            return set("credit_account_id", creditAccountId);
         }
 
+        /**
+         * The amount in the ledger's smallest unit. It is required, except in a void or a control transfer. In a post
+         * or a refund, 2^128 - 1 ({@code ALL} in the libraries) means all that is left.
+         */
         public Builder amount(BigInteger amount) {
             return set("amount", amount);
         }
@@ -128,12 +173,83 @@ public record Transfer(
             return amount(BigInteger.valueOf(amount));
         }
 
-        public Builder pendingId(BigInteger id) {
-            return set("pending_id", id);
+        /**
+         * The ledger of both accounts. A client that may access all ledgers can leave it out in a post, void or refund.
+         */
+        public Builder ledger(long ledger) {
+            return set("ledger", ledger);
         }
 
-        public Builder timeout(long seconds) {
-            return set("timeout", seconds);
+        /**
+         * The kind of transfer, as a number above 0 that the client chooses. A post, void or refund can leave it out.
+         */
+        public Builder code(int code) {
+            return set("code", code);
+        }
+
+        /** The pending transfer that a post or a void resolves. It must be 0 in other transfers. */
+        public Builder pendingId(BigInteger pendingId) {
+            return set("pending_id", pendingId);
+        }
+
+        /** The seconds until a pending transfer expires. 0 means never. */
+        public Builder timeout(long timeout) {
+            return set("timeout", timeout);
+        }
+
+        /** The client may use these 128 bits freely. 0 means none. It must be 0 with the flag {@code setting_limit}. */
+        public Builder userData128(BigInteger userData128) {
+            return set("user_data_128", userData128);
+        }
+
+        /** The client may use these 64 bits freely. 0 means none. */
+        public Builder userData64(BigInteger userData64) {
+            return set("user_data_64", userData64);
+        }
+
+        /** The client may use these 32 bits freely. 0 means none. */
+        public Builder userData32(long userData32) {
+            return set("user_data_32", userData32);
+        }
+
+        /**
+         * The client's own name for the record, such as an order number, in up to 64 bytes of UTF-8. It is indexed, and
+         * needn't be unique. A post, void or refund doesn't inherit it.
+         */
+        public Builder reference(String reference) {
+            return set("reference", reference);
+        }
+
+        /** A description for people, in up to 255 bytes of UTF-8. It can't be erased, so keep personal data out. */
+        public Builder memo(String memo) {
+            return set("memo", memo);
+        }
+
+        /**
+         * When the transfer was created, in nanoseconds since 1970. A request sets it only with the flag {@code
+         * imported}.
+         */
+        public Builder timestamp(long timestamp) {
+            return set("timestamp", timestamp);
+        }
+
+        /**
+         * The single-phase transfer or the post that a refund pays back. It must be 0 without the flag {@code refund}.
+         */
+        public Builder originalId(BigInteger originalId) {
+            return set("original_id", originalId);
+        }
+
+        /**
+         * The debit account's new overdraft limit, which may be 0. It is required with the flag {@code setting_limit},
+         * and must be absent without that flag.
+         */
+        public Builder limit(BigInteger limit) {
+            return set("limit", limit);
+        }
+
+        public Builder limit(long limit) {
+            return limit(BigInteger.valueOf(limit));
         }
 
         public Transfer build() {

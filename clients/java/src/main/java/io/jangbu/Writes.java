@@ -111,7 +111,7 @@ final class Writes {
         if (!refused.isEmpty()) {
             // In a chain, only one event has a reason of its own.
             Created first = refused.stream()
-                    .filter(result -> !result.status().equals("linked_event_failed"))
+                    .filter(result -> !result.status().equals(Status.LINKED_EVENT_FAILED))
                     .findFirst()
                     .orElse(refused.get(0));
             String message = "%d of %d %s refused; this status is of %s[%d]"

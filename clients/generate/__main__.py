@@ -1,0 +1,42 @@
+"""Generates the libraries' records, flags, statuses and error reasons from the OpenAPI document.
+
+`model.py` reads the document. Each language has a back end, whose function `files` returns the text of its files.
+"""
+
+import argparse
+import json
+import sys
+from pathlib import Path
+
+import java
+import model
+import python
+import typescript
+
+CLIENTS = Path(__file__).resolve().parent.parent
+DOCUMENT = CLIENTS.parent / "node/src/api/http/openapi.json"
+BACK_ENDS = [python.files, java.files, typescript.files]
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(prog="python3 clients/generate", description=__doc__)
+    parser.add_argument("--check", action="store_true", help="write nothing, and fail if a generated file is stale")
+    arguments = parser.parse_args()
+
+    api = model.read_api(json.loads(DOCUMENT.read_bytes()))
+    stale = {}
+    for files in BACK_ENDS:
+        for name, text in files(api).items():
+            path = CLIENTS / name
+            if not path.exists() or path.read_text(encoding="utf-8") != text:
+                stale[name] = text
+
+    if arguments.check and stale:
+        sys.exit(f"these files don't match the OpenAPI document: {', '.join(stale)}; run `{parser.prog}`")
+    for name, text in stale.items():
+        (CLIENTS / name).write_bytes(text.encode())
+        print(f"wrote clients/{name}")
+
+
+if __name__ == "__main__":
+    main()

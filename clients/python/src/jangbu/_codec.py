@@ -1,0 +1,167 @@
+"""Checks values, and converts records to and from JSON: 64 and 128 bits are decimal strings there, and `int` here.
+
+Not here: the records and the limits of their fields, which are generated (`_records.py`, `_schema.py`).
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import fields
+from datetime import datetime, timezone
+from functools import cache
+from typing import Any, Callable, ClassVar, TypeVar
+
+from ._errors import InvalidRequest
+from ._schema import BITS, TEXT_BYTES_MAX, Status
+
+R = TypeVar("R", bound="Record")
+Decoders = Mapping[str, Callable[[Any], object]]
+
+#: As the amount of a post or a refund: all that is left. Of a balancing transfer: as much as there is.
+ALL = 2**128 - 1
+
+_CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069]")
+#: The flags of the transfers that need no amount.
+_WITHOUT_AMOUNT = {"void_pending_transfer", "freezing", "unfreezing", "setting_limit"}
+#: All timestamps lie between these times. A `datetime` beyond them may overflow when it is converted to UTC.
+_EARLIEST = datetime(1970, 1, 1, tzinfo=timezone.utc)
+_LATEST = datetime(9999, 1, 1, tzinfo=timezone.utc)
+
+
+class Record:
+    """The base class of all records, each of which is a dataclass that fills in these tables."""
+
+    #: The fields that the ledger sets. A request with one of them is refused.
+    _SET_BY_LEDGER: Sequence[str] = ()
+    #: The flags that the record can have.
+    _FLAGS: Sequence[str] = ()
+    #: The function that converts each field from JSON.
+    _DECODERS: ClassVar[Decoders]
+
+    def to_json(self) -> dict[str, Any]:
+        """The record as a request has it: without what isn't set. Refuses what a node would: that would refuse the
+        whole batch.
+        """
+        body: dict[str, Any] = {}
+        for name, default in _defaults(type(self)):  # type: ignore[arg-type]
+            value = getattr(self, name)
+            if value is default or (type(value) is type(default) and value == default):
+                continue
+            if name in self._SET_BY_LEDGER:
+                advice = "; to hold money, call `hold`" if name == "pending" else ""
+                raise InvalidRequest(name, f"is set by the ledger, not in a request{advice}")
+            if name == "flags":
+                if flags := checked_flags(value, self._FLAGS):
+                    body[name] = flags
+            elif name in TEXT_BYTES_MAX:
+                body[name] = checked_text(name, value)
+            else:
+                bits = BITS[name]
+                number = checked_int(name, value, bits)
+                body[name] = number if bits <= 32 else str(number)
+        if "timestamp" in body and "imported" not in body.get("flags", ()):
+            raise InvalidRequest("timestamp", "is set by the ledger, except with the flag `imported`")
+        return body
+
+    @classmethod
+    def from_json(cls: type[R], body: Mapping[str, Any]) -> R:
+        """The record in a response. Fields that this version doesn't know are ignored."""
+        return cls(**{name: decode(body[name]) for name, decode in cls._DECODERS.items() if name in body})
+
+
+class TransferBase(Record):
+    """The hand-written methods of `Transfer`."""
+
+    def to_json(self) -> dict[str, Any]:
+        """Returns the transfer as a request has it. Raises also if its fields don't fit its flags."""
+        body = super().to_json()
+        flags = set(body.get("flags", ()))
+        if "amount" not in body and not flags & _WITHOUT_AMOUNT:
+            advice = "set it even if it is 0 (in a post or a refund, 2^128 - 1 means all)"
+            raise InvalidRequest("amount", f"is not set; {advice}")
+
+        if "refund" in flags:
+            if body.get("pending_id", "0") != "0":
+                raise InvalidRequest("pending_id", "must be 0 in a refund, which names its `original_id`")
+        elif body.get("original_id", "0") != "0":
+            raise InvalidRequest("original_id", "needs the flag `refund`")
+
+        if "setting_limit" in flags:
+            if body.get("user_data_128", "0") != "0":
+                raise InvalidRequest("user_data_128", "must be 0 with `setting_limit`; the new limit is `limit`")
+            if "limit" not in body:
+                raise InvalidRequest("limit", "is not set; with `setting_limit`, set it even if it is 0")
+        elif "limit" in body:
+            raise InvalidRequest("limit", "needs the flag `setting_limit`")
+        return body
+
+
+class CreatedBase(Record):
+    """The hand-written methods of `Created`."""
+
+    status: str
+
+    @property
+    def stands(self) -> bool:
+        """Whether the account or the transfer is in the ledger."""
+        return self.status in (Status.CREATED, Status.EXISTS)
+
+
+@cache
+def _defaults(record: Any) -> list[tuple[str, object]]:
+    return [(field.name, field.default) for field in fields(record)]
+
+
+def checked_int(name: str, value: object, bits: int = 128) -> int:
+    """An unsigned number for a body or a URL."""
+    if not isinstance(value, int) or isinstance(value, bool):  # 0.1 + 0.2 is no amount, and neither is True
+        raise InvalidRequest(name, f"must be an int, and is {value!r}")
+    if value >> bits:
+        raise InvalidRequest(name, f"must be from 0 to 2**{bits} - 1")
+    return int(value)  # `str` of an enum may be its name
+
+
+def checked_flags(value: Any, known: Sequence[str]) -> list[str]:
+    if isinstance(value, (str, Mapping)) or not isinstance(value, Collection):
+        raise InvalidRequest("flags", 'must be a list of names, such as ["pending"]')
+    for flag in value:
+        if checked_text("flags", flag) not in known:
+            raise InvalidRequest("flags", f"`{flag:.60}` is no flag; the flags are {', '.join(known)}")
+    return list(dict.fromkeys(value))  # a node limits the length of the list
+
+
+def checked_text(name: str, value: object) -> str:
+    """A string for a body or a URL. The error doesn't repeat it, since errors are logged."""
+    if not isinstance(value, str):
+        raise InvalidRequest(name, "must be a str")
+    if not value.isascii() and re.search(r"[\ud800-\udfff]", value):
+        raise InvalidRequest(name, "has a surrogate, which UTF-8 can't encode")
+    if name in TEXT_BYTES_MAX and len(value.encode()) > TEXT_BYTES_MAX[name]:
+        raise InvalidRequest(name, f"must not be longer than {TEXT_BYTES_MAX[name]} bytes of UTF-8")
+    if name in TEXT_BYTES_MAX and _CONTROL.search(value):
+        raise InvalidRequest(name, "must not have control characters, line breaks or bidirectional controls")
+    return value
+
+
+def checked_time(name: str, value: object) -> str:
+    """Returns a time for a URL. A `datetime` is sent in RFC 3339, because the number 0 would mean no bound."""
+    if not isinstance(value, datetime):
+        expected = "must be a datetime with a time zone, or an int of nanoseconds since 1970"
+        if not isinstance(value, int) or isinstance(value, bool):
+            raise InvalidRequest(name, f"{expected}, and is {value!r}")
+        # A node refuses these too, but advises RFC 3339.
+        if unit := {10: "seconds", 13: "milliseconds", 16: "microseconds"}.get(len(str(checked_int(name, value)))):
+            raise InvalidRequest(name, f"{expected}, and looks like {unit}")
+        return str(int(value))
+    if value.utcoffset() is None:
+        raise InvalidRequest(name, "must have a time zone")
+    clamped = min(max(value, _EARLIEST), _LATEST)
+    return clamped.astimezone(timezone.utc).isoformat().replace("+00:00", "Z")
+
+
+def decode_cursor(value: object) -> str:
+    """Returns a cursor of a response. Raises if it is empty, since the consumer would lose its position."""
+    if not (value and isinstance(value, str)):
+        raise ValueError("the cursor is missing")
+    return value

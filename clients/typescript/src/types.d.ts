@@ -1,0 +1,273 @@
+// Code generated from openapi.json by `python3 clients/generate`. DO NOT EDIT.
+// The records of the ledger. Integers of 64 and 128 bits are bigint: a number would round.
+
+/** The flags that a request may set in a new `Account`. */
+export type AccountFlag =
+  | "linked"
+  | "debits_must_not_exceed_credits"
+  | "credits_must_not_exceed_debits"
+  | "history"
+  | "imported"
+  | "closed";
+
+/** The fields that a request may set in a new `Account`. */
+export interface NewAccount {
+  /** The client chooses the id, which is unique for ever. It is neither 0 nor 2^128 - 1. */
+  id: bigint;
+  /** The currency, asset or unit, as a number above 0. Money never moves between ledgers. */
+  ledger: number;
+  /** The kind of account, as a number above 0 that the client chooses. */
+  code: number;
+  /**
+   * The rules of the account, such as `debits_must_not_exceed_credits`. Without flags, its balance has no limit. Only
+   * the ledger sets `frozen`.
+   */
+  flags?: readonly AccountFlag[];
+  /** The client may use these 128 bits freely. 0 means none. */
+  userData128?: bigint;
+  /** The client may use these 64 bits freely. 0 means none. */
+  userData64?: bigint;
+  /** The client may use these 32 bits freely. 0 means none. */
+  userData32?: number;
+  /**
+   * The client's own name for the record, such as an order number, in up to 64 bytes of UTF-8. It is indexed, and
+   * needn't be unique.
+   */
+  reference?: string;
+  /** A description for people, in up to 255 bytes of UTF-8. It can't be erased, so keep personal data out. */
+  memo?: string;
+  /** When the account was created, in nanoseconds since 1970. A request sets it only with the flag `imported`. */
+  timestamp?: Date | bigint;
+}
+
+/** An account, with the sums of its transfers. */
+export interface Account {
+  /** The client chooses the id, which is unique for ever. It is neither 0 nor 2^128 - 1. */
+  id: bigint;
+  /** The currency, asset or unit, as a number above 0. Money never moves between ledgers. */
+  ledger: number;
+  /** The kind of account, as a number above 0 that the client chooses. */
+  code: number;
+  /**
+   * The rules of the account, such as `debits_must_not_exceed_credits`. Without flags, its balance has no limit. Only
+   * the ledger sets `frozen`.
+   */
+  flags: readonly (AccountFlag | "frozen")[];
+  /** The client may use these 128 bits freely. 0 means none. */
+  userData128: bigint;
+  /** The client may use these 64 bits freely. 0 means none. */
+  userData64: bigint;
+  /** The client may use these 32 bits freely. 0 means none. */
+  userData32: number;
+  /**
+   * The client's own name for the record, such as an order number, in up to 64 bytes of UTF-8. It is indexed, and
+   * needn't be unique.
+   */
+  reference: string;
+  /** A description for people, in up to 255 bytes of UTF-8. It can't be erased, so keep personal data out. */
+  memo: string;
+  /** The sum of the debits that pending transfers reserve. */
+  debitsPending: bigint;
+  /** The sum of the posted debits. */
+  debitsPosted: bigint;
+  /** The sum of the credits that pending transfers reserve. */
+  creditsPending: bigint;
+  /** The sum of the posted credits. */
+  creditsPosted: bigint;
+  /** The posted credits less the posted debits, which may be negative. */
+  balance: bigint;
+  /** The overdraft limit, which a transfer with the flag `setting_limit` sets. It is absent in change events. */
+  limit: bigint;
+  /** When the account was created, in nanoseconds since 1970. A request sets it only with the flag `imported`. */
+  timestamp: bigint;
+}
+
+/** An account's posted sums as of a time. */
+export interface BalanceAt {
+  /** The id of the account. */
+  id: bigint;
+  /** The time of the sums, in nanoseconds since 1970. */
+  at: bigint;
+  /** The sum of the posted debits. */
+  debitsPosted: bigint;
+  /** The sum of the posted credits. */
+  creditsPosted: bigint;
+  /** The posted credits less the posted debits, which may be negative. */
+  balance: bigint;
+}
+
+/** What became of a pending transfer. */
+export interface Pending {
+  /** The state is `open`, `posted`, `voided` or `expired`. */
+  state: "open" | "posted" | "voided" | "expired";
+  /** The id of the post or the void. It is absent if more than 4,096 transfers of the account lie in between. */
+  by?: bigint;
+  /** The amount that was posted or released. */
+  amount?: bigint;
+  /** When the transfer expires, in nanoseconds since 1970. It is absent if the transfer has no timeout. */
+  expiresAt?: bigint;
+}
+
+/** The flags that a request may set in a new `Transfer`. */
+export type TransferFlag =
+  | "linked"
+  | "pending"
+  | "post_pending_transfer"
+  | "void_pending_transfer"
+  | "balancing_debit"
+  | "balancing_credit"
+  | "closing_debit"
+  | "closing_credit"
+  | "imported"
+  | "unfreezing"
+  | "freezing"
+  | "setting_limit"
+  | "refund";
+
+/** The fields that a request may set in a new `Transfer`. */
+export interface NewTransfer {
+  /** The idempotency key. The client chooses and stores it before the first attempt. */
+  id: bigint;
+  /** The account that is debited, or that a control transfer acts on. */
+  debitAccountId?: bigint;
+  /** The account that is credited. */
+  creditAccountId?: bigint;
+  /**
+   * The amount in the ledger's smallest unit. It is required, except in a void or a control transfer. In a post or a
+   * refund, 2^128 - 1 (`ALL` in the libraries) means all that is left.
+   */
+  amount?: bigint;
+  /** The ledger of both accounts. A client that may access all ledgers can leave it out in a post, void or refund. */
+  ledger?: number;
+  /** The kind of transfer, as a number above 0 that the client chooses. A post, void or refund can leave it out. */
+  code?: number;
+  /**
+   * What the transfer does, such as `pending`, `post_pending_transfer`, `void_pending_transfer` or `refund`. A control
+   * transfer has `freezing`, `unfreezing` or `setting_limit`.
+   */
+  flags?: readonly TransferFlag[];
+  /** The pending transfer that a post or a void resolves. It must be 0 in other transfers. */
+  pendingId?: bigint;
+  /** The seconds until a pending transfer expires. 0 means never. */
+  timeout?: number;
+  /** The client may use these 128 bits freely. 0 means none. It must be 0 with the flag `setting_limit`. */
+  userData128?: bigint;
+  /** The client may use these 64 bits freely. 0 means none. */
+  userData64?: bigint;
+  /** The client may use these 32 bits freely. 0 means none. */
+  userData32?: number;
+  /**
+   * The client's own name for the record, such as an order number, in up to 64 bytes of UTF-8. It is indexed, and
+   * needn't be unique. A post, void or refund doesn't inherit it.
+   */
+  reference?: string;
+  /** A description for people, in up to 255 bytes of UTF-8. It can't be erased, so keep personal data out. */
+  memo?: string;
+  /** When the transfer was created, in nanoseconds since 1970. A request sets it only with the flag `imported`. */
+  timestamp?: Date | bigint;
+  /** The single-phase transfer or the post that a refund pays back. It must be 0 without the flag `refund`. */
+  originalId?: bigint;
+  /**
+   * The debit account's new overdraft limit, which may be 0. It is required with the flag `setting_limit`, and must be
+   * absent without that flag.
+   */
+  limit?: bigint;
+}
+
+/** A transfer of money from the debit account to the credit account. */
+export interface Transfer {
+  /** The idempotency key. The client chooses and stores it before the first attempt. */
+  id: bigint;
+  /** The account that is debited, or that a control transfer acts on. */
+  debitAccountId: bigint;
+  /** The account that is credited. */
+  creditAccountId: bigint;
+  /**
+   * The amount in the ledger's smallest unit. It is required, except in a void or a control transfer. In a post or a
+   * refund, 2^128 - 1 (`ALL` in the libraries) means all that is left.
+   */
+  amount: bigint;
+  /** The ledger of both accounts. A client that may access all ledgers can leave it out in a post, void or refund. */
+  ledger: number;
+  /** The kind of transfer, as a number above 0 that the client chooses. A post, void or refund can leave it out. */
+  code: number;
+  /**
+   * What the transfer does, such as `pending`, `post_pending_transfer`, `void_pending_transfer` or `refund`. A control
+   * transfer has `freezing`, `unfreezing` or `setting_limit`.
+   */
+  flags: readonly TransferFlag[];
+  /** The pending transfer that a post or a void resolves. It must be 0 in other transfers. */
+  pendingId: bigint;
+  /** The seconds until a pending transfer expires. 0 means never. */
+  timeout: number;
+  /** The client may use these 128 bits freely. 0 means none. It must be 0 with the flag `setting_limit`. */
+  userData128: bigint;
+  /** The client may use these 64 bits freely. 0 means none. */
+  userData64: bigint;
+  /** The client may use these 32 bits freely. 0 means none. */
+  userData32: number;
+  /**
+   * The client's own name for the record, such as an order number, in up to 64 bytes of UTF-8. It is indexed, and
+   * needn't be unique. A post, void or refund doesn't inherit it.
+   */
+  reference: string;
+  /** A description for people, in up to 255 bytes of UTF-8. It can't be erased, so keep personal data out. */
+  memo: string;
+  /** When the transfer was created, in nanoseconds since 1970. A request sets it only with the flag `imported`. */
+  timestamp: bigint;
+  /** The single-phase transfer or the post that a refund pays back. It must be 0 without the flag `refund`. */
+  originalId: bigint;
+  /**
+   * The debit account's new overdraft limit, which may be 0. It is required with the flag `setting_limit`, and must be
+   * absent without that flag.
+   */
+  limit?: bigint;
+  /** What became of a pending transfer. It is present only if the transfer is looked up alone. */
+  pending?: Pending;
+  /** The sum of all refunds of a refundable transfer. It is present only if the transfer is looked up alone. */
+  refunded?: bigint;
+  /** The newest 100 refunds, newest first. They come together with `refunded`. */
+  refunds?: Transfer[];
+  /** The account's balance right after the transfer. It is present only in an account's statement. */
+  balanceAfter?: bigint;
+}
+
+/** The result of one account or transfer. */
+export interface Created {
+  /** The id that the request named. */
+  id: bigint;
+  /** `created` and `exists` mean that the record is in the ledger. Any other status says why it was refused. */
+  status: string;
+  /** When the record was created or refused, in nanoseconds since 1970. */
+  timestamp: bigint;
+  /** The amount that was moved, reserved, released or refunded. Only the result of a single transfer has it. */
+  amount?: bigint;
+}
+
+/** A change of balances, with both accounts as it left them. */
+export interface ChangeEvent {
+  /** The position after this event. */
+  cursor: string;
+  /** When the change happened, in nanoseconds since 1970. */
+  timestamp: bigint;
+  /** The type is `single_phase`, `two_phase_pending`, `two_phase_posted`, `two_phase_voided` or `two_phase_expired`. */
+  type: "single_phase" | "two_phase_pending" | "two_phase_posted" | "two_phase_voided" | "two_phase_expired";
+  /** The transfer that was created, or that expired. */
+  transfer: Transfer;
+  /** The debit account after the change. */
+  debitAccount: Omit<Account, "limit">;
+  /** The credit account after the change. */
+  creditAccount: Omit<Account, "limit">;
+  /** Whether the next event that the caller may see belongs to the same linked chain. */
+  continues: boolean;
+}
+
+/** A page of change events. */
+export interface Events {
+  /** The events in their order, perhaps none. */
+  events: ChangeEvent[];
+  /** The position after this page. Store it in one transaction with the effects of the events. */
+  cursor: string;
+  /** Whether the node has more events to examine. If not, the consumer has caught up. */
+  hasMore: boolean;
+}

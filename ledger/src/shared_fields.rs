@@ -1,0 +1,156 @@
+//! Maps the four fields of a transfer that share two places in its 128-byte record.
+//!
+//! | place in the record | holds | in a transfer with the flag |
+//! |---|---|---|
+//! | `pending_id` | `original_id` | `refund` |
+//! | `user_data_128` | `limit` | `setting_limit` |
+//!
+//! Protobuf, JSON and tables name all four fields, and convert through [`SharedFields`].
+//!
+//! Invariants
+//! * No value is dropped: a field that has no place in a transfer is refused by name.
+//! * Every record converts to its fields and back. One flag decides each place, so this also holds for a refused
+//!   transfer whose flags contradict each other.
+//!
+//! Not here: which values are valid (`rules.rs`).
+
+use crate::{AccountId, Amount, Invalid, Transfer, TransferFlags, TransferId};
+
+/// The fields of a transfer that share places in its record, each under its own name.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SharedFields {
+    /// The pending transfer that a post or a void resolves. It is zero in a refund.
+    pub pending_id: TransferId,
+    /// The transfer that a refund returns. It is zero in any other transfer.
+    pub original_id: TransferId,
+    /// The new overdraft limit, which only a transfer with `setting_limit` has.
+    pub limit: Option<Amount>,
+    /// The client's own number. It is zero in a transfer with `setting_limit`.
+    pub user_data_128: u128,
+}
+
+impl Transfer {
+    /// Returns a refund of `amount`, which takes its other fields from its original. [`Amount::MAX`] refunds the rest.
+    pub fn refund(id: TransferId, original_id: TransferId, amount: Amount) -> Transfer {
+        Transfer { id, pending_id: original_id, amount, flags: TransferFlags::REFUND, ..Transfer::default() }
+    }
+
+    /// Returns a control transfer that sets the overdraft limit of `account`. `against` is any other account of the
+    /// same ledger. The caller adds `ledger` and `code`, and must not replace `user_data_128`, which holds the limit.
+    pub fn setting_limit(id: TransferId, account: AccountId, against: AccountId, limit: Amount) -> Transfer {
+        Transfer {
+            id,
+            debit_account_id: account,
+            credit_account_id: against,
+            user_data_128: limit.0,
+            flags: TransferFlags::SETTING_LIMIT,
+            ..Transfer::default()
+        }
+    }
+
+    /// Returns the id of the transfer that this one refunds, if it is a refund.
+    #[inline]
+    pub fn original_id(&self) -> Option<TransferId> {
+        if self.flags.contains(TransferFlags::REFUND) { Some(self.pending_id) } else { None }
+    }
+
+    /// Returns the id of the transfer that this one posts, voids or refunds, or zero if it names none.
+    #[inline]
+    pub fn named_id(&self) -> TransferId {
+        self.pending_id
+    }
+
+    /// Returns the overdraft limit that this transfer gives to its debit account, if it sets one.
+    #[inline]
+    pub fn limit(&self) -> Option<Amount> {
+        if self.flags.contains(TransferFlags::SETTING_LIMIT) { Some(Amount(self.user_data_128)) } else { None }
+    }
+
+    /// Returns the values of the shared places, under the names that this transfer's flags give them.
+    #[inline]
+    pub fn shared_fields(&self) -> SharedFields {
+        let mut fields = SharedFields::default();
+        match self.original_id() {
+            Some(original_id) => fields.original_id = original_id,
+            None => fields.pending_id = self.pending_id,
+        }
+        match self.limit() {
+            Some(limit) => fields.limit = Some(limit),
+            None => fields.user_data_128 = self.user_data_128,
+        }
+        fields
+    }
+
+    /// Stores `fields` in the shared places, or names the field that doesn't fit this transfer's flags. The flags must
+    /// be set first.
+    #[inline]
+    pub fn set_shared_fields(&mut self, fields: SharedFields) -> Result<(), Invalid> {
+        let refuse = |field, reason| Err(Invalid { field, reason });
+
+        let is_refund = self.flags.contains(TransferFlags::REFUND);
+        if is_refund && fields.pending_id != TransferId::ZERO {
+            return refuse("pending_id", "must be 0 in a refund; name the transfer to refund in `original_id`");
+        }
+        if !is_refund && fields.original_id != TransferId::ZERO {
+            return refuse("original_id", "needs the flag `refund`; add the flag, or leave the field out");
+        }
+
+        let sets_limit = self.flags.contains(TransferFlags::SETTING_LIMIT);
+        if sets_limit && fields.user_data_128 != 0 {
+            return refuse("user_data_128", "must be 0 with the flag `setting_limit`; give the new limit in `limit`");
+        }
+        if sets_limit && fields.limit.is_none() {
+            return refuse("limit", "is not set; with the flag `setting_limit`, set it even if it is 0");
+        }
+        if !sets_limit && fields.limit.is_some() {
+            return refuse("limit", "needs the flag `setting_limit`; add the flag, or leave the field out");
+        }
+
+        self.pending_id = if is_refund { fields.original_id } else { fields.pending_id };
+        self.user_data_128 = match fields.limit {
+            Some(limit) => limit.0,
+            None => fields.user_data_128,
+        };
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refund_has_only_an_original_and_a_limit_no_user_data() {
+        let refund = Transfer::refund(TransferId(2), TransferId(1), Amount(5));
+        assert_eq!(refund.shared_fields(), SharedFields { original_id: TransferId(1), ..SharedFields::default() });
+
+        let limit = Transfer::setting_limit(TransferId(3), AccountId(1), AccountId(2), Amount(9));
+        assert_eq!(limit.shared_fields(), SharedFields { limit: Some(Amount(9)), ..SharedFields::default() });
+    }
+
+    #[test]
+    fn a_record_with_any_flags_converts_to_its_fields_and_back() {
+        for bits in 0..=u16::MAX {
+            let mut copy = Transfer { flags: TransferFlags(bits), ..Transfer::default() };
+            let record = Transfer { pending_id: TransferId(1), user_data_128: 2, ..copy.clone() };
+            copy.set_shared_fields(record.shared_fields()).unwrap();
+            assert_eq!(copy, record);
+        }
+    }
+
+    #[test]
+    fn a_field_that_does_not_fit_the_flags_is_refused_by_name() {
+        let none = SharedFields::default();
+        let zero_limit = SharedFields { limit: Some(Amount::ZERO), ..none };
+        for (flags, fields, name) in [
+            (TransferFlags::REFUND, SharedFields { pending_id: TransferId(1), ..none }, "pending_id"),
+            (TransferFlags::POST_PENDING_TRANSFER, SharedFields { original_id: TransferId(1), ..none }, "original_id"),
+            (TransferFlags::SETTING_LIMIT, SharedFields { user_data_128: 1, ..zero_limit }, "user_data_128"),
+            (TransferFlags::SETTING_LIMIT, none, "limit"),
+            (TransferFlags::FREEZING, zero_limit, "limit"),
+        ] {
+            let mut transfer = Transfer { flags, ..Transfer::default() };
+            assert_eq!(transfer.set_shared_fields(fields).unwrap_err().field, name);
+        }
+    }
+}

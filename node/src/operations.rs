@@ -1,0 +1,200 @@
+//! The table of the ledger's operations: the gRPC method, HTTP routes, roles and metric name of each.
+//!
+//! Invariants
+//! * An operation requires the same roles on both protocols.
+//! * A method of `jangbu.v1.Ledger` that isn't in [`OPERATIONS`] is refused to every authenticated caller.
+//!
+//! Not here: what the operations do (`service.rs`), the roles of an operator's calls (`authorization.rs`).
+
+use jangbu_proto::identity::{Role, Roles};
+
+/// One row of the table.
+#[derive(Debug)]
+pub struct Operation {
+    /// The path of the gRPC method.
+    pub grpc_path: &'static str,
+    /// The HTTP routes that lead to the operation.
+    pub routes: &'static [Route],
+    /// A caller needs one of these roles.
+    pub roles: Roles,
+    /// The label `method` in metrics, which also names the call in traces.
+    pub metric: &'static str,
+}
+
+/// An HTTP method and path, and the endpoint that serves them.
+#[derive(Debug)]
+pub struct Route {
+    pub method: &'static str,
+    /// The path, in which `{id}` is the placeholder for an id.
+    pub path: &'static str,
+    pub endpoint: Endpoint,
+}
+
+const READ: Roles = Roles::of([Role::Reader, Role::Writer, Role::Freezer, Role::Controller, Role::Auditor]);
+const WRITE: Roles = Roles::of([Role::Writer]);
+/// The events of a request decide which of these roles it needs: see `Authorization::check_roles`.
+const WRITE_OR_CONTROL: Roles = Roles::of([Role::Writer, Role::Freezer, Role::Controller]);
+
+/// All operations. The list is searched in order, so the most frequent operations come first.
+pub const OPERATIONS: &[Operation] = &[
+    CREATE_TRANSFER,
+    CREATE_TRANSFERS,
+    SUBMIT,
+    LOOKUP_ACCOUNTS,
+    GET_TRANSFER,
+    CREATE_ACCOUNTS,
+    LOOKUP_TRANSFERS,
+    LOOKUP_REFUSALS,
+    GET_ACCOUNT_TRANSFERS,
+    GET_STATEMENT,
+    GET_ACCOUNT_BALANCES,
+    GET_BALANCE_AT,
+    QUERY_ACCOUNTS,
+    QUERY_TRANSFERS,
+    GET_CHANGE_EVENTS,
+];
+
+/// This operation shares its metric with [`CREATE_TRANSFERS`], so that dashboards and alerts see all payments.
+pub const CREATE_TRANSFER: Operation = Operation {
+    grpc_path: "/jangbu.v1.Ledger/CreateTransfer",
+    routes: &[Route { method: "PUT", path: "/v1/transfers/{id}", endpoint: Endpoint::CreateTransfer }],
+    roles: WRITE_OR_CONTROL,
+    metric: "create_transfers",
+};
+
+pub const CREATE_TRANSFERS: Operation = Operation {
+    grpc_path: "/jangbu.v1.Ledger/CreateTransfers",
+    routes: &[Route { method: "POST", path: "/v1/transfers", endpoint: Endpoint::CreateTransfers }],
+    roles: WRITE_OR_CONTROL,
+    metric: "create_transfers",
+};
+
+pub const SUBMIT: Operation =
+    Operation { grpc_path: "/jangbu.v1.Ledger/Submit", routes: &[], roles: WRITE_OR_CONTROL, metric: "submit" };
+
+pub const LOOKUP_ACCOUNTS: Operation = Operation {
+    grpc_path: "/jangbu.v1.Ledger/LookupAccounts",
+    routes: &[
+        Route { method: "GET", path: "/v1/accounts/{id}", endpoint: Endpoint::GetAccount },
+        Route { method: "POST", path: "/v1/accounts/lookup", endpoint: Endpoint::LookupAccounts },
+    ],
+    roles: READ,
+    metric: "lookup_accounts",
+};
+
+pub const GET_TRANSFER: Operation = Operation {
+    grpc_path: "/jangbu.v1.Ledger/GetTransfer",
+    routes: &[Route { method: "GET", path: "/v1/transfers/{id}", endpoint: Endpoint::GetTransfer }],
+    roles: READ,
+    metric: "get_transfer",
+};
+
+pub const CREATE_ACCOUNTS: Operation = Operation {
+    grpc_path: "/jangbu.v1.Ledger/CreateAccounts",
+    routes: &[
+        Route { method: "PUT", path: "/v1/accounts/{id}", endpoint: Endpoint::CreateAccount },
+        Route { method: "POST", path: "/v1/accounts", endpoint: Endpoint::CreateAccounts },
+    ],
+    roles: WRITE,
+    metric: "create_accounts",
+};
+
+pub const LOOKUP_TRANSFERS: Operation = Operation {
+    grpc_path: "/jangbu.v1.Ledger/LookupTransfers",
+    routes: &[Route { method: "POST", path: "/v1/transfers/lookup", endpoint: Endpoint::LookupTransfers }],
+    roles: READ,
+    metric: "lookup_transfers",
+};
+
+/// HTTP serves this operation by `?refused=true` on the route of [`LOOKUP_TRANSFERS`], and counts it there.
+pub const LOOKUP_REFUSALS: Operation = Operation {
+    grpc_path: "/jangbu.v1.Ledger/LookupRefusals",
+    routes: &[],
+    roles: LOOKUP_TRANSFERS.roles,
+    metric: "lookup_refusals",
+};
+
+/// HTTP has no route for this operation, because [`GET_STATEMENT`] returns the same transfers.
+pub const GET_ACCOUNT_TRANSFERS: Operation = Operation {
+    grpc_path: "/jangbu.v1.Ledger/GetAccountTransfers",
+    routes: &[],
+    roles: READ,
+    metric: "get_account_transfers",
+};
+
+pub const GET_STATEMENT: Operation = Operation {
+    grpc_path: "/jangbu.v1.Ledger/GetStatement",
+    routes: &[Route { method: "GET", path: "/v1/accounts/{id}/transfers", endpoint: Endpoint::GetStatement }],
+    roles: READ,
+    metric: "get_statement",
+};
+
+pub const GET_ACCOUNT_BALANCES: Operation = Operation {
+    grpc_path: "/jangbu.v1.Ledger/GetAccountBalances",
+    routes: &[Route { method: "GET", path: "/v1/accounts/{id}/balances", endpoint: Endpoint::GetAccountBalances }],
+    roles: READ,
+    metric: "get_account_balances",
+};
+
+pub const GET_BALANCE_AT: Operation = Operation {
+    grpc_path: "/jangbu.v1.Ledger/GetBalanceAt",
+    routes: &[Route { method: "GET", path: "/v1/accounts/{id}/balance", endpoint: Endpoint::GetBalanceAt }],
+    roles: READ,
+    metric: "get_balance_at",
+};
+
+pub const QUERY_ACCOUNTS: Operation = Operation {
+    grpc_path: "/jangbu.v1.Ledger/QueryAccounts",
+    routes: &[Route { method: "GET", path: "/v1/accounts", endpoint: Endpoint::QueryAccounts }],
+    roles: READ,
+    metric: "query_accounts",
+};
+
+pub const QUERY_TRANSFERS: Operation = Operation {
+    grpc_path: "/jangbu.v1.Ledger/QueryTransfers",
+    routes: &[Route { method: "GET", path: "/v1/transfers", endpoint: Endpoint::QueryTransfers }],
+    roles: READ,
+    metric: "query_transfers",
+};
+
+/// The measured duration of this operation includes the time that a long poll waits.
+pub const GET_CHANGE_EVENTS: Operation = Operation {
+    grpc_path: "/jangbu.v1.Ledger/GetChangeEvents",
+    routes: &[Route { method: "GET", path: "/v1/events", endpoint: Endpoint::GetChangeEvents }],
+    roles: READ,
+    metric: "get_change_events",
+};
+
+/// Selects the code in `api/http/operations.rs` that decodes a route's request and encodes its response.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Endpoint {
+    CreateTransfer,
+    CreateTransfers,
+    GetAccount,
+    LookupAccounts,
+    GetTransfer,
+    CreateAccount,
+    CreateAccounts,
+    LookupTransfers,
+    GetStatement,
+    GetAccountBalances,
+    GetBalanceAt,
+    QueryAccounts,
+    QueryTransfers,
+    GetChangeEvents,
+    /// The OpenAPI document.
+    Document,
+    /// The page that displays the OpenAPI document.
+    Page,
+}
+
+impl Endpoint {
+    /// Returns whether a request to this endpoint has a body.
+    pub fn has_body(self) -> bool {
+        self.is_write() || matches!(self, Self::LookupAccounts | Self::LookupTransfers)
+    }
+
+    pub fn is_write(self) -> bool {
+        matches!(self, Self::CreateAccount | Self::CreateAccounts | Self::CreateTransfer | Self::CreateTransfers)
+    }
+}
